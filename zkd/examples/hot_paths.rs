@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use zkd::client::{Ticket, request};
+use zkd::client::{SessionState, request};
 use zkd::event::ServerState;
 use zkd::ids::{ConnId, SessionId, Xid, Zxid};
 use zkd::jute::{Record, Writer};
@@ -71,7 +71,7 @@ fn main() -> ExitCode {
 }
 
 /// A standalone server with one client, driven as the runtime drives it.
-struct Driven {
+struct BenchServer {
     server: ZkServer,
     prep: Prep,
     tracker: SessionTracker,
@@ -84,9 +84,9 @@ struct Driven {
 }
 
 /// Waker that does nothing, because the output is polled after every request.
-struct Deaf;
+struct NoopWaker;
 
-impl Waker for Deaf {
+impl Waker for NoopWaker {
     fn wake(&self) {}
 }
 
@@ -95,7 +95,7 @@ const NOW: Now = Now {
     wall_ms: 1_700_000_000_000,
 };
 
-impl Driven {
+impl BenchServer {
     fn new() -> Self {
         let server = ZkServer::new(ServerOptions::default(), Instant(1));
         server.replace_tree(tree());
@@ -103,10 +103,10 @@ impl Driven {
         let cnxn = server.open(
             ConnId(1),
             IpAddr::V4(Ipv4Addr::LOCALHOST),
-            Arc::new(Deaf),
+            Arc::new(NoopWaker),
             NOW.instant,
         );
-        let mut driven = Self {
+        let mut bench = Self {
             cnxn: cnxn.expect("the first connection is always accepted"),
             server,
             prep: Prep::new(PrepOptions::default()),
@@ -117,12 +117,12 @@ impl Driven {
             submits: Vec::new(),
             txn: Vec::new(),
         };
-        driven.ask(&Ticket::default().hello(30_000));
-        driven
+        bench.round_trip(&SessionState::default().connect_frame(30_000));
+        bench
     }
 
     /// Processes one encoded request and discards the encoded response.
-    fn ask(&mut self, request: &[u8]) {
+    fn round_trip(&mut self, request: &[u8]) {
         self.input.extend_from_slice(request);
         self.cnxn
             .on_bytes(&self.server, &mut self.input, NOW, &mut self.submits);
@@ -140,7 +140,7 @@ impl Driven {
             record.encode(&mut Writer::new(&mut self.txn));
             let header = record.header;
             self.server.apply(&[Delivery::Txn(record)], NOW);
-            self.prep.applied(&header, &mut self.tracker);
+            self.prep.on_applied(&header, &mut self.tracker);
         }
         self.cnxn.take_output(&mut self.output);
         black_box(&self.output);
@@ -149,7 +149,7 @@ impl Driven {
 }
 
 fn read(rounds: usize) {
-    let mut driven = Driven::new();
+    let mut bench = BenchServer::new();
     let requests: Vec<_> = (0..ZNODES)
         .map(|at| {
             request(Xid(1), OpCode::GetData, |out| {
@@ -159,12 +159,12 @@ fn read(rounds: usize) {
         })
         .collect();
     for request in requests.iter().cycle().take(rounds) {
-        driven.ask(request);
+        bench.round_trip(request);
     }
 }
 
 fn write(rounds: usize) {
-    let mut driven = Driven::new();
+    let mut bench = BenchServer::new();
     let requests: Vec<_> = (0..ZNODES)
         .map(|at| {
             request(Xid(1), OpCode::SetData, |out| {
@@ -175,7 +175,7 @@ fn write(rounds: usize) {
         })
         .collect();
     for request in requests.iter().cycle().take(rounds) {
-        driven.ask(request);
+        bench.round_trip(request);
     }
 }
 
@@ -208,15 +208,19 @@ fn apply_create_delete(rounds: usize) {
 /// In each round, one watcher sets a watch and is notified.
 fn watch_trigger(rounds: usize) {
     let mut watches = WatchManager::new();
-    let mut told = Vec::new();
+    let mut notified = Vec::new();
     for round in 0..rounds / WATCHERS {
         let path = path(round % ZNODES);
         for watcher in 0..WATCHERS {
             watches.add(&path, ConnId(watcher as u64), WatchMode::Data);
         }
-        watches.trigger(EventKind::DataChanged, &path, &mut told);
-        assert_eq!(black_box(&told).len(), WATCHERS, "every watcher must be notified");
-        told.clear();
+        watches.trigger(EventKind::DataChanged, &path, &mut notified);
+        assert_eq!(
+            black_box(&notified).len(),
+            WATCHERS,
+            "every watcher must be notified"
+        );
+        notified.clear();
     }
 }
 
@@ -242,7 +246,8 @@ fn packet_decode(rounds: usize) {
 
 fn log_append(rounds: usize) {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let disk = RealDisk::open(dir.path(), dir.path(), true).expect("failed to open the empty directory");
+    let disk =
+        RealDisk::open(dir.path(), dir.path(), true).expect("failed to open the empty directory");
     let options = StorageOptions {
         force_sync: false,
         ..StorageOptions::default()
@@ -250,8 +255,11 @@ fn log_append(rounds: usize) {
     let (mut storage, _) = Storage::open(disk, options).expect("failed to open empty storage");
     let txn = txn_bytes();
     for round in 0..rounds {
-        let zxid = Zxid((1 << 32) + i64::try_from(round).expect("the round number fits in i64") + 1);
-        storage.append(zxid, &txn).expect("failed to append to the transaction log");
+        let zxid =
+            Zxid((1 << 32) + i64::try_from(round).expect("the round number fits in i64") + 1);
+        storage
+            .append(zxid, &txn)
+            .expect("failed to append to the transaction log");
         if round % BATCH == BATCH - 1 {
             storage.sync().expect("failed to fsync the transaction log");
         }
@@ -281,8 +289,8 @@ fn tree() -> DataTree {
     tree
 }
 
-fn path(at: usize) -> String {
-    format!("/p/n{at:08}")
+fn path(index: usize) -> String {
+    format!("/p/n{index:08}")
 }
 
 fn data() -> Option<Bytes> {

@@ -14,13 +14,16 @@ use nix::unistd::{User, getuid};
 
 use self::scripts::{HostFiles, standard_properties};
 use crate::config::{
-    Config, ConfigError, ConfigWarning, ContainerImage, Jaas, Place, Property, Reading, Variables,
-    client_flags, jvm_flags, server_flags, system_properties,
+    Config, ConfigError, ConfigWarning, ContainerImage, Jaas, ParsedConfig, Property,
+    SourceLocation, Variables, client_flags, jvm_flags, server_flags, system_properties,
 };
+
+#[doc(hidden)]
+pub use crate::compat::in_config_files::*;
 
 /// Why a configuration is loaded, which decides how strict loading is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum LoadMode {
     /// To start a server.
     Start,
     /// To find a server's directories or ports. A missing `myid` or JAAS file, or a script that
@@ -29,8 +32,8 @@ pub enum Purpose {
 }
 
 /// Options for loading the files that `zoo.cfg` refers to.
-struct Loading<'a> {
-    purpose: Purpose,
+struct LoadOptions<'a> {
+    mode: LoadMode,
     /// The id to use if `myid` is missing.
     my_id: Option<&'a str>,
     /// A missing `myid` is only a warning if `dataDir` does not exist either.
@@ -39,12 +42,12 @@ struct Loading<'a> {
 
 /// Configuration used without a file: standalone on the loopback address, with data in
 /// `./zkd-data`.
-const ALONE: &str = "dataDir=zkd-data\nclientPort=2181\nclientPortAddress=127.0.0.1\n";
+const DEFAULT_CONFIG: &str = "dataDir=zkd-data\nclientPort=2181\nclientPortAddress=127.0.0.1\n";
 
 /// Returns a variable of this process's environment. Invalid UTF-8 becomes U+FFFD, so that one
 /// such byte does not hide all flags in the variable.
 #[must_use]
-pub fn variable(name: &str) -> Option<String> {
+pub fn env_var(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 
@@ -55,15 +58,15 @@ pub fn variable(name: &str) -> Option<String> {
 /// A file cannot be read or is invalid.
 pub fn load(
     file: Option<&Path>,
-    purpose: Purpose,
+    mode: LoadMode,
     variables: Variables<'_>,
-) -> Result<Reading, ConfigError> {
-    let loading = Loading {
-        purpose,
+) -> Result<ParsedConfig, ConfigError> {
+    let options = LoadOptions {
+        mode,
         my_id: None,
         allows_other_host: false,
     };
-    load_with(file, &loading, variables)
+    load_with(file, &options, variables)
 }
 
 /// Loads a configuration as [`LoadMode::Start`] does, with one exception: if `dataDir` does not
@@ -74,13 +77,13 @@ pub fn load(
 pub fn load_for_check(
     file: Option<&Path>,
     variables: Variables<'_>,
-) -> Result<Reading, ConfigError> {
-    let loading = Loading {
-        purpose: Purpose::Start,
+) -> Result<ParsedConfig, ConfigError> {
+    let options = LoadOptions {
+        mode: LoadMode::Start,
         my_id: None,
         allows_other_host: true,
     };
-    load_with(file, &loading, variables)
+    load_with(file, &options, variables)
 }
 
 /// Loads a JAAS file for a client that uses `section`, expanding `${property}` from its JVM flags.
@@ -100,36 +103,36 @@ pub fn load_client_jaas(
 
 fn load_with(
     file: Option<&Path>,
-    loading: &Loading<'_>,
+    options: &LoadOptions<'_>,
     variables: Variables<'_>,
-) -> Result<Reading, ConfigError> {
+) -> Result<ParsedConfig, ConfigError> {
     if let Some(file) = file {
-        return of_file(file, loading, variables);
+        return load_file(file, options, variables);
     }
-    let Some(image) = ContainerImage::of(variables)? else {
-        let (flags, warnings) = load_flags(None, loading.purpose, variables)?;
+    let Some(image) = ContainerImage::from_env(variables)? else {
+        let (flags, warnings) = load_flags(None, options.mode, variables)?;
         let properties = system_properties(&flags, "");
-        return complete(alone(flags)?, warnings, &properties, loading);
+        return load_referenced_files(load_default(flags)?, warnings, &properties, options);
     };
-    let loading = Loading {
+    let options = LoadOptions {
         my_id: Some(&image.my_id),
-        ..*loading
+        ..*options
     };
     let file = Path::new(&image.folder).join("zoo.cfg");
     if file.exists() {
-        return of_file(&file, &loading, variables);
+        return load_file(&file, &options, variables);
     }
-    let (flags, warnings) = load_flags(Some(&file), loading.purpose, variables)?;
+    let (flags, warnings) = load_flags(Some(&file), options.mode, variables)?;
     let properties = system_properties(&flags, "");
-    let mut reading = Config::read("", "the ZOO_ variables", [flags, image.properties].concat())?;
-    reading.config.file = file.display().to_string();
-    complete(reading, warnings, &properties, &loading)
+    let mut parsed = Config::read("", "the ZOO_ variables", [flags, image.properties].concat())?;
+    parsed.config.file = file.display().to_string();
+    load_referenced_files(parsed, warnings, &properties, &options)
 }
 
 /// Returns the JVM flags from the environment and from the scripts beside `file`.
 fn load_flags(
     file: Option<&Path>,
-    purpose: Purpose,
+    mode: LoadMode,
     variables: Variables<'_>,
 ) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
     let file = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
@@ -137,13 +140,16 @@ fn load_flags(
     let directory = directory.map(Path::to_string_lossy);
     match server_flags(directory.as_deref(), variables, &HostFiles) {
         Ok(flags) => Ok((flags, Vec::new())),
-        Err(error) => Ok((jvm_flags(variables), tolerate(error, purpose)?)),
+        Err(error) => Ok((jvm_flags(variables), downgrade_to_warnings(error, mode)?)),
     }
 }
 
 /// Turns `error` into warnings, unless a server is to be started.
-fn tolerate(error: ConfigError, purpose: Purpose) -> Result<Vec<ConfigWarning>, ConfigError> {
-    if purpose == Purpose::Start {
+fn downgrade_to_warnings(
+    error: ConfigError,
+    mode: LoadMode,
+) -> Result<Vec<ConfigWarning>, ConfigError> {
+    if mode == LoadMode::Start {
         return Err(error);
     }
     let warnings = error.problems.into_iter().map(|problem| ConfigWarning {
@@ -155,36 +161,36 @@ fn tolerate(error: ConfigError, purpose: Purpose) -> Result<Vec<ConfigWarning>, 
 
 /// Builds the default configuration. Keeps only the warnings about flags, because the user did not
 /// write the rest.
-fn alone(flags: Vec<Property>) -> Result<Reading, ConfigError> {
-    let mut reading = Config::read(ALONE, "the embedded default", flags)?;
-    let of_default = reading.config.file.clone();
-    let warnings = &mut reading.warnings;
-    warnings.retain(|warning| warning.place.name != of_default);
-    reading.config.file.clear();
-    Ok(reading)
+fn load_default(flags: Vec<Property>) -> Result<ParsedConfig, ConfigError> {
+    let mut parsed = Config::read(DEFAULT_CONFIG, "the embedded default", flags)?;
+    let default_name = parsed.config.file.clone();
+    let warnings = &mut parsed.warnings;
+    warnings.retain(|warning| warning.place.name != default_name);
+    parsed.config.file.clear();
+    Ok(parsed)
 }
 
-fn of_file(
+fn load_file(
     file: &Path,
-    loading: &Loading<'_>,
+    options: &LoadOptions<'_>,
     variables: Variables<'_>,
-) -> Result<Reading, ConfigError> {
+) -> Result<ParsedConfig, ConfigError> {
     let text = read(file)?;
-    let (flags, warnings) = load_flags(Some(file), loading.purpose, variables)?;
+    let (flags, warnings) = load_flags(Some(file), options.mode, variables)?;
     let properties = system_properties(&flags, &text);
-    let reading = Config::read(&text, &file.display().to_string(), flags)?;
-    complete(reading, warnings, &properties, loading)
+    let parsed = Config::read(&text, &file.display().to_string(), flags)?;
+    load_referenced_files(parsed, warnings, &properties, options)
 }
 
 /// Loads the files that `zoo.cfg` points to. `properties` are those that a JAAS file can refer to.
-fn complete(
-    reading: Reading,
+fn load_referenced_files(
+    parsed: ParsedConfig,
     mut warnings: Vec<ConfigWarning>,
     properties: &BTreeMap<String, String>,
-    loading: &Loading<'_>,
-) -> Result<Reading, ConfigError> {
-    let mut config = reading.config;
-    warnings.extend(reading.warnings);
+    options: &LoadOptions<'_>,
+) -> Result<ParsedConfig, ConfigError> {
+    let mut config = parsed.config;
+    warnings.extend(parsed.warnings);
     if let Some(dynamic) = config.dynamic_config_file.clone() {
         let name = dynamic.display().to_string();
         let more;
@@ -200,7 +206,7 @@ fn complete(
                 config = with_jaas;
                 warnings.extend(more);
             }
-            Err(error) => warnings.extend(tolerate(error, loading.purpose)?),
+            Err(error) => warnings.extend(downgrade_to_warnings(error, options.mode)?),
         }
     }
     if config.auth.audit
@@ -208,27 +214,27 @@ fn complete(
     {
         config.auth.process_user = user.name;
     }
-    warnings.extend(find_data(&mut config));
-    let (config, more) = identify(config, loading)?;
+    warnings.extend(find_apache_data_dirs(&mut config));
+    let (config, more) = load_my_id(config, options)?;
     warnings.extend(more);
-    let mut reading = Reading {
+    let mut parsed = ParsedConfig {
         config,
         warnings,
-        lines: reading.lines,
+        lines: parsed.lines,
     };
-    reading.mark_inactive_lines();
-    Ok(reading)
+    parsed.mark_inactive_lines();
+    Ok(parsed)
 }
 
 /// Determines which server of the member list this one is.
-fn identify(
+fn load_my_id(
     config: Config,
-    loading: &Loading<'_>,
+    options: &LoadOptions<'_>,
 ) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
     let path = config.data_dir.join("myid");
     let name = path.display().to_string();
     let servers = &config.servers.servers;
-    let text = match (loading.my_id, servers.first_key_value()) {
+    let text = match (options.my_id, servers.first_key_value()) {
         _ if path.exists() => Some(read(&path)?),
         (Some(my_id), _) => Some(my_id.to_owned()),
         // A single server needs no `myid`, but its line must be applied because it may hold the
@@ -249,23 +255,23 @@ fn identify(
         "missing: an ensemble member needs its id in this file, one of {}",
         ids.join(", ")
     );
-    let is_other_host = loading.allows_other_host && !config.data_dir.exists();
-    let purpose = if is_other_host {
-        Purpose::Look
+    let is_other_host = options.allows_other_host && !config.data_dir.exists();
+    let mode = if is_other_host {
+        LoadMode::Look
     } else {
-        loading.purpose
+        options.mode
     };
-    let warnings = tolerate(ConfigError::whole_file(&name, what), purpose)?;
+    let warnings = downgrade_to_warnings(ConfigError::whole_file(&name, what), mode)?;
     Ok((config, warnings))
 }
 
 /// Finds data that Apache ZooKeeper stored under a misdecoded directory name, and uses it if the
 /// configured directory has none. Apache reads `zoo.cfg` as Latin-1, so a non-ASCII `dataDir` in
 /// UTF-8 gets a different name on disk.
-fn find_data(config: &mut Config) -> Vec<ConfigWarning> {
+fn find_apache_data_dirs(config: &mut Config) -> Vec<ConfigWarning> {
     let mut warnings = Vec::new();
     let has_data = |path: &Path| path.join("version-2").is_dir();
-    let file = Place::whole(&config.file);
+    let file = SourceLocation::without_line(&config.file);
     let (data, log) = (config.data_dir.clone(), config.data_log_dir.clone());
     for dir in [&mut config.data_dir, &mut config.data_log_dir] {
         let Some(apache) = names_in_apache(dir).into_iter().find(|path| has_data(path)) else {
@@ -303,21 +309,21 @@ fn names_in_apache(path: &Path) -> Vec<PathBuf> {
     let Some(name) = path.to_str().filter(|name| !name.is_ascii()) else {
         return Vec::new();
     };
-    let letters: String = name.bytes().map(char::from).collect();
-    let marks = letters.chars().map(|c| if c.is_ascii() { c } else { '?' });
+    let latin1: String = name.bytes().map(char::from).collect();
+    let marks = latin1.chars().map(|c| if c.is_ascii() { c } else { '?' });
     let marks: String = marks.collect();
-    vec![letters.into(), marks.into()]
+    vec![latin1.into(), marks.into()]
 }
 
 fn read(path: &Path) -> Result<String, ConfigError> {
-    let refuse = |what: String| ConfigError::whole_file(&path.display().to_string(), what);
-    let bytes = fs::read(path).map_err(|error| refuse(format!("failed to read: {error}")))?;
-    text_of(bytes).map_err(|what| refuse(what.to_owned()))
+    let fail = |what: String| ConfigError::whole_file(&path.display().to_string(), what);
+    let bytes = fs::read(path).map_err(|error| fail(format!("failed to read: {error}")))?;
+    decode_text(bytes).map_err(|what| fail(what.to_owned()))
 }
 
 /// Decodes a file as UTF-8, or else as Latin-1 like Java's properties. Removes a byte-order mark
 /// and rejects UTF-16.
-fn text_of(bytes: Vec<u8>) -> Result<String, &'static str> {
+fn decode_text(bytes: Vec<u8>) -> Result<String, &'static str> {
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
         return Err("the file is UTF-16 (\"Unicode\"); save it as UTF-8");
     }
@@ -334,12 +340,12 @@ mod tests {
     use super::*;
     use crate::ids::ServerId;
 
-    fn nothing(_: &str) -> Option<String> {
+    fn empty_env(_: &str) -> Option<String> {
         None
     }
 
     #[test]
-    fn texts_as_editors_save_them() {
+    fn decodes_common_file_encodings() {
         for (bytes, text) in [
             (&b"dataDir=d"[..], Ok("dataDir=d")),
             (b"\xef\xbb\xbfdataDir=d\r\n", Ok("dataDir=d\r\n")),
@@ -347,27 +353,27 @@ mod tests {
             (b"\xef\xbb\xbf", Ok("")),
             (b"", Ok("")),
         ] {
-            assert_eq!(text_of(bytes.to_vec()).as_deref(), text, "{bytes:?}");
+            assert_eq!(decode_text(bytes.to_vec()).as_deref(), text, "{bytes:?}");
         }
         for bytes in [&b"\xff\xfed\0a\0"[..], b"\xfe\xff\0d\0a"] {
-            assert!(text_of(bytes.to_vec()).is_err_and(|what| what.contains("UTF-16")));
+            assert!(decode_text(bytes.to_vec()).is_err_and(|what| what.contains("UTF-16")));
         }
     }
 
     #[test]
-    fn without_anything_it_is_the_embedded_default() {
-        let reading = load(None, Purpose::Start, &nothing).unwrap();
+    fn uses_default_config_without_file_or_variables() {
+        let reading = load(None, LoadMode::Start, &empty_env).unwrap();
         assert_eq!(reading.config, Config::default());
         assert_eq!(reading.warnings, []);
         let flags = |name: &str| (name == "JVMFLAGS").then(|| "-Djute.maxbuffer=4096".to_owned());
-        let reading = load(None, Purpose::Start, &flags).unwrap();
+        let reading = load(None, LoadMode::Start, &flags).unwrap();
         assert_eq!(reading.config.jute_max_buffer, 4096);
     }
 
     #[test]
-    fn flags_and_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("zoo.cfg");
+    fn merges_flags_scripts_and_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("zoo.cfg");
         fs::write(&file, "dataDir=/d\nsnapCount=7\njute.maxbuffer=5000\n").unwrap();
         let flags = |name: &str| {
             (name == "SERVER_JVMFLAGS").then(|| {
@@ -377,16 +383,18 @@ mod tests {
         };
         let script =
             "export JVMFLAGS=\"-Djute.maxbuffer=8000 -Dzookeeper.preAllocSize=9 $JVMFLAGS\"";
-        fs::write(folder.path().join("java.env"), script).unwrap();
-        let reading = load(Some(&file), Purpose::Start, &flags).unwrap();
+        fs::write(dir.path().join("java.env"), script).unwrap();
+        let reading = load(Some(&file), LoadMode::Start, &flags).unwrap();
         let config = reading.config;
         // zkServer.sh puts JVMFLAGS after SERVER_JVMFLAGS, and the later flag applies.
         assert_eq!((config.snap_count, config.jute_max_buffer), (7, 8000));
         assert_eq!(config.pre_alloc_size_bytes, 9 << 10);
         assert!(config.skip_acl);
-        let told = reading.warnings.iter().map(ToString::to_string);
-        let told: Vec<String> = told.filter(|told| told.contains("skipACL")).collect();
-        assert!(told[0].starts_with("SERVER_JVMFLAGS: "), "{told:?}");
+        let warnings = reading.warnings.iter().map(ToString::to_string);
+        let warnings: Vec<String> = warnings
+            .filter(|warnings| warnings.contains("skipACL"))
+            .collect();
+        assert!(warnings[0].starts_with("SERVER_JVMFLAGS: "), "{warnings:?}");
     }
 
     #[test]
@@ -399,19 +407,19 @@ mod tests {
         fs::write(scripts.path().join("java.env"), script).unwrap();
         let variables =
             |name: &str| (name == "ZOOCFGDIR").then(|| scripts.path().display().to_string());
-        let config = load(Some(&file), Purpose::Start, &variables)
+        let config = load(Some(&file), LoadMode::Start, &variables)
             .unwrap()
             .config;
         assert_eq!((config.snap_count, config.auth.audit), (9, true));
         fs::write(beside.path().join("zookeeper-env.sh"), "").unwrap();
-        let error = load(Some(&file), Purpose::Start, &variables).unwrap_err();
+        let error = load(Some(&file), LoadMode::Start, &variables).unwrap_err();
         assert!(error.to_string().contains("has no zookeeper-env.sh"));
     }
 
     #[test]
-    fn the_variables_of_the_container_image() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().display().to_string();
+    fn loads_container_image_variables() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().display().to_string();
         let variables = |name: &str| match name {
             "ZOO_CONF_DIR" | "ZOO_DATA_DIR" | "ZOO_DATA_LOG_DIR" => Some(path.clone()),
             "ZOO_MY_ID" => Some("2".to_owned()),
@@ -420,42 +428,44 @@ mod tests {
             }
             _ => None,
         };
-        let config = load(None, Purpose::Start, &variables).unwrap().config;
+        let config = load(None, LoadMode::Start, &variables).unwrap().config;
         assert_eq!(config.my_id, Some(ServerId(2)));
         assert_eq!(config.client_port, Some(22));
         assert_eq!(config.tick_time_ms, 2000);
         assert_eq!(config.file, format!("{path}/zoo.cfg"));
         // An existing zoo.cfg and myid take precedence over the variables.
         let text = format!("dataDir={path}\nclientPort=5\ntickTime=7\n");
-        fs::write(folder.path().join("zoo.cfg"), text).unwrap();
-        fs::write(folder.path().join("myid"), "3").unwrap();
-        let config = load(None, Purpose::Start, &variables).unwrap().config;
+        fs::write(dir.path().join("zoo.cfg"), text).unwrap();
+        fs::write(dir.path().join("myid"), "3").unwrap();
+        let config = load(None, LoadMode::Start, &variables).unwrap().config;
         assert_eq!((config.tick_time_ms, config.my_id), (7, Some(ServerId(3))));
     }
 
     #[test]
-    fn the_only_server_needs_no_myid_to_know_its_line() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("zoo.cfg");
+    fn single_server_needs_no_myid() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("zoo.cfg");
         fs::write(&file, "dataDir=/nowhere\nserver.5=localhost:1:2;2182\n").unwrap();
-        let config = load(Some(&file), Purpose::Start, &nothing).unwrap().config;
+        let config = load(Some(&file), LoadMode::Start, &empty_env)
+            .unwrap()
+            .config;
         assert_eq!(config.client_address(), Some((None, 2182)));
     }
 
     #[test]
-    fn data_are_found_where_apache_keeps_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let typed = folder.path().join("donn\u{e9}es");
-        let file = folder.path().join("zoo.cfg");
+    fn finds_data_under_latin1_directory_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let typed = dir.path().join("donn\u{e9}es");
+        let file = dir.path().join("zoo.cfg");
         fs::write(&file, format!("dataDir={}\n", typed.display())).unwrap();
         let data_dir = || {
-            let reading = load(Some(&file), Purpose::Start, &nothing).unwrap();
+            let reading = load(Some(&file), LoadMode::Start, &empty_env).unwrap();
             let warned = reading.warnings.iter().any(|w| w.what.contains("Apache"));
             (reading.config.data_dir, reading.config.data_log_dir, warned)
         };
         assert_eq!(data_dir(), (typed.clone(), typed.clone(), false));
         for name in ["donn??es", "donn\u{c3}\u{a9}es"] {
-            let apache = folder.path().join(name);
+            let apache = dir.path().join(name);
             fs::create_dir_all(apache.join("version-2")).unwrap();
             assert_eq!(data_dir(), (apache.clone(), apache, true));
         }

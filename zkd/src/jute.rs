@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
     fn to_bytes(&self, part: &'a [u8]) -> Bytes {
         self.shared.map_or_else(
             || Bytes::copy_from_slice(part),
-            |whole| whole.slice_ref(part),
+            |buffer| buffer.slice_ref(part),
         )
     }
 
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
     pub fn opt_string(&mut self, what: &'static str) -> Result<Option<String>, DecodeError> {
         match self.length(what)? {
             None => Ok(None),
-            Some(length) => Ok(Some(text(self.take(length, what)?).into_owned())),
+            Some(length) => Ok(Some(decode_utf8(self.take(length, what)?).into_owned())),
         }
     }
 
@@ -257,7 +257,7 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn str(&mut self, what: &'static str) -> Result<Cow<'a, str>, DecodeError> {
         let length = self.length(what)?.ok_or(DecodeError::Null { what })?;
-        Ok(text(self.take(length, what)?))
+        Ok(decode_utf8(self.take(length, what)?))
     }
 
     /// Skips a string or buffer without decoding it. Returns false if it is null.
@@ -294,7 +294,7 @@ impl<'a> Reader<'a> {
 
 /// Decodes UTF-8 lossily. Tries `from_utf8` first because it is faster on valid input.
 #[inline]
-fn text(bytes: &[u8]) -> Cow<'_, str> {
+fn decode_utf8(bytes: &[u8]) -> Cow<'_, str> {
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
@@ -332,8 +332,7 @@ impl<'a> Writer<'a> {
 
     fn length(&mut self, length: usize) {
         self.int(
-            i32::try_from(length)
-                .expect("encoded values are below jute's 2 GiB length limit"),
+            i32::try_from(length).expect("encoded values are below jute's 2 GiB length limit"),
         );
     }
 
@@ -482,7 +481,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_empty_and_negative_are_told_apart() {
+    fn distinguishes_null_empty_and_negative_lengths() {
         let mut r = Reader::new(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xfb]);
         assert_eq!(r.buffer("a"), Ok(None));
         assert_eq!(r.buffer("b"), Ok(Some(Bytes::new())));
@@ -524,8 +523,8 @@ mod tests {
 
     #[test]
     fn shared_buffers_are_sliced_not_copied() {
-        let whole = Bytes::from_static(&[0, 0, 0, 3, 7, 8, 9]);
-        let part = Reader::shared(&whole).buffer("data").unwrap().unwrap();
-        assert_eq!(part.as_ptr(), whole[4..].as_ptr());
+        let buffer = Bytes::from_static(&[0, 0, 0, 3, 7, 8, 9]);
+        let part = Reader::shared(&buffer).buffer("data").unwrap().unwrap();
+        assert_eq!(part.as_ptr(), buffer[4..].as_ptr());
     }
 }

@@ -43,3 +43,5 @@ pub mod config_files;
 pub mod runtime;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
+
+mod compat;

@@ -8,6 +8,6 @@ use std::process::ExitCode;
 use clap::Parser;
 
 fn main() -> ExitCode {
-    let args = command::shell::two_dashes(std::env::args_os());
+    let args = command::shell::normalize_options(std::env::args_os());
     cli::Cli::parse_from(args).command.run()
 }

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_paths() {
+    fn rejects_invalid_paths() {
         for path in [
             "", "a", "a/b", "/a/", "//", "/a//b", "/.", "/a/.", "/..", "/a/../b", "/\u{0}",
             "/\u{1f}", "/\u{7f}",

@@ -203,12 +203,12 @@ mod chosen {
 
     /// Discriminant of the selected bug, or `NONE`.
     static CHOSEN: LazyLock<AtomicU8> = LazyLock::new(|| {
-        let named = std::env::var("ZKD_PLANTED").map(|name| number(&name));
+        let named = std::env::var("ZKD_PLANTED").map(|name| bug_index(&name));
         let number = named.unwrap_or(Ok(NONE));
         number.expect("ZKD_PLANTED must name a planted bug").into()
     });
 
-    fn number(name: &str) -> Result<u8, String> {
+    fn bug_index(name: &str) -> Result<u8, String> {
         let found = Planted::ALL.into_iter().find(|(known, _)| *known == name);
         found.map(|(_, bug)| bug as u8).ok_or_else(|| {
             let names = Planted::ALL.map(|(known, _)| known).join(" ");
@@ -228,7 +228,7 @@ mod chosen {
     /// # Errors
     /// Fails for an unknown name. The message lists the valid ones.
     pub fn plant(name: &str) -> Result<(), String> {
-        let number = number(name)?;
+        let number = bug_index(name)?;
         CHOSEN.store(number, Ordering::Relaxed);
         Ok(())
     }

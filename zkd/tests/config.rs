@@ -16,20 +16,21 @@ fn directory() -> PathBuf {
 }
 
 /// Returns the argument of the leading comment line that starts with `prefix`.
-fn asked<'a>(text: &'a str, what: &str) -> Option<&'a str> {
+fn directive<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
     let mut comments = text.lines().take_while(|line| line.starts_with('#'));
-    comments.find_map(|line| line.strip_prefix("# ")?.strip_prefix(what))
+    comments.find_map(|line| line.strip_prefix("# ")?.strip_prefix(prefix))
 }
 
 fn read(name: &str, text: &str) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
     let (mut config, mut warnings) = Config::parse(text, name)?;
-    if let Some(dynamic) = asked(text, "dynamic ") {
-        let text = fs::read_to_string(directory().join(dynamic)).expect("failed to read the dynamic configuration file");
+    if let Some(dynamic) = directive(text, "dynamic ") {
+        let text = fs::read_to_string(directory().join(dynamic))
+            .expect("failed to read the dynamic configuration file");
         let more;
         (config, more) = config.with_dynamic(&text, dynamic)?;
         warnings.extend(more);
     }
-    if let Some(id) = asked(text, "myid ") {
+    if let Some(id) = directive(text, "myid ") {
         let more;
         (config, more) = config.with_my_id(id, "myid")?;
         warnings.extend(more);
@@ -60,21 +61,25 @@ fn outcome(name: &str, text: &str) -> String {
                 writeln!(out, "{line}").unwrap();
             }
             // The printed configuration must parse to the same settings.
-            let (again, _) = Config::parse(&effective, name).unwrap();
-            let said = |text: &str| {
+            let (reparsed, _) = Config::parse(&effective, name).unwrap();
+            let without_comments = |text: &str| {
                 text.lines()
                     .filter(|line| !line.starts_with('#'))
                     .collect::<Vec<_>>()
                     .join("\n")
             };
-            assert_eq!(said(&again.effective_text()), said(&effective), "{name}");
+            assert_eq!(
+                without_comments(&reparsed.effective_text()),
+                without_comments(&effective),
+                "{name}"
+            );
             out
         }
     }
 }
 
 #[test]
-fn every_file_means_what_its_transcript_says() {
+fn every_config_matches_its_transcript() {
     let mut files: Vec<PathBuf> = fs::read_dir(directory())
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -102,36 +107,36 @@ fn every_file_means_what_its_transcript_says() {
 
 /// The effective configuration, when printed, is itself an equivalent configuration.
 #[test]
-fn the_effective_text_reads_as_itself() {
+fn effective_config_round_trips() {
     let text = "dataDir=/d\nclientPort=2182\nautopurge.purgeInterval=90m\nforceSync=no\n\
                 snapshot.compression.method=snappy\n4lw.commands.whitelist=ruok, srvr\n\
                 initLimit=10\nsyncLimit=5\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n\
                 group.1=1:2\ngroup.2=3\nweight.1=2\n";
     let (config, _) = Config::parse(text, "zoo.cfg").unwrap();
     let shown = config.effective_text();
-    let (again, _) = Config::parse(&shown, "zoo.cfg").unwrap();
-    assert_eq!(again.effective_text(), shown);
-    assert_eq!(again.purge_interval_ms, 90 * 60_000);
-    assert!(!again.force_sync);
+    let (reparsed, _) = Config::parse(&shown, "zoo.cfg").unwrap();
+    assert_eq!(reparsed.effective_text(), shown);
+    assert_eq!(reparsed.purge_interval_ms, 90 * 60_000);
+    assert!(!reparsed.force_sync);
 }
 
 /// The listing shows each line of a file once, with its effective value or the reason why it is
 /// ignored.
 #[test]
-fn the_listing_tells_of_every_line() {
+fn listing_accounts_for_every_line() {
     let text = "clientPort=2181\ndataDir=/d\nsnapCount=1\ntickTme=2000\nelectionAlg=3\nsyncEnabled=false\n\
                 DigestAuthenticationProvider.superDigest=super:xyz\ndataDir=/e\nmine=1\nserver.1=a:1:2\n";
-    let reading = Config::read(text, "zoo.cfg", Vec::new()).unwrap();
-    let listing = reading.config.listing(&reading.lines);
+    let parsed = Config::read(text, "zoo.cfg", Vec::new()).unwrap();
+    let listing = parsed.config.listing(&parsed.lines);
     let (used, rest) = listing.split_once("\n# Without effect:\n").unwrap();
-    let (idle, defaults) = rest.split_once("\n# Defaults:\n").unwrap();
+    let (ignored, defaults) = rest.split_once("\n# Defaults:\n").unwrap();
     assert_eq!(
         used,
         "# Used:\ndataDir=/e\nclientPort=2181\nsnapCount=2\n\
          #DigestAuthenticationProvider.superDigest=(hidden)\nserver.1=a:1:2:participant\nelectionAlg=3\n"
     );
     assert_eq!(
-        idle,
+        ignored,
         "# zoo.cfg:2: dataDir=/d: zoo.cfg:8 counts\n\
          # zoo.cfg:4: tickTme=2000: probably a typo for tickTime\n\
          # zoo.cfg:6: syncEnabled=false: zkd does not have this yet\n\
@@ -141,13 +146,13 @@ fn the_listing_tells_of_every_line() {
         defaults.starts_with("dataLogDir=/e\ntickTime=3000\n"),
         "{defaults}"
     );
-    let (again, _) = Config::parse(&listing, "zoo.cfg").unwrap();
-    assert_eq!(again.snap_count, 2);
+    let (reparsed, _) = Config::parse(&listing, "zoo.cfg").unwrap();
+    assert_eq!(reparsed.snap_count, 2);
 }
 
 /// The sample configurations in `configs/` parse without warnings.
 #[test]
-fn the_samples_are_sound() {
+fn sample_configs_are_valid() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs");
     for (name, distributed) in [("standalone.cfg", false), ("ensemble.cfg", true)] {
         let text = fs::read_to_string(dir.join(name)).unwrap();

@@ -14,11 +14,11 @@ use zkd::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
 use zkd::metrics::Metrics;
 use zkd::record::opcode::OpCode;
 use zkd::status::{
-    ConnectionStatus, Effect, LatencyStatus, LeaderStatus, LearnerConnection, Mode, Needs,
-    PeerStatus, Serving, SessionConnection, SessionStatus, Status, WatchStatus, ZabPhase, admin,
-    answer,
+    ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection, PeerStatus, ServerMode,
+    ServingStatus, SessionConnection, SessionStatus, SideEffect, Status, StatusQuery, WatchStatus,
+    ZabPhase, admin, respond,
 };
-use zkd::tree::{Quota, QuotaFigures};
+use zkd::tree::{Quota, QuotaValues};
 
 const NOON_MS: i64 = 1_795_348_800_000;
 
@@ -40,7 +40,7 @@ fn connections() -> Vec<ConnectionStatus> {
         avg_ms: 1.75,
         max_ms: 20,
     };
-    let with = |peer: &str, session| ConnectionStatus {
+    let connection = |peer: &str, session| ConnectionStatus {
         peer: peer.parse().unwrap(),
         reading: true,
         writing: false,
@@ -68,19 +68,19 @@ fn connections() -> Vec<ConnectionStatus> {
         ..session.clone()
     };
     vec![
-        with("127.0.0.1:40676", Some(session)),
-        with("[::1]:40677", Some(fresh)),
+        connection("127.0.0.1:40676", Some(session)),
+        connection("[::1]:40677", Some(fresh)),
         ConnectionStatus {
             received: 1,
             sent: 0,
             reading: false,
             writing: true,
-            ..with("127.0.0.1:40714", None)
+            ..connection("127.0.0.1:40714", None)
         },
     ]
 }
 
-fn serving(mode: Mode) -> Serving {
+fn serving(mode: ServerMode) -> ServingStatus {
     let phase = ZabPhase::Broadcast;
     let peer = PeerStatus {
         phase,
@@ -89,7 +89,7 @@ fn serving(mode: Mode) -> Serving {
         observer_master: None,
         leader: Some(ServerId(3)),
     };
-    Serving {
+    ServingStatus {
         mode,
         zxid: Zxid::new(Epoch(2), 0x40),
         tree_digest: 0x51c6_d660,
@@ -119,8 +119,8 @@ fn serving(mode: Mode) -> Serving {
     }
 }
 
-fn status(serving: Serving) -> Status {
-    let expires = serving.mode == Mode::Leader || serving.mode == Mode::Standalone;
+fn status(serving: ServingStatus) -> Status {
+    let expires = serving.mode == ServerMode::Leader || serving.mode == ServerMode::Standalone;
     let session = |id, ms| SessionStatus {
         id: SessionId(id),
         timeout_ms: 10_000,
@@ -156,15 +156,15 @@ fn status(serving: Serving) -> Status {
         quotas: [("/app/a", 5), ("/app/b c", 7), ("/two words", 9)]
             .map(|(path, count)| Quota {
                 path: path.to_owned(),
-                limits: QuotaFigures {
+                limits: QuotaValues {
                     count,
                     bytes_hard: 100,
-                    ..QuotaFigures::NONE
+                    ..QuotaValues::NONE
                 },
-                used: QuotaFigures {
+                used: QuotaValues {
                     count: 2,
                     bytes: 30,
-                    ..QuotaFigures::NONE
+                    ..QuotaValues::NONE
                 },
             })
             .into(),
@@ -190,7 +190,7 @@ fn metrics() -> Metrics {
 
 /// Returns the transcript name, configuration and status of each tested server.
 fn servers() -> Vec<(&'static str, Config, Status)> {
-    let mut leader = serving(Mode::Leader);
+    let mut leader = serving(ServerMode::Leader);
     leader.leader = Some(LeaderStatus {
         learners: 3,
         synced_followers: 2,
@@ -203,40 +203,52 @@ fn servers() -> Vec<(&'static str, Config, Status)> {
         }],
         ..LeaderStatus::default()
     });
-    let mut observer = serving(Mode::Observer);
+    let mut observer = serving(ServerMode::Observer);
     if let Some(peer) = &mut observer.peer {
         peer.phase = ZabPhase::Synchronization;
         peer.sync = Some(SyncMode::Snap);
         peer.observer_master = Some(ServerId(2));
     }
-    let mut standalone = serving(Mode::Standalone);
+    let mut standalone = serving(ServerMode::Standalone);
     standalone.peer = None;
-    let mut refusing = ensemble();
+    let mut empty_whitelist = ensemble();
     // `srvr` is allowed regardless of the whitelist.
-    refusing.four_letter_whitelist = Whitelist::parse("").0;
+    empty_whitelist.four_letter_whitelist = Whitelist::parse("").0;
     vec![
         ("leader", ensemble(), status(leader)),
-        ("follower", ensemble(), status(serving(Mode::Follower))),
+        (
+            "follower",
+            ensemble(),
+            status(serving(ServerMode::Follower)),
+        ),
         ("observer", ensemble(), status(observer)),
         ("standalone", config("tickTime=2000"), status(standalone)),
-        ("read_only", ensemble(), status(serving(Mode::ReadOnly))),
+        (
+            "read_only",
+            ensemble(),
+            status(serving(ServerMode::ReadOnly)),
+        ),
         ("looking", ensemble(), Status::default()),
-        ("refusing", refusing, status(serving(Mode::Follower))),
+        (
+            "refusing",
+            empty_whitelist,
+            status(serving(ServerMode::Follower)),
+        ),
     ]
 }
 
 #[test]
-fn every_answer_is_as_in_its_transcript() {
+fn four_letter_responses_match_transcripts() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/four_letter");
     for (name, config, status) in servers() {
         let mut transcript = String::new();
         for word in FourLetterWord::ALL {
-            let (text, effect) = answer(*word, &status, &config, &metrics());
+            let (text, effect) = respond(*word, &status, &config, &metrics());
             transcript += &format!("---- {word}\n{text}");
             if !text.ends_with('\n') {
                 transcript += "\\ no newline at the end\n";
             }
-            if effect != Effect::None {
+            if effect != SideEffect::None {
                 transcript += &format!("---- then {effect:?}\n");
             }
         }
@@ -255,7 +267,7 @@ fn every_answer_is_as_in_its_transcript() {
 }
 
 #[test]
-fn every_command_is_answered_as_in_its_transcript() {
+fn admin_responses_match_transcripts() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/admin");
     for (name, config, status) in servers() {
         let mut transcript = String::new();
@@ -263,11 +275,11 @@ fn every_command_is_answered_as_in_its_transcript() {
             use admin::Command::{Monitor, SystemProperties};
             // These two commands return the same data as `mntr` and `zkd check`, which have their
             // own tests.
-            if command.is_guarded() || matches!(command, Monitor | SystemProperties) {
+            if command.requires_auth() || matches!(command, Monitor | SystemProperties) {
                 continue;
             }
             let initial = Some("tickTime=2000\n");
-            let value = admin::answer(*command, &status, &config, &metrics(), initial);
+            let value = admin::respond(*command, &status, &config, &metrics(), initial);
             let text = serde_json::to_string_pretty(&value).unwrap();
             transcript += &format!("---- {}\n{text}\n", command.names().join(" "));
         }
@@ -283,22 +295,22 @@ fn every_command_is_answered_as_in_its_transcript() {
 
 /// The admin command `monitor` returns the values of `mntr` as JSON.
 #[test]
-fn monitor_tells_the_numbers_of_mntr() {
+fn monitor_matches_mntr() {
     for (name, config, status) in servers() {
         if status.serving.is_none() || name == "refusing" {
             continue;
         }
-        let (text, _) = answer(FourLetterWord::Mntr, &status, &config, &metrics());
+        let (text, _) = respond(FourLetterWord::Mntr, &status, &config, &metrics());
         let monitor = admin::Command::Monitor;
-        let value = admin::answer(monitor, &status, &config, &metrics(), None);
+        let value = admin::respond(monitor, &status, &config, &metrics(), None);
         for line in text.lines() {
-            let (key, word) = line.split_once('\t').unwrap();
-            let told = &value[&key[3..]];
-            let same = match told.as_f64() {
-                Some(number) => (word.parse::<f64>().unwrap() - number).abs() < 1e-9,
-                None => told == word,
+            let (key, mntr_value) = line.split_once('\t').unwrap();
+            let json_value = &value[&key[3..]];
+            let same = match json_value.as_f64() {
+                Some(number) => (mntr_value.parse::<f64>().unwrap() - number).abs() < 1e-9,
+                None => json_value == mntr_value,
             };
-            assert!(same, "{line}: {told}");
+            assert!(same, "{line}: {json_value}");
         }
     }
 }
@@ -308,9 +320,9 @@ fn monitor_tells_the_numbers_of_mntr() {
 /// Old Telegraf versions and the OpenTelemetry receiver require integers or `[word . -]+`.
 #[test]
 fn every_other_value_of_mntr_is_a_decimal_number() {
-    let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
+    let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     for (name, config, status) in servers() {
-        let (text, _) = answer(FourLetterWord::Mntr, &status, &config, &metrics());
+        let (text, _) = respond(FourLetterWord::Mntr, &status, &config, &metrics());
         let Some(("zk_version", _)) = text.lines().next().and_then(|line| line.split_once('\t'))
         else {
             assert!(
@@ -322,7 +334,10 @@ fn every_other_value_of_mntr_is_a_decimal_number() {
         let mut seen = std::collections::BTreeSet::new();
         for line in text.lines().skip(1) {
             let (key, value) = line.split_once('\t').expect("a tab in every line");
-            assert!(key.starts_with("zk_") && key.chars().all(word), "{line}");
+            assert!(
+                key.starts_with("zk_") && key.chars().all(is_key_char),
+                "{line}"
+            );
             assert!(seen.insert(key), "duplicate key {key}");
             if key == "zk_server_state" || key == "zk_peer_state" {
                 continue;
@@ -337,9 +352,9 @@ fn every_other_value_of_mntr_is_a_decimal_number() {
 /// Apache's own check for Nagios, Ganglia and Cacti reads only the first 2,048 bytes of the
 /// response.
 #[test]
-fn what_is_watched_most_comes_first() {
+fn most_monitored_keys_come_first_in_mntr() {
     let (_, config, status) = servers().swap_remove(0);
-    let (text, _) = answer(FourLetterWord::Mntr, &status, &config, &metrics());
+    let (text, _) = respond(FourLetterWord::Mntr, &status, &config, &metrics());
     for key in [
         "avg_latency",
         "outstanding_requests",
@@ -358,9 +373,9 @@ fn what_is_watched_most_comes_first() {
 /// kazoo parses the leading `[\d.]*` of `zookeeper.version`, and the Go client parses this entire
 /// line.
 #[test]
-fn clients_take_the_version() {
+fn version_line_is_parseable_by_clients() {
     let (_, config, status) = servers().swap_remove(0);
-    let (text, _) = answer(FourLetterWord::Srvr, &status, &config, &metrics());
+    let (text, _) = respond(FourLetterWord::Srvr, &status, &config, &metrics());
     let line = text.lines().next().unwrap();
     let (version, built) = line
         .strip_prefix("Zookeeper version: ")
@@ -382,13 +397,13 @@ fn clients_take_the_version() {
 }
 
 #[test]
-fn cheap_words_need_nothing() {
+fn cheap_four_letter_words_need_no_expensive_status() {
     for word in [
         FourLetterWord::Ruok,
         FourLetterWord::Srvr,
         FourLetterWord::Isro,
     ] {
-        assert_eq!(Needs::of(word), Needs::default());
+        assert_eq!(StatusQuery::for_word(word), StatusQuery::default());
     }
-    assert!(Needs::of(FourLetterWord::Stat).connections);
+    assert!(StatusQuery::for_word(FourLetterWord::Stat).connections);
 }

@@ -13,10 +13,10 @@ use std::thread;
 use zkd::sim::{Coverage, Mutation, Outcome, Plan, World};
 
 /// Seeds that run by default.
-const SEEDS: std::ops::Range<u64> = 0..200;
+const DEFAULT_SEEDS: std::ops::Range<u64> = 0..200;
 /// Situations that need an operator action and a fault at the same time. They must occur once in
 /// 1,000 seeds, and all others once in 50.
-const RARE: [&str; 4] = [
+const RARE_SITUATIONS: [&str; 4] = [
     "stale_starts",
     "lossy_wipes",
     "oversized_requests",
@@ -37,7 +37,7 @@ fn seeds() -> std::ops::Range<u64> {
             let (from, to) = range.split_once("..").expect("ZKD_SEEDS is FROM..TO");
             number(from)..number(to)
         }
-        Err(_) => SEEDS,
+        Err(_) => DEFAULT_SEEDS,
     }
 }
 
@@ -56,7 +56,7 @@ fn record_path(seed: u64) -> PathBuf {
     dir.join(format!("{seed}.events"))
 }
 
-fn failure(outcome: &Outcome) -> Option<String> {
+fn failure_report(outcome: &Outcome) -> Option<String> {
     if outcome.checks.violations().is_empty() {
         return None;
     }
@@ -89,7 +89,7 @@ fn run_all(range: std::ops::Range<u64>) -> (Vec<String>, Coverage) {
                             return (failures, coverage);
                         }
                         let outcome = World::new(plan(seed)).run();
-                        failures.extend(failure(&outcome));
+                        failures.extend(failure_report(&outcome));
                         coverage.add(&outcome.coverage);
                     }
                 })
@@ -123,9 +123,9 @@ fn no_seed_breaks_a_promise() {
     let rare: Vec<_> = coverage
         .counts()
         .into_iter()
-        .filter(|(name, met)| match RARE.contains(name) {
-            true => (met + 1) * 1_000 <= count,
-            false => met * 50 < count,
+        .filter(|(name, hits)| match RARE_SITUATIONS.contains(name) {
+            true => (hits + 1) * 1_000 <= count,
+            false => hits * 50 < count,
         })
         .collect();
     assert!(
@@ -141,7 +141,7 @@ mod kept {
             #[test]
             fn $name() {
                 assert_eq!(
-                    super::failure(&super::World::new(super::plan($seed)).run()),
+                    super::failure_report(&super::World::new(super::plan($seed)).run()),
                     None
                 );
             }
@@ -180,9 +180,9 @@ fn planted_bugs_are_found() {
 fn a_seed_replays_exactly() {
     for seed in [3, 77] {
         let first = World::new(Plan::new(seed)).run();
-        let again = World::new(Plan::new(seed)).run();
+        let second = World::new(Plan::new(seed)).run();
         assert!(
-            first.record == again.record,
+            first.record == second.record,
             "seed {seed} produced different events on the second run"
         );
     }

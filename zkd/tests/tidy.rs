@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The layers, lowest first, each with its modules in dependency order.
-const FLOORS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 8] = [
     &["ids", "time", "prng", "path", "error", "event", "planted"],
     &["jute"],
     &["record", "config"],
@@ -24,14 +24,14 @@ const FLOORS: [&[&str]; 8] = [
 ];
 
 /// Layers in which a module may import the modules listed before it.
-const ORDERED_FLOORS: [usize; 4] = [3, 4, 5, 7];
+const ORDERED_LAYERS: [usize; 4] = [3, 4, 5, 7];
 
 /// The lowest layer that may do I/O.
-const DRIVER_FLOOR: usize = 6;
+const DRIVER_LAYER: usize = 6;
 
 /// Imports that are forbidden although the layers allow them. Zab and the election treat a
 /// transaction as opaque bytes.
-const STRANGERS: [(&str, &[&str]); 2] = [
+const FORBIDDEN_IMPORTS: [(&str, &[&str]); 2] = [
     (
         "zab",
         &["tree", "watch", "session", "auth", "storage", "election"],
@@ -40,7 +40,7 @@ const STRANGERS: [(&str, &[&str]); 2] = [
 ];
 
 /// APIs that do I/O or are otherwise nondeterministic, each with what to use instead.
-const WORLD: [(&str, &str); 14] = [
+const IO_APIS: [(&str, &str); 14] = [
     ("std::time", "take crate::time::Now as an argument"),
     ("SystemTime", "take crate::time::Now as an argument"),
     ("std::env", "take the value as an argument"),
@@ -58,24 +58,24 @@ const WORLD: [(&str, &str); 14] = [
 ];
 
 /// The only file below the driver layer that may access the file system.
-const DISK: &str = "storage/disk.rs";
+const DISK_FILE: &str = "storage/disk.rs";
 
 /// The only file below the driver layer that may use a second thread. `std::thread::scope` ensures
 /// that the thread ends before the function that spawned it returns.
-const DIVIDED: &str = "storage/snapshot/read/divided.rs";
+const PARALLEL_LOAD_FILE: &str = "storage/snapshot/read/parallel.rs";
 
 /// The only file below the driver layer that may read the environment, and only in test builds.
-const PLANTED: &str = "planted.rs";
+const PLANTED_FILE: &str = "planted.rs";
 
 /// Maximum number of lines per file, excluding tests.
 const LINES_MAX: usize = 800;
 
 /// A Rust source file.
-struct Source {
+struct SourceFile {
     /// Path relative to the workspace.
     name: String,
     /// Path relative to the crate's `src` directory.
-    within: String,
+    crate_path: String,
     lines: Vec<String>,
     /// Number of lines before the inline test module.
     code_lines: usize,
@@ -83,16 +83,16 @@ struct Source {
     is_test: bool,
 }
 
-impl Source {
+impl SourceFile {
     /// Returns the top-level module that the file belongs to.
     fn module(&self) -> &str {
-        let first = self.within.split('/').next().unwrap_or_default();
+        let first = self.crate_path.split('/').next().unwrap_or_default();
         first.strip_suffix(".rs").unwrap_or(first)
     }
 
     /// Returns the module's nesting depth below the crate root.
     fn depth(&self) -> usize {
-        let parts = self.within.split('/').filter(|part| *part != "mod.rs");
+        let parts = self.crate_path.split('/').filter(|part| *part != "mod.rs");
         parts.count()
     }
 
@@ -130,23 +130,25 @@ fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Reads every Rust file under `root`, which is relative to the workspace.
-fn sources(root: &str) -> Vec<Source> {
+fn sources(root: &str) -> Vec<SourceFile> {
     let workspace = workspace();
     let dir = workspace.join(root);
     let mut paths = Vec::new();
     rust_files(&dir, &mut paths);
-    let mut sources: Vec<Source> = paths
+    let mut sources: Vec<SourceFile> = paths
         .iter()
         .map(|path| {
             let text = fs::read_to_string(path).unwrap();
             let relative = |base: &Path| {
-                let path = path.strip_prefix(base).expect("the file was found under this directory");
+                let path = path
+                    .strip_prefix(base)
+                    .expect("the file was found under this directory");
                 path.to_string_lossy().replace('\\', "/")
             };
             let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-            Source {
+            SourceFile {
                 name: relative(&workspace),
-                within: relative(&dir),
+                crate_path: relative(&dir),
                 code_lines: code_lines(&lines),
                 lines,
                 is_test: false,
@@ -156,7 +158,7 @@ fn sources(root: &str) -> Vec<Source> {
     let tests = test_modules(&sources);
     for source in &mut sources {
         let path = source
-            .within
+            .crate_path
             .trim_end_matches(".rs")
             .trim_end_matches("/mod");
         source.is_test = tests
@@ -175,11 +177,11 @@ fn code_lines(lines: &[String]) -> usize {
 }
 
 /// Returns the paths of the file modules that are declared with `#[cfg(test)]`.
-fn test_modules(sources: &[Source]) -> Vec<String> {
+fn test_modules(sources: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for source in sources {
         let parent = source
-            .within
+            .crate_path
             .trim_end_matches(".rs")
             .trim_end_matches("mod")
             .trim_end_matches('/');
@@ -208,16 +210,16 @@ fn test_modules(sources: &[Source]) -> Vec<String> {
     found
 }
 
-fn floor_of(module: &str) -> Option<(usize, usize)> {
-    FLOORS.iter().enumerate().find_map(|(floor, modules)| {
-        let place = modules.iter().position(|name| *name == module)?;
-        Some((floor, place))
+fn layer_of(module: &str) -> Option<(usize, usize)> {
+    LAYERS.iter().enumerate().find_map(|(layer, modules)| {
+        let position = modules.iter().position(|name| *name == module)?;
+        Some((layer, position))
     })
 }
 
 /// Returns the top-level modules that the code refers to (`crate::x`, `crate::{x, y::z}`), with
 /// line numbers.
-fn imports(source: &Source) -> Vec<(usize, String)> {
+fn imports(source: &SourceFile) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut group: Option<i32> = None;
     for (number, line) in source.code() {
@@ -237,7 +239,7 @@ fn imports(source: &Source) -> Vec<(usize, String)> {
                 }
                 break;
             }
-            let name: String = rest.chars().take_while(|c| is_word(*c)).collect();
+            let name: String = rest.chars().take_while(|c| is_ident_char(*c)).collect();
             found.push((number, name));
         }
     }
@@ -254,7 +256,7 @@ fn group_members(
     let mut name = String::new();
     let mut starts = true;
     for c in line.chars().chain([' ']) {
-        if is_word(c) {
+        if is_ident_char(c) {
             name.push(c);
             continue;
         }
@@ -273,57 +275,58 @@ fn group_members(
     false
 }
 
-fn is_word(c: char) -> bool {
+fn is_ident_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
 /// Fails the test if there are violations, and prints one per line.
-fn report(broken: &[String]) {
-    assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
+fn assert_none(violations: &[String]) {
+    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
 #[test]
-fn every_module_has_a_floor() {
-    let mut broken = Vec::new();
+fn every_module_has_a_layer() {
+    let mut violations = Vec::new();
     for source in sources("zkd/src") {
         let module = source.module().to_owned();
-        if module != "lib" && floor_of(&module).is_none() {
-            broken.push(format!(
+        if module != "lib" && layer_of(&module).is_none() {
+            violations.push(format!(
                 "{}: module {module} is in no layer: add it to LAYERS in zkd/tests/tidy.rs and to \
                  ARCHITECTURE.md",
                 source.name
             ));
         }
     }
-    report(&broken);
+    assert_none(&violations);
 }
 
 #[test]
-fn modules_import_only_from_below() {
-    let mut broken = Vec::new();
+fn modules_import_only_from_lower_layers() {
+    let mut violations = Vec::new();
     for source in sources("zkd/src") {
         let module = source.module().to_owned();
-        let Some((floor, place)) = floor_of(&module) else {
+        let Some((layer, position)) = layer_of(&module) else {
             continue;
         };
         for (number, import) in imports(&source) {
             // Skips items at the crate root that are not modules, such as macros.
-            let Some((other_floor, other_place)) = floor_of(&import) else {
+            let Some((other_layer, other_position)) = layer_of(&import) else {
                 continue;
             };
-            let earlier =
-                ORDERED_FLOORS.contains(&floor) && other_floor == floor && other_place < place;
-            if import != module && other_floor >= floor && !earlier {
-                broken.push(format!(
-                    "{}:{number}: {module} (layer {floor}) imports {import} (layer \
-                     {other_floor}): pass the value as an argument, or move the shared code to a \
+            let earlier = ORDERED_LAYERS.contains(&layer)
+                && other_layer == layer
+                && other_position < position;
+            if import != module && other_layer >= layer && !earlier {
+                violations.push(format!(
+                    "{}:{number}: {module} (layer {layer}) imports {import} (layer \
+                     {other_layer}): pass the value as an argument, or move the shared code to a \
                      lower layer",
                     source.name
                 ));
             }
-            let strangers = STRANGERS.iter().find(|(name, _)| *name == module);
-            if strangers.is_some_and(|(_, names)| names.contains(&import.as_str())) {
-                broken.push(format!(
+            let forbidden = FORBIDDEN_IMPORTS.iter().find(|(name, _)| *name == module);
+            if forbidden.is_some_and(|(_, names)| names.contains(&import.as_str())) {
+                violations.push(format!(
                     "{}:{number}: {module} must not import {import}: it treats a transaction as \
                      opaque bytes with a zxid",
                     source.name
@@ -333,7 +336,7 @@ fn modules_import_only_from_below() {
         for (number, line) in source.code() {
             let chain = "super::".repeat(source.depth());
             if line.contains(&chain) {
-                broken.push(format!(
+                violations.push(format!(
                     "{}:{number}: path reaches the crate root through super: write crate::, so \
                      that the import can be checked",
                     source.name
@@ -341,44 +344,47 @@ fn modules_import_only_from_below() {
             }
         }
     }
-    report(&broken);
+    assert_none(&violations);
 }
 
 #[test]
-fn only_drivers_touch_the_world() {
-    let mut broken = Vec::new();
+fn only_drivers_do_io() {
+    let mut violations = Vec::new();
     for source in sources("zkd/src") {
-        let floor = floor_of(source.module()).map_or(0, |(floor, _)| floor);
+        let layer = layer_of(source.module()).map_or(0, |(layer, _)| layer);
         for (number, line) in source.code() {
             let may_use_tokio = matches!(source.module(), "runtime" | "main" | "cli");
             if line.contains("tokio::") && !may_use_tokio {
-                broken.push(format!(
+                violations.push(format!(
                     "{}:{number}: only runtime may use tokio: write a state machine without I/O \
                      and let runtime drive it",
                     source.name
                 ));
             }
-            if floor >= DRIVER_FLOOR || source.within == DISK {
+            if layer >= DRIVER_LAYER || source.crate_path == DISK_FILE {
                 continue;
             }
-            for (world, instead) in WORLD.iter().filter(|(world, _)| line.contains(world)) {
-                let exceptions = [(DIVIDED, "std::thread"), (PLANTED, "std::env")];
-                if exceptions.contains(&(source.within.as_str(), world)) {
+            for (api, instead) in IO_APIS.iter().filter(|(api, _)| line.contains(api)) {
+                let exceptions = [
+                    (PARALLEL_LOAD_FILE, "std::thread"),
+                    (PLANTED_FILE, "std::env"),
+                ];
+                if exceptions.contains(&(source.crate_path.as_str(), api)) {
                     continue;
                 }
-                broken.push(format!(
-                    "{}:{number}: {world} below layer {DRIVER_FLOOR}: {instead}",
+                violations.push(format!(
+                    "{}:{number}: {api} below layer {DRIVER_LAYER}: {instead}",
                     source.name
                 ));
             }
         }
     }
-    report(&broken);
+    assert_none(&violations);
 }
 
 #[test]
-fn what_travels_is_written_by_hand() {
-    let mut broken = Vec::new();
+fn wire_and_disk_records_do_not_use_serde() {
+    let mut violations = Vec::new();
     for source in sources("zkd/src") {
         let wire = matches!(
             source.module(),
@@ -386,7 +392,7 @@ fn what_travels_is_written_by_hand() {
         );
         for (number, line) in source.code() {
             if wire && line.contains("serde") {
-                broken.push(format!(
+                violations.push(format!(
                     "{}:{number}: wire and disk records must not derive serde: implement jute's \
                      Record",
                     source.name
@@ -394,12 +400,12 @@ fn what_travels_is_written_by_hand() {
             }
         }
     }
-    report(&broken);
+    assert_none(&violations);
 }
 
 #[test]
-fn files_are_short_and_say_what_they_are() {
-    let mut broken = Vec::new();
+fn files_are_short_and_have_module_comments() {
+    let mut violations = Vec::new();
     for source in ["zkd/src", "zkd/tests", "zklab/src", "zklab/tests"]
         .into_iter()
         .flat_map(sources)
@@ -409,7 +415,7 @@ fn files_are_short_and_say_what_they_are() {
             .first()
             .is_some_and(|line| line.starts_with("//!"))
         {
-            broken.push(format!(
+            violations.push(format!(
                 "{}:1: missing //! module comment: describe the file's purpose, its invariants, \
                  and what it leaves to other modules",
                 source.name
@@ -417,20 +423,20 @@ fn files_are_short_and_say_what_they_are() {
         }
         let count = source.code_lines;
         if count > LINES_MAX && !source.is_test {
-            broken.push(format!(
+            violations.push(format!(
                 "{}: {count} lines excluding tests, more than {LINES_MAX}: split it along a \
                  protocol boundary",
                 source.name
             ));
         }
     }
-    report(&broken);
+    assert_none(&violations);
 }
 
 #[test]
-fn nothing_unfinished_is_left() {
+fn no_unfinished_code_markers() {
     // The markers are concatenated so that this file does not match itself.
-    let marks: BTreeMap<String, &str> = BTreeMap::from([
+    let markers: BTreeMap<String, &str> = BTreeMap::from([
         (
             ["TO", "DO"].concat(),
             "finish it, or write an open question into ARCHITECTURE.md",
@@ -455,39 +461,39 @@ fn nothing_unfinished_is_left() {
         ),
         (["#[ig", "nore"].concat(), "make the test run, or remove it"),
     ]);
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for source in ["zkd/src", "zkd/tests", "zklab/src", "zklab/tests"]
         .into_iter()
         .flat_map(sources)
     {
         for (index, line) in source.lines.iter().enumerate() {
-            for (mark, advice) in marks
+            for (marker, advice) in markers
                 .iter()
                 .filter(|(mark, _)| line.contains(mark.as_str()))
             {
-                broken.push(format!("{}:{}: {mark}: {advice}", source.name, index + 1));
+                violations.push(format!("{}:{}: {marker}: {advice}", source.name, index + 1));
             }
         }
         let within_tests = source.name.contains("/tests/");
         for (number, line) in source.code().filter(|_| !within_tests) {
             if line.contains(".unwrap()") {
-                broken.push(format!(
+                violations.push(format!(
                     "{}:{number}: unwrap outside a test: handle it, or expect(\"the invariant that holds\")",
                     source.name
                 ));
             }
         }
     }
-    report(&broken);
+    assert_none(&violations);
 }
 
 #[test]
-fn the_checker_reads_imports() {
+fn import_parser_finds_top_level_modules() {
     let source = |text: &str| {
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        Source {
+        SourceFile {
             name: "x".into(),
-            within: "zab/leader.rs".into(),
+            crate_path: "zab/leader.rs".into(),
             code_lines: code_lines(&lines),
             lines,
             is_test: false,

@@ -48,12 +48,12 @@ fn log_records(server: &str) -> Vec<TxnRecord> {
 
 /// Loads a snapshot in chunks of `chunk_len` bytes. Returns the tree, the length of the body, and
 /// the first zxid at which digests are comparable.
-fn load(name_zxid: Zxid, bytes: &[u8], cut: usize) -> (DataTree, usize, Zxid) {
+fn load(name_zxid: Zxid, bytes: &[u8], chunk_len: usize) -> (DataTree, usize, Zxid) {
     let mut loader = SnapshotLoader::new();
     let body = &bytes[HEADER_LEN..];
     let mut at = 0;
     loop {
-        let piece = &body[at..(at + cut).min(body.len())];
+        let piece = &body[at..(at + chunk_len).min(body.len())];
         let progress = loader.feed(piece).unwrap();
         at += progress.consumed;
         if progress.done {
@@ -104,7 +104,7 @@ fn split_body(body: &[u8]) -> (BTreeSet<Vec<u8>>, BTreeSet<Vec<u8>>, &[u8]) {
 }
 
 #[test]
-fn snapshot_bodies_come_back_byte_for_byte() {
+fn snapshot_bodies_round_trip() {
     let mut count = 0;
     for server in SERVERS {
         for (zxid, path) in files(server, "snapshot.") {
@@ -114,8 +114,8 @@ fn snapshot_bodies_come_back_byte_for_byte() {
             // started at that zxid would omit them.
             tree.set_last_processed_zxid(digest_zxid);
             let original = &bytes[HEADER_LEN..HEADER_LEN + body_len];
-            let again = body_of(&tree, 7);
-            let (old, new) = (split_body(original), split_body(&again));
+            let encoded = body_of(&tree, 7);
+            let (old, new) = (split_body(original), split_body(&encoded));
             assert_eq!(old.0, new.0, "sessions of {}", path.display());
             assert!(new.1.is_subset(&old.1), "ACLs of {}", path.display());
             assert!(old.2 == new.2, "znodes of {}", path.display());
@@ -126,15 +126,15 @@ fn snapshot_bodies_come_back_byte_for_byte() {
 }
 
 #[test]
-fn input_in_any_pieces_gives_the_same_tree() {
+fn chunk_size_does_not_affect_the_loaded_tree() {
     for (zxid, path) in files("s1", "snapshot.") {
         let bytes = std::fs::read(&path).unwrap();
-        let (whole, body_len, _) = load(zxid, &bytes, usize::MAX / 2);
-        for cut in [1, 2, 3, 5, 64, 1000] {
-            let (tree, len, _) = load(zxid, &bytes, cut);
+        let (expected, body_len, _) = load(zxid, &bytes, usize::MAX / 2);
+        for chunk_len in [1, 2, 3, 5, 64, 1000] {
+            let (tree, len, _) = load(zxid, &bytes, chunk_len);
             assert_eq!(len, body_len);
-            assert_eq!(tree.digest(), whole.digest());
-            assert_eq!(body_of(&tree, 1), body_of(&whole, 1000));
+            assert_eq!(tree.digest(), expected.digest());
+            assert_eq!(body_of(&tree, 1), body_of(&expected, 1000));
         }
     }
 }
@@ -186,11 +186,11 @@ fn reloaded(tree: &DataTree) -> DataTree {
 }
 
 #[test]
-fn every_log_record_comes_back_byte_for_byte() {
+fn log_records_round_trip() {
     for server in SERVERS {
         for record in log_records(server) {
-            let again = TxnRecord::from_slice(&record.to_vec()).unwrap();
-            assert_eq!(again, record);
+            let decoded = TxnRecord::from_slice(&record.to_vec()).unwrap();
+            assert_eq!(decoded, record);
         }
     }
 }

@@ -11,18 +11,18 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use zklab::report::bench::Report;
-use zklab::report::bench::goals::{Goals, picture, table};
+use zklab::report::bench::BenchReport;
+use zklab::report::bench::goals::{Goals, chart, table};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let done = match args.as_slice() {
-        [goals, dir] => lay(Path::new(goals), Path::new(dir)),
+    let result = match args.as_slice() {
+        [goals, dir] => summarize(Path::new(goals), Path::new(dir)),
         _ => Err("usage: bench_table GOALS DIR".into()),
     };
-    match done {
+    match result {
         Ok(text) => {
             let written = writeln!(std::io::stdout(), "{text}");
             ExitCode::from(u8::from(written.is_err()))
@@ -34,10 +34,10 @@ fn main() -> ExitCode {
     }
 }
 
-fn lay(goals: &Path, dir: &Path) -> Result<String> {
+fn summarize(goals: &Path, dir: &Path) -> Result<String> {
     let text = fs::read_to_string(goals).map_err(|e| format!("{}: {e}", goals.display()))?;
     let goals = Goals::read(&text)?;
-    let reports = reports(dir)?;
+    let reports = read_reports(dir)?;
     let sides = reports.values().map(|report| report.sides.as_slice());
     let mut names = sides.filter_map(|sides| match sides {
         [a, b] => Some([a.name.as_str(), b.name.as_str()]),
@@ -47,14 +47,14 @@ fn lay(goals: &Path, dir: &Path) -> Result<String> {
     let lines = goals.compare(&reports)?;
     fs::write(dir.join("table.json"), serde_json::to_string(&lines)?)?;
     let title = format!("How many times better {} is than {}", names[0], names[1]);
-    if let Some(svg) = picture(&lines, &title) {
+    if let Some(svg) = chart(&lines, &title) {
         fs::write(dir.join("ratios.svg"), svg)?;
     }
     Ok(table(&lines, names))
 }
 
 /// Reads every report in the directory, keyed by file stem.
-fn reports(dir: &Path) -> Result<BTreeMap<String, Report>> {
+fn read_reports(dir: &Path) -> Result<BTreeMap<String, BenchReport>> {
     let mut reports = BTreeMap::new();
     for entry in fs::read_dir(dir).map_err(|e| format!("{}: {e}", dir.display()))? {
         let path = entry?.path();
@@ -62,11 +62,11 @@ fn reports(dir: &Path) -> Result<BTreeMap<String, Report>> {
         let is_report = path.extension().is_some_and(|end| end == "json") && name != "table";
         if is_report {
             let text = fs::read_to_string(&path)?;
-            let report: Report = serde_json::from_str(&text).map_err(|error| {
+            let report: BenchReport = serde_json::from_str(&text).map_err(|error| {
                 format!("{} is not a benchmark report: {error}", path.display())
             })?;
-            let notes = report.warm_ups().into_iter().chain(report.complaints());
-            for note in notes.chain(report.disturbance()) {
+            let notes = report.warm_ups().into_iter().chain(report.problems());
+            for note in notes.chain(report.busy_host_warning()) {
                 eprintln!("{name}: {note}");
             }
             reports.insert(name.into_owned(), report);

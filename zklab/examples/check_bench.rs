@@ -10,24 +10,24 @@ use std::time::Instant;
 
 use zkd::ids::{SessionId, Zxid};
 use zkd::prng::Prng;
-use zklab::check::{Rule, judge};
-use zklab::history::{History, Kind, Line, OpLine, Outcome};
+use zklab::check::{Rule, check_history};
+use zklab::history::{History, HistoryLine, OpKind, OpLine, Outcome};
 
 fn main() {
-    let count: u32 = std::env::args()
-        .nth(1)
-        .map_or(1_000_000, |text| text.parse().expect("OPERATIONS must be a number"));
+    let count: u32 = std::env::args().nth(1).map_or(1_000_000, |text| {
+        text.parse().expect("OPERATIONS must be a number")
+    });
     let path =
         std::env::temp_dir().join(format!("zklab-check-bench-{}.ndjson", std::process::id()));
-    let text = good(count);
+    let text = valid_history(count);
     fs::write(&path, &text).expect("the temporary directory is writable");
     let bytes = text.len();
     drop(text);
-    let begun = Instant::now();
+    let started = Instant::now();
     let history = History::open(&path).expect("the generated history is valid");
-    let read = begun.elapsed();
-    let verdict = judge(&history, &Rule::ALL);
-    let all = begun.elapsed();
+    let read = started.elapsed();
+    let verdict = check_history(&history, &Rule::ALL);
+    let total = started.elapsed();
     let _ = fs::remove_file(&path);
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status
@@ -35,7 +35,7 @@ fn main() {
         .find(|line| line.starts_with("VmHWM"))
         .unwrap_or("VmHWM unknown");
     eprintln!(
-        "{count} operations, {} MB: read {read:.2?}, read and judged {all:.2?}, clean {}, {peak}",
+        "{count} operations, {} MB: read {read:.2?}, read and judged {total:.2?}, clean {}, {peak}",
         bytes >> 20,
         verdict.is_clean()
     );
@@ -43,7 +43,7 @@ fn main() {
 
 /// Generates a valid history of 50 % reads and 50 % writes. Every 100th operation creates a
 /// sequential znode.
-fn good(count: u32) -> String {
+fn valid_history(count: u32) -> String {
     let mut prng = Prng::new(1);
     let mut text = String::from(
         "{\"k\":\"history\",\"v\":1,\"lab\":\"bench\",\"start_us\":0,\"root\":\"/load\"}\n",
@@ -59,32 +59,32 @@ fn good(count: u32) -> String {
         let at = usize::try_from(prng.below(16)).expect("below 16");
         let (czxid, mzxid, version, value) = &mut state[at];
         let kind = match (*version, prng.below(2)) {
-            (-1, _) => Kind::Create,
-            (_, 0) => Kind::Get,
-            _ => Kind::Set,
+            (-1, _) => OpKind::Create,
+            (_, 0) => OpKind::Get,
+            _ => OpKind::Set,
         };
         let mut line = OpLine::new(kind);
-        let mut made = String::new();
+        let mut created = String::new();
         line.path = Some(registers[at].as_str());
         if id % 100 == 99 {
-            line.kind = Kind::Create;
+            line.kind = OpKind::Create;
             line.sequential = true;
             zxid += 1;
-            let _ = write!(made, "/load-0000000000/s/q-{sequence:010}");
+            let _ = write!(created, "/load-0000000000/s/q-{sequence:010}");
             sequence += 1;
             (line.path, line.made, line.value) =
-                (Some("/load-0000000000/s/q-"), Some(made.as_str()), id);
-        } else if kind == Kind::Get {
+                (Some("/load-0000000000/s/q-"), Some(created.as_str()), id);
+        } else if kind == OpKind::Get {
             line.value = *value;
         } else {
             zxid += 1;
             (*mzxid, *version, *value) = (zxid, *version + 1, id);
-            if kind == Kind::Create {
+            if kind == OpKind::Create {
                 *czxid = zxid;
             }
             line.value = id;
         }
-        if !line.sequential && kind != Kind::Create {
+        if !line.sequential && kind != OpKind::Create {
             (line.version, line.czxid, line.mzxid) = (*version, Zxid(*czxid), Zxid(*mzxid));
         }
         let frame = &mut frames[usize::try_from(client).expect("below 8")];
@@ -96,7 +96,7 @@ fn good(count: u32) -> String {
         );
         (line.t0, line.t1) = (u64::from(id) * 10, u64::from(id) * 10 + 9);
         (line.zxid, line.outcome) = (Zxid(zxid), Outcome::Ok);
-        Line::Op(line).encode(&mut text);
+        HistoryLine::Op(line).encode(&mut text);
     }
     text
 }

@@ -11,19 +11,19 @@ use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// TCP port of the throughput test. Lab servers use neither this port nor `PING_PORT`.
-const STREAM: u16 = 5101;
-const PING: u16 = 5102;
+const STREAM_PORT: u16 = 5101;
+const PING_PORT: u16 = 5102;
 /// Duration of the throughput test.
-const SENDING: Duration = Duration::from_secs(2);
+const SEND_DURATION: Duration = Duration::from_secs(2);
 const PINGS: usize = 2000;
 /// Pause between pings, so that the host is as idle as it is between heartbeats.
-const GAP: Duration = Duration::from_millis(1);
+const PING_INTERVAL: Duration = Duration::from_millis(1);
 
 fn main() -> std::io::Result<()> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["serve"] => serve(),
-        ["ask", host] => ask(host),
+        ["ask", host] => measure(host),
         _ => {
             writeln!(
                 std::io::stderr(),
@@ -36,8 +36,8 @@ fn main() -> std::io::Result<()> {
 
 /// Receives one TCP stream, then echoes UDP pings until the client finishes or times out.
 fn serve() -> std::io::Result<()> {
-    let stream = TcpListener::bind(("0.0.0.0", STREAM))?;
-    let pings = UdpSocket::bind(("0.0.0.0", PING))?;
+    let stream = TcpListener::bind(("0.0.0.0", STREAM_PORT))?;
+    let pings = UdpSocket::bind(("0.0.0.0", PING_PORT))?;
     let (mut stream, _) = stream.accept()?;
     let mut buffer = vec![0; 1 << 20];
     let mut total = 0_u64;
@@ -58,48 +58,48 @@ fn serve() -> std::io::Result<()> {
     Ok(())
 }
 
-fn ask(host: &str) -> std::io::Result<()> {
-    let mut stream = patiently(|| TcpStream::connect((host, STREAM)))?;
+fn measure(host: &str) -> std::io::Result<()> {
+    let mut stream = retry(|| TcpStream::connect((host, STREAM_PORT)))?;
     let block = vec![7; 1 << 20];
-    let begin = Instant::now();
-    while begin.elapsed() < SENDING {
+    let start = Instant::now();
+    while start.elapsed() < SEND_DURATION {
         stream.write_all(&block)?;
     }
     stream.shutdown(std::net::Shutdown::Write)?;
     let mut total = [0; 8];
     stream.read_exact(&mut total)?;
     let bits = u64::from_be_bytes(total) as f64 * 8.0;
-    let gbit_s = bits / begin.elapsed().as_secs_f64() / 1e9;
+    let gbit_s = bits / start.elapsed().as_secs_f64() / 1e9;
 
     let pings = UdpSocket::bind(("0.0.0.0", 0))?;
-    pings.connect((host, PING))?;
+    pings.connect((host, PING_PORT))?;
     pings.set_read_timeout(Some(Duration::from_secs(1)))?;
     let mut took_us: Vec<f64> = Vec::with_capacity(PINGS);
     let mut buffer = [0; 64];
     for _ in 0..PINGS {
-        std::thread::sleep(GAP);
-        let begin = Instant::now();
+        std::thread::sleep(PING_INTERVAL);
+        let start = Instant::now();
         pings.send(&[0; 32])?;
         pings.recv(&mut buffer)?;
-        took_us.push(begin.elapsed().as_secs_f64() * 1e6);
+        took_us.push(start.elapsed().as_secs_f64() * 1e6);
     }
     pings.send(&[0])?;
     took_us.sort_by(f64::total_cmp);
-    let at = |share: f64| took_us[(PINGS as f64 * share) as usize];
+    let quantile = |share: f64| took_us[(PINGS as f64 * share) as usize];
     writeln!(
         std::io::stdout(),
         "{{\"gbit_s\":{gbit_s:.1},\"ping_p50_us\":{:.0},\"ping_p99_us\":{:.0}}}",
-        at(0.5),
-        at(0.99)
+        quantile(0.5),
+        quantile(0.99)
     )
 }
 
 /// Retries `attempt` for up to 5 s, because the other end may not be listening yet.
-fn patiently<T>(mut attempt: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
-    let begin = Instant::now();
+fn retry<T>(mut attempt: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    let start = Instant::now();
     loop {
         match attempt() {
-            Err(error) if begin.elapsed() < Duration::from_secs(5) => {
+            Err(error) if start.elapsed() < Duration::from_secs(5) => {
                 std::thread::sleep(Duration::from_millis(20));
                 drop(error);
             }

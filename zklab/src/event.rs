@@ -13,10 +13,13 @@ use zkd::ids::Zxid;
 
 use crate::id::{Membership, NodeId};
 
+#[doc(hidden)]
+pub use crate::compat::in_event::*;
+
 /// Origin of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Source {
+pub enum EventSource {
     /// The server's own event feed.
     Zkd,
     /// The life cycle of a process: spawned, signaled or reaped.
@@ -188,7 +191,7 @@ impl FaultKind {
 
 /// Details of a fault, as recorded in an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FaultNote {
+pub struct FaultDetails {
     /// Id of the fault, unique within its lab, such as `f1`.
     pub id: String,
     /// Human-readable description.
@@ -209,7 +212,7 @@ pub struct FaultNote {
 /// Whether a message was delivered, held or dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum MessageFate {
+pub enum DeliveryStatus {
     /// The message reached its receiver.
     Delivered,
     /// A fault delays the message.
@@ -220,7 +223,7 @@ pub enum MessageFate {
 
 /// Details of a message between servers, as recorded in an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WireNote {
+pub struct WireMessageDetails {
     /// The sending node.
     pub from: NodeId,
     /// The receiving node.
@@ -246,7 +249,7 @@ pub struct WireNote {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
     /// Whether the message was delivered, held or dropped.
-    pub fate: MessageFate,
+    pub fate: DeliveryStatus,
 }
 
 /// Serialized names of all variants of [`LabEventKind`].
@@ -469,7 +472,7 @@ pub enum LabEventKind {
     },
     /// A message between servers was decoded.
     #[serde(rename = "wire.message")]
-    WireMessage(WireNote),
+    WireMessage(WireMessageDetails),
     /// A quorum acknowledged the new leader.
     #[serde(rename = "leader.elected")]
     LeaderElected {
@@ -530,10 +533,10 @@ pub enum LabEventKind {
     },
     /// A fault was injected.
     #[serde(rename = "fault.on")]
-    FaultOn(FaultNote),
+    FaultOn(FaultDetails),
     /// A fault was healed.
     #[serde(rename = "fault.off")]
-    FaultOff(FaultNote),
+    FaultOff(FaultDetails),
     /// An intermittent fault was switched on or off.
     #[serde(rename = "fault.flip")]
     FaultFlipped {
@@ -657,7 +660,7 @@ pub struct LabEvent {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
     /// Origin of the event.
-    pub src: Source,
+    pub src: EventSource,
     /// Kind and data of the event.
     #[serde(flatten)]
     pub kind: LabEventKind,
@@ -679,14 +682,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_one_flat_object_and_comes_back_equal() {
+    fn event_round_trips_as_flat_json() {
         let event = LabEvent {
             v: 1,
             seq: 7,
             t_us: 4_118_233,
             lab: "default".to_owned(),
             node: Some(NodeId(3)),
-            src: Source::Zkd,
+            src: EventSource::Zkd,
             kind: LabEventKind::of_server(PeerEvent::Vote {
                 round: 2,
                 leader: 5,

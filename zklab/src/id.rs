@@ -34,7 +34,7 @@ impl NodeId {
 
     /// Returns the zero-based index of the node in per-node tables, such as the link matrix.
     #[must_use]
-    pub fn place(self) -> usize {
+    pub fn index(self) -> usize {
         usize::from(self.0) - 1
     }
 
@@ -43,8 +43,8 @@ impl NodeId {
     /// # Panics
     /// Panics if `index` is [`Self::MAX`] or greater.
     #[must_use]
-    pub fn at(place: usize) -> Self {
-        let number = u8::try_from(place + 1).ok();
+    pub fn from_index(index: usize) -> Self {
+        let number = u8::try_from(index + 1).ok();
         let id = number.filter(|number| *number <= Self::MAX).map(Self);
         id.expect("the index is within the range of node ids")
     }
@@ -104,10 +104,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_and_written_alike() {
+    fn node_names_round_trip() {
         assert_eq!("n3".parse(), Ok(NodeId(3)));
         assert_eq!(NodeId(3).to_string(), "n3");
-        assert_eq!(NodeId::at(NodeId(3).place()), NodeId(3));
+        assert_eq!(NodeId::from_index(NodeId(3).index()), NodeId(3));
         for wrong in ["3", "n0", "n251", "n-1", "N3", "n", "leader"] {
             assert!(wrong.parse::<NodeId>().is_err(), "{wrong}");
         }

@@ -6,21 +6,21 @@
 
 // Layer 0: basic types.
 pub mod clock;
+pub mod error;
 pub mod event;
-pub mod failure;
 pub mod id;
-pub mod limits;
+pub mod rlimit;
 
 // Layer 1: the recorded requests and responses of clients.
 pub mod history;
 
 // Layer 2: a single node.
-pub mod calls;
+pub mod clock_skew;
 pub mod disk;
 pub mod net;
 pub mod node;
 pub mod probe;
-pub mod wall;
+pub mod syscall;
 
 // Layer 3: an ensemble of nodes.
 pub mod ensemble;
@@ -43,8 +43,14 @@ pub mod supervisor;
 pub mod scenario;
 
 // Layer 6: output for users and scripts.
+mod analysis;
 pub mod report;
 
 // Layer 7: the command line.
 pub mod cli;
 pub mod command;
+
+#[doc(hidden)]
+pub use crate::compat::in_root::*;
+
+mod compat;

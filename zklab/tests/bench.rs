@@ -1,63 +1,66 @@
 //! Tests `zklab bench` on real servers. Every benchmark must produce results, report them as JSON
 //! and HTML, and clean up.
 
-mod place;
+mod fixture;
 
 use std::path::Path;
 
 use serde_json::Value;
 
-use place::Place;
+use fixture::LabFixture;
 
 /// Runs a benchmark, asserts that it succeeds and leaves no lab running, and returns its JSON
 /// report.
 #[track_caller]
-fn bench(place: &Place, words: &str) -> Value {
-    let text = place.expect(0, &format!("--json bench {words}"));
+fn bench(lab: &LabFixture, args: &str) -> Value {
+    let text = lab.expect(0, &format!("--json bench {args}"));
     let report: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
     assert_eq!(report["v"], 1, "{text}");
-    let left = place.expect(0, "ls");
-    assert!(left.contains("no lab is running"), "bench {words} left a lab running: {left}");
+    let labs = lab.expect(0, "ls");
+    assert!(
+        labs.contains("no lab is running"),
+        "bench {args} left a lab running: {labs}"
+    );
     report
 }
 
 /// Returns the metric `key` of one round of one compared server.
 #[track_caller]
-fn figure(report: &Value, side: usize, round: usize, key: &str) -> f64 {
+fn metric(report: &Value, side: usize, round: usize, key: &str) -> f64 {
     let value = &report["sides"][side]["rounds"][round]["figures"][key];
     value
         .as_f64()
         .unwrap_or_else(|| panic!("no {key}: {report}"))
 }
 
-fn zkd() -> String {
+fn zkd_path() -> String {
     let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     zkd.display().to_string()
 }
 
 #[test]
-fn two_servers_are_compared_in_turn_with_page_and_pictures() {
-    let place = Place::new();
-    let dir = place.dir.path().display().to_string();
+fn comparison_writes_json_html_and_svg() {
+    let lab = LabFixture::new();
+    let dir = lab.dir.path().display().to_string();
     let report = bench(
-        &place,
+        &lab,
         &format!(
             "write --clients 2 --for 600ms --warm-up 10ms --rounds 2 --data tmpfs --bystanders \
              --against {} --html {dir}/page.html --svg {dir}/svg",
-            zkd()
+            zkd_path()
         ),
     );
     for side in 0..2 {
         for round in 0..2 {
-            assert!(figure(&report, side, round, "rate") > 1.0);
+            assert!(metric(&report, side, round, "rate") > 1.0);
             let warm_up = &report["sides"][side]["rounds"][round]["warm_up"];
             assert_eq!(
                 *warm_up,
                 serde_json::json!({"seconds": 0.01, "stable": null})
             );
             // At least two of the three servers fsync every write, though possibly in a batch.
-            assert!(figure(&report, side, round, "syncs") > 0.0);
-            assert!(figure(&report, side, round, "others_max") > 0.0);
+            assert!(metric(&report, side, round, "syncs") > 0.0);
+            assert!(metric(&report, side, round, "others_max") > 0.0);
         }
     }
     assert!(report["ratios"]["rate"]["median"].as_f64().unwrap() > 0.0);
@@ -70,61 +73,60 @@ fn two_servers_are_compared_in_turn_with_page_and_pictures() {
 }
 
 #[test]
-fn servers_that_run_already_are_compared_too() {
-    let place = Place::new();
-    place.expect(0, "up --nodes 1");
-    let status: Value = serde_json::from_str(&place.expect(0, "--json status")).unwrap();
+fn already_running_servers_can_be_compared() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1");
+    let status: Value = serde_json::from_str(&lab.expect(0, "--json status")).unwrap();
     let address = status["nodes"][0]["addr"].as_str().unwrap();
-    let words = format!(
+    let args = format!(
         "--json bench read --clients 2 --for 300ms --warm-up 10ms --servers {address} --against {address}"
     );
-    let report: Value = serde_json::from_str(&place.expect(0, &words)).unwrap();
-    assert!(figure(&report, 1, 0, "rate") > 1.0);
+    let report: Value = serde_json::from_str(&lab.expect(0, &args)).unwrap();
+    assert!(metric(&report, 1, 0, "rate") > 1.0);
     assert!(report["sides"][0]["rounds"][0]["figures"]["cpu"].is_null());
-    place.expect(0, "down");
+    lab.expect(0, "down");
 }
 
 /// At a fixed rate, throughput is stable as soon as the minimum warm-up time has passed.
 #[test]
 fn without_a_fixed_warm_up_the_server_is_warmed_until_throughput_is_stable() {
-    let words = "read --nodes 1 --clients 2 --rate 200 --for 500ms --data tmpfs";
-    let report = bench(&Place::new(), words);
+    let args = "read --nodes 1 --clients 2 --rate 200 --for 500ms --data tmpfs";
+    let report = bench(&LabFixture::new(), args);
     let warm_up = &report["sides"][0]["rounds"][0]["warm_up"];
     assert_eq!(warm_up["stable"], true, "{report}");
     assert!(warm_up["seconds"].as_f64().unwrap() >= 6.0, "{report}");
-    assert!(figure(&report, 0, 0, "rate") > 1.0);
+    assert!(metric(&report, 0, 0, "rate") > 1.0);
 }
 
 #[test]
-fn a_bench_that_kills_servers_takes_none_that_run_already() {
-    let place = Place::new();
-    let text = place.expect(2, "bench election --servers 127.0.0.1:1");
+fn election_benchmark_rejects_external_servers() {
+    let lab = LabFixture::new();
+    let text = lab.expect(2, "bench election --servers 127.0.0.1:1");
     assert!(text.contains("starts and kills servers"), "{text}");
 }
 
 #[test]
-fn the_floor_is_the_best_of_its_ways_and_leaves_no_file() {
-    let (place, dir) = (Place::new(), tempfile::tempdir().unwrap());
-    let words = format!(
+fn baseline_is_best_relay_mode_and_leaves_no_files() {
+    let (lab, dir) = (LabFixture::new(), tempfile::tempdir().unwrap());
+    let args = format!(
         "floor --for 300ms --warm-up 0ms --data {}",
         dir.path().display()
     );
-    let report = bench(&place, &words);
-    let (floor, ways) = report["sides"].as_array().unwrap().split_last().unwrap();
-    assert!(floor["name"] == "floor" && ways.len() >= 4, "{report}");
+    let report = bench(&lab, &args);
+    let (baseline, modes) = report["sides"].as_array().unwrap().split_last().unwrap();
+    assert!(baseline["name"] == "floor" && modes.len() >= 4, "{report}");
     for key in ["p50", "cpu", "read_p50"] {
-        let all = ways
+        let all = modes
             .iter()
-            .filter_map(|way| way["rounds"][0]["figures"][key].as_f64());
+            .filter_map(|mode| mode["rounds"][0]["figures"][key].as_f64());
         assert_eq!(
             all.reduce(f64::min),
-            Some(figure(&report, ways.len(), 0, key))
+            Some(metric(&report, modes.len(), 0, key))
         );
     }
     assert_eq!(dir.path().read_dir().unwrap().count(), 0);
     assert!(
-        place
-            .expect(2, "bench floor --against apache")
+        lab.expect(2, "bench floor --against apache")
             .contains("--floor")
     );
 }
@@ -132,48 +134,48 @@ fn the_floor_is_the_best_of_its_ways_and_leaves_no_file() {
 /// Also checks the relays' response order: the load generator drops a connection whose responses
 /// are out of order.
 #[test]
-fn relays_take_the_load_of_the_servers_and_contention_is_told() {
-    let words = "mix --ratio 1:1 --clients 6 --depth 4 --keys 9 --for 600ms --warm-up 10ms --data tmpfs --floor --connections-on 2";
-    let report = bench(&Place::new(), words);
-    let floor = report["floor"]["rounds"][0]["figures"]["rate"]
+fn relays_run_the_same_workload_and_contention_is_reported() {
+    let args = "mix --ratio 1:1 --clients 6 --depth 4 --keys 9 --for 600ms --warm-up 10ms --data tmpfs --floor --connections-on 2";
+    let report = bench(&LabFixture::new(), args);
+    let baseline = report["floor"]["rounds"][0]["figures"]["rate"]
         .as_f64()
         .unwrap();
     let above = report["above_floor"][0]["rate"]["median"].as_f64().unwrap();
-    assert!((above - floor / figure(&report, 0, 0, "rate")).abs() < 1e-6);
-    assert!(figure(&report, 0, 0, "core_queue") > 0.0);
-    assert!((1.0..4.0).contains(&figure(&report, 0, 0, "growth_4")));
+    assert!((above - baseline / metric(&report, 0, 0, "rate")).abs() < 1e-6);
+    assert!(metric(&report, 0, 0, "core_queue") > 0.0);
+    assert!((1.0..4.0).contains(&metric(&report, 0, 0, "growth_4")));
 }
 
 #[test]
-fn ensembles_are_started() {
+fn start_benchmark_measures_first_write_and_memory() {
     let report = bench(
-        &Place::new(),
+        &LabFixture::new(),
         "start --nodes 1 --data tmpfs --floor --for 200ms",
     );
     assert!(report["above_floor"][0]["first_write_1"]["median"].is_f64());
-    assert!(figure(&report, 0, 0, "first_write_1") > 0.0);
-    assert!(figure(&report, 0, 0, "memory_1") > 0.0);
+    assert!(metric(&report, 0, 0, "first_write_1") > 0.0);
+    assert!(metric(&report, 0, 0, "memory_1") > 0.0);
 }
 
 #[test]
-fn leaders_are_killed_quiet_and_under_load() {
+fn election_benchmark_measures_idle_and_loaded_failover() {
     let report = bench(
-        &Place::new(),
+        &LabFixture::new(),
         "election --nodes 3 --kills 2 --clients 4 --warm-up 0ms --data tmpfs",
     );
     let samples = &report["sides"][0]["rounds"][0]["samples"];
     for name in ["quiet", "loaded"] {
         assert_eq!(samples[name].as_array().unwrap().len(), 2, "{report}");
-        let slowest = figure(&report, 0, 0, &format!("{name}_max"));
-        assert!(slowest >= figure(&report, 0, 0, &format!("{name}_median")));
+        let slowest = metric(&report, 0, 0, &format!("{name}_max"));
+        assert!(slowest >= metric(&report, 0, 0, &format!("{name}_median")));
     }
-    assert!(figure(&report, 0, 0, "acked") > 0.0);
+    assert!(metric(&report, 0, 0, "acked") > 0.0);
 }
 
 #[test]
-fn a_tree_is_made_read_after_a_kill_and_snapshotted() {
+fn tree_benchmark_measures_fill_restart_and_snapshot() {
     let report = bench(
-        &Place::new(),
+        &LabFixture::new(),
         "tree --keys 3000 --clients 4 --rate 800 --for 2s --warm-up 100ms --data tmpfs",
     );
     for key in [
@@ -184,18 +186,18 @@ fn a_tree_is_made_read_after_a_kill_and_snapshotted() {
         "pause",
         "calm",
     ] {
-        assert!(figure(&report, 0, 0, key) > 0.0, "{key}");
+        assert!(metric(&report, 0, 0, key) > 0.0, "{key}");
     }
-    assert!(figure(&report, 0, 0, "snapshots") >= 1.0);
+    assert!(metric(&report, 0, 0, "snapshots") >= 1.0);
 }
 
 #[test]
-fn a_follower_comes_back_from_far_behind_and_from_nothing() {
+fn catch_up_benchmark_measures_lagging_and_empty_follower() {
     let report = bench(
-        &Place::new(),
+        &LabFixture::new(),
         "catch-up --keys 2000 --behind 1500 --clients 4 --data tmpfs",
     );
     for key in ["behind", "empty", "behind_others_max", "empty_others_max"] {
-        assert!(figure(&report, 0, 0, key) > 0.0, "{key}");
+        assert!(metric(&report, 0, 0, key) > 0.0, "{key}");
     }
 }

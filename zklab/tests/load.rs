@@ -1,18 +1,18 @@
 //! End-to-end test on real processes: runs a workload, kills the leader during it, and checks the
 //! history.
 
-mod place;
-mod work;
+mod background_load;
+mod fixture;
 
 use std::path::Path;
 
 use serde_json::Value;
 
-use place::{Place, finished};
+use fixture::{LabFixture, expect_exit};
 
 #[test]
-fn a_leader_dies_under_load_and_no_promise_is_broken() {
-    let lab = Place::new();
+fn leader_kill_under_load_violates_no_guarantee() {
+    let lab = LabFixture::new();
     let data = lab.dir.path().join("data");
     let history = lab.dir.path().join("history.ndjson");
     lab.expect(
@@ -22,14 +22,14 @@ fn a_leader_dies_under_load_and_no_promise_is_broken() {
             data.display()
         ),
     );
-    let words = format!(
+    let args = format!(
         "--json load --for 2s --clients 4 --rate 400 --seed 5 --session-timeout 2s --history {}",
         history.display()
     );
-    let load = work::begin(&lab, &words, &history);
+    let load = background_load::start(&lab, &args, &history);
     lab.expect(0, "kill-leader --restart");
     let load: Value =
-        serde_json::from_str(&finished(0, &words, &load.wait_with_output().unwrap())).unwrap();
+        serde_json::from_str(&expect_exit(0, &args, &load.wait_with_output().unwrap())).unwrap();
     assert!(load["ok"].as_u64().unwrap() > 0, "{load}");
     assert!(
         load["end_zxid"].is_string(),
@@ -41,21 +41,21 @@ fn a_leader_dies_under_load_and_no_promise_is_broken() {
     assert_eq!(verdict["verdict"], "pass", "{verdict}");
     let cases = |rule: &str| {
         let rules = verdict["rules"].as_array().unwrap();
-        let found = rules.iter().find(|judged| judged["rule"] == rule).unwrap();
+        let found = rules.iter().find(|result| result["rule"] == rule).unwrap();
         found["cases"].as_u64().unwrap()
     };
     assert!(cases("zxid-order") > 0 && cases("reads") > 0, "{verdict}");
 
     // The checker must reject the same history with one line removed.
     let text = std::fs::read_to_string(&history).unwrap();
-    let lie = text
+    let removed = text
         .lines()
         .find(|line| line.contains("\"k\":\"final\"") && line.contains("/r/3"))
         .unwrap();
-    let lied = lab.dir.path().join("lied.ndjson");
-    std::fs::write(&lied, text.replace(&format!("{lie}\n"), "")).unwrap();
-    let told = lab.expect(1, &format!("check {}", lied.display()));
-    assert!(told.contains("acked-writes"), "{told}");
+    let tampered = lab.dir.path().join("lied.ndjson");
+    std::fs::write(&tampered, text.replace(&format!("{removed}\n"), "")).unwrap();
+    let output = lab.expect(1, &format!("check {}", tampered.display()));
+    assert!(output.contains("acked-writes"), "{output}");
     lab.expect(2, &format!("check {} --only wathces", history.display()));
 
     lab.expect(0, "down --keep-data");
@@ -63,7 +63,7 @@ fn a_leader_dies_under_load_and_no_promise_is_broken() {
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.is_dir())
-        .map(|path| data_of(&path))
+        .map(|path| data_dir_of(&path))
         .collect();
     assert_eq!(dirs.len(), 3, "{dirs:?}");
     let logs = lab.expect(0, &format!("--json check --data {}", dirs.join(" ")));
@@ -73,7 +73,7 @@ fn a_leader_dies_under_load_and_no_promise_is_broken() {
 
 /// Returns the node's data directory: the node directory or its `data` subdirectory, whichever
 /// contains `version-2`.
-fn data_of(node: &Path) -> String {
+fn data_dir_of(node: &Path) -> String {
     let inside = node.join("data");
     let dir = if inside.join("version-2").is_dir() {
         inside

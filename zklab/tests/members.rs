@@ -1,31 +1,31 @@
 //! Tests adding and removing nodes in a running lab, with real processes and under load.
 
-mod place;
-mod work;
+mod background_load;
+mod fixture;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use place::{Place, finished};
+use fixture::{LabFixture, expect_exit};
 
 #[track_caller]
-fn json(lab: &Place, words: &str) -> Value {
-    let text = lab.expect(0, &format!("--json {words}"));
+fn json(lab: &LabFixture, args: &str) -> Value {
+    let text = lab.expect(0, &format!("--json {args}"));
     serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"))
 }
 
 /// Polls the status until the lab has `count` nodes, all with the same digest.
 #[track_caller]
-fn all_alike(lab: &Place, count: usize) -> Value {
+fn await_equal_digests(lab: &LabFixture, count: usize) -> Value {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         let status = json(lab, "status");
         let digest = &status["digest"];
-        let alike = digest["nodes"].as_array().map_or(0, Vec::len);
+        let compared = digest["nodes"].as_array().map_or(0, Vec::len);
         let nodes = status["nodes"].as_array().unwrap().len();
-        if nodes == count && alike == count && digest["equal"] == true {
+        if nodes == count && compared == count && digest["equal"] == true {
             return status;
         }
         assert!(
@@ -61,22 +61,22 @@ fn assert_configured(data: &Path, nodes: &[u8]) {
 }
 
 #[track_caller]
-fn assert_ended(lab: &Place, data: &Path) {
+fn tear_down(lab: &LabFixture, data: &Path) {
     lab.expect(0, "down");
     assert!(!data.exists(), "{}", data.display());
 }
 
 /// Starts a lab with reconfiguration disabled, so that a membership change needs server restarts.
-fn up(lab: &Place, words: &str) -> (Value, PathBuf) {
-    let up = json(lab, &format!("up --set reconfigEnabled=false {words}"));
+fn up_static(lab: &LabFixture, args: &str) -> (Value, PathBuf) {
+    let up = json(lab, &format!("up --set reconfigEnabled=false {args}"));
     let data = PathBuf::from(up["data_dir"].as_str().unwrap());
     (up, data)
 }
 
 #[test]
-fn an_observer_comes_and_goes_and_disturbs_nobody() {
-    let lab = Place::new();
-    let (before, data) = up(&lab, "--nodes 3");
+fn adding_and_removing_observer_restarts_no_server() {
+    let lab = LabFixture::new();
+    let (before, data) = up_static(&lab, "--nodes 3");
     lab.expect(0, "cli create /before one");
     let added = json(&lab, "add --observer");
     assert_eq!(
@@ -87,7 +87,7 @@ fn an_observer_comes_and_goes_and_disturbs_nobody() {
     assert_configured(&data, &[1, 2, 3, 4]);
     assert_eq!(lab.expect(0, "cli n4 get /before").trim(), "one");
     lab.expect(0, "cli n4 create /through-it two");
-    let status = all_alike(&lab, 4);
+    let status = await_equal_digests(&lab, 4);
     assert_eq!((&status["voters"], &status["need"]), (&3.into(), &2.into()));
     for old in before["nodes"].as_array().unwrap() {
         let now = status["nodes"].as_array().unwrap().iter();
@@ -96,31 +96,31 @@ fn an_observer_comes_and_goes_and_disturbs_nobody() {
     }
     let second = json(&lab, "add --observer");
     assert_eq!(second["id"], "n5");
-    let refused = lab.expect(2, "rm observers");
-    assert!(refused.contains("more than one"), "{refused}");
-    let gone = json(&lab, "rm n4");
-    assert_eq!(gone["role"], "observer");
+    let error = lab.expect(2, "rm observers");
+    assert!(error.contains("more than one"), "{error}");
+    let removed = json(&lab, "rm n4");
+    assert_eq!(removed["role"], "observer");
     assert!(!data.join("n4").exists());
     assert_configured(&data, &[1, 2, 3, 5]);
-    let refused = lab.expect(2, "kill n4");
-    assert!(refused.contains("no node"), "{refused}");
+    let error = lab.expect(2, "kill n4");
+    assert!(error.contains("no node"), "{error}");
     assert_eq!(json(&lab, "rm observers")["id"], "n5");
-    all_alike(&lab, 3);
+    await_equal_digests(&lab, 3);
     let events = lab.expect(0, "--json events --kind node.added,node.removed");
     assert_eq!(events.lines().count(), 4, "{events}");
-    assert_ended(&lab, &data);
+    tear_down(&lab, &data);
 }
 
 #[test]
 fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
-    let lab = Place::new();
+    let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
-    let (_, data) = up(&lab, "--nodes 3 --tick 500ms");
-    let words = format!(
+    let (_, data) = up_static(&lab, "--nodes 3 --tick 500ms");
+    let args = format!(
         "--json load --for 6s --clients 4 --rate 200 --seed 5 --session-timeout 4s --history {}",
         history.display()
     );
-    let load = work::begin(&lab, &words, &history);
+    let load = background_load::start(&lab, &args, &history);
     for (id, voters) in [("n4", 4), ("n5", 5)] {
         let added = json(&lab, "add");
         assert_eq!(
@@ -137,35 +137,35 @@ fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
         );
     }
     let load: Value =
-        serde_json::from_str(&finished(0, &words, &load.wait_with_output().unwrap())).unwrap();
+        serde_json::from_str(&expect_exit(0, &args, &load.wait_with_output().unwrap())).unwrap();
     assert!(load["ok"].as_u64().unwrap() > 0, "{load}");
     let verdict = json(&lab, &format!("check {}", history.display()));
     assert_eq!(verdict["verdict"], "pass", "{verdict}");
-    let status = all_alike(&lab, 5);
+    let status = await_equal_digests(&lab, 5);
     assert_eq!((&status["voters"], &status["need"]), (&5.into(), &3.into()));
     assert_configured(&data, &[1, 2, 3, 4, 5]);
     // The ensemble survives the loss of two original nodes only if the new voters count.
     lab.expect(0, "kill n1 n2");
     lab.expect(0, "cli create /by-the-new-ones x");
-    assert_ended(&lab, &data);
+    tear_down(&lab, &data);
 }
 
 #[test]
-fn the_leader_and_a_follower_go_until_one_server_stands_alone() {
-    let lab = Place::new();
-    let (before, data) = up(&lab, "--nodes 4");
+fn ensemble_shrinks_to_standalone_and_grows_again() {
+    let lab = LabFixture::new();
+    let (before, data) = up_static(&lab, "--nodes 4");
     lab.expect(0, "cli create /a 0");
-    let gone = json(&lab, "rm leader");
+    let removed = json(&lab, "rm leader");
     assert_eq!(
-        (&gone["id"], &gone["role"]),
+        (&removed["id"], &removed["role"]),
         (&before["leader"], &"leader".into())
     );
-    assert_eq!(ids(&gone, "restarted").len(), 3, "{gone}");
-    assert!(gone["writes_paused_ms"].as_f64().unwrap() > 0.0);
+    assert_eq!(ids(&removed, "restarted").len(), 3, "{removed}");
+    assert!(removed["writes_paused_ms"].as_f64().unwrap() > 0.0);
     lab.expect(0, "cli set /a 1");
-    all_alike(&lab, 3);
+    await_equal_digests(&lab, 3);
     json(&lab, "rm followers[0]");
-    let status = all_alike(&lab, 2);
+    let status = await_equal_digests(&lab, 2);
     assert_eq!(status["need"], 2);
     lab.expect(0, "cli set /a 2");
     let last = json(&lab, "rm any-follower");
@@ -176,67 +176,67 @@ fn the_leader_and_a_follower_go_until_one_server_stands_alone() {
     assert_eq!(lab.expect(0, "cli get /a").trim(), "2");
     // The standalone server can grow into an ensemble again.
     json(&lab, "add");
-    let status = all_alike(&lab, 2);
+    let status = await_equal_digests(&lab, 2);
     assert_eq!(status["voters"], 2);
     assert_eq!(lab.expect(0, "cli get /a").trim(), "2");
-    assert_ended(&lab, &data);
+    tear_down(&lab, &data);
 }
 
 #[test]
-fn what_would_end_the_service_is_refused_and_touches_nothing() {
-    let lab = Place::new();
-    let (_, data) = up(&lab, "--nodes 1");
-    let refused = lab.expect(2, "rm n1");
-    assert!(refused.contains("only voter"), "{refused}");
+fn changes_that_would_lose_quorum_are_rejected() {
+    let lab = LabFixture::new();
+    let (_, data) = up_static(&lab, "--nodes 1");
+    let error = lab.expect(2, "rm n1");
+    assert!(error.contains("only voter"), "{error}");
     lab.expect(2, "rm n7");
     let added = json(&lab, "add --observer");
     assert_eq!(added["role"], "observer", "{added}");
-    let refused = lab.expect(2, "rm n1");
-    assert!(refused.contains("only voter"), "{refused}");
+    let error = lab.expect(2, "rm n1");
+    assert!(error.contains("only voter"), "{error}");
     json(&lab, "add");
     json(&lab, "add");
-    all_alike(&lab, 4);
+    await_equal_digests(&lab, 4);
     lab.expect(0, "kill n3");
-    let refused = lab.expect(2, "rm n4");
-    assert!(refused.contains("would lose quorum"), "{refused}");
+    let error = lab.expect(2, "rm n4");
+    assert!(error.contains("would lose quorum"), "{error}");
     lab.expect(0, "cli create /still-serving x");
     let left = json(&lab, "rm n3");
     assert_eq!((&left["voters"], &left["need"]), (&2.into(), &2.into()));
     assert_configured(&data, &[1, 2, 4]);
     lab.expect(0, "kill n1");
-    let refused = lab.expect(3, "add --observer");
-    assert!(refused.contains("nothing was changed"), "{refused}");
+    let error = lab.expect(3, "add --observer");
+    assert!(error.contains("nothing was changed"), "{error}");
     assert!(!data.join("n5").exists());
-    let refused = lab.expect(5, "add --server /no/such/zkd");
-    assert!(refused.contains("/no/such/zkd"), "{refused}");
-    assert_ended(&lab, &data);
+    let error = lab.expect(5, "add --server /no/such/zkd");
+    assert!(error.contains("/no/such/zkd"), "{error}");
+    tear_down(&lab, &data);
 }
 
 #[test]
-fn a_server_that_cannot_start_is_taken_out_again() {
-    let lab = Place::new();
-    let (_, data) = up(&lab, "--nodes 3");
+fn added_server_that_fails_to_start_is_removed() {
+    let lab = LabFixture::new();
+    let (_, data) = up_static(&lab, "--nodes 3");
     let failed = lab.expect(6, "add --observer --server /bin/false");
     assert!(failed.contains("n4 exited"), "{failed}");
     assert!(!data.join("n4").exists());
     assert_configured(&data, &[1, 2, 3]);
-    all_alike(&lab, 3);
+    await_equal_digests(&lab, 3);
     // The failed node's name is not reused.
     assert_eq!(json(&lab, "add --observer")["id"], "n5");
-    assert_ended(&lab, &data);
+    tear_down(&lab, &data);
 }
 
 #[test]
-fn by_default_the_ensemble_changes_while_it_serves() {
-    let lab = Place::new();
+fn membership_changes_use_reconfig_by_default() {
+    let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
     let data = PathBuf::from(json(&lab, "up --nodes 3")["data_dir"].as_str().unwrap());
     assert_configured(&data, &[1, 2, 3]);
-    let words = format!(
+    let args = format!(
         "--json load --for 3s --clients 4 --rate 200 --history {}",
         history.display()
     );
-    let load = work::begin(&lab, &words, &history);
+    let load = background_load::start(&lab, &args, &history);
     for (change, role, nodes) in [
         ("add", "follower", 4),
         ("add --observer", "observer", 5),
@@ -253,16 +253,16 @@ fn by_default_the_ensemble_changes_while_it_serves() {
             .collect();
         assert_configured(&data, &ids);
     }
-    finished(0, &words, &load.wait_with_output().unwrap());
+    expect_exit(0, &args, &load.wait_with_output().unwrap());
     lab.expect(0, &format!("check {}", history.display()));
     lab.expect(0, "restart all");
-    all_alike(&lab, 3);
-    let felt = &json(&lab, "kill-leader --restart-after 1ms")["felt"];
-    assert_eq!(felt["its_own"], 1, "{felt}");
+    await_equal_digests(&lab, 3);
+    let impact = &json(&lab, "kill-leader --restart-after 1ms")["felt"];
+    assert_eq!(impact["its_own"], 1, "{impact}");
     // Shrinks to a single server, then grows again.
     for change in ["rm leader", "rm leader", "add", "add"] {
         json(&lab, change);
     }
-    all_alike(&lab, 3);
+    await_equal_digests(&lab, 3);
     lab.expect(0, "down");
 }

@@ -1,25 +1,25 @@
 //! Tests power loss and fsync faults on real processes. Acknowledged writes must survive, and a
 //! failed fsync must stop the server.
 
-mod place;
+mod fixture;
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use place::{Place, finished};
+use fixture::{LabFixture, expect_exit};
 
 #[test]
-fn what_was_acknowledged_survives_power_cuts_of_all_servers() {
-    let lab = Place::new();
+fn acknowledged_writes_survive_power_loss_of_all_servers() {
+    let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
     lab.expect(0, "up --nodes 3 --net loopback --tick 200ms --disk-faults");
     lab.expect(0, "disk all --slow-fsync 3ms");
-    let words = format!(
+    let args = format!(
         "load --for 3s --clients 4 --rate 600 --seed 5 --session-timeout 4s --history {}",
         history.display()
     );
     let load = lab
-        .command(&words)
+        .command(&args)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -31,11 +31,11 @@ fn what_was_acknowledged_survives_power_cuts_of_all_servers() {
         while size() < before + 20_000 && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(10));
         }
-        let told = lab.expect(0, "kill all --lose-unsynced --torn");
-        assert_eq!(told.matches("un-synced").count(), 3, "{told}");
+        let output = lab.expect(0, "kill all --lose-unsynced --torn");
+        assert_eq!(output.matches("un-synced").count(), 3, "{output}");
         lab.expect(0, "start all");
     }
-    finished(0, &words, &load.wait_with_output().unwrap());
+    expect_exit(0, &args, &load.wait_with_output().unwrap());
     lab.expect(0, &format!("check {}", history.display()));
     let healed = lab.expect(0, "heal disk");
     assert!(healed.contains("3/3 voters serving"), "{healed}");
@@ -44,8 +44,8 @@ fn what_was_acknowledged_survives_power_cuts_of_all_servers() {
 /// An uncontended write is fsynced inline on the event-loop thread. Here that fsync takes longer
 /// than `syncLimit`.
 #[test]
-fn a_disk_that_hangs_under_a_single_write_costs_no_leader() {
-    let lab = Place::new();
+fn slow_inline_fsync_causes_no_election() {
+    let lab = LabFixture::new();
     lab.expect(0, "up --nodes 3 --net loopback --tick 500ms --disk-faults");
     let epoch = || {
         let status = lab.expect(0, "--json status");
@@ -60,11 +60,11 @@ fn a_disk_that_hangs_under_a_single_write_costs_no_leader() {
 }
 
 #[test]
-fn a_sync_that_fails_ends_the_server() {
-    let lab = Place::new();
+fn failed_fsync_stops_the_server() {
+    let lab = LabFixture::new();
     lab.expect(0, "up --nodes 3 --net loopback --tick 200ms --disk-faults");
-    let told = lab.expect(0, "disk n2 --fail-fsync eio");
-    assert!(told.contains("n2 d1 every fsync fails"), "{told}");
+    let output = lab.expect(0, "disk n2 --fail-fsync eio");
+    assert!(output.contains("n2 d1 every fsync fails"), "{output}");
     let deadline = Instant::now() + Duration::from_secs(30);
     while !lab.expect(0, "status").contains("n2    down") {
         assert!(Instant::now() < deadline, "{}", lab.expect(0, "logs n2"));
@@ -76,14 +76,14 @@ fn a_sync_that_fails_ends_the_server() {
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_and_nothing_is_touched() {
-    let lab = Place::new();
+fn invalid_power_and_fsync_faults_are_rejected() {
+    let lab = LabFixture::new();
     lab.expect(0, "up --nodes 1 --net loopback");
-    let told = lab.expect(2, "kill n1 --lose-unsynced");
+    let output = lab.expect(2, "kill n1 --lose-unsynced");
     assert!(
-        told.contains("does not intercept its servers' fsync calls")
-            && told.contains("start the lab with `zklab up --disk-faults`"),
-        "{told}"
+        output.contains("does not intercept its servers' fsync calls")
+            && output.contains("start the lab with `zklab up --disk-faults`"),
+        "{output}"
     );
     lab.expect(2, "disk n1 --slow-fsync 10ms");
     lab.expect(2, "kill n1 --torn");
@@ -91,19 +91,19 @@ fn what_cannot_be_done_is_refused_and_nothing_is_touched() {
     assert!(status.contains("n1    serving"), "{status}");
     lab.expect(0, "down");
     lab.expect(0, "up --nodes 1 --net loopback --disk-faults");
-    let told = lab.expect(2, "kill n1 --lose-unsynced --signal TERM");
+    let output = lab.expect(2, "kill n1 --lose-unsynced --signal TERM");
     assert!(
-        told.contains("a power cut cannot be combined with SIGTERM"),
-        "{told}"
+        output.contains("a power cut cannot be combined with SIGTERM"),
+        "{output}"
     );
     lab.expect(2, "disk n1");
     lab.expect(2, "disk n1 --fail-fsync enospc");
 }
 
 #[test]
-fn a_server_that_never_syncs_loses_what_it_acknowledged_and_is_called_a_bug() {
+fn server_without_fsync_fails_the_acked_writes_check() {
     use std::os::unix::fs::PermissionsExt;
-    let lab = Place::new();
+    let lab = LabFixture::new();
     let file = |name: &str, text: &str| {
         let path = lab.dir.path().join(name);
         std::fs::write(&path, text).unwrap();
@@ -127,12 +127,12 @@ load = { clients = 2, rate = 200, session_timeout = "4s" }
 step = [ { at = "300ms", do = "kill all", lose_unsynced = true, restart_after = "50ms" } ]
 "#,
     );
-    let words = format!(
+    let args = format!(
         "run {} --server {} --net loopback --runs {} --seed 5",
         scenario.display(),
         server.display(),
         lab.dir.path().join("runs").display()
     );
-    let told = lab.expect(1, &words);
-    assert!(told.contains("acked-writes"), "{told}");
+    let output = lab.expect(1, &args);
+    assert!(output.contains("acked-writes"), "{output}");
 }

@@ -3,7 +3,7 @@
 //!
 //! The labs use the loopback network, which is available on every host.
 
-mod place;
+mod fixture;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -11,22 +11,22 @@ use std::process::{Output, Stdio};
 
 use serde_json::Value;
 
-use place::Place;
+use fixture::LabFixture;
 
 /// Temporary directory for scenario files and the labs that run them.
-struct Desk {
-    place: Place,
+struct ScenarioFixture {
+    fixture: LabFixture,
 }
 
-impl Desk {
+impl ScenarioFixture {
     fn new() -> Self {
         Self {
-            place: Place::new(),
+            fixture: LabFixture::new(),
         }
     }
 
     fn dir(&self) -> &Path {
-        self.place.dir.path()
+        self.fixture.dir.path()
     }
 
     fn file(&self, name: &str, text: &str) -> PathBuf {
@@ -35,27 +35,27 @@ impl Desk {
         path
     }
 
-    fn zklab(&self, words: &[&str]) -> Output {
-        self.place
+    fn zklab(&self, args: &[&str]) -> Output {
+        self.fixture
             .command("")
-            .args(words)
+            .args(args)
             .current_dir(self.dir())
             .output()
             .unwrap()
     }
 
     /// Runs zklab and returns its exit code and its combined stdout and stderr.
-    fn run(&self, words: &[&str]) -> (i32, String) {
-        let output = self.zklab(words);
+    fn run(&self, args: &[&str]) -> (i32, String) {
+        let output = self.zklab(args);
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text).into_owned();
         (output.status.code().unwrap(), text)
     }
 
     /// Like `run`, but with `input` on standard input.
-    fn piped(&self, words: &[&str], input: &[u8]) -> (i32, String) {
-        let mut command = self.place.command("");
-        command.args(words).current_dir(self.dir());
+    fn run_with_stdin(&self, args: &[&str], input: &[u8]) -> (i32, String) {
+        let mut command = self.fixture.command("");
+        command.args(args).current_dir(self.dir());
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input).unwrap();
@@ -89,26 +89,26 @@ expect = { epoch_bumps = "1..9" }
 /// Asserts exit code 0 (passed) or 4 (inconclusive). Delays on an overloaded host are not the
 /// servers' fault.
 #[track_caller]
-fn is_good((code, text): &(i32, String)) {
+fn assert_not_failed((code, text): &(i32, String)) {
     assert!([0, 4].contains(code), "exit {code}\n{text}");
 }
 
 #[test]
-fn a_run_ends_with_a_verdict_a_folder_and_nothing_left() {
-    let desk = Desk::new();
-    let file = desk.file("kills.toml", KILLS);
+fn run_gives_verdict_saves_run_directory_and_cleans_up() {
+    let lab = ScenarioFixture::new();
+    let file = lab.file("kills.toml", KILLS);
     let file = file.to_str().unwrap();
-    let done = desk.run(&[
+    let result = lab.run(&[
         "run", file, "--seed", "7", "--net", "loopback", "--junit", "j.xml",
     ]);
-    is_good(&done);
-    let last = done.1.lines().last().unwrap();
+    assert_not_failed(&result);
+    let last = result.1.lines().last().unwrap();
     assert!(
         last == "1 passed, 0 failed, 0 skipped" || last == "0 passed, 0 failed, 1 skipped",
         "{}",
-        done.1
+        result.1
     );
-    let folder = desk.dir().join("runs/last");
+    let run_dir = lab.dir().join("runs/last");
     for name in [
         "run.json",
         "scenario.toml",
@@ -119,34 +119,34 @@ fn a_run_ends_with_a_verdict_a_folder_and_nothing_left() {
         "report.html",
         "n1/log",
     ] {
-        assert!(folder.join(name).is_file(), "{name} is missing");
+        assert!(run_dir.join(name).is_file(), "{name} is missing");
     }
-    let record = std::fs::read_to_string(folder.join("run.json")).unwrap();
+    let record = std::fs::read_to_string(run_dir.join("run.json")).unwrap();
     let record: Value = serde_json::from_str(&record).unwrap();
     assert_eq!(record["seed"], "000007");
     let checks = record["checks"].as_array().unwrap();
     assert_eq!(checks.len(), 11, "{record}");
     assert!(checks.iter().all(|check| check["verdict"] != "fail"));
-    let schedule = std::fs::read_to_string(folder.join("schedule.ndjson")).unwrap();
+    let schedule = std::fs::read_to_string(run_dir.join("schedule.ndjson")).unwrap();
     assert_eq!(
         schedule
             .matches("\"do\":\"kill leader restart-after 100ms\"")
             .count(),
         2
     );
-    let junit = std::fs::read_to_string(desk.dir().join("j.xml")).unwrap();
+    let junit = std::fs::read_to_string(lab.dir().join("j.xml")).unwrap();
     assert!(junit.contains("<testsuite "), "{junit}");
 
     // A replay must save the same plan as the original run with that seed.
-    let plan = std::fs::read(folder.join("scenario.toml")).unwrap();
-    let again = desk.run(&["replay", "runs/last", "--net", "loopback"]);
-    is_good(&again);
-    assert_eq!(std::fs::read(folder.join("scenario.toml")).unwrap(), plan);
-    assert!(desk.labs().is_empty(), "{:?}", desk.labs());
+    let plan = std::fs::read(run_dir.join("scenario.toml")).unwrap();
+    let replay = lab.run(&["replay", "runs/last", "--net", "loopback"]);
+    assert_not_failed(&replay);
+    assert_eq!(std::fs::read(run_dir.join("scenario.toml")).unwrap(), plan);
+    assert!(lab.labs().is_empty(), "{:?}", lab.labs());
 }
 
 /// Invalid scenario lines, each with the expected error message.
-const WRONG: &[(&str, &str)] = &[
+const INVALID_LINES: &[(&str, &str)] = &[
     (
         "lab = { nodse = 3 }",
         "3: unknown key in lab \"nodse\"; did you mean nodes?",
@@ -208,50 +208,50 @@ const WRONG: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn bad_input_is_told_with_its_place_and_touches_nothing() {
-    let desk = Desk::new();
-    for (line, wanted) in WRONG {
+fn invalid_scenario_is_reported_with_line_and_has_no_effect() {
+    let lab = ScenarioFixture::new();
+    for (line, wanted) in INVALID_LINES {
         let second = if line.starts_with("lab") {
             ""
         } else {
             "lab = { nodes = 5 }"
         };
-        desk.file("bad.toml", &format!("name = \"x\"\n{second}\n{line}\n"));
-        let (code, text) = desk.run(&["run", "bad.toml"]);
+        lab.file("bad.toml", &format!("name = \"x\"\n{second}\n{line}\n"));
+        let (code, text) = lab.run(&["run", "bad.toml"]);
         assert_eq!(code, 2, "{line}\n{text}");
         assert!(
             text.contains(&format!("bad.toml:{wanted}")),
             "{line}\n{text}"
         );
     }
-    desk.file("links.toml", "name = \"x\"\nstep = [{ do = \"ring\" }]\n");
-    let (code, text) = desk.run(&["run", "links.toml", "--net", "loopback"]);
+    lab.file("links.toml", "name = \"x\"\nstep = [{ do = \"ring\" }]\n");
+    let (code, text) = lab.run(&["run", "links.toml", "--net", "loopback"]);
     assert_eq!(code, 2, "{text}");
     assert!(text.contains("needs network namespaces"), "{text}");
-    assert!(desk.labs().is_empty());
-    assert!(!desk.dir().join("runs").exists());
+    assert!(lab.labs().is_empty());
+    assert!(!lab.dir().join("runs").exists());
 }
 
 #[test]
-fn one_seed_is_one_plan_and_the_shipped_scenarios_are_good() {
-    let desk = Desk::new();
-    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/scenarios");
-    let shipped = shipped.to_str().unwrap();
-    let (code, text) = desk.run(&["scenario", "check", shipped]);
+fn plans_are_deterministic_and_builtin_scenarios_are_valid() {
+    let lab = ScenarioFixture::new();
+    let builtin = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/scenarios");
+    let builtin = builtin.to_str().unwrap();
+    let (code, text) = lab.run(&["scenario", "check", builtin]);
     assert_eq!(code, 0, "{text}");
     assert!(text.lines().count() >= 10, "{text}");
-    let plan = |seed| desk.run(&["run", shipped, "--dry-run", "--count", "3", "--seed", seed]);
+    let plan = |seed| lab.run(&["run", builtin, "--dry-run", "--count", "3", "--seed", seed]);
     assert_eq!(plan("8f21c0"), plan("8f21c0"));
     assert_ne!(plan("8f21c0"), plan("8f21c1"));
-    let (code, text) = desk.run(&["scenario", "new", "mine.toml"]);
+    let (code, text) = lab.run(&["scenario", "new", "mine.toml"]);
     assert_eq!(code, 0, "{text}");
     assert_eq!(
-        desk.run(&["scenario", "new", "mine.toml"]).0,
+        lab.run(&["scenario", "new", "mine.toml"]).0,
         2,
         "an existing file must not be overwritten"
     );
-    assert_eq!(desk.run(&["scenario", "check", "mine.toml"]).0, 0);
-    let schema = desk.place.expect(0, "scenario schema");
+    assert_eq!(lab.run(&["scenario", "check", "mine.toml"]).0, 0);
+    let schema = lab.fixture.expect(0, "scenario schema");
     serde_json::from_str::<Value>(&schema).unwrap();
 }
 
@@ -265,13 +265,13 @@ const KILLS_JSON: &str = r#"{
 
 #[test]
 fn a_scenario_is_the_same_in_toml_json_utf_16_and_from_standard_input() {
-    let desk = Desk::new();
-    desk.file("kills.toml", KILLS);
-    desk.file("kills.json", KILLS_JSON);
-    desk.file("dos.toml", &KILLS.replace('\n', "\r\n"));
+    let lab = ScenarioFixture::new();
+    lab.file("kills.toml", KILLS);
+    lab.file("kills.json", KILLS_JSON);
+    lab.file("dos.toml", &KILLS.replace('\n', "\r\n"));
     let wide: Vec<u8> = KILLS.encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(
-        desk.dir().join("wide.toml"),
+        lab.dir().join("wide.toml"),
         [b"\xff\xfe", &wide[..]].concat(),
     )
     .unwrap();
@@ -281,89 +281,95 @@ fn a_scenario_is_the_same_in_toml_json_utf_16_and_from_standard_input() {
         text.split_once('\n').unwrap().1.to_owned()
     };
     let dry = |file| ["run", file, "--dry-run", "--seed", "7"];
-    let wanted = plan(desk.run(&dry("kills.toml")));
+    let wanted = plan(lab.run(&dry("kills.toml")));
     for file in ["kills.json", "dos.toml", "wide.toml"] {
-        assert_eq!(plan(desk.run(&dry(file))), wanted, "{file}");
+        assert_eq!(plan(lab.run(&dry(file))), wanted, "{file}");
     }
-    assert_eq!(plan(desk.piped(&dry("-"), KILLS.as_bytes())), wanted);
-    assert_eq!(plan(desk.piped(&dry("-"), KILLS_JSON.as_bytes())), wanted);
-    let slip = KILLS_JSON.replace("restart_after", "restart_afer");
-    let (code, text) = desk.piped(&dry("-"), slip.as_bytes());
-    let said = "stdin:4: unknown key in a step \"restart_afer\"; did you mean restart_after?";
-    assert!(code == 2 && text.contains(said), "{text}");
+    assert_eq!(
+        plan(lab.run_with_stdin(&dry("-"), KILLS.as_bytes())),
+        wanted
+    );
+    assert_eq!(
+        plan(lab.run_with_stdin(&dry("-"), KILLS_JSON.as_bytes())),
+        wanted
+    );
+    let typo = KILLS_JSON.replace("restart_after", "restart_afer");
+    let (code, text) = lab.run_with_stdin(&dry("-"), typo.as_bytes());
+    let expected = "stdin:4: unknown key in a step \"restart_afer\"; did you mean restart_after?";
+    assert!(code == 2 && text.contains(expected), "{text}");
 }
 
 #[test]
-fn shipped_scenarios_are_there_in_every_folder_and_files_go_before_them() {
-    let desk = Desk::new();
-    let (code, text) = desk.run(&["scenario", "ls"]);
+fn builtin_scenarios_work_anywhere_and_local_files_take_precedence() {
+    let lab = ScenarioFixture::new();
+    let (code, text) = lab.run(&["scenario", "ls"]);
     assert_eq!(code, 0, "{text}");
     let wide = text.lines().filter(|line| line.chars().count() > 80);
     assert_eq!(wide.count(), 0, "{text}");
-    let (_, shown) = desk.run(&["scenario", "show", "clean"]);
-    let (code, text) = desk.run(&["run", "all", "--filter", "clean", "--dry-run"]);
+    let (_, shown) = lab.run(&["scenario", "show", "clean"]);
+    let (code, text) = lab.run(&["run", "all", "--filter", "clean", "--dry-run"]);
     assert!(code == 0 && text.contains("name = \"clean\""), "{text}");
-    let (code, text) = desk.run(&["run", "all", "--filter", "claen"]);
+    let (code, text) = lab.run(&["run", "all", "--filter", "claen"]);
     assert!(
         code == 2 && text.contains("available scenarios: bridge, clean, "),
         "{text}"
     );
-    let (code, text) = desk.run(&["run", "leader-kil-loop"]);
+    let (code, text) = lab.run(&["run", "leader-kil-loop"]);
     assert!(code == 2 && text.contains("leader-kill-loop"), "{text}");
     // A local file takes precedence over the built-in scenario of the same name.
-    desk.file(
+    lab.file(
         "clean",
         &shown.replace("name = \"clean\"", "name = \"mine\""),
     );
-    let (code, text) = desk.run(&["run", "clean", "--dry-run"]);
+    let (code, text) = lab.run(&["run", "clean", "--dry-run"]);
     assert!(code == 0 && text.contains("name = \"mine\""), "{text}");
     // In a directory, files that are not scenarios are skipped.
-    std::fs::create_dir(desk.dir().join("ring")).unwrap();
-    desk.file(
+    std::fs::create_dir(lab.dir().join("ring")).unwrap();
+    lab.file(
         "ring/package.json",
         "{\"name\": \"x\", \"version\": \"1\", \"private\": true}",
     );
-    let (code, text) = desk.run(&["run", "ring"]);
+    let (code, text) = lab.run(&["run", "ring"]);
     assert!(code == 2 && text.contains("scenario show ring"), "{text}");
-    desk.file("ring/a.json", KILLS_JSON);
-    assert_eq!(desk.run(&["scenario", "check", "ring"]).0, 0);
+    lab.file("ring/a.json", KILLS_JSON);
+    assert_eq!(lab.run(&["scenario", "check", "ring"]).0, 0);
 }
 
 #[test]
-fn what_cannot_be_done_here_is_skipped_and_the_rest_is_done() {
-    let desk = Desk::new();
-    std::fs::create_dir(desk.dir().join("all")).unwrap();
-    desk.file("all/kills.toml", KILLS);
-    desk.file(
+fn unsupported_scenarios_are_skipped_and_others_run() {
+    let lab = ScenarioFixture::new();
+    std::fs::create_dir(lab.dir().join("all")).unwrap();
+    lab.file("all/kills.toml", KILLS);
+    lab.file(
         "all/cut.toml",
         "name = \"cut\"\nstep = [{ do = \"isolate leader\" }]\n",
     );
-    let words =
+    let args =
         "run all --net loopback --seed 1 --junit j.xml --for-at-most 10m --inconclusive-as pass";
-    let words: Vec<&str> = words.split(' ').collect();
-    let (code, text) = desk.run(&words);
+    let args: Vec<&str> = args.split(' ').collect();
+    let (code, text) = lab.run(&args);
     assert_eq!(code, 0, "{text}");
     assert!(
         text.contains("SKIP cut/000001  step \"s1\" (isolate leader) needs network namespaces"),
         "{text}"
     );
     assert!(text.ends_with("1 passed, 0 failed, 1 skipped\n"), "{text}");
-    let junit = std::fs::read_to_string(desk.dir().join("j.xml")).unwrap();
+    let junit = std::fs::read_to_string(lab.dir().join("j.xml")).unwrap();
     let count = |tag: &str| junit.matches(tag).count();
     assert_eq!((count("<testcase "), count("<skipped ")), (2, 1), "{junit}");
-    let (code, text) = desk.run(&["run", "all/kills.toml", "--for-at-most", "1ms"]);
+    let (code, text) = lab.run(&["run", "all/kills.toml", "--for-at-most", "1ms"]);
     let last = "0 passed, 0 failed, 0 skipped, 1 not started (time budget)\n";
     assert!(code == 4 && text.ends_with(last), "exit {code}\n{text}");
 }
 
 #[test]
-fn a_server_that_cannot_serve_is_the_environment_and_never_a_bug() {
-    let desk = Desk::new();
-    let file = desk.file("kills.toml", KILLS);
+fn unusable_server_binary_is_an_environment_error() {
+    let lab = ScenarioFixture::new();
+    let file = lab.file("kills.toml", KILLS);
     let none = ["run", file.to_str().unwrap(), "--server", "/no/such/zkd"];
-    assert_eq!(desk.run(&none).0, 5);
+    assert_eq!(lab.run(&none).0, 5);
     // This server starts and exits immediately.
-    let (code, text) = desk.run(&[
+    let (code, text) = lab.run(&[
         "run",
         file.to_str().unwrap(),
         "--server",
@@ -372,13 +378,13 @@ fn a_server_that_cannot_serve_is_the_environment_and_never_a_bug() {
         "loopback",
     ]);
     assert!(code == 5 || code == 6, "exit {code}\n{text}");
-    assert!(desk.labs().is_empty());
+    assert!(lab.labs().is_empty());
 }
 
 #[test]
-fn servers_of_a_run_end_when_they_are_asked_to() {
-    let desk = Desk::new();
-    desk.file(
+fn restart_step_stops_the_server_successfully() {
+    let lab = ScenarioFixture::new();
+    lab.file(
         "again.toml",
         r#"
 name = "again"
@@ -387,7 +393,7 @@ load = { clients = 1, rate = 50 }
 step = [ { at = "100ms", do = "restart n1" } ]
 "#,
     );
-    let words = [
+    let args = [
         "run",
         "again.toml",
         "--net",
@@ -397,7 +403,7 @@ step = [ { at = "100ms", do = "restart n1" } ]
         "--runs",
         "out",
     ];
-    let (_, told) = desk.run(&words);
-    let schedule = std::fs::read_to_string(desk.dir().join("out/last/schedule.ndjson")).unwrap();
-    assert!(schedule.contains("\"ok\":true"), "{schedule}{told}");
+    let (_, output) = lab.run(&args);
+    let schedule = std::fs::read_to_string(lab.dir().join("out/last/schedule.ndjson")).unwrap();
+    assert!(schedule.contains("\"ok\":true"), "{schedule}{output}");
 }

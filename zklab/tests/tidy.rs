@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The layers, lowest first, each with its modules in dependency order.
-const FLOORS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 8] = [
     &["clock", "limits", "id", "event", "failure"],
     &["history"],
     &["calls", "net", "wall", "disk", "node", "probe"],
@@ -16,10 +16,10 @@ const FLOORS: [&[&str]; 8] = [
     &["cli", "command"],
 ];
 
-fn height(module: &str) -> Option<(usize, usize)> {
-    FLOORS.iter().enumerate().find_map(|(floor, modules)| {
-        let place = modules.iter().position(|known| *known == module)?;
-        Some((floor, place))
+fn layer_of(module: &str) -> Option<(usize, usize)> {
+    LAYERS.iter().enumerate().find_map(|(layer, modules)| {
+        let position = modules.iter().position(|known| *known == module)?;
+        Some((layer, position))
     })
 }
 
@@ -38,8 +38,8 @@ fn sources(dir: &Path, into: &mut Vec<PathBuf>) {
 /// line numbers.
 fn imports(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
-    for (at, mark) in text.match_indices("crate::") {
-        let rest = &text[at + mark.len()..];
+    for (at, prefix) in text.match_indices("crate::") {
+        let rest = &text[at + prefix.len()..];
         let mut line = text[..at].matches('\n').count() + 1;
         let mut add = |line: usize, path: &str| {
             let ends = |c: char| !c.is_alphanumeric() && c != '_';
@@ -72,7 +72,7 @@ fn imports(text: &str) -> Vec<(usize, String)> {
 }
 
 #[test]
-fn grouped_imports_are_read_as_well() {
+fn import_parser_handles_groups() {
     let text = "use crate::id::NodeId;\nuse crate::{clock, net::{wire, fault},\n    report::{\n        self, cli,\n    },\n    \
                 event,\n};\nfn f(x: crate::probe::P) -> crate::node::N {}\n";
     let found = imports(text);
@@ -95,11 +95,11 @@ fn grouped_imports_are_read_as_well() {
 }
 
 #[test]
-fn modules_know_only_the_floors_below_them() {
+fn modules_import_only_from_lower_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
     sources(&root, &mut files);
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for file in files {
         let inside = file.strip_prefix(&root).unwrap();
         let first = inside.components().next().unwrap().as_os_str();
@@ -107,14 +107,18 @@ fn modules_know_only_the_floors_below_them() {
         if module == "lib" || module == "main" {
             continue;
         }
-        let own = height(&module).unwrap_or_else(|| panic!("module {module} is in no layer: add it to LAYERS in zklab/tests/tidy.rs"));
-        for (number, known) in imports(&fs::read_to_string(&file).unwrap()) {
-            if known != module && height(&known).is_some_and(|other| other > own) {
-                let place = format!("{}:{number}", inside.display());
-                broken.push(format!("{place}: {module} must not import {known}, which comes later in the layer \
-                     order"));
+        let own = layer_of(&module).unwrap_or_else(|| {
+            panic!("module {module} is in no layer: add it to LAYERS in zklab/tests/tidy.rs")
+        });
+        for (number, import) in imports(&fs::read_to_string(&file).unwrap()) {
+            if import != module && layer_of(&import).is_some_and(|other| other > own) {
+                let location = format!("{}:{number}", inside.display());
+                violations.push(format!(
+                    "{location}: {module} must not import {import}, which comes later in the layer \
+                     order"
+                ));
             }
         }
     }
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }

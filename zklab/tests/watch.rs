@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Maximum time to wait for expected output or a state change.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn zklab(runtime: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_zklab"));
@@ -20,7 +20,7 @@ fn zklab(runtime: &Path) -> Command {
 }
 
 /// Returns the number of voters that are serving.
-fn serving(runtime: &Path) -> u64 {
+fn serving_voters(runtime: &Path) -> u64 {
     let output = zklab(runtime).args(["status", "--json"]).output().unwrap();
     let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     status["have"].as_u64().unwrap()
@@ -28,8 +28,8 @@ fn serving(runtime: &Path) -> u64 {
 
 /// Appends terminal output to `seen` until it contains `wanted`.
 #[track_caller]
-fn until(output: &Receiver<Vec<u8>>, seen: &mut String, wanted: &str) {
-    let deadline = Instant::now() + PATIENCE;
+fn read_until(output: &Receiver<Vec<u8>>, seen: &mut String, wanted: &str) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !seen.contains(wanted) {
         match output.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             Ok(bytes) => seen.push_str(&String::from_utf8_lossy(&bytes)),
@@ -39,7 +39,7 @@ fn until(output: &Receiver<Vec<u8>>, seen: &mut String, wanted: &str) {
 }
 
 #[test]
-fn it_shows_the_lab_obeys_keys_and_gives_the_terminal_back() {
+fn watch_shows_lab_handles_keys_and_restores_terminal() {
     let dir = tempfile::tempdir().unwrap();
     let up = zklab(dir.path())
         .args(["up", "-n", "3", "--net", "loopback"])
@@ -72,24 +72,24 @@ fn it_shows_the_lab_obeys_keys_and_gives_the_terminal_back() {
         }
     });
     let mut seen = String::new();
-    until(&output, &mut seen, "3/3");
+    read_until(&output, &mut seen, "3/3");
     keys.write_all(b"k").unwrap();
     // Only changed cells are redrawn, so the test checks the key's effect through the lab's status.
-    let deadline = Instant::now() + PATIENCE;
-    while serving(dir.path()) != 2 {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while serving_voters(dir.path()) != 2 {
         assert!(Instant::now() < deadline, "the leader was never killed");
     }
     // Ctrl-C, which a terminal in raw mode delivers as a key.
     keys.write_all(&[3]).unwrap();
     // This sequence leaves the alternate screen.
-    until(&output, &mut seen, "\u{1b}[?1049l");
+    read_until(&output, &mut seen, "\u{1b}[?1049l");
     assert!(terminal.wait().unwrap().success());
     let down = zklab(dir.path()).arg("down").output().unwrap();
     assert!(down.status.success(), "{down:?}");
 }
 
 #[test]
-fn without_a_terminal_it_says_what_to_use_instead() {
+fn watch_without_terminal_suggests_alternatives() {
     let dir = tempfile::tempdir().unwrap();
     let output = zklab(dir.path())
         .arg("watch")

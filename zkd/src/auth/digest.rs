@@ -47,7 +47,7 @@ fn digest(text: &[u8], algorithm: DigestAlgorithm) -> Vec<u8> {
 
 /// Returns true if `id` has the form `user:hash`. Like Java's `split`, this ignores trailing empty
 /// parts: `:h` and `u:h:` are valid, `u:` and `a:b:c` are not.
-pub(super) fn is_id(id: &str) -> bool {
+pub(super) fn is_valid_id(id: &str) -> bool {
     let trimmed = id.trim_end_matches(':');
     !trimmed.is_empty() && trimmed.matches(':').count() == 1
 }
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digest_of_the_manual() {
+    fn matches_known_superuser_digest() {
         assert_eq!(
             digest_id("super:test"),
             "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn each_algorithm_has_its_own_digest() {
-        for (algorithm, begins) in [
+        for (algorithm, prefix) in [
             (DigestAlgorithm::Md5, "yzhcGieXAe2N"),
             (DigestAlgorithm::Sha224, "opwh3FU/0WUp"),
             (DigestAlgorithm::Sha256, "wjySwxg860UA"),
@@ -83,7 +83,7 @@ mod tests {
         ] {
             let id = id("super:test", algorithm);
             assert!(
-                id.starts_with(&format!("super:{begins}")),
+                id.starts_with(&format!("super:{prefix}")),
                 "{algorithm:?}: {id}"
             );
         }

@@ -77,14 +77,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn java_spelling() {
-        for (address, spelled) in [
+    fn formats_addresses_like_java() {
+        for (address, expected) in [
             ("127.0.0.1", "127.0.0.1"),
             ("::1", "0:0:0:0:0:0:0:1"),
             ("::ffff:10.0.0.1", "10.0.0.1"),
             ("fe80::1:2", "fe80:0:0:0:0:0:1:2"),
         ] {
-            assert_eq!(canonical_address(address.parse().unwrap()), spelled);
+            assert_eq!(canonical_address(address.parse().unwrap()), expected);
         }
     }
 

@@ -20,17 +20,20 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 
-use crate::config::{Config, DigestAlgorithm, Role, Scheme, Schemes};
+use crate::config::{Config, DigestAlgorithm, JaasRole, Scheme, Schemes};
 use crate::error::ErrorCode;
 use crate::planted::{self, Planted};
 use crate::record::data::{Acl, Id, perms};
 
+use self::sasl::{Mechanism, SaslConfig};
 pub use digest::digest_id;
 pub use ip::canonical_address;
 pub use password::session_password;
-use sasl::{Mechanism, SaslConfig};
 pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
+
+#[doc(hidden)]
+pub use crate::compat::in_auth::*;
 
 /// Immutable set of a connection's identities. Each request keeps the set that was current when it
 /// was parsed.
@@ -66,10 +69,10 @@ impl From<&Config> for AuthConfig {
         let section = &auth.sasl_section;
         let mechanism = if !auth.jaas.sections.contains_key(section) {
             Mechanism::None
-        } else if let Some(why) = auth.obstacle(section, Role::Accepts) {
+        } else if let Some(why) = auth.section_problem(section, JaasRole::Accepts) {
             Mechanism::Unusable(why)
         } else if auth.jaas.kerberos(section).is_some() {
-            Mechanism::Kerberos(sasl::kerberos::Naming {
+            Mechanism::Kerberos(sasl::kerberos::PrincipalMapping {
                 drops_host: auth.kerberos.drops_host,
                 drops_realm: auth.kerberos.drops_realm,
             })
@@ -93,7 +96,7 @@ impl From<&Config> for AuthConfig {
                 failures_allowed: auth.sasl_failures_allowed,
                 any_user: auth.any_sasl_user.clone(),
             },
-            audit: auth.auditor(),
+            audit: auth.audit_user(),
         }
     }
 }
@@ -122,7 +125,7 @@ impl AuthConfig {
     /// missing ACL as the open ACL. In zkd, an empty ACL stands for one that a fuzzy snapshot did
     /// not contain.
     fn grants(&self, acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
-        let many = acl.len() > FEW && ids.len() > FEW;
+        let many = acl.len() > LINEAR_SEARCH_MAX && ids.len() > LINEAR_SEARCH_MAX;
         let set = many.then(|| ids.iter().collect::<HashSet<_>>());
         let has = |id: &Id| match &set {
             None => ids.contains(id),
@@ -168,17 +171,19 @@ impl AuthConfig {
         &self,
         scheme: Option<&str>,
         data: Option<&[u8]>,
-    ) -> Result<Vec<Id>, Refusal> {
+    ) -> Result<Vec<Id>, CredentialsError> {
         let Some(known) = scheme
-            .and_then(Scheme::of)
+            .and_then(Scheme::from_name)
             .filter(|known| self.schemes.has(*known))
         else {
-            return Err(Refusal::Scheme(scheme.unwrap_or_default().to_owned()));
+            return Err(CredentialsError::Scheme(
+                scheme.unwrap_or_default().to_owned(),
+            ));
         };
         match known {
             Scheme::Ip => Ok(Vec::new()),
             Scheme::Digest => {
-                let text = String::from_utf8_lossy(data.ok_or(Refusal::Credentials)?);
+                let text = String::from_utf8_lossy(data.ok_or(CredentialsError::Credentials)?);
                 let id = digest::id(&text, self.digest_algorithm);
                 let mut ids = Vec::with_capacity(2);
                 if self.super_digest.as_deref() == Some(id.as_str()) {
@@ -191,12 +196,12 @@ impl AuthConfig {
                 let name = String::from_utf8_lossy(data.unwrap_or_default());
                 match &self.ensemble_names {
                     Some(names) if !name.is_empty() && !names.iter().any(|ours| *ours == name) => {
-                        Err(Refusal::Ensemble(name.into_owned()))
+                        Err(CredentialsError::Ensemble(name.into_owned()))
                     }
                     _ => Ok(Vec::new()),
                 }
             }
-            Scheme::Sasl | Scheme::X509 => Err(Refusal::Credentials),
+            Scheme::Sasl | Scheme::X509 => Err(CredentialsError::Credentials),
         }
     }
 
@@ -217,12 +222,12 @@ impl AuthConfig {
         ids: &[Id],
         len_max: usize,
     ) -> Result<Vec<Acl>, ErrorCode> {
-        let mut fixed = Stored {
+        let mut fixed = AclBuilder {
             acl: Vec::new(),
-            room: len_max,
+            bytes_left: len_max,
         };
         let entries = acl.unwrap_or_default();
-        let mut seen = (entries.len() > FEW).then(HashSet::new);
+        let mut seen = (entries.len() > LINEAR_SEARCH_MAX).then(HashSet::new);
         for (at, entry) in entries.iter().enumerate() {
             let is_new = match &mut seen {
                 None => !entries[..at].contains(entry),
@@ -236,7 +241,7 @@ impl AuthConfig {
                 (Some("world"), None) => return Err(ErrorCode::MarshallingError),
                 (Some("auth"), _) => {
                     let before = fixed.acl.len();
-                    for id in ids.iter().filter(|id| self.proves_something(id)) {
+                    for id in ids.iter().filter(|id| self.is_authenticated(id)) {
                         fixed.add(entry.perms, id)?;
                     }
                     if fixed.acl.len() == before {
@@ -257,18 +262,18 @@ impl AuthConfig {
 
     /// Returns true if `scheme:id` is valid in an ACL.
     fn is_valid(&self, scheme: &str, id: &str) -> bool {
-        let known = Scheme::of(scheme).filter(|scheme| self.schemes.has(*scheme));
+        let known = Scheme::from_name(scheme).filter(|scheme| self.schemes.has(*scheme));
         match known {
             Some(Scheme::Ip) => ip::is_valid_expression(id),
-            Some(Scheme::Digest) => digest::is_id(id),
-            Some(Scheme::Sasl) => sasl::is_name(id),
-            Some(Scheme::X509) => x509::is_subject(id),
+            Some(Scheme::Digest) => digest::is_valid_id(id),
+            Some(Scheme::Sasl) => sasl::is_valid_name(id),
+            Some(Scheme::X509) => x509::is_valid_subject(id),
             Some(Scheme::Ensemble) | None => false,
         }
     }
 
-    fn proves_something(&self, id: &Id) -> bool {
-        let scheme = id.scheme.as_deref().and_then(Scheme::of);
+    fn is_authenticated(&self, id: &Id) -> bool {
+        let scheme = id.scheme.as_deref().and_then(Scheme::from_name);
         scheme.is_some_and(|scheme| {
             self.schemes.has(scheme)
                 && matches!(scheme, Scheme::Digest | Scheme::Sasl | Scheme::X509)
@@ -294,7 +299,7 @@ pub const IDENTITIES_MAX: usize = 1024;
 
 /// Lists of ACL entries or identities up to this length are searched linearly. Longer ones use a
 /// hash set.
-const FEW: usize = 16;
+const LINEAR_SEARCH_MAX: usize = 16;
 
 /// Error: the connection would exceed [`IDENTITIES_MAX`]. The server responds with `AuthFailed`
 /// (-115) and closes it.
@@ -317,7 +322,7 @@ pub struct AuthFailed;
 
 /// Reason why the credentials of an `auth` packet were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum CredentialsError {
     /// The named scheme is unknown or not enabled.
     Scheme(String),
     /// The credentials are invalid for the scheme, or the scheme cannot be used in an `auth`
@@ -328,7 +333,7 @@ pub enum Refusal {
     Ensemble(String),
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for CredentialsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Scheme(name) => write!(
@@ -404,18 +409,18 @@ pub fn fixup_acl(acl: Option<&[Acl]>, ids: &[Id], len_max: usize) -> Result<Vec<
 }
 
 /// Size-limited builder for the result of [`AuthConfig::fixup_acl`].
-struct Stored {
+struct AclBuilder {
     acl: Vec<Acl>,
     /// Serialized bytes left before the size limit.
-    room: usize,
+    bytes_left: usize,
 }
 
-impl Stored {
+impl AclBuilder {
     fn add(&mut self, perms: i32, id: &Id) -> Result<(), ErrorCode> {
         let length = |text: &Option<String>| 4 + text.as_ref().map_or(0, String::len);
         let length = 4 + length(&id.scheme) + length(&id.id);
-        let room = self.room.checked_sub(length);
-        self.room = room.ok_or(ErrorCode::MarshallingError)?;
+        let bytes_left = self.bytes_left.checked_sub(length);
+        self.bytes_left = bytes_left.ok_or(ErrorCode::MarshallingError)?;
         let id = id.clone();
         self.acl.push(Acl { perms, id });
         Ok(())
@@ -457,11 +462,11 @@ pub fn visible_acl(config: &AuthConfig, acl: &[Acl], ids: &[Id]) -> Option<Vec<A
 /// full id.
 #[must_use]
 pub fn user_name(id: &Id) -> &str {
-    let whole = id.id.as_deref().unwrap_or_default();
+    let full_id = id.id.as_deref().unwrap_or_default();
     if id.scheme.as_deref() == Some("digest") {
-        whole.split(':').next().unwrap_or_default()
+        full_id.split(':').next().unwrap_or_default()
     } else {
-        whole
+        full_id
     }
 }
 
@@ -481,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn the_subject_of_a_certificate_is_an_identity() {
+    fn certificate_subject_is_an_identity() {
         let ids = certificate_ids("CN=a,O=b", None);
         let stored = fixup_acl(Some(&[acl(perms::READ, "auth", "")]), &ids, 100).unwrap();
         assert_eq!(stored, [acl(perms::READ, "x509", "CN=a,O=b")]);
@@ -534,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_are_ored() {
+    fn any_requested_permission_bit_suffices() {
         let only_read = [acl(perms::READ, "world", "anyone")];
         assert!(check_acl(&only_read, perms::READ | perms::ADMIN, &local()));
         assert!(!check_acl(&only_read, perms::WRITE, &local()));
@@ -542,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn fixup_refuses_what_cannot_be_used() {
+    fn fixup_rejects_invalid_acls() {
         let ids = local();
         let bad = |entry: Acl| fixup_acl(Some(&[entry]), &ids, 1000);
         assert_eq!(fixup_acl(None, &ids, 1000), Err(ErrorCode::InvalidAcl));
@@ -607,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn getacl_hides_hashes_from_those_without_admin() {
+    fn get_acl_redacts_hashes_without_admin() {
         let config = AuthConfig::default();
         let list = [
             acl(perms::READ, "world", "anyone"),
@@ -626,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn schemes_that_are_not_there_let_nobody_in() {
+    fn disabled_scheme_grants_nothing() {
         let bob = with_ids(&local(), vec![Id::new("sasl", "bob")]);
         let entry = [acl(31, "sasl", "bob")];
         let without = AuthConfig::default();
@@ -653,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn another_ensemble_is_meant() {
+    fn rejects_wrong_ensemble_name() {
         let config = AuthConfig {
             schemes: Schemes::default().with(Scheme::Ensemble),
             ensemble_names: Some(vec!["a".to_owned(), "b".to_owned()]),

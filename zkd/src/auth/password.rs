@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_apache_answered() {
+    fn matches_password_from_apache() {
         assert_eq!(
             session_password(SessionId(0x0100_0011_9138_0000)),
             [

@@ -6,7 +6,7 @@ use crate::record::data::Id;
 
 /// Attribute keywords that Java accepts in a subject name, ignoring case. Other attributes must be
 /// given as an OID.
-const WORDS: [&str; 21] = [
+const ATTRIBUTE_KEYWORDS: [&str; 21] = [
     "CN",
     "C",
     "L",
@@ -47,7 +47,7 @@ pub(crate) fn is_proven_by_certificate(scheme: Option<&str>, ids: &[Id]) -> bool
 
 /// Returns true if `text` is a valid `x509` id for an ACL: comma-separated `attribute=value` pairs,
 /// as Java's `X500Principal` accepts them.
-pub(super) fn is_subject(text: &str) -> bool {
+pub(super) fn is_valid_subject(text: &str) -> bool {
     let (mut quoted, mut escaped) = (false, false);
     let parts = text.split(|c| {
         let ends = matches!(c, ',' | ';' | '+') && !quoted && !escaped;
@@ -60,7 +60,10 @@ pub(super) fn is_subject(text: &str) -> bool {
             let kind = kind.trim();
             let is_number =
                 kind.contains('.') && kind.chars().all(|c| c.is_ascii_digit() || c == '.');
-            is_number || WORDS.iter().any(|word| word.eq_ignore_ascii_case(kind))
+            is_number
+                || ATTRIBUTE_KEYWORDS
+                    .iter()
+                    .any(|word| word.eq_ignore_ascii_case(kind))
         })
     };
     let parts: Vec<&str> = parts.collect();
@@ -72,17 +75,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_and_what_is_none() {
+    fn validates_subject_syntax() {
         for text in [
             "CN=client 1,O=Example\\, Inc.,C=DE",
             "cn=a, 1.2.840.113549.1.9.1=#0c03",
             "CN=\"a,b\",OU=x+UID=y",
             "",
         ] {
-            assert!(is_subject(text), "{text}");
+            assert!(is_valid_subject(text), "{text}");
         }
         for text in ["client", "CN=a,b", "COLOUR=red", "CN=\"a", "CN=a,,O=b"] {
-            assert!(!is_subject(text), "{text}");
+            assert!(!is_valid_subject(text), "{text}");
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::path;
 
 /// Port used for a host that is listed without one.
-const PORT: u16 = 2181;
+const DEFAULT_PORT: u16 = 2181;
 
 /// A parsed connect string: the servers of an ensemble and an optional chroot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl ConnectString {
         if !chroot.is_empty() && !path::is_valid(chroot) {
             return Err(format!("invalid chroot path {chroot}"));
         }
-        let hosts: Result<Vec<_>, _> = hosts.split(',').map(|one| host(one.trim())).collect();
+        let hosts: Result<Vec<_>, _> = hosts.split(',').map(|one| parse_host(one.trim())).collect();
         Ok(Self {
             hosts: hosts?,
             chroot: chroot.trim_end_matches('/').to_owned(),
@@ -32,10 +32,11 @@ impl ConnectString {
     }
 }
 
-fn host(text: &str) -> Result<(String, u16), String> {
-    let wrong = || format!("invalid server address {text:?}: expected HOST:PORT, HOST or [IPv6]:PORT");
+fn parse_host(text: &str) -> Result<(String, u16), String> {
+    let invalid =
+        || format!("invalid server address {text:?}: expected HOST:PORT, HOST or [IPv6]:PORT");
     let (host, port) = match text.strip_prefix('[') {
-        Some(rest) => rest.split_once(']').ok_or_else(wrong)?,
+        Some(rest) => rest.split_once(']').ok_or_else(invalid)?,
         None => text.find(':').map_or((text, ""), |at| text.split_at(at)),
     };
     let port = match port.strip_prefix(':') {
@@ -43,12 +44,12 @@ fn host(text: &str) -> Result<(String, u16), String> {
             .parse()
             .ok()
             .filter(|port| *port != 0)
-            .ok_or_else(wrong)?,
-        None if port.is_empty() => PORT,
-        None => return Err(wrong()),
+            .ok_or_else(invalid)?,
+        None if port.is_empty() => DEFAULT_PORT,
+        None => return Err(invalid()),
     };
     if host.is_empty() || host.contains(char::is_whitespace) {
-        return Err(wrong());
+        return Err(invalid());
     }
     Ok((host.to_owned(), port))
 }

@@ -33,11 +33,11 @@ pub fn request(xid: Xid, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<
 
 /// Decoder that splits the bytes received from a server into frames.
 #[derive(Debug, Default)]
-pub struct Frames {
+pub struct FrameDecoder {
     bytes: BytesMut,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_in_any_pieces() {
+    fn reassembles_frames_from_any_chunk_size() {
         let bytes = [
             frame(|out| out.int(7)),
             frame(|_| ()),
@@ -83,7 +83,7 @@ mod tests {
         ]
         .concat();
         for piece in 1..bytes.len() {
-            let (mut frames, mut found) = (Frames::default(), Vec::new());
+            let (mut frames, mut found) = (FrameDecoder::default(), Vec::new());
             for part in bytes.chunks(piece) {
                 frames.push(part);
                 while let Some(frame) = frames.take().unwrap() {
@@ -95,9 +95,9 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_no_server_sends() {
+    fn rejects_invalid_frame_lengths() {
         for length in [-1, i32::MAX] {
-            let mut frames = Frames::default();
+            let mut frames = FrameDecoder::default();
             frames.push(&length.to_be_bytes());
             assert!(frames.take().is_err(), "{length}");
         }

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use crate::auth::sasl::digest_md5;
-use crate::auth::sasl::{CLIENTS, NonceKey};
+use crate::auth::sasl::{CLIENT_REALM, NonceKey};
 use crate::config::Secret;
 use crate::error::ErrorCode;
 use crate::ids::ConnId;
@@ -32,18 +32,18 @@ impl fmt::Debug for Login {
 
 /// Progress of SASL authentication.
 #[derive(Debug)]
-pub(super) enum Stage {
+pub(super) enum LoginStage {
     /// The client has requested a challenge.
-    Begun,
+    AwaitingChallenge,
     /// The client has responded to the challenge and expects this `rspauth` token from the server.
-    Answered(Vec<u8>),
+    AwaitingProof(Vec<u8>),
 }
 
 /// Action to take after a token from the server.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum LoginStep {
     /// Send this token.
-    Say(Vec<u8>),
+    Send(Vec<u8>),
     /// Client and server have authenticated each other.
     Done,
 }
@@ -56,11 +56,11 @@ impl Login {
     /// Returns a message for the user that explains why authentication failed.
     pub(super) fn step(
         &self,
-        stage: &mut Stage,
+        stage: &mut LoginStage,
         err: i32,
         token: Option<&[u8]>,
-        round: u64,
-    ) -> Result<Next, String> {
+        connection_count: u64,
+    ) -> Result<LoginStep, String> {
         let user = &self.user;
         if err != 0 {
             let name = ErrorCode::from_code(err).map_or_else(|| err.to_string(), |c| c.to_string());
@@ -76,18 +76,21 @@ impl Login {
             ));
         };
         match stage {
-            Stage::Begun => {
-                let cnonce = self.nonces.nonce(ConnId(round));
-                let answer = digest_md5::answer(token, CLIENTS, user, &self.password, &cnonce);
+            LoginStage::AwaitingChallenge => {
+                let cnonce = self.nonces.nonce(ConnId(connection_count));
+                let answer =
+                    digest_md5::respond(token, CLIENT_REALM, user, &self.password, &cnonce);
                 let (answer, proof) = answer.map_err(|error| {
-                    format!("cannot authenticate as {user:?}: the server's challenge is not \
-                         DIGEST-MD5, the only supported mechanism: {error}")
+                    format!(
+                        "cannot authenticate as {user:?}: the server's challenge is not \
+                         DIGEST-MD5, the only supported mechanism: {error}"
+                    )
                 })?;
-                *stage = Stage::Answered(proof);
-                Ok(Next::Say(answer))
+                *stage = LoginStage::AwaitingProof(proof);
+                Ok(LoginStep::Send(answer))
             }
-            Stage::Answered(proof) if *proof == token => Ok(Next::Done),
-            Stage::Answered(_) => Err(format!(
+            LoginStage::AwaitingProof(proof) if *proof == token => Ok(LoginStep::Done),
+            LoginStage::AwaitingProof(_) => Err(format!(
                 "the server failed to prove that it knows the password of {user:?}; it may be an \
                  impostor"
             )),

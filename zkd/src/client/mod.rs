@@ -13,7 +13,7 @@
 mod address;
 mod frame;
 mod login;
-mod ticket;
+mod session;
 mod watches;
 
 use std::collections::VecDeque;
@@ -21,10 +21,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 pub use self::address::ConnectString;
-pub use self::frame::{FRAME_MAX, Frames, frame, request};
+pub use self::frame::{FRAME_MAX, FrameDecoder, frame, request};
 pub use self::login::Login;
-use self::login::{Next, Stage};
-pub use self::ticket::Ticket;
+use self::login::{LoginStage, LoginStep};
+pub use self::session::SessionState;
 use self::watches::Watches;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
@@ -35,9 +35,12 @@ use crate::record::proto::{
 };
 use crate::watch::{WatchMode, WatcherType};
 
+#[doc(hidden)]
+pub use crate::compat::in_client::*;
+
 /// A server's response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// The xid of the request.
     pub xid: Xid,
     /// The server's last zxid for a read, or the zxid of the transaction for a write.
@@ -48,7 +51,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl Response {
     /// Decodes the response body as a `T`.
     ///
     /// # Errors
@@ -60,7 +63,7 @@ impl Answer {
 
 /// An output of the [`Client`] state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Arrival {
+pub enum ClientEvent {
     /// A session was created or resumed, and requests can be sent.
     Attached {
         /// True if the session was just created, false if it was resumed.
@@ -74,7 +77,7 @@ pub enum Arrival {
     /// SASL authentication failed for the given reason. The caller must close the connection.
     NoLogin(String),
     /// A response has arrived.
-    Answer(Answer),
+    Answer(Response),
     /// A watch has fired. The zxid is that of the triggering transaction, or -1 if the server does
     /// not send it.
     Event(Zxid, WatcherEvent),
@@ -84,16 +87,16 @@ pub enum Arrival {
 
 /// Progress of the current connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Apart,
-    Greeting,
+enum ConnectionPhase {
+    Disconnected,
+    Handshaking,
     /// The session is established and SASL authentication is in progress.
-    LoggingIn,
+    Authenticating,
     Attached,
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingRequest {
     xid: Xid,
     op: OpCode,
     /// The watch that the request sets.
@@ -103,24 +106,24 @@ struct Pending {
 /// Client state machine for one session and its successive connections.
 #[derive(Debug)]
 pub struct Client {
-    ticket: Ticket,
-    wanted_timeout_ms: i32,
+    session: SessionState,
+    requested_timeout_ms: i32,
     /// The session timeout negotiated with the server.
     timeout_ms: i32,
     may_be_read_only: bool,
-    phase: Phase,
-    frames: Frames,
+    phase: ConnectionPhase,
+    frames: FrameDecoder,
     output: Vec<u8>,
     last_xid: i32,
-    pending: VecDeque<Pending>,
-    arrivals: VecDeque<Arrival>,
+    pending: VecDeque<PendingRequest>,
+    events: VecDeque<ClientEvent>,
     identities: Vec<AuthPacket>,
     login: Option<Login>,
-    stage: Stage,
+    login_stage: LoginStage,
     /// Number of connections so far. Makes each SASL client nonce unique.
-    round: u64,
+    connection_count: u64,
     /// The `Attached` event, deferred until SASL authentication has completed.
-    greeted: Option<Arrival>,
+    deferred_attach: Option<ClientEvent>,
     watches: Watches,
 }
 
@@ -130,34 +133,34 @@ impl Client {
     #[must_use]
     pub fn new(timeout_ms: i32, may_be_read_only: bool) -> Self {
         Self {
-            ticket: Ticket::default(),
-            wanted_timeout_ms: timeout_ms,
+            session: SessionState::default(),
+            requested_timeout_ms: timeout_ms,
             timeout_ms,
             may_be_read_only,
-            phase: Phase::Apart,
-            frames: Frames::default(),
+            phase: ConnectionPhase::Disconnected,
+            frames: FrameDecoder::default(),
             output: Vec::new(),
             last_xid: 0,
             pending: VecDeque::new(),
-            arrivals: VecDeque::new(),
+            events: VecDeque::new(),
             identities: Vec::new(),
             login: None,
-            stage: Stage::Begun,
-            round: 0,
-            greeted: None,
+            login_stage: LoginStage::AwaitingChallenge,
+            connection_count: 0,
+            deferred_attach: None,
             watches: Watches::default(),
         }
     }
 
     /// Makes every later connection authenticate with SASL before it sends any other request.
-    pub fn log_in_as(&mut self, login: Login) {
+    pub fn set_sasl_login(&mut self, login: Login) {
         self.login = Some(login);
     }
 
     /// Returns the session id, password and last zxid seen.
     #[must_use]
-    pub fn ticket(&self) -> &Ticket {
-        &self.ticket
+    pub fn session(&self) -> &SessionState {
+        &self.session
     }
 
     /// Returns the negotiated session timeout, or the requested one before the first handshake.
@@ -169,29 +172,29 @@ impl Client {
     /// Returns true if the session is established and requests can be sent.
     #[must_use]
     pub fn is_attached(&self) -> bool {
-        self.phase == Phase::Attached
+        self.phase == ConnectionPhase::Attached
     }
 
     /// Notifies the client that a connection has opened. Queues the connect request.
     pub fn connected(&mut self) {
-        self.phase = Phase::Greeting;
-        self.round += 1;
+        self.phase = ConnectionPhase::Handshaking;
+        self.connection_count += 1;
         self.frames.clear();
         let hello = ConnectRequest {
             read_only: Some(self.may_be_read_only),
-            ..self.ticket.request(self.wanted_timeout_ms)
+            ..self.session.request(self.requested_timeout_ms)
         };
         self.output = frame(|out| hello.encode(out));
     }
 
     /// Notifies the client that the connection has closed. Reports the requests in flight as lost.
     pub fn closed(&mut self) {
-        self.phase = Phase::Apart;
+        self.phase = ConnectionPhase::Disconnected;
         self.output.clear();
-        let is_told = |lost: &Pending| lost.xid.0 > 0 && lost.op != OpCode::Sasl;
-        let lost = self.pending.drain(..).filter(is_told);
-        self.arrivals
-            .extend(lost.map(|lost| Arrival::Lost(lost.xid)));
+        let is_user_request = |lost: &PendingRequest| lost.xid.0 > 0 && lost.op != OpCode::Sasl;
+        let lost = self.pending.drain(..).filter(is_user_request);
+        self.events
+            .extend(lost.map(|lost| ClientEvent::Lost(lost.xid)));
     }
 
     /// Takes the bytes that the caller must send to the server.
@@ -200,13 +203,13 @@ impl Client {
     }
 
     /// Returns the next queued event, if any.
-    pub fn next_arrival(&mut self) -> Option<Arrival> {
-        self.arrivals.pop_front()
+    pub fn next_event(&mut self) -> Option<ClientEvent> {
+        self.events.pop_front()
     }
 
     /// Queues a request and returns its xid, which appears in the response or in
     /// [`ClientEvent::Lost`]. `watch` is the watch that the request sets, if any.
-    pub fn ask(
+    pub fn send_request(
         &mut self,
         op: OpCode,
         watch: Option<(WatchMode, String)>,
@@ -214,9 +217,9 @@ impl Client {
     ) -> Xid {
         // Xids below 1 are reserved.
         self.last_xid = self.last_xid.checked_add(1).unwrap_or(1);
-        let number = Xid(self.last_xid);
-        self.send(number, op, watch, body);
-        number
+        let request_xid = Xid(self.last_xid);
+        self.send(request_xid, op, watch, body);
+        request_xid
     }
 
     fn send(
@@ -227,7 +230,7 @@ impl Client {
         body: impl FnOnce(&mut Writer<'_>),
     ) {
         self.output.extend(request(xid, op, body));
-        self.pending.push_back(Pending { xid, op, watch });
+        self.pending.push_back(PendingRequest { xid, op, watch });
     }
 
     /// Adds credentials to this connection and to every later one. The response with xid
@@ -259,8 +262,8 @@ impl Client {
     pub fn on_bytes(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
         self.frames.push(bytes);
         while let Some(frame) = self.frames.take()? {
-            if self.phase == Phase::Greeting {
-                self.on_greeting(&ConnectResponse::decode(&mut Reader::shared(&frame))?);
+            if self.phase == ConnectionPhase::Handshaking {
+                self.on_connect_response(&ConnectResponse::decode(&mut Reader::shared(&frame))?);
             } else {
                 self.on_frame(&frame)?;
             }
@@ -268,31 +271,31 @@ impl Client {
         Ok(())
     }
 
-    fn on_greeting(&mut self, answer: &ConnectResponse) {
-        let before = self.ticket.id;
-        if !self.ticket.accept(answer) {
-            self.ticket = Ticket::default();
+    fn on_connect_response(&mut self, response: &ConnectResponse) {
+        let before = self.session.id;
+        if !self.session.accept(response) {
+            self.session = SessionState::default();
             self.watches = Watches::default();
-            self.arrivals.push_back(Arrival::Expired);
+            self.events.push_back(ClientEvent::Expired);
             return;
         }
-        self.timeout_ms = answer.timeout_ms;
-        self.greeted = Some(Arrival::Attached {
-            is_new: self.ticket.id != before,
-            read_only: answer.read_only == Some(true),
+        self.timeout_ms = response.timeout_ms;
+        self.deferred_attach = Some(ClientEvent::Attached {
+            is_new: self.session.id != before,
+            read_only: response.read_only == Some(true),
         });
         if self.login.is_some() {
-            self.phase = Phase::LoggingIn;
-            self.stage = Stage::Begun;
-            self.say_token(Bytes::new());
+            self.phase = ConnectionPhase::Authenticating;
+            self.login_stage = LoginStage::AwaitingChallenge;
+            self.send_sasl_token(Bytes::new());
         } else {
-            self.attached();
+            self.finish_handshake();
         }
     }
 
-    fn say_token(&mut self, token: Bytes) {
+    fn send_sasl_token(&mut self, token: Bytes) {
         let token = SaslToken { token: Some(token) };
-        self.ask(OpCode::Sasl, None, |out| token.encode(out));
+        self.send_request(OpCode::Sasl, None, |out| token.encode(out));
     }
 
     /// Handles the server's next SASL token.
@@ -304,28 +307,28 @@ impl Client {
         let Some(login) = &self.login else {
             return Ok(());
         };
-        let stage = &mut self.stage;
-        match login.step(stage, header.err, token.as_deref(), self.round) {
-            Ok(Next::Say(token)) => self.say_token(token.into()),
-            Ok(Next::Done) => self.attached(),
-            Err(why) => self.arrivals.push_back(Arrival::NoLogin(why)),
+        let stage = &mut self.login_stage;
+        match login.step(stage, header.err, token.as_deref(), self.connection_count) {
+            Ok(LoginStep::Send(token)) => self.send_sasl_token(token.into()),
+            Ok(LoginStep::Done) => self.finish_handshake(),
+            Err(why) => self.events.push_back(ClientEvent::NoLogin(why)),
         }
         Ok(())
     }
 
     /// Completes the handshake: resends the credentials and watches, then reports the session as
     /// attached.
-    fn attached(&mut self) {
-        self.phase = Phase::Attached;
+    fn finish_handshake(&mut self) {
+        self.phase = ConnectionPhase::Attached;
         for packet in self.identities.clone() {
             self.send(xid::AUTH, OpCode::Auth, None, |out| packet.encode(out));
         }
-        for watches in self.watches.again(self.ticket.last_zxid) {
+        for watches in self.watches.to_requests(self.session.last_zxid) {
             self.send(xid::SET_WATCHES, OpCode::SetWatches2, None, |out| {
                 watches.encode(out);
             });
         }
-        self.arrivals.extend(self.greeted.take());
+        self.events.extend(self.deferred_attach.take());
     }
 
     fn on_frame(&mut self, frame: &Bytes) -> Result<(), DecodeError> {
@@ -333,8 +336,9 @@ impl Client {
         let header = ReplyHeader::decode(&mut reader)?;
         if header.xid == xid::NOTIFICATION {
             let event = WatcherEvent::decode(&mut reader)?;
-            self.watches.fired(&event);
-            self.arrivals.push_back(Arrival::Event(header.zxid, event));
+            self.watches.remove_triggered(&event);
+            self.events
+                .push_back(ClientEvent::Event(header.zxid, event));
             return Ok(());
         }
         // The response to an auth packet may overtake earlier requests. All other responses arrive
@@ -348,9 +352,9 @@ impl Client {
         if pending.op == OpCode::Sasl {
             return self.on_token(&header, &mut reader);
         }
-        let is_own = header.xid.0 > 0;
-        if is_own && header.zxid > Zxid::ZERO {
-            self.ticket.last_zxid = header.zxid;
+        let is_user_request = header.xid.0 > 0;
+        if is_user_request && header.zxid > Zxid::ZERO {
+            self.session.last_zxid = header.zxid;
         }
         if let Some((mode, path)) = pending.watch {
             let is_missing = header.err == ErrorCode::NoNode.code();
@@ -361,12 +365,12 @@ impl Client {
         if header.xid == xid::AUTH && header.err != 0 {
             // Drop the rejected credentials, or resending them would close the next connection too.
             // Auth responses arrive in order, which identifies the entry.
-            let behind = self.pending.iter().filter(|one| one.xid == xid::AUTH);
-            let at = self.identities.len().checked_sub(behind.count() + 1);
+            let later = self.pending.iter().filter(|one| one.xid == xid::AUTH);
+            let at = self.identities.len().checked_sub(later.count() + 1);
             at.map(|at| self.identities.remove(at));
         }
-        if is_own || header.xid == xid::AUTH {
-            self.arrivals.push_back(Arrival::Answer(Answer {
+        if is_user_request || header.xid == xid::AUTH {
+            self.events.push_back(ClientEvent::Answer(Response {
                 xid: header.xid,
                 zxid: header.zxid,
                 err: header.err,

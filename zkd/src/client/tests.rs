@@ -1,13 +1,13 @@
 //! Tests of the client state machine against scripted server responses.
 
 use super::*;
-use crate::auth::sasl::{Exchange, Mechanism, NonceKey, SaslConfig, Step};
+use crate::auth::sasl::{Exchange, Mechanism, NonceKey, SaslConfig, SaslStep};
 use crate::config::Secret;
 use crate::ids::SessionId;
 use crate::record::proto::{PathWatchRequest, RequestHeader, SetWatches2};
 
 /// Returns a framed connect response for session `id`.
-fn greeting(id: i64) -> Vec<u8> {
+fn connect_response(id: i64) -> Vec<u8> {
     let answer = ConnectResponse {
         protocol_version: 0,
         timeout_ms: if id == 0 { 0 } else { 4_000 },
@@ -32,20 +32,20 @@ fn event(kind: i32, path: &str) -> Vec<u8> {
     })
 }
 
-fn arrivals(client: &mut Client) -> Vec<Arrival> {
-    std::iter::from_fn(|| client.next_arrival()).collect()
+fn drain_events(client: &mut Client) -> Vec<ClientEvent> {
+    std::iter::from_fn(|| client.next_event()).collect()
 }
 
-fn watching(client: &mut Client, op: OpCode, mode: WatchMode, path: &str) -> Xid {
+fn send_with_watch(client: &mut Client, op: OpCode, mode: WatchMode, path: &str) -> Xid {
     let (path, watch) = (path.to_owned(), true);
-    client.ask(op, Some((mode, path.clone())), |out| {
+    client.send_request(op, Some((mode, path.clone())), |out| {
         PathWatchRequest { path, watch }.encode(out);
     })
 }
 
 /// Takes the client's queued requests as xid, opcode and body.
-fn said(client: &mut Client) -> Vec<(i32, i32, Bytes)> {
-    let mut frames = Frames::default();
+fn sent_requests(client: &mut Client) -> Vec<(i32, i32, Bytes)> {
+    let mut frames = FrameDecoder::default();
     frames.push(&client.take_output());
     let frames = std::iter::from_fn(|| frames.take().unwrap());
     let requests = frames.map(|frame| {
@@ -57,22 +57,22 @@ fn said(client: &mut Client) -> Vec<(i32, i32, Bytes)> {
 }
 
 #[test]
-fn the_next_server_is_told_who_watches_what() {
+fn reconnect_resends_identities_and_watches() {
     let mut client = Client::new(10_000, false);
     client.connected();
     client.take_output();
-    client.on_bytes(&greeting(5)).unwrap();
+    client.on_bytes(&connect_response(5)).unwrap();
     let (is_new, read_only) = (true, false);
     assert_eq!(
-        arrivals(&mut client),
-        [Arrival::Attached { is_new, read_only }]
+        drain_events(&mut client),
+        [ClientEvent::Attached { is_new, read_only }]
     );
     client.add_identity("digest", Bytes::from_static(b"joe:secret"));
-    let there = watching(&mut client, OpCode::GetData, WatchMode::Data, "/there");
-    let fired = watching(&mut client, OpCode::GetData, WatchMode::Data, "/fired");
-    let missing = watching(&mut client, OpCode::Exists, WatchMode::Data, "/missing");
-    let refused = watching(&mut client, OpCode::GetData, WatchMode::Data, "/refused");
-    let stays = watching(
+    let there = send_with_watch(&mut client, OpCode::GetData, WatchMode::Data, "/there");
+    let fired = send_with_watch(&mut client, OpCode::GetData, WatchMode::Data, "/fired");
+    let missing = send_with_watch(&mut client, OpCode::Exists, WatchMode::Data, "/missing");
+    let refused = send_with_watch(&mut client, OpCode::GetData, WatchMode::Data, "/refused");
+    let persistent = send_with_watch(
         &mut client,
         OpCode::AddWatch,
         WatchMode::Persistent,
@@ -85,43 +85,43 @@ fn the_next_server_is_told_who_watches_what() {
         reply(fired, 7, 0),
         reply(missing, 7, no_node),
         reply(refused, 7, no_node),
-        reply(stays, 8, 0),
+        reply(persistent, 8, 0),
         event(3, "/fired"),
         event(3, "/stays"),
     ] {
         client.on_bytes(&bytes).unwrap();
     }
-    assert_eq!(arrivals(&mut client).len(), 8);
-    let lost = client.ask(OpCode::Sync, None, |_| ());
+    assert_eq!(drain_events(&mut client).len(), 8);
+    let lost = client.send_request(OpCode::Sync, None, |_| ());
     client.ping();
     client.closed();
-    assert_eq!(arrivals(&mut client), [Arrival::Lost(lost)]);
+    assert_eq!(drain_events(&mut client), [ClientEvent::Lost(lost)]);
 
     client.connected();
-    let mut frames = Frames::default();
+    let mut frames = FrameDecoder::default();
     frames.push(&client.take_output());
     let hello = ConnectRequest::from_slice(&frames.take().unwrap().unwrap()).unwrap();
     assert_eq!(
         (hello.session_id, hello.last_zxid_seen),
         (SessionId(5), Zxid(8))
     );
-    client.on_bytes(&greeting(5)).unwrap();
-    let said = said(&mut client);
-    let numbers: Vec<_> = said.iter().map(|(xid, op, _)| (*xid, *op)).collect();
+    client.on_bytes(&connect_response(5)).unwrap();
+    let sent = sent_requests(&mut client);
+    let numbers: Vec<_> = sent.iter().map(|(xid, op, _)| (*xid, *op)).collect();
     assert_eq!(numbers, [(-4, 100), (-8, 105)]);
-    let watches = SetWatches2::from_slice(&said[1].2).unwrap();
+    let watches = SetWatches2::from_slice(&sent[1].2).unwrap();
     assert_eq!(watches.data, ["/there"]);
     assert_eq!(watches.exist, ["/missing"]);
     assert_eq!(watches.persistent, ["/stays"]);
 }
 
 #[test]
-fn a_session_that_is_over_leaves_nothing_but_identities() {
+fn expiry_drops_watches_and_keeps_identities() {
     let mut client = Client::new(10_000, false);
     client.connected();
-    client.on_bytes(&greeting(5)).unwrap();
+    client.on_bytes(&connect_response(5)).unwrap();
     client.add_identity("digest", Bytes::from_static(b"joe:secret"));
-    watching(
+    send_with_watch(
         &mut client,
         OpCode::AddWatch,
         WatchMode::Persistent,
@@ -129,21 +129,24 @@ fn a_session_that_is_over_leaves_nothing_but_identities() {
     );
     client.closed();
     client.connected();
-    client.on_bytes(&greeting(0)).unwrap();
-    assert_eq!(arrivals(&mut client).last(), Some(&Arrival::Expired));
-    assert_eq!(client.ticket(), &Ticket::default());
+    client.on_bytes(&connect_response(0)).unwrap();
+    assert_eq!(
+        drain_events(&mut client).last(),
+        Some(&ClientEvent::Expired)
+    );
+    assert_eq!(client.session(), &SessionState::default());
     client.closed();
     client.connected();
     client.take_output();
-    client.on_bytes(&greeting(6)).unwrap();
-    assert_eq!(said(&mut client).len(), 1, "the identity");
+    client.on_bytes(&connect_response(6)).unwrap();
+    assert_eq!(sent_requests(&mut client).len(), 1, "the identity");
 }
 
 #[test]
-fn answers_that_nobody_asked_for_end_the_connection() {
+fn unsolicited_response_is_an_error() {
     let mut client = Client::new(10_000, false);
     client.connected();
-    client.on_bytes(&greeting(5)).unwrap();
+    client.on_bytes(&connect_response(5)).unwrap();
     assert!(client.on_bytes(&reply(Xid(77), 1, 0)).is_err());
     assert!(client.on_bytes(&frame(|out| out.int(1))).is_err());
 }
@@ -154,14 +157,14 @@ fn many_watches_take_several_requests() {
     for n in 0..3000 {
         watches.add(WatchMode::Child, format!("/{n:0100}"), true);
     }
-    let requests = watches.again(Zxid(1));
+    let requests = watches.to_requests(Zxid(1));
     let count: usize = requests.iter().map(|request| request.child.len()).sum();
     assert_eq!((requests.len(), count), (3, 3000));
 }
 
 /// Acts as a server on which `bob` has `password`, until the client's SASL exchange succeeds or
 /// fails.
-fn log_in(client: &mut Client, password: &str) {
+fn run_sasl_exchange(client: &mut Client, password: &str) {
     let config = SaslConfig {
         mechanism: Mechanism::DigestMd5 {
             users: [("bob".to_owned(), Secret::from(password))].into(),
@@ -172,16 +175,16 @@ fn log_in(client: &mut Client, password: &str) {
     let mut exchange = Exchange::default();
     client.connected();
     client.take_output();
-    client.on_bytes(&greeting(5)).unwrap();
+    client.on_bytes(&connect_response(5)).unwrap();
     while !client.is_attached() {
-        let [(number, op, body)] = said(client).try_into().unwrap();
+        let [(number, op, body)] = sent_requests(client).try_into().unwrap();
         assert_eq!(op, OpCode::Sasl.code(), "no other request may precede SASL");
         let token = SaslToken::from_slice(&body).unwrap().token.unwrap();
         let step = exchange.step(&config, &token, || "n".to_owned());
         let (err, token) = match step {
-            Ok(Step::Challenge(token)) => (0, Some(token.into())),
-            Ok(Step::Known(_, token)) => (0, token.map(Into::into)),
-            Ok(Step::Ask | Step::Absent) => (0, None),
+            Ok(SaslStep::Challenge(token)) => (0, Some(token.into())),
+            Ok(SaslStep::Known(_, token)) => (0, token.map(Into::into)),
+            Ok(SaslStep::Ask | SaslStep::Absent) => (0, None),
             Err(_) => (ErrorCode::AuthFailed.code(), None),
         };
         let answer = frame(|out| {
@@ -197,27 +200,27 @@ fn log_in(client: &mut Client, password: &str) {
 }
 
 #[test]
-fn a_client_logs_in_on_every_connection_before_anything_else() {
+fn sasl_runs_first_on_every_connection() {
     let mut client = Client::new(10_000, false);
-    client.log_in_as(Login {
+    client.set_sasl_login(Login {
         user: "bob".to_owned(),
         password: Secret::from("b"),
         nonces: NonceKey::default(),
     });
-    log_in(&mut client, "b");
+    run_sasl_exchange(&mut client, "b");
     let (is_new, read_only) = (true, false);
-    let attached = Arrival::Attached { is_new, read_only };
-    assert_eq!(arrivals(&mut client), [attached]);
+    let attached = ClientEvent::Attached { is_new, read_only };
+    assert_eq!(drain_events(&mut client), [attached]);
     client.add_identity("digest", Bytes::from_static(b"joe:secret"));
     client.closed();
-    log_in(&mut client, "b");
-    assert_eq!(said(&mut client).len(), 1, "the other identity");
+    run_sasl_exchange(&mut client, "b");
+    assert_eq!(sent_requests(&mut client).len(), 1, "the other identity");
     client.closed();
-    arrivals(&mut client);
-    log_in(&mut client, "another");
-    let told = arrivals(&mut client);
+    drain_events(&mut client);
+    run_sasl_exchange(&mut client, "another");
+    let events = drain_events(&mut client);
     assert!(
-        matches!(&told[..], [Arrival::NoLogin(why)] if why.contains("\"bob\"")),
-        "{told:?}"
+        matches!(&events[..], [ClientEvent::NoLogin(why)] if why.contains("\"bob\"")),
+        "{events:?}"
     );
 }

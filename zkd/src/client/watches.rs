@@ -8,7 +8,7 @@ use crate::record::proto::{SetWatches2, WatcherEvent};
 use crate::watch::{EventKind, WatchMode, WatcherType};
 
 /// Maximum bytes of paths in one `setWatches2` request: 1/8 of the default `jute.maxbuffer`.
-const BATCH: usize = 128 << 10;
+const BATCH_BYTES_MAX: usize = 128 << 10;
 
 /// The watches of a session.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl Watches {
     }
 
     /// Removes the one-time watches that `event` has triggered.
-    pub(super) fn fired(&mut self, event: &WatcherEvent) {
+    pub(super) fn remove_triggered(&mut self, event: &WatcherEvent) {
         let is = |kind: EventKind| event.kind == kind as i32;
         if !is(EventKind::ChildrenChanged) {
             self.data.remove(&event.path);
@@ -55,10 +55,10 @@ impl Watches {
             (WatcherType::Persistent, &mut self.persistent),
             (WatcherType::PersistentRecursive, &mut self.recursive),
         ];
-        let meant = |of: WatcherType| kind == WatcherType::Any || kind == of;
+        let is_selected = |of: WatcherType| kind == WatcherType::Any || kind == of;
         let mut removed = Vec::new();
         for (of, set) in sets {
-            if meant(of) && set.remove(path) {
+            if is_selected(of) && set.remove(path) {
                 removed.push(of);
             }
         }
@@ -67,7 +67,7 @@ impl Watches {
 
     /// Returns the requests that re-register all watches. A long list is split into several
     /// requests.
-    pub(super) fn again(&self, relative_zxid: Zxid) -> Vec<SetWatches2> {
+    pub(super) fn to_requests(&self, relative_zxid: Zxid) -> Vec<SetWatches2> {
         let empty = || SetWatches2 {
             relative_zxid,
             data: Vec::new(),
@@ -86,7 +86,7 @@ impl Watches {
         ];
         for (which, set) in sets.into_iter().enumerate() {
             for path in set {
-                if length + path.len() > BATCH && length > 0 {
+                if length + path.len() > BATCH_BYTES_MAX && length > 0 {
                     requests.push(mem::replace(&mut request, empty()));
                     length = 0;
                 }

@@ -12,8 +12,8 @@ use zkd::storage::backup::{self, SnapshotDirectory};
 use zkd::storage::{self, Dir, Disk, RealDisk, StorageError};
 use zkd::tree::DataTree;
 
-use super::data::{self, DataDirs};
-use super::{Failure, print, say, words};
+use super::data_dirs::{self, DataDirs};
+use super::{CommandError, format, print, print_stderr};
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(crate) struct BackupArgs {
 
     /// Back up the database as it was at this zxid. Requires a snapshot at least that old; `zkd
     /// txnlog show` lists zxids.
-    #[arg(long, value_name = "ZXID", value_parser = words::zxid)]
+    #[arg(long, value_name = "ZXID", value_parser = format::parse_zxid)]
     until: Option<Zxid>,
 }
 
@@ -49,20 +49,20 @@ pub(crate) struct RestoreArgs {
 /// Writes a backup and prints what it contains.
 pub(crate) fn run_backup(args: &BackupArgs) -> ExitCode {
     let copied = DataDirs::find(Some(&args.from)).and_then(|from| {
-        if storage::log_names(&from.reading())?.is_empty() {
+        if storage::log_names(&from.open_read_only())?.is_empty() {
             if args.from.is_dir() {
-                return Err(without_logs(&args.from));
+                return Err(missing_logs_error(&args.from));
             }
-            say(&format!(
+            print_stderr(&format!(
                 "warning: {}: no transaction logs; the backup contains only the newest snapshot",
                 from.logs.display()
             ));
         }
-        let tree = database_of(&from, args.until)?;
-        let to = DataDirs::of_folder(&args.to);
+        let tree = load_database(&from, args.until)?;
+        let to = DataDirs::from_dir(&args.to);
         finish(&begin(&to)?, &to, &tree)
     });
-    end(copied)
+    report_result(copied)
 }
 
 /// Restores a backup for a server that has no data.
@@ -73,30 +73,30 @@ pub(crate) fn run_restore(args: &RestoreArgs) -> ExitCode {
         // must not leave a directory from which a server starts with an empty database.
         let disk = begin(&to)?;
         let tree = if args.from.is_dir() {
-            database_of(&DataDirs::of_folder(&args.from), None)?
+            load_database(&DataDirs::from_dir(&args.from), None)?
         } else {
-            snapshot_at(&args.from)?
+            load_snapshot(&args.from)?
         };
         finish(&disk, &to, &tree)
     });
-    end(copied)
+    report_result(copied)
 }
 
 /// Rejects a source that is missing, or whose file names show that it is not a complete database.
-fn check_source(source: &Path) -> Result<(), Failure> {
+fn check_source(source: &Path) -> Result<(), CommandError> {
     let metadata = source.metadata().map_err(|error| StorageError::Io {
         action: "open",
         path: source.to_owned(),
         source: error,
     })?;
-    let from = DataDirs::of_folder(source);
-    if !metadata.is_dir() || !storage::log_names(&from.reading())?.is_empty() {
+    let from = DataDirs::from_dir(source);
+    if !metadata.is_dir() || !storage::log_names(&from.open_read_only())?.is_empty() {
         return Ok(());
     }
-    match backup::classify(&from.reading())? {
+    match backup::classify(&from.open_read_only())? {
         SnapshotDirectory::Backup => Ok(()),
         SnapshotDirectory::Unmarked if !from.data.join("myid").exists() => {
-            say(&format!(
+            print_stderr(&format!(
                 "warning: {}: one snapshot and no transaction logs. That is complete if `zkd \
                  backup` wrote it; if it is a server's dataDir, all writes after the snapshot are \
                  missing",
@@ -104,13 +104,13 @@ fn check_source(source: &Path) -> Result<(), Failure> {
             ));
             Ok(())
         }
-        SnapshotDirectory::Unmarked | SnapshotDirectory::Partial => Err(without_logs(source)),
+        SnapshotDirectory::Unmarked | SnapshotDirectory::Partial => Err(missing_logs_error(source)),
     }
 }
 
 /// Returns the error for a directory that has a server's snapshots but not its transaction logs.
-fn without_logs(directory: &Path) -> Failure {
-    Failure::refused(format!(
+fn missing_logs_error(directory: &Path) -> CommandError {
+    CommandError::invalid(format!(
         "{}: no transaction logs in this directory, so the latest writes are missing. If the logs \
          are in dataLogDir, pass the server's zoo.cfg to `zkd backup`, or copy both into one \
          directory. To restore a single snapshot, pass that file to `zkd restore`",
@@ -118,37 +118,37 @@ fn without_logs(directory: &Path) -> Failure {
     ))
 }
 
-fn end(copied: Result<String, Failure>) -> ExitCode {
-    match copied {
+fn report_result(result: Result<String, CommandError>) -> ExitCode {
+    match result {
         Ok(text) => print(&text, ExitCode::SUCCESS),
-        Err(failure) => failure.tell(),
+        Err(failure) => failure.report(),
     }
 }
 
-fn database_of(dirs: &DataDirs, until: Option<Zxid>) -> Result<DataTree, Failure> {
-    let (tree, notes) = storage::read_database(&dirs.reading(), until)?;
+fn load_database(dirs: &DataDirs, until: Option<Zxid>) -> Result<DataTree, CommandError> {
+    let (tree, notes) = storage::read_database(&dirs.open_read_only(), until)?;
     for note in notes {
-        say(&format!("warning: {note}"));
+        print_stderr(&format!("warning: {note}"));
     }
     Ok(tree)
 }
 
 /// Loads the data tree from one snapshot, without replaying transaction logs.
-fn snapshot_at(path: &Path) -> Result<DataTree, Failure> {
-    let (disk, names) = data::files_at(path, "snapshots", storage::snapshot_names)?;
+fn load_snapshot(path: &Path) -> Result<DataTree, CommandError> {
+    let (disk, names) = data_dirs::resolve_files(path, "snapshots", storage::snapshot_names)?;
     let read = storage::read_snapshot(&disk, &names[0])?;
     if let Some((offset, what)) = read.damage {
-        return Err(Failure {
+        return Err(CommandError {
             code: super::EXIT_DATA,
             problems: format!("{} at offset {offset}: {what}", path.display()),
         });
     }
     let newest = read.newest_zxid();
     let mut tree = read.tree;
-    let named = tree.last_processed_zxid();
-    let last = named.max(newest);
-    if named != Zxid::ZERO && named != last {
-        say(&format!(
+    let start_zxid = tree.last_processed_zxid();
+    let last = start_zxid.max(newest);
+    if start_zxid != Zxid::ZERO && start_zxid != last {
+        print_stderr(&format!(
             "warning: {}: fuzzy snapshot, written while transactions up to {last} were applied; \
              without the transaction logs some of them may be missing",
             path.display()
@@ -159,16 +159,16 @@ fn snapshot_at(path: &Path) -> Result<DataTree, Failure> {
 }
 
 /// Locks the target and marks it as incomplete.
-fn begin(to: &DataDirs) -> Result<RealDisk, Failure> {
+fn begin(to: &DataDirs) -> Result<RealDisk, CommandError> {
     let disk = to.create()?;
     if let Some((dir, name)) = backup::existing_data(&disk)? {
-        return Err(data::has_data(&disk.path(dir, ""), &name));
+        return Err(data_dirs::not_empty_error(&disk.path(dir, ""), &name));
     }
     backup::begin(&disk)?;
     Ok(disk)
 }
 
-fn finish(disk: &RealDisk, to: &DataDirs, tree: &DataTree) -> Result<String, Failure> {
+fn finish(disk: &RealDisk, to: &DataDirs, tree: &DataTree) -> Result<String, CommandError> {
     let name = backup::finish(disk, tree, to.logs != to.data)?;
     Ok(format!(
         "{}: {} znodes, last zxid {}\n",

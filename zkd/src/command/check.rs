@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use zkd::config_files;
 
-use super::{Failure, print, say};
+use super::{CommandError, print, print_stderr};
 
 /// Arguments of `check`.
 #[derive(Debug, Args)]
@@ -18,21 +18,21 @@ pub(crate) struct CheckArgs {
 
 /// Prints the effective configuration, or the error and exit status that `serve` would give.
 pub(crate) fn run(args: &CheckArgs) -> ExitCode {
-    check(args).unwrap_or_else(|failure| failure.tell())
+    check(args).unwrap_or_else(|failure| failure.report())
 }
 
-fn check(args: &CheckArgs) -> Result<ExitCode, Failure> {
-    let reading = config_files::load_for_check(args.file.as_deref(), &config_files::variable)?;
-    for warning in &reading.warnings {
-        say(&format!("warning: {warning}"));
+fn check(args: &CheckArgs) -> Result<ExitCode, CommandError> {
+    let parsed = config_files::load_for_check(args.file.as_deref(), &config_files::env_var)?;
+    for warning in &parsed.warnings {
+        print_stderr(&format!("warning: {warning}"));
     }
-    let report = zkd::runtime::validate(&reading.config).map_err(|error| Failure {
+    let report = zkd::runtime::validate(&parsed.config).map_err(|error| CommandError {
         code: error.code,
         problems: error.message,
     })?;
     for warning in &report.warnings {
-        say(&format!("warning: {warning}"));
+        print_stderr(&format!("warning: {warning}"));
     }
-    let listing = reading.config.listing(&reading.lines) + &report.summary;
+    let listing = parsed.config.listing(&parsed.lines) + &report.summary;
     Ok(print(&listing, ExitCode::SUCCESS))
 }

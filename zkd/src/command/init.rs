@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use zkd::config_files::{self, Purpose};
+use zkd::config_files::{self, LoadMode};
 use zkd::ids::ServerId;
 
-use super::data::DataDirs;
-use super::{Failure, print};
+use super::data_dirs::DataDirs;
+use super::{CommandError, print};
 
 /// Arguments of `init`.
 #[derive(Debug, Args)]
@@ -27,32 +27,32 @@ pub(crate) struct InitArgs {
 /// Creates the missing directories and files, and lists them.
 pub(crate) fn run(args: &InitArgs) -> ExitCode {
     match init(args) {
-        Ok(made) => print(&made, ExitCode::SUCCESS),
-        Err(failure) => failure.tell(),
+        Ok(summary) => print(&summary, ExitCode::SUCCESS),
+        Err(failure) => failure.report(),
     }
 }
 
-fn init(args: &InitArgs) -> Result<String, Failure> {
+fn init(args: &InitArgs) -> Result<String, CommandError> {
     let file = args.file.as_deref();
-    let config = config_files::load(file, Purpose::Look, &config_files::variable)?.config;
+    let config = config_files::load(file, LoadMode::Look, &config_files::env_var)?.config;
     let myid = config.data_dir.join("myid");
-    let known = fs::read_to_string(&myid).ok();
+    let existing_id = fs::read_to_string(&myid).ok();
     let servers = &config.servers.servers;
-    match (args.myid, &known) {
+    match (args.myid, &existing_id) {
         (Some(id), _) if !servers.is_empty() && !servers.contains_key(&ServerId(id.into())) => {
-            return Err(Failure::refused(format!(
+            return Err(CommandError::invalid(format!(
                 "--myid {id}: there is no server.{id} in the configuration"
             )));
         }
         (Some(id), Some(known)) if known.trim() != id.to_string() => {
-            return Err(Failure::refused(format!(
+            return Err(CommandError::invalid(format!(
                 "{}: already contains the id {}; refusing to overwrite it",
                 myid.display(),
                 known.trim()
             )));
         }
         (None, None) if config.is_distributed() => {
-            return Err(Failure::refused(
+            return Err(CommandError::invalid(
                 "--myid ID is required, because the configuration describes an ensemble",
             ));
         }
@@ -63,31 +63,30 @@ fn init(args: &InitArgs) -> Result<String, Failure> {
         logs: config.data_log_dir,
     };
     // Keep the directories locked until all files are written.
-    let _disk = dirs.beginning()?;
-    let mut made = format!("{}: ready for a new server\n", dirs.data.display());
+    let _disk = dirs.create_empty()?;
+    let mut summary = format!("{}: ready for a new server\n", dirs.data.display());
     if dirs.logs != dirs.data {
-        made += &format!("{}: ready for transaction logs\n", dirs.logs.display());
+        summary += &format!("{}: ready for transaction logs\n", dirs.logs.display());
     }
-    if let (Some(id), None) = (args.myid, known) {
+    if let (Some(id), None) = (args.myid, existing_id) {
         write_new(&myid, &format!("{id}\n"))?;
-        made += &format!("{}: {id}\n", myid.display());
+        summary += &format!("{}: {id}\n", myid.display());
     }
     // This marker lets the server start with an empty database when db.autocreate=false.
     write_new(&dirs.data.join("initialize"), "")?;
-    Ok(made)
+    Ok(summary)
 }
 
 /// Creates a file with `text`. Leaves an existing file unchanged.
-fn write_new(path: &Path, text: &str) -> Result<(), Failure> {
+fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
     let written = File::create_new(path).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
     match written {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(Failure::refused(format!(
-            "{}: failed to write: {error}",
-            path.display()
-        ))),
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(CommandError::invalid(
+            format!("{}: failed to write: {error}", path.display()),
+        )),
         _ => Ok(()),
     }
 }

@@ -4,16 +4,16 @@
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
-use zkd::config::{LocalNames, Role};
+use zkd::config::{AuthToLocalRules, JaasRole};
 use zkd::runtime::{KerberosTask, speak_kerberos};
 
-use super::{EXIT_CONFIG, say};
+use super::{EXIT_CONFIG, print_stderr};
 
 /// Arguments of `kerberos`.
 #[derive(Debug, Args)]
 pub(crate) struct KerberosArgs {
     /// Whether to accept authentication from peers or to initiate it.
-    role: Word,
+    role: RoleArg,
     /// The security.auth_to_local rules.
     rules: String,
     /// This server's principal.
@@ -21,21 +21,21 @@ pub(crate) struct KerberosArgs {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Word {
+enum RoleArg {
     Accept,
     LogIn,
 }
 
 /// Handles Kerberos requests from the parent server process.
 pub(crate) fn run(args: &KerberosArgs) -> ExitCode {
-    let Some(names) = LocalNames::parse(&args.rules) else {
-        say("error: invalid security.auth_to_local rules");
+    let Some(names) = AuthToLocalRules::parse(&args.rules) else {
+        print_stderr("error: invalid security.auth_to_local rules");
         return ExitCode::from(EXIT_CONFIG);
     };
     let task = KerberosTask {
         role: match args.role {
-            Word::Accept => Role::Accepts,
-            Word::LogIn => Role::LogsIn,
+            RoleArg::Accept => JaasRole::Accepts,
+            RoleArg::LogIn => JaasRole::LogsIn,
         },
         names,
         principal: args.principal.clone(),
@@ -43,7 +43,7 @@ pub(crate) fn run(args: &KerberosArgs) -> ExitCode {
     match speak_kerberos(task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!(
+            print_stderr(&format!(
                 "error: this command is for internal use by zkd serve: {error}"
             ));
             ExitCode::from(EXIT_CONFIG)

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::{EXIT_CONFIG, print, say};
+use super::{EXIT_CONFIG, print, print_stderr};
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub(crate) fn man(args: &ManArgs, command: Command) -> ExitCode {
     match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!("error: {}: {error}", args.folder.display()));
+            print_stderr(&format!("error: {}: {error}", args.folder.display()));
             ExitCode::from(EXIT_CONFIG)
         }
     }

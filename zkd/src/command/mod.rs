@@ -5,11 +5,12 @@
 
 pub(crate) mod backup;
 pub(crate) mod check;
-mod data;
+mod data_dirs;
+mod format;
 pub(crate) mod init;
 #[cfg(feature = "kerberos")]
 pub(crate) mod kerberos;
-mod log;
+mod logging;
 pub(crate) mod manual;
 pub(crate) mod purge;
 pub(crate) mod serve;
@@ -18,7 +19,6 @@ pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod step_down;
 pub(crate) mod txnlog;
-mod words;
 
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
@@ -33,36 +33,36 @@ const EXIT_DATA: u8 = 3;
 
 /// Error that ends a command, with its exit code.
 #[derive(Debug)]
-struct Failure {
+struct CommandError {
     code: u8,
     /// Error messages, one per line.
     problems: String,
 }
 
-impl Failure {
+impl CommandError {
     /// Creates an error for a request that is invalid or would destroy data.
-    fn refused(problem: impl Into<String>) -> Self {
+    fn invalid(problem: impl Into<String>) -> Self {
         Self {
             code: EXIT_CONFIG,
             problems: problem.into(),
         }
     }
 
-    fn tell(&self) -> ExitCode {
+    fn report(&self) -> ExitCode {
         for problem in self.problems.lines() {
-            say(&format!("error: {problem}"));
+            print_stderr(&format!("error: {problem}"));
         }
         ExitCode::from(self.code)
     }
 }
 
-impl From<ConfigError> for Failure {
+impl From<ConfigError> for CommandError {
     fn from(error: ConfigError) -> Self {
-        Self::refused(error.to_string())
+        Self::invalid(error.to_string())
     }
 }
 
-impl From<StorageError> for Failure {
+impl From<StorageError> for CommandError {
     fn from(error: StorageError) -> Self {
         let is_missing = matches!(&error, StorageError::Io { source, .. } if source.kind() == ErrorKind::NotFound);
         Self {
@@ -79,13 +79,13 @@ impl From<StorageError> for Failure {
 }
 
 /// Converts an error from writing to stdout.
-impl From<io::Error> for Failure {
+impl From<io::Error> for CommandError {
     fn from(error: io::Error) -> Self {
         // A broken pipe, as with `| head`, is not an error.
-        let is_enough = error.kind() == ErrorKind::BrokenPipe;
+        let is_broken_pipe = error.kind() == ErrorKind::BrokenPipe;
         Self {
-            code: u8::from(!is_enough),
-            problems: if is_enough {
+            code: u8::from(!is_broken_pipe),
+            problems: if is_broken_pipe {
                 String::new()
             } else {
                 format!("stdout: {error}")
@@ -95,7 +95,7 @@ impl From<io::Error> for Failure {
 }
 
 /// Prints a line to stderr and ignores write errors.
-fn say(line: &str) {
+fn print_stderr(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
@@ -104,7 +104,7 @@ fn print(text: &str, code: ExitCode) -> ExitCode {
     match io::stdout().write_all(text.as_bytes()) {
         // A broken pipe, as with `| head`, is not an error.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            say(&format!("error: stdout: {error}"));
+            print_stderr(&format!("error: stdout: {error}"));
             ExitCode::FAILURE
         }
         _ => code,

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::Args;
 use zkd::storage::{self, Disk, StorageError};
 
-use super::data::DataDirs;
-use super::{Failure, print};
+use super::data_dirs::DataDirs;
+use super::{CommandError, print};
 
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
@@ -30,23 +30,23 @@ pub(crate) struct PurgeArgs {
 
 /// Lists the obsolete files, then deletes them.
 pub(crate) fn run(args: &PurgeArgs) -> ExitCode {
-    purge(args).unwrap_or_else(|failure| failure.tell())
+    purge(args).unwrap_or_else(|failure| failure.report())
 }
 
-fn purge(args: &PurgeArgs) -> Result<ExitCode, Failure> {
+fn purge(args: &PurgeArgs) -> Result<ExitCode, CommandError> {
     let dirs = DataDirs::find(args.data.as_deref())?;
     let keep = usize::try_from(args.keep).unwrap_or(usize::MAX);
     if args.dry_run {
-        let list = listing(&dirs.reading(), keep, "Would remove")?;
+        let list = list_purgeable(&dirs.open_read_only(), keep, "Would remove")?;
         return Ok(print(&list, ExitCode::SUCCESS));
     }
-    let disk = dirs.writing()?;
-    let told = print(&listing(&disk, keep, "Removing")?, ExitCode::SUCCESS);
+    let disk = dirs.open_writable()?;
+    let code = print(&list_purgeable(&disk, keep, "Removing")?, ExitCode::SUCCESS);
     storage::purge(&disk, keep)?;
-    Ok(told)
+    Ok(code)
 }
 
-fn listing<D: Disk>(disk: &D, keep: usize, verb: &str) -> Result<String, StorageError> {
+fn list_purgeable<D: Disk>(disk: &D, keep: usize, verb: &str) -> Result<String, StorageError> {
     let mut text = String::new();
     for (dir, name) in storage::purgeable(disk, keep)? {
         writeln!(text, "{verb} {}", disk.path(dir, &name).display())

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use zkd::config_files::{self, Purpose};
+use zkd::config_files::{self, LoadMode};
 use zkd::event::FeedTarget;
 use zkd::runtime::ServeOptions;
 
-use super::data::DataDirs;
-use super::log::{Log, LogArgs};
-use super::{EXIT_CONFIG, EXIT_DATA, say};
+use super::data_dirs::DataDirs;
+use super::logging::{LogArgs, Logger};
+use super::{EXIT_CONFIG, EXIT_DATA, print_stderr};
 
 /// Arguments of `serve`.
 #[derive(Debug, Args)]
@@ -32,10 +32,10 @@ pub(crate) struct ServeArgs {
 /// Runs the server. The exit code shows why it stopped.
 pub(crate) fn run(args: &ServeArgs) -> ExitCode {
     zkd::runtime::grow_descriptor_table();
-    let log = match Log::start(&args.log) {
+    let log = match Logger::start(&args.log) {
         Ok(log) => log,
         Err(error) => {
-            say(&format!("error: --log {}: {error}", args.log.log));
+            print_stderr(&format!("error: --log {}: {error}", args.log.log));
             return ExitCode::from(EXIT_CONFIG);
         }
     };
@@ -43,34 +43,34 @@ pub(crate) fn run(args: &ServeArgs) -> ExitCode {
     if let Ok(name) = std::env::var("ZKD_PLANTED")
         && let Err(error) = zkd::planted::plant(&name)
     {
-        say(&format!("error: ZKD_PLANTED: {error}"));
+        print_stderr(&format!("error: ZKD_PLANTED: {error}"));
         return ExitCode::from(EXIT_CONFIG);
     }
     let file = args.file.as_deref();
-    let reading = match config_files::load(file, Purpose::Start, &config_files::variable) {
+    let parsed = match config_files::load(file, LoadMode::Start, &config_files::env_var) {
         Ok(reading) => reading,
         Err(error) => {
             for problem in error.to_string().lines() {
-                log.complain(problem);
+                log.report_fatal(problem);
             }
             return ExitCode::from(EXIT_CONFIG);
         }
     };
-    for warning in reading.warnings {
+    for warning in parsed.warnings {
         tracing::warn!("{warning}");
     }
-    if let Err(failure) = DataDirs::of_config(&reading.config).refuse_apache() {
-        log.complain(&failure.problems);
+    if let Err(failure) = DataDirs::from_config(&parsed.config).ensure_no_apache_server() {
+        log.report_fatal(&failure.problems);
         return ExitCode::from(EXIT_DATA);
     }
     let options = ServeOptions {
         events: args.events.clone(),
     };
-    match zkd::runtime::serve(&reading.config, &options) {
+    match zkd::runtime::serve(&parsed.config, &options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             for problem in error.message.lines() {
-                log.complain(problem);
+                log.report_fatal(problem);
             }
             ExitCode::from(error.code)
         }

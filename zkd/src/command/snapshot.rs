@@ -10,21 +10,21 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use zkd::status::date;
+use zkd::status::format_date;
 use zkd::storage::{self, Disk, ReadOnlyDisk, ReadableSnapshot, StorageError};
 use zkd::tree::{DataTree, NodeRef};
 
-use super::{EXIT_DATA, Failure, data, say, words};
+use super::{CommandError, EXIT_DATA, data_dirs, format, print_stderr};
 
 /// Arguments of `snapshot`.
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
-    tool: Tool,
+    tool: SnapshotCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Tool {
+enum SnapshotCommand {
     /// Print the znodes and sessions.
     Show(ShowArgs),
     /// Check snapshots for corruption and summarize their contents.
@@ -76,26 +76,26 @@ struct DiffArgs {
 /// Runs the subcommand. Exits with status 3 if a snapshot is corrupt.
 pub(crate) fn run(args: &SnapshotArgs) -> ExitCode {
     let done = match &args.tool {
-        Tool::Show(args) => show(args),
-        Tool::Verify(args) => verify(args),
-        Tool::Diff(args) => diff(args),
+        SnapshotCommand::Show(args) => show(args),
+        SnapshotCommand::Verify(args) => verify(args),
+        SnapshotCommand::Diff(args) => diff(args),
     };
     match done {
         Ok(code) => ExitCode::from(code),
-        Err(failure) => failure.tell(),
+        Err(failure) => failure.report(),
     }
 }
 
 /// Loads the newest snapshot at `path`, reports any corruption, and returns the snapshot with the
 /// exit code.
-fn newest(path: &Path) -> Result<(ReadableSnapshot, u8), Failure> {
-    let (disk, names) = data::files_at(path, "snapshots", storage::snapshot_names)?;
+fn load_newest(path: &Path) -> Result<(ReadableSnapshot, u8), CommandError> {
+    let (disk, names) = data_dirs::resolve_files(path, "snapshots", storage::snapshot_names)?;
     let read = storage::read_snapshot(&disk, &names[0])?;
     let code = match &read.damage {
         None => 0,
         Some((offset, what)) => {
             let path = disk.path(storage::Dir::Snap, &names[0]);
-            say(&format!(
+            print_stderr(&format!(
                 "error: {} at offset {offset}: {what}; only the data before this offset is \
                  readable",
                 path.display()
@@ -106,8 +106,8 @@ fn newest(path: &Path) -> Result<(ReadableSnapshot, u8), Failure> {
     Ok((read, code))
 }
 
-fn show(args: &ShowArgs) -> Result<u8, Failure> {
-    let (read, code) = newest(&args.path)?;
+fn show(args: &ShowArgs) -> Result<u8, CommandError> {
+    let (read, code) = load_newest(&args.path)?;
     let mut out = BufWriter::new(io::stdout().lock());
     if args.json {
         show_json(&read.tree, &mut out)?;
@@ -123,18 +123,18 @@ fn show_text(read: &ReadableSnapshot, with_data: bool, out: &mut dyn Write) -> i
     writeln!(out, "ZNode Details (count={}):", tree.node_count())?;
     for (path, node) in tree.znodes() {
         let stat = node.stat_persisted();
-        writeln!(out, "----\n{}", words::readable(&path))?;
+        writeln!(out, "----\n{}", format::escape_control(&path))?;
         writeln!(out, "  cZxid = {:#016x}", stat.czxid.0)?;
-        writeln!(out, "  ctime = {}", date(stat.ctime))?;
+        writeln!(out, "  ctime = {}", format_date(stat.ctime))?;
         writeln!(out, "  mZxid = {:#016x}", stat.mzxid.0)?;
-        writeln!(out, "  mtime = {}", date(stat.mtime))?;
+        writeln!(out, "  mtime = {}", format_date(stat.mtime))?;
         writeln!(out, "  pZxid = {:#016x}", stat.pzxid.0)?;
         writeln!(out, "  cversion = {}", stat.cversion)?;
         writeln!(out, "  dataVersion = {}", stat.version)?;
         writeln!(out, "  aclVersion = {}", stat.aversion)?;
         writeln!(out, "  ephemeralOwner = {:#016x}", stat.ephemeral_owner)?;
         if with_data {
-            let data = words::base64(node.data()).unwrap_or_default();
+            let data = format::base64(node.data()).unwrap_or_default();
             writeln!(out, "  data = {data}")?;
         } else {
             let length = node.data().map_or(0, <[u8]>::len);
@@ -166,8 +166,8 @@ fn show_json(tree: &DataTree, out: &mut dyn Write) -> io::Result<()> {
             "version": stat.version,
             "aversion": stat.aversion,
             "ephemeralOwner": format!("{:#x}", stat.ephemeral_owner),
-            "acl": words::acl_json(node.acl()),
-            "data": words::base64(node.data()),
+            "acl": format::acl_json(node.acl()),
+            "data": format::base64(node.data()),
         });
         writeln!(out, "{line}")?;
     }
@@ -179,11 +179,11 @@ fn show_json(tree: &DataTree, out: &mut dyn Write) -> io::Result<()> {
     Ok(())
 }
 
-fn verify(args: &VerifyArgs) -> Result<u8, Failure> {
+fn verify(args: &VerifyArgs) -> Result<u8, CommandError> {
     let mut out = BufWriter::new(io::stdout().lock());
     let mut code = 0;
     for path in &args.paths {
-        let (disk, names) = data::files_at(path, "snapshots", storage::snapshot_names)?;
+        let (disk, names) = data_dirs::resolve_files(path, "snapshots", storage::snapshot_names)?;
         for name in names {
             if !verify_one(&disk, &name, args.json, &mut out)? {
                 code = EXIT_DATA;
@@ -200,7 +200,7 @@ fn verify_one(
     name: &str,
     as_json: bool,
     out: &mut dyn Write,
-) -> Result<bool, Failure> {
+) -> Result<bool, CommandError> {
     let ReadableSnapshot {
         tree,
         digest,
@@ -245,23 +245,26 @@ fn verify_one(
     }
     write!(out, "{name}: intact, {znodes} znodes, {sessions} sessions")?;
     if let Some(until) = until {
-        write!(out, ", fuzzy (written while transactions up to {until} were applied)")?;
+        write!(
+            out,
+            ", fuzzy (written while transactions up to {until} were applied)"
+        )?;
     }
     writeln!(out)?;
     Ok(true)
 }
 
-fn diff(args: &DiffArgs) -> Result<u8, Failure> {
-    let (left, left_code) = newest(&args.left)?;
-    let (right, right_code) = newest(&args.right)?;
+fn diff(args: &DiffArgs) -> Result<u8, CommandError> {
+    let (left, left_code) = load_newest(&args.left)?;
+    let (right, right_code) = load_newest(&args.right)?;
     let mut out = BufWriter::new(io::stdout().lock());
-    let (mut of_left, mut of_right) = (
+    let (mut left_nodes, mut right_nodes) = (
         left.tree.znodes().peekable(),
         right.tree.znodes().peekable(),
     );
     let mut differ = false;
     loop {
-        let order = match (of_left.peek(), of_right.peek()) {
+        let order = match (left_nodes.peek(), right_nodes.peek()) {
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
@@ -269,9 +272,9 @@ fn diff(args: &DiffArgs) -> Result<u8, Failure> {
             (Some((a, _)), Some((b, _))) => a.split('/').cmp(b.split('/')),
         };
         let (sign, path, fields) = match order {
-            Ordering::Less => ('-', of_left.next().map(|(path, _)| path), Vec::new()),
-            Ordering::Greater => ('+', of_right.next().map(|(path, _)| path), Vec::new()),
-            Ordering::Equal => match (of_left.next(), of_right.next()) {
+            Ordering::Less => ('-', left_nodes.next().map(|(path, _)| path), Vec::new()),
+            Ordering::Greater => ('+', right_nodes.next().map(|(path, _)| path), Vec::new()),
+            Ordering::Equal => match (left_nodes.next(), right_nodes.next()) {
                 (Some((path, a)), Some((_, b))) => ('!', Some(path), differences(a, b)),
                 _ => break,
             },
@@ -292,7 +295,7 @@ fn diff(args: &DiffArgs) -> Result<u8, Failure> {
                 json!({"path": path, "in": side, "differ": fields})
             )?;
         } else {
-            let path = words::readable(&path);
+            let path = format::escape_control(&path);
             writeln!(
                 out,
                 "{}",

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use zkd::config_files::{self, Purpose};
+use zkd::config_files::{self, LoadMode};
 
-use super::data::VERSION_DIR;
-use super::status::{duration, mode_of};
-use super::{Failure, print};
+use super::data_dirs::VERSION_DIR;
+use super::status::{parse_duration, query_mode};
+use super::{CommandError, print};
 
 /// Interval for polling the server's mode after the signal.
-const ASK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 const AFTER_HELP: &str = "Exit codes:\n  0  the server is serving and is not the leader\n  1  the server is still the \
      leader, or is not serving\n  2  invalid arguments or configuration, or the server is not \
@@ -33,63 +33,72 @@ pub(crate) struct StepDownArgs {
     file: Option<PathBuf>,
 
     /// How long to wait for the transfer, such as 5s or 500ms.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
 }
 
 pub(crate) fn run(args: &StepDownArgs) -> ExitCode {
     match step_down(args) {
         Ok(text) => print(&text, ExitCode::SUCCESS),
-        Err(failure) => failure.tell(),
+        Err(failure) => failure.report(),
     }
 }
 
-fn step_down(args: &StepDownArgs) -> Result<String, Failure> {
-    let here = Some(Path::new("zoo.cfg")).filter(|file| file.exists());
+fn step_down(args: &StepDownArgs) -> Result<String, CommandError> {
+    let default_file = Some(Path::new("zoo.cfg")).filter(|file| file.exists());
     let config = config_files::load(
-        args.file.as_deref().or(here),
-        Purpose::Look,
-        &config_files::variable,
+        args.file.as_deref().or(default_file),
+        LoadMode::Look,
+        &config_files::env_var,
     )?
     .config;
     if !config.is_distributed() {
-        return Err(Failure::refused(
+        return Err(CommandError::invalid(
             "a standalone server cannot transfer leadership: expected the zoo.cfg of an ensemble \
              member",
         ));
     }
-    let folder = config.data_dir.join(VERSION_DIR);
-    let server = server_of(&folder).ok_or_else(|| Failure::refused(format!(
-        "{}: no zkd process that supports leader transfer is using this directory; run this \
+    let dir = config.data_dir.join(VERSION_DIR);
+    let server = find_server_pid(&dir).ok_or_else(|| {
+        CommandError::invalid(format!(
+            "{}: no zkd process that supports leader transfer is using this directory; run this \
          command on the server's host, as the server's user",
-        folder.display()
-    )))?;
-    if let Ok(mode) = mode_of(&config, args.timeout)
+            dir.display()
+        ))
+    })?;
+    if let Ok(mode) = query_mode(&config, args.timeout)
         && mode != "leader"
     {
-        return Ok(format!("this server is not the leader; its mode is {mode}\n"));
+        return Ok(format!(
+            "this server is not the leader; its mode is {mode}\n"
+        ));
     }
     kill(server, Signal::SIGUSR1)
-        .map_err(|error| Failure::refused(format!("process {server}: {error}")))?;
+        .map_err(|error| CommandError::invalid(format!("process {server}: {error}")))?;
     let deadline = Instant::now() + args.timeout;
     loop {
-        std::thread::sleep(ASK_EVERY);
-        let problems = match mode_of(&config, args.timeout) {
-            Ok(mode) if mode != "leader" => return Ok(format!("leadership transferred; this server's mode is now {mode}\n")),
+        std::thread::sleep(POLL_INTERVAL);
+        let problems = match query_mode(&config, args.timeout) {
+            Ok(mode) if mode != "leader" => {
+                return Ok(format!(
+                    "leadership transferred; this server's mode is now {mode}\n"
+                ));
+            }
             Ok(_) => "this server is still the leader: no other voter is up to date (see \
-                 zk_synced_followers in mntr)".to_owned(),
+                 zk_synced_followers in mntr)"
+                .to_owned(),
             Err(problem) => problem,
         };
         if Instant::now() >= deadline {
-            return Err(Failure { code: 1, problems });
+            return Err(CommandError { code: 1, problems });
         }
     }
 }
 
 /// Finds the process that holds the lock on `dir`, provided that it handles SIGUSR1. Without a
 /// handler, the signal would kill it.
-fn server_of(folder: &Path) -> Option<Pid> {
-    let folder = fs::canonicalize(folder).ok()?;
+fn find_server_pid(dir: &Path) -> Option<Pid> {
+    let dir = fs::canonicalize(dir).ok()?;
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
         let pid = process.file_name().to_str()?.parse().ok()?;
         let process = process.path();
@@ -97,7 +106,7 @@ fn server_of(folder: &Path) -> Option<Pid> {
             .ok()?
             .flatten()
             .find(|file| {
-                fs::read_link(file.path()).is_ok_and(|open| open == folder)
+                fs::read_link(file.path()).is_ok_and(|open| open == dir)
                     && fs::read_to_string(process.join("fdinfo").join(file.file_name()))
                         .is_ok_and(|info| info.contains("FLOCK"))
             })?;

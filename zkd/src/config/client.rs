@@ -6,13 +6,13 @@
 
 use std::path::PathBuf;
 
+use super::env::{self, Variables};
 use super::error::{ConfigError, Problem};
-use super::flags::{self, Variables};
 use super::properties::{self, Property};
-use super::{Config, TlsSide, keys, settings};
+use super::{Config, TlsSettings, settings, unknown_keys};
 
 /// Default JAAS section for a client.
-const SECTION: &str = "Client";
+const DEFAULT_SECTION: &str = "Client";
 
 /// A client's TLS and SASL settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct ClientSettings {
     /// Enables TLS (`zookeeper.client.secure`).
     pub secure: bool,
     /// TLS settings (`zookeeper.ssl.*`).
-    pub tls: TlsSide,
+    pub tls: TlsSettings,
     /// Enables SASL if a JAAS file is configured (`zookeeper.sasl.client`).
     pub logs_in: bool,
     /// JAAS file with the user name and password (`java.security.auth.login.config`).
@@ -35,13 +35,13 @@ impl Default for ClientSettings {
     fn default() -> Self {
         Self {
             secure: false,
-            tls: TlsSide {
+            tls: TlsSettings {
                 prefix: "zookeeper.ssl.",
                 ..Config::default().tls.clients
             },
             logs_in: true,
             jaas: None,
-            section: SECTION.to_owned(),
+            section: DEFAULT_SECTION.to_owned(),
             needs_section: false,
         }
     }
@@ -54,17 +54,17 @@ impl ClientSettings {
     /// # Errors
     /// Reports all invalid properties together.
     pub fn read(variables: Variables<'_>, file: Option<(&str, &str)>) -> Result<Self, ConfigError> {
-        let mut found = flags::client_flags(variables);
+        let mut found = env::client_flags(variables);
         if let Some((name, text)) = file {
-            let of_file = properties::parse(text, name).map_err(|problem| ConfigError {
+            let from_file = properties::parse(text, name).map_err(|problem| ConfigError {
                 problems: vec![problem],
             })?;
-            found.extend(of_file);
+            found.extend(from_file);
         }
         let mut config = Config::default();
-        let mut read = Self::default();
-        let refused = found.iter().filter_map(|property| {
-            let what = read.take(&mut config, property).err()?;
+        let mut client = Self::default();
+        let invalid = found.iter().filter_map(|property| {
+            let what = client.apply(&mut config, property).err()?;
             let is_secret = settings::is_secret(&property.key);
             Some(Problem {
                 place: property.place.clone(),
@@ -73,22 +73,22 @@ impl ClientSettings {
                 what,
             })
         });
-        let problems: Vec<Problem> = refused.collect();
+        let problems: Vec<Problem> = invalid.collect();
         if !problems.is_empty() {
             return Err(ConfigError { problems });
         }
-        read.tls = TlsSide {
-            prefix: read.tls.prefix,
+        client.tls = TlsSettings {
+            prefix: client.tls.prefix,
             ..config.tls.clients
         };
-        Ok(read)
+        Ok(client)
     }
 
     /// Applies one property if it is a client setting. Fails if the value is invalid or a TLS key
     /// is misspelled.
-    fn take(&mut self, config: &mut Config, property: &Property) -> Result<(), String> {
+    fn apply(&mut self, config: &mut Config, property: &Property) -> Result<(), String> {
         let value = property.value.as_str();
-        let switch = || match value.to_ascii_lowercase().as_str() {
+        let parse_bool = || match value.to_ascii_lowercase().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
             _ => Err("expected true or false".to_owned()),
@@ -109,8 +109,8 @@ impl ClientSettings {
             },
         };
         match key {
-            "client.secure" => self.secure = switch()?,
-            "sasl.client" => self.logs_in = switch()?,
+            "client.secure" => self.secure = parse_bool()?,
+            "sasl.client" => self.logs_in = parse_bool()?,
             "sasl.clientconfig" => {
                 value.clone_into(&mut self.section);
                 self.needs_section = true;
@@ -122,11 +122,9 @@ impl ClientSettings {
                     taken.ok_or_else(|| format!("expected {}", setting.expected))?;
                 }
                 None => {
-                    let near = keys::nearest(key).filter(|near| near.starts_with("ssl."));
+                    let near = unknown_keys::nearest(key).filter(|near| near.starts_with("ssl."));
                     if let Some(near) = near {
-                        return Err(format!(
-                            "unknown key; did you mean zookeeper.{near}?"
-                        ));
+                        return Err(format!("unknown key; did you mean zookeeper.{near}?"));
                     }
                 }
             },
@@ -146,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn as_for_apaches_shell() {
+    fn reads_properties_like_zkcli() {
         let flags = "-Xmx1g -Dzookeeper.client.secure=true -Dzookeeper.ssl.keyStore.location=/k.jks \
                      -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty -Dssl.protocol=none \
                      -Djavax.net.ssl.trustStore=/t.jks -Djava.security.auth.login.config=/jaas.conf";
@@ -160,12 +158,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_guards_is_passed_over() {
+    fn rejects_invalid_security_settings() {
         assert_eq!(
             ClientSettings::read(&|_| None, None),
             Ok(ClientSettings::default())
         );
-        for (file, told) in [
+        for (file, message) in [
             (
                 "zookeeper.client.secure=yes",
                 "client.cfg:1: zookeeper.client.secure=yes: expected true or false",
@@ -185,7 +183,7 @@ mod tests {
                 "client.cfg:1: zookeeper.ssl.hostnameVerification=maybe: expected true or false",
             ),
         ] {
-            assert_eq!(read("", file).unwrap_err(), told);
+            assert_eq!(read("", file).unwrap_err(), message);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Finds settings that are valid but have no effect, because the feature they tune is off.
 
+use super::effective::LineStatus;
 use super::error::ConfigWarning;
-use super::lines::Effect;
-use super::{Config, MetricsProvider, Reading, Scheme, settings};
+use super::{Config, MetricsProvider, ParsedConfig, Scheme, settings};
 
 /// Keys that depend on a feature. The first rule that lists a key and is inactive applies.
 struct Dependency {
@@ -13,7 +13,7 @@ struct Dependency {
 }
 
 /// Keys that cause no warning when inactive, because Apache's standalone sample sets them.
-const CUSTOMARY: [&str; 2] = ["initLimit", "syncLimit"];
+const SILENT_KEYS: [&str; 2] = ["initLimit", "syncLimit"];
 
 const DEPENDENCIES: &[Dependency] = &[
     Dependency {
@@ -111,7 +111,7 @@ impl Dependency {
     }
 }
 
-impl Reading {
+impl ParsedConfig {
     /// Marks the lines that have no effect in this configuration, with one warning for each cause.
     /// Call it once the member list and the server's id are known.
     pub(crate) fn mark_inactive_lines(&mut self) {
@@ -119,10 +119,10 @@ impl Reading {
         for dependency in DEPENDENCIES.iter().filter(|it| !(it.is_active)(config)) {
             let mut affected = Vec::new();
             for line in &mut self.lines {
-                if line.effect != Effect::Used || !dependency.covers(&line.key) {
+                if line.effect != LineStatus::Used || !dependency.covers(&line.key) {
                     continue;
                 }
-                line.effect = Effect::Idle(dependency.reason.to_owned());
+                line.effect = LineStatus::Idle(dependency.reason.to_owned());
                 let is_default = settings::find(&line.key).is_some_and(|setting| {
                     let value = (setting.show)(config);
                     value.is_some() && value == (setting.show)(&defaults)
@@ -130,7 +130,7 @@ impl Reading {
                 // Apache 3.9 enables the admin server by default, so these lines would take effect
                 // there.
                 let matters = !is_default || line.key.starts_with("admin.");
-                if matters && !CUSTOMARY.contains(&line.key.as_str()) {
+                if matters && !SILENT_KEYS.contains(&line.key.as_str()) {
                     affected.push((line.place.clone(), line.key.as_str()));
                 }
             }

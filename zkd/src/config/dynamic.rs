@@ -41,27 +41,31 @@ pub fn dynamic_text(members: &Membership) -> String {
 /// this server's entry. Unlike Apache's `QuorumPeerConfig.editStaticConfig`, this keeps comments
 /// and line order.
 #[must_use]
-pub fn static_text(text: &str, dynamic_file: &str, mine: &ServerSpec) -> String {
-    let mut text = properties::without(text.trim_start_matches('\u{feff}'), |key| match key {
+pub fn static_text(text: &str, dynamic_file: &str, own_spec: &ServerSpec) -> String {
+    let mut text = properties::remove_keys(text.trim_start_matches('\u{feff}'), |key| match key {
         "dynamicConfigFile" | "peerType" => true,
-        "clientPort" | "clientPortAddress" => mine.client.is_some(),
-        "secureClientPort" | "secureClientPortAddress" => mine.secure_client.is_some(),
+        "clientPort" | "clientPortAddress" => own_spec.client.is_some(),
+        "secureClientPort" | "secureClientPortAddress" => own_spec.secure_client.is_some(),
         _ => ["server.", "group.", "weight."]
             .iter()
             .any(|family| key.starts_with(family)),
     });
-    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
     if text.trim_end().ends_with('\\') {
         // A trailing backslash would continue the value onto the appended line.
-        text.push_str(end);
+        text.push_str(newline);
     }
-    if let Some((host, port)) = mine.client.as_ref().filter(|_| mine.client_from_static) {
+    if let Some((host, port)) = own_spec
+        .client
+        .as_ref()
+        .filter(|_| own_spec.client_from_static)
+    {
         text.push_str(&format!(
-            "clientPort={port}{end}clientPortAddress={host}{end}"
+            "clientPort={port}{newline}clientPortAddress={host}{newline}"
         ));
     }
     format!(
-        "{text}dynamicConfigFile={}{end}",
+        "{text}dynamicConfigFile={}{newline}",
         properties::escaped(dynamic_file)
     )
 }
@@ -71,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_static_file_keeps_all_but_its_list_of_servers() {
+    fn static_text_removes_only_member_lines() {
         let mut mine = ServerSpec::parse(crate::ids::ServerId(1), "a:1:2;2181").unwrap();
         let text = "\u{feff}server.1=a:\\\r\n 1:2\r\n# server.9 was here\r\nclientPort 2181\r\ndataDir = /d\r\n  weight.1:1";
         let once = static_text(text, "/c/z.dynamic.1", &mine);
@@ -85,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn names_have_the_version() {
+    fn file_name_encodes_version() {
         let name = dynamic_file_name("/etc/zoo.cfg", 0x1_0000_0000);
         assert_eq!(name, "/etc/zoo.cfg.dynamic.100000000");
         assert_eq!(
@@ -105,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_sorted_and_reads_as_itself() {
+    fn dynamic_text_is_sorted_and_round_trips() {
         let members =
             "server.10=c:1:2:participant\nserver.2=b:1:2:observer;0.0.0.0:2181\nversion=a";
         let members = Membership::parse_text(members).unwrap();

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use crate::ids::ServerId;
 
-use super::error::{ConfigError, ConfigWarning, Place, Problem};
+use super::error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 use super::membership::{
-    ANY_ADDRESS, LearnerType, Membership, ServerSpec, canonical_host, delimited,
+    ANY_ADDRESS, LearnerType, Membership, ServerSpec, bracket_host, canonical_host,
 };
 use super::{Config, properties, settings};
 
@@ -20,13 +20,13 @@ const TTL_ID_MAX: i64 = 254;
 const TTL_353_ID_MAX: i64 = 127;
 
 /// Errors and warnings found in one file.
-pub(super) struct Judgement {
+pub(super) struct Diagnostics {
     file: String,
     pub(super) problems: Vec<Problem>,
     pub(super) warnings: Vec<ConfigWarning>,
 }
 
-impl Judgement {
+impl Diagnostics {
     fn new(file: &str) -> Self {
         Self {
             file: file.to_owned(),
@@ -37,7 +37,7 @@ impl Judgement {
 
     fn problem(&mut self, key: &str, what: impl Into<String>) {
         self.problems.push(Problem {
-            place: Place::whole(&self.file),
+            place: SourceLocation::without_line(&self.file),
             key: Some(key.to_owned()),
             value: None,
             what: what.into(),
@@ -46,13 +46,13 @@ impl Judgement {
 
     fn warn(&mut self, what: impl Into<String>) {
         self.warnings.push(ConfigWarning {
-            place: Place::whole(&self.file),
+            place: SourceLocation::without_line(&self.file),
             what: what.into(),
         });
     }
 
     /// Returns the configuration with the warnings, or an error if there are problems.
-    fn pass(self, config: Config) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
+    fn into_result(self, config: Config) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
         if self.problems.is_empty() {
             return Ok((config, self.warnings));
         }
@@ -63,48 +63,49 @@ impl Judgement {
 }
 
 /// Validates a configuration whose member list is known.
-pub(super) fn judge(config: &Config, file: &str) -> Judgement {
-    let mut judgement = Judgement::new(file);
-    judge_numbers(config, &mut judgement);
+pub(super) fn validate(config: &Config, file: &str) -> Diagnostics {
+    let mut diagnostics = Diagnostics::new(file);
+    check_member_counts(config, &mut diagnostics);
     if config.is_distributed() {
-        judge_needs(config, &mut judgement);
-        judge_ports(config, &mut judgement);
+        check_ensemble_settings(config, &mut diagnostics);
+        check_election_ports(config, &mut diagnostics);
         // With a JAAS file, this check runs after the file has been loaded.
         let has_file = config.auth.jaas_file.is_some();
-        if let Some(what) = config.quorum_auth_obstacle().filter(|_| !has_file) {
-            judgement.problem("quorum.auth.enableSasl", what);
+        if let Some(what) = config.quorum_auth_problem().filter(|_| !has_file) {
+            diagnostics.problem("quorum.auth.enableSasl", what);
         }
     } else if config.client_port.is_none() && config.tls.client_port.is_none() {
         let mut servers = config.servers.servers.values();
         if !servers.any(|server| server.client.is_some()) {
-            judgement.warn("clientPort is not set: this server accepts no clients");
+            diagnostics.warn("clientPort is not set: this server accepts no clients");
         }
     }
-    judgement
+    diagnostics
 }
 
 /// Checks the numbers of voters and observers.
-fn judge_numbers(config: &Config, judgement: &mut Judgement) {
+fn check_member_counts(config: &Config, diagnostics: &mut Diagnostics) {
     let voters = config.servers.voters().len();
     if voters == 0 && !config.standalone_enabled {
         let what = "missing: standaloneEnabled=false requires at least one participant";
-        judgement.problem("server.N", what);
+        diagnostics.problem("server.N", what);
     }
     if !config.servers.observers().is_empty() && !config.is_distributed() {
-        judgement.problem(
+        diagnostics.problem(
             "server.N",
             "observers require at least two participants, or one with standaloneEnabled=false",
         );
     }
     match voters {
-        1 if config.standalone_enabled => judgement.warn(
+        1 if config.standalone_enabled => diagnostics.warn(
             "only one participant: running in standalone mode; set standaloneEnabled=false for an \
              ensemble of one",
         ),
         // With groups and weights, the number of participants does not determine the quorum.
         _ if config.servers.is_hierarchical() => {}
-        2 => judgement.warn("No server failure will be tolerated with two participants; three tolerate one"),
-        n if n > 2 && n % 2 == 0 => judgement.warn(format!(
+        2 => diagnostics
+            .warn("No server failure will be tolerated with two participants; three tolerate one"),
+        n if n > 2 && n % 2 == 0 => diagnostics.warn(format!(
             "{n} participants tolerate no more failures than {}; consider an odd number of servers",
             n - 1
         )),
@@ -113,19 +114,20 @@ fn judge_numbers(config: &Config, judgement: &mut Judgement) {
 }
 
 /// Checks the settings that only an ensemble requires.
-fn judge_needs(config: &Config, judgement: &mut Judgement) {
+fn check_ensemble_settings(config: &Config, diagnostics: &mut Diagnostics) {
     for (key, value, usual) in [
         ("initLimit", config.init_limit, 10),
         ("syncLimit", config.sync_limit, 5),
     ] {
         if value == 0 {
-            let what = format!("missing: required for an ensemble, in ticks; a typical value is {usual}");
-            judgement.problem(key, what);
+            let what =
+                format!("missing: required for an ensemble, in ticks; a typical value is {usual}");
+            diagnostics.problem(key, what);
         }
     }
     for server in config.servers.servers.values() {
         if server.addresses.len() > 1 && !config.multi_address_enabled {
-            judgement.problem(
+            diagnostics.problem(
                 &format!("server.{}", server.id),
                 "multiple addresses separated by '|' require multiAddress.enabled=true on every \
                  server",
@@ -136,19 +138,19 @@ fn judge_needs(config: &Config, judgement: &mut Judgement) {
 
 /// Warns if two servers share an election address. They may share a quorum port, because only the
 /// leader opens it.
-fn judge_ports(config: &Config, judgement: &mut Judgement) {
+fn check_election_ports(config: &Config, diagnostics: &mut Diagnostics) {
     let mut seen: BTreeMap<(&str, u16), ServerId> = BTreeMap::new();
     for server in config.servers.servers.values() {
         for address in &server.addresses {
-            let place = (address.host.as_str(), address.election_port);
-            let other = *seen.entry(place).or_insert(server.id);
+            let endpoint = (address.host.as_str(), address.election_port);
+            let other = *seen.entry(endpoint).or_insert(server.id);
             if other != server.id {
-                judgement.warn(format!(
+                diagnostics.warn(format!(
                     "server.{other} and server.{} both use the election address {}:{}; only one \
                      of them can bind it",
                     server.id,
-                    delimited(place.0),
-                    place.1
+                    bracket_host(endpoint.0),
+                    endpoint.1
                 ));
             }
         }
@@ -179,7 +181,7 @@ pub(super) fn with_dynamic(
     let suffix = file.rsplit_once('.').map_or("", |(_, suffix)| suffix);
     membership.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
     config.servers = membership;
-    judge(&config, file).pass(config)
+    validate(&config, file).into_result(config)
 }
 
 /// Sets this server's id from the text of `myid`, and applies its `server.N` line.
@@ -205,9 +207,9 @@ pub(super) fn with_my_id(
             "id {id} is too large: with {key}=true the maximum is {id_max}"
         )));
     }
-    let mut judgement = Judgement::new(file);
+    let mut diagnostics = Diagnostics::new(file);
     if !(0..=SESSION_ID_MAX).contains(&id.0) {
-        judgement.warn(format!(
+        diagnostics.warn(format!(
             "id {id} is outside 0 to {SESSION_ID_MAX}: two servers may generate the same session \
              ids"
         ));
@@ -217,8 +219,8 @@ pub(super) fn with_my_id(
         Some(server) => {
             adopt_secure_address(&mut config, &server)
                 .map_err(|what| ConfigError::whole_file(&config.file, what))?;
-            adopt_role(&mut config, &server, &mut judgement);
-            adopt_client_address(&mut config, server, &mut judgement).map_err(fail)?;
+            adopt_role(&mut config, &server, &mut diagnostics);
+            adopt_client_address(&mut config, server, &mut diagnostics).map_err(fail)?;
         }
         None if config.is_distributed() => {
             let ids: Vec<String> = config
@@ -235,7 +237,7 @@ pub(super) fn with_my_id(
         }
         None => {}
     }
-    judgement.pass(config)
+    diagnostics.into_result(config)
 }
 
 /// Replaces the member list and applies this server's new entry.
@@ -257,18 +259,18 @@ pub(super) fn with_members(mut config: Config, members: Membership) -> Result<Co
         config.tls.client_port_address = None;
     }
     config.servers = members;
-    let mut judgement = Judgement::new(&config.file);
-    adopt_role(&mut config, &server, &mut judgement);
+    let mut diagnostics = Diagnostics::new(&config.file);
+    adopt_role(&mut config, &server, &mut diagnostics);
     adopt_secure_address(&mut config, &server).map_err(fail)?;
-    adopt_client_address(&mut config, server, &mut judgement).map_err(fail)?;
+    adopt_client_address(&mut config, server, &mut diagnostics).map_err(fail)?;
     Ok(config)
 }
 
 /// Takes this server's role from the member list, which overrides `peerType`. Only an explicit
 /// `peerType=observer` can conflict, because `participant` is the default.
-fn adopt_role(config: &mut Config, server: &ServerSpec, judgement: &mut Judgement) {
+fn adopt_role(config: &mut Config, server: &ServerSpec, diagnostics: &mut Diagnostics) {
     if config.peer_type != server.role && config.peer_type == LearnerType::Observer {
-        judgement.warn(format!(
+        diagnostics.warn(format!(
             "peerType is {}, but server.{} specifies {}; using the server line",
             config.peer_type, server.id, server.role
         ));
@@ -281,26 +283,26 @@ fn adopt_role(config: &mut Config, server: &ServerSpec, judgement: &mut Judgemen
 fn adopt_client_address(
     config: &mut Config,
     mut server: ServerSpec,
-    judgement: &mut Judgement,
+    diagnostics: &mut Diagnostics,
 ) -> Result<(), String> {
-    let of_file = config.client_port.map(|port| {
+    let configured = config.client_port.map(|port| {
         let host = config.client_port_address.as_deref();
         (canonical_host(host.unwrap_or(ANY_ADDRESS)), port)
     });
-    match (&server.client, of_file) {
+    match (&server.client, configured) {
         (None, Some(address)) => {
             server.client = Some(address);
             server.client_from_static = true;
             config.servers.servers.insert(server.id, server);
         }
-        (Some(line), Some(of_file)) if contradict(line, &of_file) => {
-            let text = |(host, port): &(String, u16)| format!("{}:{port}", delimited(host));
+        (Some(line), Some(configured)) if addresses_conflict(line, &configured) => {
+            let text = |(host, port): &(String, u16)| format!("{}:{port}", bracket_host(host));
             return Err(format!(
                 "the client address of server.{} (this server) is {}, but clientPort and \
                  clientPortAddress specify {}; set only one of them, or make them equal",
                 server.id,
                 text(line),
-                text(&of_file)
+                text(&configured)
             ));
         }
         (Some((host, port)), _) => {
@@ -309,7 +311,7 @@ fn adopt_client_address(
         }
         (None, None) if config.tls.client_port.is_some() => {}
         (None, None) => {
-            judgement.warn("no client port is configured for this server: it accepts no clients");
+            diagnostics.warn("no client port is configured for this server: it accepts no clients");
         }
     }
     Ok(())
@@ -322,12 +324,12 @@ fn adopt_secure_address(config: &mut Config, server: &ServerSpec) -> Result<(), 
         return Ok(());
     };
     let host = config.tls.client_port_address.as_deref();
-    let of_file = config.tls.client_port.map(|port| {
+    let configured = config.tls.client_port.map(|port| {
         let host = canonical_host(host.unwrap_or(ANY_ADDRESS));
         (host, port)
     });
-    if let Some(of_file) = of_file.filter(|of_file| contradict(line, of_file)) {
-        let text = |(host, port): &(String, u16)| format!("{}:{port}", delimited(host));
+    if let Some(of_file) = configured.filter(|of_file| addresses_conflict(line, of_file)) {
+        let text = |(host, port): &(String, u16)| format!("{}:{port}", bracket_host(host));
         return Err(format!(
             "the TLS client address of server.{} (this server) is {}, but secureClientPort and \
              secureClientPortAddress specify {}; set only one of them, or make them equal",
@@ -339,25 +341,25 @@ fn adopt_secure_address(config: &mut Config, server: &ServerSpec) -> Result<(), 
     let (host, port) = line.clone();
     config.tls.client_port = Some(port);
     config.tls.client_port_address = Some(host).filter(|host| host != ANY_ADDRESS);
-    let mut remarks = settings::tls::judge(config).into_iter();
-    let missing = remarks.find(|remark| remark.stops);
+    let mut findings = settings::tls::validate(config).into_iter();
+    let missing = findings.find(|remark| remark.is_fatal);
     missing.map_or(Ok(()), |missing| {
-        Err(format!("{}: {}", missing.key, missing.what))
+        Err(format!("{}: {}", missing.key, missing.message))
     })
 }
 
 /// Returns true if a `server.N` line conflicts with `clientPort` and `clientPortAddress`. A
 /// wildcard `clientPortAddress` matches any host. Host names are not compared, because two names
 /// may resolve to one address.
-fn contradict(line: &(String, u16), of_file: &(String, u16)) -> bool {
+fn addresses_conflict(line: &(String, u16), configured: &(String, u16)) -> bool {
     let address = |host: &str| match host {
         "localhost" => Some(IpAddr::from([127, 0, 0, 1])),
         _ => host.parse::<IpAddr>().ok(),
     };
-    let others = match (address(&line.0), address(&of_file.0)) {
+    let hosts_differ = match (address(&line.0), address(&configured.0)) {
         (_, Some(of_file)) if of_file.is_unspecified() => false,
         (Some(line), Some(of_file)) => line != of_file,
         _ => false,
     };
-    line.1 != of_file.1 || others
+    line.1 != configured.1 || hosts_differ
 }

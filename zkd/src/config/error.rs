@@ -8,17 +8,17 @@ use std::fmt;
 
 /// Origin of a setting: a line of a file, an entire file, or an environment variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLocation {
     /// The file name as the user gave it, or the name of the variable.
     pub name: String,
     /// The 1-based line number, if the location is a single line.
     pub line: Option<usize>,
 }
 
-impl Place {
+impl SourceLocation {
     /// Creates a location for an entire file or a variable.
     #[must_use]
-    pub fn whole(name: &str) -> Self {
+    pub fn without_line(name: &str) -> Self {
         Self {
             name: name.to_owned(),
             line: None,
@@ -34,7 +34,7 @@ impl Place {
     }
 
     /// Formats the location for a message about `other`, omitting the file name if it is the same.
-    pub(super) fn seen_from(&self, other: &Self) -> String {
+    pub(super) fn relative_to(&self, other: &Self) -> String {
         match self.line {
             Some(line) if self.name == other.name => format!("on line {line}"),
             _ => format!("in {self}"),
@@ -42,12 +42,12 @@ impl Place {
     }
 
     /// Returns the sort key within one file. Locations without a line come last.
-    pub(super) fn order(&self) -> usize {
+    pub(super) fn sort_key(&self) -> usize {
         self.line.unwrap_or(usize::MAX)
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             Some(line) => write!(f, "{}:{line}", self.name),
@@ -60,7 +60,7 @@ impl fmt::Display for Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// Location of the error. For a missing key, it is the entire file.
-    pub place: Place,
+    pub place: SourceLocation,
     /// The key as written.
     pub key: Option<String>,
     /// The value, or `None` if it is secret or irrelevant.
@@ -80,7 +80,7 @@ pub struct ConfigError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigWarning {
     /// Location of the setting concerned.
-    pub place: Place,
+    pub place: SourceLocation,
     /// Message that states the issue and the remedy.
     pub what: String,
 }
@@ -91,7 +91,7 @@ impl ConfigError {
     pub fn whole_file(file: &str, what: String) -> Self {
         Self {
             problems: vec![Problem {
-                place: Place::whole(file),
+                place: SourceLocation::without_line(file),
                 key: None,
                 value: None,
                 what,

@@ -113,15 +113,15 @@ impl Whitelist {
             return (Self::All, Vec::new());
         }
         let mut words = BTreeSet::new();
-        let mut strange = Vec::new();
+        let mut unknown = Vec::new();
         for name in names.into_iter().filter(|name| !name.is_empty()) {
             let mut all = FourLetterWord::ALL.iter();
             match all.find(|word| word.text() == name) {
                 Some(word) => drop(words.insert(*word)),
-                None => strange.push(name.to_owned()),
+                None => unknown.push(name.to_owned()),
             }
         }
-        (Self::Words(words), strange)
+        (Self::Words(words), unknown)
     }
 }
 
@@ -149,9 +149,9 @@ mod tests {
         );
         assert_eq!(FourLetterWord::from_bytes(*b"MNTR"), None);
         assert_eq!(FourLetterWord::from_bytes([0, 0, 0, 45]), None);
-        let (list, strange) = Whitelist::parse(" srvr,ruok , mtnr,");
+        let (list, unknown) = Whitelist::parse(" srvr,ruok , mtnr,");
         assert!(list.allows(FourLetterWord::Ruok) && !list.allows(FourLetterWord::Mntr));
-        assert_eq!(strange, ["mtnr"]);
+        assert_eq!(unknown, ["mtnr"]);
         assert_eq!(list.to_string(), "ruok, srvr");
         assert_eq!(Whitelist::parse("srvr, *"), (Whitelist::All, vec![]));
         assert!(!Whitelist::parse("").0.allows(FourLetterWord::Srvr));

@@ -10,10 +10,10 @@ use std::path::PathBuf;
 use std::str::Chars;
 
 use super::Secret;
-use super::error::{ConfigError, Place, Problem};
+use super::error::{ConfigError, Problem, SourceLocation};
 
 /// Prefix of the options that define users, as in `user_NAME="password"`.
-const USER: &str = "user_";
+const USER_PREFIX: &str = "user_";
 /// Java's own login module for Kerberos.
 pub(super) const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
 /// JAAS control flags of a login module. zkd treats them all alike.
@@ -99,7 +99,7 @@ impl Jaas {
     /// # Errors
     /// Reports the first syntax error.
     pub fn parse(text: &str, file: &str) -> Result<Self, ConfigError> {
-        Self::read(Reader::new(text, &BTreeMap::new(), None), file)
+        Self::read(Parser::new(text, &BTreeMap::new(), None), file)
     }
 
     /// Like [`Jaas::parse`], and replaces `${name}` with the value in `properties`. An undefined
@@ -110,19 +110,19 @@ impl Jaas {
         properties: &BTreeMap<String, String>,
         used: &[&str],
     ) -> Result<Self, ConfigError> {
-        Self::read(Reader::new(text, properties, Some(used)), file)
+        Self::read(Parser::new(text, properties, Some(used)), file)
     }
 
-    fn read(mut reader: Reader<'_>, file: &str) -> Result<Self, ConfigError> {
-        let sections = reader.sections().map_err(|mistake| ConfigError {
+    fn read(mut reader: Parser<'_>, file: &str) -> Result<Self, ConfigError> {
+        let sections = reader.sections().map_err(|error| ConfigError {
             problems: vec![Problem {
-                place: Place {
+                place: SourceLocation {
                     name: file.to_owned(),
-                    line: Some(mistake.line),
+                    line: Some(error.line),
                 },
                 key: None,
                 value: None,
-                what: mistake.what,
+                what: error.message,
             }],
         })?;
         Ok(Self {
@@ -156,7 +156,7 @@ impl Jaas {
         let modules = self.sections.get(section).into_iter().flatten();
         let options = modules.flat_map(|module| &module.options);
         let users = options.filter_map(|(key, password)| {
-            let name = key.strip_prefix(USER)?;
+            let name = key.strip_prefix(USER_PREFIX)?;
             Some((name.to_owned(), password.clone()))
         });
         users.collect()
@@ -164,9 +164,9 @@ impl Jaas {
 }
 
 /// A syntax error with its line number.
-struct Mistake {
+struct SyntaxError {
     line: usize,
-    what: String,
+    message: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,11 +174,11 @@ enum Token {
     /// A name or value, quoted or not.
     Word(String),
     /// `{`, `}`, `=` or `;`.
-    Sign(char),
+    Punct(char),
     End,
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     chars: Peekable<Chars<'a>>,
     properties: &'a BTreeMap<String, String>,
     /// The sections in which every property must be defined; `None` means all.
@@ -186,15 +186,15 @@ struct Reader<'a> {
     /// Line of the next character.
     line: usize,
     /// Line on which the last consumed token ended.
-    before: usize,
+    previous_line: usize,
     /// Line on which the `next` token starts.
-    at: usize,
+    token_line: usize,
     next: Option<Token>,
     /// The last token was `=`, so a `/` is an unquoted path and not meant as a comment.
     is_before_value: bool,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Parser<'a> {
     fn new(
         text: &'a str,
         properties: &'a BTreeMap<String, String>,
@@ -205,49 +205,55 @@ impl<'a> Reader<'a> {
             used,
             chars: text.chars().peekable(),
             line: 1,
-            before: 1,
-            at: 1,
+            previous_line: 1,
+            token_line: 1,
             next: None,
             is_before_value: false,
         }
     }
 
-    fn sections(&mut self) -> Result<BTreeMap<String, Vec<LoginModule>>, Mistake> {
+    fn sections(&mut self) -> Result<BTreeMap<String, Vec<LoginModule>>, SyntaxError> {
         let mut sections = BTreeMap::new();
         while *self.peek()? != Token::End {
-            let line = self.at;
-            let name = self.word("the name of a section, such as Server")?;
-            self.sign('{', "after the name of a section")?;
+            let line = self.token_line;
+            let name = self.expect_word("the name of a section, such as Server")?;
+            self.expect_punct('{', "after the name of a section")?;
             let is_used = self.used.is_none_or(|used| used.contains(&name.as_str()));
             let mut modules = Vec::new();
-            while *self.peek()? != Token::Sign('}') {
+            while *self.peek()? != Token::Punct('}') {
                 modules.push(self.module(is_used)?);
             }
-            self.sign('}', "at the end of a section")?;
-            self.sign(';', "after the } of a section")?;
+            self.expect_punct('}', "at the end of a section")?;
+            self.expect_punct(';', "after the } of a section")?;
             if sections.insert(name, modules).is_some() {
                 let what = "duplicate section: expected one section of each name".to_owned();
-                return Err(Mistake { line, what });
+                return Err(SyntaxError {
+                    line,
+                    message: what,
+                });
             }
         }
         Ok(sections)
     }
 
-    fn module(&mut self, is_used: bool) -> Result<LoginModule, Mistake> {
-        let class = self.word("the class of a login module, or }")?;
+    fn module(&mut self, is_used: bool) -> Result<LoginModule, SyntaxError> {
+        let class = self.expect_word("the class of a login module, or }")?;
         let flags = CONTROL_FLAGS.join(", ");
-        let flag = self.word(&format!("one of {flags}"))?;
+        let flag = self.expect_word(&format!("one of {flags}"))?;
         if !CONTROL_FLAGS.contains(&flag.to_ascii_lowercase().as_str()) {
             let what = format!("expected one of {flags} after the class of a login module");
-            let line = self.before;
-            return Err(Mistake { line, what });
+            let line = self.previous_line;
+            return Err(SyntaxError {
+                line,
+                message: what,
+            });
         }
         let mut options = BTreeMap::new();
-        while *self.peek()? != Token::Sign(';') {
-            let key = self.word("an option of a login module, or ; after the last one")?;
-            self.sign('=', "after the name of an option")?;
-            let line = self.at;
-            let value = self.word("the value of an option, in double quotes")?;
+        while *self.peek()? != Token::Punct(';') {
+            let key = self.expect_word("an option of a login module, or ; after the last one")?;
+            self.expect_punct('=', "after the name of an option")?;
+            let line = self.token_line;
+            let value = self.expect_word("the value of an option, in double quotes")?;
             match expand(&value, self.properties) {
                 Some(value) => {
                     options.insert(key, Secret(value));
@@ -256,58 +262,66 @@ impl<'a> Reader<'a> {
                     let what = "a value refers to a ${property} that is undefined or empty; define \
                                 it with -Dname=value in the JVM flags, or write the value itself";
                     let what = what.to_owned();
-                    return Err(Mistake { line, what });
+                    return Err(SyntaxError {
+                        line,
+                        message: what,
+                    });
                 }
                 None => {}
             }
         }
-        self.sign(';', "after the last option")?;
+        self.expect_punct(';', "after the last option")?;
         Ok(LoginModule { class, options })
     }
 
-    fn word(&mut self, expected: &str) -> Result<String, Mistake> {
-        let before = self.before;
+    fn expect_word(&mut self, expected: &str) -> Result<String, SyntaxError> {
+        let previous_line = self.previous_line;
         match self.take()? {
             Token::Word(word) => Ok(word),
-            other => Err(self.unexpected(before, expected, &other)),
+            other => Err(self.unexpected(previous_line, expected, &other)),
         }
     }
 
-    fn sign(&mut self, sign: char, place: &str) -> Result<(), Mistake> {
-        let before = self.before;
+    fn expect_punct(&mut self, expect_punct: char, context: &str) -> Result<(), SyntaxError> {
+        let previous_line = self.previous_line;
         match self.take()? {
-            Token::Sign(found) if found == sign => Ok(()),
-            other => Err(self.unexpected(before, &format!("{sign} {place}"), &other)),
+            Token::Punct(found) if found == expect_punct => Ok(()),
+            other => {
+                Err(self.unexpected(previous_line, &format!("{expect_punct} {context}"), &other))
+            }
         }
     }
 
     /// Builds the error for an unexpected token. At `}` or the end of the file, it points to the
     /// previous token's line, where something is missing.
-    fn unexpected(&self, before: usize, expected: &str, found: &Token) -> Mistake {
+    fn unexpected(&self, previous_line: usize, expected: &str, found: &Token) -> SyntaxError {
         let line = match found {
-            Token::Sign('}') | Token::End => before,
-            _ => self.at,
+            Token::Punct('}') | Token::End => previous_line,
+            _ => self.token_line,
         };
         let what = match found {
             Token::End => format!("expected {expected}, found the end of the file"),
             _ => format!("expected {expected}"),
         };
-        Mistake { line, what }
+        SyntaxError {
+            line,
+            message: what,
+        }
     }
 
-    fn peek(&mut self) -> Result<&Token, Mistake> {
+    fn peek(&mut self) -> Result<&Token, SyntaxError> {
         if self.next.is_none() {
-            self.skip_blanks()?;
-            self.at = self.line;
+            self.skip_whitespace()?;
+            self.token_line = self.line;
             self.next = Some(self.token()?);
         }
         Ok(self.next.as_ref().unwrap_or(&Token::End))
     }
 
-    fn take(&mut self) -> Result<Token, Mistake> {
+    fn take(&mut self) -> Result<Token, SyntaxError> {
         self.peek()?;
-        self.before = self.line;
-        self.is_before_value = self.next == Some(Token::Sign('='));
+        self.previous_line = self.line;
+        self.is_before_value = self.next == Some(Token::Punct('='));
         Ok(self.next.take().unwrap_or(Token::End))
     }
 
@@ -319,12 +333,12 @@ impl<'a> Reader<'a> {
         Some(c)
     }
 
-    fn skip_blanks(&mut self) -> Result<(), Mistake> {
+    fn skip_whitespace(&mut self) -> Result<(), SyntaxError> {
         while let Some(c) = self.chars.peek().copied() {
             if c <= ' ' {
                 self.advance();
             } else if c == '/' {
-                self.comment()?;
+                self.skip_comment()?;
             } else {
                 break;
             }
@@ -334,7 +348,7 @@ impl<'a> Reader<'a> {
 
     /// Skips a comment. As in Java, a single `/` starts one that ends with its line, and `/*` may
     /// run to the end of the file.
-    fn comment(&mut self) -> Result<(), Mistake> {
+    fn skip_comment(&mut self) -> Result<(), SyntaxError> {
         self.advance();
         if self.chars.next_if_eq(&'*').is_some() {
             let mut last = ' ';
@@ -346,39 +360,42 @@ impl<'a> Reader<'a> {
         if self.is_before_value && self.chars.peek() != Some(&'/') {
             let what = "a / begins a comment; put a value that contains one in double quotes";
             let (line, what) = (self.line, what.to_owned());
-            return Err(Mistake { line, what });
+            return Err(SyntaxError {
+                line,
+                message: what,
+            });
         }
         while self.chars.next_if(|c| !matches!(c, '\n' | '\r')).is_some() {}
         Ok(())
     }
 
-    fn token(&mut self) -> Result<Token, Mistake> {
+    fn token(&mut self) -> Result<Token, SyntaxError> {
         let line = self.line;
         let Some(c) = self.chars.peek().copied() else {
             return Ok(Token::End);
         };
-        if is_word(c) {
+        if is_word_char(c) {
             let mut word = String::new();
-            while let Some(c) = self.chars.next_if(|c| is_word(*c)) {
+            while let Some(c) = self.chars.next_if(|c| is_word_char(*c)) {
                 word.push(c);
             }
             return Ok(Token::Word(word));
         }
         self.advance();
         match c {
-            '{' | '}' | '=' | ';' => Ok(Token::Sign(c)),
+            '{' | '}' | '=' | ';' => Ok(Token::Punct(c)),
             '"' => self.quoted(line),
-            '#' => Err(Mistake {
+            '#' => Err(SyntaxError {
                 line,
-                what: "a comment begins with // in a JAAS file, not with #".to_owned(),
+                message: "a comment begins with // in a JAAS file, not with #".to_owned(),
             }),
-            '\'' | '\u{201c}' | '\u{201d}' => Err(Mistake {
+            '\'' | '\u{201c}' | '\u{201d}' => Err(SyntaxError {
                 line,
-                what: "expected double quotes (\") around a value".to_owned(),
+                message: "expected double quotes (\") around a value".to_owned(),
             }),
-            _ => Err(Mistake {
+            _ => Err(SyntaxError {
                 line,
-                what: "unexpected character: put a value with punctuation in double quotes"
+                message: "unexpected character: put a value with punctuation in double quotes"
                     .to_owned(),
             }),
         }
@@ -386,7 +403,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the rest of a quoted string. It must end on the same line, and supports Java's
     /// backslash escapes.
-    fn quoted(&mut self, line: usize) -> Result<Token, Mistake> {
+    fn quoted(&mut self, line: usize) -> Result<Token, SyntaxError> {
         let mut word = String::new();
         loop {
             let c = match self.chars.next_if(|c| !matches!(c, '\n' | '\r')) {
@@ -399,8 +416,12 @@ impl<'a> Reader<'a> {
                 None => None,
             };
             let Some(c) = c else {
-                let what = "unterminated quoted string: expected \" before the end of the line".to_owned();
-                return Err(Mistake { line, what });
+                let what =
+                    "unterminated quoted string: expected \" before the end of the line".to_owned();
+                return Err(SyntaxError {
+                    line,
+                    message: what,
+                });
             };
             word.push(match c {
                 'a' => '\u{7}',
@@ -452,7 +473,7 @@ fn expand(value: &str, properties: &BTreeMap<String, String>) -> Option<String> 
 }
 
 /// Returns true if `c` may appear in an unquoted word.
-fn is_word(c: char) -> bool {
+fn is_word_char(c: char) -> bool {
     // Exclude typographic quotes, so that they cause a specific error.
     let is_quote = matches!(c, '\u{201c}' | '\u{201d}');
     c.is_ascii_alphanumeric() || "$_-*.".contains(c) || (!c.is_ascii() && !is_quote)
@@ -463,12 +484,12 @@ mod tests {
     use super::*;
     use crate::prng::Prng;
 
-    fn wrong(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         Jaas::parse(text, "jaas.conf").unwrap_err().to_string()
     }
 
     #[test]
-    fn a_file_as_people_write_it() {
+    fn parses_typical_file() {
         let text = "/* Who may\r\n   log in */\r\nServer {\r\n  \
                     org.apache.zookeeper.server.auth.DigestLoginModule Required // all\r\n  \
                     user_super=\"adminsecret\"\r\n  user_bob=\"b\\\"o\\\\b\\101\";\r\n\
@@ -509,8 +530,8 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_with_line_and_remedy() {
-        for (text, told) in [
+    fn errors_name_line_and_remedy() {
+        for (text, message) in [
             (
                 "Server {\n a.B required\n user_a=\"secret\"\n};\n",
                 "jaas.conf:3: expected an option",
@@ -550,8 +571,8 @@ mod tests {
             ),
             ("Server { /* };", "jaas.conf:1: expected the class"),
         ] {
-            let found = wrong(text);
-            assert!(found.starts_with(told), "{text:?}: {found}");
+            let found = parse_error(text);
+            assert!(found.starts_with(message), "{text:?}: {found}");
             assert!(!found.contains("secret"), "{found}");
         }
     }
@@ -608,7 +629,7 @@ mod tests {
     /// Generated sections parse back unchanged, with any whitespace and comments between the
     /// tokens.
     #[test]
-    fn what_is_written_is_read() {
+    fn generated_files_round_trip() {
         let mut prng = Prng::new(7);
         for _ in 0..500 {
             let mut written = BTreeMap::new();

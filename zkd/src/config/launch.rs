@@ -3,11 +3,11 @@
 //! Invariant: a flag that zkd reads has the value that `zkServer.sh` would pass, or the start fails
 //! with the line that could not be evaluated. Counterpart: `zkServer.sh`, `zkEnv.sh`, `java`.
 
-use super::error::{ConfigError, Place};
-use super::flags::{self, Variables};
-use super::keys;
+use super::env::{self, Variables};
+use super::error::{ConfigError, SourceLocation};
 use super::properties::Property;
 use super::script::{Evaluated, OPAQUE, ScriptFiles, Shell, Unevaluable};
+use super::unknown_keys;
 
 /// Options of `java` whose value is the next argument.
 const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path --add-modules \
@@ -33,7 +33,7 @@ pub(crate) fn server_flags(
     let no_autocreate = "ZOO_DATADIR_AUTOCREATE_DISABLE";
     if shell.value(no_autocreate)?.is_some_and(|it| !it.is_empty()) {
         let flag = "-Dzookeeper.datadir.autocreate=false";
-        found.extend(flags::parse(flag, shell.place_of(no_autocreate)));
+        found.extend(env::parse(flag, shell.place_of(no_autocreate)));
     }
     found.extend(debian_flags);
     found.extend(command_line_flags(&shell)?);
@@ -85,7 +85,7 @@ fn source_scripts(
     for name in ["environment", "zookeeper-env.sh", "java.env"] {
         if let (None, Some(path)) = (existing(directory, name), existing(config_directory, name)) {
             return Err(Unevaluable {
-                place: Place::whole("ZOOCFGDIR"),
+                place: SourceLocation::without_line("ZOOCFGDIR"),
                 reason: format!(
                     "{directory} has no {name}, so it is unclear whether {path} applies"
                 ),
@@ -173,7 +173,7 @@ fn properties<'a>(
     Ok(found)
 }
 
-fn property(argument: &str, place: &Place) -> Result<Option<Property>, &'static str> {
+fn property(argument: &str, place: &SourceLocation) -> Result<Option<Property>, &'static str> {
     let is_unknown = |text: &str| text.contains([OPAQUE, char::REPLACEMENT_CHARACTER]);
     let option_files = ["@", "-XX:VMOptionsFile="];
     if option_files.iter().any(|start| argument.starts_with(start)) {
@@ -182,9 +182,9 @@ fn property(argument: &str, place: &Place) -> Result<Option<Property>, &'static 
     if !argument.starts_with('-') || argument[1..].starts_with(OPAQUE) {
         return Err("contains a word that is not an option (look for a stray space or quote)");
     }
-    match flags::parse(argument, place.clone()) {
+    match env::parse(argument, place.clone()) {
         Some(flag) if !is_unknown(argument) => Ok(Some(flag)),
-        Some(flag) if is_unknown(&flag.key) || !keys::is_ignored(&flag) => {
+        Some(flag) if is_unknown(&flag.key) || !unknown_keys::is_ignored(&flag) => {
             Err("has a setting whose value is computed at run time or is not UTF-8")
         }
         _ => Ok(None),

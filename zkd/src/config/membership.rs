@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::ids::ServerId;
 
-use super::error::{ConfigError, Place, Problem};
+use super::error::{ConfigError, Problem, SourceLocation};
 use super::properties::{self, Property};
 
 /// Bind address for a client address that has only a port.
@@ -107,7 +107,8 @@ impl ServerSpec {
         }
         if roles.len() > 1 {
             return Err(
-                "the server's addresses have different roles: expected the same role for all".into(),
+                "the server's addresses have different roles: expected the same role for all"
+                    .into(),
             );
         }
         addresses.sort_by(|a, b| a.host.cmp(&b.host));
@@ -147,7 +148,7 @@ impl fmt::Display for ServerSpec {
             if index > 0 {
                 f.write_str("|")?;
             }
-            let host = delimited(&address.host);
+            let host = bracket_host(&address.host);
             write!(
                 f,
                 "{host}:{}:{}",
@@ -157,11 +158,11 @@ impl fmt::Display for ServerSpec {
         write!(f, ":{}", self.role)?;
         let client = self.client.as_ref().filter(|_| !self.client_from_static);
         if let Some((host, port)) = client {
-            write!(f, ";{}:{port}", delimited(host))?;
+            write!(f, ";{}:{port}", bracket_host(host))?;
         }
         if let Some((host, port)) = &self.secure_client {
-            let nothing = if client.is_none() { ";" } else { "" };
-            write!(f, "{nothing};{}:{port}", delimited(host))?;
+            let empty_client = if client.is_none() { ";" } else { "" };
+            write!(f, "{empty_client};{}:{port}", bracket_host(host))?;
         }
         Ok(())
     }
@@ -200,8 +201,8 @@ impl Membership {
         let mut reader = MembershipReader::default();
         for property in &properties::last_of_each(properties) {
             if property.key == "version" {
-                reader.version(property);
-            } else if !reader.line(property) {
+                reader.set_version(property);
+            } else if !reader.add_line(property) {
                 reader.problems.push(Problem {
                     place: property.place.clone(),
                     key: Some(property.key.clone()),
@@ -230,15 +231,18 @@ impl Membership {
         use fmt::Write as _;
         let mut text = String::new();
         for server in self.servers.values() {
-            writeln!(text, "server.{}={server}", server.id).expect("writing to a String cannot fail");
+            writeln!(text, "server.{}={server}", server.id)
+                .expect("writing to a String cannot fail");
         }
         for (group, members) in &self.groups {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
-            writeln!(text, "group.{group}={}", members.join(":")).expect("writing to a String cannot fail");
+            writeln!(text, "group.{group}={}", members.join(":"))
+                .expect("writing to a String cannot fail");
         }
         if self.is_hierarchical() {
             for id in self.voters() {
-                writeln!(text, "weight.{id}={}", self.weight(id)).expect("writing to a String cannot fail");
+                writeln!(text, "weight.{id}={}", self.weight(id))
+                    .expect("writing to a String cannot fail");
             }
         }
         text
@@ -267,12 +271,12 @@ impl Membership {
     /// in `other`, because a peer cannot connect to a wildcard address.
     #[must_use]
     pub fn with_addresses_of(mut self, other: &Self) -> Self {
-        let is_nowhere = |address: &ServerAddress| {
+        let is_wildcard = |address: &ServerAddress| {
             let ip = address.host.parse::<IpAddr>();
             ip.is_ok_and(|ip| ip.is_unspecified())
         };
         for (id, server) in &mut self.servers {
-            if server.addresses.iter().all(is_nowhere)
+            if server.addresses.iter().all(is_wildcard)
                 && let Some(known) = other.servers.get(id)
             {
                 server.addresses.clone_from(&known.addresses);
@@ -321,19 +325,19 @@ impl Membership {
 #[derive(Default)]
 pub(super) struct MembershipReader {
     membership: Membership,
-    places: BTreeMap<ServerId, Place>,
+    locations: BTreeMap<ServerId, SourceLocation>,
     problems: Vec<Problem>,
 }
 
 impl MembershipReader {
     /// Processes one property. Returns false if it is not a member line.
-    pub(super) fn line(&mut self, property: &Property) -> bool {
+    pub(super) fn add_line(&mut self, property: &Property) -> bool {
         let result = if let Some(id) = property.key.strip_prefix("server.") {
-            self.server(id, property)
+            self.add_server(id, property)
         } else if let Some(id) = property.key.strip_prefix("group.") {
-            self.group(id, &property.value)
+            self.add_group(id, &property.value)
         } else if let Some(id) = property.key.strip_prefix("weight.") {
-            self.weight(id, &property.value)
+            self.add_weight(id, &property.value)
         } else {
             return false;
         };
@@ -348,7 +352,7 @@ impl MembershipReader {
         self.membership == Membership::default() && self.problems.is_empty()
     }
 
-    pub(super) fn version(&mut self, property: &Property) {
+    pub(super) fn set_version(&mut self, property: &Property) {
         match i64::from_str_radix(&property.value, 16) {
             Ok(version) => self.membership.version = version,
             Err(_) => self.problem(property, "expected a hexadecimal number".into()),
@@ -357,13 +361,13 @@ impl MembershipReader {
 
     /// Returns the member list and all problems found in it. `file` is used in messages.
     pub(super) fn finish(mut self, file: &str) -> (Membership, Vec<Problem>) {
-        self.judge_groups(file);
+        self.validate_groups(file);
         (self.membership, self.problems)
     }
 
     fn problem(&mut self, property: &Property, mut what: String) {
-        if let Some(slip) = property.slip() {
-            what = format!("{what}; {slip}");
+        if let Some(hint) = property.syntax_hint() {
+            what = format!("{what}; {hint}");
         }
         self.problems.push(Problem {
             place: property.place.clone(),
@@ -373,15 +377,15 @@ impl MembershipReader {
         });
     }
 
-    fn server(&mut self, id: &str, property: &Property) -> Result<(), String> {
+    fn add_server(&mut self, id: &str, property: &Property) -> Result<(), String> {
         let id = parse_id(id)?;
-        self.places.insert(id, property.place.clone());
+        self.locations.insert(id, property.place.clone());
         let server = ServerSpec::parse(id, &property.value)?;
         self.membership.servers.insert(id, server);
         Ok(())
     }
 
-    fn group(&mut self, id: &str, value: &str) -> Result<(), String> {
+    fn add_group(&mut self, id: &str, value: &str) -> Result<(), String> {
         let group: i64 = id
             .parse()
             .map_err(|_| format!("{id:?} is not a group number"))?;
@@ -397,7 +401,7 @@ impl MembershipReader {
         Ok(())
     }
 
-    fn weight(&mut self, id: &str, value: &str) -> Result<(), String> {
+    fn add_weight(&mut self, id: &str, value: &str) -> Result<(), String> {
         let id = parse_id(id)?;
         let weight: Option<i64> = value
             .parse()
@@ -409,21 +413,22 @@ impl MembershipReader {
     }
 
     /// Checks that every voter belongs to a group if quorums are hierarchical.
-    fn judge_groups(&mut self, file: &str) {
+    fn validate_groups(&mut self, file: &str) {
         if !self.membership.is_hierarchical() {
             return;
         }
         let grouped: BTreeSet<ServerId> =
             self.membership.groups.values().flatten().copied().collect();
         for id in self.membership.voters().difference(&grouped) {
-            let place = self.places.get(id).cloned();
+            let place = self.locations.get(id).cloned();
             self.problems.push(Problem {
-                place: place.unwrap_or_else(|| Place::whole(file)),
+                place: place.unwrap_or_else(|| SourceLocation::without_line(file)),
                 key: Some(format!("server.{id}")),
                 value: None,
-                what: "in no group: if there are group or weight lines, every voter must belong to \
+                what:
+                    "in no group: if there are group or weight lines, every voter must belong to \
                      a group"
-                    .into(),
+                        .into(),
             });
         }
     }
@@ -511,19 +516,19 @@ pub fn canonical_host(host: &str) -> String {
     if let Some((address, interface)) = host.split_once('%')
         && let Ok(address) = address.parse()
     {
-        return format!("{}%{interface}", expanded(address));
+        return format!("{}%{interface}", expand_ipv6(address));
     }
     match host.parse() {
         Ok(IpAddr::V4(address)) => Ipv4Addr::to_string(&address),
         Ok(IpAddr::V6(address)) => match address.to_ipv4_mapped() {
             Some(mapped) => mapped.to_string(),
-            None => expanded(address),
+            None => expand_ipv6(address),
         },
         Err(_) => host.to_owned(),
     }
 }
 
-fn expanded(address: Ipv6Addr) -> String {
+fn expand_ipv6(address: Ipv6Addr) -> String {
     address
         .segments()
         .map(|group| format!("{group:x}"))
@@ -532,7 +537,7 @@ fn expanded(address: Ipv6Addr) -> String {
 
 /// Puts an IPv6 address in brackets, so that a port can follow it.
 #[must_use]
-pub fn delimited(host: &str) -> String {
+pub fn bracket_host(host: &str) -> String {
     if host.contains(':') {
         format!("[{host}]")
     } else {
@@ -596,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_server_lines() {
+    fn rejects_invalid_server_lines() {
         for (value, reason) in [
             ("", "no host"),
             ("h", "2 parts"),
@@ -642,7 +647,7 @@ mod tests {
     ];
 
     #[test]
-    fn canonical_text_both_ways() {
+    fn canonical_text_round_trips() {
         for text in CAPTURED.into_iter().chain(["version=0"]) {
             let membership = Membership::parse_text(text).unwrap();
             assert_eq!(membership.canonical_text(), text);
@@ -661,25 +666,25 @@ mod tests {
     }
 
     #[test]
-    fn a_client_address_from_the_static_file_stays_out() {
+    fn static_client_address_is_omitted_from_canonical_text() {
         let mut server = ServerSpec::parse(ServerId(1), "a:1:2;2181").unwrap();
         server.client_from_static = true;
         assert_eq!(server.to_string(), "a:1:2:participant");
     }
 
     #[test]
-    fn a_server_that_listens_everywhere_stays_where_it_was_known_to_be() {
+    fn wildcard_address_is_replaced_by_known_address() {
         let known = Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2").unwrap();
-        let told = "server.1=0.0.0.0:1:2\nserver.2=[::]:1:2\nserver.3=0.0.0.0:3:4\nversion=7";
-        let told = Membership::parse_text(told).unwrap();
-        let merged = told.with_addresses_of(&known);
+        let received = "server.1=0.0.0.0:1:2\nserver.2=[::]:1:2\nserver.3=0.0.0.0:3:4\nversion=7";
+        let received = Membership::parse_text(received).unwrap();
+        let merged = received.with_addresses_of(&known);
         let hosts = merged.servers.values().map(|server| &server.address().host);
         assert_eq!(hosts.collect::<Vec<_>>(), ["a", "b", "0.0.0.0"]);
         assert_eq!(merged.version, 7);
     }
 
     #[test]
-    fn of_two_equal_lines_the_last_counts() {
+    fn last_duplicate_line_wins() {
         let members =
             Membership::parse_text("server.1=a:1:2\nserver.2=c:1:2\nserver.1=b:1:2").unwrap();
         assert_eq!(members.servers[&ServerId(1)].address().host, "b");
@@ -687,7 +692,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions() {
+    fn rejects_inconsistent_member_lists() {
         for (text, reason) in [
             ("server.x=a:1:2", "not a server id"),
             ("server.1=a:1:2\nweight.1=2", "in no group"),

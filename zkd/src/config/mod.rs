@@ -5,26 +5,26 @@
 //! `settings`. Nothing is ignored silently: an unknown key causes a warning with a suggestion, and
 //! a security setting that zkd cannot honor is an error. Counterpart: `QuorumPeerConfig`.
 
+mod auth_to_local;
 mod client;
 mod context;
 mod dynamic;
+mod effective;
 mod ensemble;
+mod env;
 mod error;
-mod flags;
 mod four_letter;
 mod jaas;
-mod keys;
 mod launch;
-mod lines;
-mod local_names;
 mod membership;
+mod parse;
 mod properties;
-mod read;
 #[cfg(test)]
 mod reference;
 mod script;
 mod secrets;
 mod settings;
+mod unknown_keys;
 mod unsupported;
 
 use std::collections::BTreeSet;
@@ -32,30 +32,33 @@ use std::path::PathBuf;
 
 use crate::ids::ServerId;
 
+pub use auth_to_local::AuthToLocalRules;
 pub use client::ClientSettings;
 pub use dynamic::{dynamic_file_name, dynamic_file_version, dynamic_text, static_text};
-pub use error::{ConfigError, ConfigWarning, Place, Problem};
-pub use flags::{ContainerImage, Variables, jvm_flags};
-pub(crate) use flags::{client_flags, system_properties};
+pub use effective::{ConfigLine, LineStatus, without_secrets};
+pub use env::{ContainerImage, Variables, jvm_flags};
+pub(crate) use env::{client_flags, system_properties};
+pub use error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 pub use four_letter::{FourLetterWord, Whitelist};
 pub use jaas::{Jaas, KerberosLogin, KerberosSource, LoginModule};
 pub use launch::script_flags;
 pub(crate) use launch::server_flags;
-pub use lines::{Effect, Line, without_secrets};
-pub use local_names::LocalNames;
 pub use membership::{
-    LearnerType, Membership, ServerAddress, ServerSpec, canonical_host, delimited,
+    LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
 };
+pub use parse::ParsedConfig;
 pub use properties::Property;
-pub use read::Reading;
 pub(crate) use script::ScriptFiles;
-pub use settings::LoadConfig;
+pub use settings::ThrottleConfig;
 pub use settings::admin::{AdminConfig, MetricsProvider};
-pub use settings::auth::{AuthSettings, DigestAlgorithm, Role, Scheme, Schemes};
+pub use settings::auth::{AuthSettings, DigestAlgorithm, JaasRole, Scheme, Schemes};
+pub use settings::features::FeatureConfig;
 pub use settings::kerberos::KerberosSettings;
-pub use settings::modes::Modes;
 pub use settings::quorum_auth::QuorumAuth;
-pub use settings::tls::{CIPHER_SUITES, ClientAuth, Secret, StoreFile, Tls, TlsSide};
+pub use settings::tls::{CIPHER_SUITES, ClientAuth, Secret, StoreFile, TlsConfig, TlsSettings};
+
+#[doc(hidden)]
+pub use crate::compat::in_config::*;
 
 /// Compression method of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,9 +87,9 @@ pub struct Config {
     /// Listen backlog of the client port (`clientPortListenBacklog`). `None` uses zkd's default.
     pub client_port_listen_backlog: Option<u32>,
     /// Throttling and overload settings.
-    pub load: LoadConfig,
+    pub load: ThrottleConfig,
     /// Optional ensemble features, such as read-only mode and local sessions.
-    pub modes: Modes,
+    pub modes: FeatureConfig,
     /// Length of a tick in ms (`tickTime`).
     pub tick_time_ms: u64,
     /// Ticks a learner may take to connect and synchronize (`initLimit`).
@@ -207,7 +210,7 @@ pub struct Config {
     /// Settings of the admin server and the metrics endpoint (`admin.*`, `metricsProvider.*`).
     pub admin: AdminConfig,
     /// TLS settings for the client, quorum and election ports.
-    pub tls: Tls,
+    pub tls: TlsConfig,
     /// The member list. Empty if there are no `server.N` lines.
     pub servers: Membership,
     /// This server's id, from `myid`.
@@ -227,8 +230,8 @@ impl Default for Config {
             client_port: Some(2181),
             client_port_address: Some("127.0.0.1".to_owned()),
             client_port_listen_backlog: None,
-            load: LoadConfig::default(),
-            modes: Modes::default(),
+            load: ThrottleConfig::default(),
+            modes: FeatureConfig::default(),
             tick_time_ms: 3000,
             init_limit: 0,
             sync_limit: 0,
@@ -282,7 +285,7 @@ impl Default for Config {
             multi_address_enabled: false,
             dynamic_config_file: None,
             admin: AdminConfig::default(),
-            tls: Tls::default(),
+            tls: TlsConfig::default(),
             servers: Membership::default(),
             my_id: None,
         }
@@ -308,13 +311,13 @@ impl Config {
     ///
     /// # Errors
     /// See [`Config::parse`].
-    pub fn read(text: &str, file: &str, more: Vec<Property>) -> Result<Reading, ConfigError> {
-        let mut properties = more;
+    pub fn read(text: &str, file: &str, extra: Vec<Property>) -> Result<ParsedConfig, ConfigError> {
+        let mut properties = extra;
         let found = properties::parse(text, file).map_err(|problem| ConfigError {
             problems: vec![problem],
         })?;
         properties.extend(found);
-        read::read(properties, file)
+        parse::read(properties, file)
     }
 
     /// Sets the member list from the text of the dynamic configuration file. Its name may end in
@@ -365,8 +368,8 @@ impl Config {
 
     /// Returns the reason why quorum SASL cannot work as configured, if there is one.
     #[must_use]
-    pub fn quorum_auth_obstacle(&self) -> Option<String> {
-        settings::quorum_auth::obstacle(self)
+    pub fn quorum_auth_problem(&self) -> Option<String> {
+        settings::quorum_auth::jaas_problem(self)
     }
 
     /// Returns this server's entry in the member list.

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use super::error::{Place, Problem};
+use super::error::{Problem, SourceLocation};
 
 /// One `key=value` pair with its source location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
     /// The line of the key, or the environment variable that contains it.
-    pub(super) place: Place,
+    pub(super) place: SourceLocation,
     /// The key, unescaped and trimmed.
     pub(super) key: String,
     /// The value, unescaped and trimmed; empty when there is only a key.
@@ -25,7 +25,7 @@ pub struct Property {
 impl Property {
     /// Returns a hint if the value contains quotes or a trailing comment. Other formats strip
     /// those, but here they are part of the value.
-    pub(super) fn slip(&self) -> Option<&'static str> {
+    pub(super) fn syntax_hint(&self) -> Option<&'static str> {
         let value = self.value.as_str();
         let is_quoted = ['"', '\'']
             .iter()
@@ -50,7 +50,7 @@ impl Property {
 pub(super) fn parse(text: &str, file: &str) -> Result<Vec<Property>, Problem> {
     let mut properties = Vec::new();
     for (line, logical) in logical_lines(text) {
-        let place = Place {
+        let place = SourceLocation {
             name: file.to_owned(),
             line: Some(line),
         };
@@ -92,22 +92,22 @@ pub(super) fn escaped(value: &str) -> String {
 
 /// Returns `text` without the properties whose key satisfies `should_remove`. Comments and other
 /// lines are unchanged.
-pub(super) fn without(text: &str, goes: impl Fn(&str) -> bool) -> String {
-    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+pub(super) fn remove_keys(text: &str, should_remove: impl Fn(&str) -> bool) -> String {
+    let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
     let logical = logical_lines(text);
     let mut kept = String::new();
-    let mut skips = false;
+    let mut is_skipping = false;
     for (index, line) in natural_lines(text.trim_end_matches(['\r', '\n']))
         .into_iter()
         .enumerate()
     {
-        if let Some((_, whole)) = logical.iter().find(|(first, _)| *first == index + 1) {
-            skips = goes(split(whole).0);
+        if let Some((_, joined)) = logical.iter().find(|(first, _)| *first == index + 1) {
+            is_skipping = should_remove(split(joined).0);
         }
-        if !skips {
-            kept.extend([line, end]);
+        if !is_skipping {
+            kept.extend([line, newline]);
         }
-        skips &= line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1;
+        is_skipping &= line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1;
     }
     kept
 }
@@ -169,7 +169,7 @@ fn split(line: &str) -> (&str, &str) {
     (key, rest.trim_start_matches(is_blank))
 }
 
-fn unescape(text: &str, place: &Place) -> Result<String, Problem> {
+fn unescape(text: &str, place: &SourceLocation) -> Result<String, Problem> {
     if !text.contains('\\') {
         return Ok(text.to_owned());
     }
@@ -202,7 +202,7 @@ fn unescape(text: &str, place: &Place) -> Result<String, Problem> {
 
 /// Builds the error for an invalid `\u` escape. It does not quote the text, which may be part of a
 /// password.
-fn bad_escape(place: &Place) -> Problem {
+fn bad_escape(place: &SourceLocation) -> Problem {
     Problem {
         place: place.clone(),
         key: None,
@@ -223,7 +223,7 @@ mod tests {
             .collect()
     }
 
-    fn one(text: &str) -> (String, String) {
+    fn parse_one(text: &str) -> (String, String) {
         let mut all = pairs(text);
         assert_eq!(all.len(), 1, "{text:?}: {all:?}");
         let (_, key, value) = all.remove(0);
@@ -233,14 +233,14 @@ mod tests {
     #[test]
     fn separators_as_in_java() {
         for text in ["a=b", "a:b", "a b", "a = b", "  a\t:  b  ", "a\u{c}b"] {
-            assert_eq!(one(text), ("a".into(), "b".into()), "{text:?}");
+            assert_eq!(parse_one(text), ("a".into(), "b".into()), "{text:?}");
         }
-        assert_eq!(one("a==b"), ("a".into(), "=b".into()));
-        assert_eq!(one("a : = b"), ("a".into(), "= b".into()));
-        assert_eq!(one("a"), ("a".into(), String::new()));
-        assert_eq!(one("a="), ("a".into(), String::new()));
+        assert_eq!(parse_one("a==b"), ("a".into(), "=b".into()));
+        assert_eq!(parse_one("a : = b"), ("a".into(), "= b".into()));
+        assert_eq!(parse_one("a"), ("a".into(), String::new()));
+        assert_eq!(parse_one("a="), ("a".into(), String::new()));
         assert_eq!(
-            one("server.1=h:1:2;3"),
+            parse_one("server.1=h:1:2;3"),
             ("server.1".into(), "h:1:2;3".into())
         );
     }
@@ -272,14 +272,14 @@ mod tests {
 
     #[test]
     fn escapes() {
-        assert_eq!(one("a\\ b\\=c=d"), ("a b=c".into(), "d".into()));
+        assert_eq!(parse_one("a\\ b\\=c=d"), ("a b=c".into(), "d".into()));
         assert_eq!(
-            one("a=\\u00e9\\t\\q\\ud83d\\ude00x"),
+            parse_one("a=\\u00e9\\t\\q\\ud83d\\ude00x"),
             ("a".into(), "é\tq😀x".into())
         );
-        assert_eq!(one("a=C:\\\\zk"), ("a".into(), "C:\\zk".into()));
+        assert_eq!(parse_one("a=C:\\\\zk"), ("a".into(), "C:\\zk".into()));
         for value in ["C:\\zk", "donn\u{e9}es", "a\nb=\\u12", "="] {
-            assert_eq!(one(&format!("a={}", escaped(value))).1, value);
+            assert_eq!(parse_one(&format!("a={}", escaped(value))).1, value);
         }
         for text in ["a=\\u12", "a=\\u12g4", "a=\\u+123", "\nb\\u=1"] {
             let problem = parse(text, "zoo.cfg").unwrap_err();

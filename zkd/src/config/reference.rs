@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::settings::{self, Setting, Source};
-use super::{Config, keys, unsupported};
+use super::{Config, unknown_keys, unsupported};
 
 /// Starts a table whose rows are generated.
 const HEADER: &str = "| Key | Default | Values | Flag | Description |";
@@ -50,7 +50,7 @@ fn row(setting: &Setting, description: &str) -> String {
 }
 
 #[test]
-fn the_reference_describes_every_setting_as_it_is() {
+fn reference_matches_settings_tables() {
     let page = fs::read_to_string(page_path()).unwrap();
     let (mut generated, mut described) = (String::new(), BTreeSet::new());
     let mut is_in_table = false;
@@ -88,11 +88,11 @@ fn the_reference_names_every_other_known_key() {
     let rejected = unsupported::UNSUPPORTED.iter();
     let known = rejected
         .flat_map(|rule| rule.keys.split(' '))
-        .chain(keys::REFUSED.iter().map(|(key, _, _)| *key))
-        .chain(keys::NOT_YET.iter().map(|(key, _)| *key))
-        .chain(keys::NO_SERVERS.iter().map(|(key, _)| *key))
-        .chain(keys::ALIASES.iter().map(|(alias, _)| *alias))
-        .chain(keys::MEANINGLESS.iter().copied());
+        .chain(unknown_keys::REJECTED.iter().map(|(key, _, _)| *key))
+        .chain(unknown_keys::UNIMPLEMENTED.iter().map(|(key, _)| *key))
+        .chain(unknown_keys::NON_SERVER_KEYS.iter().map(|(key, _)| *key))
+        .chain(unknown_keys::ALIASES.iter().map(|(alias, _)| *alias))
+        .chain(unknown_keys::NOT_APPLICABLE.iter().copied());
     let is_named = |key: &str| {
         let families = key.match_indices('.').map(|(end, _)| &key[..end]);
         let mut names = families.map(|family| format!("`{family}.*`"));

@@ -1,9 +1,9 @@
 //! Keeps passwords out of messages when a typo has moved them out of their own value.
 
 use super::error::{ConfigError, Problem};
-use super::keys::{self, Verdict};
 use super::properties::Property;
 use super::settings;
+use super::unknown_keys::{self, KeyDisposition};
 
 /// Replaces the key of an unknown line that may be part of a password.
 const CONCEALED: &str = "(hidden)";
@@ -15,7 +15,7 @@ const CONCEALED: &str = "(hidden)";
 pub(super) fn conceal_fragments(properties: &mut [Property]) -> Result<(), ConfigError> {
     let mut follows_secret = false;
     for property in properties {
-        let key = keys::working_name(&property.key);
+        let key = unknown_keys::canonical_name(&property.key);
         let is_secret = settings::is_secret(key);
         let markers = ["Store.password=", "superPassword=", "superDigest="];
         if !is_secret && markers.iter().any(|it| property.value.contains(it)) {
@@ -42,13 +42,13 @@ pub(super) fn conceal_fragments(properties: &mut [Property]) -> Result<(), Confi
 
 /// Returns true if the key is neither known nor a likely misspelling of a known one.
 fn is_unknown(property: &Property) -> bool {
-    let keys::Subject::Key(key) = keys::subject(property) else {
+    let unknown_keys::KeyScope::Key(key) = unknown_keys::classify(property) else {
         return false;
     };
     let families = ["server.", "group.", "weight.", "authProvider.", "superUser"];
-    let is_typo = !property.value.is_empty() && keys::nearest(key).is_some();
+    let is_typo = !property.value.is_empty() && unknown_keys::nearest(key).is_some();
     settings::find(key).is_none()
-        && keys::judge(key, &property.value) == Verdict::Unknown
+        && unknown_keys::disposition(key, &property.value) == KeyDisposition::Unknown
         && !families.iter().any(|family| key.starts_with(family))
         && key != "version"
         && !is_typo

@@ -5,10 +5,10 @@
 
 use super::properties::Property;
 use super::settings::auth::Scheme;
-use super::{Config, keys};
+use super::{Config, unknown_keys};
 
 /// A rule for keys that can request a protection which zkd does not provide.
-pub(super) struct Unsupported {
+pub(super) struct UnsupportedRule {
     /// The keys, separated by spaces. One that ends with a dot is a prefix.
     pub(super) keys: &'static str,
     /// True if the rule applies only to JVM flags.
@@ -19,22 +19,22 @@ pub(super) struct Unsupported {
     pub(super) reason: &'static str,
 }
 
-pub(super) const UNSUPPORTED: &[Unsupported] = &[
-    Unsupported {
+pub(super) const UNSUPPORTED: &[UnsupportedRule] = &[
+    UnsupportedRule {
         keys: "authProvider.",
         is_flag_only: false,
-        is_violated: |class, _| !class.is_empty() && Scheme::of_class(class).is_none(),
+        is_violated: |class, _| !class.is_empty() && Scheme::from_class(class).is_none(),
         reason: "zkd cannot load a custom authentication provider; use the built-in digest, ip, \
                  sasl, x509 or ensemble provider, or remove the setting",
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "metricsProvider.httpsPort metricsProvider.ssl.",
         is_flag_only: false,
         is_violated: |value, _| !value.is_empty(),
         reason: "zkd serves Prometheus metrics over plain HTTP only; remove the setting, bind \
                  metricsProvider.httpHost to a private address and use a TLS proxy",
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "audit.impl.class",
         is_flag_only: false,
         is_violated: |class, config| {
@@ -43,7 +43,7 @@ pub(super) const UNSUPPORTED: &[Unsupported] = &[
         reason: "zkd cannot load a custom audit logger; remove the setting and collect the audit \
                  records from the server log",
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "serverCnxnFactory",
         is_flag_only: false,
         is_violated: |class, _| {
@@ -57,21 +57,21 @@ pub(super) const UNSUPPORTED: &[Unsupported] = &[
         reason: "zkd cannot load a custom connection factory, which may restrict connections; \
                  remove the setting if it does not",
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "java.security.manager",
         is_flag_only: true,
         is_violated: |value, _| !matches!(value, "allow" | "disallow"),
         reason: "zkd cannot enforce a Java security policy; remove the flag and confine the \
                  process with systemd or a container",
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "com.sun.net.ssl.checkRevocation com.sun.security.enableCRLDP",
         is_flag_only: true,
         is_violated: |value, config| is_true(value) && has_key_store(config),
         reason: "zkd does not use the JVM's revocation checks; remove the flag and set ssl.crl \
                  and ssl.quorum.crl",
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "java.security.properties jdk.tls.disabledAlgorithms jdk.certpath.disabledAlgorithms \
                jdk.tls.namedGroups jdk.tls.server.protocols jdk.tls.server.cipherSuites \
                jdk.tls.server.SignatureSchemes jdk.tls.client.protocols \
@@ -81,25 +81,25 @@ pub(super) const UNSUPPORTED: &[Unsupported] = &[
         reason: "zkd cannot apply the JVM's TLS restrictions; remove the flag and set \
                  enabledProtocols and ciphersuites under ssl. and ssl.quorum.",
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "sslQuorum",
         is_flag_only: true,
         is_violated: |value, config| is_missing(value, config.tls.quorum, config),
         reason: FILE_ONLY,
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "quorum.auth.enableSasl",
         is_flag_only: true,
         is_violated: |value, config| is_missing(value, config.quorum_auth.enabled, config),
         reason: FILE_ONLY,
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "quorum.auth.learnerRequireSasl",
         is_flag_only: true,
         is_violated: |value, config| is_missing(value, config.quorum_auth.logs_in, config),
         reason: FILE_ONLY,
     },
-    Unsupported {
+    UnsupportedRule {
         keys: "quorum.auth.serverRequireSasl",
         is_flag_only: true,
         is_violated: |value, config| is_missing(value, config.quorum_auth.required, config),
@@ -111,8 +111,8 @@ const FILE_ONLY: &str = "this protection applies only when it is set in zoo.cfg,
                          ZooKeeper too; set it there or remove the flag";
 
 /// Returns the rule that covers the key of `property`, whatever its value is.
-pub(super) fn find(property: &Property) -> Option<&'static Unsupported> {
-    let key = keys::working_name(&property.key);
+pub(super) fn find(property: &Property) -> Option<&'static UnsupportedRule> {
+    let key = unknown_keys::canonical_name(&property.key);
     let covers = |listed: &str| listed == key || listed.ends_with('.') && key.starts_with(listed);
     let mut rules = UNSUPPORTED.iter();
     rules.find(|rule| (property.is_flag || !rule.is_flag_only) && rule.keys.split(' ').any(covers))
@@ -144,14 +144,14 @@ fn is_missing(value: &str, is_enabled: bool, config: &Config) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::flags;
+    use crate::config::env;
 
     const ENSEMBLE: &str = "dataDir=/d\ninitLimit=5\nsyncLimit=5\nserver.1=a:1:2\nserver.2=b:1:2\n";
     const TLS: &str = "ssl.keyStore.location=/k.p12\n";
 
     fn error(lines: &str, flags: &str) -> Option<String> {
         let text = format!("{ENSEMBLE}{lines}");
-        let read = Config::read(&text, "zoo.cfg", flags::of("JVMFLAGS", flags));
+        let read = Config::read(&text, "zoo.cfg", env::split_flags("JVMFLAGS", flags));
         read.err().map(|error| error.to_string())
     }
 

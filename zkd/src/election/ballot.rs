@@ -56,7 +56,7 @@ impl Ballot {
     /// servers that joined one leader at different times report different values, and a restarted
     /// server would never see a quorum (ZOOKEEPER-1732, ZOOKEEPER-1805). Between the old and the
     /// new format only the leader id counts, because the two report different peer epochs.
-    pub(super) fn same(&self, other: &Self) -> bool {
+    pub(super) fn matches(&self, other: &Self) -> bool {
         if self.state == ServerState::Looking
             || other.state == ServerState::Looking
             || planted::is(Planted::JoinerComparesAll)
@@ -89,18 +89,21 @@ impl Ballots {
         self.by_voter.clear();
     }
 
-    pub(super) fn of(&self, voter: ServerId) -> Option<&Ballot> {
+    pub(super) fn get(&self, voter: ServerId) -> Option<&Ballot> {
         self.by_voter.get(&voter)
     }
 
     /// Returns true if the ballots that match `candidate` form a quorum.
-    pub(super) fn elect(&self, verifier: &QuorumVerifier, probe: &Ballot) -> bool {
-        verifier.is_quorum(|voter| self.of(voter).is_some_and(|ballot| ballot.same(probe)))
+    pub(super) fn has_quorum(&self, verifier: &QuorumVerifier, candidate: &Ballot) -> bool {
+        verifier.is_quorum(|voter| {
+            self.get(voter)
+                .is_some_and(|ballot| ballot.matches(candidate))
+        })
     }
 
     /// Returns true if the ballot of `leader` itself has the state LEADING.
-    pub(super) fn says_it_leads(&self, leader: ServerId) -> bool {
-        self.of(leader)
+    pub(super) fn is_leading(&self, leader: ServerId) -> bool {
+        self.get(leader)
             .is_some_and(|ballot| ballot.state == ServerState::Leading)
     }
 }
@@ -121,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_is_epoch_then_zxid_then_id_step_by_step() {
+    fn votes_are_ordered_by_epoch_then_zxid_then_id() {
         let verifier = QuorumVerifier::majority((1..=3).map(ServerId));
         let mut prng = Prng::new(1);
         for _ in 0..5_000 {
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_ordered_as_signed_numbers_and_no_id_is_the_least() {
+    fn ids_compare_as_signed_and_observer_vote_is_lowest() {
         let verifier = QuorumVerifier::majority([ServerId(-5), ServerId(1)]);
         assert!(beats(&verifier, &vote(1, 0, 1, 0), &vote(-5, 0, 1, 0)));
         let observer = vote(i64::MIN, i64::MIN, 1, i64::MIN);
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_weight_never_beats_anybody() {
+    fn zero_weight_candidate_never_wins() {
         let groups = BTreeMap::from([(1, [ServerId(1), ServerId(2)].into())]);
         let weights = BTreeMap::from([(ServerId(2), 0)]);
         let verifier =
@@ -170,36 +173,39 @@ mod tests {
     }
 
     #[test]
-    fn equality_has_the_three_forms() {
+    fn matching_depends_on_state_and_format() {
         let looking = Ballot::looking(vote(3, 7, 2, 1));
-        assert!(looking.same(&Ballot::looking(vote(3, 7, 2, 1))));
+        assert!(looking.matches(&Ballot::looking(vote(3, 7, 2, 1))));
         for other in [
             vote(2, 7, 2, 1),
             vote(3, 8, 2, 1),
             vote(3, 7, 3, 1),
             vote(3, 7, 2, 2),
         ] {
-            assert!(!looking.same(&Ballot::looking(other)));
+            assert!(!looking.matches(&Ballot::looking(other)));
         }
-        let settled = |vote, versioned| Ballot {
+        let decided = |vote, versioned| Ballot {
             vote,
             state: ServerState::Following,
             versioned,
         };
-        let new = settled(vote(3, 7, 2, 5), true);
+        let new = decided(vote(3, 7, 2, 5), true);
         assert!(
-            new.same(&settled(vote(3, 0, 9, 5), true)),
+            new.matches(&decided(vote(3, 0, 9, 5), true)),
             "round and zxid do not count"
         );
         assert!(
-            !new.same(&settled(vote(3, 7, 2, 6), true)),
+            !new.matches(&decided(vote(3, 7, 2, 6), true)),
             "the epoch must match"
         );
         assert!(
-            new.same(&settled(vote(3, 7, 2, 6), false)),
+            new.matches(&decided(vote(3, 7, 2, 6), false)),
             "the epoch is ignored against the old format"
         );
-        assert!(!new.same(&settled(vote(2, 7, 2, 5), false)));
-        assert!(!new.same(&looking), "one side is LOOKING, so all fields must match");
+        assert!(!new.matches(&decided(vote(2, 7, 2, 5), false)));
+        assert!(
+            !new.matches(&looking),
+            "one side is LOOKING, so all fields must match"
+        );
     }
 }

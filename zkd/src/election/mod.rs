@@ -32,22 +32,22 @@
 //! configuration from a notification.
 
 mod ballot;
-mod doubt;
+mod control;
+mod diverged;
 mod notification;
-mod outlook;
-mod restraint;
+mod restrictions;
 #[cfg(test)]
-mod room;
-mod succession;
+mod test_network;
 #[cfg(test)]
 mod tests;
+mod viability;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::ballot::{Ballot, Ballots};
 pub use self::notification::{Notification, Vote};
-use self::restraint::Restraints;
+use self::restrictions::Restrictions;
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::QuorumVerifier;
@@ -62,19 +62,19 @@ pub const NOTIFICATION_INTERVAL_MIN_MS: u64 = 200;
 pub const NOTIFICATION_INTERVAL_MAX_MS: u64 = 60_000;
 /// Maximum age in ms of a LOOKING notification that arrived before this server entered LOOKING and
 /// is still counted.
-const KEPT_VOTE_AGE_MAX_MS: u64 = 1_000;
+const EARLY_VOTE_AGE_MAX_MS: u64 = 1_000;
 /// Maximum number of non-voters that are remembered and sent the election's result. Further
 /// non-voters get only direct replies.
-const ASKERS_MAX: usize = 64;
+const NON_VOTERS_MAX: usize = 64;
 /// Minimum time in ms between identical replies to one non-voter. Without it, two servers whose
 /// configurations exclude each other would exchange replies forever.
-const SAME_ANSWER_AFTER_MS: u64 = 20;
+const REPLY_INTERVAL_MIN_MS: u64 = 20;
 
 /// Once the notification interval has grown to this many ms, each resend also logs why the election
 /// is blocked.
-const EXPLAINED_AFTER_MS: u64 = 1_000;
+const WARN_FROM_INTERVAL_MS: u64 = 1_000;
 /// Minimum time in ms between two attempts to join a leader by [`Election::completes_quorum`].
-const COMPLETE_AGAIN_MS: u64 = 500;
+const REJOIN_DELAY_MS: u64 = 500;
 
 /// Configuration of an [`Election`].
 #[derive(Clone, Debug)]
@@ -150,7 +150,7 @@ pub struct ElectionReady {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Timer {
+enum ElectionTimer {
     /// Resends this server's vote to all voters.
     Resend,
     /// Ends the wait for better votes, which makes the quorum's vote final.
@@ -159,37 +159,37 @@ enum Timer {
 
 /// Progress of the election state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum ElectionPhase {
     /// No round has been started yet.
     New,
     /// A round is in progress.
     Looking,
     /// This server is in the role that the last election decided.
-    Settled,
+    Decided,
 }
 
 /// State of the election connection to a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
+enum Reachability {
     /// No connection was attempted yet, or an attempt is in progress.
     Unknown,
     /// A connection is established.
-    Yes,
+    Reachable,
     /// The last attempt was refused, or the connection closed.
-    No,
+    Unreachable,
 }
 
 /// The latest notification received from a voter.
 #[derive(Clone, Debug)]
-struct Heard {
-    at: Instant,
+struct LastNotification {
+    received_at: Instant,
     notification: Notification,
     /// True if the notification arrived after this server's last decision, on the current
     /// connection.
     since_decision: bool,
 }
 
-impl Heard {
+impl LastNotification {
     fn is_looking(&self) -> bool {
         self.notification.state == ServerState::Looking
     }
@@ -197,24 +197,24 @@ impl Heard {
 
 /// What this server knows about another voter.
 #[derive(Clone, Debug)]
-struct Peer {
-    reach: Reach,
+struct VoterState {
+    reach: Reachability,
     /// True if nothing was sent to the voter since it was found unreachable, so it may lack this
     /// server's vote.
-    untold: bool,
+    needs_resend: bool,
     /// True if a new connection to the voter was opened since this server's last decision. The
     /// voter may have restarted.
-    renewed: bool,
-    heard: Option<Heard>,
+    has_reconnected: bool,
+    last: Option<LastNotification>,
 }
 
-impl Peer {
+impl VoterState {
     fn unknown() -> Self {
         Self {
-            reach: Reach::Unknown,
-            untold: false,
-            renewed: false,
-            heard: None,
+            reach: Reachability::Unknown,
+            needs_resend: false,
+            has_reconnected: false,
+            last: None,
         }
     }
 }
@@ -223,7 +223,7 @@ impl Peer {
 #[derive(Debug)]
 pub struct Election {
     config: ElectionConfig,
-    phase: Phase,
+    phase: ElectionPhase,
     state: ServerState,
     /// The election round (Apache's `logicalclock`).
     round: i64,
@@ -235,33 +235,33 @@ pub struct Election {
     /// This server's current vote. While LOOKING, `proposal.election_epoch == round`.
     proposal: Vote,
     /// The vote that won the last election.
-    current: Vote,
+    winning_vote: Vote,
     /// Votes of the current round (Apache's `recvset`).
     received: Ballots,
     /// Votes of FOLLOWING and LEADING servers, from any round (Apache's `outofelection`).
-    settled: Ballots,
+    out_of_election: Ballots,
     /// The other voters.
-    peers: BTreeMap<ServerId, Peer>,
+    peers: BTreeMap<ServerId, VoterState>,
     /// Non-voters that have sent a LOOKING notification, with the time and content of the last
     /// reply.
-    askers: BTreeMap<ServerId, (Instant, Notification)>,
-    timers: TimerTable<Timer>,
+    non_voters: BTreeMap<ServerId, (Instant, Notification)>,
+    timers: TimerTable<ElectionTimer>,
     /// Current interval between repeated notifications.
     interval_ms: u64,
-    restraints: Restraints,
+    restrictions: Restrictions,
     /// The leader transfer target, which the next initial vote names instead of this server.
-    heir: Option<ServerId>,
+    successor: Option<ServerId>,
     /// The voters of the pending configuration. They receive this server's votes too.
     next_voters: BTreeSet<ServerId>,
     /// The time of the last step.
     now: Instant,
     /// When this server last joined a leader by [`Self::completes_quorum`].
-    completed_at: Option<Instant>,
+    completed_quorum_at: Option<Instant>,
     /// When the last election ended.
     decided_at: Instant,
     /// Number of notifications received from voters in this election.
-    heard_count: u64,
-    send: BTreeMap<ServerId, Notification>,
+    received_count: u64,
+    outbox: BTreeMap<ServerId, Notification>,
     ready: ElectionReady,
 }
 
@@ -269,7 +269,7 @@ impl Election {
     /// Creates an idle election. [`Self::look_for_leader`] starts the first round.
     #[must_use]
     pub fn new(config: ElectionConfig) -> Self {
-        let nothing = Vote {
+        let no_vote = Vote {
             leader: ServerId::NONE,
             zxid: Zxid(i64::MIN),
             election_epoch: 0,
@@ -277,30 +277,30 @@ impl Election {
         };
         let peers = config.verifier.voters().iter();
         Self {
-            phase: Phase::New,
+            phase: ElectionPhase::New,
             state: ServerState::Looking,
             round: 0,
-            initial: nothing,
-            history: (nothing.peer_epoch, nothing.zxid),
-            proposal: nothing,
-            current: nothing,
+            initial: no_vote,
+            history: (no_vote.peer_epoch, no_vote.zxid),
+            proposal: no_vote,
+            winning_vote: no_vote,
             received: Ballots::default(),
-            settled: Ballots::default(),
+            out_of_election: Ballots::default(),
             peers: peers
                 .filter(|&&sid| sid != config.my_id)
-                .map(|&sid| (sid, Peer::unknown()))
+                .map(|&sid| (sid, VoterState::unknown()))
                 .collect(),
-            askers: BTreeMap::new(),
+            non_voters: BTreeMap::new(),
             timers: TimerTable::default(),
             interval_ms: 0,
-            restraints: Restraints::default(),
-            heir: None,
+            restrictions: Restrictions::default(),
+            successor: None,
             next_voters: BTreeSet::new(),
             now: Instant::default(),
             decided_at: Instant::default(),
-            completed_at: None,
-            heard_count: 0,
-            send: BTreeMap::new(),
+            completed_quorum_at: None,
+            received_count: 0,
+            outbox: BTreeMap::new(),
             ready: ElectionReady::default(),
             config,
         }
@@ -310,28 +310,34 @@ impl Election {
     ///
     /// `last_zxid` is the last logged zxid, or [`Zxid::NONE`] if this server has lost data and must
     /// abstain. `current_epoch` is the stored `currentEpoch`.
-    pub fn look(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
-        self.look_with(now, last_zxid, current_epoch, current_epoch);
+    pub fn look_for_leader(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
+        self.start_round(now, last_zxid, current_epoch, current_epoch);
     }
 
     /// Like [`Self::look_for_leader`], for a server whose data tree has diverged from the leader's.
     /// Its vote carries epoch 0, so that an intact history beats it.
-    pub fn look_in_doubt(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
-        self.look_with(now, last_zxid, current_epoch, Epoch(0));
+    pub fn look_as_diverged(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
+        self.start_round(now, last_zxid, current_epoch, Epoch(0));
     }
 
     /// Starts a round with `vote_epoch` as the peer epoch of the initial vote, and counts the
     /// recent votes that arrived before the round began.
-    fn look_with(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch, told: Epoch) {
+    fn start_round(
+        &mut self,
+        now: Instant,
+        last_zxid: Zxid,
+        current_epoch: Epoch,
+        vote_epoch: Epoch,
+    ) {
         self.now = now;
-        self.phase = Phase::Looking;
+        self.phase = ElectionPhase::Looking;
         self.state = ServerState::Looking;
         self.round = self.round.wrapping_add(1);
         let my_id = self.config.my_id;
         let participates = self.config.is_participant && self.config.verifier.is_voter(my_id);
         self.initial = Vote {
             leader: if self.config.verifier.is_voter(my_id) {
-                self.heir.take().unwrap_or(my_id)
+                self.successor.take().unwrap_or(my_id)
             } else {
                 ServerId::NONE
             },
@@ -341,7 +347,11 @@ impl Election {
                 Zxid(i64::MIN)
             },
             election_epoch: self.round,
-            peer_epoch: if participates { told } else { Epoch(i64::MIN) },
+            peer_epoch: if participates {
+                vote_epoch
+            } else {
+                Epoch(i64::MIN)
+            },
         };
         self.history = if participates {
             (current_epoch, last_zxid)
@@ -349,39 +359,40 @@ impl Election {
             (self.initial.peer_epoch, self.initial.zxid)
         };
         self.received.clear();
-        self.settled.clear();
-        self.askers.clear();
+        self.out_of_election.clear();
+        self.non_voters.clear();
         self.ready.decided = None;
         self.timers.clear();
         self.interval_ms = self.config.notification_interval_min_ms.max(1);
-        self.timers.set(Timer::Resend, now + self.interval_ms);
-        self.heard_count = 0;
+        self.timers
+            .set(ElectionTimer::Resend, now + self.interval_ms);
+        self.received_count = 0;
         self.propose(self.initial);
-        let kept: Vec<_> = self
+        let early_votes: Vec<_> = self
             .peers
             .iter_mut()
             .filter_map(|(&sid, peer)| {
-                let heard = peer.heard.take()?;
-                let fresh = now.ms_since(heard.at) <= KEPT_VOTE_AGE_MAX_MS;
-                (fresh && heard.is_looking()).then_some((sid, heard.notification))
+                let last = peer.last.take()?;
+                let fresh = now.ms_since(last.received_at) <= EARLY_VOTE_AGE_MAX_MS;
+                (fresh && last.is_looking()).then_some((sid, last.notification))
             })
             .collect();
-        for (from, notification) in kept {
+        for (from, notification) in early_votes {
             // A vote of an earlier round may no longer be its sender's vote.
             if notification.vote.election_epoch >= self.round {
                 self.on_notification(now, from, notification);
             }
         }
-        self.judge(now);
+        self.try_decide(now);
     }
 
     /// Records that this server has entered the role `state`, which its notifications carry from
     /// now on. An election's decision does this implicitly; the call is needed for a role that is
     /// entered without an election.
-    pub fn settle(&mut self, state: ServerState) {
+    pub fn enter_role(&mut self, state: ServerState) {
         if state != ServerState::Looking {
             self.state = state;
-            self.phase = Phase::Settled;
+            self.phase = ElectionPhase::Decided;
             self.timers.clear();
         }
     }
@@ -401,13 +412,13 @@ impl Election {
             Input::Timeout => {
                 while let Some(timer) = self.timers.expired(now) {
                     match timer {
-                        Timer::Resend => self.on_resend(now),
-                        Timer::Finalize => self.on_finalize(),
+                        ElectionTimer::Resend => self.on_resend(now),
+                        ElectionTimer::Finalize => self.on_finalize(),
                     }
                 }
             }
         }
-        self.judge(now);
+        self.try_decide(now);
     }
 
     /// Returns the time at which to call [`Self::step`] with [`Input::Timeout`].
@@ -419,7 +430,7 @@ impl Election {
     /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> ElectionReady {
         let mut ready = std::mem::take(&mut self.ready);
-        ready.send = std::mem::take(&mut self.send).into_iter().collect();
+        ready.send = std::mem::take(&mut self.outbox).into_iter().collect();
         ready
     }
 
@@ -440,8 +451,8 @@ impl Election {
     #[must_use]
     pub fn vote(&self) -> Vote {
         match self.phase {
-            Phase::Settled => self.current,
-            Phase::New | Phase::Looking => self.proposal,
+            ElectionPhase::Decided => self.winning_vote,
+            ElectionPhase::New | ElectionPhase::Looking => self.proposal,
         }
     }
 
@@ -456,32 +467,33 @@ impl Election {
             return;
         }
         if !self.peers.contains_key(&from) {
-            self.on_stranger(now, from, &notification);
+            self.on_non_voter(now, from, &notification);
             return;
         }
         self.on_reachable(from);
-        self.note_data(from, &notification);
+        self.track_voters_with_data(from, &notification);
         let peer = self.peers.get_mut(&from).expect("looked up above");
-        let before = peer.heard.replace(Heard {
-            at: now,
+        let before = peer.last.replace(LastNotification {
+            received_at: now,
             notification: notification.clone(),
-            since_decision: self.phase == Phase::Settled,
+            since_decision: self.phase == ElectionPhase::Decided,
         });
-        let sender_looks = notification.state == ServerState::Looking;
+        let sender_is_looking = notification.state == ServerState::Looking;
         match self.phase {
-            Phase::New => {}
-            Phase::Looking => {
-                self.heard_count += 1;
-                let answer_due = sender_looks && notification.vote.election_epoch < self.round;
-                let dropped_mine = before.is_some_and(|before| !before.is_looking());
-                self.on_vote(from, &notification, dropped_mine);
-                if answer_due && self.phase == Phase::Looking {
-                    self.tell(from);
+            ElectionPhase::New => {}
+            ElectionPhase::Looking => {
+                self.received_count += 1;
+                let needs_reply =
+                    sender_is_looking && notification.vote.election_epoch < self.round;
+                let missed_own_vote = before.is_some_and(|before| !before.is_looking());
+                self.on_vote(from, &notification, missed_own_vote);
+                if needs_reply && self.phase == ElectionPhase::Looking {
+                    self.notify(from);
                 }
             }
-            Phase::Settled => {
-                if sender_looks {
-                    self.tell(from);
+            ElectionPhase::Decided => {
+                if sender_is_looking {
+                    self.notify(from);
                 }
                 self.ready.observed.push((from, notification));
             }
@@ -494,36 +506,38 @@ impl Election {
     /// Apache replies every time; here identical replies are limited by [`REPLY_INTERVAL_MIN_MS`].
     /// While LOOKING, the reply is the current proposal. Apache sends the previous election's
     /// result, which points the sender to a leader that is gone.
-    fn on_stranger(&mut self, now: Instant, from: ServerId, notification: &Notification) {
-        if notification.state != ServerState::Looking || self.phase == Phase::New {
+    fn on_non_voter(&mut self, now: Instant, from: ServerId, notification: &Notification) {
+        if notification.state != ServerState::Looking || self.phase == ElectionPhase::New {
             return;
         }
         let mut vote = self.vote();
         vote.election_epoch = self.round;
-        let answer = self.notification(vote);
-        if let Some((at, last)) = self.askers.get(&from)
-            && *last == answer
-            && now.ms_since(*at) < SAME_ANSWER_AFTER_MS
+        let reply = self.notification(vote);
+        if let Some((at, last)) = self.non_voters.get(&from)
+            && *last == reply
+            && now.ms_since(*at) < REPLY_INTERVAL_MIN_MS
         {
             return;
         }
-        if self.askers.len() < ASKERS_MAX || self.askers.contains_key(&from) {
-            self.askers.insert(from, (now, answer.clone()));
+        if self.non_voters.len() < NON_VOTERS_MAX || self.non_voters.contains_key(&from) {
+            self.non_voters.insert(from, (now, reply.clone()));
         }
-        self.send.insert(from, answer);
+        self.outbox.insert(from, reply);
     }
 
     /// Counts a voter's vote, unless it names a non-voter, which could never lead.
     ///
     /// `missed_own_vote` is true if the sender has only just entered LOOKING. It was still in a
     /// role when this server's vote reached it, and may have dropped that vote.
-    fn on_vote(&mut self, from: ServerId, notification: &Notification, dropped_mine: bool) {
+    fn on_vote(&mut self, from: ServerId, notification: &Notification, missed_own_vote: bool) {
         if !self.config.verifier.is_voter(notification.vote.leader) {
             return;
         }
         match notification.state {
-            ServerState::Looking => self.on_looking(from, notification.vote, dropped_mine),
-            ServerState::Following | ServerState::Leading => self.on_settled(from, notification),
+            ServerState::Looking => self.on_looking_vote(from, notification.vote, missed_own_vote),
+            ServerState::Following | ServerState::Leading => {
+                self.on_decided_vote(from, notification)
+            }
             ServerState::Observing | ServerState::Standalone => {}
         }
     }
@@ -533,8 +547,8 @@ impl Election {
     /// A vote of an earlier round is ignored. A vote of a later round discards all collected votes
     /// and is compared with this server's initial vote, because the candidate adopted in the
     /// earlier round may have failed since.
-    fn on_looking(&mut self, from: ServerId, vote: Vote, dropped_mine: bool) {
-        self.settled.remove(from);
+    fn on_looking_vote(&mut self, from: ServerId, vote: Vote, missed_own_vote: bool) {
+        self.out_of_election.remove(from);
         // A server that has lost data neither votes nor is elected: it may lack transactions that
         // it acknowledged, so its vote could elect a leader without them.
         if self.initial.zxid == Zxid::NONE || vote.zxid == Zxid::NONE {
@@ -554,8 +568,8 @@ impl Election {
             });
         } else if self.prefers(&vote, &self.proposal) {
             self.propose(vote);
-        } else if dropped_mine {
-            self.tell(from);
+        } else if missed_own_vote {
+            self.notify(from);
         }
         self.received.insert(from, Ballot::looking(vote));
     }
@@ -565,12 +579,12 @@ impl Election {
     ///
     /// Such votes count in any round and are not compared with this server's own. A restarted
     /// server thus joins the established leader instead of forcing an election.
-    fn on_settled(&mut self, from: ServerId, notification: &Notification) {
+    fn on_decided_vote(&mut self, from: ServerId, notification: &Notification) {
         if !self.may_join() {
             return;
         }
         let vote = notification.vote;
-        let probe = Ballot {
+        let candidate = Ballot {
             vote,
             state: notification.state,
             versioned: notification.version > 0,
@@ -581,10 +595,12 @@ impl Election {
             // decided votes of the same round.
             let ballot = Ballot {
                 versioned: false,
-                ..probe
+                ..candidate
             };
             self.received.insert(from, ballot);
-            if self.received.elect(verifier, &probe) && self.leader_agrees(&self.received, &vote) {
+            if self.received.has_quorum(verifier, &candidate)
+                && self.is_leader_confirmed(&self.received, &vote)
+            {
                 self.decide(vote, true);
                 return;
             }
@@ -592,15 +608,15 @@ impl Election {
             // The vote that the sender cast while LOOKING is obsolete.
             self.received.remove(from);
         }
-        self.settled.insert(from, probe);
-        if !self.leader_agrees(&self.settled, &vote) {
+        self.out_of_election.insert(from, candidate);
+        if !self.is_leader_confirmed(&self.out_of_election, &vote) {
             return;
         }
-        if self.settled.elect(verifier, &probe) {
+        if self.out_of_election.has_quorum(verifier, &candidate) {
             self.round = vote.election_epoch;
             self.decide(vote, true);
-        } else if self.would_complete(&probe) {
-            self.completed_at = Some(self.now);
+        } else if self.completes_quorum(&candidate) {
+            self.completed_quorum_at = Some(self.now);
             self.round = vote.election_epoch;
             self.decide(vote, true);
         }
@@ -613,13 +629,13 @@ impl Election {
     /// current round (ZOOKEEPER-1514), and this server's history must be intact. A server with lost
     /// or diverged data would otherwise resume its old leadership on stale votes, and overwrite the
     /// followers' good data.
-    fn leader_agrees(&self, ballots: &Ballots, vote: &Vote) -> bool {
+    fn is_leader_confirmed(&self, ballots: &Ballots, vote: &Vote) -> bool {
         if vote.leader == self.config.my_id {
             vote.election_epoch == self.round
                 && self.initial.zxid != Zxid::NONE
-                && !self.initial.is_doubted()
+                && !self.initial.is_diverged()
         } else {
-            ballots.says_it_leads(vote.leader)
+            ballots.is_leading(vote.leader)
         }
     }
 
@@ -628,9 +644,9 @@ impl Election {
         let Some(peer) = self.peers.get_mut(&sid) else {
             return;
         };
-        peer.reach = Reach::Yes;
-        if peer.untold && self.phase == Phase::Looking {
-            self.tell(sid);
+        peer.reach = Reachability::Reachable;
+        if peer.needs_resend && self.phase == ElectionPhase::Looking {
+            self.notify(sid);
         }
     }
 
@@ -638,26 +654,26 @@ impl Election {
     /// joins a dead leader. Its LOOKING vote of this round still counts.
     fn on_unreachable(&mut self, sid: ServerId) {
         let Some(peer) = self.peers.get_mut(&sid) else {
-            self.askers.remove(&sid);
+            self.non_voters.remove(&sid);
             return;
         };
-        peer.reach = Reach::No;
-        peer.untold = true;
+        peer.reach = Reachability::Unreachable;
+        peer.needs_resend = true;
         // The next notification may come from a restarted process, or carry a different vote.
-        peer.heard = None;
-        self.settled.remove(sid);
+        peer.last = None;
+        self.out_of_election.remove(sid);
         let in_role = |ballot: &Ballot| ballot.state != ServerState::Looking;
-        if self.received.of(sid).is_some_and(in_role) {
+        if self.received.get(sid).is_some_and(in_role) {
             self.received.remove(sid);
         }
     }
 
     /// Resends this server's vote in case it was lost, with exponential back-off.
     fn on_resend(&mut self, now: Instant) {
-        self.tell_all();
-        if self.interval_ms >= EXPLAINED_AFTER_MS {
-            self.ready.warnings.extend(self.explain_doubt());
-            self.ready.warnings.extend(self.explain_wait_for_data());
+        self.notify_all();
+        if self.interval_ms >= WARN_FROM_INTERVAL_MS {
+            self.ready.warnings.extend(self.divergence_warning());
+            self.ready.warnings.extend(self.missing_data_warning());
         }
         // Voters do not broadcast to observers, so an observer keeps polling at the initial
         // interval.
@@ -665,7 +681,8 @@ impl Election {
             let longest_ms = self.config.notification_interval_max_ms;
             self.interval_ms = self.interval_ms.saturating_mul(2).min(longest_ms).max(1);
         }
-        self.timers.set(Timer::Resend, now + self.interval_ms);
+        self.timers
+            .set(ElectionTimer::Resend, now + self.interval_ms);
     }
 
     /// Decides for the proposal, because no better vote arrived in time. The timer runs only while
@@ -680,18 +697,18 @@ impl Election {
     ///
     /// The wait gives a slower voter with a newer history the chance to win. Repeated votes do not
     /// restart it, so they cannot postpone the decision forever.
-    fn judge(&mut self, now: Instant) {
-        if self.phase != Phase::Looking {
+    fn try_decide(&mut self, now: Instant) {
+        if self.phase != ElectionPhase::Looking {
             return;
         }
-        let probe = Ballot::looking(self.proposal);
-        if !self.received.elect(&self.config.verifier, &probe) || !self.may_win() {
-            self.timers.stop(Timer::Finalize);
-        } else if self.is_final_early() {
+        let candidate = Ballot::looking(self.proposal);
+        if !self.received.has_quorum(&self.config.verifier, &candidate) || !self.may_win() {
+            self.timers.stop(ElectionTimer::Finalize);
+        } else if self.can_finalize_early() {
             self.decide(self.proposal, true);
-        } else if self.timers.deadline(Timer::Finalize).is_none() {
+        } else if self.timers.deadline(ElectionTimer::Finalize).is_none() {
             self.timers
-                .set(Timer::Finalize, now + self.config.finalize_wait_ms);
+                .set(ElectionTimer::Finalize, now + self.config.finalize_wait_ms);
         }
     }
 
@@ -700,15 +717,15 @@ impl Election {
     /// The candidate itself must be seen to agree. If its vote was only relayed, it may be dead or
     /// unreachable, and the full wait applies. That keeps elections that cannot succeed from
     /// repeating at network speed.
-    fn is_final_early(&self) -> bool {
+    fn can_finalize_early(&self) -> bool {
         let winner = self.proposal.leader;
         let winner_agrees = winner == self.config.my_id
             || self
                 .peers
                 .get(&winner)
-                .and_then(|peer| peer.heard.as_ref())
-                .is_some_and(|heard| match heard.notification.state {
-                    ServerState::Looking => heard.notification.vote == self.proposal,
+                .and_then(|peer| peer.last.as_ref())
+                .is_some_and(|last| match last.notification.state {
+                    ServerState::Looking => last.notification.vote == self.proposal,
                     ServerState::Leading => true,
                     _ => false,
                 });
@@ -721,51 +738,56 @@ impl Election {
 
     /// Returns true if the voter `sid` may still cast a better vote or join this round. A voter
     /// that is unreachable, has no weight or abstains is not waited for.
-    fn is_awaited(&self, sid: ServerId, peer: &Peer) -> bool {
-        if peer.reach == Reach::No || self.config.verifier.weight(sid) == 0 {
+    fn is_awaited(&self, sid: ServerId, peer: &VoterState) -> bool {
+        if peer.reach == Reachability::Unreachable || self.config.verifier.weight(sid) == 0 {
             return false;
         }
-        let Some(heard) = &peer.heard else {
+        let Some(last) = &peer.last else {
             return true;
         };
-        let vote = heard.notification.vote;
-        match heard.notification.state {
+        let vote = last.notification.vote;
+        match last.notification.state {
             ServerState::Looking => vote != self.proposal && vote.zxid != Zxid::NONE,
             // A voter stays in its role while its leader is alive. Otherwise it is about to enter
             // LOOKING, and deciding now would leave it out.
             ServerState::Following | ServerState::Leading => {
-                vote.leader != self.proposal.leader && !self.seems_to_lead(vote.leader)
+                vote.leader != self.proposal.leader && !self.may_be_leading(vote.leader)
             }
             ServerState::Observing | ServerState::Standalone => false,
         }
     }
 
     /// Returns true if `sid` is reachable and not known to be LOOKING.
-    fn seems_to_lead(&self, sid: ServerId) -> bool {
+    fn may_be_leading(&self, sid: ServerId) -> bool {
         self.peers.get(&sid).is_some_and(|peer| {
-            peer.reach == Reach::Yes && !peer.heard.as_ref().is_some_and(Heard::is_looking)
+            peer.reach == Reachability::Reachable
+                && !peer.last.as_ref().is_some_and(LastNotification::is_looking)
         })
     }
 
     /// Ends the election with `vote` as the winner. `early` is true if the wait for better votes
     /// was skipped or cut short.
     fn decide(&mut self, vote: Vote, early: bool) {
-        assert_eq!(self.phase, Phase::Looking, "a round is decided once");
-        self.phase = Phase::Settled;
-        self.restraints.stays_out = false;
+        assert_eq!(
+            self.phase,
+            ElectionPhase::Looking,
+            "a round is decided once"
+        );
+        self.phase = ElectionPhase::Decided;
+        self.restrictions.stays_out = false;
         self.decided_at = self.now;
-        self.current = vote;
+        self.winning_vote = vote;
         self.state = self.state_under(vote.leader);
         self.timers.clear();
         self.received.clear();
-        self.settled.clear();
+        self.out_of_election.clear();
         // Queued votes are kept: other servers may need them to reach the same decision.
-        self.tell_those_who_look();
+        self.announce_decision();
         self.ready.decided = Some((self.state, vote));
         self.ready.events.push(PeerEvent::Elected {
             round: self.round,
             leader: vote.leader.0,
-            votes: self.heard_count,
+            votes: self.received_count,
             early,
         });
     }
@@ -775,21 +797,21 @@ impl Election {
     /// The leader notifies every voter that was last seen LOOKING. The other servers notify the
     /// LOOKING voters whose vote differs from the result. Non-voters that sent a notification
     /// during the election receive the result too.
-    fn tell_those_who_look(&mut self) {
+    fn announce_decision(&mut self) {
         let leads = self.state == ServerState::Leading;
-        let mut told: Vec<ServerId> = Vec::new();
+        let mut recipients: Vec<ServerId> = Vec::new();
         for (&sid, peer) in &mut self.peers {
-            peer.renewed = false;
-            if let Some(heard) = &mut peer.heard {
-                heard.since_decision = false;
-                if heard.is_looking() && (leads || heard.notification.vote != self.current) {
-                    told.push(sid);
+            peer.has_reconnected = false;
+            if let Some(last) = &mut peer.last {
+                last.since_decision = false;
+                if last.is_looking() && (leads || last.notification.vote != self.winning_vote) {
+                    recipients.push(sid);
                 }
             }
         }
-        told.extend(std::mem::take(&mut self.askers).into_keys());
-        for sid in told {
-            self.tell(sid);
+        recipients.extend(std::mem::take(&mut self.non_voters).into_keys());
+        for sid in recipients {
+            self.notify(sid);
         }
     }
 
@@ -798,17 +820,21 @@ impl Election {
     /// Adopts `vote` for the current round and broadcasts it. The wait for better votes stops,
     /// because the new proposal needs a quorum of its own.
     fn propose(&mut self, vote: Vote) {
-        assert_eq!(self.phase, Phase::Looking, "a decided vote is final");
+        assert_eq!(
+            self.phase,
+            ElectionPhase::Looking,
+            "a decided vote is final"
+        );
         self.proposal = Vote {
             election_epoch: self.round,
             ..vote
         };
-        self.timers.stop(Timer::Finalize);
+        self.timers.stop(ElectionTimer::Finalize);
         let my_id = self.config.my_id;
         if self.config.verifier.is_voter(my_id) && self.initial.zxid != Zxid::NONE {
             self.received.insert(my_id, Ballot::looking(self.proposal));
         }
-        self.tell_all();
+        self.notify_all();
         self.ready.events.push(PeerEvent::Vote {
             round: self.round,
             leader: self.proposal.leader.0,
@@ -818,22 +844,22 @@ impl Election {
     }
 
     /// Queues this server's vote for all voters of the current and the pending configuration.
-    fn tell_all(&mut self) {
+    fn notify_all(&mut self) {
         let mut others = self.config.verifier.voters() | &self.next_voters;
         others.remove(&self.config.my_id);
         for sid in others {
-            self.tell(sid);
+            self.notify(sid);
         }
     }
 
     /// Queues this server's vote for `to`, replacing any notification that is still queued for it.
-    fn tell(&mut self, to: ServerId) {
+    fn notify(&mut self, to: ServerId) {
         let notification = self.notification(self.vote());
-        self.send.insert(to, notification);
+        self.outbox.insert(to, notification);
         if let Some(peer) = self.peers.get_mut(&to) {
-            peer.untold = false;
-            if peer.reach == Reach::No {
-                peer.reach = Reach::Unknown;
+            peer.needs_resend = false;
+            if peer.reach == Reachability::Unreachable {
+                peer.reach = Reachability::Unknown;
             }
         }
     }

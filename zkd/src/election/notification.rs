@@ -85,21 +85,21 @@ impl Notification {
     /// Returns an error that names the missing or invalid field. The caller should skip the message
     /// and keep the connection.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
-        let mut from = Reader::new(payload);
-        let state = from.int("notification state")?;
-        let leader = ServerId(from.long("vote leader")?);
-        let zxid = Zxid(from.long("vote zxid")?);
-        let election_epoch = from.long("vote election epoch")?;
+        let mut reader = Reader::new(payload);
+        let state = reader.int("notification state")?;
+        let leader = ServerId(reader.long("vote leader")?);
+        let zxid = Zxid(reader.long("vote zxid")?);
+        let election_epoch = reader.long("vote election epoch")?;
         let (peer_epoch, version) = match payload.len() {
             28 => (zxid.epoch(), 0),
-            40 => (Epoch(from.long("vote peer epoch")?), 0),
+            40 => (Epoch(reader.long("vote peer epoch")?), 0),
             _ => (
-                Epoch(from.long("vote peer epoch")?),
-                from.int("notification version")?,
+                Epoch(reader.long("vote peer epoch")?),
+                reader.int("notification version")?,
             ),
         };
         let config = if version > 1 {
-            Some(from.str("notification configuration")?.into())
+            Some(reader.str("notification configuration")?.into())
         } else {
             None
         };

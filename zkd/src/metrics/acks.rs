@@ -11,16 +11,16 @@ use crate::ids::{LinkId, Zxid};
 use super::{Histogram, Metrics};
 
 /// Minimum time between two sampled transactions.
-const PAUSE_US: u64 = 10_000;
+const SAMPLE_INTERVAL_US: u64 = 10_000;
 
 /// Samples the ACK latency of a leader's followers.
 #[derive(Debug, Default)]
 pub struct AckMeter {
     followers: Vec<Follower>,
     /// Number of followers that have not yet acknowledged their sampled transaction.
-    open: usize,
+    pending_count: usize,
     /// Earliest time at which the next transaction is sampled.
-    next_us: u64,
+    next_sample_us: u64,
 }
 
 #[derive(Debug)]
@@ -28,51 +28,51 @@ struct Follower {
     link: LinkId,
     latency: Arc<Histogram>,
     /// The sampled zxid that awaits this follower's ACK, and the time of its proposal.
-    timed: Option<(Zxid, u64)>,
+    sample: Option<(Zxid, u64)>,
 }
 
 impl AckMeter {
     /// Starts tracking the follower `sid` on `link`.
-    pub fn see_follower(&mut self, link: LinkId, sid: i64, metrics: &Metrics) {
-        self.see_closed(link);
+    pub fn add_follower(&mut self, link: LinkId, sid: i64, metrics: &Metrics) {
+        self.remove_follower(link);
         self.followers.push(Follower {
             link,
             latency: metrics.ack_latency(sid),
-            timed: None,
+            sample: None,
         });
     }
 
     /// Stops tracking the learner on `link`.
-    pub fn see_closed(&mut self, link: LinkId) {
+    pub fn remove_follower(&mut self, link: LinkId) {
         self.followers.retain(|follower| follower.link != link);
-        let open = self.followers.iter().filter(|one| one.timed.is_some());
-        self.open = open.count();
+        let pending = self.followers.iter().filter(|one| one.sample.is_some());
+        self.pending_count = pending.count();
     }
 
     /// Records a proposal, and samples it if the sampling interval has passed.
     #[inline]
-    pub fn see_proposal(&mut self, zxid: Zxid, now_us: u64) {
-        if now_us >= self.next_us {
-            self.next_us = now_us + PAUSE_US;
+    pub fn record_proposal(&mut self, zxid: Zxid, now_us: u64) {
+        if now_us >= self.next_sample_us {
+            self.next_sample_us = now_us + SAMPLE_INTERVAL_US;
             for follower in &mut self.followers {
-                follower.timed.get_or_insert((zxid, now_us));
+                follower.sample.get_or_insert((zxid, now_us));
             }
-            self.open = self.followers.len();
+            self.pending_count = self.followers.len();
         }
     }
 
     /// Records a learner's ACK, which covers all transactions up to `zxid`.
     #[inline]
-    pub fn see_ack(&mut self, link: LinkId, zxid: Zxid, now_us: impl FnOnce() -> u64) {
-        if self.open == 0 {
+    pub fn record_ack(&mut self, link: LinkId, zxid: Zxid, now_us: impl FnOnce() -> u64) {
+        if self.pending_count == 0 {
             return;
         }
         let mut followers = self.followers.iter_mut();
         let follower = followers.find(|follower| follower.link == link);
         if let Some(follower) = follower
-            && let Some((_, since_us)) = follower.timed.take_if(|(timed, _)| *timed <= zxid)
+            && let Some((_, since_us)) = follower.sample.take_if(|(timed, _)| *timed <= zxid)
         {
-            self.open -= 1;
+            self.pending_count -= 1;
             let took_us = now_us().saturating_sub(since_us);
             follower.latency.record_us(took_us);
         }
@@ -84,23 +84,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_follower_is_timed_by_itself() {
+    fn measures_each_follower_separately() {
         let metrics = Metrics::default();
         let mut meter = AckMeter::default();
         let (quick, slow) = (LinkId(1), LinkId(2));
-        meter.see_follower(quick, 1, &metrics);
-        meter.see_follower(slow, 2, &metrics);
+        meter.add_follower(quick, 1, &metrics);
+        meter.add_follower(slow, 2, &metrics);
         for at_ms in 1..=100_u64 {
             let zxid = Zxid(at_ms.cast_signed());
-            meter.see_proposal(zxid, at_ms * 1000);
-            meter.see_ack(quick, zxid, || at_ms * 1000 + 300);
-            meter.see_ack(slow, Zxid(zxid.0 - 40), || at_ms * 1000);
+            meter.record_proposal(zxid, at_ms * 1000);
+            meter.record_ack(quick, zxid, || at_ms * 1000 + 300);
+            meter.record_ack(slow, Zxid(zxid.0 - 40), || at_ms * 1000);
         }
         let latency = |sid| metrics.ack_latency(sid).summary_ms();
         assert_eq!((latency(1).cnt, latency(1).max), (10, 0));
         assert_eq!((latency(2).cnt, latency(2).min), (2, 40));
-        meter.see_closed(slow);
-        meter.see_ack(slow, Zxid(500), || 0);
+        meter.remove_follower(slow);
+        meter.record_ack(slow, Zxid(500), || 0);
         assert_eq!(latency(2).cnt, 2);
     }
 }

@@ -29,7 +29,7 @@ impl EventMeter {
     }
 
     /// Records `event`, which occurred at `t_us` microseconds on a monotonic clock.
-    pub fn see(&mut self, event: &PeerEvent, t_us: u64, metrics: &Metrics) {
+    pub fn record(&mut self, event: &PeerEvent, t_us: u64, metrics: &Metrics) {
         match event {
             PeerEvent::Recovered { took_us, .. } => metrics.dbinittime.record_us(*took_us),
             PeerEvent::State {
@@ -53,12 +53,12 @@ impl EventMeter {
                 SyncMode::Snap => metrics.snap_count.increment(),
                 SyncMode::Trunc => {}
             },
-            PeerEvent::Serving { state, .. } => self.see_serving(*state, t_us, metrics),
+            PeerEvent::Serving { state, .. } => self.record_serving(*state, t_us, metrics),
             _ => {}
         }
     }
 
-    fn see_serving(&mut self, state: ServerState, t_us: u64, metrics: &Metrics) {
+    fn record_serving(&mut self, state: ServerState, t_us: u64, metrics: &Metrics) {
         if let Some(since) = self.without_leader_since_us.take() {
             let took_us = t_us.saturating_sub(since);
             metrics.unavailable_time.record_us(took_us);
@@ -66,13 +66,13 @@ impl EventMeter {
                 metrics.leader_unavailable_time.record_us(took_us);
             }
         }
-        let synced = match state {
+        let sync_time = match state {
             ServerState::Following => &metrics.follower_sync_time,
             ServerState::Observing => &metrics.observer_sync_time,
             _ => return,
         };
         if let Some(at) = self.elected_at_us.take() {
-            synced.record_us(t_us.saturating_sub(at));
+            sync_time.record_us(t_us.saturating_sub(at));
         }
     }
 }
@@ -82,10 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_life_is_measured() {
+    fn derives_metrics_from_lifecycle_events() {
         let metrics = Metrics::default();
         let mut meter = EventMeter::new(2);
-        let mut see = |t_us, event| meter.see(&event, t_us, &metrics);
+        let mut record = |t_us, event| meter.record(&event, t_us, &metrics);
         let state = |state| PeerEvent::State {
             state,
             reason: "test".into(),
@@ -96,8 +96,8 @@ mod tests {
             from: 0,
             to: 1,
         };
-        see(1_000, state(ServerState::Looking));
-        see(
+        record(1_000, state(ServerState::Looking));
+        record(
             31_000,
             PeerEvent::Elected {
                 round: 1,
@@ -106,9 +106,9 @@ mod tests {
                 early: true,
             },
         );
-        see(31_500, state(ServerState::Following));
-        see(32_000, sync(2, SyncMode::Snap));
-        see(
+        record(31_500, state(ServerState::Following));
+        record(32_000, sync(2, SyncMode::Snap));
+        record(
             36_000,
             PeerEvent::Serving {
                 state: ServerState::Following,
@@ -116,8 +116,8 @@ mod tests {
                 zxid: 0,
             },
         );
-        see(90_000, state(ServerState::Looking));
-        see(91_000, sync(1, SyncMode::Diff));
+        record(90_000, state(ServerState::Looking));
+        record(91_000, sync(1, SyncMode::Diff));
         assert_eq!(metrics.looking_count.count(), 2);
         assert_eq!(metrics.election_time.summary_ms().sum, 30);
         assert_eq!(metrics.follower_sync_time.summary_ms().sum, 5);

@@ -143,7 +143,7 @@ impl Summary {
         }
         self.sum.fetch_add(value * count, Relaxed);
         self.cnt.fetch_add(count, Relaxed);
-        self.buckets[bucket(value)].fetch_add(count, Relaxed);
+        self.buckets[bucket_index(value)].fetch_add(count, Relaxed);
     }
 
     /// Returns the statistics of all samples so far.
@@ -363,7 +363,7 @@ impl Distribution {
             seen += count;
             seen >= rank
         });
-        found.map_or(0, |index| ceiling(index).min(self.max))
+        found.map_or(0, |index| bucket_upper_bound(index).min(self.max))
     }
 
     /// Returns the samples recorded since `earlier`, or all samples if the summary was reset in
@@ -393,14 +393,14 @@ impl Distribution {
         (FIRST..LAST).map(move |doubling| {
             let end = doubling * per_doubling;
             let seen = self.counts.iter().take(end).sum();
-            (ceiling(end - 1), seen)
+            (bucket_upper_bound(end - 1), seen)
         })
     }
 }
 
 /// Returns the bucket index of a value: one bucket per value below 8, then 8 buckets per power of
 /// two.
-fn bucket(value: u64) -> usize {
+fn bucket_index(value: u64) -> usize {
     let index = if value < SUB_BUCKETS {
         value
     } else {
@@ -411,7 +411,7 @@ fn bucket(value: u64) -> usize {
 }
 
 /// Returns the largest value that falls into a bucket.
-fn ceiling(index: usize) -> u64 {
+fn bucket_upper_bound(index: usize) -> u64 {
     let index = index as u64;
     if index < SUB_BUCKETS {
         return index;
@@ -426,7 +426,7 @@ mod tests {
     use crate::prng::Prng;
 
     #[test]
-    fn a_summary_of_nothing_and_of_some() {
+    fn summary_aggregates_and_resets() {
         let summary = Summary::default();
         assert_eq!(summary.summary(), SummaryValue::default());
         for value in [4, 1, 7] {
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_of_nothing_and_of_some() {
+    fn sizes_track_last_min_and_max() {
         let sizes = Sizes::default();
         assert_eq!(sizes.sizes(), None);
         sizes.record(20, 20, 900);
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn times_keep_the_fraction_of_their_mean() {
+    fn timing_mean_keeps_its_fraction() {
         let timing = Timing::default();
         timing.record_us(150);
         timing.record_us(250);
@@ -465,15 +465,18 @@ mod tests {
         let mut prng = Prng::new(1);
         let drawn = (0..10_000).map(|_| prng.next_u64() >> prng.between(26, 63));
         for value in (0..3000).chain(drawn) {
-            let index = bucket(value);
-            assert!(value <= ceiling(index), "{value}");
-            assert!(index == 0 || value > ceiling(index - 1), "{value}");
+            let index = bucket_index(value);
+            assert!(value <= bucket_upper_bound(index), "{value}");
+            assert!(
+                index == 0 || value > bucket_upper_bound(index - 1),
+                "{value}"
+            );
         }
-        assert_eq!(bucket(u64::MAX), BUCKETS - 1);
+        assert_eq!(bucket_index(u64::MAX), BUCKETS - 1);
     }
 
     #[test]
-    fn percentiles_are_close_to_the_sorted_truth() {
+    fn percentiles_are_close_to_exact_values() {
         let mut prng = Prng::new(2);
         let histogram = Histogram::default();
         let mut all: Vec<u64> = (0..5000).map(|_| 1000 * prng.between(1, 5000)).collect();
@@ -481,17 +484,17 @@ mod tests {
             histogram.record_us(*us);
         }
         all.sort_unstable();
-        let told = histogram.percentiles_ms();
-        for (told, per_mille) in [
-            (told.p50, 500),
-            (told.p95, 950),
-            (told.p99, 990),
-            (told.p999, 999),
+        let percentiles = histogram.percentiles_ms();
+        for (reported, per_mille) in [
+            (percentiles.p50, 500),
+            (percentiles.p95, 950),
+            (percentiles.p99, 990),
+            (percentiles.p999, 999),
         ] {
-            let truth = all[all.len() * per_mille / 1000 - 1] / 1000;
+            let exact = all[all.len() * per_mille / 1000 - 1] / 1000;
             assert!(
-                told >= truth && told <= truth + truth / 8 + 1,
-                "{told} {truth}"
+                reported >= exact && reported <= exact + exact / 8 + 1,
+                "{reported} {exact}"
             );
         }
         assert_eq!(
@@ -501,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_distribution_since_another_one_has_only_what_came_since() {
+    fn since_returns_only_newer_samples() {
         let histogram = Histogram::default();
         histogram.record_us(50);
         let before = histogram.distribution();

@@ -25,6 +25,9 @@ use parking_lot::Mutex;
 
 use crate::watch::EventKind;
 
+#[doc(hidden)]
+pub use crate::compat::in_metrics::*;
+
 /// The value of one metric at the moment it was read.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value {
@@ -88,7 +91,7 @@ pub const NOT_MEASURED: [&str; 16] = [
 
 /// Pairs of a metric and an Apache metric that zkd reports with the same value. The work that
 /// follows the wait in Apache's commit processor takes only microseconds in zkd.
-pub const SAME: [(&str, &str); 3] = [
+pub const METRIC_ALIASES: [(&str, &str); 3] = [
     ("readlatency", "read_commitproc_time_ms"),
     ("updatelatency", "write_commitproc_time_ms"),
     (
@@ -119,29 +122,29 @@ impl Recorded {
 }
 
 /// An instrument that may provide the distribution of its samples.
-trait Distributed {
+trait HasDistribution {
     fn recorded(&self) -> Option<Recorded> {
         None
     }
 }
 
-impl Distributed for Counter {}
-impl Distributed for Gauge {}
-impl Distributed for Sizes {}
+impl HasDistribution for Counter {}
+impl HasDistribution for Gauge {}
+impl HasDistribution for Sizes {}
 
-impl Distributed for Summary {
+impl HasDistribution for Summary {
     fn recorded(&self) -> Option<Recorded> {
         Some(Recorded::Sizes(self.distribution()))
     }
 }
 
-impl Distributed for Timing {
+impl HasDistribution for Timing {
     fn recorded(&self) -> Option<Recorded> {
         Some(Recorded::Times(self.distribution()))
     }
 }
 
-impl Distributed for Histogram {
+impl HasDistribution for Histogram {
     fn recorded(&self) -> Option<Recorded> {
         Some(Recorded::Latencies(self.distribution()))
     }
@@ -149,7 +152,7 @@ impl Distributed for Histogram {
 
 /// Returns the alias of a metric, if it has one.
 fn same(name: &str) -> Option<&'static str> {
-    let pair = SAME.iter().find(|(known, _)| *known == name);
+    let pair = METRIC_ALIASES.iter().find(|(known, _)| *known == name);
     pair.map(|(_, other)| *other)
 }
 
@@ -165,22 +168,22 @@ impl Metrics {
     }
 
     /// Calls `visit` for each per-follower metric, with Apache's name and the follower's id.
-    pub fn visit_keyed(&self, mut see: impl FnMut(&'static str, i64, &Histogram)) {
+    pub fn visit_keyed(&self, mut visit: impl FnMut(&'static str, i64, &Histogram)) {
         for (sid, latency) in &*self.ack_latencies.lock() {
-            see("ack_latency", *sid, latency);
+            visit("ack_latency", *sid, latency);
         }
     }
 
     /// Records that a watch event of `kind` was sent to `watchers` connections.
-    pub fn see_watch_event(&self, kind: EventKind, watchers: usize) {
-        let told = match kind {
+    pub fn record_watch_event(&self, kind: EventKind, watchers: usize) {
+        let summary = match kind {
             EventKind::Created => &self.node_created_watch_count,
             EventKind::Deleted => &self.node_deleted_watch_count,
             EventKind::DataChanged => &self.node_changed_watch_count,
             EventKind::ChildrenChanged => &self.node_children_watch_count,
         };
         if watchers > 0 {
-            told.record(watchers as u64);
+            summary.record(watchers as u64);
         }
     }
 }

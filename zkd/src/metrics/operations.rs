@@ -43,17 +43,17 @@ pub struct Operations([Counter; NAMES.len()]);
 impl Operations {
     /// Counts one completed request.
     #[inline]
-    pub fn see(&self, op: OpCode) {
-        if let Some(counter) = self.0.get(place(op)) {
+    pub fn record(&self, op: OpCode) {
+        if let Some(counter) = self.0.get(counter_index(op)) {
             counter.increment();
         }
     }
 
-    pub(super) fn visit(&self, mut see: impl FnMut(&'static str, Value)) {
+    pub(super) fn visit(&self, mut visit: impl FnMut(&'static str, Value)) {
         let total = self.0.iter().map(Counter::count).sum();
-        see("op_count_total", Value::Counter(total));
+        visit("op_count_total", Value::Counter(total));
         for (name, counter) in NAMES.iter().zip(&self.0) {
-            see(name, counter.value());
+            visit(name, counter.value());
         }
     }
 
@@ -65,7 +65,7 @@ impl Operations {
 }
 
 /// Returns the index of an operation's counter, or an out-of-range index if it is not counted.
-fn place(op: OpCode) -> usize {
+fn counter_index(op: OpCode) -> usize {
     match op {
         OpCode::AddWatch => 0,
         OpCode::Check => 1,
@@ -112,7 +112,7 @@ mod tests {
             OpCode::SetData,
             OpCode::SetData,
         ] {
-            operations.see(op);
+            operations.record(op);
         }
         let mut counted = BTreeMap::new();
         operations.visit(|name, value| {

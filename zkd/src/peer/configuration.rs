@@ -18,7 +18,7 @@ use crate::ids::{ServerId, Zxid};
 use crate::quorum::{View, Views};
 use crate::zab::History;
 
-use super::Core;
+use super::PeerCore;
 
 /// Limit on the number of servers whose differing list is remembered and logged.
 const DIFFERENCES_MAX: usize = 256;
@@ -35,7 +35,7 @@ pub(super) struct PeerLists {
     different: BTreeMap<ServerId, Arc<str>>,
 }
 
-impl Core {
+impl PeerCore {
     /// Returns true if `reconfigEnabled` is set.
     pub(super) fn is_dynamic(&self) -> bool {
         self.config.prep.reconfig.is_some()
@@ -134,15 +134,15 @@ impl Core {
         if version.is_some_and(|version| {
             version > history.last_zxid && version.epoch() >= history.current_epoch
         }) {
-            self.expect_view(None);
+            self.set_next_view(None);
         }
     }
 
     /// Sets or clears the pending configuration, and has it stored if it changed.
-    pub(super) fn expect_view(&mut self, next: Option<View>) {
+    pub(super) fn set_next_view(&mut self, next: Option<View>) {
         if next != self.config.next_view {
             self.config.next_view = next;
-            self.hand_out_views();
+            self.publish_views();
         }
     }
 
@@ -164,18 +164,18 @@ impl Core {
             election.reconfigure(view);
         }
         self.server
-            .show_members(view.text().to_string(), version, self.now.wall_ms);
+            .set_config_node(view.text().to_string(), version, self.now.wall_ms);
         let was_waiting = !std::mem::take(&mut self.conflicts.lists).is_empty();
-        let counts_anew = was_waiting || view.verifier() != before.verifier();
+        let needs_new_round = was_waiting || view.verifier() != before.verifier();
         self.config
             .next_view
             .take_if(|next| next.version() <= version);
-        self.hand_out_views();
-        counts_anew
+        self.publish_views();
+        needs_new_round
     }
 
     /// Passes both configurations to the driver, which stores them before any later write batch.
-    fn hand_out_views(&mut self) {
+    fn publish_views(&mut self) {
         self.out.view = Some(Box::new(Views {
             view: self.config.view.clone(),
             next: self.config.next_view.clone(),
@@ -232,9 +232,9 @@ fn difference(ours: &Membership, theirs: &Membership) -> Option<String> {
             Some(_) => {}
         }
     }
-    let strangers = theirs.servers.keys();
-    let strangers = strangers.filter(|id| !ours.servers.contains_key(*id));
-    found.extend(strangers.map(|id| format!("server {id} is added")));
+    let extra = theirs.servers.keys();
+    let extra = extra.filter(|id| !ours.servers.contains_key(*id));
+    found.extend(extra.map(|id| format!("server {id} is added")));
     if ours.groups != theirs.groups {
         found.push("the groups differ".to_owned());
     }
@@ -260,27 +260,27 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_the_count_of_votes_is_a_difference() {
+    fn reports_only_differences_that_affect_voting() {
         let plain = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
         let ours = members(plain);
         let same = members("server.1=10.0.0.1:1:2;2181\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0");
         assert_eq!(difference(&ours, &same), None, "names and client ports");
         let observer = members("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2:observer\n");
-        let told = difference(&ours, &observer).unwrap();
-        assert_eq!(told, "server 3 is an observer, not a participant");
+        let text = difference(&ours, &observer).unwrap();
+        assert_eq!(text, "server 3 is an observer, not a participant");
         let fewer = members("server.1=a:1:2\nserver.2=b:1:2\nserver.4=c:1:2\n");
-        let told = difference(&ours, &fewer).unwrap();
-        assert_eq!(told, "server 3 is missing, server 4 is added");
+        let text = difference(&ours, &fewer).unwrap();
+        assert_eq!(text, "server 3 is missing, server 4 is added");
         let weights = members(&format!("{plain}group.1=1:2:3\nweight.1=3\n"));
-        let told = difference(&ours, &weights).unwrap();
+        let text = difference(&ours, &weights).unwrap();
         assert_eq!(
-            told,
+            text,
             "the groups differ, the weight of server 1 is 3, not 1"
         );
     }
 
     #[test]
-    fn the_version_stands_in_the_last_line() {
+    fn parses_the_version_from_the_last_line() {
         assert_eq!(
             version_of("server.1=a:1:2\nversion=100000000"),
             Some(1 << 32)

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Core, QuorumPeer};
+use super::{PeerCore, QuorumPeer};
 use crate::election::Election;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::tree::DataTree;
@@ -58,7 +58,7 @@ impl Conflicts {
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Handles the voters that conflict with this leader. The leader resigns only if the following
     /// election cannot lose a write: the quorum has no data, or the voter cannot win.
     pub(super) fn resolve_conflicts(&mut self, leader: &mut Leader) {

@@ -5,14 +5,14 @@
 
 use std::collections::VecDeque;
 
-use super::{Batch, Control, Envelope, Input, Ready, Serving};
+use super::{Control, Envelope, Input, Ready, StartServing, WriteBatch};
 use crate::event::PeerEvent;
 use crate::pipeline::Delivery;
 use crate::quorum::Views;
-use crate::zab::{Mark, Write};
+use crate::zab::{BatchId, Write};
 
 /// Batches that are not durable yet, oldest first, each with the packets that wait for it.
-pub type InFlight = VecDeque<(Mark, Vec<Envelope>)>;
+pub type InFlight = VecDeque<(BatchId, Vec<Envelope>)>;
 
 /// The I/O that a peer needs. No method may step the peer.
 pub trait Driver {
@@ -29,7 +29,7 @@ pub trait Driver {
     fn send(&mut self, envelope: Envelope);
 
     /// Queues writes for the storage. The batch is already the last entry of [`Self::in_flight`].
-    fn store(&mut self, writes: Vec<Write>, mark: Mark);
+    fn store(&mut self, writes: Vec<Write>, batch_id: BatchId);
 
     /// Applies [`Ready::deliver`], which may be empty, to the server.
     fn deliver(&mut self, deliveries: &[Delivery]);
@@ -38,7 +38,7 @@ pub trait Driver {
     fn replay(&mut self, deliveries: &[Delivery]);
 
     /// Opens the server to clients.
-    fn serve(&mut self, serving: Serving);
+    fn serve(&mut self, serving: StartServing);
 
     /// Logs or records an event.
     fn report(&mut self, event: PeerEvent);
@@ -68,7 +68,7 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
         driver.send(envelope);
     }
     for batch in batches {
-        let Batch {
+        let WriteBatch {
             write,
             mark,
             send_after_write,

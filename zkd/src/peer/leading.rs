@@ -11,12 +11,12 @@ mod sessions;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use self::requests::Work;
+use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
 use super::conflict::is_unused;
-use super::looking::Then;
+use super::looking::NextRole;
 
-use super::{Batch, Control, Core, Doubt, Envelope, Input, Role, Serving};
+use super::{Control, Envelope, HistoryDefect, Input, PeerCore, Role, StartServing, WriteBatch};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{LinkId, ServerId, Zxid};
 use crate::pipeline::{Delivery, Prep, Request};
@@ -28,9 +28,9 @@ use crate::session::SessionTracker;
 use crate::storage::diff_bytes_max;
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
-use crate::zab::{Ending, History, Proposal, ReadTxns};
+use crate::zab::{History, Proposal, ReadTxns, StepDownReason};
 
-use super::standalone::Reaper;
+use super::standalone::ContainerReaper;
 
 /// State of the LEADING role.
 pub(super) struct Leading {
@@ -43,15 +43,15 @@ pub(super) struct Leading {
     /// Transactions delivered since the last `collect`. The next `collect` lets `prep` drop their
     /// outstanding changes.
     applied: Vec<TxnHeader>,
-    reaper: Reaper,
+    reaper: ContainerReaper,
     /// Requests that arrived while nothing could be proposed, in arrival order.
-    backlog: VecDeque<Work>,
+    backlog: VecDeque<LeaderRequest>,
     responses: PendingResponses,
     /// The latest transaction that changed a session's timeout.
     last_timeout_change: Zxid,
     /// Time of the last `collect`. Used as an already expired deadline to continue an operation
     /// that takes several transactions.
-    last: Instant,
+    collected_at: Instant,
     /// True once the epoch is established and clients are served.
     serving: bool,
     first_commit_seen: bool,
@@ -61,7 +61,7 @@ impl Leading {
     /// Starts leading. `waiting` holds the learners that connected during the election, with their
     /// packets.
     pub(super) fn new(
-        core: &mut Core,
+        core: &mut PeerCore,
         history: History,
         waiting: Vec<(LinkId, Vec<QuorumPacket>)>,
     ) -> Self {
@@ -83,7 +83,7 @@ impl Leading {
         };
         let now = core.now.instant;
         let has_data = !is_unused(&core.server.tree().read());
-        let mut zab = Leader::with_tree(leader, history, core.next_mark, now, has_data);
+        let mut zab = Leader::with_tree(leader, history, core.next_batch, now, has_data);
         zab.accept_version(core.equivalent_version());
         for (link, packets) in waiting {
             zab.step(now, LeaderInput::Connected(link));
@@ -91,7 +91,7 @@ impl Leading {
                 zab.step(now, LeaderInput::Packet(link, packet));
             }
         }
-        zab.step(now, LeaderInput::Oracle(core.is_granted));
+        zab.step(now, LeaderInput::Oracle(core.has_oracle_grant));
         Self {
             zab,
             prep: Prep::new(config.prep.clone()),
@@ -101,8 +101,8 @@ impl Leading {
             backlog: VecDeque::new(),
             responses: PendingResponses::default(),
             last_timeout_change: Zxid::ZERO,
-            reaper: Reaper::new(config, now),
-            last: now,
+            reaper: ContainerReaper::new(config, now),
+            collected_at: now,
             serving: false,
             first_commit_seen: false,
         }
@@ -135,22 +135,22 @@ impl Leading {
         if !self.serving {
             return zab;
         }
-        if self.prep.is_unfinished(&self.applied) {
-            return Some(self.last);
+        if self.prep.has_unfinished(&self.applied) {
+            return Some(self.collected_at);
         }
         zab.into_iter()
             .chain(self.sessions.poll_timeout())
-            .chain([self.reaper.next()])
+            .chain([self.reaper.next_check()])
             .min()
     }
 
-    pub(super) fn step(&mut self, core: &mut Core, input: Input) {
+    pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         let now = core.now.instant;
         match input {
             Input::LearnerConnected(link) => self.zab.step(now, LeaderInput::Connected(link)),
             Input::LearnerPacket(link, packet) => {
                 self.zab.step(now, LeaderInput::Packet(link, packet));
-                self.answer_learner(core);
+                self.on_learner_messages(core);
             }
             Input::LearnerClosed(link) => self.zab.step(now, LeaderInput::Closed(link)),
             Input::TxnsRead(link, txns) => {
@@ -172,9 +172,9 @@ impl Leading {
                 timeout_ms,
             } if self.serving => {
                 core.schedule_lease(timeout_ms);
-                self.take_up(core, Work::Attach(session, timeout_ms));
+                self.submit(core, LeaderRequest::Attach(session, timeout_ms));
             }
-            Input::HandOver if !self.zab.hand_over(now) => {
+            Input::HandOver if !self.zab.start_transfer(now) => {
                 tracing::info!(
                     "leader transfer is not possible: no synchronized follower can lead; this \
                      server remains the leader"
@@ -184,7 +184,7 @@ impl Leading {
         }
     }
 
-    pub(super) fn on_timeout(&mut self, core: &mut Core) {
+    pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
         if self.zab.poll_timeout().is_some_and(|at| at <= now) {
             self.zab.step(now, LeaderInput::Timeout);
@@ -205,9 +205,9 @@ impl Leading {
 
     /// Closes the expired sessions. Pending touches are applied first, so that a session whose
     /// heartbeat has already been received does not expire.
-    fn expire_sessions(&mut self, core: &mut Core) {
+    fn expire_sessions(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
-        self.take_touches(core);
+        self.apply_touches(core);
         for session in self.sessions.expired(now) {
             core.server.metrics().stale_sessions_expired.increment();
             self.on_request(core, Request::expire(session));
@@ -216,11 +216,11 @@ impl Leading {
 
     /// Processes Zab's output until there is no more. Returns the next role, and whether it differs
     /// from this one.
-    pub(super) fn collect(mut self: Box<Self>, core: &mut Core) -> (Role, bool) {
+    pub(super) fn collect(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
         for header in self.applied.drain(..) {
-            self.prep.applied(&header, &mut self.sessions);
+            self.prep.on_applied(&header, &mut self.sessions);
         }
-        self.last = core.now.instant;
+        self.collected_at = core.now.instant;
         self.check_voters(core);
         core.resolve_conflicts(&mut self.zab);
         loop {
@@ -246,29 +246,29 @@ impl Leading {
                     .into_iter()
                     .map(|(link, out)| Envelope::Learner(link, out)),
             );
-            if let Some(mark) = ready.mark {
+            if let Some(batch_id) = ready.mark {
                 let after = ready
                     .send_after_write
                     .into_iter()
                     .map(|(link, out)| Envelope::Learner(link, out));
-                core.out.batches.push(Batch {
+                core.out.batches.push(WriteBatch {
                     write: ready.write,
-                    mark,
+                    mark: batch_id,
                     send_after_write: after.collect(),
                 });
             }
             // Interleave `sync` completions with commits, so that a session's `sync` gets its
             // response before the session's next write.
             let mut synced = ready.synced_after.into_iter().zip(ready.synced).peekable();
-            for place in 0..=ready.committed.len() {
-                while let Some((_, conn)) = synced.next_if(|(before, _)| *before <= place) {
+            for index in 0..=ready.committed.len() {
+                while let Some((_, conn)) = synced.next_if(|(before, _)| *before <= index) {
                     core.out.deliver.push(Delivery::SyncDone(conn));
                 }
-                if let Some(proposal) = ready.committed.get(place) {
+                if let Some(proposal) = ready.committed.get(index) {
                     self.commit(core, proposal);
                 }
             }
-            let is_new = ready.established || ready.activated.is_some();
+            let can_propose = ready.established || ready.activated.is_some();
             if let Some(view) = ready.activated {
                 core.activate(view);
             }
@@ -278,15 +278,15 @@ impl Leading {
             for (session, timeout_ms) in ready.touched {
                 self.sessions.touch(session, timeout_ms, core.now.instant);
             }
-            if !is_new {
+            if !can_propose {
                 return (Role::Leading(self), false);
             }
-            self.work_off_backlog(core);
+            self.drain_backlog(core);
         }
     }
 
     /// Delivers the oldest prepared transaction, which Zab has just committed.
-    fn commit(&mut self, core: &mut Core, proposal: &Proposal) {
+    fn commit(&mut self, core: &mut PeerCore, proposal: &Proposal) {
         let record = self
             .prepared
             .pop_front()
@@ -307,16 +307,16 @@ impl Leading {
 
     /// Starts serving after a quorum has acknowledged NEWLEADER. Every session gets a full timeout,
     /// because its client could not send heartbeats during the election.
-    fn establish(&mut self, core: &mut Core) {
+    fn establish(&mut self, core: &mut PeerCore) {
         let epoch = self.zab.epoch();
         let zxid = self.zab.last_committed();
         {
             let tree = core.server.tree().read();
             self.prep.begin(&tree, &mut self.sessions, core.now.instant);
         }
-        core.election_epoch(epoch);
-        core.expect_view(None);
-        if std::mem::take(&mut core.doubt) != Doubt::None {
+        core.set_election_epoch(epoch);
+        core.set_next_view(None);
+        if std::mem::take(&mut core.defect) != HistoryDefect::None {
             tracing::warn!(
                 "this server leads although its data tree failed the digest check, because no \
                  server of the ensemble has a better one; the other servers will copy it"
@@ -325,10 +325,10 @@ impl Leading {
         core.server.accept_tree();
         core.restart_leases();
         core.renew_leases_now();
-        core.end_gap(epoch, true);
+        core.finish_failover(epoch, true);
         self.serving = true;
         self.reaper.restart(core.now.instant);
-        core.out.serve = Some(Serving {
+        core.out.serve = Some(StartServing {
             state: ServerState::Leading,
             zxid,
         });
@@ -342,7 +342,7 @@ impl Leading {
     /// Abandons a leadership that is not yet established if its configuration is outdated or its
     /// voters have gone elsewhere. Otherwise the leader would wait for `initLimit`
     /// (ZOOKEEPER-3109).
-    fn check_voters(&mut self, core: &Core) {
+    fn check_voters(&mut self, core: &PeerCore) {
         let Some(election) = core.election.as_ref().filter(|_| !self.serving) else {
             return;
         };
@@ -350,7 +350,7 @@ impl Leading {
             return self.zab.resign("the ensemble was reconfigured");
         }
         let joined: BTreeSet<ServerId> = self.zab.learners().iter().map(|l| l.sid).collect();
-        if election.quorum_is_gone(&joined) {
+        if election.is_quorum_lost(&joined) {
             let voters = core.config.view.verifier().voters();
             let elsewhere = voters.difference(&joined).copied().collect();
             self.zab
@@ -360,18 +360,18 @@ impl Leading {
 
     /// Ends the leadership because the database is being replaced. Uncommitted proposals belong to
     /// the old database and are dropped.
-    pub(super) fn resign(mut self: Box<Self>, core: &mut Core, reason: &str) {
+    pub(super) fn resign(mut self: Box<Self>, core: &mut PeerCore, reason: &str) {
         self.zab.resign(reason);
         let closed = self.zab.ready().close.into_iter();
         core.out.control.extend(closed.map(Control::CloseLearner));
         core.step_down(ServerState::Leading, self.serving, None, reason);
-        let (_, _, next_mark) = self.zab.into_history();
-        core.next_mark = next_mark;
+        let (_, _, next_batch) = self.zab.into_history();
+        core.next_batch = next_batch;
     }
 
     /// Ends the leadership and returns the next role. Logged but uncommitted transactions enter the
     /// tree, as they would at a restart; the next leader commits or truncates them.
-    fn fail(self: Box<Self>, core: &mut Core, reason: &str) -> Role {
+    fn fail(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
         let Self {
             zab,
             serving,
@@ -379,19 +379,19 @@ impl Leading {
             ..
         } = *self;
         if core.server.is_diverged() {
-            core.doubt = core.doubt.max(Doubt::Content);
+            core.defect = core.defect.max(HistoryDefect::Content);
         }
-        let ending = zab.ending();
+        let planned = zab.step_down_reason();
         // Connections are held only in a planned step-down. A leader that has lost its quorum is
         // probably partitioned, and its clients should try another server.
         core.step_down(
             ServerState::Leading,
             serving,
-            ending.map(|_| zab.epoch()),
+            planned.map(|_| zab.epoch()),
             reason,
         );
-        let (history, uncommitted, next_mark) = zab.into_history();
-        core.next_mark = next_mark;
+        let (history, uncommitted, next_batch) = zab.into_history();
+        core.next_batch = next_batch;
         for proposal in uncommitted {
             if let Some(record) = prepared.pop_front() {
                 assert!(
@@ -401,22 +401,26 @@ impl Leading {
                 core.out.replay.push(Delivery::Txn(record));
             }
         }
-        match (ending, &mut core.election) {
-            (Some(Ending::Deposed(Some(heir))), _) if core.config.next_view.is_none() => {
-                return core.go_on(history, Then::Serve(heir));
+        match (planned, &mut core.election) {
+            (Some(StepDownReason::Deposed(Some(successor))), _)
+                if core.config.next_view.is_none() =>
+            {
+                return core.start_next_role(history, NextRole::Designated(successor));
             }
-            (Some(Ending::HandOver(heir)), Some(election)) if core.doubt == Doubt::None => {
-                election.yield_to(heir)
+            (Some(StepDownReason::HandOver(successor)), Some(election))
+                if core.defect == HistoryDefect::None =>
+            {
+                election.yield_to(successor)
             }
             _ => {}
         }
-        core.look(history, reason.to_owned())
+        core.start_election(history, reason.to_owned())
     }
 }
 
 /// Requests ranges of the transaction log for DIFF synchronization, limited to the size at which a
 /// snapshot is cheaper.
-fn read_txns(core: &mut Core, wanted: Vec<ReadTxns>) {
+fn read_txns(core: &mut PeerCore, wanted: Vec<ReadTxns>) {
     for ReadTxns { link, after, until } in wanted {
         let size = core.server.tree().read().approximate_data_size();
         core.out.control.push(Control::ReadTxns {

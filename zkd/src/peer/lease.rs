@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::Core;
+use super::PeerCore;
 use crate::ids::SessionId;
 use crate::jute::Reader;
 use crate::pipeline::Request;
@@ -48,11 +48,11 @@ struct Renewal {
 #[derive(Default)]
 pub(super) struct LeaseSchedule {
     /// `None` while no connection needs a lease.
-    timers: Option<Timers>,
+    timers: Option<LeaseTimers>,
     in_flight: VecDeque<Renewal>,
 }
 
-struct Timers {
+struct LeaseTimers {
     timeout_ms_min: u64,
     renew_at: Instant,
     check_at: Instant,
@@ -65,14 +65,14 @@ impl LeaseSchedule {
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Starts to enforce leases under a new leader. Renewals that the previous one did not confirm
     /// are repeated.
     pub(super) fn restart_leases(&mut self) {
         self.server.leases().set_enforced(true);
         for renewal in self.leases.in_flight.drain(..) {
             for cell in &renewal.cells {
-                self.server.touches().list(cell);
+                self.server.touches().enqueue(cell);
             }
         }
     }
@@ -98,7 +98,7 @@ impl Core {
         let timeout_ms = u64::from(timeout_ms.unsigned_abs());
         let renew_at = self.now.instant + renewal_interval_ms(timeout_ms, self.config.tick_time_ms);
         let check_at = self.now.instant + (timeout_ms / 2).max(1);
-        let timers = self.leases.timers.get_or_insert(Timers {
+        let timers = self.leases.timers.get_or_insert(LeaseTimers {
             timeout_ms_min: timeout_ms,
             renew_at,
             check_at,

@@ -10,18 +10,18 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::{Control, Core, Doubt, Input, Role};
+use super::{Control, HistoryDefect, Input, PeerCore, Role};
 use crate::election::Vote;
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::planted::{self, Planted};
 use crate::record::quorum::QuorumPacket;
 use crate::time::Instant;
-use crate::zab::{History, Mark};
+use crate::zab::{BatchId, History};
 
 use super::conflict::Participation;
 use super::leading::Leading;
-use super::learning::Learning;
+use super::learner::LearnerRole;
 use super::newcomer::extra_wait_ms;
 
 /// Maximum number of learners held until the election ends. Further connections are closed.
@@ -34,18 +34,18 @@ const WAITING_PACKETS_MAX: usize = 4;
 const WAITING_MS: u64 = 500;
 
 /// Time in ms without a leader after which read-only mode starts, or one tick if that is longer.
-const READ_ONLY_MS: u64 = 2000;
+const READ_ONLY_DELAY_MS: u64 = 2000;
 
 /// State of the LOOKING role.
 pub(super) struct Looking {
     history: History,
-    waiting: BTreeMap<LinkId, Waiting>,
+    waiting: BTreeMap<LinkId, EarlyLearner>,
     /// When read-only mode starts, if it is allowed.
     read_only_at: Option<Instant>,
 }
 
 /// A learner that connected before the election ended.
-struct Waiting {
+struct EarlyLearner {
     until: Instant,
     packets: Vec<QuorumPacket>,
 }
@@ -68,7 +68,7 @@ impl Looking {
     }
 
     /// Closes the connections of the early learners and returns the history.
-    pub(super) fn give_up(self, core: &mut Core) -> History {
+    pub(super) fn close_learners(self, core: &mut PeerCore) -> History {
         let control = &mut core.out.control;
         control.extend(self.waiting.into_keys().map(Control::CloseLearner));
         self.history
@@ -82,13 +82,13 @@ impl Looking {
             .min()
     }
 
-    pub(super) fn on_timeout(&mut self, core: &mut Core) {
+    pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
         if self.read_only_at.take_if(|at| *at <= now).is_some() {
             tracing::warn!(
                 "no quorum: starting read-only mode; clients that allow it may read stale data"
             );
-            core.give_up_gap("no new leader was elected in time");
+            core.abort_failover("no new leader was elected in time");
             core.server.start_serving_read_only();
         }
         self.waiting.retain(|&link, learner| {
@@ -100,10 +100,10 @@ impl Looking {
         });
     }
 
-    pub(super) fn step(&mut self, core: &mut Core, input: Input) {
+    pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         match input {
             Input::LearnerConnected(link) if self.waiting.len() < WAITING_MAX => {
-                let learner = Waiting {
+                let learner = EarlyLearner {
                     until: core.now.instant + WAITING_MS + extra_wait_ms(&self.history),
                     packets: Vec::new(),
                 };
@@ -131,7 +131,7 @@ impl Looking {
 
     /// Enters the role that the election has decided. Read-only mode ends first, so that no client
     /// reads a tree that learner synchronization is changing.
-    pub(super) fn decided(self, core: &mut Core, state: ServerState, vote: &Vote) -> Role {
+    pub(super) fn enter_role(self, core: &mut PeerCore, state: ServerState, vote: &Vote) -> Role {
         if core.server.is_read_only() && !planted::is(Planted::ReadOnlyStays) {
             core.server.stop_serving(ServerState::Looking);
         }
@@ -139,7 +139,7 @@ impl Looking {
             core.conflicts.participation() != Participation::Excluded,
             "an excluded server takes no role"
         );
-        core.settle(state);
+        core.record_elected(state);
         if state == ServerState::Leading {
             let waiting = self.waiting.into_iter();
             let waiting = waiting.map(|(link, learner)| (link, learner.packets));
@@ -149,50 +149,53 @@ impl Looking {
                 waiting.collect(),
             )));
         }
-        let history = self.give_up(core);
+        let history = self.close_learners(core);
         core.follow(history, state, vote.leader)
     }
 }
 
 /// What a server does after its role has ended.
 #[derive(Clone, Debug)]
-pub(super) enum Then {
+pub(super) enum NextRole {
     /// Starts an election, for the given reason.
-    Look(String),
+    Election(String),
     /// Reconnects to the same leader in the same role, without an election.
-    Follow(ServerState, ServerId),
+    Reconnect(ServerState, ServerId),
     /// Takes the role that the new configuration assigns, under this designated leader.
-    Serve(ServerId),
+    Designated(ServerId),
 }
 
 /// State of a server that waits for its database to be reloaded.
 pub(super) struct Reloading {
-    mark: Mark,
-    then: Then,
+    batch_id: BatchId,
+    next_role: NextRole,
 }
 
 impl Reloading {
     /// Waits for the reload `batch_id`, which must already have been requested.
-    pub(super) fn new(mark: Mark, then: Then) -> Self {
-        Self { mark, then }
+    pub(super) fn new(batch_id: BatchId, next_role: NextRole) -> Self {
+        Self {
+            batch_id,
+            next_role,
+        }
     }
 
-    pub(super) fn mark(&self) -> Mark {
-        self.mark
+    pub(super) fn batch_id(&self) -> BatchId {
+        self.batch_id
     }
 
-    pub(super) fn then(&self) -> Then {
-        self.then.clone()
+    pub(super) fn next_role(&self) -> NextRole {
+        self.next_role.clone()
     }
 
-    pub(super) fn step(&mut self, core: &mut Core, input: &Input) {
+    pub(super) fn step(&mut self, core: &mut PeerCore, input: &Input) {
         if let Input::LearnerConnected(link) = input {
             core.out.control.push(Control::CloseLearner(*link));
         }
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Collects the election's output. Returns the result if the election has ended.
     pub(super) fn collect_election(&mut self) -> Option<(ServerState, Vote)> {
         let ready = self.election.as_mut()?.ready();
@@ -209,9 +212,9 @@ impl Core {
         ready.decided
     }
 
-    fn settle(&mut self, state: ServerState) {
+    fn record_elected(&mut self, state: ServerState) {
         if let Some(election) = &mut self.election {
-            election.settle(state);
+            election.enter_role(state);
         }
         self.out.events.push(PeerEvent::State {
             state,
@@ -220,11 +223,11 @@ impl Core {
     }
 
     /// Starts the role that follows the one that has ended.
-    pub(super) fn go_on(&mut self, history: History, then: Then) -> Role {
-        match then {
-            Then::Look(reason) => self.look(history, reason),
-            Then::Follow(state, leader) => self.follow(history, state, leader),
-            Then::Serve(leader) => self.serve_under(history, leader),
+    pub(super) fn start_next_role(&mut self, history: History, next_role: NextRole) -> Role {
+        match next_role {
+            NextRole::Election(reason) => self.start_election(history, reason),
+            NextRole::Reconnect(state, leader) => self.follow(history, state, leader),
+            NextRole::Designated(leader) => self.serve_under(history, leader),
         }
     }
 
@@ -232,9 +235,10 @@ impl Core {
     /// instead if this server's history has a defect, or if that server cannot lead.
     fn serve_under(&mut self, history: History, leader: ServerId) -> Role {
         let reason = "the ensemble was reconfigured".to_owned();
-        let is_sound = self.doubt == Doubt::None && self.config.view.may_lead(leader);
-        let Some(election) = self.election.as_mut().filter(|_| is_sound) else {
-            return self.look(history, reason);
+        let can_skip_election =
+            self.defect == HistoryDefect::None && self.config.view.may_lead(leader);
+        let Some(election) = self.election.as_mut().filter(|_| can_skip_election) else {
+            return self.start_election(history, reason);
         };
         let state = election.appoint(self.now.instant, leader);
         self.out.events.push(PeerEvent::State { state, reason });
@@ -247,8 +251,8 @@ impl Core {
     /// Returns the history that this server may advertise. After data loss its zxid is
     /// [`Zxid::NONE`], so that the server abstains, is not counted in discovery, and receives a
     /// SNAP.
-    fn trusted(&self, history: History) -> History {
-        if self.doubt != Doubt::Loss {
+    fn trusted_history(&self, history: History) -> History {
+        if self.defect != HistoryDefect::Loss {
             return history;
         }
         let mut committed = history.committed;
@@ -267,45 +271,45 @@ impl Core {
         state: ServerState,
         leader: ServerId,
     ) -> Role {
-        let history = self.trusted(history);
-        Role::Learning(Box::new(Learning::new(self, history, state, leader)))
+        let history = self.trusted_history(history);
+        Role::Learner(Box::new(LearnerRole::new(self, history, state, leader)))
     }
 
     /// Starts an election with `history`.
-    pub(super) fn look(&mut self, history: History, reason: String) -> Role {
+    pub(super) fn start_election(&mut self, history: History, reason: String) -> Role {
         assert!(
             history.current_epoch <= history.accepted_epoch,
             "an epoch is accepted before it is current"
         );
         self.forget_newer_versions();
-        let history = self.trusted(history);
+        let history = self.trusted_history(history);
         self.prepare_as_newcomer(&history);
         let participation = self.conflicts.participation();
         let election = self
             .election
             .as_mut()
             .expect("only members of an ensemble look for a leader");
-        election.grant(&self.config.view, self.is_granted);
-        election.expect(self.config.next_view.as_ref());
+        election.set_oracle_grant(&self.config.view, self.has_oracle_grant);
+        election.set_next_view(self.config.next_view.as_ref());
         election.set_excluded(participation == Participation::Excluded);
         let (mut last_zxid, epoch) = (history.last_zxid, history.current_epoch);
         if participation != Participation::Full {
             last_zxid = Zxid::NONE;
         }
-        if self.doubt == Doubt::Content && !planted::is(Planted::DivergedVotes) {
-            election.look_in_doubt(self.now.instant, last_zxid, epoch);
+        if self.defect == HistoryDefect::Content && !planted::is(Planted::DivergedVotes) {
+            election.look_as_diverged(self.now.instant, last_zxid, epoch);
         } else {
-            election.look(self.now.instant, last_zxid, epoch);
+            election.look_for_leader(self.now.instant, last_zxid, epoch);
         }
         self.out.events.push(PeerEvent::State {
             state: ServerState::Looking,
             reason,
         });
         let may_read = self.server.options().modes.read_only
-            && self.doubt == Doubt::None
+            && self.defect == HistoryDefect::None
             && last_zxid != Zxid::NONE;
         let read_only_at =
-            may_read.then(|| self.now.instant + READ_ONLY_MS.max(self.config.tick_time_ms));
+            may_read.then(|| self.now.instant + READ_ONLY_DELAY_MS.max(self.config.tick_time_ms));
         Role::Looking(Looking {
             read_only_at,
             ..Looking::new(history)
@@ -318,7 +322,7 @@ impl Core {
         &mut self,
         state: ServerState,
         was_serving: bool,
-        recorded: Option<Epoch>,
+        resumable_epoch: Option<Epoch>,
         reason: &str,
     ) {
         self.out.events.push(PeerEvent::SteppedDown {
@@ -327,7 +331,7 @@ impl Core {
         });
         self.out.serve = None;
         if was_serving {
-            self.stop_serving(recorded);
+            self.stop_serving(resumable_epoch);
             self.out.events.push(PeerEvent::NotServing {
                 reason: reason.to_owned(),
             });
@@ -335,17 +339,17 @@ impl Core {
     }
 
     /// Allocates a batch id for a disk operation that the peer requests outside Zab.
-    pub(super) fn take_mark(&mut self) -> Mark {
-        let mark = self.next_mark;
-        self.next_mark = Mark(mark.0 + 1);
-        mark
+    pub(super) fn allocate_batch_id(&mut self) -> BatchId {
+        let batch_id = self.next_batch;
+        self.next_batch = BatchId(batch_id.0 + 1);
+        batch_id
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Sets the established epoch in this server's election notifications (Apache's
     /// `updateElectionVote`).
-    pub(super) fn election_epoch(&mut self, epoch: Epoch) {
+    pub(super) fn set_election_epoch(&mut self, epoch: Epoch) {
         if let Some(election) = &mut self.election {
             election.set_peer_epoch(epoch);
         }

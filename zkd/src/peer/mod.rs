@@ -13,13 +13,13 @@
 mod configuration;
 mod conflict;
 pub mod dispatch;
-mod gap;
+mod failover;
 mod leading;
-mod learning;
+mod learner;
 mod lease;
-mod link;
 mod looking;
 mod newcomer;
+mod quorum_decoder;
 mod restore;
 mod standalone;
 #[cfg(test)]
@@ -27,10 +27,10 @@ mod tests;
 
 use std::sync::Arc;
 
-pub use link::{LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
+pub use quorum_decoder::{LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
 pub use restore::RestoreState;
 
-use crate::config::LoadConfig;
+use crate::config::ThrottleConfig;
 use crate::election::{self, Election, ElectionConfig, Notification};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
@@ -39,20 +39,23 @@ use crate::planted::{self, Planted};
 use crate::quorum::{View, Views};
 use crate::record::quorum::QuorumPacket;
 use crate::session::SessionTracker;
-use crate::storage::{Recovered, Untrusted};
+use crate::storage::{IntegrityError, RecoveredData};
 use crate::time::{Instant, Now};
 use crate::tree::DataTree;
 use crate::zab::committed_log::CommittedLog;
 use crate::zab::learner::LearnerKind;
-use crate::zab::{History, Mark, Outgoing, Write};
+use crate::zab::{BatchId, History, Outgoing, Write};
 
-use configuration::PeerLists;
-use conflict::Conflicts;
-use gap::Gap;
-use leading::Leading;
-use learning::Learning;
-use looking::{Looking, Reloading};
-use standalone::Standalone;
+use self::configuration::PeerLists;
+use self::conflict::Conflicts;
+use self::failover::Failover;
+use self::leading::Leading;
+use self::learner::LearnerRole;
+use self::looking::{Looking, Reloading};
+use self::standalone::Standalone;
+
+#[doc(hidden)]
+pub use crate::compat::in_peer::*;
 
 /// Configuration of a [`QuorumPeer`].
 #[derive(Clone, Debug)]
@@ -88,7 +91,7 @@ pub struct PeerConfig {
     /// Options for validating requests and turning them into transactions.
     pub prep: PrepOptions,
     /// Throttling, overload and connection settings.
-    pub load: LoadConfig,
+    pub load: ThrottleConfig,
 }
 
 impl PeerConfig {
@@ -144,10 +147,10 @@ pub enum Input {
     /// The connection to the leader failed or closed, for the given reason.
     LeaderClosed(LinkId, String),
     /// A write batch is durable.
-    Wrote(Mark),
+    Wrote(BatchId),
     /// A batch with [`Write::Truncate`], or a [`Control::Reload`], has finished. Carries the
     /// database as loaded from disk.
-    Reloaded(Mark, Box<Recovered>),
+    Reloaded(BatchId, Box<RecoveredData>),
     /// A write or `sync` request from a client, or from the server itself.
     Request(Request),
     /// A client has reconnected to this server and wants to resume its session.
@@ -205,7 +208,7 @@ pub enum Control {
     /// Close a learner's connection.
     CloseLearner(LinkId),
     /// Reload the database from disk. The result arrives as [`Input::Reloaded`] with this batch id.
-    Reload(Mark),
+    Reload(BatchId),
     /// Read a range of transactions from the transaction log in the background. The result arrives
     /// as [`Input::TxnsRead`].
     ReadTxns {
@@ -222,11 +225,11 @@ pub enum Control {
 
 /// Writes that share one fsync, and the packets that must wait for it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Batch {
+pub struct WriteBatch {
     /// The writes, in the order in which they must be performed.
     pub write: Vec<Write>,
     /// The batch id, which [`Input::Wrote`] reports after the fsync.
-    pub mark: Mark,
+    pub mark: BatchId,
     /// Packets that promise durability: ACK, ACKEPOCH, LEADERINFO and the ACK of NEWLEADER. If one
     /// were sent before the fsync, a crash could lose state that another server relies on.
     pub send_after_write: Vec<Envelope>,
@@ -234,7 +237,7 @@ pub struct Batch {
 
 /// Instruction to start serving clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Serving {
+pub struct StartServing {
     /// The role in which the server serves.
     pub state: ServerState,
     /// The zxid at which serving starts: the start of the epoch, or the last transaction of a
@@ -242,13 +245,13 @@ pub struct Serving {
     pub zxid: Zxid,
 }
 
-impl Serving {
+impl StartServing {
     /// Opens the server to clients.
     ///
     /// All transactions before the epoch are applied by now, so the tree's zxid advances to the
     /// start of the epoch. Otherwise a client that has seen this epoch on another server would be
     /// rejected as being ahead.
-    pub fn carry_out(self, server: &ZkServer, leader_serves: bool) {
+    pub fn execute(self, server: &ZkServer, leader_serves: bool) {
         {
             let mut tree = server.tree().write();
             let reached = tree.last_processed_zxid().max(self.zxid);
@@ -277,7 +280,7 @@ pub struct Ready {
     /// Messages that may be sent immediately.
     pub send: Vec<Envelope>,
     /// Write batches, to be stored in order.
-    pub batches: Vec<Batch>,
+    pub batches: Vec<WriteBatch>,
     /// Committed transactions and other results for clients, to pass to [`ZkServer::apply`].
     pub deliver: Vec<Delivery>,
     /// Transactions that were logged but not committed when the role ended, to pass to
@@ -290,7 +293,7 @@ pub struct Ready {
     /// Set if the server must start serving, after `deliver`. There is no counterpart for stopping:
     /// the peer stops the server directly, so that no replayed, uncommitted transaction can produce
     /// a response.
-    pub serve: Option<Serving>,
+    pub serve: Option<StartServing>,
     /// Events: the single source for the server log, metrics, transcripts and the event feed.
     pub events: Vec<PeerEvent>,
     /// Set if the server must stop: the exit code and the reason.
@@ -304,7 +307,7 @@ enum Role {
     /// Waits for the database to be reloaded before it may vote.
     Reloading(Reloading),
     /// Follower or observer.
-    Learning(Box<Learning>),
+    Learner(Box<LearnerRole>),
     /// Leader of the ensemble.
     Leading(Box<Leading>),
     /// Single server without replication.
@@ -315,7 +318,7 @@ enum Role {
 
 /// Known defect in a server's own history, in order of severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doubt {
+pub enum HistoryDefect {
     /// The history is intact.
     #[default]
     None,
@@ -329,11 +332,11 @@ pub enum Doubt {
 }
 
 /// The part of a peer's state that all roles share.
-struct Core {
+struct PeerCore {
     config: PeerConfig,
     server: Arc<ZkServer>,
     election: Option<Election>,
-    next_mark: Mark,
+    next_batch: BatchId,
     next_link: u64,
     /// The member lists that peers have sent.
     lists: PeerLists,
@@ -343,28 +346,28 @@ struct Core {
     connect_ms: u64,
     /// The epoch whose leader must send a SNAP, because a DIFF or TRUNC cannot repair this server's
     /// history.
-    wants_snapshot_in: Option<Epoch>,
+    snapshot_epoch: Option<Epoch>,
     /// The known defect of this server's history. A leader's snapshot clears it.
-    doubt: Doubt,
+    defect: HistoryDefect,
     /// The epoch in which a digest mismatch made this server copy the leader's tree. A second
     /// mismatch in that epoch means that this leader's digests are not comparable.
-    copied_in: Option<Epoch>,
+    repaired_epoch: Option<Epoch>,
     /// The progress of the last restore on this server.
     restore: Option<RestoreState>,
     /// Set while client connections are held for the next leader.
-    gap: Option<Gap>,
+    failover: Option<Failover>,
     leases: lease::LeaseSchedule,
     /// True if the oracle currently allows this server to continue alone.
-    is_granted: bool,
+    has_oracle_grant: bool,
     /// How many times this observer has chosen an observer master, and how many consecutive
     /// attempts have failed.
-    masters: (usize, usize),
+    master_attempts: (usize, usize),
     now: Now,
     /// The actions collected for the next [`QuorumPeer::ready`].
     out: Ready,
 }
 
-impl Core {
+impl PeerCore {
     fn new(mut config: PeerConfig, server: Arc<ZkServer>, election: Option<Election>) -> Self {
         // A static list has no pending change.
         config.next_view.take_if(|_| config.prep.reconfig.is_none());
@@ -373,18 +376,18 @@ impl Core {
             config,
             server,
             election,
-            next_mark: Mark(1),
-            next_link: FIRST_OWN_LINK,
+            next_batch: BatchId(1),
+            next_link: FIRST_OUTGOING_LINK,
             lists: PeerLists::default(),
             conflicts: Conflicts::default(),
-            wants_snapshot_in: None,
-            doubt: Doubt::None,
-            copied_in: None,
+            snapshot_epoch: None,
+            defect: HistoryDefect::None,
+            repaired_epoch: None,
             restore: None,
-            gap: None,
+            failover: None,
             leases: lease::LeaseSchedule::default(),
-            is_granted: false,
-            masters: (0, 0),
+            has_oracle_grant: false,
+            master_attempts: (0, 0),
             now: Now::default(),
             out: Ready::default(),
         }
@@ -393,26 +396,26 @@ impl Core {
 
 /// State machine of one server, in an ensemble or standalone.
 pub struct QuorumPeer {
-    core: Core,
+    core: PeerCore,
     role: Role,
 }
 
 /// First id for outgoing connections to a leader. The driver numbers accepted connections from 0,
 /// so the two ranges never collide.
-const FIRST_OWN_LINK: u64 = 1 << 63;
+const FIRST_OUTGOING_LINK: u64 = 1 << 63;
 
 impl QuorumPeer {
     /// Creates a peer from the recovered state. `server` must already hold the recovered tree. Call
     /// [`Self::start`] next.
     #[must_use]
     pub fn new(config: PeerConfig, server: Arc<ZkServer>, recovered: RecoveredState) -> Self {
-        let doubt = recovered.doubt;
+        let defect = recovered.doubt;
         let history = recovered.into_history(config.commit_log_count);
         let election = config
             .my_id
             .map(|my_id| Election::new(election_config(my_id, &config)));
-        let mut core = Core::new(config, server, election);
-        core.doubt = doubt;
+        let mut core = PeerCore::new(config, server, election);
+        core.defect = defect;
         Self {
             core,
             role: Role::Looking(Looking::new(history)),
@@ -426,7 +429,8 @@ impl QuorumPeer {
             unreachable!("start is called once, before any step")
         };
         self.role = if self.core.election.is_some() {
-            self.core.look(looking.into_history(), "start".to_owned())
+            self.core
+                .start_election(looking.into_history(), "start".to_owned())
         } else {
             Role::Standalone(Box::new(Standalone::new(
                 &mut self.core,
@@ -440,7 +444,7 @@ impl QuorumPeer {
     pub fn state(&self) -> ServerState {
         match &self.role {
             Role::Looking(_) | Role::Reloading(_) | Role::Changing => ServerState::Looking,
-            Role::Learning(role) => role.state(),
+            Role::Learner(role) => role.state(),
             Role::Leading(_) => ServerState::Leading,
             Role::Standalone(_) => ServerState::Standalone,
         }
@@ -460,7 +464,7 @@ impl QuorumPeer {
     pub fn leader(&self) -> Option<ServerId> {
         match &self.role {
             Role::Leading(_) => self.core.config.my_id,
-            Role::Learning(role) => Some(role.leader()),
+            Role::Learner(role) => Some(role.leader()),
             _ => None,
         }
     }
@@ -480,7 +484,7 @@ impl QuorumPeer {
     /// the election. Otherwise connections are refused, so that no learner waits on a server that
     /// does not lead and might hang.
     #[must_use]
-    pub fn takes_learners(&self) -> bool {
+    pub fn accepts_learners(&self) -> bool {
         match &self.role {
             Role::Leading(_) => true,
             Role::Looking(_) => self
@@ -494,15 +498,15 @@ impl QuorumPeer {
 
     /// Returns true if observers may connect to this follower (`observerMasterPort`).
     #[must_use]
-    pub fn takes_observers(&self) -> bool {
-        matches!(&self.role, Role::Learning(role) if role.takes_observers(&self.core))
+    pub fn accepts_observers(&self) -> bool {
+        matches!(&self.role, Role::Learner(role) if role.accepts_observers(&self.core))
     }
 
     /// Returns the follower that this observer is connected to instead of the leader, if any.
     #[must_use]
     pub fn master(&self) -> Option<ServerId> {
         match &self.role {
-            Role::Learning(role) => role.master(),
+            Role::Learner(role) => role.master(),
             _ => None,
         }
     }
@@ -512,7 +516,7 @@ impl QuorumPeer {
     pub fn zab_state(&self) -> &'static str {
         match &self.role {
             Role::Leading(role) => role.zab_state(),
-            Role::Learning(role) => role.zab_state(),
+            Role::Learner(role) => role.zab_state(),
             _ => "election",
         }
     }
@@ -522,7 +526,7 @@ impl QuorumPeer {
     pub fn epoch(&self) -> Epoch {
         match &self.role {
             Role::Leading(role) => role.zab().epoch(),
-            Role::Learning(role) => role.zab().epoch(),
+            Role::Learner(role) => role.zab().epoch(),
             _ => Epoch(0),
         }
     }
@@ -538,7 +542,7 @@ impl QuorumPeer {
             input => match &mut self.role {
                 Role::Looking(role) => role.step(&mut self.core, input),
                 Role::Reloading(role) => role.step(&mut self.core, &input),
-                Role::Learning(role) => role.step(&mut self.core, input),
+                Role::Learner(role) => role.step(&mut self.core, input),
                 Role::Leading(role) => role.step(&mut self.core, input),
                 Role::Standalone(role) => role.step(&mut self.core, input),
                 Role::Changing => unreachable!("Role::Changing exists only during a role change"),
@@ -551,15 +555,18 @@ impl QuorumPeer {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let role = match &self.role {
             Role::Looking(role) => role.poll_timeout(),
-            Role::Learning(role) => role.poll_timeout(),
+            Role::Learner(role) => role.poll_timeout(),
             Role::Leading(role) => role.poll_timeout(),
             Role::Standalone(role) => role.poll_timeout(),
             Role::Reloading(_) | Role::Changing => None,
         };
         let election = self.core.election.as_ref().and_then(Election::poll_timeout);
-        let gap = self.core.gap.map(|gap| gap.due);
+        let failover = self.core.failover.map(|failover| failover.check_at);
         let leases = self.core.leases.poll_timeout();
-        [role, election, gap, leases].into_iter().flatten().min()
+        [role, election, failover, leases]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns and clears the pending actions. Call it after every step or burst of steps.
@@ -577,10 +584,10 @@ impl QuorumPeer {
         let decided = self.core.collect_election();
         let (role, changed) = match std::mem::replace(&mut self.role, Role::Changing) {
             Role::Looking(role) => match decided {
-                Some((state, vote)) => (role.decided(&mut self.core, state, &vote), true),
+                Some((state, vote)) => (role.enter_role(&mut self.core, state, &vote), true),
                 None => (Role::Looking(role), false),
             },
-            Role::Learning(role) => role.collect(&mut self.core),
+            Role::Learner(role) => role.collect(&mut self.core),
             Role::Leading(role) => role.collect(&mut self.core),
             Role::Standalone(mut role) => {
                 role.collect(&mut self.core);
@@ -609,10 +616,10 @@ impl QuorumPeer {
             return;
         };
         election.step(now, input);
-        if let Role::Learning(role) = &mut self.role
-            && election.leader_is_gone()
+        if let Role::Learner(role) = &mut self.role
+            && election.is_leader_lost()
         {
-            role.on_leader_gone(now);
+            role.on_leader_lost(now);
         }
         self.check_quarantine();
     }
@@ -620,11 +627,12 @@ impl QuorumPeer {
     /// Passes the oracle's decision to the election and to the leader, either of which may gain or
     /// lose its quorum.
     fn on_oracle(&mut self, is_granted: bool) {
-        let is_granted = is_granted || planted::is(Planted::OracleForEver) && self.core.is_granted;
+        let is_granted =
+            is_granted || planted::is(Planted::OracleForEver) && self.core.has_oracle_grant;
         let core = &mut self.core;
-        core.is_granted = is_granted;
+        core.has_oracle_grant = is_granted;
         if let Some(election) = &mut core.election {
-            election.grant(&core.config.view, is_granted);
+            election.set_oracle_grant(&core.config.view, is_granted);
             election.step(core.now.instant, election::Input::Timeout);
         }
         if let Role::Leading(role) = &mut self.role {
@@ -634,8 +642,8 @@ impl QuorumPeer {
 
     /// Handles the configuration in a notification, and restarts the election if the voters change.
     fn on_configuration(&mut self, from: ServerId, text: &Arc<str>) {
-        let looks = matches!(self.role, Role::Looking(_));
-        let has_changed = self.core.on_notified_list(from, text, looks);
+        let is_looking = matches!(self.role, Role::Looking(_));
+        let has_changed = self.core.on_notified_list(from, text, is_looking);
         if let Role::Leading(role) = &mut self.role {
             role.accept_version(self.core.equivalent_version());
         }
@@ -647,18 +655,18 @@ impl QuorumPeer {
     fn restart_election(&mut self, reason: &str) {
         self.role = match std::mem::replace(&mut self.role, Role::Changing) {
             Role::Looking(looking) => {
-                let history = looking.give_up(&mut self.core);
-                self.core.look(history, reason.to_owned())
+                let history = looking.close_learners(&mut self.core);
+                self.core.start_election(history, reason.to_owned())
             }
             role => role,
         };
     }
 
     fn on_timeout(&mut self) {
-        self.core.on_gap_timeout();
+        self.core.on_failover_timeout();
         if self.core.on_lease_timeout() {
             match &mut self.role {
-                Role::Learning(role) => role.renew_leases(&mut self.core),
+                Role::Learner(role) => role.renew_leases(&mut self.core),
                 Role::Leading(role) => role.renew_leases(&mut self.core),
                 _ => {}
             }
@@ -670,7 +678,7 @@ impl QuorumPeer {
             election.step(now, election::Input::Timeout);
         }
         match &mut self.role {
-            Role::Learning(role) => role.on_timeout(&mut self.core),
+            Role::Learner(role) => role.on_timeout(&mut self.core),
             Role::Leading(role) => role.on_timeout(&mut self.core),
             Role::Standalone(role) => role.on_timeout(&mut self.core),
             Role::Looking(role) => role.on_timeout(&mut self.core),
@@ -680,21 +688,21 @@ impl QuorumPeer {
 
     /// Installs a database that was reloaded after a TRUNC, or because a SNAP did not reach the
     /// disk.
-    fn on_reloaded(&mut self, mark: Mark, recovered: Recovered) {
+    fn on_reloaded(&mut self, batch_id: BatchId, recovered: RecoveredData) {
         match &mut self.role {
-            Role::Learning(role) => role.on_reloaded(&mut self.core, mark, recovered),
-            Role::Reloading(role) if role.mark() == mark => {
-                let then = role.then();
+            Role::Learner(role) => role.on_reloaded(&mut self.core, batch_id, recovered),
+            Role::Reloading(role) if role.batch_id() == batch_id => {
+                let next_role = role.next_role();
                 self.core
-                    .give_up_gap("this server had to reload its database");
+                    .abort_failover("this server had to reload its database");
                 let (tree, state) = RecoveredState::split(recovered);
                 self.core.server.replace_tree(tree);
                 // A divergence detected while serving still applies, because the disk holds the
                 // same data.
-                self.core.doubt = self.core.doubt.max(state.doubt);
+                self.core.defect = self.core.defect.max(state.doubt);
                 let history = state.into_history(self.core.config.commit_log_count);
                 self.role = Role::Changing;
-                self.role = self.core.go_on(history, then);
+                self.role = self.core.start_next_role(history, next_role);
             }
             _ => {}
         }
@@ -713,14 +721,14 @@ pub struct RecoveredState {
     /// The content of the `currentEpoch` file.
     pub current_epoch: Epoch,
     /// The defect that recovery found in the history, if any.
-    pub doubt: Doubt,
+    pub doubt: HistoryDefect,
 }
 
 impl RecoveredState {
     /// Splits the result of recovery into the data tree and the rest.
     #[must_use]
-    pub fn split(recovered: Recovered) -> (DataTree, Self) {
-        let Recovered {
+    pub fn split(recovered: RecoveredData) -> (DataTree, Self) {
+        let RecoveredData {
             tree,
             last_zxid,
             committed,
@@ -729,10 +737,12 @@ impl RecoveredState {
             untrusted,
             ..
         } = recovered;
-        let doubt = match untrusted {
-            None => Doubt::None,
-            Some(Untrusted::Digest { .. }) => Doubt::Content,
-            Some(Untrusted::Hole { .. } | Untrusted::LostEnd { .. }) => Doubt::Loss,
+        let defect = match untrusted {
+            None => HistoryDefect::None,
+            Some(IntegrityError::Digest { .. }) => HistoryDefect::Content,
+            Some(IntegrityError::Hole { .. } | IntegrityError::LostEnd { .. }) => {
+                HistoryDefect::Loss
+            }
         };
         (
             tree,
@@ -741,7 +751,7 @@ impl RecoveredState {
                 committed,
                 accepted_epoch,
                 current_epoch,
-                doubt,
+                doubt: defect,
             },
         )
     }

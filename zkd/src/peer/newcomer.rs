@@ -8,7 +8,7 @@
 //! Apache has no such check. Waiting only withholds the vote of a server that has nothing to lose.
 
 use super::conflict::Participation;
-use super::{Core, QuorumPeer, Role};
+use super::{PeerCore, QuorumPeer, Role};
 use crate::election::{FINALIZE_WAIT_MS, Notification};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
@@ -37,7 +37,7 @@ impl QuorumPeer {
     }
 }
 
-impl Core {
+impl PeerCore {
     /// Sets up the next election. An empty server waits longer for missing voters, so that a member
     /// with data can respond before the empty servers elect one of themselves.
     pub(super) fn prepare_as_newcomer(&mut self, history: &History) {

@@ -4,9 +4,9 @@
 //! which its zxid wins. See `storage::restore` for why an interrupted restore loses no later write.
 
 use super::standalone::Standalone;
-use super::{Doubt, QuorumPeer, RecoveredState, Role};
+use super::{HistoryDefect, QuorumPeer, RecoveredState, Role};
 use crate::event::ServerState;
-use crate::storage::Recovered;
+use crate::storage::RecoveredData;
 use crate::time::Now;
 
 const REASON: &str = "the database was restored from a snapshot";
@@ -25,7 +25,7 @@ pub enum RestoreState {
 impl QuorumPeer {
     /// Replaces the database of the leader, or of a standalone server, with a restored one that is
     /// on disk. [`Self::restore_state`] reports the outcome.
-    pub fn restore(&mut self, now: Now, recovered: Recovered) {
+    pub fn restore(&mut self, now: Now, recovered: RecoveredData) {
         let core = &mut self.core;
         core.now = now;
         let (tree, state) = RecoveredState::split(recovered);
@@ -41,9 +41,9 @@ impl QuorumPeer {
             }
             Role::Leading(role) if role.zab().is_established() => {
                 role.resign(core, REASON);
-                core.doubt = Doubt::None;
+                core.defect = HistoryDefect::None;
                 core.server.replace_tree(tree);
-                core.look(history, REASON.to_owned())
+                core.start_election(history, REASON.to_owned())
             }
             role => {
                 // Memory and disk differ now, and this role may already have writes in flight.
@@ -70,7 +70,7 @@ impl QuorumPeer {
         self.core.restore = Some(match &self.role {
             Role::Standalone(_) => RestoreState::Committed,
             Role::Leading(role) if role.zab().is_established() => RestoreState::Committed,
-            Role::Learning(_) => RestoreState::Superseded,
+            Role::Learner(_) => RestoreState::Superseded,
             _ => RestoreState::Pending,
         });
     }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::{Batch, Core, Input, PeerConfig, Serving};
+use super::{Input, PeerConfig, PeerCore, StartServing, WriteBatch};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{ConnId, Zxid};
 use crate::jute::Record;
@@ -17,32 +17,32 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{TxnHeader, TxnRecord};
 use crate::session::{Owner, SessionTracker};
 use crate::time::Instant;
-use crate::zab::{History, Mark, Proposal, Write};
+use crate::zab::{BatchId, History, Proposal, Write};
 
 /// State of a standalone server.
 pub(super) struct Standalone {
     prep: Prep,
     sessions: SessionTracker,
-    reaper: Reaper,
+    reaper: ContainerReaper,
     last_zxid: Zxid,
     /// Time of the last `collect`. Used as an already expired deadline to continue an operation
     /// that takes several transactions.
-    last: Instant,
+    collected_at: Instant,
     /// Requests that wait for the disk, oldest first, each with its batch id (`None` until it is
     /// submitted).
-    prepared: VecDeque<(Option<Mark>, Pending)>,
+    prepared: VecDeque<(Option<BatchId>, PendingRequest)>,
     /// Transactions delivered since the last `collect`. The next `collect` lets `prep` drop their
     /// outstanding changes.
     applied: Vec<TxnHeader>,
 }
 
-enum Pending {
+enum PendingRequest {
     Txn(TxnRecord),
     Sync(ConnId),
 }
 
 impl Standalone {
-    pub(super) fn new(core: &mut Core, history: History) -> Self {
+    pub(super) fn new(core: &mut PeerCore, history: History) -> Self {
         let now = core.now.instant;
         let mut prep = Prep::new(core.config.prep.clone());
         let mut sessions = SessionTracker::new(core.config.tick_time_ms);
@@ -50,10 +50,10 @@ impl Standalone {
             let tree = core.server.tree().read();
             prep.begin(&tree, &mut sessions, now);
         }
-        let reaper = Reaper::new(&core.config, now);
+        let reaper = ContainerReaper::new(&core.config, now);
         let zxid = history.last_zxid;
         let state = ServerState::Standalone;
-        core.out.serve = Some(Serving { state, zxid });
+        core.out.serve = Some(StartServing { state, zxid });
         core.out.events.push(PeerEvent::State {
             state,
             reason: "start".to_owned(),
@@ -68,7 +68,7 @@ impl Standalone {
             sessions,
             reaper,
             last_zxid: zxid,
-            last: now,
+            collected_at: now,
             prepared: VecDeque::new(),
             applied: Vec::new(),
         }
@@ -79,17 +79,17 @@ impl Standalone {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        if self.prep.is_unfinished(&self.applied) {
-            return Some(self.last);
+        if self.prep.has_unfinished(&self.applied) {
+            return Some(self.collected_at);
         }
         self.sessions
             .poll_timeout()
             .into_iter()
-            .chain([self.reaper.next()])
+            .chain([self.reaper.next_check()])
             .min()
     }
 
-    pub(super) fn step(&mut self, core: &mut Core, input: Input) {
+    pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         match input {
             Input::Request(request) => self.on_request(core, request),
             Input::Revalidate {
@@ -108,7 +108,7 @@ impl Standalone {
         }
     }
 
-    pub(super) fn on_timeout(&mut self, core: &mut Core) {
+    pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
         for request in self.prep.take_unfinished() {
             self.on_request(core, request);
@@ -130,13 +130,13 @@ impl Standalone {
 
     /// Turns a write into the next transaction. A `sync` request is queued after the pending
     /// writes, so that it completes only when they are applied.
-    fn on_request(&mut self, core: &mut Core, request: Request) {
+    fn on_request(&mut self, core: &mut PeerCore, request: Request) {
         if request.op == OpCode::Sync {
             if let Origin::Local(conn) = request.origin {
                 if self.prepared.is_empty() {
                     core.out.deliver.push(Delivery::SyncDone(conn));
                 } else {
-                    self.prepared.push_back((None, Pending::Sync(conn)));
+                    self.prepared.push_back((None, PendingRequest::Sync(conn)));
                 }
             }
             return;
@@ -152,50 +152,45 @@ impl Standalone {
                 .prepare(&tree, &mut self.sessions, &request, zxid, core.now)
         };
         self.last_zxid = zxid;
-        self.prepared.push_back((None, Pending::Txn(record)));
+        self.prepared.push_back((None, PendingRequest::Txn(record)));
     }
 
     /// Commits the requests of all batches up to `batch_id`, which are now durable.
-    fn on_wrote(&mut self, core: &mut Core, mark: Mark) {
+    fn on_wrote(&mut self, core: &mut PeerCore, batch_id: BatchId) {
         while let Some((Some(batch), _)) = self.prepared.front()
-            && *batch <= mark
+            && *batch <= batch_id
         {
-            match self
-                .prepared
-                .pop_front()
-                .expect("the queue is not empty")
-                .1
-            {
-                Pending::Txn(record) => {
+            match self.prepared.pop_front().expect("the queue is not empty").1 {
+                PendingRequest::Txn(record) => {
                     self.applied.push(record.header);
                     core.out.deliver.push(Delivery::Txn(record));
                 }
-                Pending::Sync(conn) => core.out.deliver.push(Delivery::SyncDone(conn)),
+                PendingRequest::Sync(conn) => core.out.deliver.push(Delivery::SyncDone(conn)),
             }
         }
     }
 
     /// Submits all requests prepared since the last call as one write batch (group commit).
-    pub(super) fn collect(&mut self, core: &mut Core) {
+    pub(super) fn collect(&mut self, core: &mut PeerCore) {
         for header in self.applied.drain(..) {
-            self.prep.applied(&header, &mut self.sessions);
+            self.prep.on_applied(&header, &mut self.sessions);
         }
-        self.last = core.now.instant;
-        let fresh = self
+        self.collected_at = core.now.instant;
+        let unsubmitted = self
             .prepared
             .iter()
             .rev()
             .take_while(|(mark, _)| mark.is_none())
             .count();
-        if fresh == 0 {
+        if unsubmitted == 0 {
             return;
         }
-        let mark = core.take_mark();
-        let mut write = Vec::with_capacity(fresh);
-        let start = self.prepared.len() - fresh;
+        let mark = core.allocate_batch_id();
+        let mut write = Vec::with_capacity(unsubmitted);
+        let start = self.prepared.len() - unsubmitted;
         for (slot, pending) in self.prepared.range_mut(start..) {
             *slot = Some(mark);
-            if let Pending::Txn(record) = pending {
+            if let PendingRequest::Txn(record) = pending {
                 let txn = Bytes::from(record.to_vec());
                 write.push(Write::Txn(Proposal {
                     zxid: record.header.zxid,
@@ -203,7 +198,7 @@ impl Standalone {
                 }));
             }
         }
-        core.out.batches.push(Batch {
+        core.out.batches.push(WriteBatch {
             write,
             mark,
             send_after_write: Vec::new(),
@@ -213,41 +208,41 @@ impl Standalone {
 
 /// Periodic search for empty containers and expired TTL znodes. Runs on the leader and on a
 /// standalone server.
-pub(super) struct Reaper {
+pub(super) struct ContainerReaper {
     interval_ms: u64,
     never_used_ms: i64,
-    max: usize,
-    next: Instant,
+    deletions_max: usize,
+    check_at: Instant,
 }
 
-impl Reaper {
+impl ContainerReaper {
     pub(super) fn new(config: &PeerConfig, now: Instant) -> Self {
         let interval_ms = config.container_check_interval_ms.max(1);
         Self {
             interval_ms,
             never_used_ms: config.container_never_used_ms,
-            max: config.container_max_per_minute,
-            next: now + interval_ms,
+            deletions_max: config.container_max_per_minute,
+            check_at: now + interval_ms,
         }
     }
 
-    pub(super) fn next(&self) -> Instant {
-        self.next
+    pub(super) fn next_check(&self) -> Instant {
+        self.check_at
     }
 
     pub(super) fn restart(&mut self, now: Instant) {
-        self.next = now + self.interval_ms;
+        self.check_at = now + self.interval_ms;
     }
 
     /// Returns the delete requests if a check is due. Each is validated again when it is prepared,
     /// because the znode may have changed meanwhile.
-    pub(super) fn on_timeout(&mut self, core: &Core) -> Vec<Request> {
-        if core.now.instant < self.next {
+    pub(super) fn on_timeout(&mut self, core: &PeerCore) -> Vec<Request> {
+        if core.now.instant < self.check_at {
             return Vec::new();
         }
         self.restart(core.now.instant);
         let tree = core.server.tree().read();
-        let paths = tree.reap_candidates(core.now.wall_ms, self.never_used_ms, self.max);
+        let paths = tree.reap_candidates(core.now.wall_ms, self.never_used_ms, self.deletions_max);
         paths.iter().map(|path| Request::reap(path)).collect()
     }
 }

@@ -6,12 +6,12 @@ mod following;
 use std::sync::Arc;
 
 use super::leading::Leading;
-use super::{Core, Input, PeerConfig, Role};
-use crate::config::LoadConfig;
+use super::{Input, PeerConfig, PeerCore, Role};
+use crate::config::ThrottleConfig;
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::jute::{Reader, Record, Writer};
-use crate::pipeline::{Origin, PrepOptions, Request, ServerOptions, ZkServer, moves};
+use crate::pipeline::{Origin, PrepOptions, Request, ServerOptions, ZkServer, session_move};
 use crate::quorum::View;
 use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
@@ -43,23 +43,23 @@ fn config() -> PeerConfig {
         container_max_per_minute: 10_000,
         container_never_used_ms: 0,
         prep: PrepOptions::default(),
-        load: LoadConfig::default(),
+        load: ThrottleConfig::default(),
     }
 }
 
-struct Stage {
-    core: Core,
+struct TestLeader {
+    core: PeerCore,
     leading: Option<Box<Leading>>,
     proposed: Vec<TxnRecord>,
     /// All other packets to the follower.
     sent: Vec<QuorumPacket>,
 }
 
-impl Stage {
+impl TestLeader {
     /// Server 1 leads, server 2 follows, and a client of server 1 has a session.
     fn new() -> Self {
         let server = Arc::new(ZkServer::new(ServerOptions::default(), Instant(0)));
-        let mut core = Core::new(config(), server, None);
+        let mut core = PeerCore::new(config(), server, None);
         let history = History {
             accepted_epoch: Epoch(0),
             current_epoch: Epoch(0),
@@ -67,29 +67,29 @@ impl Stage {
             committed: CommittedLog::new(20),
         };
         let leading = Box::new(Leading::new(&mut core, history, Vec::new()));
-        let mut stage = Self {
+        let mut leader = Self {
             core,
             leading: Some(leading),
             proposed: Vec::new(),
             sent: Vec::new(),
         };
-        stage.step(Input::LearnerConnected(FOLLOWER));
-        stage.hear(wire::learner_info(
+        leader.step(Input::LearnerConnected(FOLLOWER));
+        leader.receive(wire::learner_info(
             packet::FOLLOWERINFO,
             Epoch(0),
             ServerId(2),
             0,
         ));
-        stage.settle();
-        stage.hear(wire::ack_epoch(Zxid::ZERO, Epoch(0)));
-        stage.settle();
-        stage.hear(QuorumPacket::bare(packet::ACK, Zxid::new(Epoch(1), 0)));
-        stage.settle();
+        leader.run_until_idle();
+        leader.receive(wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+        leader.run_until_idle();
+        leader.receive(QuorumPacket::bare(packet::ACK, Zxid::new(Epoch(1), 0)));
+        leader.run_until_idle();
         let open = TIMEOUT_MS.to_be_bytes().to_vec();
-        stage.ask(OpCode::CreateSession, Xid(0), open);
-        stage.settle();
-        assert_eq!(stage.proposed.len(), 1, "the leader is serving");
-        stage
+        leader.submit(OpCode::CreateSession, Xid(0), open);
+        leader.run_until_idle();
+        assert_eq!(leader.proposed.len(), 1, "the leader is serving");
+        leader
     }
 
     fn step(&mut self, input: Input) {
@@ -97,23 +97,23 @@ impl Stage {
         leading.step(&mut self.core, input);
     }
 
-    fn hear(&mut self, packet: QuorumPacket) {
+    fn receive(&mut self, packet: QuorumPacket) {
         self.step(Input::LearnerPacket(FOLLOWER, packet));
     }
 
     /// The follower forwards a write of the session.
     fn forward(&mut self, cxid: Xid) {
-        let forwarded = wire::Forwarded {
+        let forwarded = wire::ForwardedRequest {
             session: SESSION,
             cxid,
             op: OpCode::Delete.code(),
             payload: delete(),
         };
-        self.hear(wire::request(&forwarded, &[]));
+        self.receive(wire::request(&forwarded, &[]));
     }
 
     /// Submits a request from a client of the leader.
-    fn ask(&mut self, op: OpCode, cxid: Xid, payload: impl Into<bytes::Bytes>) {
+    fn submit(&mut self, op: OpCode, cxid: Xid, payload: impl Into<bytes::Bytes>) {
         self.step(Input::Request(Request {
             session: SESSION,
             cxid,
@@ -125,7 +125,7 @@ impl Stage {
     }
 
     fn move_to_follower(&mut self) {
-        self.hear(wire::revalidate(SESSION, TIMEOUT_MS));
+        self.receive(wire::revalidate(SESSION, TIMEOUT_MS));
     }
 
     fn move_to_leader(&mut self) {
@@ -136,7 +136,7 @@ impl Stage {
     }
 
     /// Runs the leader until it is idle. Every write batch is durable at once.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             let leading = self.leading.take().unwrap();
             let (Role::Leading(leading), false) = leading.collect(&mut self.core) else {
@@ -167,14 +167,14 @@ impl Stage {
 
     /// Makes the follower respond to the leader's PINGs. Returns the kinds of the other packets
     /// that it received.
-    fn answer_pings(&mut self) -> Vec<i32> {
+    fn respond_to_pings(&mut self) -> Vec<i32> {
         let mut kinds = Vec::new();
-        self.settle();
+        self.run_until_idle();
         while !self.sent.is_empty() {
             let packet = self.sent.remove(0);
             if packet.kind == packet::PING {
-                self.hear(wire::ping_reply(packet.zxid, &[]));
-                self.settle();
+                self.receive(wire::ping_reply(packet.zxid, &[]));
+                self.run_until_idle();
             } else {
                 kinds.push(packet.kind);
             }
@@ -186,7 +186,7 @@ impl Stage {
     fn outcomes(&self) -> Vec<(Xid, ErrorCode)> {
         let writes = self.proposed[1..]
             .iter()
-            .filter(|record| moves::is_to(record, ServerId(1)).is_none());
+            .filter(|record| session_move::is_move_to(record, ServerId(1)).is_none());
         writes
             .map(|record| match record.txn {
                 Txn::Error(ErrorTxn { code }) => (record.header.cxid, code),
@@ -207,67 +207,67 @@ fn delete() -> bytes::Bytes {
 }
 
 const MOVED: ErrorCode = ErrorCode::SessionMoved;
-const DONE: ErrorCode = ErrorCode::NoNode;
+const EXECUTED: ErrorCode = ErrorCode::NoNode;
 
 /// A write that a later write of its session has overtaken on another server must be rejected, even
 /// if the session moves back in the same burst. Moves and writes from one server are processed in
 /// the order in which it sent them.
 #[test]
-fn a_write_from_before_a_move_away_and_back_is_refused() {
-    let mut stage = Stage::new();
-    stage.move_to_follower();
-    stage.settle();
-    stage.move_to_leader();
-    stage.ask(OpCode::Delete, Xid(2), delete());
-    stage.settle();
+fn rejects_a_write_sent_before_the_session_moved_away_and_back() {
+    let mut leader = TestLeader::new();
+    leader.move_to_follower();
+    leader.run_until_idle();
+    leader.move_to_leader();
+    leader.submit(OpCode::Delete, Xid(2), delete());
+    leader.run_until_idle();
     // This write was sent before the move and arrives only now. The session moves back in the same
     // burst.
-    stage.forward(Xid(1));
-    stage.move_to_follower();
-    stage.settle();
-    stage.forward(Xid(3));
-    stage.settle();
-    let outcomes = [(Xid(2), DONE), (Xid(1), MOVED), (Xid(3), DONE)];
-    assert_eq!(stage.outcomes(), outcomes);
+    leader.forward(Xid(1));
+    leader.move_to_follower();
+    leader.run_until_idle();
+    leader.forward(Xid(3));
+    leader.run_until_idle();
+    let outcomes = [(Xid(2), EXECUTED), (Xid(1), MOVED), (Xid(3), EXECUTED)];
+    assert_eq!(leader.outcomes(), outcomes);
 }
 
 #[test]
 fn a_lease_is_confirmed_only_after_a_quorum_has_responded() {
-    let mut stage = Stage::new();
-    stage.answer_pings();
-    stage.hear(wire::lease(&[
+    let mut leader = TestLeader::new();
+    leader.respond_to_pings();
+    leader.receive(wire::lease(&[
         (SESSION, TIMEOUT_MS),
         (SessionId(9), TIMEOUT_MS),
     ]));
-    stage.settle();
-    let ping = stage.sent.pop().unwrap();
-    assert_eq!((ping.kind, stage.sent.len()), (packet::PING, 0));
-    stage.hear(wire::ping_reply(ping.zxid, &[]));
-    stage.settle();
-    assert_eq!(stage.sent, [wire::lease(&[(SessionId(9), TIMEOUT_MS)])]);
+    leader.run_until_idle();
+    let ping = leader.sent.pop().unwrap();
+    assert_eq!((ping.kind, leader.sent.len()), (packet::PING, 0));
+    leader.receive(wire::ping_reply(ping.zxid, &[]));
+    leader.run_until_idle();
+    assert_eq!(leader.sent, [wire::lease(&[(SessionId(9), TIMEOUT_MS)])]);
 }
 
 #[test]
 fn a_reconnect_that_waits_for_a_commit_does_not_delay_leases() {
-    let mut stage = Stage::new();
-    stage.answer_pings();
-    stage.hear(wire::revalidate(SESSION, 2 * TIMEOUT_MS));
-    stage.hear(wire::lease(&[]));
-    assert_eq!(stage.answer_pings(), [packet::LEASE]);
-    let last = stage.proposed.last().unwrap().header.zxid;
-    stage.hear(QuorumPacket::bare(packet::ACK, last));
-    assert_eq!(stage.answer_pings().last(), Some(&packet::REVALIDATE));
+    let mut leader = TestLeader::new();
+    leader.respond_to_pings();
+    leader.receive(wire::revalidate(SESSION, 2 * TIMEOUT_MS));
+    leader.receive(wire::lease(&[]));
+    assert_eq!(leader.respond_to_pings(), [packet::LEASE]);
+    let last = leader.proposed.last().unwrap().header.zxid;
+    leader.receive(QuorumPacket::bare(packet::ACK, last));
+    assert_eq!(leader.respond_to_pings().last(), Some(&packet::REVALIDATE));
 }
 
 /// The last move determines the owner, whether it was to this server or to another.
 #[test]
-fn moves_in_one_burst_count_in_the_order_in_which_they_came() {
-    let mut stage = Stage::new();
-    stage.move_to_follower();
-    stage.move_to_leader();
-    stage.settle();
-    stage.ask(OpCode::Delete, Xid(1), delete());
-    stage.forward(Xid(2));
-    stage.settle();
-    assert_eq!(stage.outcomes(), [(Xid(1), DONE), (Xid(2), MOVED)]);
+fn moves_in_one_burst_apply_in_arrival_order() {
+    let mut leader = TestLeader::new();
+    leader.move_to_follower();
+    leader.move_to_leader();
+    leader.run_until_idle();
+    leader.submit(OpCode::Delete, Xid(1), delete());
+    leader.forward(Xid(2));
+    leader.run_until_idle();
+    assert_eq!(leader.outcomes(), [(Xid(1), EXECUTED), (Xid(2), MOVED)]);
 }

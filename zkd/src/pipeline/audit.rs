@@ -20,7 +20,10 @@ use crate::record::proto::{
     CreateRequest, CreateTtlRequest, MultiHeader, PathVersionRequest, SetAclRequest, SetDataRequest,
 };
 use crate::record::txn::{Txn, TxnRecord};
-use crate::tree::{Applied, AppliedBody};
+use crate::tree::{TxnResult, TxnResultBody};
+
+#[doc(hidden)]
+pub use crate::compat::in_pipeline_audit::*;
 
 /// Result of an audited operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,35 +37,35 @@ pub enum Outcome {
 }
 
 /// Records that this process, which runs as `user`, starts (`serverStart`) or stops (`serverStop`).
-pub fn server(user: &str, operation: &'static str, outcome: Outcome) {
-    let mut line = Line::default();
+pub fn log_server_event(user: &str, operation: &'static str, outcome: Outcome) {
+    let mut line = AuditLine::default();
     line.field("user", user);
     line.field("operation", operation);
-    line.tell(outcome);
+    line.emit(outcome);
 }
 
 /// Records the deletion of the ephemeral znodes of a closed session.
-pub(super) fn session_ended(user: &str, session: SessionId, paths: &[String]) {
+pub(super) fn log_ephemeral_deletions(user: &str, session: SessionId, paths: &[String]) {
     for path in paths {
-        let mut line = Line::default();
+        let mut line = AuditLine::default();
         line.field("session", &format!("0x{:x}", session.0));
         line.field("user", user);
         line.field("operation", "ephemeralZNodeDeletionOnSessionCloseOrExpire");
         line.field("znode", path);
-        line.tell(Outcome::Success);
+        line.emit(Outcome::Success);
     }
 }
 
 /// Records `record` if it deletes an empty container or an expired TTL znode.
-pub(super) fn znode_reaped(user: &str, record: &TxnRecord) {
+pub(super) fn log_reaped_znode(user: &str, record: &TxnRecord) {
     if let Txn::Delete(txn) = &record.txn
         && record.header.kind == OpCode::DeleteContainer.code()
     {
-        let mut line = Line::default();
+        let mut line = AuditLine::default();
         line.field("user", user);
         line.field("operation", "delete");
         line.field("znode", &txn.path);
-        line.tell(Outcome::Success);
+        line.emit(Outcome::Success);
     }
 }
 
@@ -80,17 +83,17 @@ fn operation_name(op: OpCode) -> Option<&'static str> {
 }
 
 /// Returns a line for each change in a request whose transaction was not seen.
-fn unconfirmed_lines(request: &Request) -> Vec<Line> {
+fn unconfirmed_lines(request: &Request) -> Vec<AuditLine> {
     let mut from = Reader::new(&request.payload);
     let changes: Vec<Option<Change>> = if request.op == OpCode::Multi {
         let next = || {
             let header = MultiHeader::decode(&mut from).ok()?;
             let op = OpCode::from_code(header.kind).filter(|_| !header.done)?;
-            Change::read(op, &mut from).ok()
+            Change::decode(op, &mut from).ok()
         };
         std::iter::from_fn(next).collect()
     } else {
-        vec![Change::read(request.op, &mut from).ok().flatten()]
+        vec![Change::decode(request.op, &mut from).ok().flatten()]
     };
     let line = |change: &Change| change.line(request.session, &request.ids);
     changes.iter().flatten().map(line).collect()
@@ -102,8 +105,8 @@ fn lines(
     ids: &[Id],
     op: OpCode,
     record: &[u8],
-    applied: &Applied,
-) -> Vec<(Line, Outcome)> {
+    applied: &TxnResult,
+) -> Vec<(AuditLine, Outcome)> {
     let mut from = Reader::new(record);
     let outcome = if applied.err == ErrorCode::Ok {
         Outcome::Success
@@ -112,18 +115,18 @@ fn lines(
     };
     let line = |change: &Change| (change.line(session, ids), outcome);
     match &applied.body {
-        AppliedBody::Multi(results) if outcome == Outcome::Success => {
+        TxnResultBody::Multi(results) if outcome == Outcome::Success => {
             let changes = results.iter().map_while(|(_, _, body)| {
                 let header = MultiHeader::decode(&mut from).ok()?;
                 let op = OpCode::from_code(header.kind)?;
-                let change = Change::read(op, &mut from).ok()?;
-                Some(change.map(|change| change.done(body)))
+                let change = Change::decode(op, &mut from).ok()?;
+                Some(change.map(|change| change.with_result(body)))
             });
             changes.flatten().map(|change| line(&change)).collect()
         }
         body => {
-            let change = Change::read(op, &mut from).ok().flatten();
-            let change = change.map(|change| change.done(body));
+            let change = Change::decode(op, &mut from).ok().flatten();
+            let change = change.map(|change| change.with_result(body));
             change.iter().map(line).collect()
         }
     }
@@ -140,9 +143,9 @@ struct Change {
 
 impl Change {
     /// Decodes a request. Returns `None` if the operation is not audited.
-    fn read(op: OpCode, from: &mut Reader<'_>) -> Result<Option<Self>, DecodeError> {
+    fn decode(op: OpCode, from: &mut Reader<'_>) -> Result<Option<Self>, DecodeError> {
         let operation = operation_name(op).unwrap_or_default();
-        let at = |path| Self {
+        let for_path = |path| Self {
             operation,
             path: Some(path),
             ..Self::default()
@@ -151,24 +154,24 @@ impl Change {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
                 let request = CreateRequest::decode(from)?;
                 Self {
-                    mode: mode(request.flags),
-                    ..at(request.path)
+                    mode: create_mode_name(request.flags),
+                    ..for_path(request.path)
                 }
             }
             OpCode::CreateTtl => {
                 let request = CreateTtlRequest::decode(from)?;
                 Self {
-                    mode: mode(request.flags),
-                    ..at(request.path)
+                    mode: create_mode_name(request.flags),
+                    ..for_path(request.path)
                 }
             }
-            OpCode::Delete => at(PathVersionRequest::decode(from)?.path),
-            OpCode::SetData => at(SetDataRequest::decode(from)?.path),
+            OpCode::Delete => for_path(PathVersionRequest::decode(from)?.path),
+            OpCode::SetData => for_path(SetDataRequest::decode(from)?.path),
             OpCode::SetAcl => {
                 let request = SetAclRequest::decode(from)?;
                 Self {
                     acl: request.acl,
-                    ..at(request.path)
+                    ..for_path(request.path)
                 }
             }
             OpCode::Reconfig | OpCode::Multi => Self {
@@ -184,21 +187,21 @@ impl Change {
     }
 
     /// Replaces the requested path with the created one, which differs for sequential znodes.
-    fn done(mut self, body: &AppliedBody) -> Self {
-        if let AppliedBody::Path(path) | AppliedBody::PathStat(path, _) = body {
+    fn with_result(mut self, body: &TxnResultBody) -> Self {
+        if let TxnResultBody::Path(path) | TxnResultBody::PathStat(path, _) = body {
             self.path = Some(path.clone());
         }
         self
     }
 
-    fn line(&self, session: SessionId, ids: &[Id]) -> Line {
+    fn line(&self, session: SessionId, ids: &[Id]) -> AuditLine {
         let users = ids
             .iter()
             .filter(|id| id.scheme.as_deref() != Some("super"));
         let users = users.map(auth::user_name);
         let users: Vec<&str> = users.filter(|user| !user.trim().is_empty()).collect();
         let mut addresses = ids.iter().filter(|id| id.scheme.as_deref() == Some("ip"));
-        let mut line = Line::default();
+        let mut line = AuditLine::default();
         line.field("session", &format!("0x{:x}", session.0));
         line.field("user", &users.join(","));
         line.field("ip", addresses.next().map_or("", auth::user_name));
@@ -210,7 +213,7 @@ impl Change {
     }
 }
 
-fn mode(flags: i32) -> Option<&'static str> {
+fn create_mode_name(flags: i32) -> Option<&'static str> {
     let modes = [
         "persistent",
         "ephemeral",
@@ -233,19 +236,19 @@ fn acl_text(acl: &[Acl]) -> String {
         (perms::ADMIN, 'a'),
     ];
     let entries = auth::redact(acl).into_iter().map(|entry| {
-        let given = letters.iter().filter(|(bit, _)| entry.perms & bit != 0);
-        let given: String = given.map(|(_, letter)| letter).collect();
+        let granted = letters.iter().filter(|(bit, _)| entry.perms & bit != 0);
+        let granted: String = granted.map(|(_, letter)| letter).collect();
         let text = |text: Option<String>| text.unwrap_or_default();
-        format!("{}:{}:{given}", text(entry.id.scheme), text(entry.id.id))
+        format!("{}:{}:{granted}", text(entry.id.scheme), text(entry.id.id))
     });
     entries.collect()
 }
 
 /// Audit log line of tab-separated `key=value` fields. Empty values are omitted.
 #[derive(Default)]
-struct Line(String);
+struct AuditLine(String);
 
-impl Line {
+impl AuditLine {
     fn field(&mut self, key: &str, value: &str) {
         if value.is_empty() {
             return;
@@ -255,7 +258,7 @@ impl Line {
         write!(self.0, "{tab}{key}={value}").expect("writing to a String cannot fail");
     }
 
-    fn ended(mut self, outcome: Outcome) -> String {
+    fn finish(mut self, outcome: Outcome) -> String {
         self.field(
             "result",
             match outcome {
@@ -267,8 +270,8 @@ impl Line {
         self.0
     }
 
-    fn tell(self, outcome: Outcome) {
-        let line = self.ended(outcome);
+    fn emit(self, outcome: Outcome) {
+        let line = self.finish(outcome);
         if outcome == Outcome::Failure {
             tracing::error!(target: "audit", "{line}");
         } else {
@@ -282,17 +285,17 @@ mod tests {
     use super::*;
     use crate::jute::Writer;
 
-    fn told(op: OpCode, record: &[u8], err: ErrorCode, body: AppliedBody) -> Vec<String> {
+    fn audit_lines(op: OpCode, record: &[u8], err: ErrorCode, body: TxnResultBody) -> Vec<String> {
         let ids = [
             Id::new("ip", "10.0.0.1"),
             Id::new("digest", "bo\tb:hash"),
             Id::new("super", ""),
         ];
-        let applied = Applied { err, body };
+        let applied = TxnResult { err, body };
         let lines = lines(SessionId(0x10), &ids, op, record, &applied);
         lines
             .into_iter()
-            .map(|(line, outcome)| line.ended(outcome))
+            .map(|(line, outcome)| line.finish(outcome))
             .collect()
     }
 
@@ -308,26 +311,26 @@ mod tests {
         record
     }
 
-    const WHO: &str = "session=0x10\tuser=10.0.0.1,bob\tip=10.0.0.1\toperation=";
+    const PREFIX: &str = "session=0x10\tuser=10.0.0.1,bob\tip=10.0.0.1\toperation=";
 
     #[test]
-    fn each_change_is_a_line_in_the_words_of_apache() {
-        let made = AppliedBody::Path("/a0000000001".to_owned());
+    fn lines_match_apache_format() {
+        let created = TxnResultBody::Path("/a0000000001".to_owned());
         assert_eq!(
-            told(OpCode::Create, &create("/a", 3), ErrorCode::Ok, made),
+            audit_lines(OpCode::Create, &create("/a", 3), ErrorCode::Ok, created),
             [format!(
-                "{WHO}create\tznode=/a0000000001\tznode_type=ephemeral_sequential\tresult=success"
+                "{PREFIX}create\tznode=/a0000000001\tznode_type=ephemeral_sequential\tresult=success"
             )]
         );
         assert_eq!(
-            told(
+            audit_lines(
                 OpCode::Create2,
                 &create("/a", 0),
                 ErrorCode::NoAuth,
-                AppliedBody::None
+                TxnResultBody::None
             ),
             [format!(
-                "{WHO}create\tznode=/a\tznode_type=persistent\tresult=failure"
+                "{PREFIX}create\tznode=/a\tznode_type=persistent\tresult=failure"
             )]
         );
         let mut record = Vec::new();
@@ -341,15 +344,15 @@ mod tests {
         }
         .encode(&mut Writer::new(&mut record));
         assert_eq!(
-            told(OpCode::SetAcl, &record, ErrorCode::Ok, AppliedBody::None),
+            audit_lines(OpCode::SetAcl, &record, ErrorCode::Ok, TxnResultBody::None),
             [format!(
-                "{WHO}setAcl\tznode=/a\tacl=digest:u:x:cdra\tresult=success"
+                "{PREFIX}setAcl\tznode=/a\tacl=digest:u:x:cdra\tresult=success"
             )]
         );
     }
 
     #[test]
-    fn of_a_multi_each_change_is_told_or_its_failure() {
+    fn multi_logs_each_change_or_one_failure() {
         let mut record = Vec::new();
         let header = |kind: OpCode| MultiHeader {
             kind: kind.code(),
@@ -367,37 +370,37 @@ mod tests {
             .encode(&mut Writer::new(&mut record));
         }
         let results = [
-            (OpCode::Create, AppliedBody::Path("/a".to_owned())),
-            (OpCode::Check, AppliedBody::None),
-            (OpCode::Delete, AppliedBody::None),
+            (OpCode::Create, TxnResultBody::Path("/a".to_owned())),
+            (OpCode::Check, TxnResultBody::None),
+            (OpCode::Delete, TxnResultBody::None),
         ];
         let results =
-            |err| AppliedBody::Multi(results.clone().map(|(op, body)| (op, err, body)).into());
+            |err| TxnResultBody::Multi(results.clone().map(|(op, body)| (op, err, body)).into());
         assert_eq!(
-            told(
+            audit_lines(
                 OpCode::Multi,
                 &record,
                 ErrorCode::Ok,
                 results(ErrorCode::Ok)
             ),
             [
-                format!("{WHO}create\tznode=/a\tznode_type=persistent\tresult=success"),
-                format!("{WHO}delete\tznode=/b\tresult=success"),
+                format!("{PREFIX}create\tznode=/a\tznode_type=persistent\tresult=success"),
+                format!("{PREFIX}delete\tznode=/b\tresult=success"),
             ]
         );
         assert_eq!(
-            told(
+            audit_lines(
                 OpCode::Multi,
                 &record,
                 ErrorCode::NoNode,
                 results(ErrorCode::NoNode)
             ),
-            [format!("{WHO}multiOperation\tresult=failure")]
+            [format!("{PREFIX}multiOperation\tresult=failure")]
         );
     }
 
     #[test]
-    fn rarer_changes_have_their_names() {
+    fn names_ttl_create_set_data_and_reconfig() {
         let with_ttl = [create("/a", 5), vec![0; 8]].concat();
         let set = SetDataRequest {
             path: "/a".to_owned(),
@@ -413,8 +416,8 @@ mod tests {
             (OpCode::SetData, set.to_vec(), "setData\tznode=/a"),
             (OpCode::Reconfig, Vec::new(), "reconfig"),
         ] {
-            let lines = told(op, &record, ErrorCode::NoAuth, AppliedBody::None);
-            assert_eq!(lines, [format!("{WHO}{name}\tresult=failure")]);
+            let lines = audit_lines(op, &record, ErrorCode::NoAuth, TxnResultBody::None);
+            assert_eq!(lines, [format!("{PREFIX}{name}\tresult=failure")]);
         }
     }
 }

@@ -14,11 +14,12 @@
 //! A protocol violation closes the connection and affects nothing else. Counterpart:
 //! `NIOServerCnxn` and the per-session queues of `CommitProcessor`.
 
+mod close_reason;
 mod credentials;
-mod fault;
-mod local;
+mod session_upgrade;
+pub(crate) mod state;
 
-pub use fault::Fault;
+pub use close_reason::CloseReason;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,15 +27,17 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 
-use super::guard::{Guard, Refused};
-use super::lane::{Answer, Lane, OUTPUT_STEP, Pending, Phase, Scope};
-use super::load::Load;
-use super::read::{Question, Reads, is_read, takes_steps};
-use super::server::{Tally, ZkServer};
+use self::state::{
+    ConnectionPhase, ConnectionState, OUTPUT_STEP, PendingRequest, PreparedResponse, SessionScope,
+};
+use super::admission::outstanding::OutstandingTracker;
+use super::admission::shedding::{LoadShedder, Rejection};
+use super::read::{ReadContext, ReadRequest, is_read, needs_steps};
+use super::server::{BatchStats, ZkServer};
 use super::stats::ConnectionStats;
 use super::{Origin, Prep, Request, Submit, Waker};
 use crate::auth;
-use crate::auth::sasl::kerberos::Proof;
+use crate::auth::sasl::kerberos::GssOutcome;
 use crate::config::FourLetterWord;
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
@@ -46,16 +49,16 @@ use crate::session::TouchCell;
 use crate::time::{Instant, Now};
 
 /// Size in bytes of a request's length prefix, xid and opcode.
-const REQUEST_HEAD: usize = 4 + 8;
+const HEADER_LEN: usize = 4 + 8;
 
 /// Size in bytes from which a response is large and must wait for a time slice.
-const LARGE: usize = 64 << 10;
+const LARGE_RESPONSE: usize = 64 << 10;
 /// Estimated size in bytes of one child's name in a response.
 const CHILD_BYTES: usize = 16;
 
 /// Instruction to the connection's task on whether to keep reading the socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flow {
+pub enum ReadInterest {
     /// Keep reading.
     Read,
     /// Stop reading. Call [`ServerCnxn::on_bytes`] again, even without new bytes, after a wake-up
@@ -77,7 +80,7 @@ pub enum Flow {
 
 /// Status of a connection after [`ServerCnxn::take_output`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutState {
+pub struct OutputStatus {
     /// No more output will follow: close the socket after sending these bytes.
     pub close: bool,
     /// The connection was aborted: close the socket immediately and discard unsent output.
@@ -92,18 +95,18 @@ pub struct ServerCnxn {
     waker: Arc<dyn Waker>,
     touch: Arc<TouchCell>,
     /// The server-wide backpressure counters.
-    load: Arc<Load>,
-    lane: Mutex<Lane>,
+    load: Arc<OutstandingTracker>,
+    state: Mutex<ConnectionState>,
 }
 
 /// Context for processing one batch of a connection's frames under the tree's read lock.
-struct Service<'a, 'm> {
-    reads: Reads<'a>,
+struct FrameProcessor<'a, 'm> {
+    read_ctx: ReadContext<'a>,
     now: Now,
     submit: &'a mut Vec<Submit>,
-    tally: Tally<'m>,
+    stats: BatchStats<'m>,
     server: &'a ZkServer,
-    guard: Option<Guard<'a>>,
+    shedder: Option<LoadShedder<'a>>,
     touch: &'a TouchCell,
     peer: IpAddr,
 }
@@ -113,7 +116,7 @@ impl ServerCnxn {
         id: ConnId,
         peer: IpAddr,
         waker: Arc<dyn Waker>,
-        load: Arc<Load>,
+        load: Arc<OutstandingTracker>,
         now: Instant,
     ) -> Self {
         Self {
@@ -123,7 +126,7 @@ impl ServerCnxn {
             waker,
             touch: Arc::default(),
             load,
-            lane: Mutex::new(Lane::new(auth::initial_ids(peer))),
+            state: Mutex::new(ConnectionState::new(auth::initial_ids(peer))),
         }
     }
 
@@ -139,12 +142,12 @@ impl ServerCnxn {
         input: &mut BytesMut,
         now: Now,
         submit: &mut impl Extend<Submit>,
-    ) -> Flow {
-        let phase = self.lane.lock().phase;
+    ) -> ReadInterest {
+        let phase = self.state.lock().phase;
         match phase {
-            Phase::Fresh => self.first_frame(server, input, now, submit),
-            Phase::Waiting { .. } => Flow::Hold,
-            Phase::Serving | Phase::Proving(_) | Phase::Over => {
+            ConnectionPhase::Accepted => self.handle_first_frame(server, input, now, submit),
+            ConnectionPhase::Handshaking { .. } => ReadInterest::Hold,
+            ConnectionPhase::Serving | ConnectionPhase::Verifying(_) | ConnectionPhase::Closing => {
                 self.serve(server, input, now, submit)
             }
         }
@@ -153,24 +156,24 @@ impl ServerCnxn {
     /// Adds identities that the client established before its first frame, for example with a TLS
     /// certificate.
     pub fn add_identities(&self, more: Vec<Id>) {
-        let mut lane = self.lane.lock();
-        lane.ids = auth::with_ids(&lane.ids, more);
+        let mut state = self.state.lock();
+        state.ids = auth::with_ids(&state.ids, more);
     }
 
     /// Allows the next call of [`Self::on_bytes`] to produce large responses.
-    pub fn take_turn(&self) {
-        self.lane.lock().has_turn = true;
+    pub fn grant_slice(&self) {
+        self.state.lock().has_slice = true;
     }
 
     /// Takes the Kerberos token that awaits verification, if any.
     #[must_use]
     pub fn take_token(&self) -> Option<Vec<u8>> {
-        self.lane.lock().sasl.take_token()
+        self.state.lock().sasl.take_token()
     }
 
     /// Supplies the result of verifying the token from [`Self::take_token`].
-    pub fn prove(&self, proof: Result<Proof, String>) {
-        self.lane.lock().sasl.prove(proof);
+    pub fn set_gss_outcome(&self, outcome: Result<GssOutcome, String>) {
+        self.state.lock().sasl.set_outcome(outcome);
     }
 
     /// Touches the session if `input`, which cannot be processed yet, contains a new complete
@@ -182,78 +185,78 @@ impl ServerCnxn {
         &self,
         server: &ZkServer,
         input: &[u8],
-        seen: &mut usize,
+        scanned: &mut usize,
         now: Instant,
     ) {
-        let before = *seen;
+        let before = *scanned;
         let max = server.options().jute_max_buffer;
-        while let Some(Length::Complete(length)) =
-            input.get(*seen..).map(|rest| frame_length(rest, max))
+        while let Some(FrameLength::Complete(length)) =
+            input.get(*scanned..).map(|rest| frame_length(rest, max))
         {
-            *seen += 4 + length;
+            *scanned += 4 + length;
         }
-        if *seen > before {
-            self.on_sign_of_life(server, now);
+        if *scanned > before {
+            self.touch_session(server, now);
         }
     }
 
     /// Touches the session because the client was active, although no request was processed.
-    pub fn on_sign_of_life(&self, server: &ZkServer, now: Instant) {
-        if self.lane.lock().phase == Phase::Serving {
+    pub fn touch_session(&self, server: &ZkServer, now: Instant) {
+        if self.state.lock().phase == ConnectionPhase::Serving {
             server.touches().touch(&self.touch, now);
         }
     }
 
     /// Records how many bytes the connection's task buffers: unprocessed input and unsent output.
     /// They count toward `clientMemoryMaxBytes`.
-    pub fn note_driven(&self, server: &ZkServer, bytes: usize) {
-        let mut lane = self.lane.lock();
-        if !lane.given_up {
-            lane.driven = bytes;
-            lane.count(&self.load);
+    pub fn set_buffered_bytes(&self, server: &ZkServer, bytes: usize) {
+        let mut state = self.state.lock();
+        if !state.is_aborted {
+            state.task_bytes = bytes;
+            state.report_usage(&self.load);
         }
-        drop(lane);
-        server.relieve();
+        drop(state);
+        server.enforce_limits();
     }
 
     /// Aborts the connection because the client has read none of the `bytes` that its task buffers
     /// for `ms` milliseconds.
-    pub fn give_up(&self, bytes: usize, ms: u64) {
-        let mut lane = self.lane.lock();
-        let waiting = bytes + lane.out.len();
-        lane.give_up(Fault::NotReading(waiting, ms));
-        lane.count(&self.load);
+    pub fn abort_stalled(&self, bytes: usize, ms: u64) {
+        let mut state = self.state.lock();
+        let waiting = bytes + state.out.len();
+        state.abort(CloseReason::NotReading(waiting, ms));
+        state.report_usage(&self.load);
     }
 
     /// Returns true if the connection has throttled requests that must be dropped when its client
     /// disconnects (`request_stale_connection_check`).
     #[must_use]
-    pub fn drops_waiting(&self, server: &ZkServer) -> bool {
+    pub fn should_drop_throttled(&self, server: &ZkServer) -> bool {
         let load = &server.options().load;
-        load.drops_stale && load.stale_by_connection && self.lane.lock().waits.is_some()
+        load.drops_stale && load.stale_by_connection && self.state.lock().throttled.is_some()
     }
 
     /// Returns true if the connection was aborted, so that unsent output can be discarded.
     #[must_use]
-    pub fn is_given_up(&self) -> bool {
-        self.lane.lock().given_up
+    pub fn is_aborted(&self) -> bool {
+        self.state.lock().is_aborted
     }
 
     /// Moves the pending output to the end of `out`.
-    pub fn take_output(&self, out: &mut Vec<u8>) -> OutState {
-        let mut lane = self.lane.lock();
-        let close = lane.take_output(out);
-        lane.count(&self.load);
-        OutState {
+    pub fn take_output(&self, out: &mut Vec<u8>) -> OutputStatus {
+        let mut state = self.state.lock();
+        let close = state.take_output(out);
+        state.report_usage(&self.load);
+        OutputStatus {
             close,
-            given_up: lane.given_up,
+            given_up: state.is_aborted,
         }
     }
 
     /// Takes the reason why the server closed the connection, so that it is logged once. Returns
     /// `None` if there is none.
-    pub fn take_fault(&self) -> Option<Fault> {
-        self.lane.lock().fault.take()
+    pub fn take_close_reason(&self) -> Option<CloseReason> {
+        self.state.lock().close_reason.take()
     }
 
     /// Returns the connection's id.
@@ -271,7 +274,7 @@ impl ServerCnxn {
     /// Returns the session id, or 0 before the handshake.
     #[must_use]
     pub fn session(&self) -> SessionId {
-        self.lane.lock().session
+        self.state.lock().session
     }
 
     /// Returns the time at which the connection was accepted.
@@ -283,16 +286,16 @@ impl ServerCnxn {
     /// Returns the statistics that the `cons` command reports.
     #[must_use]
     pub fn stats(&self) -> ConnectionStats {
-        let lane = self.lane.lock();
-        lane.stats(self.id, self.peer, self.established, self.touch.last())
+        let state = self.state.lock();
+        state.stats(self.id, self.peer, self.established, self.touch.last())
     }
 
     pub(super) fn reset_stats(&self) {
-        self.lane.lock().reset_stats();
+        self.state.lock().reset_stats();
     }
 
-    pub(super) fn lane(&self) -> &Mutex<Lane> {
-        &self.lane
+    pub(super) fn state(&self) -> &Mutex<ConnectionState> {
+        &self.state
     }
 
     pub(super) fn touch(&self) -> &Arc<TouchCell> {
@@ -303,90 +306,92 @@ impl ServerCnxn {
         self.waker.wake();
     }
 
-    fn first_frame(
+    fn handle_first_frame(
         &self,
         server: &ZkServer,
         input: &mut BytesMut,
         now: Now,
         submit: &mut impl Extend<Submit>,
-    ) -> Flow {
-        let Some(word) = input.first_chunk::<4>().copied() else {
-            return Flow::Read;
+    ) -> ReadInterest {
+        let Some(prefix) = input.first_chunk::<4>().copied() else {
+            return ReadInterest::Read;
         };
-        if let Some(word) = FourLetterWord::from_bytes(word) {
+        if let Some(word) = FourLetterWord::from_bytes(prefix) {
             // `stmk` is followed by the new trace mask; wait for all of it.
             if word == FourLetterWord::Stmk && input.len() < FourLetterWord::STMK_LENGTH {
-                return Flow::Read;
+                return ReadInterest::Read;
             }
-            let mut lane = self.lane.lock();
-            lane.phase = Phase::Over;
-            lane.received += 1;
-            drop(lane);
+            let mut state = self.state.lock();
+            state.phase = ConnectionPhase::Closing;
+            state.received += 1;
+            drop(state);
             server.count_packet();
-            return Flow::FourLetter(word);
+            return ReadInterest::FourLetter(word);
         }
         let max = server.options().jute_max_buffer;
         let length = match frame_length(input, max) {
-            Length::Incomplete => return Flow::Read,
-            Length::Bad(length) => return self.break_off(Fault::Length(length, max)),
-            Length::Complete(length) => length,
+            FrameLength::Incomplete => return ReadInterest::Read,
+            FrameLength::Invalid(length) => {
+                return self.close_with(CloseReason::Length(length, max));
+            }
+            FrameLength::Complete(length) => length,
         };
         let request = ConnectRequest::decode(&mut Reader::new(&input[4..4 + length]));
         input.advance(4 + length);
-        self.lane.lock().received += 1;
+        self.state.lock().received += 1;
         server.count_packet();
         match request {
             Ok(request) => server.handshake(self, &request, now, submit),
-            Err(error) => self.break_off(Fault::FirstFrame(error)),
+            Err(error) => self.close_with(CloseReason::FirstFrame(error)),
         }
     }
 
     /// Closes the connection like [`Self::shut_down`], and records the reason for the server log.
-    pub(super) fn break_off(&self, fault: Fault) -> Flow {
-        self.lane.lock().fault = Some(fault);
-        self.shut()
+    pub(super) fn close_with(&self, reason: CloseReason) -> ReadInterest {
+        self.state.lock().close_reason = Some(reason);
+        self.shut_down()
     }
 
     /// Stops processing requests and drops the pending ones. Output that is already encoded is
     /// still sent.
-    pub(super) fn shut(&self) -> Flow {
-        let mut lane = self.lane.lock();
-        lane.shut();
-        lane.count(&self.load);
-        if let Some(waits) = lane.waits.take() {
-            self.load.queue.leave(waits);
+    pub(super) fn shut_down(&self) -> ReadInterest {
+        let mut state = self.state.lock();
+        state.shut_down();
+        state.report_usage(&self.load);
+        if let Some(entry) = state.throttled.take() {
+            self.load.queue.remove(entry);
         }
-        Flow::Close
+        ReadInterest::Close
     }
 
     /// Applies backpressure. Returns true if the next request, of `length` bytes, must wait for
     /// earlier requests or for the client to read its responses.
-    fn holds_back(
+    fn apply_backpressure(
         &self,
         server: &ZkServer,
-        lane: &mut Lane,
+        state: &mut ConnectionState,
         length: usize,
-        waiting: usize,
+        input_len: usize,
         now: Instant,
     ) -> bool {
         let max = server.options().load.requests_max as usize;
         if max != 0 {
-            let room = max.saturating_sub(self.load.outstanding_with(lane));
-            let (queue, waits) = (&self.load.queue, &mut lane.waits);
-            if !queue.admits(waits, room, waiting, &self.waker, now) {
+            let capacity = max.saturating_sub(self.load.outstanding_with(state));
+            let (queue, entry) = (&self.load.queue, &mut state.throttled);
+            if !queue.admit_or_enqueue(entry, capacity, input_len, &self.waker, now) {
                 server.metrics().request_throttle_wait_count.increment();
                 return true;
             }
         }
-        if !lane.is_busy() {
-            lane.held = false;
+        if !state.is_busy() {
+            state.is_blocked = false;
             return false;
         }
         let limit = server.options().global_outstanding_limit;
-        lane.held = self
+        state.is_blocked = self
             .load
-            .is_full_for(lane.load(), length, lane.counted, limit);
-        lane.held || lane.is_full() || self.load.is_beyond(4)
+            .must_wait(state.usage(), length, state.reported, limit);
+        state.is_blocked || state.is_full() || self.load.exceeds_eighths(4)
     }
 
     fn serve(
@@ -395,12 +400,12 @@ impl ServerCnxn {
         input: &mut BytesMut,
         now: Now,
         submit: &mut impl Extend<Submit>,
-    ) -> Flow {
+    ) -> ReadInterest {
         let mut submits = Vec::new();
-        let tree = server.or_wait(server.tree().try_read(), || server.tree().read());
-        let mut lane = self.lane.lock();
-        let mut service = Service {
-            reads: Reads {
+        let tree = server.lock_counted(server.tree().try_read(), || server.tree().read());
+        let mut state = self.state.lock();
+        let mut processor = FrameProcessor {
+            read_ctx: ReadContext {
                 tree: &tree,
                 watches: server.watches(),
                 auth: &server.options().auth,
@@ -408,96 +413,106 @@ impl ServerCnxn {
             },
             now,
             submit: &mut submits,
-            tally: Tally::new(server.metrics()),
+            stats: BatchStats::new(server.metrics()),
             server,
-            guard: Guard::of(server, &self.load),
+            shedder: LoadShedder::if_enabled(server, &self.load),
             peer: self.peer,
             touch: &self.touch,
         };
         let max = server.options().jute_max_buffer;
-        if !service.may_serve(self, &mut lane, !input.is_empty()) {
-            return Flow::Hold;
+        if !processor.check_ready(self, &mut state, !input.is_empty()) {
+            return ReadInterest::Hold;
         }
-        let in_turn = std::mem::take(&mut lane.has_turn) || !self.load.has_turns();
-        if lane.owes() && in_turn {
-            lane.run(&service.reads, OUTPUT_STEP, now.instant, &mut service.tally);
+        let has_slice = std::mem::take(&mut state.has_slice) || !self.load.has_slice_users();
+        if state.has_ready_response() && has_slice {
+            state.respond_ready(
+                &processor.read_ctx,
+                OUTPUT_STEP,
+                now.instant,
+                &mut processor.stats,
+            );
         }
-        let flow = loop {
-            if lane.owes() {
+        let interest = loop {
+            if state.has_ready_response() {
                 // `Hold` resumes only after output is taken. Without output, ask for a slice.
-                let has_output = in_turn && !lane.out.is_empty();
-                break if has_output { Flow::Hold } else { Flow::Large };
+                let has_output = has_slice && !state.out.is_empty();
+                break if has_output {
+                    ReadInterest::Hold
+                } else {
+                    ReadInterest::Large
+                };
             }
-            if let Some(flow) = service.pause(&mut lane, input) {
-                break flow;
+            if let Some(interest) = processor.check_phase(&mut state, input) {
+                break interest;
             }
             match frame_length(input, max) {
-                Length::Incomplete => break Flow::Read,
-                Length::Complete(length) if length >= 8 => {
-                    if self.holds_back(server, &mut lane, length, input.len(), now.instant) {
-                        break Flow::Hold;
+                FrameLength::Incomplete => break ReadInterest::Read,
+                FrameLength::Complete(length) if length >= 8 => {
+                    if self.apply_backpressure(server, &mut state, length, input.len(), now.instant)
+                    {
+                        break ReadInterest::Hold;
                     }
-                    if !in_turn && lane.is_idle() && service.is_large(&input[4..4 + length]) {
-                        break Flow::Large;
+                    if !has_slice && state.is_idle() && processor.is_large(&input[4..4 + length]) {
+                        break ReadInterest::Large;
                     }
-                    service.next(&mut lane, input, length);
+                    processor.admit_frame(&mut state, input, length);
                 }
-                Length::Complete(length) => {
-                    lane.fault = Some(Fault::Short(length));
-                    lane.shut();
+                FrameLength::Complete(length) => {
+                    state.close_reason = Some(CloseReason::Short(length));
+                    state.shut_down();
                 }
-                Length::Bad(length) => {
-                    lane.fault = Some(Fault::Length(length, max));
-                    lane.shut();
+                FrameLength::Invalid(length) => {
+                    state.close_reason = Some(CloseReason::Length(length, max));
+                    state.shut_down();
                 }
             }
         };
-        lane.count(&self.load);
-        let tally = service.tally;
+        state.report_usage(&self.load);
+        let stats = processor.stats;
         drop(tree);
         if !submits.is_empty() {
             submit.extend(submits);
         }
-        drop(lane);
-        if tally.received > 0 {
+        drop(state);
+        if stats.received > 0 {
             server.touches().touch(&self.touch, now.instant);
         }
-        server.count(&tally);
-        server.relieve();
-        flow
+        server.record_batch(&stats);
+        server.enforce_limits();
+        interest
     }
 }
 
-enum Length {
+enum FrameLength {
     /// The frame has not arrived completely.
     Incomplete,
     /// A complete frame of this length follows the length prefix.
     Complete(usize),
     /// The length prefix is negative or exceeds the limit.
-    Bad(i32),
+    Invalid(i32),
 }
 
-fn frame_length(input: &[u8], max: usize) -> Length {
-    let Some(word) = input.first_chunk::<4>() else {
-        return Length::Incomplete;
+fn frame_length(input: &[u8], max: usize) -> FrameLength {
+    let Some(prefix) = input.first_chunk::<4>() else {
+        return FrameLength::Incomplete;
     };
-    let word = i32::from_be_bytes(*word);
-    match usize::try_from(word) {
+    let prefix = i32::from_be_bytes(*prefix);
+    match usize::try_from(prefix) {
         Ok(length) if length <= max => {
             if input.len() - 4 < length {
-                Length::Incomplete
+                FrameLength::Incomplete
             } else {
-                Length::Complete(length)
+                FrameLength::Complete(length)
             }
         }
-        _ => Length::Bad(word),
+        _ => FrameLength::Invalid(prefix),
     }
 }
 
 /// Removes the first frame from `input` and returns its body without copying.
 fn split_body(input: &mut BytesMut, length: usize) -> Bytes {
     let mut frame = input.split_to(4 + length);
-    frame.advance(REQUEST_HEAD);
+    frame.advance(HEADER_LEN);
     frame.freeze()
 }
 
@@ -511,117 +526,135 @@ fn is_client_write(op: OpCode) -> bool {
         )
 }
 
-impl Service<'_, '_> {
+impl FrameProcessor<'_, '_> {
     /// Returns false while requests must wait for a lease renewal or for the next leader.
     #[inline]
-    fn may_serve(&mut self, cnxn: &ServerCnxn, lane: &mut Lane, has_input: bool) -> bool {
+    fn check_ready(
+        &mut self,
+        cnxn: &ServerCnxn,
+        state: &mut ConnectionState,
+        has_input: bool,
+    ) -> bool {
         let now = self.now.instant;
-        lane.held = false;
+        state.is_blocked = false;
         let proven_until = self.server.leases().proven_until(self.touch);
         if proven_until.is_some_and(|until| until <= now)
-            && self.server.holds_unleased(cnxn, lane, has_input, now)
+            && self.server.wait_for_lease(cnxn, state, has_input, now)
         {
             return false;
         }
-        lane.goes_on(cnxn.id, self.submit)
+        state.try_resume(cnxn.id, self.submit)
     }
 
     /// Removes the first frame from `input` and processes it, unless load shedding rejects it.
     #[inline]
-    fn next(&mut self, lane: &mut Lane, input: &mut BytesMut, length: usize) {
-        lane.received += 1;
-        self.tally.received += 1;
+    fn admit_frame(&mut self, state: &mut ConnectionState, input: &mut BytesMut, length: usize) {
+        state.received += 1;
+        self.stats.received += 1;
         let frame = &input[4..4 + length];
-        let guard = self.guard.as_ref();
-        match guard.and_then(|guard| guard.refuses(lane, frame, self.now.instant)) {
-            None => return self.frame(lane, input, length),
-            Some(Refused::Closed(fault)) => {
-                let count = match fault {
-                    Fault::Large(..) => &self.server.metrics().large_requests_rejected,
+        let shedder = self.shedder.as_ref();
+        match shedder.and_then(|guard| guard.check(state, frame, self.now.instant)) {
+            None => return self.dispatch(state, input, length),
+            Some(Rejection::Close(reason)) => {
+                let count = match reason {
+                    CloseReason::Large(..) => &self.server.metrics().large_requests_rejected,
                     _ => &self.server.metrics().stale_requests_dropped,
                 };
                 count.increment();
-                lane.fault = Some(fault);
-                lane.shut();
+                state.close_reason = Some(reason);
+                state.shut_down();
             }
-            Some(Refused::Answered(err)) => {
+            Some(Rejection::Respond(err)) => {
                 self.server.metrics().throttled_ops.increment();
                 let mut head = Reader::new(frame);
                 let (xid, code) = (head.int("xid"), head.int("type"));
-                let answer = Answer::new(None, err);
-                self.known(lane, Xid(xid.unwrap_or(0)), code.unwrap_or(0), answer);
+                let response = PreparedResponse::new(None, err);
+                self.respond(state, Xid(xid.unwrap_or(0)), code.unwrap_or(0), response);
             }
         }
         input.advance(4 + length);
     }
 
     /// Removes the first frame from `input` and dispatches it by opcode.
-    fn frame(&mut self, lane: &mut Lane, input: &mut BytesMut, length: usize) {
-        let word = |at: usize| {
+    fn dispatch(&mut self, state: &mut ConnectionState, input: &mut BytesMut, length: usize) {
+        let int_at = |at: usize| {
             let bytes = input[at..].first_chunk::<4>();
             i32::from_be_bytes(*bytes.expect("a frame of 8 bytes has xid and opcode"))
         };
-        let xid = Xid(word(4));
-        let code = word(8);
-        let body = &input[REQUEST_HEAD..4 + length];
+        let xid = Xid(int_at(4));
+        let code = int_at(8);
+        let body = &input[HEADER_LEN..4 + length];
         let op = OpCode::from_code(code);
         match op {
-            Some(OpCode::Auth) => self.auth(lane, xid, body),
-            Some(OpCode::Sasl) => self.sasl(lane, xid, body),
-            _ if !self.reads.auth.admits(&lane.ids) => {
+            Some(OpCode::Auth) => self.handle_auth(state, xid, body),
+            Some(OpCode::Sasl) => self.handle_sasl(state, xid, body),
+            _ if !self.read_ctx.auth.admits(&state.ids) => {
                 let err = ErrorCode::SessionClosedRequireAuth;
-                self.known(lane, xid, code, Answer::new(Some(Zxid::ZERO), err));
-                lane.fault = Some(Fault::NoCredentials);
-                lane.phase = Phase::Over;
+                self.respond(
+                    state,
+                    xid,
+                    code,
+                    PreparedResponse::new(Some(Zxid::ZERO), err),
+                );
+                state.close_reason = Some(CloseReason::NoCredentials);
+                state.phase = ConnectionPhase::Closing;
             }
             Some(op) if is_read(op) => {
                 let xid = if op == OpCode::Ping { xid::PING } else { xid };
                 // A slow disk must not make a client that has just reconnected time out again.
-                let is_unblocked = lane.is_idle() || op == OpCode::Ping && lane.is_only_attaching();
-                if is_unblocked && !takes_steps(op, body.len()) {
-                    self.read(lane, xid, op, body);
+                let is_unblocked =
+                    state.is_idle() || op == OpCode::Ping && state.is_only_attaching();
+                if is_unblocked && !needs_steps(op, body.len()) {
+                    self.serve_read(state, xid, op, body);
                 } else {
-                    let ids = Arc::clone(&lane.ids);
+                    let ids = Arc::clone(&state.ids);
                     let body = split_body(input, length);
-                    lane.push(Pending::Read {
+                    state.push(PendingRequest::Read {
                         xid,
                         op,
                         body,
                         ids,
                         received: self.now.instant,
                     });
-                    self.see_queue(lane);
+                    self.record_queue_len(state);
                     return;
                 }
             }
-            Some(OpCode::CloseSession) if lane.read_only || lane.scope == Scope::Local => {
-                self.server.local.lock().remove(lane.session);
-                self.known(lane, xid, code, Answer::new(None, ErrorCode::Ok));
-                lane.phase = Phase::Over;
+            Some(OpCode::CloseSession) if state.read_only || state.scope == SessionScope::Local => {
+                self.server.local.lock().remove(state.session);
+                self.respond(state, xid, code, PreparedResponse::new(None, ErrorCode::Ok));
+                state.phase = ConnectionPhase::Closing;
             }
-            Some(op) if (op == OpCode::Sync || is_client_write(op)) && lane.read_only => {
-                self.known(lane, xid, code, Answer::new(None, ErrorCode::NotReadOnly));
+            Some(op) if (op == OpCode::Sync || is_client_write(op)) && state.read_only => {
+                self.respond(
+                    state,
+                    xid,
+                    code,
+                    PreparedResponse::new(None, ErrorCode::NotReadOnly),
+                );
             }
             // Reject malformed requests locally. An Apache ZooKeeper 3.9 leader that receives one
             // stops committing.
             Some(op)
-                if (op == OpCode::Sync || is_client_write(op)) && !Prep::can_read(op, body) =>
+                if (op == OpCode::Sync || is_client_write(op)) && !Prep::can_decode(op, body) =>
             {
-                let answer = Answer::new(None, ErrorCode::MarshallingError);
-                self.known(lane, xid, code, answer);
+                let response = PreparedResponse::new(None, ErrorCode::MarshallingError);
+                self.respond(state, xid, code, response);
             }
             Some(op) if op == OpCode::Sync || is_client_write(op) => {
                 let payload = split_body(input, length);
-                if lane.scope != Scope::Local || self.admit_local(lane, xid, op, &payload) {
-                    self.submit(lane, xid, op, payload);
+                if state.scope != SessionScope::Local
+                    || self.admit_local_write(state, xid, op, &payload)
+                {
+                    self.submit(state, xid, op, payload);
                 }
                 return;
             }
             _ => {
-                let answer = Answer::new(Some(Zxid::NONE), ErrorCode::Unimplemented);
-                self.known(lane, xid, code, answer);
-                lane.fault = Some(Fault::Opcode(code));
-                lane.phase = Phase::Over;
+                let response = PreparedResponse::new(Some(Zxid::NONE), ErrorCode::Unimplemented);
+                self.respond(state, xid, code, response);
+                state.close_reason = Some(CloseReason::Opcode(code));
+                state.phase = ConnectionPhase::Closing;
             }
         }
         input.advance(4 + length);
@@ -640,10 +673,10 @@ impl Service<'_, '_> {
                 let node = from
                     .str("path")
                     .ok()
-                    .and_then(|path| self.reads.tree.node(&path));
+                    .and_then(|path| self.read_ctx.tree.node(&path));
                 node.is_some_and(|node| {
                     let children = usize::try_from(node.stat().num_children).unwrap_or(0);
-                    node.data().map_or(0, <[u8]>::len) + children * CHILD_BYTES >= LARGE
+                    node.data().map_or(0, <[u8]>::len) + children * CHILD_BYTES >= LARGE_RESPONSE
                 })
             }
             Some(OpCode::MultiRead | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber) => true,
@@ -653,42 +686,42 @@ impl Service<'_, '_> {
 
     /// Serves a read immediately. The caller has checked that it need not wait for an earlier
     /// request.
-    fn read(&mut self, lane: &mut Lane, xid: Xid, op: OpCode, body: &[u8]) {
-        let question = Question {
-            session: lane.session,
-            ids: &lane.ids,
+    fn serve_read(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, body: &[u8]) {
+        let request = ReadRequest {
+            session: state.session,
+            ids: &state.ids,
             xid,
             op,
             body,
         };
-        let frames = self.reads.answer(&question, &mut lane.out);
-        let zxid = self.reads.tree.last_processed_zxid();
-        lane.answered(op.code(), xid, zxid, 0, self.now.instant);
-        lane.sent += frames - 1;
-        self.tally.sent += frames;
-        self.tally.latency.add(0, 1);
-        self.tally.reads += 1;
-        self.server.metrics().operations.see(op);
+        let frames = self.read_ctx.respond(&request, &mut state.out);
+        let zxid = self.read_ctx.tree.last_processed_zxid();
+        state.record_response(op.code(), xid, zxid, 0, self.now.instant);
+        state.sent += frames - 1;
+        self.stats.sent += frames;
+        self.stats.latency.add(0, 1);
+        self.stats.reads += 1;
+        self.server.metrics().operations.record(op);
     }
 
-    fn see_queue(&self, lane: &Lane) {
+    fn record_queue_len(&self, state: &ConnectionState) {
         let queue = &self.server.metrics().requests_in_session_queue;
-        queue.record(lane.load().pending as u64);
+        queue.record(state.usage().pending as u64);
     }
 
-    fn submit(&mut self, lane: &mut Lane, xid: Xid, op: OpCode, payload: Bytes) {
-        lane.submitted(xid, op, &payload, self.now.instant);
-        self.see_queue(lane);
+    fn submit(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, payload: Bytes) {
+        state.push_submitted(xid, op, &payload, self.now.instant);
+        self.record_queue_len(state);
         if op == OpCode::CloseSession {
-            lane.phase = Phase::Over;
+            state.phase = ConnectionPhase::Closing;
         }
         let request = Request {
-            session: lane.session,
+            session: state.session,
             cxid: xid,
             op,
             payload,
-            ids: Arc::clone(&lane.ids),
-            origin: Origin::Local(self.reads.conn),
+            ids: Arc::clone(&state.ids),
+            origin: Origin::Local(self.read_ctx.conn),
         };
         if let Some(audit) = &self.server.audit {
             audit.on_submit(&request);
@@ -698,12 +731,18 @@ impl Service<'_, '_> {
 
     /// Sends a response that is already known, or queues it after the pending requests to keep the
     /// order.
-    fn known(&mut self, lane: &mut Lane, xid: Xid, op: i32, answer: Answer) {
-        if lane.is_idle() {
-            lane.answer(self.reads.tree, xid, op, answer, self.now.instant);
-            self.tally.sent += 1;
+    fn respond(
+        &mut self,
+        state: &mut ConnectionState,
+        xid: Xid,
+        op: i32,
+        response: PreparedResponse,
+    ) {
+        if state.is_idle() {
+            state.send_prepared(self.read_ctx.tree, xid, op, response, self.now.instant);
+            self.stats.sent += 1;
         } else {
-            lane.push(Pending::Known { xid, op, answer });
+            state.push(PendingRequest::Prepared { xid, op, response });
         }
     }
 }

@@ -27,32 +27,32 @@
 //! `PrepRequestProcessor`, `FinalRequestProcessor`, `CommitProcessor`, `ZooKeeperServer`,
 //! `NIOServerCnxn`.
 
+pub(crate) mod admission;
 pub mod audit;
 mod connection;
-mod guard;
-mod lane;
-mod load;
-pub mod moves;
 mod prep;
 mod read;
 mod reply;
 mod server;
+pub mod session_move;
 mod stats;
-mod throttle;
 
 use bytes::Bytes;
 
 use crate::auth::{AuthConfig, Ids};
-use crate::config::{LoadConfig, Modes};
+use crate::config::{FeatureConfig, ThrottleConfig};
 use crate::ids::{ConnId, ServerId, SessionId, Xid};
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
 use crate::session::Owner;
 
-pub use connection::{Fault, Flow, OutState, ServerCnxn};
+pub use connection::{CloseReason, OutputStatus, ReadInterest, ServerCnxn};
 pub use prep::{Prep, PrepOptions};
-pub use server::{Refusal, ZkServer};
+pub use server::{ConnectError, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
+
+#[doc(hidden)]
+pub use crate::compat::in_pipeline::*;
 
 /// Encoded body of a `sync` request for `/`.
 pub const SYNC_ROOT: &[u8] = &[0, 0, 0, 1, b'/'];
@@ -203,10 +203,10 @@ pub struct ServerOptions {
     /// Authentication and authorization settings.
     pub auth: AuthConfig,
     /// Throttling and overload settings.
-    pub load: LoadConfig,
+    pub load: ThrottleConfig,
     /// Optional features, such as read-only mode, local sessions and keeping connections during
     /// failover.
-    pub modes: Modes,
+    pub modes: FeatureConfig,
 }
 
 impl Default for ServerOptions {
@@ -221,8 +221,8 @@ impl Default for ServerOptions {
             global_outstanding_limit: 1000,
             sessionless_timeout_ms: 10_000,
             auth: AuthConfig::default(),
-            load: LoadConfig::default(),
-            modes: Modes::default(),
+            load: ThrottleConfig::default(),
+            modes: FeatureConfig::default(),
         }
     }
 }

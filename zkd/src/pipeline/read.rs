@@ -32,7 +32,7 @@ const MULTI_READ_MAX: usize = 64 << 20;
 const WATCHES_STEP: usize = 64 << 10;
 
 /// State that one connection's reads need: the tree, the watches and the authorization settings.
-pub(super) struct Reads<'a> {
+pub(crate) struct ReadContext<'a> {
     pub(super) tree: &'a DataTree,
     pub(super) watches: &'a Mutex<WatchManager>,
     pub(super) auth: &'a AuthConfig,
@@ -40,7 +40,7 @@ pub(super) struct Reads<'a> {
 }
 
 /// Read request with the session and identities of its client.
-pub(super) struct Question<'a> {
+pub(super) struct ReadRequest<'a> {
     pub(super) session: SessionId,
     pub(super) ids: &'a Ids,
     pub(super) xid: Xid,
@@ -49,24 +49,24 @@ pub(super) struct Question<'a> {
 }
 
 /// Reason why a read failed.
-enum Failure {
+enum ReadError {
     Code(ErrorCode),
     Malformed,
 }
 
-impl From<DecodeError> for Failure {
+impl From<DecodeError> for ReadError {
     fn from(_: DecodeError) -> Self {
         Self::Malformed
     }
 }
 
-impl From<ErrorCode> for Failure {
+impl From<ErrorCode> for ReadError {
     fn from(code: ErrorCode) -> Self {
         Self::Code(code)
     }
 }
 
-impl Failure {
+impl ReadError {
     fn code(self) -> ErrorCode {
         match self {
             Self::Code(code) => code,
@@ -97,25 +97,25 @@ pub(super) fn is_read(op: OpCode) -> bool {
     )
 }
 
-impl Reads<'_> {
+impl ReadContext<'_> {
     /// Appends the response to `out`, preceded by any events that a setWatches request triggers.
     /// Returns the number of frames written.
-    pub(super) fn answer(&self, question: &Question<'_>, out: &mut Vec<u8>) -> u64 {
+    pub(super) fn respond(&self, request: &ReadRequest<'_>, out: &mut Vec<u8>) -> u64 {
         let mut events = 0;
-        if matches!(question.op, OpCode::SetWatches | OpCode::SetWatches2) {
-            match self.set_watches(question, out) {
+        if matches!(request.op, OpCode::SetWatches | OpCode::SetWatches2) {
+            match self.set_watches(request, out) {
                 Ok(count) => events = count,
-                Err(failure) => {
+                Err(error) => {
                     let zxid = self.tree.last_processed_zxid();
-                    reply::header_only(out, question.xid, zxid, failure.code());
+                    reply::header_only(out, request.xid, zxid, error.code());
                     return 1;
                 }
             }
         }
-        let frame = Frame::open(out, question.xid, self.tree.last_processed_zxid());
-        match self.body(question, &frame, out) {
+        let frame = Frame::open(out, request.xid, self.tree.last_processed_zxid());
+        match self.write_body(request, &frame, out) {
             Ok(()) => frame.close(out),
-            Err(failure) => frame.fail(out, failure.code()),
+            Err(error) => frame.fail(out, error.code()),
         }
         events + 1
     }
@@ -123,41 +123,41 @@ impl Reads<'_> {
     /// Processes the first part of a long setWatches request. Returns the number of events written
     /// and the request body for the remainder, or `None` if the request must be processed as a
     /// whole.
-    pub(super) fn begin(
+    pub(super) fn process_step(
         &self,
-        question: &Question<'_>,
+        request: &ReadRequest<'_>,
         out: &mut Vec<u8>,
     ) -> Option<(u64, Vec<u8>)> {
-        if !takes_steps(question.op, question.body.len()) {
+        if !needs_steps(request.op, request.body.len()) {
             return None;
         }
-        let (first, rest) = cut_watches(question.op, question.body)?;
-        let first = Question {
+        let (first, rest) = split_watches(request.op, request.body)?;
+        let first = ReadRequest {
             body: &first,
-            ..*question
+            ..*request
         };
         Some((self.set_watches(&first, out).ok()?, rest))
     }
 
-    fn body(
+    fn write_body(
         &self,
-        question: &Question<'_>,
+        request: &ReadRequest<'_>,
         frame: &Frame,
         out: &mut Vec<u8>,
-    ) -> Result<(), Failure> {
-        let mut from = Reader::new(question.body);
+    ) -> Result<(), ReadError> {
+        let mut from = Reader::new(request.body);
         let from = &mut from;
-        match question.op {
-            OpCode::Exists => self.exists(question, from, out),
-            OpCode::GetData => self.data(question.ids, from, out, true),
-            OpCode::GetChildren => self.children(question.ids, from, out, true, false),
-            OpCode::GetChildren2 => self.children(question.ids, from, out, true, true),
-            OpCode::GetAcl => self.acl(question.ids, from, out),
-            OpCode::MultiRead => self.multi_read(question.ids, from, frame, out),
-            OpCode::GetEphemerals => self.ephemerals(question.session, from, out),
+        match request.op {
+            OpCode::Exists => self.exists(request, from, out),
+            OpCode::GetData => self.get_data(request.ids, from, out, true),
+            OpCode::GetChildren => self.get_children(request.ids, from, out, true, false),
+            OpCode::GetChildren2 => self.get_children(request.ids, from, out, true, true),
+            OpCode::GetAcl => self.get_acl(request.ids, from, out),
+            OpCode::MultiRead => self.multi_read(request.ids, from, frame, out),
+            OpCode::GetEphemerals => self.get_ephemerals(request.session, from, out),
             OpCode::GetAllChildrenNumber => {
                 let path = from.str("path")?;
-                self.readable(&path, question.ids)?;
+                self.readable_node(&path, request.ids)?;
                 let count = self.tree.descendant_count(&path);
                 // The empty path also means the root, but Apache ZooKeeper then counts the root as
                 // a descendant.
@@ -165,20 +165,22 @@ impl Reads<'_> {
                 Writer::new(out).int(count.ok_or(ErrorCode::NoNode)? + root);
                 Ok(())
             }
-            OpCode::CheckWatches | OpCode::RemoveWatches => self.watches(question.op, from),
+            OpCode::CheckWatches | OpCode::RemoveWatches => {
+                self.check_or_remove_watches(request.op, from)
+            }
             OpCode::AddWatch => {
                 let path = from.str("path")?;
                 let mode = match from.int("mode")? {
                     0 => WatchMode::Persistent,
                     1 => WatchMode::PersistentRecursive,
-                    _ => return Err(Failure::Malformed),
+                    _ => return Err(ReadError::Malformed),
                 };
                 self.watches.lock().add(&path, self.conn, mode);
                 Writer::new(out).int(0);
                 Ok(())
             }
             OpCode::WhoAmI => {
-                who_am_i(question.ids, out);
+                who_am_i(request.ids, out);
                 Ok(())
             }
             // The response to ping and setWatches has only a header.
@@ -186,7 +188,7 @@ impl Reads<'_> {
         }
     }
 
-    fn readable(&self, path: &str, ids: &Ids) -> Result<NodeRef<'_>, Failure> {
+    fn readable_node(&self, path: &str, ids: &Ids) -> Result<NodeRef<'_>, ReadError> {
         let node = self.tree.node(path).ok_or(ErrorCode::NoNode)?;
         if self.auth.permits(node.acl(), perms::READ, ids) {
             Ok(node)
@@ -195,7 +197,7 @@ impl Reads<'_> {
         }
     }
 
-    fn watch(&self, path: &str, mode: WatchMode) {
+    fn add_watch(&self, path: &str, mode: WatchMode) {
         self.watches.lock().add(path, self.conn, mode);
     }
 
@@ -203,10 +205,10 @@ impl Reads<'_> {
     /// creation. An existing znode requires READ permission (as in Apache ZooKeeper since 3.9.2).
     fn exists(
         &self,
-        question: &Question<'_>,
+        request: &ReadRequest<'_>,
         from: &mut Reader<'_>,
         out: &mut Vec<u8>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
         if path.contains('\0') {
@@ -214,45 +216,45 @@ impl Reads<'_> {
         }
         let found = match planted::is(Planted::ExistsWithoutRead) {
             true => self.tree.node(&path).ok_or(ErrorCode::NoNode.into()),
-            false => self.readable(&path, question.ids),
+            false => self.readable_node(&path, request.ids),
         };
-        if watch && !matches!(found, Err(Failure::Code(ErrorCode::NoAuth))) {
-            self.watch(&path, WatchMode::Data);
+        if watch && !matches!(found, Err(ReadError::Code(ErrorCode::NoAuth))) {
+            self.add_watch(&path, WatchMode::Data);
         }
         reply::stat(&mut Writer::new(out), &found?.stat());
         Ok(())
     }
 
-    fn data(
+    fn get_data(
         &self,
         ids: &Ids,
         from: &mut Reader<'_>,
         out: &mut Vec<u8>,
         may_watch: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
-        let node = self.readable(&path, ids)?;
+        let node = self.readable_node(&path, ids)?;
         let mut out = Writer::new(out);
         out.buffer(node.data());
         reply::stat(&mut out, &node.stat());
         if watch && may_watch {
-            self.watch(&path, WatchMode::Data);
+            self.add_watch(&path, WatchMode::Data);
         }
         Ok(())
     }
 
-    fn children(
+    fn get_children(
         &self,
         ids: &Ids,
         from: &mut Reader<'_>,
         out: &mut Vec<u8>,
         may_watch: bool,
         with_stat: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
-        let node = self.readable(&path, ids)?;
+        let node = self.readable_node(&path, ids)?;
         let stat = node.stat();
         let mut out = Writer::new(out);
         out.int(stat.num_children);
@@ -263,12 +265,17 @@ impl Reads<'_> {
             reply::stat(&mut out, &stat);
         }
         if watch && may_watch {
-            self.watch(&path, WatchMode::Child);
+            self.add_watch(&path, WatchMode::Child);
         }
         Ok(())
     }
 
-    fn acl(&self, ids: &Ids, from: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Failure> {
+    fn get_acl(
+        &self,
+        ids: &Ids,
+        from: &mut Reader<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let node = self.tree.node(&path).ok_or(ErrorCode::NoNode)?;
         let acl = auth::visible_acl(self.auth, node.acl(), ids).ok_or(ErrorCode::NoAuth)?;
@@ -278,12 +285,12 @@ impl Reads<'_> {
         Ok(())
     }
 
-    fn ephemerals(
+    fn get_ephemerals(
         &self,
         session: SessionId,
         from: &mut Reader<'_>,
         out: &mut Vec<u8>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ReadError> {
         let prefix = from.opt_string("prefixPath")?.unwrap_or_default();
         // Trim like Java's `String.trim`: all characters up to U+0020.
         let trimmed = prefix.trim_matches(|c: char| c <= ' ');
@@ -306,7 +313,7 @@ impl Reads<'_> {
         from: &mut Reader<'_>,
         frame: &Frame,
         out: &mut Vec<u8>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ReadError> {
         check_multi_read(from.clone())?;
         loop {
             let header = MultiHeader::decode(from)?;
@@ -316,26 +323,26 @@ impl Reads<'_> {
             let start = out.len();
             let result = if header.kind == OpCode::GetData.code() {
                 reply::multi_header(&mut Writer::new(out), OpCode::GetData);
-                self.data(ids, from, out, false)
+                self.get_data(ids, from, out, false)
             } else {
                 reply::multi_header(&mut Writer::new(out), OpCode::GetChildren);
-                self.children(ids, from, out, false, false)
+                self.get_children(ids, from, out, false, false)
             };
-            if let Err(Failure::Code(code)) = result {
+            if let Err(ReadError::Code(code)) = result {
                 out.truncate(start);
                 reply::multi_error(&mut Writer::new(out), code);
             }
             if frame.body_len(out) > MULTI_READ_MAX {
-                return Err(Failure::Malformed);
+                return Err(ReadError::Malformed);
             }
         }
         MultiHeader::END.encode(&mut Writer::new(out));
         Ok(())
     }
 
-    fn watches(&self, op: OpCode, from: &mut Reader<'_>) -> Result<(), Failure> {
+    fn check_or_remove_watches(&self, op: OpCode, from: &mut Reader<'_>) -> Result<(), ReadError> {
         let path = from.opt_string("path")?;
-        let kind = WatcherType::from_code(from.int("type")?).ok_or(Failure::Malformed)?;
+        let kind = WatcherType::from_code(from.int("type")?).ok_or(ReadError::Malformed)?;
         // A null path cannot be watched. Apache ZooKeeper looks it up anyway and returns
         // `NoWatcher`.
         let path = path.ok_or(ErrorCode::NoWatcher)?;
@@ -357,15 +364,15 @@ impl Reads<'_> {
     /// A one-shot watch on a znode that changed after the client's last zxid fires at once, with
     /// zxid -1 and in list order. Like any other event, it is used up but not sent if the client
     /// lacks READ (CVE-2026-59739). A missing znode has no ACL, so its deletion is always sent.
-    fn set_watches(&self, question: &Question<'_>, out: &mut Vec<u8>) -> Result<u64, Failure> {
-        let mut from = Reader::new(question.body);
+    fn set_watches(&self, request: &ReadRequest<'_>, out: &mut Vec<u8>) -> Result<u64, ReadError> {
+        let mut from = Reader::new(request.body);
         let relative_zxid = Zxid(from.long("relativeZxid")?);
         let mut list = || {
             let paths = from.vector::<String>("paths")?;
-            paths.ok_or(Failure::Malformed)
+            paths.ok_or(ReadError::Malformed)
         };
         let (data, exist, child) = (list()?, list()?, list()?);
-        let (persistent, recursive) = if question.op == OpCode::SetWatches2 {
+        let (persistent, recursive) = if request.op == OpCode::SetWatches2 {
             (list()?, list()?)
         } else {
             (Vec::new(), Vec::new())
@@ -374,26 +381,27 @@ impl Reads<'_> {
         let mut watches = self.watches.lock();
         let is_hidden = |path: &str| {
             let node = self.tree.node(path);
-            node.is_some_and(|node| !self.auth.permits(node.acl(), perms::READ, question.ids))
+            node.is_some_and(|node| !self.auth.permits(node.acl(), perms::READ, request.ids))
         };
-        let mut settle = |missed: Option<EventKind>, path: &str, mode: WatchMode| match missed {
-            Some(_) if is_hidden(path) => {}
-            Some(kind) => {
-                reply::event(out, kind, path, Zxid::NONE);
-                events += 1;
-            }
-            None => watches.add(path, self.conn, mode),
-        };
+        let mut fire_or_register =
+            |missed: Option<EventKind>, path: &str, mode: WatchMode| match missed {
+                Some(_) if is_hidden(path) => {}
+                Some(kind) => {
+                    reply::event(out, kind, path, Zxid::NONE);
+                    events += 1;
+                }
+                None => watches.add(path, self.conn, mode),
+            };
         for path in &data {
             let missed = match self.tree.node(path) {
                 None => Some(EventKind::Deleted),
                 Some(node) => (node.stat().mzxid > relative_zxid).then_some(EventKind::DataChanged),
             };
-            settle(missed, path, WatchMode::Data);
+            fire_or_register(missed, path, WatchMode::Data);
         }
         for path in &exist {
             let missed = self.tree.node(path).map(|_| EventKind::Created);
-            settle(missed, path, WatchMode::Data);
+            fire_or_register(missed, path, WatchMode::Data);
         }
         for path in &child {
             let missed = match self.tree.node(path) {
@@ -402,13 +410,13 @@ impl Reads<'_> {
                     (node.stat().pzxid > relative_zxid).then_some(EventKind::ChildrenChanged)
                 }
             };
-            settle(missed, path, WatchMode::Child);
+            fire_or_register(missed, path, WatchMode::Child);
         }
         for path in &persistent {
-            settle(None, path, WatchMode::Persistent);
+            fire_or_register(None, path, WatchMode::Persistent);
         }
         for path in &recursive {
-            settle(None, path, WatchMode::PersistentRecursive);
+            fire_or_register(None, path, WatchMode::PersistentRecursive);
         }
         Ok(events)
     }
@@ -416,25 +424,25 @@ impl Reads<'_> {
 
 /// Returns true if the request is long enough to be processed in steps
 /// ([`ReadContext::process_step`]).
-pub(super) fn takes_steps(op: OpCode, length: usize) -> bool {
+pub(super) fn needs_steps(op: OpCode, length: usize) -> bool {
     matches!(op, OpCode::SetWatches | OpCode::SetWatches2) && length > WATCHES_STEP
 }
 
 /// Splits the body of a long setWatches request into two valid bodies. Returns `None` if it is
 /// short or malformed; it is then processed as a whole.
-fn cut_watches(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+fn split_watches(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let lists = if op == OpCode::SetWatches2 { 5 } else { 3 };
-    let number = |at: usize| Some(i32::from_be_bytes(*body.get(at..)?.first_chunk::<4>()?));
+    let int_at = |at: usize| Some(i32::from_be_bytes(*body.get(at..)?.first_chunk::<4>()?));
     let mut at = size_of::<i64>();
     let mut first = body.get(..at)?.to_vec();
     let mut rest = first.clone();
     for list in 0..lists {
-        let count = number(at)?;
+        let count = int_at(at)?;
         at += 4;
         let start = at;
         let mut taken = 0;
         while taken < count && at < WATCHES_STEP {
-            at += 4 + usize::try_from(number(at)?).ok()?;
+            at += 4 + usize::try_from(int_at(at)?).ok()?;
             taken += 1;
         }
         first.extend_from_slice(&taken.to_be_bytes());
@@ -451,7 +459,7 @@ fn cut_watches(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 
 /// Validates a whole multiRead before any result is written, because one malformed operation fails
 /// the request.
-fn check_multi_read(mut from: Reader<'_>) -> Result<(), Failure> {
+fn check_multi_read(mut from: Reader<'_>) -> Result<(), ReadError> {
     loop {
         let header = MultiHeader::decode(&mut from)?;
         if header.done {
@@ -459,7 +467,7 @@ fn check_multi_read(mut from: Reader<'_>) -> Result<(), Failure> {
         }
         let known = [OpCode::GetData.code(), OpCode::GetChildren.code()];
         if !known.contains(&header.kind) {
-            return Err(Failure::Malformed);
+            return Err(ReadError::Malformed);
         }
         from.str("path")?;
         from.bool("watch")?;

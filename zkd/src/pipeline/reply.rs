@@ -10,10 +10,10 @@ use crate::record::data::Stat;
 use crate::record::opcode::OpCode;
 use crate::record::proto::{MultiHeader, ReplyHeader, xid};
 use crate::record::txn::{Txn, TxnRecord};
-use crate::tree::{Applied, AppliedBody, EventKind};
+use crate::tree::{EventKind, TxnResult, TxnResultBody};
 
 /// Size in bytes of the length prefix and the reply header.
-const HEAD: usize = 4 + 16;
+const HEADER_LEN: usize = 4 + 16;
 /// The `KeeperState` in a watch event. A server always sends `SyncConnected`.
 const STATE_CONNECTED: i32 = 3;
 
@@ -42,14 +42,14 @@ impl Frame {
 
     /// Discards the body and closes the frame with the error `err`.
     pub(super) fn fail(self, out: &mut Vec<u8>, err: ErrorCode) {
-        out.truncate(self.start + HEAD);
-        out[self.start + HEAD - 4..].copy_from_slice(&err.code().to_be_bytes());
+        out.truncate(self.start + HEADER_LEN);
+        out[self.start + HEADER_LEN - 4..].copy_from_slice(&err.code().to_be_bytes());
         self.close(out);
     }
 
     /// Returns the number of body bytes written so far.
     pub(super) fn body_len(&self, out: &[u8]) -> usize {
-        out.len() - self.start - HEAD
+        out.len() - self.start - HEADER_LEN
     }
 }
 
@@ -61,19 +61,25 @@ pub(super) fn header_only(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, err: ErrorCod
 /// Appends a response with the given body. A SASL response has a body even if `err` is an error.
 pub(super) fn with_body(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, err: ErrorCode, body: &[u8]) {
     let frame = Frame::open(out, xid, zxid);
-    out[frame.start + HEAD - 4..].copy_from_slice(&err.code().to_be_bytes());
+    out[frame.start + HEADER_LEN - 4..].copy_from_slice(&err.code().to_be_bytes());
     out.extend_from_slice(body);
     frame.close(out);
 }
 
 /// Appends the response to a write whose transaction was applied.
-pub(super) fn write_reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, op: OpCode, applied: &Applied) {
+pub(super) fn write_reply(
+    out: &mut Vec<u8>,
+    xid: Xid,
+    zxid: Zxid,
+    op: OpCode,
+    applied: &TxnResult,
+) {
     let frame = Frame::open(out, xid, zxid);
     if op != OpCode::Multi && applied.err != ErrorCode::Ok {
         return frame.fail(out, applied.err);
     }
-    body(&mut Writer::new(out), &applied.body);
-    if op == OpCode::Multi && !matches!(applied.body, AppliedBody::Multi(_)) {
+    write_body(&mut Writer::new(out), &applied.body);
+    if op == OpCode::Multi && !matches!(applied.body, TxnResultBody::Multi(_)) {
         // The multi was rejected as a whole, so there are no per-operation results.
         return frame.fail(out, applied.err);
     }
@@ -81,10 +87,10 @@ pub(super) fn write_reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, op: OpCode, a
 }
 
 /// Appends the response to a `reconfig` request: the new configuration and the `Stat` of its znode.
-pub(super) fn reconfig_reply(out: &mut Vec<u8>, xid: Xid, record: &TxnRecord, applied: &Applied) {
+pub(super) fn reconfig_reply(out: &mut Vec<u8>, xid: Xid, record: &TxnRecord, applied: &TxnResult) {
     let frame = Frame::open(out, xid, record.header.zxid);
     match (&record.txn, &applied.body) {
-        (Txn::SetData(set), AppliedBody::Stat(stat)) if applied.err == ErrorCode::Ok => {
+        (Txn::SetData(set), TxnResultBody::Stat(stat)) if applied.err == ErrorCode::Ok => {
             let mut out_body = Writer::new(out);
             out_body.buffer(set.data.as_deref());
             stat.encode(&mut out_body);
@@ -94,16 +100,16 @@ pub(super) fn reconfig_reply(out: &mut Vec<u8>, xid: Xid, record: &TxnRecord, ap
     }
 }
 
-fn body(out: &mut Writer<'_>, body: &AppliedBody) {
-    match body {
-        AppliedBody::None => {}
-        AppliedBody::Path(path) => out.string(path),
-        AppliedBody::PathStat(path, stat) => {
+fn write_body(out: &mut Writer<'_>, write_body: &TxnResultBody) {
+    match write_body {
+        TxnResultBody::None => {}
+        TxnResultBody::Path(path) => out.string(path),
+        TxnResultBody::PathStat(path, stat) => {
             out.string(path);
             stat.encode(out);
         }
-        AppliedBody::Stat(stat) => stat.encode(out),
-        AppliedBody::Multi(results) => {
+        TxnResultBody::Stat(stat) => stat.encode(out),
+        TxnResultBody::Multi(results) => {
             for (op, err, result) in results {
                 multi_result(out, *op, *err, result);
             }
@@ -114,16 +120,16 @@ fn body(out: &mut Writer<'_>, body: &AppliedBody) {
 
 /// Appends one result of a multi. In a failed multi, every result is an error: 0 before the failed
 /// operation, then its code, then -2.
-fn multi_result(out: &mut Writer<'_>, op: OpCode, err: ErrorCode, result: &AppliedBody) {
+fn multi_result(out: &mut Writer<'_>, op: OpCode, err: ErrorCode, result: &TxnResultBody) {
     if op == OpCode::Error {
         return multi_error(out, err);
     }
     let kind = match result {
-        AppliedBody::PathStat(..) => OpCode::Create2,
+        TxnResultBody::PathStat(..) => OpCode::Create2,
         _ => op,
     };
     multi_header(out, kind);
-    body(out, result);
+    write_body(out, result);
 }
 
 /// Appends the header of a successful result of a multi or multiRead.
@@ -190,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_is_measured_without_its_header_and_earlier_frames() {
+    fn body_len_excludes_header_and_earlier_frames() {
         let mut out = vec![0; 100];
         let frame = Frame::open(&mut out, Xid(1), Zxid(1));
         out.extend([0; 7]);

@@ -8,8 +8,8 @@
 //! client therefore receives an event before any response that shows the change. Counterpart:
 //! `ZooKeeperServer`, `FinalRequestProcessor`, `ServerCnxnFactory`.
 
-mod batch;
-mod gap;
+mod commit;
+mod failover;
 mod handshake;
 mod lease;
 #[cfg(test)]
@@ -24,14 +24,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 
-use batch::Batch;
+use self::commit::CommitBatch;
 
+use super::admission::outstanding::OutstandingTracker;
+use super::admission::throttle::ConnectionThrottle;
 use super::audit::PendingWrites;
-use super::connection::{Fault, ServerCnxn};
-use super::lane::Phase;
-use super::load::Load;
+use super::connection::state::ConnectionPhase;
+use super::connection::{CloseReason, ServerCnxn};
 use super::stats::{ConnectionStats, Latency, ServerStats};
-use super::throttle::ConnectionThrottle;
 use super::{Delivery, ServerOptions, Waker};
 use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
@@ -50,45 +50,51 @@ use crate::watch::WatchManager;
 const SILENCE_GRACE_MS: u64 = 2_000;
 
 /// Size in bytes of a request's xid and opcode.
-const REQUEST_HEAD: usize = 8;
+const HEADER_LEN: usize = 8;
 
 /// Reason why a new connection is rejected. It is closed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ConnectError {
     /// The client's address has reached `maxClientCnxns` connections.
     PerAddress(u32),
     /// The server has reached `maxCnxns` connections.
     Total(u32),
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PerAddress(max) => write!(f, "Too many connections: the address has {max} connections already (maxClientCnxns)"),
-            Self::Total(max) => write!(f, "Too many connections: the server has {max} connections already (maxCnxns)"),
+            Self::PerAddress(max) => write!(
+                f,
+                "Too many connections: the address has {max} connections already (maxClientCnxns)"
+            ),
+            Self::Total(max) => write!(
+                f,
+                "Too many connections: the server has {max} connections already (maxCnxns)"
+            ),
         }
     }
 }
 
 /// Whether and how clients are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mode {
+enum ServingMode {
     Stopped,
     Serving,
     ReadOnly,
     /// The server leads but accepts no clients (`leaderServes=no`).
-    Leading,
+    LeadingOnly,
 }
 
-impl Mode {
-    fn takes_clients(self) -> bool {
+impl ServingMode {
+    fn accepts_clients(self) -> bool {
         matches!(self, Self::Serving | Self::ReadOnly)
     }
 }
 
 /// Counters for one batch of requests or transactions. They are added to the server's statistics at
 /// the end, so that the statistics are locked only once.
-pub(super) struct Tally<'a> {
+pub(crate) struct BatchStats<'a> {
     pub(super) metrics: &'a Metrics,
     pub(super) received: u64,
     pub(super) sent: u64,
@@ -96,12 +102,12 @@ pub(super) struct Tally<'a> {
     /// Number of reads served immediately.
     pub(super) reads: u64,
     /// Number of reads that were queued first.
-    pub(super) waited_reads: u64,
+    pub(super) queued_reads: u64,
     /// Number of completed writes and `sync` requests.
     pub(super) writes: u64,
 }
 
-impl<'a> Tally<'a> {
+impl<'a> BatchStats<'a> {
     pub(super) fn new(metrics: &'a Metrics) -> Self {
         Self {
             metrics,
@@ -109,7 +115,7 @@ impl<'a> Tally<'a> {
             sent: 0,
             latency: Latency::default(),
             reads: 0,
-            waited_reads: 0,
+            queued_reads: 0,
             writes: 0,
         }
     }
@@ -117,7 +123,7 @@ impl<'a> Tally<'a> {
 
 /// Index of all client connections.
 #[derive(Default)]
-struct Registry {
+struct ConnectionRegistry {
     by_id: BTreeMap<ConnId, Arc<ServerCnxn>>,
     by_session: HashMap<SessionId, Arc<ServerCnxn>>,
     by_address: HashMap<IpAddr, u32>,
@@ -126,7 +132,7 @@ struct Registry {
     /// because it may expire in between.
     revalidating: VecDeque<(SessionId, ConnId)>,
     /// Whether connections may be waiting for the next leader.
-    has_gap: bool,
+    in_failover: bool,
     /// The last transaction that clients may have seen before the leader was lost.
     served_zxid: Zxid,
 }
@@ -137,7 +143,7 @@ pub struct ZkServer {
     tree: RwLock<DataTree>,
     watches: Mutex<WatchManager>,
     watch_bytes: Arc<AtomicUsize>,
-    registry: Mutex<Registry>,
+    registry: Mutex<ConnectionRegistry>,
     touches: TouchTable,
     leases: Leases,
     /// The local sessions; a leaf of the lock order.
@@ -145,17 +151,17 @@ pub struct ZkServer {
     stats: Mutex<ServerStats>,
     metrics: Arc<Metrics>,
     /// Backpressure counters of all connections.
-    load: Arc<Load>,
+    load: Arc<OutstandingTracker>,
     next_session: AtomicI64,
     mode: AtomicU8,
     state: Mutex<ServerState>,
     /// The member list for `/zookeeper/config`; `None` on a standalone server.
-    members: Mutex<Option<Members>>,
+    members: Mutex<Option<ConfigNode>>,
     /// Whether the tree's digest differed from the expected digest in a transaction.
     diverged: AtomicBool,
     /// Whether digests are known to be incomparable: even a copy of the leader's tree gives a
     /// different digest on this server.
-    incomparable: AtomicBool,
+    ignores_digests: AtomicBool,
     /// Rate limiter for session requests; `None` if it is disabled.
     throttle: Option<Mutex<ConnectionThrottle>>,
     /// Whether the server is above its soft memory limit.
@@ -166,14 +172,14 @@ pub struct ZkServer {
 }
 
 /// Content and metadata of the `/zookeeper/config` znode.
-struct Members {
+struct ConfigNode {
     text: String,
     version: i64,
     wall_ms: i64,
 }
 
-impl Members {
-    fn show(&self, tree: &mut DataTree) {
+impl ConfigNode {
+    fn write_to(&self, tree: &mut DataTree) {
         let node = tree.node(crate::path::CONFIG);
         // Version 0 is a static member list, which may differ between servers, so always write it.
         // Compare the data too, because restored data can hold another ensemble's list under the
@@ -204,9 +210,9 @@ impl ZkServer {
     pub fn new(options: ServerOptions, start: Instant) -> Self {
         let first = session_id_start(options.server_id, start);
         let watches = WatchManager::new();
-        let chance = Prng::new(first.0.cast_unsigned());
+        let prng = Prng::new(first.0.cast_unsigned());
         Self {
-            throttle: ConnectionThrottle::new(&options.load, chance).map(Mutex::new),
+            throttle: ConnectionThrottle::new(&options.load, prng).map(Mutex::new),
             is_full: AtomicBool::new(false),
             audit: options.auth.audit.is_some().then(PendingWrites::default),
             options,
@@ -221,11 +227,11 @@ impl ZkServer {
             metrics: Arc::default(),
             load: Arc::default(),
             next_session: AtomicI64::new(first.0),
-            mode: AtomicU8::new(Mode::Stopped as u8),
+            mode: AtomicU8::new(ServingMode::Stopped as u8),
             state: Mutex::new(ServerState::Looking),
             members: Mutex::default(),
             diverged: AtomicBool::new(false),
-            incomparable: AtomicBool::new(false),
+            ignores_digests: AtomicBool::new(false),
             nonce_key: NonceKey::default(),
         }
     }
@@ -289,13 +295,13 @@ impl ZkServer {
         *self.tree.write() = tree;
         self.on_truncated(last_zxid);
         self.diverged.store(false, Ordering::Relaxed);
-        self.incomparable.store(false, Ordering::Relaxed);
+        self.ignores_digests.store(false, Ordering::Relaxed);
     }
 
     /// Marks digest mismatches as meaningless, because they occur although this tree is a copy of
     /// the leader's.
     pub fn disregard_digests(&self) {
-        self.incomparable.store(true, Ordering::Relaxed);
+        self.ignores_digests.store(true, Ordering::Relaxed);
     }
 
     /// Clears a digest mismatch, because this tree is now the authoritative copy for the other
@@ -327,8 +333,8 @@ impl ZkServer {
     /// The znode then shows this server's configuration, and not one that another server or an
     /// earlier run left in the data. While clients are served, only a transaction changes it.
     /// `text` is the canonical form of `version`, and `wall_ms` becomes the znode's mtime.
-    pub fn show_members(&self, text: String, version: i64, wall_ms: i64) {
-        *self.members.lock() = Some(Members {
+    pub fn set_config_node(&self, text: String, version: i64, wall_ms: i64) {
+        *self.members.lock() = Some(ConfigNode {
             text,
             version,
             wall_ms,
@@ -338,19 +344,19 @@ impl ZkServer {
     /// Starts serving clients in the role `state`.
     pub fn start_serving(&self, state: ServerState) {
         *self.state.lock() = state;
-        self.set_mode(Mode::Serving);
+        self.set_mode(ServingMode::Serving);
     }
 
     /// Starts leading without accepting clients (`leaderServes=no`).
     pub fn start_leading_only(&self) {
         *self.state.lock() = ServerState::Leading;
-        self.set_mode(Mode::Leading);
+        self.set_mode(ServingMode::LeadingOnly);
     }
 
     /// Starts read-only mode, for clients that allow it, while there is no quorum. Sessions are
     /// local to this server and end with their connection.
     pub fn start_serving_read_only(&self) {
-        self.set_mode(Mode::ReadOnly);
+        self.set_mode(ServingMode::ReadOnly);
     }
 
     /// Stops serving and closes every connection. Requests in flight get no response.
@@ -360,7 +366,7 @@ impl ZkServer {
         registry.by_session.clear();
         registry.revalidating.clear();
         for cnxn in registry.by_id.values() {
-            cnxn.shut();
+            cnxn.shut_down();
             cnxn.wake();
         }
         self.flush_audit();
@@ -376,7 +382,7 @@ impl ZkServer {
     /// Returns true if the server accepts clients, including in read-only mode.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        self.mode().takes_clients()
+        self.mode().accepts_clients()
     }
 
     /// Returns true if every transaction in the tree is known to be committed, which holds while
@@ -386,8 +392,8 @@ impl ZkServer {
     /// truncate. Until then, the only snapshot allowed is the one that ends learner
     /// synchronization. Any other would bring the truncated transactions back at the next recovery.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
-        matches!(self.mode(), Mode::Serving | Mode::Leading)
+    pub fn is_tree_committed(&self) -> bool {
+        matches!(self.mode(), ServingMode::Serving | ServingMode::LeadingOnly)
     }
 
     /// Returns true if a snapshot of the tree may be taken.
@@ -395,15 +401,15 @@ impl ZkServer {
     /// A diverged tree must not be snapshotted. Recovery would replay no transaction that reveals
     /// the mismatch, and would trust the wrong data.
     #[must_use]
-    pub fn is_worth_keeping(&self) -> bool {
-        let is_wrong = self.is_diverged() && !self.incomparable.load(Ordering::Relaxed);
-        self.is_settled() && !is_wrong
+    pub fn can_snapshot(&self) -> bool {
+        let is_wrong = self.is_diverged() && !self.ignores_digests.load(Ordering::Relaxed);
+        self.is_tree_committed() && !is_wrong
     }
 
     /// Returns true if the server is in read-only mode.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        self.mode() == Mode::ReadOnly
+        self.mode() == ServingMode::ReadOnly
     }
 
     /// Returns the server's current role.
@@ -433,24 +439,24 @@ impl ZkServer {
         peer: IpAddr,
         waker: Arc<dyn Waker>,
         now: Instant,
-    ) -> Result<Arc<ServerCnxn>, Refusal> {
+    ) -> Result<Arc<ServerCnxn>, ConnectError> {
         let peer = peer.to_canonical();
         let mut registry = self.registry.lock();
         let (max, max_per_address) = (self.options.max_cnxns, self.options.max_client_cnxns);
         if max != 0 && registry.by_id.len() >= max as usize {
             self.metrics.connection_rejected.increment();
-            return Err(Refusal::Total(max));
+            return Err(ConnectError::Total(max));
         }
-        let from_there = registry.by_address.entry(peer).or_default();
-        if max_per_address != 0 && *from_there >= max_per_address {
+        let address_count = registry.by_address.entry(peer).or_default();
+        if max_per_address != 0 && *address_count >= max_per_address {
             self.metrics.connection_rejected.increment();
-            return Err(Refusal::PerAddress(max_per_address));
+            return Err(ConnectError::PerAddress(max_per_address));
         }
-        *from_there += 1;
+        *address_count += 1;
         let load = Arc::clone(&self.load);
         let cnxn = Arc::new(ServerCnxn::new(conn, peer, waker, load, now));
         if let Some(threshold) = self.options.load.large_request_threshold {
-            cnxn.lane().lock().large_from = threshold.saturating_sub(REQUEST_HEAD);
+            cnxn.state().lock().large_threshold = threshold.saturating_sub(HEADER_LEN);
         }
         registry.by_id.insert(conn, Arc::clone(&cnxn));
         Ok(cnxn)
@@ -462,20 +468,20 @@ impl ZkServer {
         let Some(cnxn) = registry.by_id.remove(&conn) else {
             return;
         };
-        registry.forget_session(&cnxn);
-        let from_there = registry.by_address.get_mut(&cnxn.peer());
-        match from_there {
+        registry.unbind_session(&cnxn);
+        let address_count = registry.by_address.get_mut(&cnxn.peer());
+        match address_count {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
                 registry.by_address.remove(&cnxn.peer());
             }
         }
         drop(registry);
-        cnxn.shut();
+        cnxn.shut_down();
         if !planted::is(Planted::WatcherStays) {
             self.watches.lock().remove_watcher(conn);
         }
-        self.relieve();
+        self.enforce_limits();
     }
 
     /// Closes connections that sent no connect request in time, or that were silent for their
@@ -483,76 +489,76 @@ impl ZkServer {
     ///
     /// Session expiry alone would not close a silent connection, because its session may live on
     /// through another server.
-    pub fn sweep(&self, now: Instant) {
+    pub fn close_timed_out(&self, now: Instant) {
         let registry = self.registry.lock();
         for cnxn in registry.by_id.values() {
-            let mut lane = cnxn.lane().lock();
-            match lane.phase {
-                Phase::Fresh => {
+            let mut state = cnxn.state().lock();
+            match state.phase {
+                ConnectionPhase::Accepted => {
                     let age_ms = now.ms_since(cnxn.established());
                     if age_ms < self.options.sessionless_timeout_ms {
                         continue;
                     }
                     self.metrics.sessionless_connections_expired.increment();
                 }
-                Phase::Serving | Phase::Proving(_) => {
-                    let heard = cnxn.touch().last().max(lane.served_since);
-                    let silent_ms = now.ms_since(heard);
-                    let grace_ms = if lane.read_only { 0 } else { SILENCE_GRACE_MS };
-                    if silent_ms < timeout_ms(lane.timeout_ms) + grace_ms {
+                ConnectionPhase::Serving | ConnectionPhase::Verifying(_) => {
+                    let last_active = cnxn.touch().last().max(state.served_since);
+                    let silent_ms = now.ms_since(last_active);
+                    let grace_ms = if state.read_only { 0 } else { SILENCE_GRACE_MS };
+                    if silent_ms < timeout_ms(state.timeout_ms) + grace_ms {
                         continue;
                     }
-                    lane.fault = Some(Fault::Silent(silent_ms));
+                    state.close_reason = Some(CloseReason::Silent(silent_ms));
                 }
-                Phase::Waiting { .. } | Phase::Over => continue,
+                ConnectionPhase::Handshaking { .. } | ConnectionPhase::Closing => continue,
             }
-            lane.shut();
-            lane.count(&self.load);
-            drop(lane);
+            state.shut_down();
+            state.report_usage(&self.load);
+            drop(state);
             cnxn.wake();
         }
         self.local
             .lock()
             .expire(now, |session| registry.by_session.contains_key(&session));
         drop(registry);
-        self.relieve();
+        self.enforce_limits();
     }
 
     /// Sets the memory limit for all connections together: unread responses and events, requests in
     /// flight and partly received requests.
     pub fn limit_memory(&self, bytes: usize) {
-        self.load.set_kept_max(bytes);
+        self.load.set_memory_max(bytes);
     }
 
     /// Reports that a connection starts waiting for a time slice for large output (`begins`), or
     /// has finished its slice. In between, other connections also need a slice for large responses
     /// (`ReadInterest::Large`).
-    pub fn change_turns(&self, begins: bool) {
-        self.load.change_turns(begins);
+    pub fn set_slice_demand(&self, begins: bool) {
+        self.load.set_slice_demand(begins);
     }
 
     /// Wakes throttled connections for which there is capacity, and enforces the memory limit.
     /// Above the limit, the largest connections are aborted until 1/8 of it is free.
     #[inline]
-    pub(super) fn relieve(&self) {
+    pub(super) fn enforce_limits(&self) {
         let max = self.options.load.requests_max as usize;
         if max != 0 {
-            let room = max.saturating_sub(self.load.outstanding());
-            self.load.queue.wake(room);
+            let capacity = max.saturating_sub(self.load.outstanding());
+            self.load.queue.wake(capacity);
         }
-        if self.load.is_beyond(8) {
-            self.give_up_largest();
+        if self.load.exceeds_eighths(8) {
+            self.evict_largest();
         }
-        if self.watch_bytes.load(Ordering::Relaxed) > self.load.kept_max() {
-            self.give_up_largest_watcher();
+        if self.watch_bytes.load(Ordering::Relaxed) > self.load.memory_max() {
+            self.evict_largest_watcher();
         }
     }
 
     /// Aborts the connection whose watches use the most memory. Watches of closed connections are
     /// removed first, so that no live client is disconnected because of them.
     #[cold]
-    fn give_up_largest_watcher(&self) {
-        let (mut watches, max) = (self.watches.lock(), self.load.kept_max());
+    fn evict_largest_watcher(&self) {
+        let (mut watches, max) = (self.watches.lock(), self.load.memory_max());
         if watches.remove_more() || watches.bytes() <= max {
             return;
         }
@@ -561,10 +567,10 @@ impl ZkServer {
         };
         drop(watches);
         if let Some(cnxn) = self.registry.lock().by_id.get(&conn) {
-            let mut lane = cnxn.lane().lock();
-            lane.give_up(Fault::Watches(bytes, max));
-            lane.count(&self.load);
-            drop(lane);
+            let mut state = cnxn.state().lock();
+            state.abort(CloseReason::Watches(bytes, max));
+            state.report_usage(&self.load);
+            drop(state);
             cnxn.wake();
         }
         // Remove the watches only after the abort. A connected client must never lose a watch
@@ -573,23 +579,23 @@ impl ZkServer {
     }
 
     #[cold]
-    fn give_up_largest(&self) {
+    fn evict_largest(&self) {
         let registry = self.registry.lock();
         let mut holders: Vec<_> = registry
             .by_id
             .values()
-            .map(|cnxn| (cnxn.lane().lock().counted.kept, cnxn))
-            .filter(|(kept, _)| *kept > 0)
+            .map(|cnxn| (cnxn.state().lock().reported.total_bytes, cnxn))
+            .filter(|(bytes, _)| *bytes > 0)
             .collect();
-        holders.sort_by_key(|(kept, _)| std::cmp::Reverse(*kept));
-        for (kept, cnxn) in holders {
-            if !self.load.is_beyond(7) {
+        holders.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        for (bytes, cnxn) in holders {
+            if !self.load.exceeds_eighths(7) {
                 return;
             }
-            let mut lane = cnxn.lane().lock();
-            lane.give_up(Fault::Memory(kept, self.load.kept_max()));
-            lane.count(&self.load);
-            drop(lane);
+            let mut state = cnxn.state().lock();
+            state.abort(CloseReason::Memory(bytes, self.load.memory_max()));
+            state.report_usage(&self.load);
+            drop(state);
             cnxn.wake();
         }
     }
@@ -603,7 +609,7 @@ impl ZkServer {
     /// Closes the connection of `session`, if it is on this server.
     pub fn close_session_connection(&self, session: SessionId) {
         let cnxn = self.registry.lock().by_session.remove(&session);
-        self.replaced(cnxn);
+        self.close_replaced(cnxn);
     }
 
     /// Closes the connections for which `is_chosen` returns true, and returns their number. The
@@ -612,16 +618,16 @@ impl ZkServer {
         let registry = self.registry.lock();
         let chosen: Vec<_> = registry.by_id.values().filter(|_| is_chosen()).collect();
         for cnxn in &chosen {
-            cnxn.shut();
+            cnxn.shut_down();
             cnxn.wake();
         }
         chosen.len()
     }
 
     /// Closes a connection that has lost its session to another connection.
-    fn replaced(&self, cnxn: Option<Arc<ServerCnxn>>) {
+    fn close_replaced(&self, cnxn: Option<Arc<ServerCnxn>>) {
         if let Some(cnxn) = cnxn {
-            cnxn.shut();
+            cnxn.shut_down();
             cnxn.wake();
         }
     }
@@ -629,25 +635,25 @@ impl ZkServer {
     /// Applies `deliveries` to the tree in order, and queues the watch events and responses for
     /// clients.
     pub fn apply(&self, deliveries: &[Delivery], now: Now) {
-        let mut tree = self.or_wait(self.tree.try_write(), || self.tree.write());
-        let mut batch = Batch::new(self, now.instant);
+        let mut tree = self.lock_counted(self.tree.try_write(), || self.tree.write());
+        let mut batch = CommitBatch::new(self, now.instant);
         for delivery in deliveries {
             match delivery {
-                Delivery::Txn(record) => batch.txn(&mut tree, record),
+                Delivery::Txn(record) => batch.apply_txn(&mut tree, record),
                 Delivery::GapBegins => {
                     batch.registry.served_zxid = tree.last_processed_zxid();
-                    self.begin_gap(&mut batch.registry, now.instant);
+                    self.begin_failover(&mut batch.registry, now.instant);
                 }
-                Delivery::GapEnds { hands_on } => self.end_gap(&mut batch.registry, *hands_on),
-                Delivery::SyncDone(conn) => batch.sync_done(&tree, *conn),
-                Delivery::Revalidated { session, valid } => batch.revalidated(*session, *valid),
+                Delivery::GapEnds { hands_on } => self.end_failover(&mut batch.registry, *hands_on),
+                Delivery::SyncDone(conn) => batch.on_sync_done(&tree, *conn),
+                Delivery::Revalidated { session, valid } => batch.on_revalidated(*session, *valid),
             }
         }
-        let (woken, tally) = batch.finish();
+        let (to_wake, stats) = batch.finish();
         drop(tree);
-        self.count(&tally);
-        self.relieve();
-        for cnxn in woken {
+        self.record_batch(&stats);
+        self.enforce_limits();
+        for cnxn in to_wake {
             cnxn.wake();
         }
     }
@@ -687,47 +693,47 @@ impl ZkServer {
         self.stats.lock().packets_received += 1;
     }
 
-    pub(super) fn count(&self, tally: &Tally<'_>) {
-        if tally.received == 0 && tally.sent == 0 {
+    pub(super) fn record_batch(&self, batch: &BatchStats<'_>) {
+        if batch.received == 0 && batch.sent == 0 {
             return;
         }
-        let mut stats = self.or_wait(self.stats.try_lock(), || self.stats.lock());
-        stats.packets_received += tally.received;
-        stats.packets_sent += tally.sent;
-        stats.latency.merge(&tally.latency);
+        let mut stats = self.lock_counted(self.stats.try_lock(), || self.stats.lock());
+        stats.packets_received += batch.received;
+        stats.packets_sent += batch.sent;
+        stats.latency.merge(&batch.latency);
         drop(stats);
         let metrics = &self.metrics;
-        metrics.readlatency.record_us_times(0, tally.reads);
-        if tally.writes > 0 {
-            metrics.write_commit_proc_issued.record(tally.writes);
-            metrics.read_commit_proc_issued.record(tally.waited_reads);
+        metrics.readlatency.record_us_times(0, batch.reads);
+        if batch.writes > 0 {
+            metrics.write_commit_proc_issued.record(batch.writes);
+            metrics.read_commit_proc_issued.record(batch.queued_reads);
         }
     }
 
     /// Returns the guard from a successful `try_lock`, or else counts the contention and blocks in
     /// `wait`.
     #[inline]
-    pub(super) fn or_wait<G>(&self, free: Option<G>, wait: impl FnOnce() -> G) -> G {
-        free.unwrap_or_else(|| {
+    pub(super) fn lock_counted<G>(&self, acquired: Option<G>, wait: impl FnOnce() -> G) -> G {
+        acquired.unwrap_or_else(|| {
             self.metrics.lock_wait_count.increment();
             wait()
         })
     }
 
-    fn mode(&self) -> Mode {
+    fn mode(&self) -> ServingMode {
         match self.mode.load(Ordering::Acquire) {
-            1 => Mode::Serving,
-            2 => Mode::ReadOnly,
-            3 => Mode::Leading,
-            _ => Mode::Stopped,
+            1 => ServingMode::Serving,
+            2 => ServingMode::ReadOnly,
+            3 => ServingMode::LeadingOnly,
+            _ => ServingMode::Stopped,
         }
     }
 
-    fn set_mode(&self, mode: Mode) {
-        if mode != Mode::Stopped
+    fn set_mode(&self, mode: ServingMode) {
+        if mode != ServingMode::Stopped
             && let Some(members) = &*self.members.lock()
         {
-            members.show(&mut self.tree.write());
+            members.write_to(&mut self.tree.write());
         }
         self.mode.store(mode as u8, Ordering::Release);
     }
@@ -737,16 +743,16 @@ fn timeout_ms(timeout_ms: i32) -> u64 {
     u64::try_from(timeout_ms).unwrap_or(0)
 }
 
-impl Registry {
+impl ConnectionRegistry {
     /// Removes the mapping from the session of `cnxn` to `cnxn`. A newer connection of the same
     /// session is left in place.
-    fn forget_session(&mut self, cnxn: &ServerCnxn) {
+    fn unbind_session(&mut self, cnxn: &ServerCnxn) {
         let session = cnxn.session();
-        let ours = self
+        let is_current = self
             .by_session
             .get(&session)
             .is_some_and(|current| current.id() == cnxn.id());
-        if ours {
+        if is_current {
             self.by_session.remove(&session);
         }
     }

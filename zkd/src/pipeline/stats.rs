@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_that_are_added_together_count_one_by_one() {
+    fn add_counts_each_request() {
         let mut latency = Latency::default();
         latency.add(6, 3);
         assert_eq!((latency.total_ms, latency.count), (18, 3));

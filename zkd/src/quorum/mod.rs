@@ -17,21 +17,24 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-pub use reconfig::{ReconfigRules, Refusal};
+pub use reconfig::{ReconfigError, ReconfigRules};
 pub use view::{View, ViewError, Views};
 
 use crate::config::Membership;
 use crate::ids::ServerId;
 
+#[doc(hidden)]
+pub use crate::compat::in_quorum::*;
+
 /// The voters of an ensemble, and the rule that determines which sets of them are a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumVerifier {
     voters: BTreeSet<ServerId>,
-    rule: Rule,
+    rule: QuorumRule,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Rule {
+enum QuorumRule {
     /// More than half of the voters.
     Majority,
     /// More than half of the groups, each with more than half of its weight.
@@ -72,16 +75,16 @@ impl fmt::Display for QuorumError {
             Self::NoGroup(sid) => write!(f, "server {sid} is in no group"),
             Self::TwoGroups(sid) => write!(f, "server {sid} is in more than one group"),
             Self::UnknownServer(sid) => {
-                write!(f, "server {sid} has a group or a weight but is not a member")
+                write!(
+                    f,
+                    "server {sid} has a group or a weight but is not a member"
+                )
             }
             Self::NegativeWeight(sid, weight) => {
                 write!(f, "server {sid} has the negative weight {weight}")
             }
             Self::WeightOverflow(group) => {
-                write!(
-                    f,
-                    "the total weight of group {group} overflows 64 bits"
-                )
+                write!(f, "the total weight of group {group} overflows 64 bits")
             }
         }
     }
@@ -95,7 +98,7 @@ impl QuorumVerifier {
     pub fn majority(voters: impl IntoIterator<Item = ServerId>) -> Self {
         Self {
             voters: voters.into_iter().collect(),
-            rule: Rule::Majority,
+            rule: QuorumRule::Majority,
         }
     }
 
@@ -149,7 +152,7 @@ impl QuorumVerifier {
         }
         Ok(Self {
             voters,
-            rule: Rule::Hierarchical(Hierarchy {
+            rule: QuorumRule::Hierarchical(Hierarchy {
                 group_of,
                 weight_of,
                 group_weights,
@@ -182,11 +185,12 @@ impl QuorumVerifier {
     /// at once.
     #[must_use]
     pub fn granted_to(&self, sid: ServerId) -> Self {
-        let is_pair = self.rule == Rule::Majority && self.voters.len() == 2 && self.is_voter(sid);
+        let is_pair =
+            self.rule == QuorumRule::Majority && self.voters.len() == 2 && self.is_voter(sid);
         Self {
             voters: self.voters.clone(),
             rule: if is_pair {
-                Rule::Alone(sid)
+                QuorumRule::Alone(sid)
             } else {
                 self.rule.clone()
             },
@@ -198,7 +202,7 @@ impl QuorumVerifier {
     pub fn and(&self, other: &Self) -> Self {
         Self {
             voters: &self.voters | &other.voters,
-            rule: Rule::Joint(Box::new([self.clone(), other.clone()])),
+            rule: QuorumRule::Joint(Box::new([self.clone(), other.clone()])),
         }
     }
 
@@ -210,18 +214,19 @@ impl QuorumVerifier {
 
     /// Returns true if the voters for which `agrees` returns true form a quorum.
     #[must_use]
-    pub fn is_quorum(&self, mut yes: impl FnMut(ServerId) -> bool) -> bool {
+    pub fn is_quorum(&self, mut agrees: impl FnMut(ServerId) -> bool) -> bool {
         match &self.rule {
-            Rule::Majority => {
-                let count = self.voters.iter().filter(|&&sid| yes(sid)).count();
+            QuorumRule::Majority => {
+                let count = self.voters.iter().filter(|&&sid| agrees(sid)).count();
                 count > self.voters.len() / 2
             }
-            Rule::Hierarchical(hierarchy) => {
-                let mut won: BTreeMap<i64, i64> = BTreeMap::new();
-                for &sid in self.voters.iter().filter(|&&sid| yes(sid)) {
-                    *won.entry(hierarchy.group_of[&sid]).or_default() += hierarchy.weight_of[&sid];
+            QuorumRule::Hierarchical(hierarchy) => {
+                let mut weight_by_group: BTreeMap<i64, i64> = BTreeMap::new();
+                for &sid in self.voters.iter().filter(|&&sid| agrees(sid)) {
+                    *weight_by_group.entry(hierarchy.group_of[&sid]).or_default() +=
+                        hierarchy.weight_of[&sid];
                 }
-                let groups = won
+                let groups = weight_by_group
                     .iter()
                     .filter(|(group, weight)| {
                         hierarchy
@@ -232,15 +237,15 @@ impl QuorumVerifier {
                     .count();
                 groups > hierarchy.group_weights.len() / 2
             }
-            Rule::Alone(sid) => yes(*sid),
-            Rule::Joint(both) => {
-                let said = self
+            QuorumRule::Alone(sid) => agrees(*sid),
+            QuorumRule::Joint(both) => {
+                let agreeing = self
                     .voters
                     .iter()
                     .copied()
-                    .filter(|&sid| yes(sid))
+                    .filter(|&sid| agrees(sid))
                     .collect();
-                both.iter().all(|rule| rule.contains_quorum(&said))
+                both.iter().all(|rule| rule.contains_quorum(&agreeing))
             }
         }
     }
@@ -250,9 +255,11 @@ impl QuorumVerifier {
     #[must_use]
     pub fn weight(&self, sid: ServerId) -> i64 {
         match &self.rule {
-            Rule::Majority | Rule::Alone(_) => 1,
-            Rule::Joint(both) => both[0].weight(sid),
-            Rule::Hierarchical(hierarchy) => hierarchy.weight_of.get(&sid).copied().unwrap_or(0),
+            QuorumRule::Majority | QuorumRule::Alone(_) => 1,
+            QuorumRule::Joint(both) => both[0].weight(sid),
+            QuorumRule::Hierarchical(hierarchy) => {
+                hierarchy.weight_of.get(&sid).copied().unwrap_or(0)
+            }
         }
     }
 
@@ -344,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_without_weight_is_no_group() {
+    fn zero_weight_group_is_ignored() {
         let verifier = zero_weight();
         assert!(
             verifier.contains_quorum(&sids(&[1])),
@@ -362,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_says_the_rule() {
+    fn rule_is_derived_from_the_member_list() {
         let lines = "server.1=h1:1:2\nserver.2=h2:1:2\nserver.3=h3:1:2\nserver.4=h4:1:2:observer\n";
         let plain = Membership::parse_text(lines).unwrap();
         assert_eq!(
@@ -375,7 +382,7 @@ mod tests {
             QuorumVerifier::from_membership(&groups),
             Ok(zero_weight()).map(|mut v| {
                 // The observer is in no group, but has a weight.
-                if let Rule::Hierarchical(hierarchy) = &mut v.rule {
+                if let QuorumRule::Hierarchical(hierarchy) = &mut v.rule {
                     hierarchy.weight_of.insert(ServerId(4), 1);
                 }
                 v
@@ -384,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_hierarchies_are_refused() {
+    fn rejects_invalid_hierarchies() {
         let make = |groups: &[(i64, &[i64])], weights: &[(i64, i64)]| {
             let groups = groups.iter().map(|(g, s)| (*g, sids(s))).collect();
             let weights = weights.iter().map(|(s, w)| (ServerId(*s), *w)).collect();
@@ -439,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn hierarchies_agree_with_the_naive_rule_and_their_quorums_meet() {
+    fn hierarchical_quorums_match_the_reference_and_overlap() {
         for seed in 0..300 {
             let mut prng = Prng::new(seed);
             let count = prng.between(1, 9) as i64;
@@ -476,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_set_counts_each_voter_once_and_nobody_else() {
+    fn ack_set_counts_only_voters_and_each_once() {
         let verifier = QuorumVerifier::majority(sids(&[1, 2, 3]));
         let mut acks = AckSet::new();
         assert!(acks.add(&verifier, ServerId(1)));

@@ -12,7 +12,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::config::{Membership, ServerSpec, delimited};
+use crate::config::{Membership, ServerSpec, bracket_host};
 use crate::error::ErrorCode;
 use crate::ids::{ServerId, Zxid};
 use crate::record::proto::ReconfigRequest;
@@ -30,15 +30,15 @@ pub struct ReconfigRules {
 
 /// Reason why a reconfiguration is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ReconfigError {
     /// The error code for the client.
     pub code: ErrorCode,
     /// The explanation for the server log.
     pub why: String,
 }
 
-impl Refusal {
-    fn arguments(why: impl Into<String>) -> Self {
+impl ReconfigError {
+    fn bad_arguments(why: impl Into<String>) -> Self {
         Self {
             code: ErrorCode::BadArguments,
             why: why.into(),
@@ -46,7 +46,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ReconfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.why, self.code)
     }
@@ -63,14 +63,14 @@ impl ReconfigRules {
     /// - `NewConfigNoQuorum` if no quorum of the new list is synchronized.
     pub fn next(
         self,
-        now: &View,
+        current: &View,
         request: &ReconfigRequest,
         zxid: Zxid,
         is_synced: impl FnOnce(&QuorumVerifier) -> bool,
-    ) -> Result<View, Refusal> {
-        let version = now.version();
+    ) -> Result<View, ReconfigError> {
+        let version = current.version();
         if request.config_id != -1 && request.config_id != version {
-            return Err(Refusal {
+            return Err(ReconfigError {
                 code: ErrorCode::BadVersion,
                 why: format!(
                     "the ensemble is at version {version:x}, not at {:x}",
@@ -79,7 +79,7 @@ impl ReconfigRules {
             });
         }
         if zxid.0 <= version {
-            return Err(Refusal {
+            return Err(ReconfigError {
                 code: ErrorCode::BadVersion,
                 why: format!(
                     "the configuration version {version:x} is not below the next zxid {zxid}, so the \
@@ -89,38 +89,40 @@ impl ReconfigRules {
             });
         }
         let members = match &request.new_members {
-            Some(list) => whole(list)?,
-            None => changed(now, request)?,
+            Some(list) => parse_full_list(list)?,
+            None => apply_incremental(current, request)?,
         };
-        self.judge_addresses(&members)?;
+        self.check_addresses(&members)?;
         let voters = members.voters().len();
-        let least = if self.standalone_enabled { 2 } else { 1 };
-        if voters < least {
-            return Err(Refusal::arguments(format!(
-                "the new configuration has too few voters ({voters}): expected at least {least}{}",
+        let voters_min = if self.standalone_enabled { 2 } else { 1 };
+        if voters < voters_min {
+            return Err(ReconfigError::bad_arguments(format!(
+                "the new configuration has too few voters ({voters}): expected at least {voters_min}{}",
                 match self.standalone_enabled {
                     true => ", or standaloneEnabled=false",
                     false => "",
                 }
             )));
         }
-        let next = View::new(members).map_err(|error| Refusal::arguments(error.to_string()))?;
+        let next =
+            View::new(members).map_err(|error| ReconfigError::bad_arguments(error.to_string()))?;
         if !is_synced(next.verifier()) {
-            return Err(Refusal {
+            return Err(ReconfigError {
                 code: ErrorCode::NewConfigNoQuorum,
                 why: "no quorum of the new configuration is connected and synchronized with the \
-                     leader".to_owned(),
+                     leader"
+                    .to_owned(),
             });
         }
         Ok(next.at_version(zxid.0))
     }
 
     /// Rejects a server with several addresses unless `multiAddress.enabled` is set.
-    fn judge_addresses(self, members: &Membership) -> Result<(), Refusal> {
+    fn check_addresses(self, members: &Membership) -> Result<(), ReconfigError> {
         let mut servers = members.servers.values();
         let several = servers.find(|server| server.addresses.len() > 1);
         match several.filter(|_| !self.multi_address_enabled) {
-            Some(server) => Err(Refusal::arguments(format!(
+            Some(server) => Err(ReconfigError::bad_arguments(format!(
                 "server.{} has several addresses: that needs multiAddress.enabled=true on every server",
                 server.id
             ))),
@@ -131,45 +133,49 @@ impl ReconfigRules {
 
 /// Parses the complete member list of a non-incremental request. Entries are separated by newlines
 /// or commas.
-fn whole(list: &str) -> Result<Membership, Refusal> {
+fn parse_full_list(list: &str) -> Result<Membership, ReconfigError> {
     let text = list.replace(',', "\n");
     let members = Membership::parse_file(&text, "the new list of servers");
-    members.map_err(|error| Refusal::arguments(error.to_string()))
+    members.map_err(|error| ReconfigError::bad_arguments(error.to_string()))
 }
 
 /// Applies an incremental request: removes the leaving servers, then adds or updates the joining
 /// ones.
-fn changed(now: &View, request: &ReconfigRequest) -> Result<Membership, Refusal> {
-    let mut members = now.members().clone();
+fn apply_incremental(
+    current: &View,
+    request: &ReconfigRequest,
+) -> Result<Membership, ReconfigError> {
+    let mut members = current.members().clone();
     if members.is_hierarchical() {
-        return Err(Refusal::arguments(
+        return Err(ReconfigError::bad_arguments(
             "incremental reconfiguration is not possible with groups and weights: give the \
              complete member list",
         ));
     }
-    for id in parts(request.leaving.as_deref(), ',') {
+    for id in split_list(request.leaving.as_deref(), ',') {
         members.servers.remove(&server_id(id)?);
     }
-    for joiner in parts(request.joining.as_deref(), ',') {
-        let fields: Vec<&str> = parts(Some(joiner), '=').collect();
+    for joiner in split_list(request.joining.as_deref(), ',') {
+        let fields: Vec<&str> = split_list(Some(joiner), '=').collect();
         let [name, spec] = fields[..] else {
-            return Err(Refusal::arguments(format!(
+            return Err(ReconfigError::bad_arguments(format!(
                 "invalid server {joiner:?}: expected \
                  server.N=host:quorumPort:electionPort[:role];[host:]clientPort"
             )));
         };
         let id = server_id(name.rsplit('.').next().unwrap_or(name))?;
         let server = ServerSpec::parse(id, spec);
-        let server = server.map_err(|why| Refusal::arguments(format!("server.{id}: {why}")))?;
+        let server =
+            server.map_err(|why| ReconfigError::bad_arguments(format!("server.{id}: {why}")))?;
         if server.client.is_none() && server.secure_client.is_none() {
-            return Err(Refusal::arguments(format!(
+            return Err(ReconfigError::bad_arguments(format!(
                 "server.{id} has no client port: expected ;[host:]clientPort at its end"
             )));
         }
         for other in members.servers.values().filter(|other| other.id != id) {
-            if let Some(place) = shared_place(&server, other) {
-                return Err(Refusal::arguments(format!(
-                    "server.{id} and server.{} both use {place}",
+            if let Some(endpoint) = shared_endpoint(&server, other) {
+                return Err(ReconfigError::bad_arguments(format!(
+                    "server.{id} and server.{} both use {endpoint}",
                     other.id
                 )));
             }
@@ -180,29 +186,27 @@ fn changed(now: &View, request: &ReconfigRequest) -> Result<Membership, Refusal>
 }
 
 /// Splits `list` at `separator`, trims each item and skips the empty ones.
-fn parts(list: Option<&str>, separator: char) -> impl Iterator<Item = &str> {
+fn split_list(list: Option<&str>, separator: char) -> impl Iterator<Item = &str> {
     let parts = list.into_iter().flat_map(move |list| list.split(separator));
     parts.map(str::trim).filter(|part| !part.is_empty())
 }
 
-fn server_id(text: &str) -> Result<ServerId, Refusal> {
+fn server_id(text: &str) -> Result<ServerId, ReconfigError> {
     let id = text.trim().parse().map(ServerId);
     id.map_err(|_| {
-        Refusal::arguments(format!(
-            "invalid server id {text:?}: expected an integer"
-        ))
+        ReconfigError::bad_arguments(format!("invalid server id {text:?}: expected an integer"))
     })
 }
 
 /// Returns a host and port that both servers use. Loopback and wildcard addresses are ignored,
 /// because they differ per host.
-fn shared_place(one: &ServerSpec, other: &ServerSpec) -> Option<String> {
-    let theirs: Vec<_> = places(other).collect();
-    let (host, port) = places(one).find(|place| theirs.contains(place))?;
-    Some(format!("{}:{port}", delimited(host)))
+fn shared_endpoint(one: &ServerSpec, other: &ServerSpec) -> Option<String> {
+    let theirs: Vec<_> = endpoints(other).collect();
+    let (host, port) = endpoints(one).find(|endpoint| theirs.contains(endpoint))?;
+    Some(format!("{}:{port}", bracket_host(host)))
 }
 
-fn places(server: &ServerSpec) -> impl Iterator<Item = (&str, u16)> {
+fn endpoints(server: &ServerSpec) -> impl Iterator<Item = (&str, u16)> {
     let for_servers = server.addresses.iter().flat_map(|address| {
         let ports = [address.quorum_port, address.election_port];
         ports.map(|port| (address.host.as_str(), port))
@@ -210,8 +214,8 @@ fn places(server: &ServerSpec) -> impl Iterator<Item = (&str, u16)> {
     let for_clients = server.client.iter().chain(&server.secure_client);
     let for_clients = for_clients.map(|(host, port)| (host.as_str(), *port));
     for_servers.chain(for_clients).filter(|(host, _)| {
-        let everywhere = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
-        *host != "localhost" && !host.parse().is_ok_and(everywhere)
+        let is_host_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+        *host != "localhost" && !host.parse().is_ok_and(is_host_local)
     })
 }
 
@@ -231,7 +235,7 @@ mod tests {
 
     use super::*;
 
-    struct Scene {
+    struct Fixture {
         view: View,
         synced: BTreeSet<ServerId>,
         rules: ReconfigRules,
@@ -241,7 +245,7 @@ mod tests {
         i64::from_str_radix(text, 16).unwrap()
     }
 
-    impl Scene {
+    impl Fixture {
         fn new() -> Self {
             Self {
                 view: View::new(Membership::default()).unwrap(),
@@ -254,7 +258,7 @@ mod tests {
         }
 
         /// Executes a command and returns its output.
-        fn play(&mut self, command: &str) -> String {
+        fn execute(&mut self, command: &str) -> String {
             let words: Vec<&str> = command.split_whitespace().collect();
             match words[..] {
                 ["ensemble", version, ref lines @ ..] => {
@@ -304,25 +308,25 @@ mod tests {
 
     #[test]
     fn transcripts() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/reconfig");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/reconfig");
         let mut count = 0;
-        for entry in std::fs::read_dir(folder).unwrap() {
+        for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             let text = std::fs::read_to_string(&path).unwrap();
-            let (mut scene, mut played) = (Scene::new(), String::new());
+            let (mut fixture, mut output) = (Fixture::new(), String::new());
             for line in text.lines() {
                 if let Some(command) = line.strip_prefix("> ") {
-                    writeln!(played, "{line}").unwrap();
-                    played.push_str(&scene.play(command));
+                    writeln!(output, "{line}").unwrap();
+                    output.push_str(&fixture.execute(command));
                 } else if line.starts_with('#') {
-                    writeln!(played, "{line}").unwrap();
+                    writeln!(output, "{line}").unwrap();
                 }
             }
             if std::env::var_os("ZKD_REWRITE").is_some() {
-                std::fs::write(&path, &played).unwrap();
+                std::fs::write(&path, &output).unwrap();
             } else {
                 let name = path.display();
-                assert_eq!(played, text, "{name} differs: ZKD_REWRITE=1 regenerates it");
+                assert_eq!(output, text, "{name} differs: ZKD_REWRITE=1 regenerates it");
             }
             count += 1;
         }
@@ -331,8 +335,8 @@ mod tests {
 
     #[test]
     fn a_change_whose_version_would_not_rise_is_rejected() {
-        let mut scene = Scene::new();
-        scene.play("ensemble 700000003 server.1=a:1:2;3 server.2=b:1:2;3 server.3=c:1:2;3");
+        let mut fixture = Fixture::new();
+        fixture.execute("ensemble 700000003 server.1=a:1:2;3 server.2=b:1:2;3 server.3=c:1:2;3");
         let request = ReconfigRequest {
             joining: None,
             leaving: Some("3".to_owned()),
@@ -340,9 +344,9 @@ mod tests {
             config_id: -1,
         };
         let next = |zxid| {
-            scene
+            fixture
                 .rules
-                .next(&scene.view, &request, Zxid(zxid), |_| true)
+                .next(&fixture.view, &request, Zxid(zxid), |_| true)
         };
         assert_eq!(next(0x7_0000_0003).unwrap_err().code, ErrorCode::BadVersion);
         assert_eq!(next(0x7_0000_0004).unwrap().version(), 0x7_0000_0004);

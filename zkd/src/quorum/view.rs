@@ -91,7 +91,7 @@ impl View {
     /// bugs.
     #[must_use]
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn counted_by(self, verifier: QuorumVerifier) -> Self {
+    pub(crate) fn with_verifier(self, verifier: QuorumVerifier) -> Self {
         Self { verifier, ..self }
     }
 
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_without_a_rule_is_no_ensemble() {
+    fn rejects_text_without_a_valid_quorum_rule() {
         for (text, reason) in [
             ("server.1", "server.1"),
             ("version=7", "no voter"),

@@ -172,7 +172,7 @@ mod tests {
     use crate::prng::Prng;
 
     #[test]
-    fn a_stat_from_an_array_is_the_decoded_one() {
+    fn from_array_agrees_with_decode() {
         let mut prng = Prng::new(1);
         for _ in 0..10 {
             let bytes = [(); StatPersisted::LEN].map(|()| prng.below(256) as u8);

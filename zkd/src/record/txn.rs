@@ -254,7 +254,7 @@ impl Txn {
                 OpCode::Check => Self::Check(CheckVersionTxn::decode(from)?),
                 OpCode::CreateSession => Self::CreateSession(CreateSessionTxn::decode(from)?),
                 OpCode::CloseSession => Self::CloseSession(CloseSessionTxn {
-                    paths: if Self::no_close_body(from.rest()) {
+                    paths: if Self::is_close_body_absent(from.rest()) {
                         None
                     } else {
                         from.vector("paths2Delete")?
@@ -273,7 +273,7 @@ impl Txn {
     ///
     /// A digest starts with version 2, which could be read as a count of 2 paths. Two valid paths
     /// do not fit into the remaining 8 bytes, so there is no ambiguity.
-    fn no_close_body(rest: &[u8]) -> bool {
+    fn is_close_body_absent(rest: &[u8]) -> bool {
         rest.is_empty() || (rest.len() == 12 && rest[..4] == [0, 0, 0, 2])
     }
 }

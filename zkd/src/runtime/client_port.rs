@@ -3,12 +3,12 @@
 //! The tasks run on the driver's thread, or on separate client threads if there are spare CPUs.
 //! With two CPUs, the two context switches per request cost more than a second thread gains.
 //!
-//! [`connection`] implements the task, and [`memory`] provides the basis for the default client
+//! [`connection`] implements the task, and [`super::os::memory_limit`] provides the basis for the default client
 //! memory limit.
 
 mod connection;
-mod entrance;
-pub(super) mod memory;
+mod handshake;
+pub(crate) mod wakeup_limiter;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,31 +22,31 @@ use tokio::time::MissedTickBehavior;
 use crate::ids::ConnId;
 use crate::pipeline::{Waker, ZkServer};
 
-use super::clock;
-use super::core::CoreSender;
+use self::wakeup_limiter::WakeupLimiter;
+use super::driver::DriverSender;
 use super::kerberos::Kerberos;
 use super::net;
-use super::status::StatusSource;
-use super::tls::Accepts;
-use super::turnstile::Turnstile;
+use super::os::clock;
+use super::status_source::StatusSource;
+use super::tls::TlsMode;
 
-pub(super) use self::entrance::Entrance;
+pub(super) use self::handshake::ClientAcceptor;
 
 /// Interval between checks for connections that have timed out without a session.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The default of `clientMemoryMaxBytes` is the process's memory limit divided by this.
-const CLIENTS_PART: u64 = 4;
+const CLIENT_MEMORY_DIVISOR: u64 = 4;
 
 /// State shared by all client connections.
 pub(super) struct ClientPort {
     pub(super) server: Arc<ZkServer>,
-    pub(super) core: CoreSender,
+    pub(super) driver: DriverSender,
     pub(super) status: Arc<StatusSource>,
     pub(super) next_conn: AtomicU64,
     pub(super) threads: ClientThreads,
-    pub(super) turnstile: Arc<Turnstile>,
-    pub(super) entrance: Entrance,
+    pub(super) wakeup_limiter: Arc<WakeupLimiter>,
+    pub(super) acceptor: ClientAcceptor,
     /// Verifies Kerberos tokens, if Kerberos authentication is enabled for clients.
     pub(super) kerberos: Option<Kerberos>,
 }
@@ -55,13 +55,13 @@ pub(super) struct ClientPort {
 pub(super) struct ClientThreads {
     threads: Vec<ClientThread>,
     /// Limits concurrent large requests and responses to one per thread.
-    turns: Semaphore,
+    large_io_permits: Semaphore,
 }
 
 struct ClientThread {
     handle: tokio::runtime::Handle,
     /// Number of connections that this thread serves.
-    serving: Arc<AtomicUsize>,
+    connections: Arc<AtomicUsize>,
 }
 
 impl ClientThreads {
@@ -80,13 +80,13 @@ impl ClientThreads {
                 .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
             Ok(ClientThread {
                 handle,
-                serving: Arc::default(),
+                connections: Arc::default(),
             })
         };
         let threads = (0..count).map(start).collect::<std::io::Result<_>>()?;
         Ok(Self {
             threads,
-            turns: Semaphore::new(count.max(1)),
+            large_io_permits: Semaphore::new(count.max(1)),
         })
     }
 
@@ -95,20 +95,22 @@ impl ClientThreads {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let load = |thread: &&ClientThread| thread.serving.load(Ordering::Relaxed);
+        let load = |thread: &&ClientThread| thread.connections.load(Ordering::Relaxed);
         let Some(thread) = self.threads.iter().min_by_key(load) else {
             tokio::spawn(serve(stream));
             return;
         };
-        let serving = Arc::clone(&thread.serving);
-        serving.fetch_add(1, Ordering::Relaxed);
+        let connections = Arc::clone(&thread.connections);
+        connections.fetch_add(1, Ordering::Relaxed);
         thread.handle.spawn(async move {
             // Re-register the socket with the runtime of the thread that will poll it.
             match stream.into_std().and_then(TcpStream::from_std) {
                 Ok(stream) => serve(stream).await,
-                Err(error) => tracing::warn!(%error, "failed to move a connection to a client thread"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to move a connection to a client thread")
+                }
             }
-            serving.fetch_sub(1, Ordering::Relaxed);
+            connections.fetch_sub(1, Ordering::Relaxed);
         });
     }
 }
@@ -125,13 +127,14 @@ impl Waker for TaskWaker {
 impl ClientPort {
     /// Sets the client memory limit, and spawns a task that periodically closes timed-out
     /// connections.
-    pub(super) fn sweep(self: &Arc<Self>) {
+    pub(super) fn start_sweeper(self: &Arc<Self>) {
         let server = Arc::clone(&self.server);
         let configured = self.status.config.client_memory_max_bytes;
-        let bytes = configured.unwrap_or_else(|| memory::of_process() / CLIENTS_PART);
+        let bytes = configured
+            .unwrap_or_else(|| super::os::memory_limit::process_limit() / CLIENT_MEMORY_DIVISOR);
         server.limit_memory(usize::try_from(bytes).unwrap_or(usize::MAX));
         tokio::spawn(async move {
-            let mut ticks = tokio::time::interval(SWEEP_EVERY);
+            let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let mut last = clock::instant();
             loop {
@@ -139,8 +142,8 @@ impl ClientPort {
                 let now = clock::instant();
                 // After a process stall, clients only appear idle: their data has not been read
                 // yet.
-                if u128::from(now.ms_since(last)) < 2 * SWEEP_EVERY.as_millis() {
-                    server.sweep(now);
+                if u128::from(now.ms_since(last)) < 2 * SWEEP_INTERVAL.as_millis() {
+                    server.close_timed_out(now);
                 }
                 last = now;
             }
@@ -149,12 +152,12 @@ impl ClientPort {
 
     /// Starts serving an accepted connection, with TLS according to `tls_mode`. `fd_permit` is the
     /// socket's share of the file descriptor budget, and is released when the socket closes.
-    pub(super) fn adopt(
+    pub(super) fn spawn_connection(
         self: &Arc<Self>,
         stream: TcpStream,
         peer: SocketAddr,
-        accepts: Option<Accepts>,
-        place: Option<OwnedSemaphorePermit>,
+        tls_mode: Option<TlsMode>,
+        fd_permit: Option<OwnedSemaphorePermit>,
     ) {
         let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
         let waker = Arc::new(TaskWaker(Notify::new()));
@@ -172,20 +175,20 @@ impl ClientPort {
                 return;
             }
         };
-        let is_secure = accepts == Some(Accepts::Secure);
-        self.status.note_peer(conn, peer, is_secure);
+        let is_secure = tls_mode == Some(TlsMode::TlsOnly);
+        self.status.register_peer(conn, peer, is_secure);
         let port = Arc::clone(self);
         self.threads.spawn(stream, move |stream| async move {
-            let _place = place;
-            let entered = port.entrance.enter(stream, peer, accepts, &cnxn).await;
-            let stream = match entered {
+            let _fd_permit = fd_permit;
+            let accepted = port.acceptor.accept(stream, peer, tls_mode, &cnxn).await;
+            let stream = match accepted {
                 Ok(stream) => Some(connection::serve(&port, &cnxn, &waker, stream).await),
                 Err(error) => {
-                    net::tell_refused("client", peer, &error);
+                    net::log_rejected("client", peer, &error);
                     None
                 }
             };
-            if let Some(fault) = cnxn.take_fault() {
+            if let Some(fault) = cnxn.take_close_reason() {
                 if fault.is_ordinary() {
                     tracing::info!(%peer, "client connection closed: {fault}");
                 } else {
@@ -195,12 +198,12 @@ impl ClientPort {
             port.server.close(conn);
             // Closing the socket is the expensive part, so it is rate-limited. The connection is
             // already unregistered, so its client can reconnect meanwhile.
-            port.turnstile.pass().await;
+            port.wakeup_limiter.wait().await;
             drop(stream);
             while port.server.remove_more_watches() {
                 tokio::task::yield_now().await;
             }
-            port.status.forget_peer(conn);
+            port.status.unregister_peer(conn);
         });
     }
 }

@@ -1,36 +1,25 @@
 //! Drives the peer with real sockets, threads, clocks and signals. Only this module uses tokio.
 
 mod admin;
-mod backlog;
+mod bootstrap;
 mod client_port;
-mod clock;
-mod core;
-mod descriptors;
-mod dynamic_file;
+mod driver;
 pub mod election_port;
-mod feed;
+mod event_log;
 mod kerberos;
-mod linger;
-mod links;
-mod memory_budget;
-mod meter;
 mod net;
-mod oracle;
-mod pauses;
-mod ports;
-mod setup;
-mod soft_limit;
-mod stand_in;
-mod status;
-mod storage_thread;
+pub(crate) mod os;
+mod quorum_port;
+mod status_source;
+mod storage;
 mod tls;
-mod trim;
-mod turnstile;
-mod validate;
 
-pub use descriptors::grow_descriptor_table;
+pub use bootstrap::validate::{ValidationReport, validate};
+pub use bootstrap::{ServeError, ServeOptions, serve};
 #[cfg(feature = "kerberos")]
 pub use kerberos::helper::{Task as KerberosTask, run as speak_kerberos};
-pub use setup::{ServeError, ServeOptions, serve};
-pub use tls::{Caller, SecureStream, TlsReport, Visitor, check_tls, judge_files};
-pub use validate::{ValidationReport, validate};
+pub use os::fd_budget::grow_descriptor_table;
+pub use tls::{LocalTlsClient, SecureStream, TlsClient, TlsReport, check_tls, tls_problems};
+
+#[doc(hidden)]
+pub use crate::compat::in_runtime::*;

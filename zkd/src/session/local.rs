@@ -18,8 +18,8 @@ pub struct LocalSessions(HashMap<SessionId, Arc<TouchCell>>);
 
 impl LocalSessions {
     /// Adds a session, or moves it to a new connection.
-    pub fn attach(&mut self, session: SessionId, life: &Arc<TouchCell>) {
-        self.0.insert(session, Arc::clone(life));
+    pub fn attach(&mut self, session: SessionId, cell: &Arc<TouchCell>) {
+        self.0.insert(session, Arc::clone(cell));
     }
 
     /// Returns true if `session` is a local session.
@@ -37,7 +37,7 @@ impl LocalSessions {
     /// `is_connected` returns true is kept until its connection closes.
     pub fn expire(&mut self, now: Instant, is_connected: impl Fn(SessionId) -> bool) {
         self.0
-            .retain(|session, life| !life.is_overdue(now) || is_connected(*session));
+            .retain(|session, cell| !cell.is_overdue(now) || is_connected(*session));
     }
 
     /// Returns the number of local sessions.

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn session_ids_name_server_and_start() {
+    fn session_id_encodes_server_and_start_time() {
         assert_eq!(
             session_id_start(ServerId(1), Instant(0x11_9138)),
             SessionId(0x0100_0011_9138_0000)

@@ -18,7 +18,7 @@ use crate::time::Instant;
 pub struct TouchCell {
     session: AtomicI64,
     timeout_ms: AtomicI32,
-    at: AtomicU64,
+    last_touch: AtomicU64,
     /// Whether the cell is in the [`TouchTable`].
     listed: AtomicBool,
     /// Only this server knows the session, so its touches are never reported.
@@ -54,7 +54,7 @@ impl TouchCell {
     /// Returns the time of the last touch.
     #[must_use]
     pub fn last(&self) -> Instant {
-        Instant(self.at.load(Ordering::Acquire))
+        Instant(self.last_touch.load(Ordering::Acquire))
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -126,13 +126,13 @@ pub struct TouchTable {
 impl TouchTable {
     /// Records that the client of `cell` was active at `now`.
     pub fn touch(&self, cell: &Arc<TouchCell>, now: Instant) {
-        cell.at.store(now.0, Ordering::Release);
-        self.list(cell);
+        cell.last_touch.store(now.0, Ordering::Release);
+        self.enqueue(cell);
     }
 
     /// Includes `cell` in the next drain, without changing the time of its last touch.
     #[inline]
-    pub(crate) fn list(&self, cell: &Arc<TouchCell>) {
+    pub(crate) fn enqueue(&self, cell: &Arc<TouchCell>) {
         if !cell.is_local() && !cell.listed.swap(true, Ordering::AcqRel) {
             self.listed.lock().push(Arc::clone(cell));
         }

@@ -25,7 +25,7 @@ const EXPIRED_MAX: usize = 64;
 const PAUSE_MS: u64 = 3;
 /// Maximum number of sessions examined in one call. Most sessions in a bucket are alive and only
 /// move to a later one.
-const LOOKED_AT_MAX: usize = 16_384;
+const EXAMINED_MAX: usize = 16_384;
 
 /// The server to which a session is connected. Writes through any other server are rejected with
 /// `SessionMoved`.
@@ -39,7 +39,7 @@ pub enum Owner {
 }
 
 #[derive(Debug)]
-struct Tracked {
+struct TrackedSession {
     timeout_ms: i32,
     deadline: u64,
     /// Key of the session's expiry bucket; `bucket <= deadline`.
@@ -56,10 +56,10 @@ struct Tracked {
 #[derive(Debug)]
 pub struct SessionTracker {
     tick_ms: u64,
-    sessions: HashMap<SessionId, Tracked>,
+    sessions: HashMap<SessionId, TrackedSession>,
     buckets: BTreeMap<u64, Vec<SessionId>>,
     /// When to continue, if [`Self::expired`] stopped at one of its limits.
-    go_on_at: Option<Instant>,
+    resume_at: Option<Instant>,
 }
 
 impl SessionTracker {
@@ -70,7 +70,7 @@ impl SessionTracker {
             tick_ms: tick_ms.max(1),
             sessions: HashMap::new(),
             buckets: BTreeMap::new(),
-            go_on_at: None,
+            resume_at: None,
         }
     }
 
@@ -98,7 +98,7 @@ impl SessionTracker {
         }
         self.sessions.insert(
             session,
-            Tracked {
+            TrackedSession {
                 timeout_ms,
                 deadline,
                 bucket: deadline,
@@ -231,18 +231,18 @@ impl SessionTracker {
     /// schedules another call shortly.
     pub fn expired(&mut self, now: Instant) -> Vec<SessionId> {
         let mut expired = Vec::new();
-        let mut looked_at = 0;
-        self.go_on_at = None;
+        let mut examined = 0;
+        self.resume_at = None;
         while let Some(mut first) = self.buckets.first_entry() {
             let bucket = *first.key();
             if bucket > now.0 {
                 break;
             }
-            if expired.len() == EXPIRED_MAX || looked_at == LOOKED_AT_MAX {
-                self.go_on_at = Some(now + PAUSE_MS);
+            if expired.len() == EXPIRED_MAX || examined == EXAMINED_MAX {
+                self.resume_at = Some(now + PAUSE_MS);
                 break;
             }
-            looked_at += 1;
+            examined += 1;
             let Some(session) = first.get_mut().pop() else {
                 first.remove();
                 continue;
@@ -276,7 +276,7 @@ impl SessionTracker {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let next = self.buckets.keys().next().map(|at| Instant(*at));
         // Overdue buckets that were postponed wait until the pause ends.
-        next.map(|next| self.go_on_at.map_or(next, |at| next.max(at)))
+        next.map(|next| self.resume_at.map_or(next, |at| next.max(at)))
     }
 
     /// Returns each session's current deadline, in unspecified order.
@@ -331,66 +331,72 @@ mod tests {
     use super::*;
     use crate::prng::Prng;
 
-    const S: SessionId = SessionId(7);
+    const SESSION: SessionId = SessionId(7);
 
     #[test]
     fn expires_between_timeout_and_a_tick_later() {
         let mut tracker = SessionTracker::new(500);
-        assert!(tracker.track(S, 1000, Instant(400)));
+        assert!(tracker.track(SESSION, 1000, Instant(400)));
         assert_eq!(tracker.poll_timeout(), Some(Instant(1500)));
         assert_eq!(tracker.expired(Instant(1499)), []);
-        assert_eq!(tracker.expired(Instant(1500)), [S]);
-        assert!(tracker.is_closing(S));
-        assert!(!tracker.touch(S, 1000, Instant(1500)), "too late");
+        assert_eq!(tracker.expired(Instant(1500)), [SESSION]);
+        assert!(tracker.is_closing(SESSION));
+        assert!(!tracker.touch(SESSION, 1000, Instant(1500)), "too late");
         assert_eq!(
-            tracker.check(S, Owner::Local),
+            tracker.check(SESSION, Owner::Local),
             Err(ErrorCode::SessionExpired)
         );
         assert_eq!(tracker.expired(Instant(9000)), [], "only once");
-        tracker.remove(S);
+        tracker.remove(SESSION);
         assert!(tracker.is_empty());
     }
 
     #[test]
     fn touches_move_the_deadline_and_a_shorter_timeout_moves_it_back() {
         let mut tracker = SessionTracker::new(100);
-        tracker.track(S, 1000, Instant(0));
-        assert!(tracker.touch(S, 1000, Instant(900)));
+        tracker.track(SESSION, 1000, Instant(0));
+        assert!(tracker.touch(SESSION, 1000, Instant(900)));
         assert_eq!(tracker.expired(Instant(1100)), []);
-        assert!(tracker.reattach(S, 200, Owner::Local, Instant(1100)));
+        assert!(tracker.reattach(SESSION, 200, Owner::Local, Instant(1100)));
         assert_eq!(tracker.expired(Instant(1399)), []);
-        assert_eq!(tracker.expired(Instant(1400)), [S]);
+        assert_eq!(tracker.expired(Instant(1400)), [SESSION]);
         assert_eq!(tracker.expired(Instant(5000)), []);
     }
 
     #[test]
     fn a_touch_of_an_older_connection_does_not_change_the_timeout() {
         for (old_ms, granted_ms) in [(200, 1000), (5000, 1000)] {
-            let mut tracker = SessionTracker::with_sessions(100, [(S, old_ms)], Instant(0));
-            assert!(tracker.reattach(S, granted_ms, Owner::Local, Instant(0)));
-            assert!(tracker.touch(S, old_ms, Instant(0)));
-            assert_eq!(tracker.renew(S, old_ms, Instant(0)), old_ms < granted_ms);
+            let mut tracker = SessionTracker::with_sessions(100, [(SESSION, old_ms)], Instant(0));
+            assert!(tracker.reattach(SESSION, granted_ms, Owner::Local, Instant(0)));
+            assert!(tracker.touch(SESSION, old_ms, Instant(0)));
+            assert_eq!(
+                tracker.renew(SESSION, old_ms, Instant(0)),
+                old_ms < granted_ms
+            );
             assert_eq!(tracker.expired(Instant(1099)), []);
-            assert_eq!(tracker.expired(Instant(1100)), [S]);
+            assert_eq!(tracker.expired(Instant(1100)), [SESSION]);
         }
     }
 
     #[test]
     fn a_longer_timeout_that_an_earlier_leader_did_not_store_applies() {
-        let mut tracker = SessionTracker::with_sessions(100, [(S, 200)], Instant(0));
-        assert!(tracker.touch(S, 1000, Instant(0)));
+        let mut tracker = SessionTracker::with_sessions(100, [(SESSION, 200)], Instant(0));
+        assert!(tracker.touch(SESSION, 1000, Instant(0)));
         assert_eq!(tracker.expired(Instant(1099)), []);
-        assert_eq!(tracker.expired(Instant(1100)), [S]);
+        assert_eq!(tracker.expired(Instant(1100)), [SESSION]);
     }
 
     #[test]
-    fn the_first_speaker_owns_and_others_are_told_it_moved() {
-        let mut tracker = SessionTracker::with_sessions(100, [(S, 1000)], Instant(0));
+    fn first_writer_becomes_owner_and_others_get_session_moved() {
+        let mut tracker = SessionTracker::with_sessions(100, [(SESSION, 1000)], Instant(0));
         let link = Owner::Learner(ServerId(3));
-        assert_eq!(tracker.check(S, link), Ok(()));
-        assert_eq!(tracker.check(S, Owner::Local), Err(ErrorCode::SessionMoved));
-        assert!(tracker.reattach(S, 1000, Owner::Local, Instant(1)));
-        assert_eq!(tracker.check(S, link), Err(ErrorCode::SessionMoved));
+        assert_eq!(tracker.check(SESSION, link), Ok(()));
+        assert_eq!(
+            tracker.check(SESSION, Owner::Local),
+            Err(ErrorCode::SessionMoved)
+        );
+        assert!(tracker.reattach(SESSION, 1000, Owner::Local, Instant(1)));
+        assert_eq!(tracker.check(SESSION, link), Err(ErrorCode::SessionMoved));
         assert_eq!(
             tracker.check(SessionId(1), link),
             Err(ErrorCode::SessionExpired)
@@ -399,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn of_very_many_some_expire_at_a_time() {
+    fn mass_expiry_proceeds_in_batches() {
         let mut tracker = SessionTracker::new(100);
         let count = 3 * EXPIRED_MAX;
         for id in 0..count {
@@ -412,25 +418,25 @@ mod tests {
             Some(end + PAUSE_MS),
             "expiry pauses between batches"
         );
-        let heard_of = (0..count).map(|id| SessionId(id as i64));
-        let heard_of = heard_of.into_iter().find(|id| tracker.is_alive(*id));
-        let heard_of = heard_of.expect("two thirds are left");
-        assert!(tracker.touch(heard_of, 1000, end));
-        let mut gone = EXPIRED_MAX;
+        let touched = (0..count).map(|id| SessionId(id as i64));
+        let touched = touched.into_iter().find(|id| tracker.is_alive(*id));
+        let touched = touched.expect("two thirds are left");
+        assert!(tracker.touch(touched, 1000, end));
+        let mut expired = EXPIRED_MAX;
         while let Some(at) = tracker.poll_timeout().filter(|at| *at < end + 100) {
-            gone += tracker.expired(at).len();
+            expired += tracker.expired(at).len();
         }
         assert_eq!(
-            gone,
+            expired,
             count - 1,
             "all sessions expire except the one touched in between"
         );
-        assert!(tracker.is_alive(heard_of));
+        assert!(tracker.is_alive(touched));
     }
 
     /// Compares the tracker with a plain map of deadlines that is scanned completely.
     #[test]
-    fn agrees_with_the_naive_twin() {
+    fn agrees_with_reference_model() {
         for seed in 0..50 {
             let mut prng = Prng::new(seed);
             let tick = prng.between(1, 50);
@@ -476,19 +482,19 @@ mod tests {
     #[test]
     fn a_session_that_is_closing_neither_moves_nor_expires() {
         let mut tracker =
-            SessionTracker::with_sessions(500, [(S, 1000), (SessionId(8), 9000)], Instant(0));
-        assert!(tracker.reattach(S, 1000, Owner::Local, Instant(0)));
-        tracker.set_closing(S);
-        assert!(!tracker.reattach(S, 1000, Owner::Learner(ServerId(2)), Instant(0)));
-        assert_eq!(tracker.owner(S), Some(Owner::Local));
+            SessionTracker::with_sessions(500, [(SESSION, 1000), (SessionId(8), 9000)], Instant(0));
+        assert!(tracker.reattach(SESSION, 1000, Owner::Local, Instant(0)));
+        tracker.set_closing(SESSION);
+        assert!(!tracker.reattach(SESSION, 1000, Owner::Learner(ServerId(2)), Instant(0)));
+        assert_eq!(tracker.owner(SESSION), Some(Owner::Local));
         assert_eq!(tracker.expired(Instant(5000)), []);
         assert_eq!((tracker.len(), tracker.is_empty()), (2, false));
     }
 
     #[test]
-    fn very_many_that_live_are_looked_at_in_parts() {
+    fn large_bucket_is_examined_in_batches() {
         let mut tracker = SessionTracker::new(500);
-        for session in (1..).take(LOOKED_AT_MAX + 1).map(SessionId) {
+        for session in (1..).take(EXAMINED_MAX + 1).map(SessionId) {
             tracker.track(session, 1000, Instant(0));
             tracker.touch(session, 1000, Instant(1000));
         }
@@ -499,8 +505,8 @@ mod tests {
     #[test]
     fn touches_take_no_memory() {
         let mut tracker = SessionTracker::new(500);
-        tracker.track(S, 1000, Instant(0));
-        (0..9).for_each(|at| assert!(tracker.touch(S, 1000, Instant(at))));
+        tracker.track(SESSION, 1000, Instant(0));
+        (0..9).for_each(|at| assert!(tracker.touch(SESSION, 1000, Instant(at))));
         assert_eq!(tracker.buckets.values().flatten().count(), 1);
     }
 }

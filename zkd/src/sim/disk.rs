@@ -33,32 +33,32 @@ const LOG_HEADER: usize = 16;
 /// Simulated disk with fault injection. Clones are handles to the same disk.
 #[derive(Clone, Debug, Default)]
 pub struct FaultyDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct DiskState {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     names: BTreeMap<(Dir, String), u64>,
     durable_names: BTreeMap<(Dir, String), u64>,
-    journal: Vec<NameChange>,
+    unsynced_names: Vec<NameChange>,
     /// Number of fsyncs that succeed before one fails.
     fail_sync_in: Option<u64>,
     /// If true, the failing fsync models a power loss: any part of its data may have reached the
     /// disk.
-    is_doomed: bool,
+    loses_power: bool,
     /// Bytes that may still be written before the disk is full.
-    room: Option<usize>,
+    free_bytes: Option<usize>,
     syncs: u64,
     /// If true, directory fsyncs do nothing (a planted bug).
-    forgets_names: bool,
+    skips_dir_fsync: bool,
 }
 
 #[derive(Debug, Default)]
 struct Inode {
     /// The contents that reads return.
-    seen: Vec<u8>,
+    visible: Vec<u8>,
     /// The contents that are guaranteed to survive a crash.
     durable: Vec<u8>,
     dirty: BTreeSet<usize>,
@@ -106,29 +106,29 @@ impl FaultyDisk {
         for inode in state.inodes.values_mut() {
             inode.crash(prng, keep_all, lose_all);
         }
-        let journal = std::mem::take(&mut state.journal);
+        let changes = std::mem::take(&mut state.unsynced_names);
         let mut names = std::mem::take(&mut state.durable_names);
         let kept = if keep_all {
-            journal.len()
+            changes.len()
         } else {
-            prng.below(journal.len() as u64 + 1) as usize
+            prng.below(changes.len() as u64 + 1) as usize
         };
-        for change in journal.into_iter().take(kept) {
+        for change in changes.into_iter().take(kept) {
             change.apply(&mut names);
         }
         state.names.clone_from(&names);
         state.durable_names = names;
         state.fail_sync_in = None;
-        state.is_doomed = false;
-        state.room = None;
+        state.loses_power = false;
+        state.free_bytes = None;
     }
 
     /// Simulates a process crash: all written data stays visible, and pending faults are cleared.
     pub fn process_died(&self) {
         let mut state = self.state.lock();
         state.fail_sync_in = None;
-        state.is_doomed = false;
-        state.room = None;
+        state.loses_power = false;
+        state.free_bytes = None;
     }
 
     /// Flips one bit in a fsynced record of any transaction log, or two bits of one byte, which no
@@ -138,43 +138,44 @@ impl FaultyDisk {
     /// A server that starts from this disk must detect the corruption or have every transaction.
     /// Detection is guaranteed only after a process crash, not after a power loss, because the
     /// log's fsynced offset is recorded without an fsync.
-    pub fn turn_bits(&self, prng: &mut Prng) -> Option<String> {
+    pub fn flip_bits(&self, prng: &mut Prng) -> Option<String> {
         let mut state = self.state.lock();
-        let State { names, inodes, .. } = &mut *state;
-        let mut places = Vec::new();
+        let DiskState { names, inodes, .. } = &mut *state;
+        let mut candidates = Vec::new();
         for ((dir, name), inode) in names.iter() {
             let file = &inodes[inode];
             let end = file.durable.iter().rposition(|byte| *byte != 0);
             if *dir == Dir::Log && name.starts_with("log.") {
                 let synced = |at: &usize| !file.dirty.contains(&(at / SECTOR));
                 let bytes = LOG_HEADER..end.map_or(0, |end| end + 1);
-                places.extend(bytes.filter(synced).map(|at| (*inode, name, at)));
+                candidates.extend(bytes.filter(synced).map(|at| (*inode, name, at)));
             }
         }
-        let (inode, name, at) = *places.get(prng.below(places.len().max(1) as u64) as usize)?;
-        let place = format!("{name} at {at}");
+        let (inode, name, at) =
+            *candidates.get(prng.below(candidates.len().max(1) as u64) as usize)?;
+        let location = format!("{name} at {at}");
         let file = inodes.get_mut(&inode)?;
         let bits = if prng.one_in(2) { 1 } else { 5 };
-        let turned = file.durable[at] ^ bits << prng.below(6);
-        file.durable[at] = turned;
-        file.seen[at] = turned;
-        Some(place)
+        let flipped = file.durable[at] ^ bits << prng.below(6);
+        file.durable[at] = flipped;
+        file.visible[at] = flipped;
+        Some(location)
     }
 
     /// Durably removes the files whose names match, as an operator does.
     pub(super) fn remove_files(&self, matches: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         state.names.retain(|(_, name), _| !matches(name));
-        state.settle_names();
+        state.persist_names();
     }
 
     /// Durably copies the files of another disk whose names match, as an operator does.
     pub(super) fn copy_files(&self, from: &Self, matches: impl Fn(&str) -> bool) {
         let (mut state, from) = (self.state.lock(), from.state.lock());
         for (name, inode) in from.names.iter().filter(|((_, name), _)| matches(name)) {
-            let bytes = &from.inodes[inode].seen;
+            let bytes = &from.inodes[inode].visible;
             let copy = Inode {
-                seen: bytes.clone(),
+                visible: bytes.clone(),
                 durable: bytes.clone(),
                 dirty: BTreeSet::new(),
             };
@@ -183,19 +184,19 @@ impl FaultyDisk {
             state.inodes.insert(number, copy);
             state.names.insert(name.clone(), number);
         }
-        state.settle_names();
+        state.persist_names();
     }
 
     /// Makes the power fail during the next fsync.
-    pub fn doom(&self) {
+    pub fn lose_power_in_fsync(&self) {
         self.fail_sync_in(0);
-        self.state.lock().is_doomed = true;
+        self.state.lock().loses_power = true;
     }
 
     /// Returns true if a failure of this disk must be followed by [`Self::crash`].
     #[must_use]
-    pub fn is_doomed(&self) -> bool {
-        self.state.lock().is_doomed
+    pub fn is_losing_power(&self) -> bool {
+        self.state.lock().loses_power
     }
 
     /// Lets `n` more fsyncs succeed. All later ones fail, until the process has died.
@@ -204,13 +205,13 @@ impl FaultyDisk {
     }
 
     /// Plants a bug: directory fsyncs do nothing from now on.
-    pub(super) fn forget_directory_syncs(&self) {
-        self.state.lock().forgets_names = true;
+    pub(super) fn skip_directory_fsyncs(&self) {
+        self.state.lock().skips_dir_fsync = true;
     }
 
     /// Makes the disk full after `bytes` more have been written.
     pub fn fill_up_after(&self, bytes: usize) {
-        self.state.lock().room = Some(bytes);
+        self.state.lock().free_bytes = Some(bytes);
     }
 
     /// Returns the number of file fsyncs so far.
@@ -221,52 +222,52 @@ impl FaultyDisk {
 }
 
 impl Inode {
-    fn touch(&mut self, from: usize, to: usize) {
+    fn mark_dirty(&mut self, from: usize, to: usize) {
         self.dirty.extend(from / SECTOR..to.div_ceil(SECTOR));
     }
 
     fn sync(&mut self) {
         for sector in std::mem::take(&mut self.dirty) {
-            self.keep(sector);
+            self.persist_sector(sector);
         }
-        self.durable.resize(self.seen.len(), 0);
+        self.durable.resize(self.visible.len(), 0);
     }
 
-    fn keep(&mut self, sector: usize) {
+    fn persist_sector(&mut self, sector: usize) {
         let from = sector * SECTOR;
-        let to = self.seen.len().min(from + SECTOR);
+        let to = self.visible.len().min(from + SECTOR);
         if from < to {
             if self.durable.len() < to {
                 self.durable.resize(to, 0);
             }
-            self.durable[from..to].copy_from_slice(&self.seen[from..to]);
+            self.durable[from..to].copy_from_slice(&self.visible[from..to]);
         }
     }
 
     fn crash(&mut self, prng: &mut Prng, keep_all: bool, lose_all: bool) {
         let dirty = std::mem::take(&mut self.dirty);
-        let length = self.seen.len();
+        let length = self.visible.len();
         if length != self.durable.len() && (keep_all || (!lose_all && prng.one_in(2))) {
             self.durable.resize(length, 0);
         }
         for sector in dirty {
             if keep_all || (!lose_all && prng.one_in(2)) {
-                self.keep(sector);
+                self.persist_sector(sector);
             }
         }
-        self.seen.clone_from(&self.durable);
+        self.visible.clone_from(&self.durable);
     }
 }
 
-impl State {
-    fn settle_names(&mut self) {
-        self.journal.clear();
+impl DiskState {
+    fn persist_names(&mut self) {
+        self.unsynced_names.clear();
         self.durable_names.clone_from(&self.names);
     }
 
     fn link(&mut self, dir: Dir, name: &str, inode: u64) {
         self.names.insert((dir, name.to_owned()), inode);
-        self.journal
+        self.unsynced_names
             .push(NameChange::Link(dir, name.to_owned(), inode));
     }
 
@@ -275,11 +276,12 @@ impl State {
             .names
             .remove(&(dir, name.to_owned()))
             .ok_or(io::ErrorKind::NotFound)?;
-        self.journal.push(NameChange::Unlink(dir, name.to_owned()));
+        self.unsynced_names
+            .push(NameChange::Unlink(dir, name.to_owned()));
         Ok(inode)
     }
 
-    fn sync_fails(&mut self) -> bool {
+    fn record_fsync(&mut self) -> bool {
         self.syncs += 1;
         match &mut self.fail_sync_in {
             Some(0) => true,
@@ -322,9 +324,9 @@ impl Disk for FaultyDisk {
         let existing = state.names.get(&(dir, name.to_owned())).copied();
         let inode = if let Some(inode) = existing {
             if let Some(file) = state.inodes.get_mut(&inode) {
-                let length = file.seen.len();
-                file.touch(0, length);
-                file.seen.clear();
+                let length = file.visible.len();
+                file.mark_dirty(0, length);
+                file.visible.clear();
             }
             inode
         } else {
@@ -358,13 +360,13 @@ impl Disk for FaultyDisk {
 
     fn sync_dir(&self, dir: Dir) -> io::Result<()> {
         let mut state = self.state.lock();
-        if state.forgets_names {
+        if state.skips_dir_fsync {
             return Ok(());
         }
-        let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut state.journal)
+        let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut state.unsynced_names)
             .into_iter()
             .partition(|change| change.dir() == dir);
-        state.journal = rest;
+        state.unsynced_names = rest;
         for change in done {
             change.apply(&mut state.durable_names);
         }
@@ -377,7 +379,7 @@ impl Disk for FaultyDisk {
 }
 
 impl FaultyFile {
-    fn with<T>(&self, f: impl FnOnce(&mut Inode) -> T) -> T {
+    fn with_inode<T>(&self, f: impl FnOnce(&mut Inode) -> T) -> T {
         let mut state = self.disk.state.lock();
         f(state
             .inodes
@@ -388,7 +390,7 @@ impl FaultyFile {
 
 impl DiskFile for FaultyFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.with(|inode| inode.seen.len() as u64))
+        Ok(self.with_inode(|inode| inode.visible.len() as u64))
     }
 
     fn identity(&self) -> io::Result<u64> {
@@ -396,12 +398,12 @@ impl DiskFile for FaultyFile {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.with(|inode| {
+        self.with_inode(|inode| {
             let from = usize::try_from(offset)
                 .map_err(io::Error::other)?
-                .min(inode.seen.len());
-            let count = into.len().min(inode.seen.len() - from);
-            into[..count].copy_from_slice(&inode.seen[from..from + count]);
+                .min(inode.visible.len());
+            let count = into.len().min(inode.visible.len() - from);
+            into[..count].copy_from_slice(&inode.visible[from..from + count]);
             Ok(count)
         })
     }
@@ -410,18 +412,18 @@ impl DiskFile for FaultyFile {
         let from = usize::try_from(offset).map_err(io::Error::other)?;
         let mut bytes = bytes;
         let mut full = false;
-        if let Some(room) = &mut self.disk.state.lock().room {
-            full = bytes.len() > *room;
-            bytes = &bytes[..bytes.len().min(*room)];
-            *room -= bytes.len();
+        if let Some(free) = &mut self.disk.state.lock().free_bytes {
+            full = bytes.len() > *free;
+            bytes = &bytes[..bytes.len().min(*free)];
+            *free -= bytes.len();
         }
-        self.with(|inode| {
+        self.with_inode(|inode| {
             let to = from + bytes.len();
-            if inode.seen.len() < to {
-                inode.seen.resize(to, 0);
+            if inode.visible.len() < to {
+                inode.visible.resize(to, 0);
             }
-            inode.seen[from..to].copy_from_slice(bytes);
-            inode.touch(from, to);
+            inode.visible[from..to].copy_from_slice(bytes);
+            inode.mark_dirty(from, to);
         });
         if full {
             Err(io::ErrorKind::StorageFull.into())
@@ -432,22 +434,22 @@ impl DiskFile for FaultyFile {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         let length = usize::try_from(length).map_err(io::Error::other)?;
-        self.with(|inode| {
-            let before = inode.seen.len();
-            inode.seen.resize(length, 0);
-            inode.touch(before.min(length), before.max(length));
+        self.with_inode(|inode| {
+            let before = inode.visible.len();
+            inode.visible.resize(length, 0);
+            inode.mark_dirty(before.min(length), before.max(length));
         });
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.disk.state.lock().sync_fails() {
-            if !self.disk.is_doomed() {
-                self.with(|inode| inode.dirty.clear());
+        if self.disk.state.lock().record_fsync() {
+            if !self.disk.is_losing_power() {
+                self.with_inode(|inode| inode.dirty.clear());
             }
             return Err(io::Error::other("the simulated sync failed"));
         }
-        self.with(Inode::sync);
+        self.with_inode(Inode::sync);
         Ok(())
     }
 }
@@ -481,8 +483,8 @@ mod tests {
 
     /// Models how Linux treats pages whose writeback failed.
     #[test]
-    fn what_a_failed_sync_has_lost_is_seen_until_the_power_fails() {
-        for written_anew in [false, true] {
+    fn data_of_a_failed_fsync_stays_readable_until_power_loss() {
+        for is_rewritten in [false, true] {
             let disk = FaultyDisk::default();
             let file = disk.create(Dir::Log, "a").unwrap();
             disk.sync_dir(Dir::Log).unwrap();
@@ -497,19 +499,19 @@ mod tests {
                 bytes
             };
             assert_eq!(read(), *b"lost");
-            if written_anew {
+            if is_rewritten {
                 file.write_at(0, b"lost").unwrap();
             }
             file.sync().unwrap();
             disk.crash(&mut Prng::new(1));
-            assert_eq!(read() == *b"lost", written_anew);
+            assert_eq!(read() == *b"lost", is_rewritten);
         }
     }
 
     #[test]
-    fn bits_turn_only_in_what_was_synced_of_a_log() {
+    fn bits_flip_only_in_fsynced_log_data() {
         let disk = FaultyDisk::default();
-        assert_eq!(disk.turn_bits(&mut Prng::new(1)), None);
+        assert_eq!(disk.flip_bits(&mut Prng::new(1)), None);
         for name in ["log.1", "synced.1"] {
             let file = disk.create(Dir::Log, name).unwrap();
             file.write_at(0, &[1; 600]).unwrap();
@@ -517,9 +519,9 @@ mod tests {
             file.write_at(512, &[2; 600]).unwrap();
         }
         for seed in 0..50 {
-            let place = disk.turn_bits(&mut Prng::new(seed)).unwrap();
-            let at: usize = place.strip_prefix("log.1 at ").unwrap().parse().unwrap();
-            assert!((LOG_HEADER..512).contains(&at), "{place}");
+            let location = disk.flip_bits(&mut Prng::new(seed)).unwrap();
+            let at: usize = location.strip_prefix("log.1 at ").unwrap().parse().unwrap();
+            assert!((LOG_HEADER..512).contains(&at), "{location}");
         }
     }
 

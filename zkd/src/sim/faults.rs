@@ -1,6 +1,6 @@
 //! The faults of a run, drawn from its seed.
 
-use super::manners::Manners;
+use super::profile::RunProfile;
 use crate::ids::ServerId;
 use crate::prng::Prng;
 
@@ -58,24 +58,24 @@ pub(super) enum Fault {
 pub(super) fn draw(
     prng: &mut Prng,
     servers: &[ServerId],
-    manners: &Manners,
+    profile: &RunProfile,
     leader: Option<ServerId>,
 ) -> Fault {
-    let observers = &servers[manners.voters()..];
+    let observers = &servers[profile.voters()..];
     let any = *prng.pick(servers);
-    let one = match leader {
+    let target = match leader {
         Some(leader) if prng.one_in(2) => leader,
         _ => any,
     };
-    let cut_off = |group, outwards, inwards| Fault::Partition {
+    let partition = |group, outwards, inwards| Fault::Partition {
         group,
         outwards,
         inwards,
     };
-    if manners.purge && prng.one_in(8) {
+    if profile.purge && prng.one_in(8) {
         return Fault::Purge(any);
     }
-    if let Some(id) = manners.rots.filter(|_| prng.one_in(5)) {
+    if let Some(id) = profile.corruptible.filter(|_| prng.one_in(5)) {
         return match prng.below(8) {
             0 | 1 => Fault::Diverge(id),
             2 => Fault::LoseData(id),
@@ -83,44 +83,44 @@ pub(super) fn draw(
         };
     }
     // What a server does without a quorum depends on its own disk alone, so stress that disk.
-    if manners.mode.is_some() && prng.one_in(10) {
-        return Fault::CutInSync(one);
+    if profile.mode.is_some() && prng.one_in(10) {
+        return Fault::CutInSync(target);
     }
-    if manners.clocks_jump && prng.one_in(8) {
+    if profile.clocks_jump && prng.one_in(8) {
         let ahead_ms = prng.between(0, 8 * 3_600_000);
         return Fault::SetClock(any, ahead_ms.cast_signed() - 4 * 3_600_000);
     }
     match prng.below(30) {
-        0..=2 => Fault::Kill(one),
-        3..=5 => Fault::PowerCut(vec![one]),
-        6 => Fault::PowerCut(some_of(prng, servers)),
+        0..=2 => Fault::Kill(target),
+        3..=5 => Fault::PowerCut(vec![target]),
+        6 => Fault::PowerCut(random_subset(prng, servers)),
         7 => Fault::PowerCut(servers.to_vec()),
         8 => Fault::Blackouts(prng.between(2, 4)),
-        9 | 10 => Fault::Pause(one),
-        11 | 12 => cut_off(vec![one], true, true),
-        13 => cut_off(vec![one], true, false),
-        14 => cut_off(vec![one], false, true),
-        15 => cut_off(some_of(prng, servers), true, true),
-        16 if !observers.is_empty() => cut_off(observers.to_vec(), true, true),
-        16 => Fault::Split(parts_of(prng, servers)),
-        17 => Fault::FailSync(one),
-        18 => Fault::FillDisk(one),
-        19 => Fault::SlowDisk(one),
-        20 => Fault::CutClients(vec![one]),
+        9 | 10 => Fault::Pause(target),
+        11 | 12 => partition(vec![target], true, true),
+        13 => partition(vec![target], true, false),
+        14 => partition(vec![target], false, true),
+        15 => partition(random_subset(prng, servers), true, true),
+        16 if !observers.is_empty() => partition(observers.to_vec(), true, true),
+        16 => Fault::Split(random_groups(prng, servers)),
+        17 => Fault::FailSync(target),
+        18 => Fault::FillDisk(target),
+        19 => Fault::SlowDisk(target),
+        20 => Fault::CutClients(vec![target]),
         21 => Fault::CutClients(servers.to_vec()),
-        22 => Fault::SleepCutOff(one),
+        22 => Fault::SleepCutOff(target),
         23..=25 => Fault::Usurp(leader.unwrap_or(any)),
-        27 => Fault::CutInSync(one),
+        27 => Fault::CutInSync(target),
         26 => Fault::HandOver(leader.unwrap_or(any)),
         _ => Fault::Heal,
     }
 }
 
-fn some_of(prng: &mut Prng, servers: &[ServerId]) -> Vec<ServerId> {
+fn random_subset(prng: &mut Prng, servers: &[ServerId]) -> Vec<ServerId> {
     servers.iter().copied().filter(|_| prng.one_in(2)).collect()
 }
 
-fn parts_of(prng: &mut Prng, servers: &[ServerId]) -> Vec<Vec<ServerId>> {
+fn random_groups(prng: &mut Prng, servers: &[ServerId]) -> Vec<Vec<ServerId>> {
     let mut parts = vec![Vec::new(); 3];
     for server in servers {
         let part = usize::try_from(prng.below(3)).expect("less than 3");

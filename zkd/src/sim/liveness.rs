@@ -7,16 +7,16 @@
 use std::collections::BTreeSet;
 
 use super::Violation;
-use super::network::End;
+use super::network::LinkEnd;
 use super::server::TICK_MS;
 use super::world::{Event, World};
 use crate::ids::ServerId;
 use crate::quorum::{QuorumVerifier, View};
 
 /// Interval between liveness checks.
-const EVERY_US: u64 = 100_000;
+const CHECK_INTERVAL_US: u64 = 100_000;
 /// Extra time allowed if a failure must first be detected by timeout: the servers' longest timeout.
-const SILENCE_US: u64 = 10 * TICK_MS * 1_000;
+const DETECTION_US: u64 = 10 * TICK_MS * 1_000;
 
 /// State of the liveness check: the quorum that should be serving, and since when.
 #[derive(Debug)]
@@ -61,30 +61,30 @@ impl Liveness {
 
 impl World {
     /// Reports a violation if a live quorum has not served for too long.
-    pub(super) fn watch_liveness(&mut self) {
-        self.after(EVERY_US, Event::WatchLiveness);
+    pub(super) fn check_liveness(&mut self) {
+        self.schedule(CHECK_INTERVAL_US, Event::CheckLiveness);
         let quorum = self.live_quorum();
-        let changes = self.servers.iter().any(|server| {
+        let is_reconfiguring = self.servers.iter().any(|server| {
             server.views.as_ref().is_some_and(|kept| {
                 kept.next
                     .as_ref()
                     .is_some_and(|next| next.version() > self.liveness.version)
             })
         });
-        let fine = quorum.is_empty() || changes || self.is_served(&quorum);
+        let fine = quorum.is_empty() || is_reconfiguring || self.is_served(&quorum);
         if fine || quorum != self.liveness.quorum {
             self.liveness.quorum = quorum;
             self.liveness.since_us = self.now_us;
             self.liveness.unexcused_since_us = self.now_us;
             return;
         }
-        if self.waits_for_lost(&quorum) || self.has_lost_links(&quorum) {
+        if self.waits_for_lost_leader(&quorum) || self.has_lost_links(&quorum) {
             self.liveness.unexcused_since_us = self.now_us;
         }
-        let within_us = self.plan.serves_within_ms * 1_000 + self.network.patience_us();
+        let within_us = self.plan.serves_within_ms * 1_000 + self.network.election_allowance_us();
         let idle_us = self.now_us - self.liveness.since_us;
         let unexcused_us = self.now_us - self.liveness.unexcused_since_us;
-        if unexcused_us > within_us || idle_us > within_us + SILENCE_US {
+        if unexcused_us > within_us || idle_us > within_us + DETECTION_US {
             let states: Vec<_> = self
                 .servers
                 .iter()
@@ -121,16 +121,21 @@ impl World {
         };
         let live = self.liveness.verifier.voters().iter().copied();
         let live: Vec<_> = live.filter(|id| runs(*id)).collect();
-        let together = |a, b| self.network.are_joined(a, b);
+        let are_connected = |a, b| self.network.are_connected(a, b);
         live.iter()
             .map(|&one| {
-                let near = live.iter().copied().filter(|other| together(one, *other));
+                let near = live
+                    .iter()
+                    .copied()
+                    .filter(|other| are_connected(one, *other));
                 near.collect::<BTreeSet<_>>()
             })
             .find(|near| {
                 self.liveness.verifier.contains_quorum(near)
-                    && near.iter().all(|a| near.iter().all(|b| together(*a, *b)))
-                    && self.has_sound_copy(near)
+                    && near
+                        .iter()
+                        .all(|a| near.iter().all(|b| are_connected(*a, *b)))
+                    && self.has_intact_copy(near)
             })
             .unwrap_or_default()
     }
@@ -138,12 +143,12 @@ impl World {
     /// Returns true if a member of `group` can lead the others. If only servers with a diverged
     /// tree have the newest transactions, none can, and the group must wait for an intact,
     /// up-to-date server.
-    fn has_sound_copy(&self, group: &BTreeSet<ServerId>) -> bool {
+    fn has_intact_copy(&self, group: &BTreeSet<ServerId>) -> bool {
         let members = self.servers.iter().filter(|s| group.contains(&s.id));
         let known: Vec<_> = members
             .filter_map(|server| {
                 let tree = server.process.as_ref()?.zk.tree().read();
-                Some((tree.last_processed_zxid(), !server.differs))
+                Some((tree.last_processed_zxid(), !server.has_diverged))
             })
             .collect();
         let newest = known.iter().map(|(zxid, _)| *zxid).max();
@@ -160,11 +165,13 @@ impl World {
         let is_slow = |id| {
             let server = self.servers.iter().find(|server| server.id == id);
             server.is_some_and(|server| server.slow_until_us > self.now_us && !server.paused)
-                && quorum.iter().all(|one| self.network.are_joined(*one, id))
+                && quorum
+                    .iter()
+                    .all(|one| self.network.are_connected(*one, id))
         };
         self.servers.iter().any(|server| {
             let process = server.process.as_ref();
-            let process = process.filter(|process| process.zk.is_settled());
+            let process = process.filter(|process| process.zk.is_tree_committed());
             let Some(leader) = process.and_then(|process| process.peer.leading()) else {
                 return false;
             };
@@ -188,7 +195,7 @@ impl World {
             let known = self.servers.iter().find(|known| known.id == server);
             let process = known.and_then(|known| known.process.as_ref());
             let process = process.filter(|process| {
-                process.is_led
+                process.has_leader_info
                     || !process
                         .leader
                         .is_some_and(|leader| quorum.contains(&leader))
@@ -197,14 +204,14 @@ impl World {
                 .into_iter()
                 .flat_map(|process| process.decoders.keys());
             links
-                .map(|&link| self.network.peer_of(End { server, link }))
+                .map(|&link| self.network.peer_of(LinkEnd { server, link }))
                 .any(|other| other.is_none_or(|other| !quorum.contains(&other.server)))
         })
     }
 
     /// Returns true if a member of `quorum` follows an unresponsive leader outside it and cannot
     /// have noticed: that leader is down, had started to lead, or is partitioned.
-    fn waits_for_lost(&self, quorum: &BTreeSet<ServerId>) -> bool {
+    fn waits_for_lost_leader(&self, quorum: &BTreeSet<ServerId>) -> bool {
         let leaders = self.servers.iter().filter_map(|server| {
             let process = server.process.as_ref();
             process
@@ -219,7 +226,7 @@ impl World {
                 process.is_none_or(|process| process.peer.leading().is_some())
                     || quorum
                         .iter()
-                        .any(|id| !self.network.are_joined(*id, leader))
+                        .any(|id| !self.network.are_connected(*id, leader))
             })
     }
 }

@@ -9,31 +9,34 @@
 
 pub mod check;
 mod client;
+mod client_port;
 mod coverage;
+mod data_faults;
 mod disk;
-mod drive;
+mod driver;
+mod driver_bugs;
+mod election_port;
 mod faults;
-mod files;
-mod links;
 mod liveness;
-mod manners;
-mod members;
-mod mutation;
 mod network;
 mod operator;
 mod oracle;
+mod profile;
+mod quorum_port;
 mod read_only;
-mod serve;
+mod reconfig;
+mod scripted;
 mod server;
 mod sessions;
-mod stage;
 mod storage;
-mod wires;
 mod world;
 
 pub use check::{Checks, Violation};
 pub use coverage::Coverage;
 pub use disk::{FaultyDisk, FaultyFile};
-pub use mutation::Mutation;
-pub use stage::Stage;
+pub use driver_bugs::Mutation;
+pub use scripted::ScriptedEnsemble;
 pub use world::{Outcome, Plan, World};
+
+#[doc(hidden)]
+pub use crate::compat::in_sim::*;

@@ -3,7 +3,7 @@
 //! Quorum links behave like TCP: bytes arrive in order, in arbitrary segments, or the link ends.
 //! While a direction is partitioned, its bytes wait. On healing, they either arrive or the link
 //! breaks, at random. Election messages are delivered individually, and can be reordered across
-//! reconnects (see [`super::wires`]).
+//! reconnects (see [`super::election_port`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +12,7 @@ use crate::prng::Prng;
 
 /// One end of a quorum link: a server and its id for the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct End {
+pub(super) struct LinkEnd {
     pub(super) server: ServerId,
     pub(super) link: LinkId,
 }
@@ -29,14 +29,14 @@ pub(super) struct Pipe {
 #[derive(Debug)]
 pub(super) struct Network {
     prng: Prng,
-    cut: BTreeSet<(ServerId, ServerId)>,
+    blocked: BTreeSet<(ServerId, ServerId)>,
     /// Maps each end of an open link to the other end.
-    peers: BTreeMap<End, End>,
-    pipes: BTreeMap<End, Pipe>,
+    peers: BTreeMap<LinkEnd, LinkEnd>,
+    pipes: BTreeMap<LinkEnd, Pipe>,
     /// Minimum and maximum delay in µs, drawn once per run.
     delay_us: (u64, u64),
     /// One in this many election messages is lost with its connection; 0 means none.
-    loss: u64,
+    loss_one_in: u64,
     /// The newest election message for each partitioned direction. It is delivered on healing, as a
     /// sender would resend it on a new connection.
     held: BTreeMap<(ServerId, ServerId), Vec<u8>>,
@@ -49,27 +49,27 @@ impl Network {
         let loss = *prng.pick(&[0, 0, 50, 10]);
         Self {
             prng,
-            cut: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             peers: BTreeMap::new(),
             pipes: BTreeMap::new(),
             delay_us,
-            loss,
+            loss_one_in: loss,
             held: BTreeMap::new(),
         }
     }
 
     /// Creates a network with constant delay and no loss, for scripted runs.
-    pub(super) fn calm(prng: Prng) -> Self {
+    pub(super) fn fault_free(prng: Prng) -> Self {
         Self {
             delay_us: (500, 500),
-            loss: 0,
+            loss_one_in: 0,
             ..Self::new(prng)
         }
     }
 
     /// Stops losing messages.
-    pub(super) fn settle(&mut self) {
-        self.loss = 0;
+    pub(super) fn stop_loss(&mut self) {
+        self.loss_one_in = 0;
     }
 
     /// Holds an election message until `to` is reachable again.
@@ -83,12 +83,12 @@ impl Network {
     }
 
     /// Drops the held message of a connection that was abandoned.
-    pub(super) fn forget_letter(&mut self, from: ServerId, to: ServerId) {
+    pub(super) fn drop_held(&mut self, from: ServerId, to: ServerId) {
         self.held.remove(&(from, to));
     }
 
     /// Drops the held messages of a process that has died.
-    pub(super) fn forget_held(&mut self, from: ServerId) {
+    pub(super) fn drop_held_from(&mut self, from: ServerId) {
         self.held.retain(|(sender, _), _| *sender != from);
     }
 
@@ -104,33 +104,33 @@ impl Network {
     }
 
     pub(super) fn loses_message(&mut self) -> bool {
-        self.loss != 0 && self.prng.one_in(self.loss)
+        self.loss_one_in != 0 && self.prng.one_in(self.loss_one_in)
     }
 
     /// Returns the extra time that an election may take on this network. A lost vote is recovered
     /// only by the election's retries, which back off.
-    pub(super) fn patience_us(&self) -> u64 {
+    pub(super) fn election_allowance_us(&self) -> u64 {
         let (_, high) = self.delay_us;
         let slow = if high > 5_000 { 100 * high } else { 0 };
-        slow + if self.loss > 0 { 10_000_000 } else { 0 }
+        slow + if self.loss_one_in > 0 { 10_000_000 } else { 0 }
     }
 
     pub(super) fn reaches(&self, from: ServerId, to: ServerId) -> bool {
-        !self.cut.contains(&(from, to))
+        !self.blocked.contains(&(from, to))
     }
 
     /// Returns true if both servers reach each other, as a TCP connection requires.
-    pub(super) fn are_joined(&self, a: ServerId, b: ServerId) -> bool {
+    pub(super) fn are_connected(&self, a: ServerId, b: ServerId) -> bool {
         self.reaches(a, b) && self.reaches(b, a)
     }
 
-    pub(super) fn cut(&mut self, from: ServerId, to: ServerId) {
-        self.cut.insert((from, to));
+    pub(super) fn block(&mut self, from: ServerId, to: ServerId) {
+        self.blocked.insert((from, to));
     }
 
     /// Heals all partitions, and returns the links that did not survive them.
-    pub(super) fn heal(&mut self) -> Vec<End> {
-        let cut = std::mem::take(&mut self.cut);
+    pub(super) fn heal(&mut self) -> Vec<LinkEnd> {
+        let cut = std::mem::take(&mut self.blocked);
         let mut dead = Vec::new();
         for (from, to) in cut {
             let ends: Vec<_> = self
@@ -148,7 +148,7 @@ impl Network {
         dead
     }
 
-    pub(super) fn connect(&mut self, a: End, b: End) {
+    pub(super) fn connect(&mut self, a: LinkEnd, b: LinkEnd) {
         self.peers.insert(a, b);
         self.peers.insert(b, a);
         self.pipes.insert(a, Pipe::default());
@@ -156,7 +156,7 @@ impl Network {
     }
 
     /// Removes a link, and returns its other end if it was still open.
-    pub(super) fn disconnect(&mut self, end: End) -> Option<End> {
+    pub(super) fn disconnect(&mut self, end: LinkEnd) -> Option<LinkEnd> {
         let other = self.peers.remove(&end)?;
         self.peers.remove(&other);
         self.pipes.remove(&end);
@@ -164,7 +164,7 @@ impl Network {
         Some(other)
     }
 
-    pub(super) fn ends_of(&self, server: ServerId) -> Vec<End> {
+    pub(super) fn ends_of(&self, server: ServerId) -> Vec<LinkEnd> {
         self.peers
             .keys()
             .filter(|end| end.server == server)
@@ -172,12 +172,12 @@ impl Network {
             .collect()
     }
 
-    pub(super) fn peer_of(&self, end: End) -> Option<End> {
+    pub(super) fn peer_of(&self, end: LinkEnd) -> Option<LinkEnd> {
         self.peers.get(&end).copied()
     }
 
     /// Sends bytes from the end `from`, and returns their arrival time.
-    pub(super) fn put(&mut self, from: End, bytes: &[u8], now_us: u64) -> Option<u64> {
+    pub(super) fn put(&mut self, from: LinkEnd, bytes: &[u8], now_us: u64) -> Option<u64> {
         let delay = self.delay_us();
         let pipe = self.pipes.get_mut(&from)?;
         pipe.bytes.extend(bytes);
@@ -186,14 +186,14 @@ impl Network {
     }
 
     /// Takes a random prefix of the bytes sent from `from`. Also returns whether any bytes remain.
-    pub(super) fn take(&mut self, from: End) -> Option<(Vec<u8>, bool)> {
-        let whole = self.prng.one_in(2);
+    pub(super) fn take(&mut self, from: LinkEnd) -> Option<(Vec<u8>, bool)> {
+        let takes_all = self.prng.one_in(2);
         let pipe = self.pipes.get_mut(&from)?;
         let length = pipe.bytes.len() as u64;
         if length == 0 {
             return Some((Vec::new(), false));
         }
-        let count = if whole {
+        let count = if takes_all {
             length
         } else {
             self.prng.between(1, length)

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use super::Violation;
 use super::server::{ConnWaker, Process};
 use super::world::World;
-use crate::client::{self, Frames, Ticket};
+use crate::client::{self, FrameDecoder, SessionState};
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, ServerId, Xid};
 use crate::jute::{Reader, Record};
@@ -17,7 +17,7 @@ use crate::record::proto::{ConnectRequest, ReplyHeader};
 use crate::time::Now;
 
 /// The requests of a probe, each with its expected result code.
-const QUESTIONS: [(OpCode, ErrorCode); 3] = [
+const PROBE_REQUESTS: [(OpCode, ErrorCode); 3] = [
     (OpCode::Delete, ErrorCode::NotReadOnly),
     (OpCode::Sync, ErrorCode::NotReadOnly),
     (OpCode::Exists, ErrorCode::Ok),
@@ -25,67 +25,71 @@ const QUESTIONS: [(OpCode, ErrorCode); 3] = [
 
 impl World {
     /// Closes a server's previous probe connection, and opens a new one if the server is read-only.
-    pub(super) fn visit(&mut self, id: ServerId) {
-        let (conn, now) = (self.fresh_conn(), self.now_at(id));
+    pub(super) fn probe_read_only(&mut self, id: ServerId) {
+        let (conn, now) = (self.next_conn_id(), self.now_at(id));
         let Some(process) = &mut self.server(id).process else {
             return;
         };
         let is_read_only = process.zk.is_read_only();
-        let mut visit = process.see_off();
+        let mut result = process.close_probe();
         if is_read_only {
-            visit = visit.and(process.receive(conn, now));
+            result = result.and(process.open_probe(conn, now));
             self.checks.coverage.read_only_visits += 1;
         }
-        if let Err(what) = visit {
+        if let Err(problem) = result {
             self.checks.on_client_violation(Violation {
                 rule: "ReadOnly",
-                evidence: format!("server {id} {what}"),
+                evidence: format!("server {id} {problem}"),
             });
         }
     }
 }
 
 impl Process {
-    fn see_off(&mut self) -> Result<(), String> {
-        let Some(visitor) = self.visitor.take() else {
+    fn close_probe(&mut self) -> Result<(), String> {
+        let Some(probe) = self.read_only_probe.take() else {
             return Ok(());
         };
-        let is_closed = visitor.take_output(&mut Vec::new()).close;
-        self.zk.close(visitor.id());
-        if self.zk.is_settled() && !is_closed {
+        let is_closed = probe.take_output(&mut Vec::new()).close;
+        self.zk.close(probe.id());
+        if self.zk.is_tree_committed() && !is_closed {
             return Err("has a leader, and keeps a read-only session".to_owned());
         }
         Ok(())
     }
 
-    fn receive(&mut self, conn: ConnId, now: Now) -> Result<(), String> {
+    fn open_probe(&mut self, conn: ConnId, now: Now) -> Result<(), String> {
         let wakes = Arc::default();
         let waker = Arc::new(ConnWaker { conn, wakes });
         let opened = self.zk.open(conn, [10, 0, 1, 2].into(), waker, now.instant);
-        let visitor = self.visitor.insert(opened.map_err(|why| why.to_string())?);
+        let probe = self
+            .read_only_probe
+            .insert(opened.map_err(|why| why.to_string())?);
         let hello = ConnectRequest {
             read_only: Some(true),
-            ..Ticket::default().request(40_000)
+            ..SessionState::default().request(40_000)
         };
         let mut submits = Vec::new();
-        let mut ask = |bytes: Vec<u8>| {
+        let mut send = |bytes: Vec<u8>| {
             let mut input = BytesMut::from(&bytes[..]);
-            visitor.on_bytes(&self.zk, &mut input, now, &mut submits);
-            let (mut output, mut frames) = (Vec::new(), Frames::default());
-            visitor.take_output(&mut output);
+            probe.on_bytes(&self.zk, &mut input, now, &mut submits);
+            let (mut output, mut frames) = (Vec::new(), FrameDecoder::default());
+            probe.take_output(&mut output);
             frames.push(&output);
             frames.take().ok().flatten()
         };
-        ask(client::frame(|out| hello.encode(out))).ok_or("does not grant a read-only session")?;
-        for (op, expected) in QUESTIONS {
-            let answer = ask(client::request(Xid(1), op, |out| {
+        send(client::frame(|out| hello.encode(out))).ok_or("does not grant a read-only session")?;
+        for (op, expected) in PROBE_REQUESTS {
+            let response = send(client::request(Xid(1), op, |out| {
                 out.string("/");
                 out.int(0);
             }));
             let header =
-                answer.and_then(|frame| ReplyHeader::decode(&mut Reader::new(&frame)).ok());
+                response.and_then(|frame| ReplyHeader::decode(&mut Reader::new(&frame)).ok());
             if header.is_none_or(|header| header.err != expected.code()) {
-                return Err(format!("has no quorum, and responds to {op:?} with {header:?}"));
+                return Err(format!(
+                    "has no quorum, and responds to {op:?} with {header:?}"
+                ));
             }
         }
         match submits.len() {

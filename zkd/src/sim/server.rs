@@ -7,16 +7,16 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 
 use super::client::Connection;
+use super::client_port::ClientInput;
 use super::disk::FaultyDisk;
-use super::links::SnapshotSending;
-use super::manners::{Manners, Mode};
-use super::mutation::Mutation;
+use super::driver_bugs::Mutation;
 use super::operator::Settings;
-use super::serve::Said;
+use super::profile::{Feature, RunProfile};
+use super::quorum_port::SnapshotTransfer;
 use super::storage::Job;
 use super::world::Event;
 use crate::auth::AuthConfig;
-use crate::config::{LoadConfig, Modes};
+use crate::config::{FeatureConfig, ThrottleConfig};
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
 use crate::peer::dispatch::InFlight;
 use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
@@ -51,21 +51,21 @@ pub(super) struct SimServer {
     /// Whether the process is paused and handles no events.
     pub(super) paused: bool,
     /// Whether the host has no power, so that it does not even refuse connections.
-    pub(super) dark: bool,
+    pub(super) is_powered_off: bool,
     /// Whether the files were corrupted and no start has reported that yet.
-    pub(super) damaged: bool,
+    pub(super) is_corrupt: bool,
     /// The last zxid applied before the corruption. The next start must recover it or report the
     /// loss.
-    pub(super) had: Option<Zxid>,
+    pub(super) expected_zxid: Option<Zxid>,
     /// The last zxid that the sender's tree reached while this server's last SNAP was being sent.
-    pub(super) copied_up_to: Zxid,
+    pub(super) snap_end_zxid: Zxid,
     /// Whether the tree is to diverge before the next transaction is applied.
-    pub(super) turns_strange: bool,
+    pub(super) will_diverge: bool,
     /// Whether the tree has diverged and has not yet been replaced by the leader's.
-    pub(super) differs: bool,
+    pub(super) has_diverged: bool,
     /// The epoch of the last divergence. A server copies the leader's tree only once per epoch,
     /// because the leader might be the one that diverged.
-    pub(super) strange_in: Epoch,
+    pub(super) diverged_epoch: Epoch,
     /// Whether the database was removed and has not yet been replaced.
     pub(super) lost_its_data: bool,
     /// The disk is slower than usual until this time.
@@ -73,11 +73,11 @@ pub(super) struct SimServer {
     /// Offset of the server's wall clock, in ms.
     pub(super) clock_ahead_ms: i64,
     /// Connections and notifications that reached the election port while the process was paused.
-    pub(super) letters: VecDeque<Event>,
+    pub(super) election_backlog: VecDeque<Event>,
     /// When the process last resumed from a pause.
     pub(super) awake_since_us: u64,
     /// Client input that the host received while the process was paused.
-    pub(super) backlog: VecDeque<(Connection, Said)>,
+    pub(super) backlog: VecDeque<(Connection, ClientInput)>,
 }
 
 /// Summary of what recovery found on the disk.
@@ -108,30 +108,30 @@ pub(super) struct Process {
     pub(super) in_flight: InFlight,
     pub(super) decoders: BTreeMap<LinkId, LinkDecoder>,
     /// Outgoing links that are being dialed or are established.
-    pub(super) dialling: BTreeSet<LinkId>,
+    pub(super) outgoing: BTreeSet<LinkId>,
     /// Links that the host has accepted and the process has not yet.
     pub(super) unaccepted: BTreeSet<LinkId>,
     /// Half-open links, each with the host of its vanished other end. Only sending detects the
     /// loss.
     pub(super) half_open: BTreeMap<LinkId, ServerId>,
     /// Snapshots that are being sent.
-    pub(super) sending: BTreeMap<LinkId, SnapshotSending>,
+    pub(super) sending: BTreeMap<LinkId, SnapshotTransfer>,
     pub(super) snapshot: Option<FuzzySnapshot<FaultyDisk>>,
-    pub(super) connections: BTreeMap<ConnId, Served>,
+    pub(super) connections: BTreeMap<ConnId, ServedConnection>,
     /// The probe connection that was opened in read-only mode.
-    pub(super) visitor: Option<Arc<ServerCnxn>>,
-    pub(super) wakes: Arc<Wakes>,
+    pub(super) read_only_probe: Option<Arc<ServerCnxn>>,
+    pub(super) wakes: Arc<WakeQueue>,
     pub(super) next_link: u64,
     /// The leader that this server follows or is connecting to.
     pub(super) leader: Option<ServerId>,
     /// Whether that leader has sent LEADERINFO, which shows that it did lead.
-    pub(super) is_led: bool,
+    pub(super) has_leader_info: bool,
     /// The earliest timer event that is scheduled.
     pub(super) timer_us: Option<u64>,
 }
 
 /// Server side of a client connection, with its unprocessed input.
-pub(super) struct Served {
+pub(super) struct ServedConnection {
     pub(super) cnxn: Arc<ServerCnxn>,
     pub(super) client: usize,
     /// The client's sequence number for this connection. The client may have reconnected since.
@@ -143,9 +143,9 @@ pub(super) struct Served {
 
 /// Connections that have output, in the order in which they were woken.
 #[derive(Default)]
-pub(super) struct Wakes(Mutex<Vec<ConnId>>);
+pub(super) struct WakeQueue(Mutex<Vec<ConnId>>);
 
-impl Wakes {
+impl WakeQueue {
     pub(super) fn push(&self, conn: ConnId) {
         self.0.lock().push(conn);
     }
@@ -158,7 +158,7 @@ impl Wakes {
 /// Waker that adds one connection to its process's wake queue.
 pub(super) struct ConnWaker {
     pub(super) conn: ConnId,
-    pub(super) wakes: Arc<Wakes>,
+    pub(super) wakes: Arc<WakeQueue>,
 }
 
 impl Waker for ConnWaker {
@@ -168,7 +168,7 @@ impl Waker for ConnWaker {
 }
 
 /// Returns the member list that a server uses, with the quorum bug applied if it is planted.
-fn view_of(view: View, my_id: ServerId, mutation: Mutation) -> View {
+fn effective_view(view: View, my_id: ServerId, mutation: Mutation) -> View {
     if mutation != Mutation::QuorumTooSmall {
         return view;
     }
@@ -178,7 +178,7 @@ fn view_of(view: View, my_id: ServerId, mutation: Mutation) -> View {
     let mine = voters.iter().position(|voter| *voter == my_id).unwrap_or(0);
     let half = voters.len() / 2;
     let few = voters.iter().copied().cycle().skip(mine).take(half);
-    view.counted_by(QuorumVerifier::majority(few))
+    view.with_verifier(QuorumVerifier::majority(few))
 }
 
 impl SimServer {
@@ -196,19 +196,19 @@ impl SimServer {
             served_epoch: Epoch(0),
             incarnation: 0,
             paused: false,
-            dark: false,
-            damaged: false,
-            had: None,
-            copied_up_to: Zxid::ZERO,
-            turns_strange: false,
-            differs: false,
-            strange_in: Epoch(0),
+            is_powered_off: false,
+            is_corrupt: false,
+            expected_zxid: None,
+            snap_end_zxid: Zxid::ZERO,
+            will_diverge: false,
+            has_diverged: false,
+            diverged_epoch: Epoch(0),
             lost_its_data: false,
             slow_until_us: 0,
             clock_ahead_ms: 0,
             awake_since_us: 0,
             backlog: VecDeque::new(),
-            letters: VecDeque::new(),
+            election_backlog: VecDeque::new(),
         }
     }
 
@@ -219,7 +219,7 @@ impl SimServer {
     /// injected, that is a storage bug.
     pub(super) fn start(
         &mut self,
-        manners: &Manners,
+        profile: &RunProfile,
         started: Instant,
         seed: u64,
         mutation: Mutation,
@@ -242,40 +242,40 @@ impl SimServer {
             torn_tail: recovered.notes.iter().any(torn),
         };
         let (tree, state) = RecoveredState::split(recovered);
-        let options = server_options(self.id, manners, self.settings);
+        let options = server_options(self.id, profile, self.settings);
         let zk = Arc::new(ZkServer::new(options, started));
         zk.replace_tree(tree);
-        let config = self.peer_config(manners, mutation);
+        let config = self.peer_config(profile, mutation);
         let peer = QuorumPeer::new(config, Arc::clone(&zk), state);
         self.incarnation += 1;
         self.paused = false;
-        self.dark = false;
+        self.is_powered_off = false;
         self.process = Some(Process::new(peer, zk, storage, seed.is_multiple_of(4)));
         Ok(recovery)
     }
 
-    fn peer_config(&self, manners: &Manners, mutation: Mutation) -> PeerConfig {
+    fn peer_config(&self, profile: &RunProfile, mutation: Mutation) -> PeerConfig {
         let kept = self.views.clone();
-        let view = kept.as_ref().map_or(&manners.view, |kept| &kept.view);
+        let view = kept.as_ref().map_or(&profile.view, |kept| &kept.view);
         PeerConfig {
             my_id: Some(self.id),
-            view: view_of(view.clone(), self.id, mutation),
+            view: effective_view(view.clone(), self.id, mutation),
             next_view: kept.and_then(|kept| kept.next),
             tick_time_ms: TICK_MS,
             init_limit: 10,
             sync_limit: 5,
             notification_interval_min_ms: 200,
             notification_interval_max_ms: 60_000,
-            commit_log_count: if manners.snaps_soon() { 1 } else { 20 },
-            epoch_txns_max: manners.epoch_txns_max,
+            commit_log_count: if profile.prefers_snap() { 1 } else { 20 },
+            epoch_txns_max: profile.epoch_txns_max,
             container_check_interval_ms: 60_000,
             container_max_per_minute: 10_000,
             container_never_used_ms: 0,
             prep: PrepOptions {
-                local_sessions: manners.has(Mode::LocalSessions),
-                close_at_once: manners.close_at_once,
+                local_sessions: profile.has(Feature::LocalSessions),
+                close_at_once: profile.close_at_once,
                 auth: AuthConfig {
-                    skip_acl: manners.spares > 0,
+                    skip_acl: profile.spares > 0,
                     ..AuthConfig::default()
                 },
                 reconfig: self.settings.reconfig_enabled.then_some(ReconfigRules {
@@ -284,29 +284,29 @@ impl SimServer {
                 }),
                 ..PrepOptions::default()
             },
-            load: LoadConfig {
-                diff_size_factor: LoadConfig::default()
+            load: ThrottleConfig {
+                diff_size_factor: ThrottleConfig::default()
                     .diff_size_factor
-                    .filter(|_| !manners.snaps_soon()),
-                ..LoadConfig::default()
+                    .filter(|_| !profile.prefers_snap()),
+                ..ThrottleConfig::default()
             },
         }
     }
 }
 
-fn server_options(id: ServerId, manners: &Manners, settings: Settings) -> ServerOptions {
+fn server_options(id: ServerId, profile: &RunProfile, settings: Settings) -> ServerOptions {
     ServerOptions {
         server_id: id,
         min_session_timeout_ms: 2_000,
         max_session_timeout_ms: settings.max_session_timeout_ms,
         jute_max_buffer: settings.max_buffer,
         max_client_cnxns: 0,
-        modes: Modes {
-            observer_master_port: manners.masters.into(),
-            local_sessions: manners.has(Mode::LocalSessions),
+        modes: FeatureConfig {
+            observer_master_port: profile.observer_masters.into(),
+            local_sessions: profile.has(Feature::LocalSessions),
             upgrades_sessions: true,
-            read_only: manners.has(Mode::ReadOnly),
-            ..Modes::default()
+            read_only: profile.has(Feature::ReadOnly),
+            ..FeatureConfig::default()
         },
         ..ServerOptions::default()
     }
@@ -329,17 +329,17 @@ impl Process {
             storage_busy: false,
             in_flight: VecDeque::new(),
             decoders: BTreeMap::new(),
-            dialling: BTreeSet::new(),
+            outgoing: BTreeSet::new(),
             unaccepted: BTreeSet::new(),
             half_open: BTreeMap::new(),
             sending: BTreeMap::new(),
             snapshot: None,
             connections: BTreeMap::new(),
-            visitor: None,
+            read_only_probe: None,
             wakes: Arc::default(),
             next_link: 0,
             leader: None,
-            is_led: false,
+            has_leader_info: false,
             timer_us: None,
         }
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use super::Violation;
 use super::check::is_expiry;
-use super::manners::Mode;
+use super::profile::Feature;
 use super::world::World;
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::record::txn::TxnRecord;
@@ -46,14 +46,14 @@ impl World {
             let mut clients = self.clients.iter();
             if let Some(client) = clients.position(|client| client.session() == session) {
                 self.check_timeout(client, zxid);
-                self.check_belief(client);
+                self.check_connected_client(client);
             }
         }
     }
 
     /// Checks the session and the lock of a client that considers itself connected.
-    pub(super) fn check_belief(&mut self, client: usize) {
-        let Some(server) = self.believed_server(client) else {
+    pub(super) fn check_connected_client(&mut self, client: usize) {
+        let Some(server) = self.assumed_server(client) else {
             return;
         };
         let session = self.clients[client].session();
@@ -68,7 +68,7 @@ impl World {
         let is_rival = |other: &usize| {
             *other != client
                 && self.clients[*other].holds_lock()
-                && self.believed_server(*other).is_some()
+                && self.assumed_server(*other).is_some()
         };
         if let Some(rival) = (0..self.clients.len()).find(is_rival) {
             let evidence = format!("holds the lock, and so does client {rival}");
@@ -78,12 +78,12 @@ impl World {
 
     /// Checks that a serving server has no connection without a session. Called once a second.
     pub(super) fn check_connections(&mut self, id: ServerId) {
-        let has_local_sessions = self.manners.has(Mode::LocalSessions);
+        let has_local_sessions = self.profile.has(Feature::LocalSessions);
         let server = self.servers.iter_mut().find(|server| server.id == id);
         let Some(process) = server.and_then(|server| server.process.as_mut()) else {
             return;
         };
-        let is_settled = process.zk.is_settled();
+        let is_settled = process.zk.is_tree_committed();
         let mut found = None;
         for served in process.connections.values_mut() {
             let (client, session) = (&self.clients[served.client], served.cnxn.session());
@@ -133,12 +133,12 @@ impl World {
     /// closes it at the end of the run, or a connect request without a response may shorten the
     /// timeout.
     fn may_end_early(&self, client: usize) -> bool {
-        self.parting
+        self.is_finishing
             || self.operator.has_changed_timeouts && self.clients[client].has_unanswered_connect()
     }
 
     /// Returns the running server to which the client considers itself connected.
-    fn believed_server(&self, client: usize) -> Option<ServerId> {
+    fn assumed_server(&self, client: usize) -> Option<ServerId> {
         if !self.clients[client].considers_itself_connected(self.now_us)
             || self.may_end_early(client)
         {

@@ -5,16 +5,16 @@
 use parking_lot::RwLock;
 
 use super::disk::FaultyDisk;
-use super::mutation::Mutation;
+use super::driver_bugs::Mutation;
 use super::server::Process;
 use crate::ids::{Epoch, LinkId, Zxid};
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
 use crate::quorum::Views;
 use crate::storage::worker::{Completion, FuzzySnapshot, Host, SnapshotStep};
-use crate::storage::{Compression, Recovered, Storage, StorageError, txns_between};
+use crate::storage::{Compression, RecoveredData, Storage, StorageError, txns_between};
 use crate::tree::DataTree;
-use crate::zab::{Mark, Write};
+use crate::zab::{BatchId, Write};
 
 /// Number of znodes written in one step of a periodic snapshot.
 const SNAPSHOT_STEP_NODES: usize = 4;
@@ -23,10 +23,10 @@ const INSTALL_STEP_NODES: usize = 16;
 
 /// Queued work for a server's storage.
 pub(super) enum Job {
-    Batch(Vec<Write>, Mark),
-    Reload(Mark),
+    Batch(Vec<Write>, BatchId),
+    Reload(BatchId),
     /// Write the dynamic configuration files.
-    Keep(Box<Views>),
+    StoreViews(Box<Views>),
     /// Read the transactions after the first zxid up to the second for a learner, within a byte
     /// limit.
     ReadTxns(LinkId, Zxid, Zxid, u64),
@@ -35,16 +35,16 @@ pub(super) enum Job {
 }
 
 /// Result of a job.
-pub(super) enum Stored {
+pub(super) enum JobResult {
     Input(Input),
-    Kept(Box<Views>),
-    Restored(Box<Recovered>),
+    ViewsStored(Box<Views>),
+    Restored(Box<RecoveredData>),
 }
 
 /// The worker's view of a simulated server during one run of its storage.
 struct SimHost<'a> {
     zk: &'a ZkServer,
-    results: Vec<Stored>,
+    results: Vec<JobResult>,
     /// Set for [`Mutation::NoSync`] while the fsync that ends a run is due.
     skips_fsync: bool,
     is_memory_tight: bool,
@@ -56,7 +56,7 @@ impl Host<FaultyDisk> for SimHost<'_> {
     }
 
     fn complete(&mut self, completion: Completion) {
-        self.results.push(Stored::Input(match completion {
+        self.results.push(JobResult::Input(match completion {
             Completion::Wrote(mark) => Input::Wrote(mark),
             Completion::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
         }));
@@ -71,8 +71,8 @@ impl Host<FaultyDisk> for SimHost<'_> {
 
     fn load(
         &mut self,
-        load: impl FnOnce() -> Result<Recovered, StorageError>,
-    ) -> Result<Recovered, StorageError> {
+        load: impl FnOnce() -> Result<RecoveredData, StorageError>,
+    ) -> Result<RecoveredData, StorageError> {
         if self.is_memory_tight {
             self.zk.close_waiting("this server frees its data tree");
             self.zk.replace_tree(DataTree::new());
@@ -88,7 +88,10 @@ impl Process {
     }
 
     /// Executes queued jobs and ends with one fsync. After an error the server must stop.
-    pub(super) fn run_storage(&mut self, mutation: Mutation) -> Result<Vec<Stored>, StorageError> {
+    pub(super) fn run_storage(
+        &mut self,
+        mutation: Mutation,
+    ) -> Result<Vec<JobResult>, StorageError> {
         let worker = &mut self.worker;
         let host = &mut SimHost {
             zk: &self.zk,
@@ -121,18 +124,18 @@ impl Process {
                     // A read error does not stop the server: it sends a SNAP instead.
                     let txns = txns_between(worker.storage().disk(), after, until, bytes_max);
                     let read = Input::TxnsRead(link, txns.unwrap_or(None));
-                    host.results.push(Stored::Input(read));
+                    host.results.push(JobResult::Input(read));
                 }
                 Job::Restore(_, epoch) if worker.storage_mut().accepted_epoch() != epoch => {}
                 Job::Restore(tree, _) => {
                     worker.flush(host)?;
                     let last = self.zk.tree().read().last_processed_zxid();
                     let restored = worker.storage_mut().restore(*tree, last)?;
-                    host.results.push(Stored::Restored(Box::new(restored)));
+                    host.results.push(JobResult::Restored(Box::new(restored)));
                 }
-                Job::Keep(views) => {
+                Job::StoreViews(views) => {
                     // The run ends here so that the power can fail before the next job.
-                    host.results.push(Stored::Kept(views));
+                    host.results.push(JobResult::ViewsStored(views));
                     break;
                 }
             }
@@ -140,7 +143,7 @@ impl Process {
         host.skips_fsync = mutation == Mutation::NoSync;
         let has_flushed = !worker.is_suspended() && worker.flush(host)?;
         let results = std::mem::take(&mut host.results);
-        if has_flushed && worker.storage().snapshot_due() && self.zk.is_worth_keeping() {
+        if has_flushed && worker.storage().snapshot_due() && self.zk.can_snapshot() {
             self.begin_snapshot(mutation)?;
         }
         Ok(results)
@@ -165,7 +168,7 @@ impl Process {
         let Some(mut snapshot) = self.snapshot.take() else {
             return Ok(SnapshotStep::Abandoned);
         };
-        let is_wanted = || self.zk.is_worth_keeping();
+        let is_wanted = || self.zk.can_snapshot();
         let step = snapshot.step(self.zk.tree(), SNAPSHOT_STEP_NODES, is_wanted)?;
         if step == SnapshotStep::InProgress {
             self.snapshot = Some(snapshot);

@@ -7,20 +7,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::check::{Checks, HistoryPoint};
 use super::client::{Client, Connection};
+use super::client_port::ClientInput;
 use super::coverage::Coverage;
+use super::driver_bugs::Mutation;
+use super::election_port::{ConnectAttempt, ElectionPorts};
 use super::faults::{self, Fault};
-use super::links::{Dial, Unanswered};
 use super::liveness::Liveness;
-use super::manners::Manners;
-use super::mutation::Mutation;
-use super::network::{End, Network};
+use super::network::{LinkEnd, Network};
 use super::operator::{Operator, Settings};
-use super::oracle::Leave;
-use super::serve::Said;
+use super::oracle::OracleGrant;
+use super::profile::RunProfile;
+use super::quorum_port::{Dial, Retransmission};
+use super::scripted;
 use super::server::SimServer;
 use super::sessions::ExpiryTimes;
-use super::stage;
-use super::wires::{Ring, Wires};
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId};
 use crate::peer::Input;
@@ -91,53 +91,53 @@ pub(super) enum Event {
         bytes: Vec<u8>,
     },
     /// A server dials a peer's election port.
-    Ring(Ring),
+    ElectionDial(ConnectAttempt),
     /// A server has a new connection on its election port.
-    Wired {
+    ElectionConnected {
         at: ServerId,
         peer: ServerId,
-        wire: u64,
+        conn: u64,
     },
     /// A server receives a dial-back request from a peer with a smaller id.
-    AskedToDial {
+    DialBackRequest {
         at: ServerId,
         incarnation: u64,
         peer: ServerId,
     },
     /// The redial delay after a lost election connection has elapsed.
-    RingAgain {
+    ElectionRedial {
         at: ServerId,
         incarnation: u64,
         peer: ServerId,
     },
     /// A server detects that an election connection has ended.
-    WireLost {
+    ElectionLost {
         at: ServerId,
         peer: ServerId,
-        wire: u64,
-        silent: bool,
+        conn: u64,
+        timed_out: bool,
     },
     Dial(Dial),
-    LinkBytes(End),
+    LinkBytes(LinkEnd),
     LinkEnded {
-        at: End,
+        at: LinkEnd,
         incarnation: u64,
     },
     /// A host retransmits on a link whose other end is gone.
-    Unanswered(Unanswered),
+    Retransmit(Retransmission),
     /// The next step of a snapshot that is sent to a learner.
     SnapshotPart {
-        at: End,
+        at: LinkEnd,
         incarnation: u64,
     },
     /// A host has accepted a connection that its process has yet to accept.
     Accept {
-        at: End,
+        at: LinkEnd,
         incarnation: u64,
     },
     ToServer {
         at: Connection,
-        said: Said,
+        input: ClientInput,
     },
     ToClient {
         client: usize,
@@ -145,26 +145,26 @@ pub(super) enum Event {
         sent_us: u64,
         bytes: Vec<u8>,
     },
-    ClientCut {
+    ClientDisconnect {
         client: usize,
         serial: u64,
     },
     ClientTurn(usize),
-    WatchLiveness,
+    CheckLiveness,
     Sweep,
     /// A server executes its pending `Ready`.
-    CarryOut(ServerId),
+    ExecuteReady(ServerId),
     Fault,
     Operate,
     Start(ServerId),
     /// The server loses power, if it is running.
-    Strike(ServerId),
+    PowerCut(ServerId),
     /// The server loses power and its database.
-    Lose(ServerId),
+    LoseData(ServerId),
     /// All hosts lose power, this many times in a row.
     Blackout(u64),
     /// The server briefly loses its leader.
-    Shake(ServerId),
+    LoseLeader(ServerId),
     Resume(ServerId, u64),
 }
 
@@ -176,10 +176,10 @@ pub struct World {
     pub(super) servers: Vec<SimServer>,
     pub(super) clients: Vec<Client>,
     pub(super) network: Network,
-    pub(super) wires: Wires,
+    pub(super) election_ports: ElectionPorts,
     pub(super) liveness: Liveness,
-    pub(super) manners: Manners,
-    pub(super) leave: Leave,
+    pub(super) profile: RunProfile,
+    pub(super) oracle: OracleGrant,
     pub(super) operator: Operator,
     pub(super) expiries: ExpiryTimes,
     pub(super) checks: Checks,
@@ -187,7 +187,7 @@ pub struct World {
     /// True once the fault phase has ended.
     pub(super) healing: bool,
     /// True once the clients close their sessions and stop reconnecting.
-    pub(super) parting: bool,
+    pub(super) is_finishing: bool,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
     events: hashbrown::HashMap<u64, Event>,
     next_event: u64,
@@ -199,7 +199,7 @@ pub(super) const START_US: u64 = 1_000_000;
 /// Time within which the servers must converge at the end of a run.
 const HEAL_LIMIT_MS: u64 = 120_000;
 /// How long the clients continue after all faults have been healed.
-const CALM_MS: u64 = 15_000;
+const FAULT_FREE_MS: u64 = 15_000;
 /// Salt that separates the choice of idle clients from the seed's other random streams.
 const IDLENESS_STREAM: u64 = 0x6964_6c65;
 
@@ -208,10 +208,10 @@ impl World {
     #[must_use]
     pub fn new(plan: Plan) -> Self {
         let mut prng = Prng::new(plan.seed);
-        let manners = Manners::draw(&mut prng).with_mode(plan.seed);
+        let profile = RunProfile::draw(&mut prng).with_mode(plan.seed);
         let count = usize::try_from(prng.between(2, 6)).expect("at most 6");
         let network = Network::new(prng.fork());
-        let mut world = Self::with(plan, prng, manners, count, network);
+        let mut world = Self::from_parts(plan, prng, profile, count, network);
         let mut idleness = Prng::new(plan.seed ^ IDLENESS_STREAM);
         for client in &mut world.clients[1..] {
             client.is_idle = idleness.one_in(3);
@@ -220,25 +220,25 @@ impl World {
     }
 
     /// Creates a world with the given profile, number of clients and network.
-    pub(super) fn with(
+    pub(super) fn from_parts(
         plan: Plan,
         mut prng: Prng,
-        manners: Manners,
+        profile: RunProfile,
         clients: usize,
         network: Network,
     ) -> Self {
-        let settings = Settings::initial(&manners);
-        let servers: Vec<_> = manners
+        let settings = Settings::initial(&profile);
+        let servers: Vec<_> = profile
             .servers()
             .map(|id| SimServer::new(id, settings))
             .collect();
         if plan.mutation == Mutation::NoDirectorySync {
             for server in &servers {
-                server.disk.forget_directory_syncs();
+                server.disk.skip_directory_fsyncs();
             }
         }
         let clients = (0..clients)
-            .map(|number| Client::new(number, prng.fork(), &manners))
+            .map(|number| Client::new(number, prng.fork(), &profile))
             .collect();
         Self {
             plan,
@@ -247,16 +247,16 @@ impl World {
             servers,
             clients,
             network,
-            wires: Wires::default(),
-            liveness: Liveness::new(manners.view.verifier().clone()),
-            operator: Operator::new(plan.seed, &manners),
+            election_ports: ElectionPorts::default(),
+            liveness: Liveness::new(profile.view.verifier().clone()),
+            operator: Operator::new(plan.seed, &profile),
             expiries: ExpiryTimes::new(),
-            manners,
-            leave: Leave::default(),
+            profile,
+            oracle: OracleGrant::default(),
             checks: Checks::default(),
             record: String::new(),
             healing: false,
-            parting: false,
+            is_finishing: false,
             queue: BinaryHeap::new(),
             events: hashbrown::HashMap::new(),
             next_event: 0,
@@ -268,8 +268,8 @@ impl World {
     /// first violation. A server that panics on one of its own invariants counts as a violation.
     #[must_use]
     pub fn run(mut self) -> Outcome {
-        let played = catch_unwind(AssertUnwindSafe(|| self.play()));
-        if let Err(panic) = played {
+        let result = catch_unwind(AssertUnwindSafe(|| self.run_phases()));
+        if let Err(panic) = result {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
             self.checks.on_client_violation(super::Violation {
@@ -281,47 +281,47 @@ impl World {
             seed: self.plan.seed,
             coverage: self.checks.coverage(),
             checks: self.checks,
-            view: self.manners.view,
+            view: self.profile.view,
             record: self.record,
         }
     }
 
-    fn play(&mut self) {
+    fn run_phases(&mut self) {
         for index in 0..self.servers.len() {
             let id = self.servers[index].id;
-            let at = match self.manners.late == Some(id) {
+            let at = match self.profile.late == Some(id) {
                 true => self.prng.between(15_000_000, 40_000_000),
                 false => self.prng.below(300_000),
             };
-            self.after(at, Event::Start(id));
+            self.schedule(at, Event::Start(id));
         }
         for client in 0..self.clients.len() {
             let at = self.prng.below(1_000_000);
-            self.after(at, Event::ClientTurn(client));
+            self.schedule(at, Event::ClientTurn(client));
         }
-        self.after(2_000_000, Event::Fault);
+        self.schedule(2_000_000, Event::Fault);
         if self.operator.is_present {
             self.draw_initial_settings();
-            self.after(2_000_000, Event::Operate);
+            self.schedule(2_000_000, Event::Operate);
         }
-        self.after(0, Event::WatchLiveness);
-        self.after(1_000_000, Event::Sweep);
-        let end_of_trouble = self.now_us + self.plan.trouble_ms * 1000;
-        self.run_until(end_of_trouble, |_| false);
+        self.schedule(0, Event::CheckLiveness);
+        self.schedule(1_000_000, Event::Sweep);
+        let end_of_faults = self.now_us + self.plan.trouble_ms * 1000;
+        self.run_until(end_of_faults, |_| false);
         self.heal_everything();
-        let end_of_calm = self.now_us + CALM_MS * 1000;
-        self.run_until(end_of_calm, |_| false);
-        self.parting = true;
+        let end_of_workload = self.now_us + FAULT_FREE_MS * 1000;
+        self.run_until(end_of_workload, |_| false);
+        self.is_finishing = true;
         let limit = self.now_us + HEAL_LIMIT_MS * 1000;
-        let together = self.run_until(limit, Self::is_together);
-        self.judge(together);
+        let converged = self.run_until(limit, Self::has_converged);
+        self.run_final_checks(converged);
     }
 
     /// Handles events until `end_us`, a violation, or `is_done`. Returns true only in the last
     /// case.
-    pub(super) fn run_until(&mut self, end_us: u64, enough: impl Fn(&Self) -> bool) -> bool {
+    pub(super) fn run_until(&mut self, end_us: u64, is_done: impl Fn(&Self) -> bool) -> bool {
         while self.checks.violations().is_empty() {
-            if enough(self) {
+            if is_done(self) {
                 return true;
             }
             let Some(Reverse((at, id))) = self.queue.pop() else {
@@ -343,10 +343,10 @@ impl World {
     }
 
     /// Returns true if all servers are serving at the same zxid and all clients have disconnected.
-    fn is_together(&self) -> bool {
+    fn has_converged(&self) -> bool {
         let mut zxids = self.servers.iter().map(|server| {
             let process = server.process.as_ref()?;
-            let serving = process.zk.is_settled() && process.in_flight.is_empty();
+            let serving = process.zk.is_tree_committed() && process.in_flight.is_empty();
             serving.then(|| process.zk.tree().read().last_processed_zxid())
         });
         let Some(Some(first)) = zxids.next() else {
@@ -359,11 +359,11 @@ impl World {
                 .all(|client| client.connection.is_none())
     }
 
-    fn judge(&mut self, together: bool) {
+    fn run_final_checks(&mut self, converged: bool) {
         if !self.checks.violations().is_empty() {
             return;
         }
-        if !together {
+        if !converged {
             let states: Vec<_> = self
                 .servers
                 .iter()
@@ -380,7 +380,9 @@ impl World {
                 .collect();
             self.checks.on_client_violation(super::Violation {
                 rule: "Liveness",
-                evidence: format!("the servers have not converged {HEAL_LIMIT_MS} ms after healing: {states:?}"),
+                evidence: format!(
+                    "the servers have not converged {HEAL_LIMIT_MS} ms after healing: {states:?}"
+                ),
             });
             return;
         }
@@ -393,11 +395,11 @@ impl World {
         self.checks.finish(&trees);
     }
 
-    pub(super) fn after(&mut self, delay_us: u64, event: Event) {
-        self.at(self.now_us + delay_us, event);
+    pub(super) fn schedule(&mut self, delay_us: u64, event: Event) {
+        self.schedule_at(self.now_us + delay_us, event);
     }
 
-    pub(super) fn at(&mut self, at_us: u64, event: Event) {
+    pub(super) fn schedule_at(&mut self, at_us: u64, event: Event) {
         let id = self.next_event;
         self.next_event += 1;
         self.events.insert(id, event);
@@ -415,11 +417,11 @@ impl World {
     }
 
     /// Appends a line to the run's record, which is used to debug a failing seed.
-    pub(super) fn note(&mut self, what: std::fmt::Arguments<'_>) {
+    pub(super) fn trace(&mut self, message: std::fmt::Arguments<'_>) {
         let _ = writeln!(
             self.record,
-            "{:>12.3} {what}",
-            stage::since_start_ms(self.now_us)
+            "{:>12.3} {message}",
+            scripted::since_start_ms(self.now_us)
         );
     }
 
@@ -436,7 +438,7 @@ impl World {
             .any(|server| server.id == id && server.process.is_some())
     }
 
-    pub(super) fn fresh_conn(&mut self) -> ConnId {
+    pub(super) fn next_conn_id(&mut self) -> ConnId {
         self.next_conn += 1;
         ConnId(self.next_conn)
     }
@@ -448,34 +450,36 @@ impl World {
             Event::Fault => self.on_fault(),
             Event::Operate => self.operate(),
             Event::ClientTurn(client) => self.client_turn(client),
-            Event::WatchLiveness => self.watch_liveness(),
+            Event::CheckLiveness => self.check_liveness(),
             Event::Sweep => self.sweep(),
-            Event::CarryOut(id) => {
+            Event::ExecuteReady(id) => {
                 if !self.is_paused(id) {
-                    self.carry_out(id);
+                    self.execute_ready(id);
                 }
             }
-            Event::Strike(id) => {
+            Event::PowerCut(id) => {
                 if !self.healing {
                     self.power_cut(id);
                 }
             }
-            Event::Lose(id) => {
+            Event::LoseData(id) => {
                 if !self.healing {
                     self.lose_data(id);
                 }
             }
-            Event::Shake(id) => self.lose_leader_of(id),
-            Event::Blackout(again) => self.blackout(again),
-            Event::ToServer { at, said } => self.heard_by_server(at, said),
+            Event::LoseLeader(id) => self.lose_leader_of(id),
+            Event::Blackout(times) => self.blackout(times),
+            Event::ToServer { at, input: said } => self.on_client_input(at, said),
             Event::ToClient {
                 client,
                 serial,
                 sent_us,
                 bytes,
             } => self.bytes_for_client(client, serial, sent_us, &bytes),
-            Event::ClientCut { client, serial } => self.client_cut(client, serial),
-            event => self.handle_server(event),
+            Event::ClientDisconnect { client, serial } => {
+                self.on_client_disconnected(client, serial)
+            }
+            event => self.handle_server_event(event),
         }
     }
 
@@ -484,14 +488,14 @@ impl World {
             return;
         }
         let pause_us = self.prng.between(200_000, 6_000_000);
-        self.after(pause_us, Event::Fault);
+        self.schedule(pause_us, Event::Fault);
         let ids: Vec<_> = self.servers.iter().map(|server| server.id).collect();
         let leader = self.leader();
-        let fault = match self.next_to_differ(leader) {
+        let fault = match self.next_to_diverge(leader) {
             Some(id) => Fault::Diverge(id),
-            None => faults::draw(&mut self.prng, &ids, &self.manners, leader),
+            None => faults::draw(&mut self.prng, &ids, &self.profile, leader),
         };
-        self.note(format_args!("fault {fault:?}"));
+        self.trace(format_args!("fault {fault:?}"));
         self.checks.coverage.faults += 1;
         self.inject(fault);
     }
@@ -519,12 +523,12 @@ impl World {
                     self.pause(id, pause_us);
                 }
                 self.partition(&[id], true, true);
-                self.forsake(id);
+                self.disconnect_silently(id);
             }
             Fault::SetClock(id, ahead_ms) => self.server(id).clock_ahead_ms = ahead_ms,
-            Fault::Rot(id) => self.rot(id),
+            Fault::Rot(id) => self.corrupt_log(id),
             Fault::LoseData(id) => self.lose_data(id),
-            Fault::Diverge(id) => self.server(id).turns_strange = true,
+            Fault::Diverge(id) => self.server(id).will_diverge = true,
             Fault::Purge(id) => self.purge(id),
             Fault::Partition {
                 group,
@@ -541,7 +545,7 @@ impl World {
                 let n = self.prng.below(20);
                 self.server(id).disk.fail_sync_in(n);
             }
-            Fault::CutInSync(id) => self.server(id).disk.doom(),
+            Fault::CutInSync(id) => self.server(id).disk.lose_power_in_fsync(),
             Fault::FillDisk(id) => {
                 let bytes = usize::try_from(self.prng.below(40_000)).expect("a small number");
                 self.server(id).disk.fill_up_after(bytes);
@@ -552,7 +556,7 @@ impl World {
             }
             Fault::CutClients(group) => {
                 for id in group {
-                    self.cut_clients_of(id, 2_000);
+                    self.disconnect_clients_of(id, 2_000);
                 }
             }
             Fault::HandOver(id) => {
@@ -570,15 +574,15 @@ impl World {
         let Some(leader) = self.leader().filter(|_| !self.healing) else {
             return;
         };
-        self.note(format_args!("n{id} is to lose its leader n{leader}"));
+        self.trace(format_args!("n{id} is to lose its leader n{leader}"));
         self.liveness.on_loss(self.now_us);
         if self.prng.one_in(2) {
             self.kill(leader);
             let down_us = self.prng.below(200_000);
-            return self.after(down_us, Event::Start(leader));
+            return self.schedule(down_us, Event::Start(leader));
         }
         for end in self.network.ends_of(id) {
-            self.end_link(end);
+            self.break_link(end);
         }
         for other in self.servers.iter_mut().filter(|other| other.id != id) {
             other.slow_until_us = other.slow_until_us.max(self.now_us + 100_000);
@@ -589,7 +593,7 @@ impl World {
         let server = self.server(id);
         server.paused = true;
         let incarnation = server.incarnation;
-        self.after(pause_us, Event::Resume(id, incarnation));
+        self.schedule(pause_us, Event::Resume(id, incarnation));
     }
 
     /// Cuts the power of all hosts `times` times, each time while they recover from the previous
@@ -601,12 +605,12 @@ impl World {
         let ids: Vec<_> = self.servers.iter().map(|s| s.id).collect();
         for id in ids {
             self.power_cut(id);
-            let dark_us = self.prng.between(1_000, 300_000);
-            self.after(dark_us, Event::Start(id));
+            let down_us = self.prng.between(1_000, 300_000);
+            self.schedule(down_us, Event::Start(id));
         }
         if times > 1 {
-            let light_us = self.prng.between(100_000, 2_000_000);
-            self.after(light_us, Event::Blackout(times - 1));
+            let up_us = self.prng.between(100_000, 2_000_000);
+            self.schedule(up_us, Event::Blackout(times - 1));
         }
     }
 
@@ -620,10 +624,10 @@ impl World {
         for &inside in group {
             for &outside in &others {
                 if outwards {
-                    self.network.cut(inside, outside);
+                    self.network.block(inside, outside);
                 }
                 if inwards {
-                    self.network.cut(outside, inside);
+                    self.network.block(outside, inside);
                 }
             }
         }
@@ -631,7 +635,7 @@ impl World {
 
     pub(super) fn heal_network(&mut self) {
         for end in self.network.heal() {
-            self.end_link(end);
+            self.break_link(end);
         }
         for ((from, to), bytes) in self.network.release() {
             self.post_election(from, to, bytes);
@@ -643,33 +647,33 @@ impl World {
             .flat_map(|s| self.network.ends_of(s.id))
             .collect();
         for end in ends {
-            self.after(1_000, Event::LinkBytes(end));
+            self.schedule(1_000, Event::LinkBytes(end));
         }
     }
 
     fn heal_everything(&mut self) {
         self.healing = true;
-        self.network.settle();
-        self.note(format_args!("everything heals"));
+        self.network.stop_loss();
+        self.trace(format_args!("everything heals"));
         self.heal_network();
         for index in 0..self.servers.len() {
             self.servers[index].slow_until_us = 0;
-            self.servers[index].turns_strange = false;
+            self.servers[index].will_diverge = false;
             let (id, incarnation) = (self.servers[index].id, self.servers[index].incarnation);
             self.servers[index].disk.process_died();
             if self.servers[index].process.is_none() {
-                self.after(10_000, Event::Start(id));
+                self.schedule(10_000, Event::Start(id));
             } else {
-                self.after(1_000, Event::Resume(id, incarnation));
+                self.schedule(1_000, Event::Resume(id, incarnation));
             }
         }
     }
 
     /// Records an event that a server reports.
     pub(super) fn on_event(&mut self, id: ServerId, event: &PeerEvent) {
-        self.note(format_args!("n{id} {}", stage::describe(event)));
+        self.trace(format_args!("n{id} {}", scripted::describe(event)));
         self.checks.coverage.on_event(id.0, event);
-        self.strike(id, event);
+        self.inject_on_event(id, event);
     }
 
     /// Passes the start of an epoch to the checkers.
@@ -693,7 +697,7 @@ impl World {
             let (zxid, digest) = (tree.last_processed_zxid(), tree.digest());
             let start = HistoryPoint { zxid, digest };
             if let Some(removed) = self.checks.accept_loss(Epoch(*epoch), start) {
-                self.note(format_args!(
+                self.trace(format_args!(
                     "{} and what followed are removed",
                     removed.start
                 ));
@@ -709,32 +713,32 @@ impl World {
     }
 
     /// Injects faults at the critical moments at the start of an epoch.
-    fn strike(&mut self, id: ServerId, event: &PeerEvent) {
+    fn inject_on_event(&mut self, id: ServerId, event: &PeerEvent) {
         if let PeerEvent::Sync { learner, .. } = event
-            && self.manners.late_to_lose
-            && self.manners.late == Some(ServerId(*learner))
+            && self.profile.late_loses_leader
+            && self.profile.late == Some(ServerId(*learner))
             && id.0 != *learner
         {
             // Do this only once, because the late, empty server has now joined.
-            self.manners.late = None;
+            self.profile.late = None;
             let delay = self.prng.below(3_000);
-            self.after(delay, Event::Lose(id));
+            self.schedule(delay, Event::LoseData(id));
             return;
         }
-        let delicate = matches!(
+        let is_critical = matches!(
             event,
             PeerEvent::Sync { .. }
                 | PeerEvent::EpochProposed { .. }
                 | PeerEvent::EpochEstablished { .. }
                 | PeerEvent::Established { .. }
         );
-        if delicate && !self.healing && !self.plan.scripted && self.prng.one_in(25) {
+        if is_critical && !self.healing && !self.plan.scripted && self.prng.one_in(25) {
             let mut victims = vec![id];
             victims.extend(self.leader().filter(|_| self.prng.one_in(2)));
             for victim in victims {
                 let within_us = *self.prng.pick(&[1_000, 40_000]);
                 let delay = self.prng.below(within_us);
-                self.after(delay, Event::Strike(victim));
+                self.schedule(delay, Event::PowerCut(victim));
             }
         }
     }
@@ -753,12 +757,12 @@ impl World {
         let now = self.now_at(id);
         if let Some(process) = &mut self.server(id).process {
             process.peer.step(now, input);
-            self.carry_out(id);
+            self.execute_ready(id);
         }
     }
 
     /// Allocates the id of a link that the server accepts.
-    pub(super) fn fresh_link(&mut self, id: ServerId) -> Option<LinkId> {
+    pub(super) fn next_link_id(&mut self, id: ServerId) -> Option<LinkId> {
         let process = self.server(id).process.as_mut()?;
         process.next_link += 1;
         Some(LinkId(process.next_link))

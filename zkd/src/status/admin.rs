@@ -7,14 +7,17 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::config::{Config, LearnerType, ServerAddress, delimited};
+use crate::config::{Config, LearnerType, ServerAddress, bracket_host};
 use crate::metrics::Metrics;
 
 use super::monitor::{self, Number};
 use super::{
-    BUILT_ON, ConnectionStatus, Effect, Mode, Needs, Serving, SessionConnection, Status, VERSION,
-    words,
+    BUILT_ON, ConnectionStatus, ServerMode, ServingStatus, SessionConnection, SideEffect, Status,
+    StatusQuery, VERSION, four_letter,
 };
+
+#[doc(hidden)]
+pub use crate::compat::in_status_admin::*;
 
 /// Apache's error text while the server is not serving clients.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
@@ -113,7 +116,7 @@ impl Command {
 
     /// Returns true if the command requires all permissions on the root znode.
     #[must_use]
-    pub fn is_guarded(self) -> bool {
+    pub fn requires_auth(self) -> bool {
         matches!(self, Self::Restore | Self::ShedConnections | Self::Snapshot)
     }
 
@@ -134,8 +137,8 @@ impl Command {
 
     /// Returns the parts of the status that the command requires.
     #[must_use]
-    pub fn needs(self) -> Needs {
-        Needs {
+    pub fn status_query(self) -> StatusQuery {
+        StatusQuery {
             connections: matches!(self, Self::Connections | Self::Stats),
             sessions: self == Self::Dump,
             watched: matches!(self, Self::Watches | Self::WatchesByPath),
@@ -149,25 +152,25 @@ impl Command {
 
     /// Returns the command's side effect.
     #[must_use]
-    pub fn effect(self) -> Effect {
+    pub fn effect(self) -> SideEffect {
         match self {
-            Self::ConnectionStatReset => Effect::ResetConnections,
-            Self::StatReset => Effect::ResetServer,
-            _ => Effect::None,
+            Self::ConnectionStatReset => SideEffect::ResetConnections,
+            Self::StatReset => SideEffect::ResetServer,
+            _ => SideEffect::None,
         }
     }
 }
 
 /// Returns a response that has only the fields `command` and `error`.
 #[must_use]
-pub fn plain(command: &str, error: Option<&str>) -> Value {
+pub fn bare_response(command: &str, error: Option<&str>) -> Value {
     json!({"command": command, "error": error})
 }
 
 /// Returns the response to a command that reports status. `initial` is the configuration text that
 /// the server was started with.
 #[must_use]
-pub fn answer(
+pub fn respond(
     command: Command,
     status: &Status,
     config: &Config,
@@ -176,30 +179,30 @@ pub fn answer(
 ) -> Value {
     let name = command.names()[0];
     let serving = match &status.serving {
-        None if command.needs_server() => return plain(name, Some(NOT_SERVING)),
+        None if command.needs_server() => return bare_response(name, Some(NOT_SERVING)),
         serving => serving.as_ref(),
     };
-    let told = match (command, serving) {
+    let body = match (command, serving) {
         (Command::Environment, _) => environment(status),
         (Command::SystemProperties, _) => properties(config),
         (Command::GetTraceMask | Command::SetTraceMask, _) => {
             json!({"tracemask": status.trace_mask})
         }
         (Command::InitialConfiguration, _) => json!({"initial_configuration": initial}),
-        (_, Some(serving)) => of_server(command, serving, status, config, metrics),
+        (_, Some(serving)) => serving_response(command, serving, status, config, metrics),
         (_, None) => json!({}),
     };
-    let Value::Object(mut told) = told else {
-        return plain(name, None);
+    let Value::Object(mut body) = body else {
+        return bare_response(name, None);
     };
-    told.insert("command".to_owned(), name.into());
-    told.entry("error").or_insert(Value::Null);
-    Value::Object(told)
+    body.insert("command".to_owned(), name.into());
+    body.entry("error").or_insert(Value::Null);
+    Value::Object(body)
 }
 
-fn of_server(
+fn serving_response(
     command: Command,
-    serving: &Serving,
+    serving: &ServingStatus,
     status: &Status,
     config: &Config,
     metrics: &Metrics,
@@ -222,7 +225,7 @@ fn of_server(
             });
             json!({"digests": digests.collect::<Vec<_>>()})
         }
-        Command::IsReadOnly => json!({"read_only": serving.mode == Mode::ReadOnly}),
+        Command::IsReadOnly => json!({"read_only": serving.mode == ServerMode::ReadOnly}),
         Command::LastSnapshot => {
             let (zxid, wall_ms) = status
                 .last_snapshot
@@ -234,10 +237,10 @@ fn of_server(
         Command::Observers => observers(serving),
         Command::ServerStats => stats(serving, status, metrics),
         Command::Stats => {
-            let mut told = stats(serving, status, metrics);
-            told["connections"] = connections(status, false, true);
-            told["secure_connections"] = connections(status, true, true);
-            told
+            let mut body = stats(serving, status, metrics);
+            body["connections"] = connections(status, false, true);
+            body["secure_connections"] = connections(status, true, true);
+            body
         }
         Command::VotingView => voting_view(config),
         Command::WatchSummary => json!({
@@ -285,7 +288,7 @@ fn configuration(config: &Config) -> Value {
 
 /// Formats a client address as Jackson does: like Java, but without the leading slash.
 fn address(connection: &ConnectionStatus) -> String {
-    words::remote(connection.peer)
+    four_letter::format_address(connection.peer)
         .trim_start_matches('/')
         .to_owned()
 }
@@ -294,29 +297,29 @@ fn address(connection: &ConnectionStatus) -> String {
 /// plaintext port.
 fn connections(status: &Status, is_secure: bool, is_brief: bool) -> Value {
     let connection = |connection: &ConnectionStatus| {
-        let mut told = json!({
+        let mut entry = json!({
             "remote_socket_address": address(connection),
-            "interest_ops": words::interest(connection),
+            "interest_ops": four_letter::interest_ops(connection),
             "outstanding_requests": connection.queued,
             "packets_received": connection.received,
             "packets_sent": connection.sent,
         });
-        if !is_brief && let Value::Object(told) = &mut told {
-            told.extend(session(connection.session.as_ref()));
+        if !is_brief && let Value::Object(fields) = &mut entry {
+            fields.extend(session(connection.session.as_ref()));
         }
-        told
+        entry
     };
-    let of_port = status.connections.iter();
-    let of_port = of_port.filter(|other| status.secure.contains(&other.peer) == is_secure);
-    of_port.map(connection).collect()
+    let matching = status.connections.iter();
+    let matching = matching.filter(|other| status.secure.contains(&other.peer) == is_secure);
+    matching.map(connection).collect()
 }
 
 /// Returns a connection's session fields. Without a session, they all have default values.
 fn session(session: Option<&SessionConnection>) -> Map<String, Value> {
-    let told = match session {
+    let fields = match session {
         Some(session) => json!({
             "session_id": session.id.0,
-            "last_operation": session.last_op.map_or("NA", words::operation),
+            "last_operation": session.last_op.map_or("NA", four_letter::op_abbreviation),
             "established": session.established_wall_ms,
             "session_timeout": session.timeout_ms,
             "last_cxid": session.last_cxid.0,
@@ -324,7 +327,7 @@ fn session(session: Option<&SessionConnection>) -> Map<String, Value> {
             "last_response_time": session.last_response_ms,
             "last_latency": session.last_latency_ms,
             "min_latency": session.latency.min_ms,
-            "avg_latency": words::whole(session.latency.avg_ms),
+            "avg_latency": four_letter::truncate_mean(session.latency.avg_ms),
             "max_latency": session.latency.max_ms,
         }),
         None => json!({
@@ -333,17 +336,17 @@ fn session(session: Option<&SessionConnection>) -> Map<String, Value> {
             "max_latency": 0,
         }),
     };
-    match told {
-        Value::Object(told) => told,
+    match fields {
+        Value::Object(fields) => fields,
         _ => Map::new(),
     }
 }
 
 fn dump(status: &Status) -> Value {
-    let mut by_end: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
+    let mut by_expiry: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for session in &status.sessions {
-        if let Some(ends) = session.expires_wall_ms {
-            by_end.entry(ends).or_default().push(session.id.0);
+        if let Some(expiry) = session.expires_wall_ms {
+            by_expiry.entry(expiry).or_default().push(session.id.0);
         }
     }
     let ephemerals: BTreeMap<String, &Vec<String>> = status
@@ -351,7 +354,7 @@ fn dump(status: &Status) -> Value {
         .iter()
         .map(|(session, paths)| (session.0.to_string(), paths))
         .collect();
-    json!({"expiry_time_to_session_ids": by_end, "session_id_to_ephemeral_paths": ephemerals})
+    json!({"expiry_time_to_session_ids": by_expiry, "session_id_to_ephemeral_paths": ephemerals})
 }
 
 fn environment(status: &Status) -> Value {
@@ -370,41 +373,41 @@ fn properties(config: &Config) -> Value {
     let text = config.effective_text();
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let pairs = lines.filter_map(|line| line.split_once('='));
-    let told = pairs.map(|(key, value)| (format!("zookeeper.{key}"), value.into()));
-    Value::Object(told.collect())
+    let entries = pairs.map(|(key, value)| (format!("zookeeper.{key}"), value.into()));
+    Value::Object(entries.collect())
 }
 
-fn leader(serving: &Serving, config: &Config) -> Value {
+fn leader(serving: &ServingStatus, config: &Config) -> Value {
     let Some(peer) = &serving.peer else {
         return json!({"error": "server is not initialized"});
     };
     let spec = peer.leader.and_then(|id| config.servers.server(id));
     json!({
-        "is_leader": serving.mode == Mode::Leader,
+        "is_leader": serving.mode == ServerMode::Leader,
         "leader_id": peer.leader.map_or(-1, |id| id.0),
         "leader_ip": spec.map_or("", |spec| spec.address().host.as_str()),
     })
 }
 
-fn monitor(serving: &Serving, status: &Status, metrics: &Metrics) -> Value {
-    let words = monitor::words(serving).into_iter();
-    let mut told: Map<String, Value> = words
+fn monitor(serving: &ServingStatus, status: &Status, metrics: &Metrics) -> Value {
+    let text_values = monitor::text_values(serving).into_iter();
+    let mut body: Map<String, Value> = text_values
         .map(|(name, text)| (name.to_owned(), text.into()))
         .collect();
-    monitor::numbers(serving, status, metrics, &mut |name, number| {
+    monitor::visit_numbers(serving, status, metrics, &mut |name, number| {
         let value = match number {
-            Number::Whole(whole) => match i64::try_from(whole) {
+            Number::Integer(whole) => match i64::try_from(whole) {
                 Ok(whole) => whole.into(),
                 Err(_) => u64::try_from(whole).unwrap_or(u64::MAX).into(),
             },
             Number::Mean(mean) => ((mean * 10_000.0).round() / 10_000.0).into(),
         };
-        told.insert(name.to_owned(), value);
+        body.insert(name.to_owned(), value);
     });
-    Value::Object(told)
+    Value::Object(body)
 }
 
-fn observers(serving: &Serving) -> Value {
+fn observers(serving: &ServingStatus) -> Value {
     let observers = serving.leader.as_ref().map(|leader| &leader.observers);
     let observers = observers.into_iter().flatten();
     let observers: Vec<Value> = observers
@@ -420,11 +423,11 @@ fn sizes(sizes: Option<[u64; 3]>) -> Value {
     json!({"last_buffer_size": last, "min_buffer_size": min, "max_buffer_size": max})
 }
 
-fn stats(serving: &Serving, status: &Status, metrics: &Metrics) -> Value {
+fn stats(serving: &ServingStatus, status: &Status, metrics: &Metrics) -> Value {
     let responses = sizes(metrics.client_response_size.sizes());
-    let mut told = json!({
+    let mut body = json!({
         "version": version(),
-        "read_only": serving.mode == Mode::ReadOnly,
+        "read_only": serving.mode == ServerMode::ReadOnly,
         "server_stats": {
             "packets_sent": serving.packets_sent,
             "packets_received": serving.packets_received,
@@ -449,13 +452,13 @@ fn stats(serving: &Serving, status: &Status, metrics: &Metrics) -> Value {
         "node_count": serving.node_count,
     });
     if let Some(leader) = &serving.leader {
-        told["proposal_stats"] = sizes(leader.proposal_sizes);
+        body["proposal_stats"] = sizes(leader.proposal_sizes);
     }
-    told
+    body
 }
 
-fn place(host: &str, port: u16) -> String {
-    format!("{}:{port}", delimited(host))
+fn host_port(host: &str, port: u16) -> String {
+    format!("{}:{port}", bracket_host(host))
 }
 
 fn voting_view(config: &Config) -> Value {
@@ -465,26 +468,26 @@ fn voting_view(config: &Config) -> Value {
     let voters = config.servers.servers.values();
     let voters = voters.filter(|server| server.role == LearnerType::Participant);
     let view = voters.map(|server| {
-        let places = |port: fn(&ServerAddress) -> u16| -> Vec<String> {
+        let endpoints = |port: fn(&ServerAddress) -> u16| -> Vec<String> {
             let addresses = server.addresses.iter();
-            addresses.map(|at| place(&at.host, port(at))).collect()
+            addresses.map(|at| host_port(&at.host, port(at))).collect()
         };
-        let told = json!({
-            "server_addresses": places(|at| at.quorum_port),
-            "election_addresses": places(|at| at.election_port),
+        let entry = json!({
+            "server_addresses": endpoints(|at| at.quorum_port),
+            "election_addresses": endpoints(|at| at.election_port),
             "client_address": client_address(server.client.as_ref()),
             "learner_type": "participant",
         });
-        (server.id.0.to_string(), told)
+        (server.id.0.to_string(), entry)
     });
     json!({"current_config": Value::Object(view.collect())})
 }
 
 fn client_address(client: Option<&(String, u16)>) -> String {
-    client.map_or_else(String::new, |(host, port)| place(host, *port))
+    client.map_or_else(String::new, |(host, port)| host_port(host, *port))
 }
 
-fn zabstate(serving: &Serving, config: &Config) -> Value {
+fn zabstate(serving: &ServingStatus, config: &Config) -> Value {
     let (Some(peer), Some(me)) = (&serving.peer, config.my_spec()) else {
         return json!({"voting": false, "zabstate": ""});
     };
@@ -492,7 +495,7 @@ fn zabstate(serving: &Serving, config: &Config) -> Value {
     let client = client.map(|(host, port)| (host.unwrap_or("0.0.0.0").to_owned(), port));
     json!({
         "myid": me.id.0,
-        "is_leader": serving.mode == Mode::Leader,
+        "is_leader": serving.mode == ServerMode::Leader,
         "quorum_address": addresses(&me.addresses, |at| at.quorum_port),
         "election_address": addresses(&me.addresses, |at| at.election_port),
         "client_address": client_address(client.as_ref()),
@@ -509,11 +512,11 @@ fn zabstate(serving: &Serving, config: &Config) -> Value {
 fn addresses(addresses: &[ServerAddress], port: fn(&ServerAddress) -> u16) -> Value {
     let all: Vec<String> = addresses
         .iter()
-        .map(|at| place(&at.host, port(at)))
+        .map(|at| host_port(&at.host, port(at)))
         .collect();
     let wildcard: Vec<String> = addresses
         .iter()
-        .map(|at| place("0.0.0.0", port(at)))
+        .map(|at| host_port("0.0.0.0", port(at)))
         .collect();
     let ports: Vec<u16> = addresses.iter().map(port).collect();
     let hosts: Vec<&str> = addresses.iter().map(|at| at.host.as_str()).collect();

@@ -9,21 +9,24 @@
 //! Apache counterparts: `server.command`, `ServerStats`.
 
 pub mod admin;
-mod facts;
-mod java;
+mod four_letter;
+mod java_format;
+mod model;
 mod monitor;
 mod prometheus;
-mod words;
 
-pub use facts::{
-    ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection, Mode, PeerStatus,
-    ProcessStatus, Serving, SessionConnection, SessionStatus, Status, WatchStatus, ZabPhase,
+pub use java_format::format_date;
+pub use model::{
+    ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection, PeerStatus, ProcessStatus,
+    ServerMode, ServingStatus, SessionConnection, SessionStatus, Status, WatchStatus, ZabPhase,
 };
-pub use java::date;
-pub use prometheus::Scrapes;
+pub use prometheus::PrometheusExporter;
 
 use crate::config::{Config, FourLetterWord};
 use crate::metrics::Metrics;
+
+#[doc(hidden)]
+pub use crate::compat::in_status::*;
 
 /// The compatible Apache ZooKeeper version, followed by zkd's own. Clients parse the first three
 /// numbers and expect a dash after them.
@@ -35,7 +38,7 @@ pub const BUILT_ON: &str = "11/22/2026 00:00 UTC";
 
 /// The parts of a [`Status`] that a command requires, in addition to [`Status::serving`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Needs {
+pub struct StatusQuery {
     /// Requires [`Status::connections`].
     pub connections: bool,
     /// Requires [`Status::sessions`] and [`Status::ephemerals`].
@@ -55,7 +58,7 @@ pub struct Needs {
     pub last_snapshot: bool,
 }
 
-impl Needs {
+impl StatusQuery {
     /// Returns true if the response can be so large that rendering it must not block other work.
     #[must_use]
     pub fn is_long(self) -> bool {
@@ -64,7 +67,7 @@ impl Needs {
 
     /// Returns the parts that `word` requires.
     #[must_use]
-    pub fn of(word: FourLetterWord) -> Self {
+    pub fn for_word(word: FourLetterWord) -> Self {
         use FourLetterWord as W;
         Self {
             connections: matches!(word, W::Stat | W::Cons | W::Dump),
@@ -81,7 +84,7 @@ impl Needs {
 
 /// Action that the driver must perform in addition to sending the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum SideEffect {
     /// No action.
     None,
     /// Reset the connection statistics (`crst`).
@@ -93,23 +96,23 @@ pub enum Effect {
 /// Returns the response to `word` and its side effect. The caller closes the connection after
 /// sending the response.
 #[must_use]
-pub fn answer(
+pub fn respond(
     word: FourLetterWord,
     status: &Status,
     config: &Config,
     metrics: &Metrics,
-) -> (String, Effect) {
-    if !is_answered(word, config) {
+) -> (String, SideEffect) {
+    if !is_enabled(word, config) {
         let text = format!("{word} is not executed because it is not in the whitelist.\n");
-        return (text, Effect::None);
+        return (text, SideEffect::None);
     }
-    words::write(word, status, config, metrics)
+    four_letter::write(word, status, config, metrics)
 }
 
 /// Returns true if `word` is enabled. As in Apache, `srvr` always is, because `zkServer.sh status`,
 /// `zkd status` and many probes rely on it. `isro` is also enabled if read-only mode is.
 #[must_use]
-pub fn is_answered(word: FourLetterWord, config: &Config) -> bool {
+pub fn is_enabled(word: FourLetterWord, config: &Config) -> bool {
     word == FourLetterWord::Srvr
         || word == FourLetterWord::Isro && config.modes.read_only
         || config.four_letter_whitelist.allows(word)

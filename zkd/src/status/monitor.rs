@@ -12,14 +12,14 @@ use std::fmt::Write;
 use crate::event::SyncMode;
 use crate::metrics::{Metrics, NEVER_COUNTED, NEVER_MEASURED, Percentiles, SummaryValue, Value};
 
-use super::java;
-use super::words::line;
-use super::{BUILT_ON, LeaderStatus, Mode, PeerStatus, Serving, Status, VERSION};
+use super::four_letter::line;
+use super::java_format;
+use super::{BUILT_ON, LeaderStatus, PeerStatus, ServerMode, ServingStatus, Status, VERSION};
 
 /// A metric value, formatted as Apache prints it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Number {
-    Whole(i128),
+    Integer(i128),
     /// An average, printed with at most four decimals.
     Mean(f64),
 }
@@ -27,69 +27,69 @@ pub(super) enum Number {
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Whole(number) => number.fmt(f),
-            Self::Mean(mean) => f.write_str(&java::mean(*mean)),
+            Self::Integer(number) => number.fmt(f),
+            Self::Mean(mean) => f.write_str(&java_format::format_mean(*mean)),
         }
     }
 }
 
-fn whole(number: usize) -> Number {
-    Number::Whole(i128::try_from(number).unwrap_or(i128::MAX))
+fn integer(number: usize) -> Number {
+    Number::Integer(i128::try_from(number).unwrap_or(i128::MAX))
 }
 
-pub(super) fn write(serving: &Serving, status: &Status, metrics: &Metrics) -> String {
+pub(super) fn write(serving: &ServingStatus, status: &Status, metrics: &Metrics) -> String {
     let mut out = String::new();
-    for (name, text) in words(serving) {
+    for (name, text) in text_values(serving) {
         line!(out, "zk_{name}\t{text}");
     }
-    numbers(serving, status, metrics, &mut |name, number| {
+    visit_numbers(serving, status, metrics, &mut |name, number| {
         line!(out, "zk_{name}\t{number}");
     });
     out
 }
 
 /// Returns the entries whose values are text or a server id.
-pub(super) fn words(serving: &Serving) -> Vec<(&'static str, String)> {
-    let mut words = vec![
+pub(super) fn text_values(serving: &ServingStatus) -> Vec<(&'static str, String)> {
+    let mut values = vec![
         ("version", format!("{VERSION}, built on {BUILT_ON}")),
         ("server_state", serving.mode.text().to_owned()),
     ];
     if let Some(peer) = &serving.peer {
-        words.push(("peer_state", peer_state(serving.mode, peer)));
+        values.push(("peer_state", peer_state(serving.mode, peer)));
         if let Some(master) = peer.observer_master {
-            words.push(("observer_master_id", master.to_string()));
+            values.push(("observer_master_id", master.to_string()));
         }
     }
-    words
+    values
 }
 
 /// Calls `emit` with the name and value of every numeric metric.
-pub(super) fn numbers(
-    serving: &Serving,
+pub(super) fn visit_numbers(
+    serving: &ServingStatus,
     status: &Status,
     metrics: &Metrics,
-    see: &mut impl FnMut(&str, Number),
+    emit: &mut impl FnMut(&str, Number),
 ) {
-    gauges(serving, see);
-    open_files(status, see);
+    emit_gauges(serving, emit);
+    emit_open_files(status, emit);
     if let Some(peer) = &serving.peer {
-        see("quorum_size", whole(peer.quorum_size));
+        emit("quorum_size", integer(peer.quorum_size));
     }
     if let Some(leader) = &serving.leader {
-        leading(see, leader);
+        emit_leader_metrics(emit, leader);
     }
     for (name, namespaces) in quotas(status) {
         for (namespace, number) in namespaces {
-            let number = Number::Whole(number.into());
-            see(&format!("{}_{name}", word(&namespace)), number);
+            let number = Number::Integer(number.into());
+            emit(&format!("{}_{name}", sanitize(&namespace)), number);
         }
     }
-    metrics.visit(|name, value| metric(see, name, value));
+    metrics.visit(|name, value| emit_metric(emit, name, value));
     metrics.visit_keyed(|name, key, histogram| {
-        metric(see, &format!("{key}_{name}"), histogram.value());
+        emit_metric(emit, &format!("{key}_{name}"), histogram.value());
     });
     for name in NEVER_COUNTED {
-        see(name, Number::Whole(0));
+        emit(name, Number::Integer(0));
     }
     for (name, has_percentiles) in NEVER_MEASURED {
         let empty = SummaryValue::default();
@@ -98,17 +98,17 @@ pub(super) fn numbers(
         } else {
             Value::Summary(empty)
         };
-        metric(see, name, value);
+        emit_metric(emit, name, value);
     }
     // zkd's own metrics come last. zklab uses them to compare the servers' digests at one zxid.
-    let zxid = Number::Whole(serving.zxid.0.into());
-    see(
+    let zxid = Number::Integer(serving.zxid.0.into());
+    emit(
         "current_epoch",
-        Number::Whole(serving.zxid.epoch().0.into()),
+        Number::Integer(serving.zxid.epoch().0.into()),
     );
-    see("last_zxid", zxid);
-    see("tree_digest_zxid", zxid);
-    see("tree_digest", Number::Whole(serving.tree_digest.into()));
+    emit("last_zxid", zxid);
+    emit("tree_digest_zxid", zxid);
+    emit("tree_digest", Number::Integer(serving.tree_digest.into()));
 }
 
 /// Sums the quota limits and usage per top-level znode, as Apache does. A hard limit takes
@@ -140,7 +140,7 @@ pub(super) fn quotas(status: &Status) -> [(&'static str, BTreeMap<String, i64>);
 }
 
 /// Sanitizes a znode name for use in a metric name, so that it cannot break a line or a column.
-fn word(name: &str) -> String {
+fn sanitize(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
     name.chars()
         .map(|c| if is_plain(c) { c } else { '_' })
@@ -148,9 +148,9 @@ fn word(name: &str) -> String {
 }
 
 /// Emits the gauges that every serving server has.
-pub(super) fn gauges(serving: &Serving, see: &mut impl FnMut(&str, Number)) {
+pub(super) fn emit_gauges(serving: &ServingStatus, emit: &mut impl FnMut(&str, Number)) {
     let latency = serving.latency;
-    see("avg_latency", Number::Mean(latency.avg_ms));
+    emit("avg_latency", Number::Mean(latency.avg_ms));
     for (name, count) in [
         ("max_latency", latency.max_ms),
         ("min_latency", latency.min_ms),
@@ -166,25 +166,25 @@ pub(super) fn gauges(serving: &Serving, see: &mut impl FnMut(&str, Number)) {
         ("local_sessions", serving.local_sessions as u64),
         ("uptime", serving.uptime_ms),
     ] {
-        see(name, Number::Whole(count.into()));
+        emit(name, Number::Integer(count.into()));
     }
 }
 
-pub(super) fn open_files(status: &Status, see: &mut impl FnMut(&str, Number)) {
+pub(super) fn emit_open_files(status: &Status, emit: &mut impl FnMut(&str, Number)) {
     if let (Some(open), Some(max)) = (status.open_files, status.open_files_max) {
-        see("open_file_descriptor_count", Number::Whole(open.into()));
-        see("max_file_descriptor_count", Number::Whole(max.into()));
+        emit("open_file_descriptor_count", Number::Integer(open.into()));
+        emit("max_file_descriptor_count", Number::Integer(max.into()));
     }
 }
 
 /// Formats `zk_peer_state`, such as `leading - broadcast`. During learner synchronization, appends
 /// ` - diff`, ` - trunc` or ` - snap`.
-fn peer_state(mode: Mode, peer: &PeerStatus) -> String {
+fn peer_state(mode: ServerMode, peer: &PeerStatus) -> String {
     let role = match mode {
-        Mode::Leader => "leading",
-        Mode::Follower => "following",
-        Mode::Observer => "observing",
-        Mode::Standalone | Mode::ReadOnly => "looking",
+        ServerMode::Leader => "leading",
+        ServerMode::Follower => "following",
+        ServerMode::Observer => "observing",
+        ServerMode::Standalone | ServerMode::ReadOnly => "looking",
     };
     let sync = match peer.sync {
         None => "",
@@ -195,55 +195,59 @@ fn peer_state(mode: Mode, peer: &PeerStatus) -> String {
     format!("{role} - {}{sync}", peer.phase.text())
 }
 
-pub(super) fn leading(see: &mut impl FnMut(&str, Number), leader: &LeaderStatus) {
-    see("learners", whole(leader.learners));
+pub(super) fn emit_leader_metrics(emit: &mut impl FnMut(&str, Number), leader: &LeaderStatus) {
+    emit("learners", integer(leader.learners));
     // `followers` was the name of `learners` until 3.5, and older dashboards still query it.
-    see("followers", whole(leader.learners));
-    see("synced_followers", whole(leader.synced_followers));
-    see("synced_observers", whole(leader.synced_observers));
+    emit("followers", integer(leader.learners));
+    emit("synced_followers", integer(leader.synced_followers));
+    emit("synced_observers", integer(leader.synced_observers));
     let others = leader.synced_non_voting_followers;
-    see("synced_non_voting_followers", whole(others));
-    see("pending_syncs", whole(leader.pending_syncs));
-    see("leader_uptime", Number::Whole(leader.uptime_ms.into()));
-    sizes(see, "proposal_size", leader.proposal_sizes);
+    emit("synced_non_voting_followers", integer(others));
+    emit("pending_syncs", integer(leader.pending_syncs));
+    emit("leader_uptime", Number::Integer(leader.uptime_ms.into()));
+    emit_sizes(emit, "proposal_size", leader.proposal_sizes);
 }
 
 /// Emits the last, minimum and maximum size. Each is -1 before the first sample.
-pub(super) fn sizes(see: &mut impl FnMut(&str, Number), name: &str, sizes: Option<[u64; 3]>) {
+pub(super) fn emit_sizes(
+    emit: &mut impl FnMut(&str, Number),
+    name: &str,
+    emit_sizes: Option<[u64; 3]>,
+) {
     for (index, which) in ["last", "min", "max"].into_iter().enumerate() {
-        let size = sizes.map_or(-1, |sizes| i128::from(sizes[index]));
-        see(&format!("{which}_{name}"), Number::Whole(size));
+        let size = emit_sizes.map_or(-1, |sizes| i128::from(sizes[index]));
+        emit(&format!("{which}_{name}"), Number::Integer(size));
     }
 }
 
-fn metric(see: &mut impl FnMut(&str, Number), name: &str, value: Value) {
+fn emit_metric(emit: &mut impl FnMut(&str, Number), name: &str, value: Value) {
     match value {
-        Value::Counter(count) => see(name, Number::Whole(count.into())),
-        Value::Gauge(level) => see(name, Number::Whole(level.into())),
-        Value::Summary(summary) => summary_lines(see, name, summary),
-        Value::Sizes(found) => sizes(see, name, found),
+        Value::Counter(count) => emit(name, Number::Integer(count.into())),
+        Value::Gauge(level) => emit(name, Number::Integer(level.into())),
+        Value::Summary(summary) => emit_summary(emit, name, summary),
+        Value::Sizes(found) => emit_sizes(emit, name, found),
         Value::Histogram(summary, percentiles) => {
-            summary_lines(see, name, summary);
+            emit_summary(emit, name, summary);
             for (which, value) in [
                 ("p50", percentiles.p50),
                 ("p95", percentiles.p95),
                 ("p99", percentiles.p99),
                 ("p999", percentiles.p999),
             ] {
-                see(&format!("{which}_{name}"), Number::Whole(value.into()));
+                emit(&format!("{which}_{name}"), Number::Integer(value.into()));
             }
         }
     }
 }
 
-fn summary_lines(see: &mut impl FnMut(&str, Number), name: &str, value: SummaryValue) {
-    see(&format!("avg_{name}"), Number::Mean(value.avg));
+fn emit_summary(emit: &mut impl FnMut(&str, Number), name: &str, value: SummaryValue) {
+    emit(&format!("avg_{name}"), Number::Mean(value.avg));
     for (which, count) in [
         ("min", value.min),
         ("max", value.max),
         ("cnt", value.cnt),
         ("sum", value.sum),
     ] {
-        see(&format!("{which}_{name}"), Number::Whole(count.into()));
+        emit(&format!("{which}_{name}"), Number::Integer(count.into()));
     }
 }

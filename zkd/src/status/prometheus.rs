@@ -15,34 +15,34 @@ use crate::metrics::{
     Value,
 };
 
-use super::words::line;
-use super::{ProcessStatus, Status, java, monitor};
+use super::four_letter::line;
+use super::{ProcessStatus, Status, java_format, monitor};
 
 /// Rotation interval of the quantile window. Rotation happens during a scrape, so rare scrapes make
 /// the window longer.
 const WINDOW_MS: u64 = 60_000;
 
 /// Counters that Apache exports as gauges.
-const GAUGES: [&str; 1] = ["auth_failed_count"];
+const COUNTERS_AS_GAUGES: [&str; 1] = ["auth_failed_count"];
 
 /// The distributions of all summaries at an earlier time.
-type Past = BTreeMap<Key, Distribution>;
+type Baseline = BTreeMap<MetricKey, Distribution>;
 
 /// A metric's name and, for a per-follower metric, the follower's id.
-type Key = (&'static str, Option<i64>);
+type MetricKey = (&'static str, Option<i64>);
 
 /// Renders Prometheus responses. It keeps earlier distributions to compute recent quantiles.
 #[derive(Debug, Default)]
-pub struct Scrapes {
+pub struct PrometheusExporter {
     /// Time at which `newer` was captured.
-    turned_ms: u64,
-    older: Past,
-    newer: Past,
+    rotated_ms: u64,
+    older: Baseline,
+    newer: Baseline,
 }
 
-impl Scrapes {
+impl PrometheusExporter {
     /// Renders the response to a scrape. `now_ms` is the time on any monotonic clock.
-    pub fn answer(
+    pub fn render(
         &mut self,
         status: &Status,
         metrics: &Metrics,
@@ -55,24 +55,24 @@ impl Scrapes {
             let numbers = Recorded::Latencies(histogram.distribution());
             recorded.push(((name, Some(key)), numbers));
         });
-        if now_ms.saturating_sub(self.turned_ms) >= WINDOW_MS {
-            self.turned_ms = now_ms;
+        if now_ms.saturating_sub(self.rotated_ms) >= WINDOW_MS {
+            self.rotated_ms = now_ms;
             self.older = std::mem::take(&mut self.newer);
             let now = recorded.iter();
             self.newer = now
                 .map(|(metric, numbers)| (*metric, numbers.distribution().clone()))
                 .collect();
         }
-        let mut page = Page::default();
+        let mut page = ResponseWriter::default();
         page.server(status);
         metrics.visit(|name, value| page.metric(name, &value));
         for name in NEVER_COUNTED {
             page.counter(name, 0);
         }
         for (name, has_percentiles) in NEVER_MEASURED {
-            let nothing = Distribution::default();
-            page.head(name, "summary");
-            page.summary(name, None, (&nothing, &nothing), 1.0, has_percentiles);
+            let empty = Distribution::default();
+            page.header(name, "summary");
+            page.summary(name, None, (&empty, &empty), 1.0, has_percentiles);
         }
         for name in NOT_MEASURED {
             let help = "not measured by zkd";
@@ -92,63 +92,63 @@ impl Scrapes {
 
 /// Builder for the response text.
 #[derive(Default)]
-struct Page {
+struct ResponseWriter {
     text: String,
 }
 
-impl Page {
-    fn head(&mut self, name: &str, kind: &str) {
+impl ResponseWriter {
+    fn header(&mut self, name: &str, kind: &str) {
         line!(self.text, "# HELP {name} {name}\n# TYPE {name} {kind}");
     }
 
     fn gauge(&mut self, name: &str, value: impl Display) {
-        self.head(name, "gauge");
+        self.header(name, "gauge");
         line!(self.text, "{name} {value}");
     }
 
     /// Writes a counter under both its 3.9 and its 3.10 name.
     fn counter(&mut self, name: &str, count: u64) {
-        if GAUGES.contains(&name) {
+        if COUNTERS_AS_GAUGES.contains(&name) {
             return self.gauge(name, count);
         }
-        self.head(name, "counter");
+        self.header(name, "counter");
         line!(self.text, "{name} {count}");
         if !name.ends_with("_total") {
-            self.head(&format!("{name}_total"), "counter");
+            self.header(&format!("{name}_total"), "counter");
             line!(self.text, "{name}_total {count}");
         }
     }
 
     fn server(&mut self, status: &Status) {
-        let mut see = |name: &str, number: monitor::Number| {
+        let mut emit = |name: &str, number: monitor::Number| {
             let value = match number {
-                monitor::Number::Whole(whole) => whole.to_string(),
-                monitor::Number::Mean(mean) => java::mean(mean),
+                monitor::Number::Integer(whole) => whole.to_string(),
+                monitor::Number::Mean(mean) => java_format::format_mean(mean),
             };
             self.gauge(name, value);
         };
-        see(
+        emit(
             "zkd_serving",
-            monitor::Number::Whole(status.serving.is_some().into()),
+            monitor::Number::Integer(status.serving.is_some().into()),
         );
-        monitor::open_files(status, &mut see);
+        monitor::emit_open_files(status, &mut emit);
         let Some(serving) = &status.serving else {
             return;
         };
-        monitor::gauges(serving, &mut see);
+        monitor::emit_gauges(serving, &mut emit);
         if let Some(peer) = &serving.peer {
             let size = i128::try_from(peer.quorum_size).unwrap_or(i128::MAX);
-            see("quorum_size", monitor::Number::Whole(size));
+            emit("quorum_size", monitor::Number::Integer(size));
         }
         if let Some(leader) = &serving.leader {
-            monitor::leading(&mut see, leader);
+            monitor::emit_leader_metrics(&mut emit, leader);
         }
         for (name, namespaces) in monitor::quotas(status) {
             if !namespaces.is_empty() {
-                self.head(name, "gauge");
+                self.header(name, "gauge");
             }
             for (namespace, number) in namespaces {
-                let namespace = quoted(&namespace);
+                let namespace = escape_label(&namespace);
                 line!(self.text, "{name}{{key=\"{namespace}\"}} {number}");
             }
         }
@@ -159,7 +159,7 @@ impl Page {
             Value::Counter(count) => self.counter(name, *count),
             Value::Gauge(level) => self.gauge(name, level),
             Value::Sizes(found) => {
-                monitor::sizes(&mut |name, number| self.gauge(name, number), name, *found);
+                monitor::emit_sizes(&mut |name, number| self.gauge(name, number), name, *found);
             }
             // `recorded` writes these from their full distribution.
             Value::Summary(SummaryValue { .. }) | Value::Histogram(..) => {}
@@ -168,7 +168,7 @@ impl Page {
 
     /// Writes one metric for each of its keys: as a summary and, for durations, also as a
     /// histogram.
-    fn recorded(&mut self, group: &[(Key, Recorded)], older: &Past) {
+    fn recorded(&mut self, group: &[(MetricKey, Recorded)], older: &Baseline) {
         let Some(((name, _), first)) = group.first() else {
             return;
         };
@@ -177,13 +177,13 @@ impl Page {
             Recorded::Times(_) => (1000.0, false),
             Recorded::Latencies(_) => (1000.0, true),
         };
-        self.head(name, "summary");
+        self.header(name, "summary");
         for (metric, numbers) in group {
             let all = numbers.distribution();
-            let lately = older
+            let recent = older
                 .get(metric)
                 .map_or_else(|| all.clone(), |before| all.since(before));
-            self.summary(name, metric.1, (all, &lately), scale, has_percentiles);
+            self.summary(name, metric.1, (all, &recent), scale, has_percentiles);
         }
         if matches!(first, Recorded::Sizes(_)) {
             return;
@@ -192,7 +192,7 @@ impl Page {
         // replaces it.
         let stem = name.trim_end_matches("_ms").trim_end_matches("time");
         let name = format!("zkd_{}_seconds", stem.trim_end_matches('_'));
-        self.head(&name, "histogram");
+        self.header(&name, "histogram");
         for ((_, key), numbers) in group {
             self.histogram(&name, *key, numbers.distribution());
         }
@@ -208,7 +208,7 @@ impl Page {
         &mut self,
         name: &str,
         key: Option<i64>,
-        (all, lately): (&Distribution, &Distribution),
+        (all, recent): (&Distribution, &Distribution),
         scale: f64,
         has_percentiles: bool,
     ) {
@@ -218,7 +218,7 @@ impl Page {
             &[("0.5", 500)]
         };
         for (quantile, per_mille) in quantiles {
-            let value = lately.quantile(*per_mille) as f64 / scale;
+            let value = recent.quantile(*per_mille) as f64 / scale;
             let labels = labels(key, Some(("quantile", quantile)));
             line!(self.text, "{name}{labels} {value}");
         }
@@ -249,7 +249,7 @@ impl Page {
     /// Writes the `process_*` metrics that a JVM exports, followed by the emulated JVM metrics.
     fn process(&mut self, process: &ProcessStatus, status: &Status) {
         let name = "process_cpu_seconds_total";
-        self.head(name, "counter");
+        self.header(name, "counter");
         line!(self.text, "{name} {}", process.cpu_seconds);
         self.gauge("process_start_time_seconds", process.start_seconds);
         self.gauge("process_resident_memory_bytes", process.resident_bytes);
@@ -269,7 +269,7 @@ impl Page {
             process.memory_max_bytes,
             process.threads,
         );
-        for (name, heap, elsewhere) in [
+        for (name, heap, nonheap) in [
             ("jvm_memory_bytes_used", used, "0"),
             ("jvm_memory_used_bytes", used, "0"),
             ("jvm_memory_bytes_committed", used, "0"),
@@ -278,9 +278,9 @@ impl Page {
             ("jvm_memory_bytes_max", max, "-1"),
             ("jvm_memory_max_bytes", max, "-1"),
         ] {
-            self.head(name, "gauge");
+            self.header(name, "gauge");
             line!(self.text, "{name}{{area=\"heap\"}} {heap}");
-            line!(self.text, "{name}{{area=\"nonheap\"}} {elsewhere}");
+            line!(self.text, "{name}{{area=\"nonheap\"}} {nonheap}");
         }
         for (name, label, value) in [
             ("jvm_memory_pool_bytes_used", "{pool=\"process\"}", used),
@@ -295,11 +295,11 @@ impl Page {
             ("jvm_threads_deadlocked", "", 0),
             ("jvm_classes_loaded", "", 0),
         ] {
-            self.head(name, "gauge");
+            self.header(name, "gauge");
             line!(self.text, "{name}{label} {value}");
         }
         let name = "jvm_gc_collection_seconds";
-        self.head(name, "summary");
+        self.header(name, "summary");
         line!(
             self.text,
             "{name}_sum{{gc=\"none\"}} 0\n{name}_count{{gc=\"none\"}} 0"
@@ -319,7 +319,7 @@ fn labels(key: Option<i64>, other: Option<(&str, &str)>) -> String {
 }
 
 /// Escapes `text` for use as a label value.
-fn quoted(text: &str) -> String {
+fn escape_label(text: &str) -> String {
     text.replace('\\', r"\\")
         .replace('"', "\\\"")
         .replace('\n', r"\n")
@@ -336,11 +336,11 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_those_of_the_last_minute_and_counts_of_all_times() {
-        let (metrics, mut scrapes) = (Metrics::default(), Scrapes::default());
+    fn quantiles_are_windowed_and_counts_are_cumulative() {
+        let (metrics, mut scrapes) = (Metrics::default(), PrometheusExporter::default());
         let mut scrape = |now_ms| {
             let (status, process) = (Status::default(), ProcessStatus::default());
-            scrapes.answer(&status, &metrics, Some(&process), now_ms)
+            scrapes.render(&status, &metrics, Some(&process), now_ms)
         };
         metrics.readlatency.record_us(8_000);
         let median = "readlatency{quantile=\"0.5\"}";
@@ -348,7 +348,11 @@ mod tests {
         metrics.readlatency.record_us(2_000);
         assert_eq!(value(&scrape(170_000), median), "2.047");
         let text = scrape(240_000);
-        assert_eq!(value(&text, median), "0", "an empty window must report 0, not NaN");
+        assert_eq!(
+            value(&text, median),
+            "0",
+            "an empty window must report 0, not NaN"
+        );
         assert_eq!(value(&text, "readlatency_count"), "2");
         assert_eq!(value(&text, "readlatency_sum"), "10");
         assert_eq!(
@@ -362,7 +366,7 @@ mod tests {
     fn a_counter_has_its_names_of_3_9_and_3_10() {
         let metrics = Metrics::default();
         metrics.looking_count.increment();
-        let text = Scrapes::default().answer(&Status::default(), &metrics, None, 0);
+        let text = PrometheusExporter::default().render(&Status::default(), &metrics, None, 0);
         for name in ["looking_count", "looking_count_total"] {
             assert_eq!(value(&text, name), "1");
             assert!(text.contains(&format!("# TYPE {name} counter\n")));
@@ -376,17 +380,17 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_for_each_server_stands_together() {
+    fn per_follower_series_are_adjacent() {
         let metrics = Metrics::default();
         metrics.ack_latency(1).record_us(2_000);
         metrics.ack_latency(3).record_us(4_000);
-        let text = Scrapes::default().answer(&Status::default(), &metrics, None, 0);
+        let text = PrometheusExporter::default().render(&Status::default(), &metrics, None, 0);
         assert_eq!(value(&text, "ack_latency{key=\"3\",quantile=\"0.5\"}"), "4");
         let families = text
             .lines()
             .filter(|line| line.contains("ack_latency") && !line.contains("quorum_"))
             .map(|line| line.starts_with("zkd_") || line.contains(" zkd_"));
         assert!(families.is_sorted(), "summaries, then histograms");
-        assert_eq!(quoted("a\"\\\n"), r#"a\"\\\n"#);
+        assert_eq!(escape_label("a\"\\\n"), r#"a\"\\\n"#);
     }
 }

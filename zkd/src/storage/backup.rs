@@ -36,14 +36,14 @@ pub enum SnapshotDirectory {
 /// # Errors
 /// If it cannot be listed, or a backup or restore into it did not finish.
 pub fn classify<D: Disk>(disk: &D) -> Result<SnapshotDirectory, StorageError> {
-    refuse_incomplete(disk)?;
+    reject_incomplete(disk)?;
     let names = list(disk, Dir::Snap)?;
-    let is_servers = |name: &String| {
+    let is_server_file = |name: &String| {
         [RESTORED, epoch::CURRENT, epoch::ACCEPTED].contains(&name.as_str())
             || name.starts_with("synced.")
     };
     Ok(match &snapshot::list(disk)?[..] {
-        _ if names.iter().any(is_servers) => SnapshotDirectory::Partial,
+        _ if names.iter().any(is_server_file) => SnapshotDirectory::Partial,
         [_] if names.iter().any(|name| name == COMPLETE) => SnapshotDirectory::Backup,
         // Every server writes `snapshot.0` at its first start.
         [only] if only.zxid.0 != 0 => SnapshotDirectory::Unmarked,
@@ -113,7 +113,7 @@ pub fn finish<D: Disk>(
 }
 
 /// Fails if a backup or restore into the directory did not finish.
-pub(super) fn refuse_incomplete<D: Disk>(disk: &D) -> Result<(), StorageError> {
+pub(super) fn reject_incomplete<D: Disk>(disk: &D) -> Result<(), StorageError> {
     let names = list(disk, Dir::Snap)?;
     let marker = names.iter().find(|name| *name == INCOMPLETE);
     // Earlier builds wrote no marker, and left only the unfinished snapshot. A server would have

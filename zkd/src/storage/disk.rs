@@ -196,7 +196,7 @@ impl RealDisk {
         let snap = OpenDir::open(&data_dir.join(VERSION_DIR), autocreate)?;
         let log_path = data_log_dir.join(VERSION_DIR);
         if autocreate {
-            make_dir(&log_path)?;
+            create_dir(&log_path)?;
         }
         let same = match (snap.path.canonicalize(), log_path.canonicalize()) {
             (Ok(a), Ok(b)) => a == b,
@@ -208,7 +208,7 @@ impl RealDisk {
             Some(OpenDir::open(&log_path, autocreate)?)
         };
         if let Some(log) = &log {
-            Self::refuse_mixed(&snap.path, &log.path)?;
+            Self::reject_misplaced_files(&snap.path, &log.path)?;
         }
         Ok(Self {
             dirs: Arc::new(RealDirs { snap, log }),
@@ -227,10 +227,10 @@ impl RealDisk {
         if snap.canonicalize().ok() == log.canonicalize().ok() {
             return Ok(());
         }
-        Self::refuse_mixed(&snap, &log)
+        Self::reject_misplaced_files(&snap, &log)
     }
 
-    fn refuse_mixed(snap: &Path, log: &Path) -> Result<(), StorageError> {
+    fn reject_misplaced_files(snap: &Path, log: &Path) -> Result<(), StorageError> {
         for (dir, prefix, what, key) in [
             (log, "snapshot.", "snapshot", "dataDir"),
             (snap, "log.", "transaction log", "dataLogDir"),
@@ -309,7 +309,7 @@ fn validate_dir(path: &Path, autocreate: bool) -> Result<(), StorageError> {
 }
 
 /// Creates a directory and its missing ancestors, and fsyncs its parent.
-fn make_dir(path: &Path) -> Result<(), StorageError> {
+fn create_dir(path: &Path) -> Result<(), StorageError> {
     if path.is_dir() {
         return Ok(());
     }
@@ -325,7 +325,7 @@ fn make_dir(path: &Path) -> Result<(), StorageError> {
 impl OpenDir {
     fn open(path: &Path, autocreate: bool) -> Result<Self, StorageError> {
         if autocreate {
-            make_dir(path)?;
+            create_dir(path)?;
         }
         let handle = File::open(path).map_err(|e| StorageError::io("open", path, e))?;
         if let Err(error) = handle.try_lock() {
@@ -367,11 +367,11 @@ impl Disk for RealDisk {
         }
         // Write permission on the directory suffices to replace the file with a copy that this
         // process owns.
-        let beside = self.path(dir, &format!("{name}.tmp"));
-        let mut copy = File::create(&beside)?;
+        let tmp_path = self.path(dir, &format!("{name}.tmp"));
+        let mut copy = File::create(&tmp_path)?;
         io::copy(&mut File::open(&path)?, &mut copy)?;
         copy.sync_all()?;
-        std::fs::rename(&beside, &path)?;
+        std::fs::rename(&tmp_path, &path)?;
         self.sync_dir(dir)
     }
 
@@ -401,9 +401,9 @@ impl Disk for RealDisk {
     }
 }
 
-fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         // Data files always have UTF-8 names.
         if let Ok(name) = entry?.file_name().into_string() {
             names.push(name);
@@ -430,7 +430,7 @@ impl ReadOnlyDisk {
         }
     }
 
-    fn folder(&self, dir: Dir) -> &Path {
+    fn dir_path(&self, dir: Dir) -> &Path {
         match dir {
             Dir::Snap => &self.snap,
             Dir::Log => &self.log,
@@ -442,7 +442,7 @@ impl Disk for ReadOnlyDisk {
     type File = File;
 
     fn list(&self, dir: Dir) -> io::Result<Vec<String>> {
-        names_in(self.folder(dir))
+        names_in(self.dir_path(dir))
     }
 
     fn open(&self, dir: Dir, name: &str) -> io::Result<File> {
@@ -466,7 +466,7 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn path(&self, dir: Dir, name: &str) -> PathBuf {
-        self.folder(dir).join(name)
+        self.dir_path(dir).join(name)
     }
 }
 
@@ -478,12 +478,12 @@ impl DiskFile for File {
     fn identity(&self) -> io::Result<u64> {
         let metadata = self.metadata()?;
         // Inode numbers are reused, so mix in the creation time where the file system provides it.
-        let born = metadata
+        let created_ns = metadata
             .created()
             .ok()
             .and_then(|at| at.duration_since(UNIX_EPOCH).ok())
             .map_or(0, |at| u64::try_from(at.as_nanos()).unwrap_or(0));
-        Ok(metadata.ino().rotate_left(32) ^ born)
+        Ok(metadata.ino().rotate_left(32) ^ created_ns)
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
@@ -529,19 +529,19 @@ mod tests {
 
     /// After a restore from a backup, the files may be read-only while the directory is writable.
     #[test]
-    fn files_of_somebody_else_are_read_and_replaced_before_they_are_written() {
+    fn read_only_files_are_replaced_before_writing() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
         let path = disk.path(Dir::Log, "log.1");
         std::fs::write(&path, b"history").unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o444)).unwrap();
-        for folder in [dir.path(), path.parent().unwrap()] {
-            let given = std::os::unix::fs::chown(folder, Some(NOBODY), None);
-            given.or_else(not_root).unwrap();
+        for owned_dir in [dir.path(), path.parent().unwrap()] {
+            let result = std::os::unix::fs::chown(owned_dir, Some(NOBODY_UID), None);
+            result.or_else(ignore_permission_denied).unwrap();
         }
         // Root bypasses permission checks, so drop that privilege in a separate thread.
-        let nobody = std::thread::spawn(move || {
-            nix::unistd::setfsuid(nix::unistd::Uid::from_raw(NOBODY));
+        let unprivileged = std::thread::spawn(move || {
+            nix::unistd::setfsuid(nix::unistd::Uid::from_raw(NOBODY_UID));
             let file = disk.open(Dir::Log, "log.1").unwrap();
             assert!(file.write_all_at(b"H", 0).is_err());
             disk.own(Dir::Log, "log.1").unwrap();
@@ -549,13 +549,13 @@ mod tests {
             file.write_all_at(b"H", 0).unwrap();
             assert_eq!(disk.list(Dir::Log).unwrap(), ["log.1"]);
         });
-        nobody.join().unwrap();
+        unprivileged.join().unwrap();
         assert_eq!(std::fs::read(path).unwrap(), b"History");
     }
 
-    const NOBODY: u32 = 65534;
+    const NOBODY_UID: u32 = 65534;
 
-    fn not_root(error: io::Error) -> io::Result<()> {
+    fn ignore_permission_denied(error: io::Error) -> io::Result<()> {
         match error.kind() {
             io::ErrorKind::PermissionDenied => Ok(()),
             _ => Err(error),
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_directories_are_made_only_if_asked() {
+    fn missing_directories_are_created_only_with_autocreate() {
         let dir = tempfile::tempdir().unwrap();
         let (data, log) = (dir.path().join("data"), dir.path().join("log"));
         let error = RealDisk::open(&data, &log, false).unwrap_err();
@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn mixed_up_directories_are_refused() {
+    fn misplaced_files_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let (data, log) = (dir.path().join("data"), dir.path().join("log"));
         drop(RealDisk::open(&data, &log, true).unwrap());
@@ -595,8 +595,8 @@ mod tests {
         let (data, log) = (dir.path().join("data"), dir.path().join("log"));
         let disk = RealDisk::open(&data, &log, true).unwrap();
         assert!(!disk.has_initialize_marker());
-        for place in [&data, &log] {
-            std::fs::write(place.join("initialize"), b"").unwrap();
+        for parent in [&data, &log] {
+            std::fs::write(parent.join("initialize"), b"").unwrap();
             assert!(disk.has_initialize_marker());
             disk.remove_initialize_marker().unwrap();
             assert!(!disk.has_initialize_marker());
@@ -605,7 +605,7 @@ mod tests {
 
     /// Only a power failure would reveal an omitted fsync, so use two files on which fsync fails.
     #[test]
-    fn syncs_reach_the_kernel() {
+    fn fsync_reaches_the_kernel() {
         assert!(DiskFile::sync(&File::open("/dev/null").unwrap()).is_err());
         let snap = OpenDir {
             path: "/proc".into(),

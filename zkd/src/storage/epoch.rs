@@ -24,7 +24,7 @@ pub(super) const ACCEPTED: &str = "acceptedEpoch";
 /// Name of the file with the epoch of the last leader that this server has synchronized with.
 pub(super) const CURRENT: &str = "currentEpoch";
 /// Suffix of a file that is being written.
-pub(super) const TMP: &str = ".tmp";
+pub(super) const TMP_SUFFIX: &str = ".tmp";
 
 /// Durably stores `epoch` in the file `name`.
 pub(super) fn store<D: Disk>(
@@ -40,7 +40,7 @@ pub(super) fn store<D: Disk>(
                 && matches!(overwrite(disk, name, &text, force_sync), Ok(true)) =>
         {
             // The temporary file is empty or holds a prefix of the value just stored.
-            let _ = disk.remove(Dir::Snap, &format!("{name}{TMP}"));
+            let _ = disk.remove(Dir::Snap, &format!("{name}{TMP_SUFFIX}"));
             Ok(())
         }
         result => result,
@@ -54,7 +54,7 @@ fn replace<D: Disk>(
     text: &str,
     force_sync: bool,
 ) -> Result<(), StorageError> {
-    let tmp = format!("{name}{TMP}");
+    let tmp = format!("{name}{TMP_SUFFIX}");
     let failed = |what, file: &str, e| StorageError::io(what, &disk.path(Dir::Snap, file), e);
     let file = disk
         .create(Dir::Snap, &tmp)
@@ -98,7 +98,7 @@ pub(super) fn load<D: Disk>(disk: &D, name: &str) -> Result<Option<Epoch>, Stora
     // Longer than any valid epoch.
     let mut text = [0; 64];
     let count = read_full(&file, 0, &mut text).map_err(|e| StorageError::io("read", &path, e))?;
-    let bad = |what: String| StorageError::Epoch {
+    let invalid = |what: String| StorageError::Epoch {
         path: path.clone(),
         what,
     };
@@ -107,7 +107,7 @@ pub(super) fn load<D: Disk>(disk: &D, name: &str) -> Result<Option<Epoch>, Stora
     let line = line.trim();
     match line.parse::<i64>() {
         Ok(epoch) if epoch >= 0 => Ok(Some(Epoch(epoch))),
-        _ => Err(bad(format!(
+        _ => Err(invalid(format!(
             "contains {line:?} instead of a decimal epoch; restore the value that the other \
              servers know for this server, or wipe this server's data and let it copy its leader's"
         ))),
@@ -115,14 +115,14 @@ pub(super) fn load<D: Disk>(disk: &D, name: &str) -> Result<Option<Epoch>, Stora
 }
 
 /// Returns true if either epoch file holds an epoch above 0.
-pub(super) fn any<D: Disk>(disk: &D) -> Result<bool, StorageError> {
-    let begun = |epoch: Option<Epoch>| epoch.is_some_and(|epoch| epoch > Epoch(0));
-    Ok(begun(load(disk, CURRENT)?) || begun(load(disk, ACCEPTED)?))
+pub(super) fn has_joined_ensemble<D: Disk>(disk: &D) -> Result<bool, StorageError> {
+    let is_set = |epoch: Option<Epoch>| epoch.is_some_and(|epoch| epoch > Epoch(0));
+    Ok(is_set(load(disk, CURRENT)?) || is_set(load(disk, ACCEPTED)?))
 }
 
 /// Returns true if `name` is a temporary epoch file.
 pub(super) fn is_tmp(name: &str) -> bool {
-    matches!(name.strip_suffix(TMP), Some(ACCEPTED | CURRENT))
+    matches!(name.strip_suffix(TMP_SUFFIX), Some(ACCEPTED | CURRENT))
 }
 
 /// Returns the accepted and the current epoch of a server whose history ends at `last`, and creates
@@ -132,22 +132,22 @@ pub(super) fn is_tmp(name: &str) -> bool {
 /// `currentEpoch` in two cases: a crash preceded the rename of `currentEpoch.tmp`, or it
 /// interrupted a learner synchronization, which `acceptedEpoch` then shows. In any other case the
 /// history is not this server's, and recovery fails so that the server does not vote with it.
-pub(super) fn settle<D: Disk>(
+pub(super) fn recover_epochs<D: Disk>(
     disk: &D,
     last: Zxid,
     force_sync: bool,
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<(Epoch, Epoch), StorageError> {
-    let of_history = Epoch(last.epoch().0.max(0));
+    let history_epoch = Epoch(last.epoch().0.max(0));
     let put = |name: &str, epoch| store(disk, name, epoch, force_sync).map(|()| epoch);
     let mut current = match load(disk, CURRENT)? {
         Some(epoch) => epoch,
-        None => put(CURRENT, of_history)?,
+        None => put(CURRENT, history_epoch)?,
     };
-    let promised = load(disk, ACCEPTED)?;
-    if of_history > current {
-        match load(disk, &format!("{CURRENT}{TMP}")) {
-            Ok(Some(epoch)) if epoch >= of_history => {
+    let stored_accepted = load(disk, ACCEPTED)?;
+    if history_epoch > current {
+        match load(disk, &format!("{CURRENT}{TMP_SUFFIX}")) {
+            Ok(Some(epoch)) if epoch >= history_epoch => {
                 notes.push(RecoveryNote::EpochFromTmp {
                     old: current,
                     epoch,
@@ -159,7 +159,7 @@ pub(super) fn settle<D: Disk>(
             // servers that finished the synchronization still beat this one in every election.
             // Apache ZooKeeper refuses to start here. An `acceptedEpoch` older than the history,
             // however, can only come from another server or an old copy.
-            _ if promised.is_some_and(|epoch| epoch >= of_history) => {
+            _ if stored_accepted.is_some_and(|epoch| epoch >= history_epoch) => {
                 notes.push(RecoveryNote::SyncCutOff { current, last });
             }
             _ => {
@@ -167,16 +167,16 @@ pub(super) fn settle<D: Disk>(
                     path: disk.path(Dir::Snap, CURRENT),
                     what: format!(
                         "contains {current} but the history ends at {last}, in epoch \
-                         {of_history}: the log is from another server or the epoch file is an old \
+                         {history_epoch}: the log is from another server or the epoch file is an old \
                          copy"
                     ),
                 });
             }
         }
     }
-    let accepted = match promised {
+    let accepted = match stored_accepted {
         Some(epoch) => epoch,
-        None => put(ACCEPTED, of_history.max(current))?,
+        None => put(ACCEPTED, history_epoch.max(current))?,
     };
     if accepted < current {
         return Err(StorageError::Epoch {

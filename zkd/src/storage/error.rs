@@ -5,7 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::trust::{self, Untrusted};
+use super::integrity::{self, IntegrityError};
 use crate::ids::Zxid;
 
 /// Error in the data directory or the disk.
@@ -42,7 +42,7 @@ pub enum StorageError {
         last: Zxid,
     },
     /// The history is readable but incomplete or diverged, and there is no leader to copy from.
-    Untrusted(Untrusted),
+    Untrusted(IntegrityError),
     /// There are transactions but no usable snapshot to apply them to.
     NoSnapshot {
         /// The directory of the snapshots.
@@ -87,7 +87,7 @@ impl StorageError {
 }
 
 /// Advice to the operator for corruption that the server must not repair on its own.
-const RESYNC: &str = "in an ensemble, move this server's version-2 directories away and let it copy its leader's \
+const RECOVERY_ADVICE: &str = "in an ensemble, move this server's version-2 directories away and let it copy its leader's \
      data; on a standalone server, restore a backup";
 
 impl fmt::Display for StorageError {
@@ -99,7 +99,11 @@ impl fmt::Display for StorageError {
                 source,
             } => write!(f, "cannot {action} {}: {source}", path.display()),
             Self::Corrupt { path, offset, what } => {
-                write!(f, "{} at offset {offset}: {what}; {RESYNC}", path.display())
+                write!(
+                    f,
+                    "{} at offset {offset}: {what}; {RECOVERY_ADVICE}",
+                    path.display()
+                )
             }
             Self::Gap {
                 path,
@@ -109,17 +113,17 @@ impl fmt::Display for StorageError {
             } => write!(
                 f,
                 "{} at offset {offset}: gap in the transaction log: {found} does not follow \
-                 {last}, so the transactions between them are lost; {RESYNC}",
+                 {last}, so the transactions between them are lost; {RECOVERY_ADVICE}",
                 path.display()
             ),
             Self::Untrusted(why) => write!(
                 f,
                 "{why}; restore a backup, or start once with {} to serve the remaining data",
-                trust::KEY
+                integrity::OVERRIDE_SETTING
             ),
             Self::NoSnapshot { path, what } => write!(
                 f,
-                "{}: {what}; {RESYNC}. If the logs are known to start with the very first \
+                "{}: {what}; {RECOVERY_ADVICE}. If the logs are known to start with the very first \
                  transaction, start once with snapshot.trust.empty=true",
                 path.display()
             ),

@@ -6,9 +6,10 @@
 //! checks whether a server is using it. Counterpart: `TxnLogToolkit`, `SnapshotFormatter`.
 
 use super::disk::{Dir, Disk, DiskFile};
-use super::txn_log::{self, Ending, FileReader, Header, LogRecord, Step};
+use super::txn_log::{self, FileReader, HeaderStatus, LogEnding, LogRecord, ReadOutcome};
 use super::{
-    RecoveryNote, StorageError, StorageOptions, Untrusted, backup, epoch, recover, snapshot, synced,
+    IntegrityError, RecoveryNote, StorageError, StorageOptions, backup, epoch, recover, snapshot,
+    sync_marker,
 };
 use crate::ids::Zxid;
 use crate::tree::DataTree;
@@ -33,7 +34,7 @@ pub fn snapshot_names<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
 
 /// Item found while scanning a transaction log.
 #[derive(Clone, Debug)]
-pub enum LogPiece {
+pub enum LogItem {
     /// A transaction with a valid checksum.
     Txn(LogRecord),
     /// Corruption or a gap, which no crash explains.
@@ -59,8 +60,8 @@ pub enum LogPiece {
 #[derive(Debug)]
 pub struct LogFile<F> {
     reader: FileReader<F>,
-    has_begun: bool,
-    is_over: bool,
+    is_past_header: bool,
+    is_finished: bool,
     /// Highest zxid read so far; reset after corruption.
     last: Option<Zxid>,
     /// The transaction after a gap, held back until the gap has been reported.
@@ -75,8 +76,8 @@ impl<F: DiskFile> LogFile<F> {
     pub fn open<D: Disk<File = F>>(disk: &D, name: &str) -> Result<Self, StorageError> {
         Ok(Self {
             reader: FileReader::open(disk, name)?,
-            has_begun: false,
-            is_over: false,
+            is_past_header: false,
+            is_finished: false,
             last: None,
             held: None,
         })
@@ -87,29 +88,29 @@ impl<F: DiskFile> LogFile<F> {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub fn next_piece(&mut self) -> Result<Option<LogPiece>, StorageError> {
+    pub fn next_item(&mut self) -> Result<Option<LogItem>, StorageError> {
         if let Some(record) = self.held.take() {
-            return Ok(Some(self.txn(record)));
+            return Ok(Some(self.accept_txn(record)));
         }
-        if self.is_over {
+        if self.is_finished {
             return Ok(None);
         }
-        let piece = match self.step() {
-            Ok(Step::Record(record)) => match self.gap_before(&record) {
+        let item = match self.read_next() {
+            Ok(ReadOutcome::Record(record)) => match self.gap_before(&record) {
                 Some(gap) => {
                     self.held = Some(record);
                     gap
                 }
-                None => self.txn(record),
+                None => self.accept_txn(record),
             },
-            Ok(Step::End(offset, ending)) => {
-                self.is_over = true;
+            Ok(ReadOutcome::End(offset, ending)) => {
+                self.is_finished = true;
                 match ending {
-                    Ending::Clean | Ending::Torn => LogPiece::End {
+                    LogEnding::Clean | LogEnding::Torn => LogItem::End {
                         offset,
-                        is_torn: ending == Ending::Torn,
+                        is_torn: ending == LogEnding::Torn,
                     },
-                    Ending::Short => LogPiece::Damage {
+                    LogEnding::Short => LogItem::Damage {
                         offset,
                         next: None,
                         what: "the log ends here, but had been fsynced further".to_owned(),
@@ -117,36 +118,36 @@ impl<F: DiskFile> LogFile<F> {
                 }
             }
             Err(StorageError::Corrupt { offset, what, .. }) => {
-                let next = self.reader.skip_damage(offset)?;
-                self.has_begun = true;
-                self.is_over = next.is_none();
+                let next = self.reader.skip_corruption(offset)?;
+                self.is_past_header = true;
+                self.is_finished = next.is_none();
                 // Do not report the transactions lost to this corruption as a separate gap.
                 self.last = None;
-                LogPiece::Damage { offset, next, what }
+                LogItem::Damage { offset, next, what }
             }
             Err(error) => return Err(error),
         };
-        Ok(Some(piece))
+        Ok(Some(item))
     }
 
-    fn step(&mut self) -> Result<Step, StorageError> {
-        if !self.has_begun && self.reader.header()? == Header::Torn {
-            return Ok(Step::End(0, Ending::Torn));
+    fn read_next(&mut self) -> Result<ReadOutcome, StorageError> {
+        if !self.is_past_header && self.reader.read_header()? == HeaderStatus::Torn {
+            return Ok(ReadOutcome::End(0, LogEnding::Torn));
         }
-        self.has_begun = true;
+        self.is_past_header = true;
         self.reader.next()
     }
 
-    fn txn(&mut self, record: LogRecord) -> LogPiece {
+    fn accept_txn(&mut self, record: LogRecord) -> LogItem {
         self.last = self.last.max(Some(record.zxid));
-        LogPiece::Txn(record)
+        LogItem::Txn(record)
     }
 
     /// Returns the gap before `record`, if recovery would reject one there. Duplicate transactions
     /// are not a gap.
-    fn gap_before(&self, record: &LogRecord) -> Option<LogPiece> {
+    fn gap_before(&self, record: &LogRecord) -> Option<LogItem> {
         let last = self.last.filter(|last| record.zxid > *last)?;
-        (!recover::follows(record.zxid, last)).then(|| LogPiece::Damage {
+        (!recover::follows(record.zxid, last)).then(|| LogItem::Damage {
             offset: record.offset,
             next: Some(record.offset),
             what: format!(
@@ -167,20 +168,20 @@ pub fn read_database<D: Disk>(
     disk: &D,
     until: Option<Zxid>,
 ) -> Result<(DataTree, Vec<RecoveryNote>), StorageError> {
-    backup::refuse_incomplete(disk)?;
+    backup::reject_incomplete(disk)?;
     let options = StorageOptions {
-        distributed: epoch::any(disk)?,
+        distributed: epoch::has_joined_ensemble(disk)?,
         commit_log_count: 0,
         ..StorageOptions::default()
     };
     let mut notes = Vec::new();
-    let refused = |what| StorageError::Layout {
+    let layout_error = |what| StorageError::Layout {
         path: disk.path(Dir::Log, ""),
         what,
     };
     let history = match (recover::load(disk, &options, until, &mut notes), until) {
         (Err(StorageError::NoSnapshot { .. }), Some(until)) => {
-            return Err(refused(format!(
+            return Err(layout_error(format!(
                 "no readable snapshot is as old as transaction {until}: the tree of that time \
                  cannot be rebuilt"
             )));
@@ -191,13 +192,13 @@ pub fn read_database<D: Disk>(
         return Err(StorageError::Untrusted(why));
     }
     if history.base.is_none() && history.replayed == 0 {
-        return Err(refused("there is no database here".to_owned()));
+        return Err(layout_error("there is no database here".to_owned()));
     }
     if until.is_none() {
-        refuse_partial(disk, &history, &mut notes)?;
+        reject_partial(disk, &history, &mut notes)?;
     }
     match until {
-        Some(until) if until != history.last => Err(refused(format!(
+        Some(until) if until != history.last => Err(layout_error(format!(
             "transaction {until} is not in the history; the last one before it is {}",
             history.last
         ))),
@@ -206,7 +207,7 @@ pub fn read_database<D: Disk>(
 }
 
 /// Fails if other files prove that the history went further than it could be read.
-fn refuse_partial<D: Disk>(
+fn reject_partial<D: Disk>(
     disk: &D,
     history: &recover::History,
     notes: &mut Vec<RecoveryNote>,
@@ -242,14 +243,18 @@ fn refuse_partial<D: Disk>(
     }
     // Copying the files of a running server can yield a log that is shorter than its sync marker
     // records.
-    if let Some(log) = history.passed.last().filter(|log| log.synced.is_none())
-        && let Some(mark) = synced::read(disk, &log.name)?.filter(|mark| mark.last > last)
+    if let Some(log) = history
+        .scanned_logs
+        .last()
+        .filter(|log| log.marker.is_none())
+        && let Some(marker) =
+            sync_marker::read(disk, &log.name)?.filter(|marker| marker.last > last)
     {
-        notes.push(RecoveryNote::Shorter(Untrusted::LostEnd {
+        notes.push(RecoveryNote::Shorter(IntegrityError::LostEnd {
             path: disk.path(Dir::Log, &log.name),
             offset: Some(log.end),
             last,
-            synced: mark.last,
+            synced: marker.last,
         }));
     }
     Ok(())

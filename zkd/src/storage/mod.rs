@@ -20,17 +20,17 @@ use crate::prng::Prng;
 use crate::tree::DataTree;
 
 pub mod backup;
-mod damage;
+mod corruption;
 pub mod disk;
 mod epoch;
 mod error;
 mod inspect;
+mod integrity;
 mod purge;
 mod recover;
 mod restore;
 mod snapshot;
-mod synced;
-mod trust;
+mod sync_marker;
 mod txn_log;
 pub mod worker;
 
@@ -41,16 +41,19 @@ mod tests;
 
 pub use disk::{Dir, Disk, DiskFile, ReadOnlyDisk, RealDisk};
 pub use error::StorageError;
-pub use inspect::{LogFile, LogPiece, log_names, read_database, snapshot_names, write_database};
+pub use inspect::{LogFile, LogItem, log_names, read_database, snapshot_names, write_database};
+pub use integrity::IntegrityError;
 pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use restore::tree_at;
 pub use snapshot::{Compression, ReadableSnapshot, SnapshotWriter, read_snapshot};
 pub(crate) use snapshot::{SYNC_STEP, read_snapshot_while};
-pub use trust::Untrusted;
 pub use txn_log::{LogReader, LogRecord};
 
-use trust::Trust;
-use txn_log::LogWriter;
+use self::integrity::Trust;
+use self::txn_log::LogWriter;
+
+#[doc(hidden)]
+pub use crate::compat::in_storage::*;
 
 /// Storage configuration. The defaults are those of Apache ZooKeeper.
 #[derive(Clone, Debug)]
@@ -111,7 +114,7 @@ impl Default for StorageOptions {
 
 /// State that recovery read from disk.
 #[derive(Debug)]
-pub struct Recovered {
+pub struct RecoveredData {
     /// The data tree with every logged transaction applied, committed or not.
     pub tree: DataTree,
     /// Zxid of the last applied transaction, or [`Zxid::NONE`] if there is no usable database.
@@ -128,7 +131,7 @@ pub struct Recovered {
     pub replayed: u64,
     /// Set if the history is incomplete or has diverged from the leader's. The server must then
     /// copy its leader's data, and elections must prefer an intact history.
-    pub untrusted: Option<Untrusted>,
+    pub untrusted: Option<IntegrityError>,
     /// Findings and repairs to report in the server log.
     pub notes: Vec<RecoveryNote>,
 }
@@ -142,20 +145,20 @@ pub struct Storage<D: Disk> {
     disk: D,
     options: StorageOptions,
     log: LogWriter<D>,
-    accepted: Epoch,
-    current: Epoch,
+    accepted_epoch: Epoch,
+    current_epoch: Epoch,
     /// Whether `history.trust.damaged` is set, so that an untrusted history is accepted.
-    told: bool,
+    trust_damaged: bool,
     /// Zxid of the last snapshot installed as the new base of the history, or [`Zxid::NONE`].
     /// Transactions up to it are not logged again.
-    taken_over: Zxid,
+    installed_zxid: Zxid,
     failed: bool,
-    due: SnapshotDue,
+    schedule: SnapshotSchedule,
 }
 
 /// Counters that decide when the next snapshot is due.
 #[derive(Debug)]
-struct SnapshotDue {
+struct SnapshotSchedule {
     prng: Prng,
     txns: u64,
     bytes: u64,
@@ -164,7 +167,7 @@ struct SnapshotDue {
     bytes_max: u64,
 }
 
-impl SnapshotDue {
+impl SnapshotSchedule {
     fn new(options: &StorageOptions) -> Self {
         let mut due = Self {
             prng: Prng::new(options.seed),
@@ -178,11 +181,11 @@ impl SnapshotDue {
     }
 
     fn restart(&mut self, options: &StorageOptions) {
-        let mut half_and_some = |limit: u64| limit / 2 + self.prng.below((limit / 2).max(1));
-        self.txns_max = half_and_some(u64::from(options.snap_count.max(2)));
+        let mut randomize = |limit: u64| limit / 2 + self.prng.below((limit / 2).max(1));
+        self.txns_max = randomize(u64::from(options.snap_count.max(2)));
         self.bytes_max = match options.snap_size_limit_bytes {
             0 => u64::MAX,
-            limit => half_and_some(limit),
+            limit => randomize(limit),
         };
         self.txns = 0;
         self.bytes = 0;
@@ -196,8 +199,8 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// If transactions are missing, a file is corrupt in a way that no crash explains, the epoch
     /// files contradict the history, or the disk fails.
-    pub fn open(disk: D, options: StorageOptions) -> Result<(Self, Recovered), StorageError> {
-        Self::open_told(disk, options, false)
+    pub fn open(disk: D, options: StorageOptions) -> Result<(Self, RecoveredData), StorageError> {
+        Self::open_with(disk, options, false)
     }
 
     /// Opens the data directory like [`Self::open`], but accepts an incomplete or diverged history
@@ -205,44 +208,49 @@ impl<D: Disk> Storage<D> {
     ///
     /// # Errors
     /// The same as for [`Self::open`].
-    pub fn open_damaged(
+    pub fn open_trusting_damaged(
         disk: D,
         options: StorageOptions,
-    ) -> Result<(Self, Recovered), StorageError> {
-        Self::open_told(disk, options, true)
+    ) -> Result<(Self, RecoveredData), StorageError> {
+        Self::open_with(disk, options, true)
     }
 
-    fn open_told(
+    fn open_with(
         disk: D,
         options: StorageOptions,
-        told: bool,
-    ) -> Result<(Self, Recovered), StorageError> {
+        trust_damaged: bool,
+    ) -> Result<(Self, RecoveredData), StorageError> {
         let mut notes = Vec::new();
-        backup::refuse_incomplete(&disk)?;
+        backup::reject_incomplete(&disk)?;
         let mut history = recover::load(&disk, &options, None, &mut notes)?;
-        let trust = trust::judge(&mut history, options.distributed, told, &mut notes)?;
-        if trust == Trust::None && options.force_sync {
-            synced::keep(&disk)?;
+        let trust = integrity::check_integrity(
+            &mut history,
+            options.distributed,
+            trust_damaged,
+            &mut notes,
+        )?;
+        if trust == Trust::Distrusted && options.force_sync {
+            sync_marker::fsync_all(&disk)?;
         }
-        recover::repair(&disk, &history.passed, options.force_sync, &mut notes)?;
+        recover::repair(&disk, &history.scanned_logs, options.force_sync, &mut notes)?;
         if history.base.is_none() && history.replayed > 0 {
             // `snapshot.trust.empty`: store the empty tree that the logs were replayed on, so that
             // the next start does not need the setting. A snapshot of the result could contain
             // uncommitted transactions.
             snapshot::write_tree(&disk, &DataTree::new(), Zxid::ZERO, &options)?;
         }
-        if trust == Trust::Told {
+        if trust == Trust::Overridden {
             // Snapshot the accepted state, so that the next start does not replay the bad part.
             snapshot::write_tree(&disk, &history.tree, history.last, &options)?;
         }
-        if options.force_sync || trust == Trust::Told {
-            recover::make_durable(&disk, &history.passed, trust)?;
+        if options.force_sync || trust == Trust::Overridden {
+            recover::make_durable(&disk, &history.scanned_logs, trust)?;
         }
         let mut last = history.last;
-        if trust != Trust::None && history.base.is_none() && history.replayed == 0 {
+        if trust != Trust::Distrusted && history.base.is_none() && history.replayed == 0 {
             // Epoch files without a database mean that the data was lost. A quorum of servers that
             // voted with empty trees would erase the ensemble's data.
-            let lost = options.distributed && epoch::any(&disk)?;
+            let lost = options.distributed && epoch::has_joined_ensemble(&disk)?;
             if options.initialize || (options.db_autocreate && !lost) {
                 snapshot::write_tree(&disk, &history.tree, Zxid::ZERO, &options)?;
             } else {
@@ -254,7 +262,7 @@ impl<D: Disk> Storage<D> {
             }
         }
         let (accepted, current) = if options.distributed {
-            epoch::settle(&disk, last, options.force_sync, &mut notes)?
+            epoch::recover_epochs(&disk, last, options.force_sync, &mut notes)?
         } else {
             let epoch = Epoch(last.epoch().0.max(0));
             (epoch, epoch)
@@ -263,36 +271,36 @@ impl<D: Disk> Storage<D> {
         backup::mark_in_use(&disk)?;
         let mut storage = Self {
             log: log_writer(&disk, &options, last),
-            due: SnapshotDue::new(&options),
+            schedule: SnapshotSchedule::new(&options),
             disk,
             options,
-            accepted,
-            current,
-            told,
-            taken_over: Zxid::NONE,
+            accepted_epoch: accepted,
+            current_epoch: current,
+            trust_damaged,
+            installed_zxid: Zxid::NONE,
             failed: false,
         };
-        let recovered = storage.adopt(history, last, notes);
+        let recovered = storage.finish_recovery(history, last, notes);
         Ok((storage, recovered))
     }
 
     /// Counts the replayed transactions toward the next snapshot, and builds the result of
     /// recovery.
-    fn adopt(
+    fn finish_recovery(
         &mut self,
         history: recover::History,
         last_zxid: Zxid,
         notes: Vec<RecoveryNote>,
-    ) -> Recovered {
-        self.due.restart(&self.options);
-        self.due.txns = history.replayed;
-        self.due.bytes = history.replayed_bytes;
-        Recovered {
+    ) -> RecoveredData {
+        self.schedule.restart(&self.options);
+        self.schedule.txns = history.replayed;
+        self.schedule.bytes = history.replayed_bytes;
+        RecoveredData {
             tree: history.tree,
             last_zxid,
             committed: history.recent,
-            accepted_epoch: self.accepted,
-            current_epoch: self.current,
+            accepted_epoch: self.accepted_epoch,
+            current_epoch: self.current_epoch,
             snapshot_zxid: history.base.unwrap_or(Zxid::ZERO),
             replayed: history.replayed,
             untrusted: history.untrusted,
@@ -309,13 +317,13 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// If a new log file cannot be started, the disk fails, or an earlier call failed.
     pub fn append(&mut self, zxid: Zxid, txn: &[u8]) -> Result<(), StorageError> {
-        self.guarded(|storage| {
-            if zxid <= storage.taken_over {
+        self.unless_failed(|storage| {
+            if zxid <= storage.installed_zxid {
                 return Ok(());
             }
             storage.log.append(zxid, txn)?;
-            storage.due.txns += 1;
-            storage.due.bytes += (txn.len() + txn_log::FRAME_LEN) as u64;
+            storage.schedule.txns += 1;
+            storage.schedule.bytes += (txn.len() + txn_log::FRAME_LEN) as u64;
             Ok(())
         })
     }
@@ -325,7 +333,7 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// If the disk fails. The server must then stop.
     pub fn sync(&mut self) -> Result<(), StorageError> {
-        self.guarded(|storage| {
+        self.unless_failed(|storage| {
             storage.log.sync()?;
             let max = storage.options.log_size_max;
             if max.is_some_and(|max| storage.log.len() > max) {
@@ -341,7 +349,7 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// The same as for [`Self::sync`].
     pub fn close(&mut self) -> Result<(), StorageError> {
-        self.guarded(|storage| storage.log.close())
+        self.unless_failed(|storage| storage.log.close())
     }
 
     /// Removes every transaction after `to` and recovers the tree again.
@@ -353,8 +361,8 @@ impl<D: Disk> Storage<D> {
     ///
     /// # Errors
     /// The same as for [`Self::open`].
-    pub fn truncate(&mut self, to: Zxid) -> Result<Recovered, StorageError> {
-        self.guarded(|storage| {
+    pub fn truncate(&mut self, to: Zxid) -> Result<RecoveredData, StorageError> {
+        self.unless_failed(|storage| {
             storage.log.sync()?;
             let mut notes = Vec::new();
             // Drop an unusable history here, so that two trees are never in memory at once.
@@ -365,14 +373,14 @@ impl<D: Disk> Storage<D> {
             };
             let Some(history) = kept else {
                 notes.clear();
-                let all = storage.load(None, &mut notes)?;
-                let trusted = all.untrusted.is_none();
-                let last = if trusted { all.last } else { Zxid::NONE };
-                return Ok(storage.adopt(all, last, notes));
+                let full = storage.load(None, &mut notes)?;
+                let trusted = full.untrusted.is_none();
+                let last = if trusted { full.last } else { Zxid::NONE };
+                return Ok(storage.finish_recovery(full, last, notes));
             };
             let base = history.base.unwrap_or(Zxid::ZERO);
-            storage.forget_after(base, to, history.cut.as_ref())?;
-            Ok(storage.adopt(history, to, notes))
+            storage.discard_after(base, to, history.truncate_at.as_ref())?;
+            Ok(storage.finish_recovery(history, to, notes))
         })
     }
 
@@ -381,8 +389,8 @@ impl<D: Disk> Storage<D> {
     ///
     /// # Errors
     /// The same as for [`Self::open`].
-    pub fn reload(&mut self) -> Result<Recovered, StorageError> {
-        self.guarded(|storage| {
+    pub fn reload(&mut self) -> Result<RecoveredData, StorageError> {
+        self.unless_failed(|storage| {
             storage.log.sync()?;
             let mut notes = Vec::new();
             let history = storage.load(None, &mut notes)?;
@@ -391,7 +399,7 @@ impl<D: Disk> Storage<D> {
             let is_missing =
                 history.base.is_none() && history.replayed == 0 && history.untrusted.is_none();
             let last = if is_missing { Zxid::NONE } else { history.last };
-            Ok(storage.adopt(history, last, notes))
+            Ok(storage.finish_recovery(history, last, notes))
         })
     }
 
@@ -402,21 +410,26 @@ impl<D: Disk> Storage<D> {
         notes: &mut Vec<RecoveryNote>,
     ) -> Result<recover::History, StorageError> {
         let mut history = recover::load(&self.disk, &self.options, until, notes)?;
-        trust::judge(&mut history, self.options.distributed, self.told, notes)?;
+        integrity::check_integrity(
+            &mut history,
+            self.options.distributed,
+            self.trust_damaged,
+            notes,
+        )?;
         Ok(history)
     }
 
     /// Truncates the log at `point`, which follows the transaction `last`, and removes the
     /// snapshots after `base`. The next transaction starts a new file.
-    fn forget_after(
+    fn discard_after(
         &mut self,
         base: Zxid,
         last: Zxid,
-        cut: Option<&recover::Cut>,
+        point: Option<&recover::TruncatePoint>,
     ) -> Result<(), StorageError> {
-        recover::forget_after(&self.disk, base, last, cut, self.force_sync())?;
+        recover::discard_after(&self.disk, base, last, point, self.force_sync())?;
         self.log = log_writer(&self.disk, &self.options, last);
-        self.taken_over = Zxid::NONE;
+        self.installed_zxid = Zxid::NONE;
         Ok(())
     }
 
@@ -426,9 +439,9 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// If the disk fails.
     pub fn set_accepted_epoch(&mut self, epoch: Epoch) -> Result<(), StorageError> {
-        self.guarded(|storage| {
+        self.unless_failed(|storage| {
             epoch::store(&storage.disk, epoch::ACCEPTED, epoch, storage.force_sync())?;
-            storage.accepted = epoch;
+            storage.accepted_epoch = epoch;
             Ok(())
         })
     }
@@ -450,9 +463,9 @@ impl<D: Disk> Storage<D> {
             self.log.is_synced(),
             "currentEpoch {epoch} must not be stored before the history is"
         );
-        self.guarded(|storage| {
+        self.unless_failed(|storage| {
             epoch::store(&storage.disk, epoch::CURRENT, epoch, storage.force_sync())?;
-            storage.current = epoch;
+            storage.current_epoch = epoch;
             Ok(())
         })
     }
@@ -467,11 +480,11 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// If the disk fails.
     pub fn write_snapshot(&mut self, tree: &DataTree) -> Result<String, StorageError> {
-        self.guarded(|storage| {
+        self.unless_failed(|storage| {
             let zxid = tree.last_processed_zxid();
             storage.log.sync()?;
             let name = snapshot::write_tree(&storage.disk, tree, zxid, &storage.options)?;
-            storage.begin_behind(zxid)?;
+            storage.rebase_on_snapshot(zxid)?;
             Ok(name)
         })
     }
@@ -481,39 +494,39 @@ impl<D: Disk> Storage<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn take_over(&mut self, zxid: Zxid) -> Result<(), StorageError> {
-        self.guarded(|storage| {
+    pub fn install_snapshot(&mut self, zxid: Zxid) -> Result<(), StorageError> {
+        self.unless_failed(|storage| {
             storage.log.sync()?;
-            storage.begin_behind(zxid)
+            storage.rebase_on_snapshot(zxid)
         })
     }
 
     /// Makes the snapshot at `zxid` the base of the history, and discards everything after it.
-    fn begin_behind(&mut self, zxid: Zxid) -> Result<(), StorageError> {
+    fn rebase_on_snapshot(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         self.snapshot_started();
-        let cut = recover::first_after(&self.disk, zxid)?;
-        self.forget_after(zxid, zxid, cut.as_ref())?;
-        self.taken_over = zxid;
+        let point = recover::first_after(&self.disk, zxid)?;
+        self.discard_after(zxid, zxid, point.as_ref())?;
+        self.installed_zxid = zxid;
         Ok(())
     }
 
     /// Returns true if enough has been logged for a new snapshot.
     #[must_use]
     pub fn snapshot_due(&self) -> bool {
-        self.due.txns > self.due.txns_max || self.due.bytes > self.due.bytes_max
+        self.schedule.txns > self.schedule.txns_max || self.schedule.bytes > self.schedule.bytes_max
     }
 
     /// Records that a snapshot has been started with [`SnapshotWriter::begin`]. Resets the snapshot
     /// counters, and starts a new log file with the next transaction.
     pub fn snapshot_started(&mut self) {
         self.log.roll();
-        self.due.restart(&self.options);
+        self.schedule.restart(&self.options);
     }
 
     /// Returns the stored `acceptedEpoch`.
     #[must_use]
     pub fn accepted_epoch(&self) -> Epoch {
-        self.accepted
+        self.accepted_epoch
     }
 
     /// Returns the disk, for writing snapshots, purging and reading logs.
@@ -533,14 +546,14 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Runs `operation` unless an earlier one failed. A failure is permanent.
-    fn guarded<T>(
+    fn unless_failed<T>(
         &mut self,
-        act: impl FnOnce(&mut Self) -> Result<T, StorageError>,
+        operation: impl FnOnce(&mut Self) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         if self.failed {
             return Err(StorageError::Failed);
         }
-        let result = act(self);
+        let result = operation(self);
         self.failed = result.is_err();
         result
     }
@@ -624,24 +637,30 @@ pub fn txns_between<D: Disk>(
 /// # Errors
 /// If a directory cannot be listed or a file's size cannot be read.
 pub fn disk_usage<D: Disk>(disk: &D) -> Result<(u64, u64), StorageError> {
-    let of = |dir: Dir, ours: fn(&str) -> bool| -> Result<u64, StorageError> {
+    let total_size = |dir: Dir, is_included: fn(&str) -> bool| -> Result<u64, StorageError> {
         let mut total = 0;
         let names = disk
             .list(dir)
             .map_err(|e| StorageError::io("list", &disk.path(dir, ""), e))?;
-        for name in names.iter().filter(|name| ours(name)) {
+        for name in names.iter().filter(|name| is_included(name)) {
             total += match disk.open(dir, name).and_then(|file| file.size()) {
                 Ok(size) => size,
                 // A concurrent purge may have removed the file.
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => 0,
-                Err(e) => return Err(StorageError::io("get the size of", &disk.path(dir, name), e)),
+                Err(e) => {
+                    return Err(StorageError::io(
+                        "get the size of",
+                        &disk.path(dir, name),
+                        e,
+                    ));
+                }
             };
         }
         Ok(total)
     };
     Ok((
-        of(Dir::Snap, |name| name.starts_with("snapshot."))?,
-        of(Dir::Log, |name| name.starts_with("log."))?,
+        total_size(Dir::Snap, |name| name.starts_with("snapshot."))?,
+        total_size(Dir::Log, |name| name.starts_with("log."))?,
     ))
 }
 
@@ -652,7 +671,7 @@ pub fn disk_usage<D: Disk>(disk: &D) -> Result<(u64, u64), StorageError> {
 pub fn newest_snapshot_size<D: Disk>(disk: &D) -> Result<Option<u64>, StorageError> {
     for file in snapshot::list(disk)? {
         let failed = |e| StorageError::io("read", &disk.path(Dir::Snap, &file.name), e);
-        if snapshot::implausible(disk, &file.name)
+        if snapshot::find_defect(disk, &file.name)
             .map_err(failed)?
             .is_none()
         {
@@ -720,12 +739,12 @@ pub enum RecoveryNote {
     /// The history failed an integrity check.
     Untrusted {
         /// The integrity problem.
-        why: Untrusted,
+        why: IntegrityError,
         /// Whether the history was accepted anyway because `history.trust.damaged` is set.
         told: bool,
     },
     /// The history ends earlier than it once did, which is expected after restoring a backup.
-    Shorter(Untrusted),
+    Shorter(IntegrityError),
     /// `currentEpoch` was brought up to date from `currentEpoch.tmp`.
     EpochFromTmp {
         /// The previous value of `currentEpoch`.
@@ -770,7 +789,11 @@ impl fmt::Display for RecoveryNote {
                 )
             }
             Self::TmpRemoved { path } => {
-                write!(f, "removed the incomplete temporary file {}", path.display())
+                write!(
+                    f,
+                    "removed the incomplete temporary file {}",
+                    path.display()
+                )
             }
             Self::Repeated { zxid, count } => write!(
                 f,
@@ -779,13 +802,13 @@ impl fmt::Display for RecoveryNote {
             Self::Untrusted { why, told: true } => write!(
                 f,
                 "{why}; accepting this history because of {}; remove that setting again",
-                trust::KEY
+                integrity::OVERRIDE_SETTING
             ),
             Self::Untrusted { why, told: false } => write!(
                 f,
                 "{why}; this server will not lead until it has copied its leader's data (if all \
                  servers report this and no leader is elected, start them once with {})",
-                trust::KEY
+                integrity::OVERRIDE_SETTING
             ),
             Self::Shorter(why) => write!(
                 f,

@@ -9,7 +9,7 @@
 
 use super::StorageError;
 use super::disk::{Dir, Disk};
-use super::{snapshot, synced, txn_log};
+use super::{snapshot, sync_marker, txn_log};
 use crate::planted::{self, Planted};
 
 /// Minimum number of snapshots that a purge keeps.
@@ -26,7 +26,7 @@ pub fn purge<D: Disk>(disk: &D, retain_count: usize) -> Result<Vec<String>, Stor
         disk.remove(dir, &name)
             .map_err(|e| StorageError::io("remove", &disk.path(dir, &name), e))?;
         if dir == Dir::Log {
-            synced::remove(disk, &name)?;
+            sync_marker::remove(disk, &name)?;
         }
         removed.push(name);
     }
@@ -45,10 +45,10 @@ pub fn purgeable<D: Disk>(
     let mut kept = 0;
     let mut oldest = None;
     for file in &snapshots {
-        let whole = snapshot::implausible(disk, &file.name)
+        let is_complete = snapshot::find_defect(disk, &file.name)
             .map_err(|e| StorageError::io("read", &disk.path(Dir::Snap, &file.name), e))?
             .is_none();
-        if whole || planted::is(Planted::PurgeCountsDamaged) {
+        if is_complete || planted::is(Planted::PurgeCountsDamaged) {
             oldest = Some(file.zxid);
             kept += 1;
             if kept == retain_count.max(RETAIN_MIN) {

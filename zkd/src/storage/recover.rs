@@ -9,7 +9,7 @@
 //! A transaction at or below the last zxid is skipped, because some servers log a zxid twice.
 //!
 //! The first transaction of a new epoch may follow any zxid, so zxids alone cannot reveal a gap
-//! before it. The sync marker ([`super::synced`]) and the leader's digests can, and the history is
+//! before it. The sync marker ([`super::sync_marker`]) and the leader's digests can, and the history is
 //! then returned as untrusted. Counterpart: `FileTxnSnapLog.restore`, `ZKDatabase.loadDataBase`.
 
 use std::collections::VecDeque;
@@ -18,10 +18,10 @@ use std::io;
 use bytes::Bytes;
 
 use super::disk::{Dir, Disk, DiskFile, read_full};
-use super::snapshot::{self, Loaded};
-use super::synced::{self, Synced};
-use super::trust::{self, Trust, Untrusted};
-use super::txn_log::{self, Ending, LogReader, LogRecord, PassedLog};
+use super::integrity::{self, IntegrityError, Trust};
+use super::snapshot::{self, LoadedSnapshot};
+use super::sync_marker::{self, SyncMarker};
+use super::txn_log::{self, LogEnding, LogReader, LogRecord, ScannedLog};
 use super::{RecoveryNote, StorageError, StorageOptions};
 use crate::ids::Zxid;
 use crate::jute::DecodeError;
@@ -31,7 +31,7 @@ use crate::record::txn::{TxnDigest, TxnRecord};
 use crate::tree::DataTree;
 
 /// Maximum number of snapshots that recovery tries, newest first, as in Apache ZooKeeper.
-const SNAPSHOTS_TRIED: usize = 100;
+const SNAPSHOT_ATTEMPTS_MAX: usize = 100;
 /// Bytes of the newest transactions that are kept for the committed log.
 const RECENT_BYTES_MAX: usize = 4 << 20;
 /// The only digest version that is compared.
@@ -58,16 +58,16 @@ pub(super) struct History {
     pub replayed: u64,
     pub replayed_bytes: u64,
     /// The logs that were read to their end.
-    pub passed: Vec<PassedLog>,
+    pub scanned_logs: Vec<ScannedLog>,
     /// The integrity problem, if one was found.
-    pub untrusted: Option<Untrusted>,
+    pub untrusted: Option<IntegrityError>,
     /// Position of the first transaction after `until`, if there is one.
-    pub cut: Option<Cut>,
+    pub truncate_at: Option<TruncatePoint>,
 }
 
 /// File and offset at which the transaction log is truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Cut {
+pub(super) struct TruncatePoint {
     pub name: String,
     pub offset: u64,
 }
@@ -82,12 +82,12 @@ pub(super) fn load<D: Disk>(
     let loaded = match load_snapshot(disk, until, notes)? {
         Some(loaded) => Some(loaded),
         None => {
-            refuse_without_snapshot(disk, options)?;
+            reject_logs_without_snapshot(disk, options)?;
             None
         }
     };
     let base = loaded.as_ref().map(|l| l.tree.last_processed_zxid());
-    let Loaded { tree, digest } = loaded.unwrap_or_else(|| Loaded {
+    let LoadedSnapshot { tree, digest } = loaded.unwrap_or_else(|| LoadedSnapshot {
         tree: DataTree::new(),
         digest: None,
     });
@@ -95,8 +95,8 @@ pub(super) fn load<D: Disk>(
         last: base.unwrap_or(Zxid::ZERO),
         fuzzy_until: digest.map_or(Zxid::ZERO, |(zxid, _)| zxid),
         untrusted: None,
-        differs: None,
-        repeated: None,
+        digest_mismatch: None,
+        duplicates: None,
         recent: VecDeque::new(),
         recent_max: options.commit_log_count,
         recent_bytes: 0,
@@ -113,20 +113,20 @@ fn load_snapshot<D: Disk>(
     disk: &D,
     until: Option<Zxid>,
     notes: &mut Vec<RecoveryNote>,
-) -> Result<Option<Loaded>, StorageError> {
+) -> Result<Option<LoadedSnapshot>, StorageError> {
     let mut last_error = None;
     let mut only_empty = true;
     let files = snapshot::list(disk)?;
     let files = files
         .iter()
         .filter(|file| until.is_none_or(|until| file.zxid <= until));
-    for file in files.take(SNAPSHOTS_TRIED) {
+    for file in files.take(SNAPSHOT_ATTEMPTS_MAX) {
         let path = disk.path(Dir::Snap, &file.name);
-        let why = match snapshot::implausible(disk, &file.name) {
+        let why = match snapshot::find_defect(disk, &file.name) {
             Err(e) => e.to_string(),
             Ok(Some(why)) => why,
             Ok(None) => match snapshot::load(disk, file) {
-                Ok(loaded) => match goes_beyond(&loaded, until) {
+                Ok(loaded) => match overshoot_reason(&loaded, until) {
                     None => return Ok(Some(loaded)),
                     Some(why) => why,
                 },
@@ -152,7 +152,7 @@ fn load_snapshot<D: Disk>(
 ///
 /// A fuzzy snapshot can contain transactions after the zxid in its name. Recovering from it would
 /// bring back what a truncation must remove.
-fn goes_beyond(loaded: &Loaded, until: Option<Zxid>) -> Option<String> {
+fn overshoot_reason(loaded: &LoadedSnapshot, until: Option<Zxid>) -> Option<String> {
     let (zxid, _) = loaded.digest?;
     let until = until.filter(|until| zxid > *until)?;
     Some(format!(
@@ -162,7 +162,7 @@ fn goes_beyond(loaded: &Loaded, until: Option<Zxid>) -> Option<String> {
 
 /// Fails if there are transactions although there is no snapshot, unless `snapshot.trust.empty` is
 /// set. The logs may have been purged, so replaying them on an empty tree could lose data.
-fn refuse_without_snapshot<D: Disk>(
+fn reject_logs_without_snapshot<D: Disk>(
     disk: &D,
     options: &StorageOptions,
 ) -> Result<(), StorageError> {
@@ -188,13 +188,13 @@ struct Replay {
     /// because Apache ZooKeeper writes it while the next transaction is being applied.
     fuzzy_until: Zxid,
     /// The first gap or lost tail that was found.
-    untrusted: Option<Untrusted>,
+    untrusted: Option<IntegrityError>,
     /// Start of the current run of digest mismatches. A later match clears it: a leader's snapshot
     /// may contain transactions after its name, up to an unknown zxid, and the digests agree again
     /// once those are replayed.
-    differs: Option<Untrusted>,
+    digest_mismatch: Option<IntegrityError>,
     /// The first duplicate zxid and the number of duplicates.
-    repeated: Option<(Zxid, u64)>,
+    duplicates: Option<(Zxid, u64)>,
     recent: VecDeque<(Zxid, Bytes)>,
     recent_max: usize,
     recent_bytes: usize,
@@ -211,18 +211,18 @@ impl Replay {
         base: Option<Zxid>,
         notes: &mut Vec<RecoveryNote>,
     ) -> Result<History, StorageError> {
-        let mut cut = None;
+        let mut truncate_at = None;
         let mut logs = LogReader::new(disk, Zxid(self.last.0 + 1))?;
         while let Some(record) = logs.next_record()? {
             if until.is_some_and(|until| record.zxid > until) {
-                cut = Some(Cut {
+                truncate_at = Some(TruncatePoint {
                     name: logs.file().to_owned(),
                     offset: record.offset,
                 });
                 break;
             }
             if record.zxid <= self.last {
-                self.repeated.get_or_insert((record.zxid, 0)).1 += 1;
+                self.duplicates.get_or_insert((record.zxid, 0)).1 += 1;
                 continue;
             }
             if !follows(record.zxid, self.last) {
@@ -233,8 +233,8 @@ impl Replay {
                     last: self.last,
                 });
             }
-            if let Some(missing) = logs.behind().filter(|behind| *behind > self.last) {
-                self.untrusted.get_or_insert(Untrusted::Hole {
+            if let Some(missing) = logs.prev_zxid().filter(|behind| *behind > self.last) {
+                self.untrusted.get_or_insert(IntegrityError::Hole {
                     path: disk.path(Dir::Log, logs.file()),
                     last: self.last,
                     missing,
@@ -248,14 +248,20 @@ impl Replay {
                 )
             })?;
         }
-        let passed = logs.passed();
-        self.untrusted = self.untrusted.or(self.differs);
-        if self.untrusted.is_none() && cut.is_none() {
-            self.untrusted =
-                trust::lost_end(disk, &passed, self.last, base, options.distributed, notes)?;
+        let scanned_logs = logs.into_scanned();
+        self.untrusted = self.untrusted.or(self.digest_mismatch);
+        if self.untrusted.is_none() && truncate_at.is_none() {
+            self.untrusted = integrity::find_lost_tail(
+                disk,
+                &scanned_logs,
+                self.last,
+                base,
+                options.distributed,
+                notes,
+            )?;
         }
         notes.extend(
-            self.repeated
+            self.duplicates
                 .map(|(zxid, count)| RecoveryNote::Repeated { zxid, count }),
         );
         Ok(History {
@@ -271,23 +277,23 @@ impl Replay {
                 .collect(),
             replayed: self.replayed,
             replayed_bytes: self.replayed_bytes,
-            passed,
+            scanned_logs,
             untrusted: self
                 .untrusted
                 .filter(|_| !planted::is(Planted::HoleBehindEpoch)),
-            cut,
+            truncate_at,
         })
     }
 
-    fn apply(&mut self, record: &LogRecord, digests: bool) -> Result<(), DecodeError> {
+    fn apply(&mut self, record: &LogRecord, check_digest: bool) -> Result<(), DecodeError> {
         let txn = TxnRecord::from_bytes(&record.txn)?;
         // Ignore the result: on a fuzzy tree, the znode may already exist or be gone.
         let _applied = self.tree.apply(&txn, &mut ());
         self.last = record.zxid;
         self.replayed += 1;
         self.replayed_bytes += record.txn.len() as u64;
-        if digests {
-            self.compare(record.zxid, txn.digest);
+        if check_digest {
+            self.compare_digest(record.zxid, txn.digest);
         }
         if self.recent_max > 0 {
             self.recent_bytes += record.txn.len();
@@ -302,16 +308,16 @@ impl Replay {
     }
 
     /// Compares the tree's digest with the expected digest in the transaction `zxid`.
-    fn compare(&mut self, zxid: Zxid, of_txn: Option<TxnDigest>) {
-        let known = of_txn.filter(|digest| digest.version == DIGEST_VERSION);
+    fn compare_digest(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
+        let known = expected.filter(|digest| digest.version == DIGEST_VERSION);
         let Some(digest) = known.filter(|_| zxid >= self.fuzzy_until) else {
             return;
         };
         let found = self.tree.digest();
         if found == digest.tree_digest {
-            self.differs = None;
+            self.digest_mismatch = None;
         } else {
-            self.differs.get_or_insert(Untrusted::Digest {
+            self.digest_mismatch.get_or_insert(IntegrityError::Digest {
                 zxid,
                 found,
                 expected: digest.tree_digest,
@@ -333,15 +339,15 @@ pub(super) fn follows(zxid: Zxid, last: Zxid) -> bool {
 /// and any server that is given these files, would have to classify them again.
 pub(super) fn repair<D: Disk>(
     disk: &D,
-    passed: &[PassedLog],
+    logs: &[ScannedLog],
     force_sync: bool,
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<(), StorageError> {
     let mut removed = false;
-    for log in passed.iter().filter(|log| log.ending == Ending::Torn) {
+    for log in logs.iter().filter(|log| log.ending == LogEnding::Torn) {
         let path = disk.path(Dir::Log, &log.name);
-        if log.synced.is_some_and(|synced| synced.end > log.end) {
-            synced::remove(disk, &log.name)?;
+        if log.marker.is_some_and(|synced| synced.end > log.end) {
+            sync_marker::remove(disk, &log.name)?;
         }
         if log.end == 0 {
             disk.remove(Dir::Log, &log.name)
@@ -349,7 +355,7 @@ pub(super) fn repair<D: Disk>(
             removed = true;
             notes.push(RecoveryNote::UnfinishedLog { path });
         } else {
-            cut_file(disk, &log.name, log.end, force_sync)?;
+            truncate_file(disk, &log.name, log.end, force_sync)?;
             notes.push(RecoveryNote::TornTail {
                 path,
                 offset: log.end,
@@ -371,27 +377,28 @@ pub(super) fn repair<D: Disk>(
 /// again.
 pub(super) fn make_durable<D: Disk>(
     disk: &D,
-    passed: &[PassedLog],
+    scanned_logs: &[ScannedLog],
     trust: Trust,
 ) -> Result<(), StorageError> {
     // Remove the markers of missing logs first: next to new markers, they would indicate a loss.
-    let missing = synced::without_log(disk)?;
-    if trust != Trust::None && !missing.is_empty() {
+    let missing = sync_marker::missing_logs(disk)?;
+    if trust != Trust::Distrusted && !missing.is_empty() {
         for log in &missing {
-            synced::remove(disk, log)?;
+            sync_marker::remove(disk, log)?;
         }
         disk.sync_dir(Dir::Log)
             .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
     }
-    let mut behind = None;
-    let mut logs = passed.iter().filter(|log| log.end > 0).peekable();
+    let mut prev_zxid = None;
+    let mut logs = scanned_logs.iter().filter(|log| log.end > 0).peekable();
     while let Some(log) = logs.next() {
-        let synced = make_log_durable(disk, log, behind, logs.peek().is_none())?;
-        if let Some(synced) = synced.filter(|_| trust != Trust::None || log.ending != Ending::Short)
+        let marker = make_log_durable(disk, log, prev_zxid, logs.peek().is_none())?;
+        if let Some(marker) =
+            marker.filter(|_| trust != Trust::Distrusted || log.ending != LogEnding::Short)
         {
-            synced::create(disk, &log.name, synced)?;
+            sync_marker::create(disk, &log.name, marker)?;
         }
-        behind = log.last.map(|(last, _)| last).or(behind);
+        prev_zxid = log.last.map(|(last, _)| last).or(prev_zxid);
     }
     for dir in [Dir::Log, Dir::Snap] {
         disk.sync_dir(dir)
@@ -408,13 +415,13 @@ pub(super) fn make_durable<D: Disk>(
 /// Older logs need no rewrite: a server that fsyncs at all does so before it starts a new log.
 fn make_log_durable<D: Disk>(
     disk: &D,
-    log: &PassedLog,
-    behind: Option<Zxid>,
-    newest: bool,
-) -> Result<Option<Synced>, StorageError> {
+    log: &ScannedLog,
+    prev_zxid: Option<Zxid>,
+    is_newest: bool,
+) -> Result<Option<SyncMarker>, StorageError> {
     let path = disk.path(Dir::Log, &log.name);
     let failed = |what, e| StorageError::io(what, &path, e);
-    if newest {
+    if is_newest {
         disk.own(Dir::Log, &log.name)
             .map_err(|e| failed("copy", e))?;
     }
@@ -422,23 +429,23 @@ fn make_log_durable<D: Disk>(
         .open(Dir::Log, &log.name)
         .map_err(|e| failed("open", e))?;
     let identity = file.identity().map_err(|e| failed("stat", e))?;
-    let known = log.synced.filter(|synced| synced.file == identity);
-    if !newest && known.is_some_and(|synced| synced.end == log.end) {
+    let known = log.marker.filter(|synced| synced.log_identity == identity);
+    if !is_newest && known.is_some_and(|marker| marker.end == log.end) {
         return Ok(None);
     }
-    if newest && !planted::is(Planted::TailNotRewritten) {
-        let from = known.map_or(log.end.saturating_sub(REWRITE_MAX), |synced| synced.end);
+    if is_newest && !planted::is(Planted::TailNotRewritten) {
+        let from = known.map_or(log.end.saturating_sub(REWRITE_MAX), |marker| marker.end);
         rewrite(&file, from, log.end).map_err(|e| failed("rewrite", e))?;
     }
     file.sync().map_err(|e| failed("fsync", e))?;
-    let behind = log.synced.map(|synced| synced.behind).or(behind);
-    let behind = behind.unwrap_or(Zxid::NONE);
-    let (last, record) = log.last.unwrap_or((behind, 0));
-    Ok(Some(Synced {
-        behind,
-        file: identity,
-        batch: log.end,
-        record,
+    let prev_zxid = log.marker.map(|synced| synced.prev_zxid).or(prev_zxid);
+    let prev_zxid = prev_zxid.unwrap_or(Zxid::NONE);
+    let (last, record) = log.last.unwrap_or((prev_zxid, 0));
+    Ok(Some(SyncMarker {
+        prev_zxid,
+        log_identity: identity,
+        batch_start: log.end,
+        record_start: record,
         end: log.end,
         last,
     }))
@@ -460,7 +467,7 @@ fn rewrite(file: &impl DiskFile, mut at: u64, end: u64) -> io::Result<()> {
 }
 
 /// Truncates a transaction log at `offset`.
-pub(super) fn cut_file<D: Disk>(
+pub(super) fn truncate_file<D: Disk>(
     disk: &D,
     name: &str,
     offset: u64,
@@ -482,7 +489,10 @@ pub(super) fn cut_file<D: Disk>(
 
 /// Returns the position of the first transaction after `zxid`, or of corruption that may hide one.
 /// Returns `None` if there is neither.
-pub(super) fn first_after<D: Disk>(disk: &D, zxid: Zxid) -> Result<Option<Cut>, StorageError> {
+pub(super) fn first_after<D: Disk>(
+    disk: &D,
+    zxid: Zxid,
+) -> Result<Option<TruncatePoint>, StorageError> {
     let mut logs = LogReader::new(disk, Zxid(zxid.0 + 1))?;
     let offset = match logs.next_record() {
         Ok(None) => return Ok(None),
@@ -490,7 +500,7 @@ pub(super) fn first_after<D: Disk>(disk: &D, zxid: Zxid) -> Result<Option<Cut>, 
         Err(StorageError::Corrupt { offset, .. }) => offset,
         Err(error) => return Err(error),
     };
-    Ok(Some(Cut {
+    Ok(Some(TruncatePoint {
         name: logs.file().to_owned(),
         offset,
     }))
@@ -505,17 +515,18 @@ pub(super) fn first_after<D: Disk>(disk: &D, zxid: Zxid) -> Result<Option<Cut>, 
 ///    history without a gap.
 /// 3. The rest of the log that contains `point`.
 /// 4. The snapshots after `base`, which contain later transactions or are unreadable.
-pub(super) fn forget_after<D: Disk>(
+pub(super) fn discard_after<D: Disk>(
     disk: &D,
     base: Zxid,
     last: Zxid,
-    cut: Option<&Cut>,
+    point: Option<&TruncatePoint>,
     force_sync: bool,
 ) -> Result<(), StorageError> {
     let sync_dir = |dir: Dir, name: &str| {
         if force_sync {
-            disk.sync_dir(dir)
-                .map_err(|e| StorageError::io("fsync the directory of", &disk.path(dir, name), e))?;
+            disk.sync_dir(dir).map_err(|e| {
+                StorageError::io("fsync the directory of", &disk.path(dir, name), e)
+            })?;
         }
         Ok(())
     };
@@ -524,23 +535,23 @@ pub(super) fn forget_after<D: Disk>(
             .map_err(|e| StorageError::io("remove", &disk.path(dir, name), e))?;
         sync_dir(dir, name)
     };
-    let before = cut.map_or(Ok(None), |cut| synced::read(disk, &cut.name))?;
-    if synced::forget_after(disk, last)? {
+    let old_marker = point.map_or(Ok(None), |cut| sync_marker::read(disk, &cut.name))?;
+    if sync_marker::remove_after(disk, last)? {
         sync_dir(Dir::Log, "")?;
     }
-    if let Some(cut) = cut {
+    if let Some(point) = point {
         for (_, name) in txn_log::list(disk)?.iter().rev() {
-            if *name == cut.name {
+            if *name == point.name {
                 break;
             }
             remove(Dir::Log, name)?;
         }
-        if cut.offset <= FileHeader::LEN as u64 {
-            remove(Dir::Log, &cut.name)?;
+        if point.offset <= FileHeader::LEN as u64 {
+            remove(Dir::Log, &point.name)?;
         } else {
-            cut_file(disk, &cut.name, cut.offset, force_sync)?;
+            truncate_file(disk, &point.name, point.offset, force_sync)?;
             if force_sync {
-                mark_cut(disk, cut, before, last)?;
+                write_truncated_marker(disk, point, old_marker, last)?;
             }
         }
     }
@@ -553,23 +564,23 @@ pub(super) fn forget_after<D: Disk>(
 }
 
 /// Writes the sync marker of a log that was truncated and fsynced.
-fn mark_cut<D: Disk>(
+fn write_truncated_marker<D: Disk>(
     disk: &D,
-    cut: &Cut,
-    before: Option<Synced>,
+    point: &TruncatePoint,
+    old_marker: Option<SyncMarker>,
     last: Zxid,
 ) -> Result<(), StorageError> {
     let identity = disk
-        .open(Dir::Log, &cut.name)
+        .open(Dir::Log, &point.name)
         .and_then(|file| file.identity())
-        .map_err(|e| StorageError::io("stat", &disk.path(Dir::Log, &cut.name), e))?;
-    let synced = Synced {
-        behind: before.map_or(Zxid::NONE, |before| before.behind),
-        file: identity,
-        batch: cut.offset,
-        record: 0,
-        end: cut.offset,
+        .map_err(|e| StorageError::io("stat", &disk.path(Dir::Log, &point.name), e))?;
+    let marker = SyncMarker {
+        prev_zxid: old_marker.map_or(Zxid::NONE, |before| before.prev_zxid),
+        log_identity: identity,
+        batch_start: point.offset,
+        record_start: 0,
+        end: point.offset,
         last,
     };
-    synced::create(disk, &cut.name, synced).map(drop)
+    sync_marker::create(disk, &point.name, marker).map(drop)
 }

@@ -14,7 +14,7 @@ use crate::tree::{DataTree, digest};
 
 use super::disk::{Dir, Disk};
 use super::snapshot::{ReadableSnapshot, read_snapshot};
-use super::{Recovered, Storage, StorageError, txns_between};
+use super::{RecoveredData, Storage, StorageError, txns_between};
 
 /// The zxid counter of a standalone server's restored database, in a new epoch.
 const STANDALONE_COUNTER: u32 = 1 << 30;
@@ -26,8 +26,8 @@ impl ReadableSnapshot {
     pub fn newest_zxid(&self) -> Zxid {
         let stats = self.tree.znodes().map(|(_, node)| node.stat_persisted());
         let zxids = stats.map(|stat| stat.czxid.max(stat.mzxid).max(stat.pzxid));
-        let served = self.digest.map(|(zxid, _)| zxid);
-        zxids.chain(served).max().unwrap_or_default()
+        let digest_zxid = self.digest.map(|(zxid, _)| zxid);
+        zxids.chain(digest_zxid).max().unwrap_or_default()
     }
 }
 
@@ -45,7 +45,7 @@ pub fn tree_at<D: Disk>(
     last: Zxid,
     bytes_max: u64,
 ) -> Result<Option<DataTree>, StorageError> {
-    let refused = |what| StorageError::Layout {
+    let layout_error = |what| StorageError::Layout {
         path: disk.path(Dir::Snap, snapshot),
         what,
     };
@@ -54,21 +54,25 @@ pub fn tree_at<D: Disk>(
     };
     let read = read_snapshot(disk, snapshot)?;
     if let Some((offset, what)) = read.damage {
-        return Err(refused(format!("corrupt at offset {offset}: {what}")));
+        return Err(layout_error(format!("corrupt at offset {offset}: {what}")));
     }
     let mut tree = read.tree;
     let mut expected = None;
     for (zxid, txn) in txns {
         let record = TxnRecord::from_bytes(&txn);
-        let record = record.map_err(|error| refused(format!("failed to decode transaction {zxid}: {error}")))?;
+        let record = record.map_err(|error| {
+            layout_error(format!("failed to decode transaction {zxid}: {error}"))
+        })?;
         let _applied = tree.apply(&record, &mut ());
         expected = record.digest;
     }
     let expected = expected.filter(|digest| digest.version == digest::VERSION);
     if expected.is_some_and(|digest| digest.tree_digest != tree.digest()) {
-        let what = format!("digest mismatch: after replaying the log, the tree differs from the digest in \
-             transaction {last}");
-        return Err(refused(what));
+        let what = format!(
+            "digest mismatch: after replaying the log, the tree differs from the digest in \
+             transaction {last}"
+        );
+        return Err(layout_error(what));
     }
     Ok(Some(tree))
 }
@@ -82,29 +86,35 @@ impl<D: Disk> Storage<D> {
     ///
     /// # Errors
     /// If the disk fails. The server must then stop; the next start finds one complete database.
-    pub fn restore(&mut self, mut tree: DataTree, last: Zxid) -> Result<Recovered, StorageError> {
+    pub fn restore(
+        &mut self,
+        mut tree: DataTree,
+        last: Zxid,
+    ) -> Result<RecoveredData, StorageError> {
         // Later transactions must have higher zxids than the restored znodes and the old history.
-        let used = tree.last_processed_zxid().max(last).epoch();
-        let used = used.max(self.accepted).max(self.current);
+        let highest_epoch = tree.last_processed_zxid().max(last).epoch();
+        let highest_epoch = highest_epoch
+            .max(self.accepted_epoch)
+            .max(self.current_epoch);
         let (zxid, accepted_epoch, current_epoch) = if self.options.distributed {
             (
-                Zxid::new(self.current, Zxid::COUNTER_MAX),
-                used,
-                self.current,
+                Zxid::new(self.current_epoch, Zxid::COUNTER_MAX),
+                highest_epoch,
+                self.current_epoch,
             )
         } else {
-            let epoch = used.next();
+            let epoch = highest_epoch.next();
             (Zxid::new(epoch, STANDALONE_COUNTER), epoch, epoch)
         };
         tree.set_last_processed_zxid(zxid);
         // Drop the source's member list. Each server fills in its own when it starts to serve.
         tree.set_config_node(b"", 0, 0);
         self.sync()?;
-        if self.options.distributed && accepted_epoch > self.accepted {
+        if self.options.distributed && accepted_epoch > self.accepted_epoch {
             self.set_accepted_epoch(accepted_epoch)?;
         }
         self.write_snapshot(&tree)?;
-        Ok(Recovered {
+        Ok(RecoveredData {
             tree,
             last_zxid: zxid,
             committed: Vec::new(),

@@ -28,7 +28,7 @@ use flate2::write::GzEncoder;
 use simd_adler32::Adler32;
 
 use super::disk::{Dir, Disk, DiskFile, read_full};
-use super::epoch::TMP;
+use super::epoch::TMP_SUFFIX;
 use super::txn_log::parse_hex;
 use super::{StorageError, StorageOptions};
 use crate::ids::Zxid;
@@ -37,7 +37,7 @@ use crate::record::persistence::FileHeader;
 use crate::tree::{DataTree, SnapshotCursor};
 
 pub(crate) use read::read_snapshot_while;
-pub(super) use read::{Loaded, load};
+pub(super) use read::{LoadedSnapshot, load};
 pub use read::{ReadableSnapshot, read_snapshot};
 
 /// Size in bytes of one read, and minimum size of one write.
@@ -132,13 +132,13 @@ pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<SnapshotFile>, StorageError>
 
 /// Returns true if `name` is a temporary snapshot file.
 pub(super) fn is_tmp(name: &str) -> bool {
-    name.strip_suffix(TMP)
+    name.strip_suffix(TMP_SUFFIX)
         .is_some_and(|name| parse_name(name).is_some())
 }
 
 /// Cheaply checks a snapshot's final bytes, or its magic bytes if it is compressed. Returns a
 /// description of the defect, or `None` if the file appears to be complete.
-pub(super) fn implausible<D: Disk>(disk: &D, name: &str) -> io::Result<Option<String>> {
+pub(super) fn find_defect<D: Disk>(disk: &D, name: &str) -> io::Result<Option<String>> {
     let file = disk.open(Dir::Snap, name)?;
     let compression = parse_name(name).map_or(Compression::None, |(_, c)| c);
     let size = file.size()?;
@@ -155,7 +155,10 @@ pub(super) fn implausible<D: Disk>(disk: &D, name: &str) -> io::Result<Option<St
     let count = read_full(&file, at, found)?;
     Ok((found[..count] != *expected).then(|| match compression {
         Compression::None => "the file is truncated: it does not end with a checksum".to_owned(),
-        _ => format!("the file does not start with the {} magic bytes", compression.suffix()),
+        _ => format!(
+            "the file does not start with the {} magic bytes",
+            compression.suffix()
+        ),
     }))
 }
 
@@ -186,7 +189,7 @@ impl<D: Disk> SnapshotWriter<D> {
     /// If the file cannot be created.
     pub fn begin(disk: D, zxid: Zxid, compression: Compression) -> Result<Self, StorageError> {
         let name = file_name(zxid, compression);
-        let tmp = format!("{name}{TMP}");
+        let tmp = format!("{name}{TMP_SUFFIX}");
         let tmp_path = disk.path(Dir::Snap, &tmp);
         let file = disk
             .create(Dir::Snap, &tmp)
@@ -259,7 +262,7 @@ impl<D: Disk> SnapshotWriter<D> {
         last: Option<Zxid>,
         sync: bool,
     ) -> Result<String, StorageError> {
-        match self.end(digest, last, sync) {
+        match self.write_and_rename(digest, last, sync) {
             Ok(()) => Ok(self.name),
             Err(error) => {
                 // Report the first error. A file that was already renamed is complete and may stay.
@@ -269,13 +272,13 @@ impl<D: Disk> SnapshotWriter<D> {
         }
     }
 
-    fn end(
+    fn write_and_rename(
         &mut self,
         digest: Option<(Zxid, i64)>,
         last: Option<Zxid>,
         sync: bool,
     ) -> Result<(), StorageError> {
-        self.seal()?;
+        self.write_seal()?;
         if let Some((zxid, digest)) = digest {
             let mut trailer = Vec::new();
             let mut out = Writer::new(&mut trailer);
@@ -283,10 +286,10 @@ impl<D: Disk> SnapshotWriter<D> {
             out.int(DIGEST_VERSION);
             out.long(digest);
             self.write_chunk(&trailer)?;
-            self.seal()?;
+            self.write_seal()?;
             if let Some(last) = last {
                 self.write_chunk(&last.0.to_be_bytes())?;
-                self.seal()?;
+                self.write_seal()?;
             }
         }
         self.encoder
@@ -298,7 +301,7 @@ impl<D: Disk> SnapshotWriter<D> {
                 .sync()
                 .map_err(|e| StorageError::io("fsync", &self.tmp_path, e))?;
         }
-        let tmp = format!("{}{TMP}", self.name);
+        let tmp = format!("{}{TMP_SUFFIX}", self.name);
         self.disk
             .rename(Dir::Snap, &tmp, &self.name)
             .map_err(|e| StorageError::io("rename", &self.tmp_path, e))?;
@@ -316,11 +319,11 @@ impl<D: Disk> SnapshotWriter<D> {
     /// If the file cannot be removed.
     pub fn abandon(self) -> Result<(), StorageError> {
         self.disk
-            .remove(Dir::Snap, &format!("{}{TMP}", self.name))
+            .remove(Dir::Snap, &format!("{}{TMP_SUFFIX}", self.name))
             .map_err(|e| StorageError::io("remove", &self.tmp_path, e))
     }
 
-    fn seal(&mut self) -> Result<(), StorageError> {
+    fn write_seal(&mut self) -> Result<(), StorageError> {
         let seal = seal(&self.adler);
         self.write_chunk(&seal)
     }
@@ -411,12 +414,13 @@ impl Encoder {
     }
 
     fn put_block(block: &mut Vec<u8>, out: &mut Vec<u8>) -> io::Result<()> {
-        let packed = snap::raw::Encoder::new()
+        let compressed = snap::raw::Encoder::new()
             .compress_vec(block)
             .map_err(io::Error::other)?;
-        let length = i32::try_from(packed.len()).expect("a compressed 32 KiB block is below 2 GiB");
+        let length =
+            i32::try_from(compressed.len()).expect("a compressed 32 KiB block is below 2 GiB");
         out.extend_from_slice(&length.to_be_bytes());
-        out.extend_from_slice(&packed);
+        out.extend_from_slice(&compressed);
         block.clear();
         Ok(())
     }

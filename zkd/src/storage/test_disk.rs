@@ -14,7 +14,7 @@ const SECTOR: usize = 512;
 #[derive(Clone, Debug, Default)]
 struct Inode {
     durable: Vec<u8>,
-    now: Vec<u8>,
+    current: Vec<u8>,
     /// Sectors that a failed fsync marked clean without writing them.
     lost: BTreeSet<usize>,
 }
@@ -23,14 +23,14 @@ impl Inode {
     fn new(bytes: Vec<u8>) -> Self {
         Self {
             durable: bytes.clone(),
-            now: bytes,
+            current: bytes,
             lost: BTreeSet::new(),
         }
     }
 
     /// Makes all sectors durable, except the lost ones.
     fn sync(&mut self) {
-        let before = std::mem::replace(&mut self.durable, self.now.clone());
+        let before = std::mem::replace(&mut self.durable, self.current.clone());
         if self.lost.is_empty() {
             return;
         }
@@ -42,8 +42,8 @@ impl Inode {
     }
 
     /// Marks every sector written since the last fsync as lost.
-    fn lose(&mut self) {
-        for (at, byte) in self.now.iter().enumerate() {
+    fn lose_dirty_sectors(&mut self) {
+        for (at, byte) in self.current.iter().enumerate() {
             if self.durable.get(at) != Some(byte) {
                 self.lost.insert(at / SECTOR);
             }
@@ -59,14 +59,14 @@ enum NameOp {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Names {
+struct Directory {
     durable: BTreeMap<String, usize>,
-    now: BTreeMap<String, usize>,
+    current: BTreeMap<String, usize>,
     pending: Vec<NameOp>,
 }
 
-impl Names {
-    fn run(map: &mut BTreeMap<String, usize>, op: &NameOp) {
+impl Directory {
+    fn apply(map: &mut BTreeMap<String, usize>, op: &NameOp) {
         match op {
             NameOp::Link(name, inode) => {
                 map.insert(name.clone(), *inode);
@@ -83,49 +83,49 @@ impl Names {
     }
 
     fn push(&mut self, op: NameOp) {
-        Self::run(&mut self.now, &op);
+        Self::apply(&mut self.current, &op);
         self.pending.push(op);
     }
 }
 
 /// Counter that gives each disk's files distinct identities.
-static DISKS: AtomicU64 = AtomicU64::new(0);
+static NEXT_DISK_ID: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Debug, Default)]
-struct State {
-    number: u64,
+struct DiskState {
+    id: u64,
     inodes: Vec<Inode>,
-    dirs: BTreeMap<Dir, Names>,
+    dirs: BTreeMap<Dir, Directory>,
     /// Number of mutating calls so far.
     calls: u64,
     /// Number of the first mutating call that fails.
-    dies_at: Option<u64>,
+    fails_at: Option<u64>,
     /// Size in bytes of the longest write so far.
     longest_write: usize,
     /// Free space in bytes, or `None` for unlimited.
-    room: Option<usize>,
+    free_bytes: Option<usize>,
     /// Whether the next fsync of a file fails.
-    loses_sync: bool,
+    fails_next_fsync: bool,
     prng: Option<Prng>,
 }
 
-impl State {
+impl DiskState {
     /// Counts a mutating call, and fails if the disk's failure point has been reached.
-    fn call(&mut self) -> io::Result<()> {
+    fn count_call(&mut self) -> io::Result<()> {
         self.calls += 1;
-        match self.dies_at {
+        match self.fails_at {
             Some(at) if self.calls >= at => Err(io::Error::other("the test disk has failed")),
             _ => Ok(()),
         }
     }
 
-    fn dir(&mut self, dir: Dir) -> &mut Names {
+    fn dir(&mut self, dir: Dir) -> &mut Directory {
         self.dirs.entry(dir).or_default()
     }
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct TestDisk(Arc<Mutex<State>>);
+pub(super) struct TestDisk(Arc<Mutex<DiskState>>);
 
 #[derive(Debug)]
 pub(super) struct TestFile {
@@ -135,21 +135,21 @@ pub(super) struct TestFile {
 
 impl TestDisk {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(State {
-            number: DISKS.fetch_add(1, Ordering::Relaxed),
-            ..State::default()
+        Self(Arc::new(Mutex::new(DiskState {
+            id: NEXT_DISK_ID.fetch_add(1, Ordering::Relaxed),
+            ..DiskState::default()
         })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap()
     }
 
     /// Makes the `at`-th mutating call from now, and all later ones, fail. The first failing write
     /// is partly performed.
-    pub(super) fn die_at(&self, at: u64, seed: u64) {
+    pub(super) fn fail_at(&self, at: u64, seed: u64) {
         let mut state = self.state();
-        state.dies_at = Some(state.calls + at);
+        state.fails_at = Some(state.calls + at);
         state.prng = Some(Prng::new(seed));
     }
 
@@ -164,8 +164,8 @@ impl TestDisk {
     }
 
     /// Limits the free space to `bytes`.
-    pub(super) fn fill_up(&self, room: usize) {
-        self.state().room = Some(room);
+    pub(super) fn set_free_space(&self, bytes: usize) {
+        self.state().free_bytes = Some(bytes);
     }
 
     /// Returns a copy of the disk as it might be after a power failure.
@@ -176,34 +176,34 @@ impl TestDisk {
             let mut map = names.durable.clone();
             for op in &names.pending {
                 if prng.one_in(2) {
-                    Names::run(&mut map, op);
+                    Directory::apply(&mut map, op);
                 }
             }
-            *names = Names {
+            *names = Directory {
                 durable: map.clone(),
-                now: map,
+                current: map,
                 pending: Vec::new(),
             };
         }
         for inode in &mut state.inodes {
             let mut after = inode.durable.clone();
-            let lengths = (inode.durable.len() as u64, inode.now.len() as u64);
+            let lengths = (inode.durable.len() as u64, inode.current.len() as u64);
             let length = prng.between(lengths.0.min(lengths.1), lengths.0.max(lengths.1));
             let keep = prng.below(4);
             after.resize(usize::try_from(length).unwrap(), 0);
             for start in (0..after.len()).step_by(SECTOR) {
                 if keep == 0 || prng.below(4) < keep {
-                    let end = after.len().min(inode.now.len()).min(start + SECTOR);
+                    let end = after.len().min(inode.current.len()).min(start + SECTOR);
                     if start < end {
-                        after[start..end].copy_from_slice(&inode.now[start..end]);
+                        after[start..end].copy_from_slice(&inode.current[start..end]);
                     }
                 }
             }
             *inode = Inode::new(after);
         }
         state.calls = 0;
-        state.dies_at = None;
-        state.room = None;
+        state.fails_at = None;
+        state.free_bytes = None;
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -214,34 +214,34 @@ impl TestDisk {
         state.inodes.push(Inode::new(bytes.to_vec()));
         let names = state.dir(dir);
         names.durable.insert(name.to_owned(), inode);
-        names.now.insert(name.to_owned(), inode);
+        names.current.insert(name.to_owned(), inode);
     }
 
     /// Returns the contents of a file.
     pub(super) fn get(&self, dir: Dir, name: &str) -> Vec<u8> {
         let mut state = self.state();
-        let inode = state.dir(dir).now[name];
-        state.inodes[inode].now.clone()
+        let inode = state.dir(dir).current[name];
+        state.inodes[inode].current.clone()
     }
 
     /// Durably modifies a file in place, bypassing the storage layer. The file keeps its identity.
     pub(super) fn edit(&self, dir: Dir, name: &str, edit: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.state();
-        let inode = state.dir(dir).now[name];
+        let inode = state.dir(dir).current[name];
         let inode = &mut state.inodes[inode];
-        edit(&mut inode.now);
-        inode.durable.clone_from(&inode.now);
+        edit(&mut inode.current);
+        inode.durable.clone_from(&inode.current);
     }
 
     /// Makes the next fsync of a file fail as it does on Linux: reads still return the unwritten
     /// data and a later fsync succeeds, but a crash loses the data.
-    pub(super) fn lose_next_sync(&self) {
-        self.state().loses_sync = true;
+    pub(super) fn fail_next_fsync(&self) {
+        self.state().fails_next_fsync = true;
     }
 
     /// Returns the file names in a directory, sorted.
     pub(super) fn names(&self, dir: Dir) -> Vec<String> {
-        self.state().dir(dir).now.keys().cloned().collect()
+        self.state().dir(dir).current.keys().cloned().collect()
     }
 
     /// Returns the names of the transaction logs, sorted as text.
@@ -260,7 +260,7 @@ impl Disk for TestDisk {
     }
 
     fn open(&self, dir: Dir, name: &str) -> io::Result<TestFile> {
-        let inode = self.state().dir(dir).now.get(name).copied();
+        let inode = self.state().dir(dir).current.get(name).copied();
         inode
             .map(|inode| TestFile {
                 disk: self.clone(),
@@ -271,10 +271,10 @@ impl Disk for TestDisk {
 
     fn create(&self, dir: Dir, name: &str) -> io::Result<TestFile> {
         let mut state = self.state();
-        state.call()?;
-        let existing = state.dir(dir).now.get(name).copied();
+        state.count_call()?;
+        let existing = state.dir(dir).current.get(name).copied();
         let inode = if let Some(inode) = existing {
-            state.inodes[inode].now.clear();
+            state.inodes[inode].current.clear();
             inode
         } else {
             let inode = state.inodes.len();
@@ -291,8 +291,8 @@ impl Disk for TestDisk {
 
     fn rename(&self, dir: Dir, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state();
-        state.call()?;
-        if !state.dir(dir).now.contains_key(from) {
+        state.count_call()?;
+        if !state.dir(dir).current.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
         state
@@ -303,8 +303,8 @@ impl Disk for TestDisk {
 
     fn remove(&self, dir: Dir, name: &str) -> io::Result<()> {
         let mut state = self.state();
-        state.call()?;
-        if !state.dir(dir).now.contains_key(name) {
+        state.count_call()?;
+        if !state.dir(dir).current.contains_key(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
         state.dir(dir).push(NameOp::Remove(name.to_owned()));
@@ -313,9 +313,9 @@ impl Disk for TestDisk {
 
     fn sync_dir(&self, dir: Dir) -> io::Result<()> {
         let mut state = self.state();
-        state.call()?;
+        state.count_call()?;
         let names = state.dir(dir);
-        names.durable = names.now.clone();
+        names.durable = names.current.clone();
         names.pending.clear();
         Ok(())
     }
@@ -331,16 +331,16 @@ impl Disk for TestDisk {
 
 impl DiskFile for TestFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.disk.state().inodes[self.inode].now.len() as u64)
+        Ok(self.disk.state().inodes[self.inode].current.len() as u64)
     }
 
     fn identity(&self) -> io::Result<u64> {
-        Ok(self.disk.state().number << 32 | self.inode as u64)
+        Ok(self.disk.state().id << 32 | self.inode as u64)
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let state = self.disk.state();
-        let bytes = &state.inodes[self.inode].now;
+        let bytes = &state.inodes[self.inode].current;
         let from = usize::try_from(offset).unwrap().min(bytes.len());
         let count = into.len().min(bytes.len() - from);
         into[..count].copy_from_slice(&bytes[from..from + count]);
@@ -349,10 +349,10 @@ impl DiskFile for TestFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.disk.state();
-        let mut result = state.call();
+        let mut result = state.count_call();
         let mut count = bytes.len();
         state.longest_write = state.longest_write.max(count);
-        if result.is_err() && state.dies_at == Some(state.calls) {
+        if result.is_err() && state.fails_at == Some(state.calls) {
             let prng = state.prng.as_mut().unwrap();
             count = usize::try_from(prng.between(0, count as u64)).unwrap();
         } else if result.is_err() {
@@ -360,16 +360,16 @@ impl DiskFile for TestFile {
         }
         let offset = usize::try_from(offset).unwrap();
         // Zeros may be sparse and need space; other bytes are already allocated.
-        let old = &state.inodes[self.inode].now;
-        let has_room = old.len() >= offset + count && !old[offset..offset + count].contains(&0);
-        if let Some(room) = state.room.as_mut().filter(|_| !has_room) {
-            if count > *room {
-                count = *room;
+        let old = &state.inodes[self.inode].current;
+        let is_allocated = old.len() >= offset + count && !old[offset..offset + count].contains(&0);
+        if let Some(free) = state.free_bytes.as_mut().filter(|_| !is_allocated) {
+            if count > *free {
+                count = *free;
                 result = Err(io::ErrorKind::StorageFull.into());
             }
-            *room -= count;
+            *free -= count;
         }
-        let file = &mut state.inodes[self.inode].now;
+        let file = &mut state.inodes[self.inode].current;
         if count > 0 && file.len() < offset + count {
             file.resize(offset + count, 0);
         }
@@ -384,20 +384,20 @@ impl DiskFile for TestFile {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         let mut state = self.disk.state();
-        state.call()?;
+        state.count_call()?;
         state.inodes[self.inode]
-            .now
+            .current
             .resize(usize::try_from(length).unwrap(), 0);
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state();
-        state.call()?;
-        let loses = std::mem::take(&mut state.loses_sync);
+        state.count_call()?;
+        let fails = std::mem::take(&mut state.fails_next_fsync);
         let inode = &mut state.inodes[self.inode];
-        if loses {
-            inode.lose();
+        if fails {
+            inode.lose_dirty_sectors();
             return Err(io::Error::other("the test disk could not write"));
         }
         inode.sync();

@@ -1,21 +1,21 @@
 //! Storage tests with data directories captured from Apache ZooKeeper (`testdata/storage`), corrupt
 //! files, and a disk that fails at every call.
 
+mod corruption;
 mod crashes;
-mod damage;
 mod files;
 mod inspect;
-pub(super) mod long_snapshots;
+pub(super) mod large_snapshots;
 mod restored;
-mod synced;
+mod sync_markers;
+mod tail_classification;
 mod truncation;
-mod verdicts;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::test_disk::TestDisk;
-use super::txn_log::{FileReader, Step};
+use super::txn_log::{FileReader, ReadOutcome};
 use super::*;
 use crate::ids::{SessionId, Xid};
 use crate::jute::Record;
@@ -45,7 +45,7 @@ fn put_dir(disk: &TestDisk, name: &str) {
     }
 }
 
-fn captured(name: &str) -> TestDisk {
+fn captured_disk(name: &str) -> TestDisk {
     let disk = TestDisk::new();
     put_dir(&disk, name);
     disk
@@ -59,12 +59,12 @@ fn options() -> StorageOptions {
     }
 }
 
-fn open(disk: &TestDisk) -> Result<(Storage<TestDisk>, Recovered), StorageError> {
+fn open(disk: &TestDisk) -> Result<(Storage<TestDisk>, RecoveredData), StorageError> {
     Storage::open(disk.clone(), options())
 }
 
 /// Recovers a disk, and asserts that recovery has nothing to report.
-fn clean(disk: &TestDisk) -> Recovered {
+fn recover_clean(disk: &TestDisk) -> RecoveredData {
     let (_, recovered) = open(disk).unwrap();
     assert_eq!(recovered.notes, []);
     recovered
@@ -73,9 +73,9 @@ fn clean(disk: &TestDisk) -> Recovered {
 fn raw_records(disk: &TestDisk, name: &str) -> Vec<LogRecord> {
     let file = disk.open(Dir::Log, name).unwrap();
     let mut reader = FileReader::new(file, name.into()).unwrap();
-    reader.header().unwrap();
+    reader.read_header().unwrap();
     let mut records = Vec::new();
-    while let Step::Record(record) = reader.next().unwrap() {
+    while let ReadOutcome::Record(record) = reader.next().unwrap() {
         records.push(record);
     }
     records
@@ -113,7 +113,7 @@ const APACHE_DIRS: [(&str, i64, i64, i64, i64); 9] = [
 #[test]
 fn apache_directories_are_read() {
     for (name, last, epoch, snapshot, digest) in APACHE_DIRS {
-        let recovered = clean(&captured(name));
+        let recovered = recover_clean(&captured_disk(name));
         assert_eq!(recovered.last_zxid, Zxid(last), "{name}");
         assert_eq!(recovered.tree.last_processed_zxid(), Zxid(last), "{name}");
         assert_eq!(recovered.accepted_epoch, Epoch(epoch), "{name}");
@@ -131,10 +131,15 @@ fn apache_directories_are_read() {
 fn any_snapshot_leads_to_the_same_tree() {
     let names = ["A-393/s1", "A-393/s2", "A-393/s3", "A-380/s2", "A-380/s3"];
     for name in names {
-        let disk = captured(name);
-        let whole = clean(&disk).tree.digest();
+        let disk = captured_disk(name);
+        let expected = recover_clean(&disk).tree.digest();
         for file in snapshot::list(&disk).unwrap() {
-            assert_eq!(clean(&disk).tree.digest(), whole, "{name} {}", file.name);
+            assert_eq!(
+                recover_clean(&disk).tree.digest(),
+                expected,
+                "{name} {}",
+                file.name
+            );
             disk.remove(Dir::Snap, &file.name).unwrap();
         }
         let error = open(&disk).unwrap_err();
@@ -145,8 +150,8 @@ fn any_snapshot_leads_to_the_same_tree() {
 /// Covers files of standalone servers, with snapshots compressed by Java's gzip and snappy, and
 /// without digests.
 #[test]
-fn packed_snapshots_are_read() {
-    let alone = StorageOptions {
+fn compressed_snapshots_are_read() {
+    let standalone = StorageOptions {
         distributed: false,
         ..options()
     };
@@ -155,8 +160,8 @@ fn packed_snapshots_are_read() {
         ("G-393/snappy", 0x27, 0x08_aaaa_2d13),
         ("G-393/nodigest", 0x20, 0x07_b08e_acd5),
     ] {
-        let disk = captured(name);
-        let (_, recovered) = Storage::open(disk.clone(), alone.clone()).unwrap();
+        let disk = captured_disk(name);
+        let (_, recovered) = Storage::open(disk.clone(), standalone.clone()).unwrap();
         assert_eq!(recovered.notes, [], "{name}");
         assert_eq!(recovered.last_zxid, Zxid(0x28), "{name}");
         assert_eq!(recovered.snapshot_zxid, Zxid(snapshot), "{name}");
@@ -177,7 +182,7 @@ fn logs_are_written_as_apache_does() {
         ("A-380/s3", "log.30000002b"),
         ("G-393/gz", "log.1"),
     ] {
-        let apache = captured(dir);
+        let apache = captured_disk(dir);
         let records = raw_records(&apache, name);
         let disk = TestDisk::new();
         let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid::ZERO);
@@ -220,7 +225,7 @@ fn snapshots_are_written_as_apache_does() {
         ("A-393/s4", 0x2_0000_0025),
         ("L-393/after-trunc-s3", 0x1_0000_0029),
     ] {
-        let apache = captured(dir);
+        let apache = captured_disk(dir);
         let file = snapshot::list(&apache)
             .unwrap()
             .into_iter()
@@ -238,8 +243,8 @@ fn snapshots_are_written_as_apache_does() {
 }
 
 #[test]
-fn every_compression_comes_back() {
-    let tree = clean(&captured("A-393/s2")).tree;
+fn every_compression_round_trips() {
+    let tree = recover_clean(&captured_disk("A-393/s2")).tree;
     for compression in [Compression::None, Compression::Gzip, Compression::Snappy] {
         for digest_enabled in [true, false] {
             let disk = TestDisk::new();
@@ -252,7 +257,7 @@ fn every_compression_comes_back() {
             let mut storage = Storage::open(disk.clone(), options.clone()).unwrap().0;
             let name = storage.write_snapshot(&tree).unwrap();
             assert!(!disk.names(Dir::Snap).iter().any(|n| n.ends_with(".tmp")));
-            assert_eq!(snapshot::implausible(&disk, &name).unwrap(), None);
+            assert_eq!(snapshot::find_defect(&disk, &name).unwrap(), None);
             let (_, recovered) = Storage::open(disk, options).unwrap();
             assert_eq!(recovered.notes, []);
             assert_eq!(recovered.snapshot_zxid, tree.last_processed_zxid());
@@ -265,34 +270,34 @@ fn every_compression_comes_back() {
 /// A truncated or bit-flipped snapshot never yields a wrong tree; recovery falls back to an older
 /// one.
 #[test]
-fn damaged_snapshots_are_skipped() {
+fn corrupt_snapshots_are_skipped() {
     for (dir, name) in [
         ("K/base", "snapshot.100000028"),
         ("G-393/gz", "snapshot.20.gz"),
         ("G-393/snappy", "snapshot.27.snappy"),
     ] {
-        let disk = captured(dir);
-        let expected = open_alone(&disk).tree.digest();
-        let whole = disk.get(Dir::Snap, name);
+        let disk = captured_disk(dir);
+        let expected = open_standalone(&disk).tree.digest();
+        let intact = disk.get(Dir::Snap, name);
         // Some changes are harmless: data after the last seal is ignored, as are some gzip header
         // bytes.
         let mut prng = Prng::new(3);
         for _ in 0..200 {
-            let at = usize::try_from(prng.below(whole.len() as u64)).unwrap();
-            let mut bytes = whole.clone();
+            let at = usize::try_from(prng.below(intact.len() as u64)).unwrap();
+            let mut bytes = intact.clone();
             if prng.one_in(2) {
                 bytes.truncate(at);
             } else {
                 bytes[at] ^= 1 << prng.below(8);
             }
             disk.put(Dir::Snap, name, &bytes);
-            let recovered = open_alone(&disk);
+            let recovered = open_standalone(&disk);
             assert_eq!(recovered.tree.digest(), expected, "{dir}/{name} at {at}");
         }
     }
 }
 
-fn open_alone(disk: &TestDisk) -> Recovered {
+fn open_standalone(disk: &TestDisk) -> RecoveredData {
     let options = StorageOptions {
         distributed: false,
         ..options()
@@ -328,7 +333,7 @@ fn create(zxid: i64, path: &str, size: usize) -> Vec<u8> {
 }
 
 /// Returns options with small logs and a snapshot due every few transactions.
-fn small() -> StorageOptions {
+fn small_options() -> StorageOptions {
     StorageOptions {
         prealloc_bytes: 4096,
         snap_count: 12,
@@ -338,7 +343,7 @@ fn small() -> StorageOptions {
 }
 
 #[test]
-fn a_fresh_server_begins_as_apache_does() {
+fn fresh_directory_matches_apache() {
     let disk = TestDisk::new();
     let (_, recovered) = open(&disk).unwrap();
     assert_eq!((recovered.last_zxid, recovered.notes), (Zxid::ZERO, vec![]));
@@ -366,7 +371,7 @@ fn a_fresh_server_begins_as_apache_does() {
 /// A log that contains transactions is never overwritten.
 #[test]
 fn an_existing_log_is_not_overwritten() {
-    let disk = captured("K/base");
+    let disk = captured_disk("K/base");
     let (mut storage, _) = open(&disk).unwrap();
     let before = disk.get(Dir::Log, "log.200000001");
     let error = storage
@@ -380,7 +385,7 @@ fn an_existing_log_is_not_overwritten() {
 }
 
 /// Returns the names of the logs and of the snapshots, oldest first.
-fn left(disk: &TestDisk) -> (Vec<String>, Vec<String>) {
+fn remaining_files(disk: &TestDisk) -> (Vec<String>, Vec<String>) {
     let logs = txn_log::list(disk).unwrap();
     let snapshots = snapshot::list(disk).unwrap();
     (
@@ -390,9 +395,9 @@ fn left(disk: &TestDisk) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
-fn purging_keeps_three_whole_snapshots_and_their_logs() {
-    let disk = captured("A-393/s3");
-    let whole = clean(&disk).tree.digest();
+fn purge_keeps_three_complete_snapshots_and_their_logs() {
+    let disk = captured_disk("A-393/s3");
+    let expected = recover_clean(&disk).tree.digest();
     // A truncated snapshot does not count.
     disk.put(Dir::Snap, "snapshot.300000030", b"ZKSN too short");
     disk.put(Dir::Snap, "snapshot.300000031.tmp", b"being written");
@@ -408,7 +413,7 @@ fn purging_keeps_three_whole_snapshots_and_their_logs() {
             "snapshot.100000057",
         ]
     );
-    let (logs, snapshots) = left(&disk);
+    let (logs, snapshots) = remaining_files(&disk);
     assert_eq!(logs, ["log.100000059", "log.300000001", "log.30000002a"]);
     assert_eq!(
         snapshots,
@@ -427,14 +432,14 @@ fn purging_keeps_three_whole_snapshots_and_their_logs() {
         "snapshot.20000002c",
     ] {
         disk.remove(Dir::Snap, name).unwrap();
-        assert_eq!(open(&disk).unwrap().1.tree.digest(), whole);
+        assert_eq!(open(&disk).unwrap().1.tree.digest(), expected);
     }
     assert_eq!(purge(&TestDisk::new(), 3).unwrap(), [""; 0]);
 }
 
 #[test]
 fn txns_are_read_back_for_a_learner() {
-    let disk = captured("A-393/s1");
+    let disk = captured_disk("A-393/s1");
     let z = |counter: i64| Zxid(0x1_0000_0000 + counter);
     let between = |after, until, bytes_max| txns_between(&disk, after, until, bytes_max).unwrap();
     let txns = between(z(0x20), z(0x40), u64::MAX).unwrap();
@@ -457,7 +462,7 @@ fn txns_are_read_back_for_a_learner() {
 }
 
 #[test]
-fn epochs_are_replaced_whole() {
+fn epoch_files_are_replaced_atomically() {
     let disk = TestDisk::new();
     let (mut storage, _) = open(&disk).unwrap();
     storage.set_accepted_epoch(Epoch(12)).unwrap();
@@ -474,7 +479,7 @@ fn epochs_are_replaced_whole() {
     assert_eq!(recovered.notes.len(), 2);
     // An `acceptedEpoch` ahead of the history is normal.
     storage.set_accepted_epoch(Epoch(20)).unwrap();
-    assert_eq!(clean(&disk).accepted_epoch, Epoch(20));
+    assert_eq!(recover_clean(&disk).accepted_epoch, Epoch(20));
     let mut storage = open(&disk).unwrap().0;
     storage
         .append(Zxid::new(Epoch(13), 1), &txn(13 << 32 | 1))
@@ -508,15 +513,15 @@ fn current_epoch_never_overtakes_the_history() {
 /// If a snapshot in the middle of a history is unreadable, the transactions of a later epoch must
 /// not be accepted just because their epoch is higher.
 #[test]
-fn a_hole_between_snapshot_and_log_is_an_error() {
-    let disk = captured("L-393/after-snap-s2");
+fn gap_between_snapshot_and_log_is_an_error() {
+    let disk = captured_disk("L-393/after-snap-s2");
     disk.put(Dir::Log, "log.300000009", b"");
     let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
     writer
         .append(Zxid(0x3_0000_0009), &txn(0x3_0000_0009))
         .unwrap();
     writer.sync().unwrap();
-    assert_eq!(clean(&disk).last_zxid, Zxid(0x3_0000_0009));
+    assert_eq!(recover_clean(&disk).last_zxid, Zxid(0x3_0000_0009));
     disk.edit(Dir::Snap, "snapshot.300000008", |bytes| bytes[500] ^= 1);
     let error = open(&disk).unwrap_err();
     assert!(matches!(error, StorageError::Gap { .. }), "{error}");
@@ -561,7 +566,7 @@ fn snapshots_are_due_after_half_to_all_of_the_limit() {
 
 /// Preallocation is sparse: the default `preAllocSize` does not use that much disk space.
 #[test]
-fn an_idle_server_keeps_its_disk() {
+fn preallocation_is_sparse() {
     let dir = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
     let (mut storage, _) = Storage::open(disk.clone(), StorageOptions::default()).unwrap();

@@ -20,7 +20,7 @@
 //!   write cannot end up between valid records.
 //! - A file's header and name are durable before its first transaction is written. Recovery can
 //!   therefore delete a file with a torn header without losing anything.
-//! - After each fsync, the writer updates the log's sync marker ([`super::synced`]).
+//! - After each fsync, the writer updates the log's sync marker ([`super::sync_marker`]).
 //!
 //! # Preallocation
 //!
@@ -34,7 +34,7 @@
 //!
 //! # Reading
 //!
-//! The reader stops at the first invalid record, as Apache ZooKeeper does. [`super::damage`] then
+//! The reader stops at the first invalid record, as Apache ZooKeeper does. [`super::corruption`] then
 //! distinguishes a torn write from corruption. Counterpart: `FileTxnLog`, `FilePadding`.
 
 use std::collections::VecDeque;
@@ -44,9 +44,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::StorageError;
-use super::damage::{self, Verdict};
+use super::corruption::{self, TailKind};
 use super::disk::{Dir, Disk, DiskFile, read_full};
-use super::synced::{self, Synced};
+use super::sync_marker::{self, SyncMarker};
 use crate::ids::Zxid;
 use crate::jute::Record;
 use crate::record::persistence::FileHeader;
@@ -60,7 +60,7 @@ pub(super) const TXN_MIN: usize = 32;
 /// Number of zero bytes that are physically written ahead of the last record.
 const FILL_STEP: u64 = 256 * 1024;
 /// One page of zeros. Writing page by page keeps the page cache's folios small.
-static PAGE: [u8; 4096] = [0; 4096];
+static ZERO_PAGE: [u8; 4096] = [0; 4096];
 /// A file is extended when fewer than this many bytes of padding remain, as in Apache ZooKeeper.
 const PADDING_MARGIN: u64 = 4096;
 /// Size in bytes of one read.
@@ -70,7 +70,7 @@ const CHUNK: usize = 1024 * 1024;
 /// corruption.
 pub(super) const BATCH_MAX: u64 = 4 * 1024 * 1024;
 /// Capacity in bytes to which the batch buffer shrinks after a write.
-const BATCH_KEPT: usize = 4 * 1024 * 1024;
+const BATCH_CAPACITY_MAX: usize = 4 * 1024 * 1024;
 
 /// Returns the file name of the log that starts with the transaction `first`.
 pub(super) fn file_name(first: Zxid) -> String {
@@ -127,7 +127,7 @@ struct OpenLog<F> {
     file: F,
     path: PathBuf,
     /// The sync marker's file and contents; `None` if `forceSync` is off.
-    mark: Option<(F, Synced)>,
+    marker: Option<(F, SyncMarker)>,
     /// Offset after the last written record.
     position: u64,
     /// Offset up to which the file's blocks are allocated; `position <= filled`.
@@ -158,7 +158,7 @@ impl<D: Disk> LogWriter<D> {
             self.close()?;
             self.file = None;
             self.roll = false;
-            self.file = Some(self.start(zxid)?);
+            self.file = Some(self.create_file(zxid)?);
         }
         let length = i32::try_from(txn.len())
             .expect("a transaction has passed a jute length limit far below 2 GiB");
@@ -184,15 +184,19 @@ impl<D: Disk> LogWriter<D> {
             .file
             .as_mut()
             .expect("append starts a file before it adds to the batch");
-        let batch = log.position;
+        let batch_start = log.position;
         log.write(&self.batch, self.prealloc_bytes)?;
         self.batch.clear();
-        self.batch.shrink_to(BATCH_KEPT);
+        self.batch.shrink_to(BATCH_CAPACITY_MAX);
         if self.force_sync {
             log.file
                 .sync()
                 .map_err(|e| StorageError::io("fsync", &log.path, e))?;
-            log.note_synced(batch, batch + self.last_record as u64, self.last)?;
+            log.update_marker(
+                batch_start,
+                batch_start + self.last_record as u64,
+                self.last,
+            )?;
         }
         Ok(())
     }
@@ -204,10 +208,18 @@ impl<D: Disk> LogWriter<D> {
         let Some(log) = &mut self.file else {
             return Ok(());
         };
-        let Some((_, Synced { record, last, .. })) = log.mark else {
+        let Some((
+            _,
+            SyncMarker {
+                record_start: record,
+                last,
+                ..
+            },
+        )) = log.marker
+        else {
             return Ok(());
         };
-        log.note_synced(log.position, record, last)
+        log.update_marker(log.position, record, last)
     }
 
     /// Returns the number of bytes written to the current file.
@@ -226,10 +238,10 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// Creates the log file that starts with `first`. Its header and name are durable on return.
-    fn start(&self, first: Zxid) -> Result<OpenLog<D::File>, StorageError> {
+    fn create_file(&self, first: Zxid) -> Result<OpenLog<D::File>, StorageError> {
         let name = file_name(first);
         let path = self.disk.path(Dir::Log, &name);
-        self.refuse_to_overwrite(&name, &path)?;
+        self.ensure_no_records(&name, &path)?;
         let file = self
             .disk
             .create(Dir::Log, &name)
@@ -237,7 +249,7 @@ impl<D: Disk> LogWriter<D> {
         let mut log = OpenLog {
             file,
             path,
-            mark: None,
+            marker: None,
             position: 0,
             filled: 0,
             length: FileHeader::LEN as u64,
@@ -247,30 +259,30 @@ impl<D: Disk> LogWriter<D> {
             log.file
                 .sync()
                 .map_err(|e| StorageError::io("fsync", &log.path, e))?;
-            let synced = Synced::begin(&log.file, self.last)
+            let marker = SyncMarker::for_new_log(&log.file, self.last)
                 .map_err(|e| StorageError::io("stat", &log.path, e))?;
-            log.mark = Some((synced::create(&self.disk, &name, synced)?, synced));
+            log.marker = Some((sync_marker::create(&self.disk, &name, marker)?, marker));
             self.disk
                 .sync_dir(Dir::Log)
                 .map_err(|e| StorageError::io("fsync the directory of", &log.path, e))?;
         } else {
             // A stale marker of an earlier log with the same name would be applied to this one.
-            synced::remove(&self.disk, &name)?;
+            sync_marker::remove(&self.disk, &name)?;
         }
         Ok(log)
     }
 
     /// Fails if the file exists and contains a transaction, because overwriting it would destroy
     /// history. A file without records, left by a crash or a truncation, may be replaced.
-    fn refuse_to_overwrite(&self, name: &str, path: &Path) -> Result<(), StorageError> {
+    fn ensure_no_records(&self, name: &str, path: &Path) -> Result<(), StorageError> {
         let file = match self.disk.open(Dir::Log, name) {
             Ok(file) => file,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(e) => return Err(StorageError::io("open", path, e)),
         };
         let mut reader = FileReader::new(file, path.to_owned())?;
-        let holds_records =
-            reader.header()? == Header::Good && matches!(reader.next(), Ok(Step::Record(_)));
+        let holds_records = reader.read_header()? == HeaderStatus::Valid
+            && matches!(reader.next(), Ok(ReadOutcome::Record(_)));
         if holds_records {
             return Err(StorageError::Layout {
                 path: path.to_owned(),
@@ -301,9 +313,9 @@ impl<F: DiskFile> OpenLog<F> {
         }
         self.write_at(self.position, batch)?;
         self.position = end;
-        let is_new = end > self.filled;
+        let is_past_filled = end > self.filled;
         self.filled = self.filled.max(end);
-        if prealloc_bytes > 0 && is_new && (batch.len() as u64) < FILL_STEP {
+        if prealloc_bytes > 0 && is_past_filled && (batch.len() as u64) < FILL_STEP {
             self.fill()?;
         }
         Ok(())
@@ -311,29 +323,34 @@ impl<F: DiskFile> OpenLog<F> {
 
     /// Records in the sync marker that everything written is fsynced. The last batch starts at
     /// `batch_start`, and its last transaction, `last`, at `record_start`.
-    fn note_synced(&mut self, batch: u64, record: u64, last: Zxid) -> Result<(), StorageError> {
-        let Some((file, synced)) = &mut self.mark else {
+    fn update_marker(
+        &mut self,
+        batch_start: u64,
+        record_start: u64,
+        last: Zxid,
+    ) -> Result<(), StorageError> {
+        let Some((file, marker)) = &mut self.marker else {
             return Ok(());
         };
-        *synced = Synced {
-            batch,
-            record,
+        *marker = SyncMarker {
+            batch_start,
+            record_start,
             end: self.position,
             last,
-            ..*synced
+            ..*marker
         };
-        synced
+        marker
             .write(file)
             .map_err(|e| StorageError::io("update the sync marker of", &self.path, e))
     }
 
     /// Writes zeros ahead of the last record.
     fn fill(&mut self) -> Result<(), StorageError> {
-        let page = PAGE.len() as u64;
+        let page = ZERO_PAGE.len() as u64;
         let to = self.length.min(self.filled + FILL_STEP);
         while self.filled < to {
             let rest = (page - self.filled % page).min(to - self.filled);
-            let zeros = usize::try_from(rest).map_or(&PAGE[..], |rest| &PAGE[..rest]);
+            let zeros = usize::try_from(rest).map_or(&ZERO_PAGE[..], |rest| &ZERO_PAGE[..rest]);
             self.write_at(self.filled, zeros)?;
             self.filled += rest;
         }
@@ -349,9 +366,9 @@ impl<F: DiskFile> OpenLog<F> {
 
 /// Result of reading a log's 16-byte header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Header {
+pub(super) enum HeaderStatus {
     /// The header is valid.
-    Good,
+    Valid,
     /// The file contains at most part of a header: the server crashed while creating it.
     Torn,
 }
@@ -370,15 +387,15 @@ pub struct LogRecord {
 
 /// Result of reading the next record of a log file.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum ReadOutcome {
     Record(LogRecord),
     /// The file's records end at this offset.
-    End(u64, Ending),
+    End(u64, LogEnding),
 }
 
 /// How the records of a log file end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum LogEnding {
     /// Only zeros or the end of the file follow.
     Clean,
     /// A torn write follows, or the header is incomplete.
@@ -399,7 +416,7 @@ pub(super) struct FileReader<F> {
     /// File offset of the end of `chunk`.
     chunk_end: u64,
     /// The log's sync marker, if it has one.
-    synced: Option<Synced>,
+    marker: Option<SyncMarker>,
     /// Zxid and offset of the last record that was read.
     last: Option<(Zxid, u64)>,
 }
@@ -416,7 +433,7 @@ impl<F: DiskFile> FileReader<F> {
             chunk: Bytes::new(),
             taken: 0,
             chunk_end: 0,
-            synced: None,
+            marker: None,
             last: None,
         })
     }
@@ -427,16 +444,16 @@ impl<F: DiskFile> FileReader<F> {
         let file = disk
             .open(Dir::Log, name)
             .map_err(|e| StorageError::io("open", &path, e))?;
-        let synced = synced::load(disk, name, &file)?;
+        let marker = sync_marker::load(disk, name, &file)?;
         let mut reader = Self::new(file, path)?;
-        reader.synced = synced;
+        reader.marker = marker;
         Ok(reader)
     }
 
     /// Moves to the first valid record after the corruption at `offset`. Returns its offset, if
     /// there is one.
-    pub(super) fn skip_damage(&mut self, offset: u64) -> Result<Option<u64>, StorageError> {
-        let next = damage::find_record(&self.file, offset + 1, self.size)
+    pub(super) fn skip_corruption(&mut self, offset: u64) -> Result<Option<u64>, StorageError> {
+        let next = corruption::find_record(&self.file, offset + 1, self.size)
             .map_err(|e| StorageError::io("read", &self.path, e))?;
         self.chunk = Bytes::new();
         self.taken = 0;
@@ -450,17 +467,17 @@ impl<F: DiskFile> FileReader<F> {
     }
 
     /// Buffers at least `count` bytes if the file has them. Returns the number of buffered bytes.
-    fn want(&mut self, count: usize) -> Result<usize, StorageError> {
-        let have = self.chunk.len() - self.taken;
-        if have >= count || self.chunk_end >= self.size {
-            return Ok(have);
+    fn fill_buf(&mut self, count: usize) -> Result<usize, StorageError> {
+        let buffered = self.chunk.len() - self.taken;
+        if buffered >= count || self.chunk_end >= self.size {
+            return Ok(buffered);
         }
         let left = usize::try_from(self.size - self.chunk_end).unwrap_or(usize::MAX);
-        let mut next = vec![0; have + left.min(CHUNK.max(count - have))];
-        next[..have].copy_from_slice(&self.chunk[self.taken..]);
-        let read = read_full(&self.file, self.chunk_end, &mut next[have..])
+        let mut next = vec![0; buffered + left.min(CHUNK.max(count - buffered))];
+        next[..buffered].copy_from_slice(&self.chunk[self.taken..]);
+        let read = read_full(&self.file, self.chunk_end, &mut next[buffered..])
             .map_err(|e| StorageError::io("read", &self.path, e))?;
-        next.truncate(have + read);
+        next.truncate(buffered + read);
         self.chunk_end += read as u64;
         if next.len() < count {
             // The file was truncated after its size was read, so it ends where the read stopped.
@@ -476,13 +493,13 @@ impl<F: DiskFile> FileReader<F> {
     }
 
     /// Reads the header.
-    pub(super) fn header(&mut self) -> Result<Header, StorageError> {
-        self.want(FileHeader::LEN)?;
+    pub(super) fn read_header(&mut self) -> Result<HeaderStatus, StorageError> {
+        self.fill_buf(FileHeader::LEN)?;
         let expected = FileHeader::log().to_vec();
         let found = self.available();
         if found.len() >= FileHeader::LEN && found[..4] == expected[..4] {
             self.taken += FileHeader::LEN;
-            return Ok(Header::Good);
+            return Ok(HeaderStatus::Valid);
         }
         let found = &found[..found.len().min(FileHeader::LEN)];
         let same = found
@@ -491,11 +508,11 @@ impl<F: DiskFile> FileReader<F> {
             .take_while(|(a, b)| a == b)
             .count();
         let torn = found[same..].iter().all(|b| *b == 0)
-            && damage::is_zero(&self.file, found.len() as u64, self.size)
+            && corruption::is_zero(&self.file, found.len() as u64, self.size)
                 .map_err(|e| StorageError::io("read", &self.path, e))?;
-        let synced = self.synced.map_or(0, |synced| synced.end);
+        let synced = self.marker.map_or(0, |synced| synced.end);
         if torn && synced <= FileHeader::LEN as u64 {
-            return Ok(Header::Torn);
+            return Ok(HeaderStatus::Torn);
         }
         if torn {
             return Err(StorageError::corrupt(
@@ -512,30 +529,30 @@ impl<F: DiskFile> FileReader<F> {
     }
 
     /// Reads the next record.
-    pub(super) fn next(&mut self) -> Result<Step, StorageError> {
+    pub(super) fn next(&mut self) -> Result<ReadOutcome, StorageError> {
         let offset = self.offset();
-        if self.want(FRAME_LEN)? < FRAME_LEN {
-            return self.end(offset, None);
+        if self.fill_buf(FRAME_LEN)? < FRAME_LEN {
+            return self.handle_invalid_record(offset, None);
         }
         let head = self.available();
         let checksum = i64::from_be_bytes(head[..8].try_into().expect("the slice has 8 bytes"));
         let length = i32::from_be_bytes(head[8..12].try_into().expect("the slice has 4 bytes"));
         if length == 0 {
-            return self.end(offset, Some(length));
+            return self.handle_invalid_record(offset, Some(length));
         }
         let Ok(count) = usize::try_from(length) else {
-            return self.end(offset, Some(length));
+            return self.handle_invalid_record(offset, Some(length));
         };
         let total = count + FRAME_LEN;
-        if offset + total as u64 > self.size || self.want(total)? < total {
-            return self.end(offset, Some(length));
+        if offset + total as u64 > self.size || self.fill_buf(total)? < total {
+            return self.handle_invalid_record(offset, Some(length));
         }
         let start = self.taken + 12;
         let payload = &self.chunk[start..start + count];
         if self.chunk[start + count] != END_OF_RECORD
             || i64::from(simd_adler32::adler32(&payload)) != checksum
         {
-            return self.end(offset, Some(length));
+            return self.handle_invalid_record(offset, Some(length));
         }
         if count < TXN_MIN {
             return Err(StorageError::corrupt(
@@ -548,7 +565,7 @@ impl<F: DiskFile> FileReader<F> {
         let txn = self.chunk.slice(start..start + count);
         self.taken += total;
         self.last = Some((Zxid(zxid), offset));
-        Ok(Step::Record(LogRecord {
+        Ok(ReadOutcome::Record(LogRecord {
             zxid: Zxid(zxid),
             txn,
             offset,
@@ -559,51 +576,55 @@ impl<F: DiskFile> FileReader<F> {
     ///
     /// A running server may append while its log is read. A record that was incomplete at first is
     /// corrupt only if it is still incomplete after later records have been seen.
-    fn size_with_whole(&self, offset: u64) -> io::Result<Option<u64>> {
+    fn recheck_record(&self, offset: u64) -> io::Result<Option<u64>> {
         let mut length = [0; 4];
         read_full(&self.file, offset + 8, &mut length)?;
         let size = self.file.size()?;
-        let record = damage::record_at(&self.file, size, offset, i32::from_be_bytes(length))?;
+        let record = corruption::record_at(&self.file, size, offset, i32::from_be_bytes(length))?;
         Ok(record.map(|_| size))
     }
 
     /// Handles the absence of a valid record at `offset`, whose length field was read as `length`.
     #[cold]
-    fn end(&mut self, offset: u64, length: Option<i32>) -> Result<Step, StorageError> {
-        let verdict = damage::judge(&self.file, self.size, offset, length, self.synced);
-        let by_now = self.size_with_whole(offset);
-        let (verdict, by_now) = verdict
-            .and_then(|verdict| Ok((verdict, by_now?)))
+    fn handle_invalid_record(
+        &mut self,
+        offset: u64,
+        length: Option<i32>,
+    ) -> Result<ReadOutcome, StorageError> {
+        let kind = corruption::classify_tail(&self.file, self.size, offset, length, self.marker);
+        let new_size = self.recheck_record(offset);
+        let (kind, new_size) = kind
+            .and_then(|verdict| Ok((verdict, new_size?)))
             .map_err(|e| StorageError::io("read", &self.path, e))?;
-        if let Some(size) = by_now {
+        if let Some(size) = new_size {
             self.size = size;
             self.chunk = Bytes::new();
             self.taken = 0;
             self.chunk_end = offset;
             return self.next();
         }
-        match verdict {
-            Verdict::End => Ok(Step::End(offset, Ending::Clean)),
-            Verdict::Short => Ok(Step::End(offset, Ending::Short)),
-            Verdict::Torn => Ok(Step::End(offset, Ending::Torn)),
-            Verdict::Corrupt(what) => Err(StorageError::corrupt(&self.path, offset, what)),
+        match kind {
+            TailKind::End => Ok(ReadOutcome::End(offset, LogEnding::Clean)),
+            TailKind::Short => Ok(ReadOutcome::End(offset, LogEnding::Short)),
+            TailKind::Torn => Ok(ReadOutcome::End(offset, LogEnding::Torn)),
+            TailKind::Corrupt(what) => Err(StorageError::corrupt(&self.path, offset, what)),
         }
     }
 }
 
 /// Summary of a log file that was read to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PassedLog {
+pub(super) struct ScannedLog {
     pub name: String,
     /// Offset at which the records end, or 0 if the file has no header.
     pub end: u64,
     /// Whether the file ends exactly at `end`, without padding, as it does after a truncation.
-    pub is_cut: bool,
-    pub ending: Ending,
+    pub is_unpadded: bool,
+    pub ending: LogEnding,
     /// Zxid and offset of the last record.
     pub last: Option<(Zxid, u64)>,
     /// The log's sync marker, if it has one.
-    pub synced: Option<Synced>,
+    pub marker: Option<SyncMarker>,
 }
 
 /// Reader of the records in all transaction logs, starting with the file that may contain `from`.
@@ -614,7 +635,7 @@ pub struct LogReader<D: Disk> {
     /// Files not opened yet.
     files: VecDeque<(Zxid, String)>,
     current: Option<(String, FileReader<D::File>)>,
-    passed: Vec<PassedLog>,
+    scanned: Vec<ScannedLog>,
 }
 
 impl<D: Disk> LogReader<D> {
@@ -632,7 +653,7 @@ impl<D: Disk> LogReader<D> {
             from,
             files,
             current: None,
-            passed: Vec::new(),
+            scanned: Vec::new(),
         })
     }
 
@@ -649,12 +670,12 @@ impl<D: Disk> LogReader<D> {
                 continue;
             };
             match reader.next()? {
-                Step::Record(record) => {
+                ReadOutcome::Record(record) => {
                     if record.zxid >= self.from {
                         return Ok(Some(record));
                     }
                 }
-                Step::End(end, ending) => self.pass(end, ending),
+                ReadOutcome::End(end, ending) => self.finish_file(end, ending),
             }
         }
     }
@@ -665,25 +686,25 @@ impl<D: Disk> LogReader<D> {
     }
 
     /// Returns the zxid that precedes the current file according to its sync marker, if it has one.
-    pub(super) fn behind(&self) -> Option<Zxid> {
+    pub(super) fn prev_zxid(&self) -> Option<Zxid> {
         let (_, reader) = self.current.as_ref()?;
-        reader.synced.map(|synced| synced.behind)
+        reader.marker.map(|synced| synced.prev_zxid)
     }
 
     /// Returns the files that were read to their end.
-    pub(super) fn passed(self) -> Vec<PassedLog> {
-        self.passed
+    pub(super) fn into_scanned(self) -> Vec<ScannedLog> {
+        self.scanned
     }
 
-    fn pass(&mut self, end: u64, ending: Ending) {
+    fn finish_file(&mut self, end: u64, ending: LogEnding) {
         if let Some((name, reader)) = self.current.take() {
-            self.passed.push(PassedLog {
+            self.scanned.push(ScannedLog {
                 name,
                 end,
-                is_cut: end == reader.size,
+                is_unpadded: end == reader.size,
                 ending,
                 last: reader.last,
-                synced: reader.synced,
+                marker: reader.marker,
             });
         }
     }
@@ -695,8 +716,8 @@ impl<D: Disk> LogReader<D> {
         };
         let reader = FileReader::open(&self.disk, &name)?;
         let (_, reader) = self.current.insert((name, reader));
-        if reader.header()? == Header::Torn {
-            self.pass(0, Ending::Torn);
+        if reader.read_header()? == HeaderStatus::Torn {
+            self.finish_file(0, LogEnding::Torn);
         }
         Ok(true)
     }

@@ -24,10 +24,10 @@ use parking_lot::RwLock;
 pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
 
 use super::snapshot::DIRTY_MAX;
-use super::{Disk, Recovered, Storage, StorageError};
+use super::{Disk, RecoveredData, Storage, StorageError};
 use crate::planted::{self, Planted};
 use crate::tree::DataTree;
-use crate::zab::{Mark, Write};
+use crate::zab::{BatchId, Write};
 
 /// The server that a [`Worker`] writes for.
 pub trait Host<D: Disk> {
@@ -50,8 +50,8 @@ pub trait Host<D: Disk> {
     /// Returns the error of `load`.
     fn load(
         &mut self,
-        load: impl FnOnce() -> Result<Recovered, StorageError>,
-    ) -> Result<Recovered, StorageError> {
+        load: impl FnOnce() -> Result<RecoveredData, StorageError>,
+    ) -> Result<RecoveredData, StorageError> {
         load()
     }
 }
@@ -60,16 +60,16 @@ pub trait Host<D: Disk> {
 #[derive(Debug)]
 pub enum Completion {
     /// The batch is durable.
-    Wrote(Mark),
+    Wrote(BatchId),
     /// The truncation or reload is done; this is the database that the disk now holds.
-    Reloaded(Mark, Box<Recovered>),
+    Reloaded(BatchId, Box<RecoveredData>),
 }
 
 /// Executor of write batches; the only writer of the transaction log and the epoch files.
 pub struct Worker<D: Disk> {
     storage: Storage<D>,
     /// Batches that are appended but not yet reported, oldest first.
-    unreported: Vec<Mark>,
+    unreported: Vec<BatchId>,
     /// Transactions appended since the last fsync.
     unsynced_txns: u64,
     suspended: Option<Box<SuspendedBatch<D>>>,
@@ -79,7 +79,7 @@ pub struct Worker<D: Disk> {
 struct SuspendedBatch<D: Disk> {
     snapshot: FuzzySnapshot<D>,
     rest: vec::IntoIter<Write>,
-    mark: Mark,
+    batch_id: BatchId,
 }
 
 impl<D: Disk> Worker<D> {
@@ -105,17 +105,17 @@ impl<D: Disk> Worker<D> {
     pub fn submit(
         &mut self,
         writes: Vec<Write>,
-        mark: Mark,
+        batch_id: BatchId,
         host: &mut impl Host<D>,
     ) -> Result<(), StorageError> {
         assert!(!self.is_suspended(), "batches are executed in order");
         if let [Write::Truncate(to)] = writes[..] {
             self.flush(host)?;
             let recovered = host.load(|| self.storage.truncate(to))?;
-            host.complete(Completion::Reloaded(mark, Box::new(recovered)));
+            host.complete(Completion::Reloaded(batch_id, Box::new(recovered)));
             return Ok(());
         }
-        self.execute(writes.into_iter(), mark, host)
+        self.execute(writes.into_iter(), batch_id, host)
     }
 
     /// Writes up to `max_nodes` znodes of the suspended batch's snapshot and, after the last one,
@@ -138,11 +138,11 @@ impl<D: Disk> Worker<D> {
                 self.suspended = Some(batch);
                 return Ok(());
             }
-            SnapshotStep::Written(written) => self.storage.take_over(written.begun)?,
+            SnapshotStep::Written(written) => self.storage.install_snapshot(written.begun)?,
             // The tree was replaced, and the new one does not change until this batch is reported.
             SnapshotStep::Abandoned => drop(self.storage.write_snapshot(&host.tree().read())?),
         }
-        self.execute(batch.rest, batch.mark, host)
+        self.execute(batch.rest, batch.batch_id, host)
     }
 
     /// Makes all completely executed batches durable with one fsync, then reports them. Returns
@@ -157,8 +157,8 @@ impl<D: Disk> Worker<D> {
         if !planted::is(Planted::AckBeforeSync) {
             self.fsync(host)?;
         }
-        for mark in self.unreported.drain(..) {
-            host.complete(Completion::Wrote(mark));
+        for batch_id in self.unreported.drain(..) {
+            host.complete(Completion::Wrote(batch_id));
         }
         if planted::is(Planted::AckBeforeSync) && self.unsynced_txns > 16 {
             self.fsync(host)?;
@@ -173,11 +173,15 @@ impl<D: Disk> Worker<D> {
     ///
     /// # Panics
     /// If a batch is suspended.
-    pub fn reload(&mut self, mark: Mark, host: &mut impl Host<D>) -> Result<(), StorageError> {
+    pub fn reload(
+        &mut self,
+        batch_id: BatchId,
+        host: &mut impl Host<D>,
+    ) -> Result<(), StorageError> {
         assert!(!self.is_suspended(), "a reload follows all earlier batches");
         self.flush(host)?;
         let recovered = host.load(|| self.storage.reload())?;
-        host.complete(Completion::Reloaded(mark, Box::new(recovered)));
+        host.complete(Completion::Reloaded(batch_id, Box::new(recovered)));
         Ok(())
     }
 
@@ -201,7 +205,7 @@ impl<D: Disk> Worker<D> {
     fn execute(
         &mut self,
         mut writes: vec::IntoIter<Write>,
-        mark: Mark,
+        batch_id: BatchId,
         host: &mut impl Host<D>,
     ) -> Result<(), StorageError> {
         while let Some(write) = writes.next() {
@@ -225,14 +229,14 @@ impl<D: Disk> Worker<D> {
                     self.suspended = Some(Box::new(SuspendedBatch {
                         snapshot: FuzzySnapshot::begin(disk, zxid, compression)?,
                         rest: writes,
-                        mark,
+                        batch_id,
                     }));
                     return Ok(());
                 }
                 Write::Truncate(_) => unreachable!("a truncation is alone in its batch"),
             }
         }
-        self.unreported.push(mark);
+        self.unreported.push(batch_id);
         Ok(())
     }
 

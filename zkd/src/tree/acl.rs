@@ -20,20 +20,20 @@ pub(super) const OPEN: AclId = 0;
 pub(super) const OPEN_KEY: i64 = -1;
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct AclEntry {
     key: i64,
     acl: Arc<[Acl]>,
     /// Number of znodes that use this ACL.
-    uses: u32,
+    ref_count: u32,
     /// False for a key that a fuzzy snapshot used without defining it. Such an ACL grants nothing
     /// until a replayed transaction gives the znode its real ACL.
-    known: bool,
+    is_defined: bool,
 }
 
 /// Table of the ACLs in use.
 #[derive(Clone, Debug)]
 pub(super) struct AclTable {
-    entries: Vec<Option<Entry>>,
+    entries: Vec<Option<AclEntry>>,
     free: Vec<AclId>,
     by_key: BTreeMap<i64, AclId>,
     by_acl: HashMap<Arc<[Acl]>, AclId>,
@@ -43,11 +43,11 @@ pub(super) struct AclTable {
 impl AclTable {
     pub(super) fn new() -> Self {
         Self {
-            entries: vec![Some(Entry {
+            entries: vec![Some(AclEntry {
                 key: OPEN_KEY,
                 acl: Acl::open().into(),
-                uses: 0,
-                known: true,
+                ref_count: 0,
+                is_defined: true,
             })],
             free: Vec::new(),
             by_key: BTreeMap::new(),
@@ -63,11 +63,11 @@ impl AclTable {
             return OPEN;
         };
         if let Some(&slot) = self.by_acl.get(acl) {
-            self.entry_mut(slot).uses += 1;
+            self.entry_mut(slot).ref_count += 1;
             return slot;
         }
         let slot = self.define(self.unused_key(), acl.into());
-        self.entry_mut(slot).uses = 1;
+        self.entry_mut(slot).ref_count = 1;
         slot
     }
 
@@ -85,9 +85,9 @@ impl AclTable {
             return;
         }
         let entry = self.entry_mut(slot);
-        entry.uses -= 1;
-        if entry.uses == 0 {
-            self.forget(slot);
+        entry.ref_count -= 1;
+        if entry.ref_count == 0 {
+            self.remove(slot);
         }
     }
 
@@ -114,7 +114,7 @@ impl AclTable {
             Some(&slot) => slot,
             None => self.insert(key, Arc::from([]), false),
         };
-        self.entry_mut(slot).uses += 1;
+        self.entry_mut(slot).ref_count += 1;
         slot
     }
 
@@ -124,10 +124,10 @@ impl AclTable {
             .by_key
             .values()
             .copied()
-            .filter(|&slot| self.entry(slot).uses == 0)
+            .filter(|&slot| self.entry(slot).ref_count == 0)
             .collect();
         for slot in unused {
-            self.forget(slot);
+            self.remove(slot);
         }
     }
 
@@ -144,30 +144,31 @@ impl AclTable {
         self.by_key
             .iter()
             .map(|(&key, &slot)| (key, self.entry(slot)))
-            .filter(|(_, entry)| entry.known)
+            .filter(|(_, entry)| entry.is_defined)
             .map(|(key, entry)| (key, &entry.acl[..]))
     }
 
-    fn insert(&mut self, key: i64, acl: Arc<[Acl]>, known: bool) -> AclId {
-        let entry = Some(Entry {
+    fn insert(&mut self, key: i64, acl: Arc<[Acl]>, is_defined: bool) -> AclId {
+        let entry = Some(AclEntry {
             key,
             acl,
-            uses: 0,
-            known,
+            ref_count: 0,
+            is_defined,
         });
         let slot = if let Some(slot) = self.free.pop() {
             self.entries[slot as usize] = entry;
             slot
         } else {
             self.entries.push(entry);
-            AclId::try_from(self.entries.len() - 1).expect("there are fewer ACLs than znodes, whose ids are u32")
+            AclId::try_from(self.entries.len() - 1)
+                .expect("there are fewer ACLs than znodes, whose ids are u32")
         };
         self.by_key.insert(key, slot);
         self.next_key = self.next_key.max(key.saturating_add(1));
         slot
     }
 
-    fn forget(&mut self, slot: AclId) {
+    fn remove(&mut self, slot: AclId) {
         let Some(entry) = self.entries[slot as usize].take() else {
             return;
         };
@@ -178,13 +179,13 @@ impl AclTable {
         self.free.push(slot);
     }
 
-    fn entry(&self, slot: AclId) -> &Entry {
+    fn entry(&self, slot: AclId) -> &AclEntry {
         self.entries[slot as usize]
             .as_ref()
             .expect("a referenced ACL slot is occupied")
     }
 
-    fn entry_mut(&mut self, slot: AclId) -> &mut Entry {
+    fn entry_mut(&mut self, slot: AclId) -> &mut AclEntry {
         self.entries[slot as usize]
             .as_mut()
             .expect("a referenced ACL slot is occupied")

@@ -37,17 +37,17 @@ impl TriggerSink for () {
 
 /// Outcome of applying a transaction, with everything that the response needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct TxnResult {
     /// The code of an error transaction, or the reason why the transaction could not be applied.
     /// For a multi, the first error among its operations.
     pub err: ErrorCode,
     /// The operation's result.
-    pub body: AppliedBody,
+    pub body: TxnResultBody,
 }
 
 /// Operation-specific result of an applied transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AppliedBody {
+pub enum TxnResultBody {
     /// The operation has no result, or it failed.
     None,
     /// The created path, for create.
@@ -61,8 +61,8 @@ pub enum AppliedBody {
     Multi(Vec<(OpCode, ErrorCode, Self)>),
 }
 
-impl Applied {
-    fn ok(body: AppliedBody) -> Self {
+impl TxnResult {
+    fn ok(body: TxnResultBody) -> Self {
         Self {
             err: ErrorCode::Ok,
             body,
@@ -72,13 +72,13 @@ impl Applied {
     fn failed(err: ErrorCode) -> Self {
         Self {
             err,
-            body: AppliedBody::None,
+            body: TxnResultBody::None,
         }
     }
 }
 
 /// Fields common to the create, createContainer and createTTL transactions.
-struct Create<'a> {
+struct CreateArgs<'a> {
     path: &'a str,
     data: Option<&'a [u8]>,
     acl: Option<&'a [Acl]>,
@@ -89,16 +89,16 @@ struct Create<'a> {
 impl DataTree {
     /// Applies a transaction and advances [`Self::last_processed_zxid`] to its zxid. That zxid
     /// never decreases.
-    pub fn apply(&mut self, record: &TxnRecord, sink: &mut impl TriggerSink) -> Applied {
+    pub fn apply(&mut self, record: &TxnRecord, sink: &mut impl TriggerSink) -> TxnResult {
         let header = &record.header;
         let applied = match &record.txn {
             Txn::CreateSession(t) => {
                 self.sessions.insert(header.client_id, t.timeout_ms);
-                Applied::ok(AppliedBody::None)
+                TxnResult::ok(TxnResultBody::None)
             }
             Txn::CloseSession(t) => {
                 self.close_session(header, t.paths.as_deref(), sink);
-                Applied::ok(AppliedBody::None)
+                TxnResult::ok(TxnResultBody::None)
             }
             Txn::Multi(t) => self.apply_multi(header, &t.ops, sink),
             single => self.apply_single(header, header.kind, single, sink),
@@ -114,12 +114,12 @@ impl DataTree {
         kind: i32,
         txn: &Txn,
         sink: &mut impl TriggerSink,
-    ) -> Applied {
+    ) -> TxnResult {
         let result = match txn {
             Txn::Create(t) => self.create(
                 header,
                 kind,
-                &Create {
+                &CreateArgs {
                     path: &t.path,
                     data: t.data.as_deref(),
                     acl: t.acl.as_deref(),
@@ -129,7 +129,7 @@ impl DataTree {
                 sink,
             ),
             Txn::CreateTtl(t) => {
-                let create = Create {
+                let create = CreateArgs {
                     path: &t.path,
                     data: t.data.as_deref(),
                     acl: t.acl.as_deref(),
@@ -145,7 +145,7 @@ impl DataTree {
             Txn::CreateContainer(t) => self.create(
                 header,
                 kind,
-                &Create {
+                &CreateArgs {
                     path: &t.path,
                     data: t.data.as_deref(),
                     acl: t.acl.as_deref(),
@@ -156,16 +156,16 @@ impl DataTree {
             ),
             Txn::Delete(t) => self
                 .delete(header.zxid, &t.path, sink)
-                .map(|()| AppliedBody::None),
+                .map(|()| TxnResultBody::None),
             Txn::SetData(t) => self.set_data(header, t, sink),
             Txn::SetAcl(t) => self.set_acl(t),
             Txn::Error(t) => Err(error_code(t.code)),
             // A check changes nothing. The other types are invalid inside a multi and are ignored.
             Txn::Check(_) | Txn::CreateSession(_) | Txn::CloseSession(_) | Txn::Multi(_) => {
-                Ok(AppliedBody::None)
+                Ok(TxnResultBody::None)
             }
         };
-        result.map_or_else(Applied::failed, Applied::ok)
+        result.map_or_else(TxnResult::failed, TxnResult::ok)
     }
 
     /// Applies all operations of a multi, or none if one of them is an error.
@@ -174,7 +174,7 @@ impl DataTree {
         header: &TxnHeader,
         ops: &[MultiOp],
         sink: &mut impl TriggerSink,
-    ) -> Applied {
+    ) -> TxnResult {
         let error = OpCode::Error.code();
         if let Some(stop) = ops.iter().position(|op| op.kind == error) {
             if planted::is(Planted::MultiHalf) {
@@ -184,24 +184,24 @@ impl DataTree {
         }
         let Ok(txns) = ops.iter().map(decode_op).collect::<Result<Vec<_>, _>>() else {
             // No leader proposes this. Fail the whole multi, so that all servers stay identical.
-            return Applied::failed(ErrorCode::MarshallingError);
+            return TxnResult::failed(ErrorCode::MarshallingError);
         };
-        let mut first = ErrorCode::Ok;
+        let mut first_error = ErrorCode::Ok;
         let mut results = Vec::with_capacity(ops.len());
         for (op, txn) in ops.iter().zip(&txns) {
             if planted::is(Planted::Create2Skipped) && op.kind == OpCode::Create2.code() {
                 continue;
             }
             let applied = self.apply_single(header, op.kind, txn, sink);
-            if first == ErrorCode::Ok {
-                first = applied.err;
+            if first_error == ErrorCode::Ok {
+                first_error = applied.err;
             }
             let code = OpCode::from_code(op.kind).unwrap_or(OpCode::Error);
             results.push((code, applied.err, applied.body));
         }
-        Applied {
-            err: first,
-            body: AppliedBody::Multi(results),
+        TxnResult {
+            err: first_error,
+            body: TxnResultBody::Multi(results),
         }
     }
 
@@ -209,11 +209,11 @@ impl DataTree {
         &mut self,
         header: &TxnHeader,
         kind: i32,
-        create: &Create<'_>,
+        create: &CreateArgs<'_>,
         sink: &mut impl TriggerSink,
-    ) -> Result<AppliedBody, ErrorCode> {
+    ) -> Result<TxnResultBody, ErrorCode> {
         let path = create.path;
-        let (parent_path, parent, name) = self.split(path).ok_or(ErrorCode::NoNode)?;
+        let (parent_path, parent, name) = self.resolve_parent(path).ok_or(ErrorCode::NoNode)?;
         if name.is_empty() {
             return Err(ErrorCode::NodeExists); // the root; `Prep` rejects any other empty name
         }
@@ -255,9 +255,9 @@ impl DataTree {
         self.trigger_parent(parent, parent_path, header.zxid, sink);
         let path = path.to_owned();
         Ok(if kind == OpCode::Create.code() {
-            AppliedBody::Path(path)
+            TxnResultBody::Path(path)
         } else {
-            AppliedBody::PathStat(path, self.stat_of(id))
+            TxnResultBody::PathStat(path, self.stat_of(id))
         })
     }
 
@@ -267,7 +267,7 @@ impl DataTree {
         path: &str,
         sink: &mut impl TriggerSink,
     ) -> Result<(), ErrorCode> {
-        let (parent_path, parent, name) = self.split(path).ok_or(ErrorCode::NoNode)?;
+        let (parent_path, parent, name) = self.resolve_parent(path).ok_or(ErrorCode::NoNode)?;
         if name.is_empty() {
             return Err(ErrorCode::NoNode); // the root cannot be deleted
         }
@@ -300,9 +300,9 @@ impl DataTree {
     /// A deleted znode has children only if a fuzzy snapshot contains a later incarnation of it.
     /// Replaying the later transactions recreates them.
     fn drop_descendants(&mut self, top: super::NodeId) {
-        let mut below = Vec::new();
-        self.arena.for_each_in(top, |_, id| below.push(id));
-        for &id in below[1..].iter().rev() {
+        let mut subtree = Vec::new();
+        self.arena.for_each_in(top, |_, id| subtree.push(id));
+        for &id in subtree[1..].iter().rev() {
             let path = self.path_of(id);
             let (parent, name) = path.rsplit_once('/').unwrap_or_default();
             let bytes = byte_count(self.arena.data(id));
@@ -318,11 +318,11 @@ impl DataTree {
         header: &TxnHeader,
         txn: &SetDataTxn,
         sink: &mut impl TriggerSink,
-    ) -> Result<AppliedBody, ErrorCode> {
+    ) -> Result<TxnResultBody, ErrorCode> {
         let path = txn.path.as_str();
         let id = self.arena.lookup(path).ok_or(ErrorCode::NoNode)?;
         let data = txn.data.as_deref();
-        let grown = byte_count(data) - byte_count(self.arena.data(id));
+        let size_delta = byte_count(data) - byte_count(self.arena.data(id));
         let counted = digest::is_counted(path);
         let before = self.arena.get(id).digest();
         self.arena.set_data(id, data);
@@ -338,25 +338,25 @@ impl DataTree {
             let after = node.digest();
             self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
         }
-        self.data_size += grown;
+        self.data_size += size_delta;
         let (stat, acl) = (self.stat_of(id), self.arena.get(id).acl);
-        self.quota_changed(path, 0, grown);
+        self.quota_changed(path, 0, size_delta);
         sink.trigger(
             EventKind::DataChanged,
             path,
             self.acls.get(acl),
             header.zxid,
         );
-        Ok(AppliedBody::Stat(stat))
+        Ok(TxnResultBody::Stat(stat))
     }
 
-    fn set_acl(&mut self, txn: &SetAclTxn) -> Result<AppliedBody, ErrorCode> {
+    fn set_acl(&mut self, txn: &SetAclTxn) -> Result<TxnResultBody, ErrorCode> {
         let id = self.arena.lookup(&txn.path).ok_or(ErrorCode::NoNode)?;
         let acl = self.acls.acquire(txn.acl.as_deref());
         let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
         self.acls.release(old);
         self.change_stat(id, &txn.path, |stat| stat.aversion = txn.version);
-        Ok(AppliedBody::Stat(self.stat_of(id)))
+        Ok(TxnResultBody::Stat(self.stat_of(id)))
     }
 
     /// Removes the session, and deletes the `listed` paths and any other ephemerals that it still
@@ -395,27 +395,27 @@ impl DataTree {
 
 /// Returns the results of a failed multi: 0 before the first error, then its code, then -2. The
 /// bodies of non-error operations may contain anything, so they are not decoded.
-fn failed_multi(ops: &[MultiOp]) -> Applied {
-    let mut first = ErrorCode::Ok;
+fn failed_multi(ops: &[MultiOp]) -> TxnResult {
+    let mut first_error = ErrorCode::Ok;
     let mut results = Vec::with_capacity(ops.len());
     for op in ops {
         let err = if op.kind == OpCode::Error.code() {
             let data = op.data.as_deref().unwrap_or_default();
             let code = Reader::new(data).int("error code");
             code.map_or(ErrorCode::RuntimeInconsistency, error_code)
-        } else if first == ErrorCode::Ok {
+        } else if first_error == ErrorCode::Ok {
             ErrorCode::Ok
         } else {
             ErrorCode::RuntimeInconsistency
         };
-        if first == ErrorCode::Ok {
-            first = err;
+        if first_error == ErrorCode::Ok {
+            first_error = err;
         }
-        results.push((OpCode::Error, err, AppliedBody::None));
+        results.push((OpCode::Error, err, TxnResultBody::None));
     }
-    Applied {
-        err: first,
-        body: AppliedBody::Multi(results),
+    TxnResult {
+        err: first_error,
+        body: TxnResultBody::Multi(results),
     }
 }
 

@@ -14,7 +14,7 @@ use hashbrown::{DefaultHashBuilder, HashTable, hash_table};
 
 use super::acl::AclId;
 use super::digest;
-use super::payload::{Payloads, Place};
+use super::payload::{PayloadStore, SlotRef};
 use crate::ids::Zxid;
 use crate::record::data::StatPersisted;
 
@@ -36,23 +36,23 @@ const SHARDS: usize = 64;
 /// Index entry of a znode. It caches the hash, so that growing a shard or probing a neighboring
 /// entry causes no cache miss on a znode.
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+struct IndexEntry {
     hash: u32,
     id: NodeId,
 }
 
 /// Number of znodes that are buffered per shard during a bulk load. Inserting them together keeps
 /// the shard in the CPU cache; inserting them singly would miss it every time.
-const WAITING_MAX: usize = 4096;
+const PENDING_PER_SHARD_MAX: usize = 4096;
 
 /// Znodes that have been appended but not yet inserted into the index.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct PendingIndex {
     /// The buffered entries of each shard.
-    parts: Vec<Vec<Entry>>,
+    shards: Vec<Vec<IndexEntry>>,
     /// Pairs of znodes with the same parent and hash. Their names are compared once the payloads
     /// are back in the arena.
-    pub(super) twins: Vec<(NodeId, NodeId)>,
+    pub(super) collisions: Vec<(NodeId, NodeId)>,
 }
 
 /// One znode, 96 bytes in size. The Stat fields are stored inline, because a nested struct would
@@ -80,7 +80,7 @@ pub(super) struct Node {
     /// Number of children, combined with the flags [`DEAD`] and [`NULL_DATA`].
     children: u32,
     /// Location of the name's length, the name and the data.
-    payload: Place,
+    payload: SlotRef,
 }
 
 /// Flag in [`Node::children`]: the znode is deleted. Its slot is free, or will be when the last
@@ -93,7 +93,7 @@ const CHILDREN_MAX: u32 = NULL_DATA - 1;
 const LONG_NAME: u32 = 1 << 31;
 
 /// Guard held during an incremental traversal. While it exists, freed slots are not reused.
-pub(super) type Walk = Arc<()>;
+pub(super) type WalkGuard = Arc<()>;
 
 /// Slot storage and name index for all znodes of a tree.
 #[derive(Debug)]
@@ -102,10 +102,10 @@ pub(super) struct Arena {
     free: Vec<NodeId>,
     /// Slots that were freed while a [`WalkGuard`] existed.
     quarantine: Vec<NodeId>,
-    payloads: Payloads,
-    shards: Vec<HashTable<Entry>>,
+    payloads: PayloadStore,
+    shards: Vec<HashTable<IndexEntry>>,
     hash: DefaultHashBuilder,
-    walk: Walk,
+    walk: WalkGuard,
     live: usize,
     /// Upper bound on the czxid of all znodes.
     pub(super) czxid_max: Zxid,
@@ -118,14 +118,14 @@ impl Arena {
             chunks: Vec::new(),
             free: Vec::new(),
             quarantine: Vec::new(),
-            payloads: Payloads::default(),
+            payloads: PayloadStore::default(),
             shards: (0..SHARDS).map(|_| HashTable::new()).collect(),
             hash: DefaultHashBuilder::default(),
             walk: Arc::new(()),
             czxid_max: Zxid::ZERO,
             live: 0,
         };
-        let root = arena.put("", data, NONE, root_stat, acl);
+        let root = arena.allocate("", data, NONE, root_stat, acl);
         arena.get_mut(root).crc = digest::path_data_crc("", data);
         arena.live = 1;
         arena
@@ -145,11 +145,11 @@ impl Arena {
     }
 
     /// Returns a guard that preserves the links of deleted znodes until it is dropped.
-    pub(super) fn walk(&self) -> Walk {
+    pub(super) fn begin_walk(&self) -> WalkGuard {
         Arc::clone(&self.walk)
     }
 
-    pub(super) fn is_of(&self, walk: &Walk) -> bool {
+    pub(super) fn owns_walk(&self, walk: &WalkGuard) -> bool {
         Arc::ptr_eq(&self.walk, walk)
     }
 
@@ -164,14 +164,14 @@ impl Arena {
 
     /// Replaces a znode's data. The caller must update the CRC.
     pub(super) fn set_data(&mut self, id: NodeId, data: Option<&[u8]>) {
-        let place = self.get(id).payload;
+        let slot = self.get(id).payload;
         let bytes = data.unwrap_or_default();
-        let head = Payloads::len(place) - self.name_and_data(id).1.len();
-        if Payloads::len(place) == head + bytes.len() {
-            self.payloads.get_mut(place)[head..].copy_from_slice(bytes);
+        let head = PayloadStore::len(slot) - self.name_and_data(id).1.len();
+        if PayloadStore::len(slot) == head + bytes.len() {
+            self.payloads.get_mut(slot)[head..].copy_from_slice(bytes);
         } else {
-            let name = self.payloads.get(place)[..head].to_vec();
-            self.payloads.remove(place);
+            let name = self.payloads.get(slot)[..head].to_vec();
+            self.payloads.remove(slot);
             self.get_mut(id).payload = self.payloads.insert([&name, &[], bytes]);
         }
         let node = self.get_mut(id);
@@ -211,10 +211,10 @@ impl Arena {
         stat: &StatPersisted,
         acl: AclId,
     ) -> NodeId {
-        let id = self.put(name, data, parent, stat, acl);
+        let id = self.allocate(name, data, parent, stat, acl);
         self.link_last(parent, id);
         let hash = hash_of(&self.hash, parent, name.as_bytes());
-        self.shards[shard(hash)].insert_unique(spread(hash), Entry { hash, id }, rehash);
+        self.shards[shard(hash)].insert_unique(spread(hash), IndexEntry { hash, id }, rehash);
         self.live += 1;
         id
     }
@@ -241,20 +241,20 @@ impl Arena {
     }
 
     /// Returns the slot that [`Self::append`] will fill next.
-    pub(super) fn next_new(&self) -> NodeId {
+    pub(super) fn next_slot(&self) -> NodeId {
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         let last = self.chunks.last().map_or(0, Vec::len);
         NodeId::try_from(full + last).unwrap_or(NONE)
     }
 
     /// Returns a hasher that computes the same hashes as this arena's index.
-    pub(super) fn namer(&self) -> Namer {
-        Namer(self.hash.clone())
+    pub(super) fn name_hasher(&self) -> NameHasher {
+        NameHasher(self.hash.clone())
     }
 
     /// Returns the store of names and data. A bulk load moves it to another thread while znodes are
     /// [appended](Self::append).
-    pub(super) fn payloads_mut(&mut self) -> &mut Payloads {
+    pub(super) fn payloads_mut(&mut self) -> &mut PayloadStore {
         &mut self.payloads
     }
 
@@ -270,36 +270,37 @@ impl Arena {
 
     /// Queues consecutively appended znodes, starting at slot `first`, for the index. Some are
     /// inserted only by [`Self::flush_index`].
-    pub(super) fn index(&mut self, first: NodeId, hashes: &[u32], waiting: &mut Waiting) {
-        waiting.parts.resize_with(SHARDS, Vec::new);
+    pub(super) fn index(&mut self, first: NodeId, hashes: &[u32], pending: &mut PendingIndex) {
+        pending.shards.resize_with(SHARDS, Vec::new);
         for (&hash, id) in hashes.iter().zip(first..) {
-            let part = shard(hash);
-            waiting.parts[part].push(Entry { hash, id });
-            if waiting.parts[part].len() == WAITING_MAX {
-                self.index_part(part, waiting);
+            let shard_index = shard(hash);
+            pending.shards[shard_index].push(IndexEntry { hash, id });
+            if pending.shards[shard_index].len() == PENDING_PER_SHARD_MAX {
+                self.flush_shard(shard_index, pending);
             }
         }
     }
 
     /// Inserts all queued znodes into the index.
-    pub(super) fn index_rest(&mut self, waiting: &mut Waiting) {
-        for part in 0..waiting.parts.len() {
-            self.index_part(part, waiting);
+    pub(super) fn flush_index(&mut self, pending: &mut PendingIndex) {
+        for shard_index in 0..pending.shards.len() {
+            self.flush_shard(shard_index, pending);
         }
     }
 
-    fn index_part(&mut self, part: usize, waiting: &mut Waiting) {
-        let (chunks, shard) = (&self.chunks, &mut self.shards[part]);
+    fn flush_shard(&mut self, shard_index: usize, pending: &mut PendingIndex) {
+        let (chunks, shard) = (&self.chunks, &mut self.shards[shard_index]);
         let parent = |id: NodeId| chunks[(id >> CHUNK_BITS) as usize][id as usize % CHUNK].parent;
-        for new in waiting.parts[part].drain(..) {
+        for new in pending.shards[shard_index].drain(..) {
             let hash = spread(new.hash);
-            let is_twin = |old: &Entry| old.hash == new.hash && parent(old.id) == parent(new.id);
-            match shard.entry(hash, is_twin, rehash) {
-                hash_table::Entry::Vacant(place) => {
-                    place.insert(new);
+            let collides =
+                |old: &IndexEntry| old.hash == new.hash && parent(old.id) == parent(new.id);
+            match shard.entry(hash, collides, rehash) {
+                hash_table::Entry::Vacant(vacant) => {
+                    vacant.insert(new);
                 }
                 hash_table::Entry::Occupied(old) => {
-                    waiting.twins.push((old.get().id, new.id));
+                    pending.collisions.push((old.get().id, new.id));
                     shard.insert_unique(hash, new, rehash);
                 }
             }
@@ -331,8 +332,8 @@ impl Arena {
         self.get_mut(parent).children -= 1;
         let node = self.get_mut(id);
         node.children |= DEAD;
-        let place = std::mem::take(&mut node.payload);
-        self.payloads.remove(place);
+        let slot = std::mem::take(&mut node.payload);
+        self.payloads.remove(slot);
         self.live -= 1;
         if Arc::strong_count(&self.walk) > 1 {
             self.quarantine.push(id);
@@ -399,7 +400,7 @@ impl Arena {
         }
     }
 
-    fn put(
+    fn allocate(
         &mut self,
         name: &str,
         data: Option<&[u8]>,
@@ -442,9 +443,9 @@ impl Arena {
 
 /// Hasher that maps a parent and a name to their hash in an arena's index.
 #[derive(Clone, Debug)]
-pub(super) struct Namer(DefaultHashBuilder);
+pub(super) struct NameHasher(DefaultHashBuilder);
 
-impl Namer {
+impl NameHasher {
     pub(super) fn hash(&self, parent: NodeId, name: &str) -> u32 {
         hash_of(&self.0, parent, name.as_bytes())
     }
@@ -452,7 +453,7 @@ impl Namer {
 
 /// Stores a znode's name and data, and returns their location.
 #[inline]
-pub(super) fn put_payload(payloads: &mut Payloads, name: &str, data: Option<&[u8]>) -> Place {
+pub(super) fn put_payload(payloads: &mut PayloadStore, name: &str, data: Option<&[u8]>) -> SlotRef {
     let mut len = [0; 4];
     let len = name_len_bytes(name.len(), &mut len);
     payloads.insert([len, name.as_bytes(), data.unwrap_or_default()])
@@ -464,7 +465,7 @@ impl Node {
     pub(super) fn new(
         parent: NodeId,
         data_is_null: bool,
-        payload: Place,
+        payload: SlotRef,
         stat: &StatPersisted,
         acl: AclId,
         crc: u32,
@@ -551,16 +552,16 @@ fn null_flag(data: Option<&[u8]>) -> u32 {
 }
 
 /// Encodes the length of a name: 1 byte below 128, and 4 bytes otherwise.
-fn name_len_bytes(len: usize, room: &mut [u8; 4]) -> &[u8] {
+fn name_len_bytes(len: usize, buf: &mut [u8; 4]) -> &[u8] {
     match u8::try_from(len) {
         Ok(short) if short < 0x80 => {
-            room[0] = short;
-            &room[..1]
+            buf[0] = short;
+            &buf[..1]
         }
         _ => {
             let long = u32::try_from(len).ok().filter(|len| len & LONG_NAME == 0);
-            *room = (long.expect("a name is shorter than its frame") | LONG_NAME).to_be_bytes();
-            room
+            *buf = (long.expect("a name is shorter than its frame") | LONG_NAME).to_be_bytes();
+            buf
         }
     }
 }
@@ -589,7 +590,7 @@ fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-fn rehash(entry: &Entry) -> u64 {
+fn rehash(entry: &IndexEntry) -> u64 {
     spread(entry.hash)
 }
 

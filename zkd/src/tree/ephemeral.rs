@@ -16,7 +16,7 @@ pub const CONTAINER_OWNER: i64 = i64::MIN;
 pub const TTL_MS_MAX: i64 = (1 << 40) - 1;
 
 /// The high 3 bytes of a TTL znode's owner: the extended-type byte and feature number 0.
-const TTL_MARK: i64 = 0xff_0000;
+const TTL_PREFIX: i64 = 0xff_0000;
 
 /// Whether the data may contain TTL znodes of ZooKeeper 3.5.3, which marked them with only the
 /// highest bit. As in Apache ZooKeeper, the flag is process-wide; otherwise every caller that
@@ -46,15 +46,15 @@ impl EphemeralKind {
     /// Decodes a stored `ephemeralOwner`.
     #[must_use]
     pub fn of(owner: i64) -> Self {
-        Self::of_version(owner, || EMULATE_353.load(Ordering::Relaxed))
+        Self::decode(owner, || EMULATE_353.load(Ordering::Relaxed))
     }
 
-    fn of_version(owner: i64, emulates_353: impl Fn() -> bool) -> Self {
+    fn decode(owner: i64, emulates_353: impl Fn() -> bool) -> Self {
         if owner == 0 {
             Self::Persistent
         } else if owner == CONTAINER_OWNER {
             Self::Container
-        } else if (owner >> 40) & 0xff_ffff == TTL_MARK || (owner < 0 && emulates_353()) {
+        } else if (owner >> 40) & 0xff_ffff == TTL_PREFIX || (owner < 0 && emulates_353()) {
             Self::Ttl(owner & TTL_MS_MAX)
         } else {
             Self::Ephemeral(SessionId(owner))
@@ -68,7 +68,7 @@ impl EphemeralKind {
             Self::Persistent => 0,
             Self::Ephemeral(session) => session.0,
             Self::Container => CONTAINER_OWNER,
-            Self::Ttl(ttl_ms) => (TTL_MARK << 40) | (ttl_ms & TTL_MS_MAX),
+            Self::Ttl(ttl_ms) => (TTL_PREFIX << 40) | (ttl_ms & TTL_MS_MAX),
         }
     }
 
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owners_and_kinds() {
+    fn owners_and_kinds_round_trip() {
         for (owner, kind) in [
             (0, EphemeralKind::Persistent),
             (i64::MIN, EphemeralKind::Container),
@@ -116,8 +116,8 @@ mod tests {
     }
 
     #[test]
-    fn ttl_nodes_of_353() {
-        let of = |owner: u64, emulates| EphemeralKind::of_version(owner.cast_signed(), || emulates);
+    fn decodes_ttl_nodes_of_353_only_when_emulating() {
+        let of = |owner: u64, emulates| EphemeralKind::decode(owner.cast_signed(), || emulates);
         let (old, new) = (0x8000_0000_0000_03e8, 0xff00_0000_0000_03e8);
         assert_eq!(of(old, true), EphemeralKind::Ttl(1000));
         assert_eq!(

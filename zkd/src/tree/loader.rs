@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::acl::AclTable;
-use super::arena::{NodeId, Waiting};
+use super::arena::{NodeId, PendingIndex};
 use super::{DataTree, byte_count};
 use crate::ids::SessionId;
 use crate::jute::{DecodeError, Reader};
@@ -24,7 +24,7 @@ const RECORD_LEN_MAX: usize = 1 << 28;
 
 /// Result of feeding one chunk of input to a loader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct LoadProgress {
     /// Number of bytes of the chunk that belong to the body. It is less than the chunk's length
     /// only if the body ended.
     pub consumed: usize,
@@ -35,8 +35,8 @@ pub struct Progress {
 /// Builds a tree from the bytes of a snapshot body.
 #[derive(Debug)]
 pub struct SnapshotLoader {
-    pub(super) phase: Phase,
-    pub(super) held: Held,
+    pub(super) phase: LoadPhase,
+    pub(super) partial: PartialRecord,
     /// Sessions and ACLs precede the root, so they are kept here until the tree exists.
     sessions: Vec<(SessionId, i32)>,
     acls: AclTable,
@@ -45,11 +45,11 @@ pub struct SnapshotLoader {
     /// one.
     parent: (String, NodeId),
     /// Znodes that wait to be indexed; used only after [`Self::split`].
-    pub(super) waiting: Waiting,
+    pub(super) pending_index: PendingIndex,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum LoadPhase {
     SessionCount,
     Sessions(i32),
     AclCount,
@@ -60,21 +60,21 @@ pub(super) enum Phase {
 
 /// Buffer for a record that has only partly arrived.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct PartialRecord {
     bytes: Vec<u8>,
     /// Length that `bytes` must reach before parsing is attempted again.
     wanted: usize,
 }
 
-impl Held {
+impl PartialRecord {
     /// Calls `read` for each record in `input`, until the input or the body ends. `read` returns
     /// the record's length and whether it was the last.
     pub(super) fn feed(
         &mut self,
         input: &[u8],
         mut done: bool,
-        mut read: impl FnMut(&[u8]) -> Result<(usize, bool), Failure>,
-    ) -> Result<Progress, DecodeError> {
+        mut read: impl FnMut(&[u8]) -> Result<(usize, bool), RecordError>,
+    ) -> Result<LoadProgress, DecodeError> {
         let mut rest = input;
         while !done {
             if self.bytes.is_empty() {
@@ -83,13 +83,13 @@ impl Held {
                         rest = &rest[used..];
                         done = last;
                     }
-                    Err(Short(missing)) => {
+                    Err(Incomplete(missing)) => {
                         self.wanted = checked_len(rest.len(), missing)?;
                         self.bytes = rest.to_vec();
                         rest = &[];
                         break;
                     }
-                    Err(Bad(error)) => return Err(error),
+                    Err(Invalid(error)) => return Err(error),
                 }
                 continue;
             }
@@ -101,17 +101,17 @@ impl Held {
             if self.bytes.len() < self.wanted {
                 break;
             }
-            let held = std::mem::take(&mut self.bytes);
-            match read(&held) {
+            let record = std::mem::take(&mut self.bytes);
+            match read(&record) {
                 Ok((_all, last)) => done = last,
-                Err(Short(missing)) => {
-                    self.wanted = checked_len(held.len(), missing)?;
-                    self.bytes = held;
+                Err(Incomplete(missing)) => {
+                    self.wanted = checked_len(record.len(), missing)?;
+                    self.bytes = record;
                 }
-                Err(Bad(error)) => return Err(error),
+                Err(Invalid(error)) => return Err(error),
             }
         }
-        Ok(Progress {
+        Ok(LoadProgress {
             consumed: input.len() - rest.len(),
             done,
         })
@@ -154,13 +154,13 @@ impl SnapshotLoader {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            phase: Phase::SessionCount,
-            held: Held::default(),
+            phase: LoadPhase::SessionCount,
+            partial: PartialRecord::default(),
             sessions: Vec::new(),
             acls: AclTable::new(),
             tree: None,
             parent: (String::new(), super::ROOT),
-            waiting: Waiting::default(),
+            pending_index: PendingIndex::default(),
         }
     }
 
@@ -169,13 +169,13 @@ impl SnapshotLoader {
     /// # Errors
     /// If the input is not a valid snapshot body, for example with a negative count, an
     /// unreasonable length or a znode before its parent. The loader is then unusable.
-    pub fn feed(&mut self, input: &[u8]) -> Result<Progress, DecodeError> {
-        let mut held = std::mem::take(&mut self.held);
-        let progress = held.feed(input, self.phase == Phase::Done, |record| {
+    pub fn feed(&mut self, input: &[u8]) -> Result<LoadProgress, DecodeError> {
+        let mut partial = std::mem::take(&mut self.partial);
+        let progress = partial.feed(input, self.phase == LoadPhase::Done, |record| {
             let used = self.read_record(record)?;
-            Ok((used, self.phase == Phase::Done))
+            Ok((used, self.phase == LoadPhase::Done))
         });
-        self.held = held;
+        self.partial = partial;
         progress
     }
 
@@ -200,10 +200,10 @@ impl SnapshotLoader {
     pub fn finish(self) -> Result<DataTree, DecodeError> {
         let incomplete = DecodeError::Truncated {
             what: "snapshot",
-            needed: self.held.wanted.max(1),
-            left: self.held.bytes.len(),
+            needed: self.partial.wanted.max(1),
+            left: self.partial.bytes.len(),
         };
-        if self.phase != Phase::Done {
+        if self.phase != LoadPhase::Done {
             return Err(incomplete);
         }
         let mut tree = self.tree.ok_or(incomplete)?;
@@ -215,44 +215,44 @@ impl SnapshotLoader {
     /// Returns the znodes read so far, even if the body is incomplete or corrupt. Returns `None` if
     /// the root has not been read.
     #[must_use]
-    pub fn into_part(self) -> Option<DataTree> {
+    pub fn into_partial_tree(self) -> Option<DataTree> {
         self.tree
     }
 
     /// Parses one record from the front of `input` and returns its length.
-    fn read_record(&mut self, input: &[u8]) -> Result<usize, Failure> {
+    fn read_record(&mut self, input: &[u8]) -> Result<usize, RecordError> {
         let mut from = Reader::new(input);
         match self.phase {
-            Phase::SessionCount => self.phase = Phase::Sessions(read_count(&mut from)?),
-            Phase::AclCount => self.phase = Phase::Acls(read_count(&mut from)?),
-            Phase::Sessions(0) => self.phase = Phase::AclCount,
-            Phase::Acls(0) => self.phase = Phase::Nodes,
-            Phase::Sessions(left) => {
+            LoadPhase::SessionCount => self.phase = LoadPhase::Sessions(read_count(&mut from)?),
+            LoadPhase::AclCount => self.phase = LoadPhase::Acls(read_count(&mut from)?),
+            LoadPhase::Sessions(0) => self.phase = LoadPhase::AclCount,
+            LoadPhase::Acls(0) => self.phase = LoadPhase::Nodes,
+            LoadPhase::Sessions(left) => {
                 let session = SessionId(from.long("session id")?);
                 self.sessions.push((session, from.int("session timeout")?));
-                self.phase = Phase::Sessions(left - 1);
+                self.phase = LoadPhase::Sessions(left - 1);
             }
-            Phase::Acls(left) => {
+            LoadPhase::Acls(left) => {
                 let key = from.long("ACL key")?;
                 let acl: Vec<Acl> = from.vector("ACL")?.unwrap_or_default();
                 // Key -1 always means the open ACL, even if the file defines it.
                 if key != super::acl::OPEN_KEY {
                     self.acls.define(key, Arc::from(acl));
                 }
-                self.phase = Phase::Acls(left - 1);
+                self.phase = LoadPhase::Acls(left - 1);
             }
-            Phase::Nodes => {
+            LoadPhase::Nodes => {
                 if let Some(node) = StoredNode::decode(&mut from)? {
                     self.add_node(&node)?;
                 } else if self.tree.is_none() {
-                    return Err(Bad(DecodeError::Invalid {
+                    return Err(Invalid(DecodeError::Invalid {
                         what: "a snapshot without a root znode",
                     }));
                 } else {
-                    self.phase = Phase::Done;
+                    self.phase = LoadPhase::Done;
                 }
             }
-            Phase::Done => {}
+            LoadPhase::Done => {}
         }
         Ok(input.len() - from.rest().len())
     }
@@ -273,14 +273,14 @@ impl SnapshotLoader {
             return Ok(());
         };
         // Consecutive znodes usually share a parent, so try the cached one first.
-        let near = node
+        let cached = node
             .path
             .rsplit_once('/')
             .filter(|(parent, _)| *parent == self.parent.0);
-        let name = if let Some((_, name)) = near {
+        let name = if let Some((_, name)) = cached {
             name
         } else {
-            let Some((parent, id, name)) = tree.split(&node.path) else {
+            let Some((parent, id, name)) = tree.resolve_parent(&node.path) else {
                 return Err(DecodeError::Invalid {
                     what: "a znode before its parent",
                 });
@@ -326,8 +326,8 @@ impl DataTree {
     fn replace_restored(&mut self, id: NodeId, node: &StoredNode<'_>, acl: super::AclId) {
         let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
         self.acls.release(old);
-        self.unlist_owned(id, self.arena.get(id).ephemeral_owner());
-        self.list_owned(id, node.stat.ephemeral_owner);
+        self.unindex_by_owner(id, self.arena.get(id).ephemeral_owner());
+        self.index_by_owner(id, node.stat.ephemeral_owner);
         self.data_size += byte_count(node.data) - byte_count(self.arena.data(id));
         self.arena.set_data(id, node.data);
         self.arena.czxid_max = self.arena.czxid_max.max(node.stat.czxid);
@@ -345,19 +345,19 @@ impl DataTree {
 }
 
 /// Reason why a record could not be parsed.
-pub(super) enum Failure {
+pub(super) enum RecordError {
     /// At least this many more bytes are needed.
-    Short(usize),
-    Bad(DecodeError),
+    Incomplete(usize),
+    Invalid(DecodeError),
 }
 
-use Failure::{Bad, Short};
+use RecordError::{Incomplete, Invalid};
 
-impl From<DecodeError> for Failure {
+impl From<DecodeError> for RecordError {
     fn from(error: DecodeError) -> Self {
         match error {
-            DecodeError::Truncated { needed, left, .. } => Short(needed.saturating_sub(left)),
-            other => Bad(other),
+            DecodeError::Truncated { needed, left, .. } => Incomplete(needed.saturating_sub(left)),
+            other => Invalid(other),
         }
     }
 }

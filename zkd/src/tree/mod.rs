@@ -12,10 +12,10 @@
 mod acl;
 mod apply;
 mod arena;
-mod bulk;
 pub mod digest;
 mod ephemeral;
 mod loader;
+mod parallel_load;
 mod payload;
 mod quota;
 mod snapshot;
@@ -23,11 +23,11 @@ mod snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use acl::AclId;
-pub use apply::{Applied, AppliedBody, TriggerSink};
-pub use bulk::{Unpacked, Unpacker};
+pub use apply::{TriggerSink, TxnResult, TxnResultBody};
 pub use ephemeral::{CONTAINER_OWNER, EphemeralKind, TTL_MS_MAX, emulate_353_ttl_nodes};
-pub use loader::{Progress, SnapshotLoader};
-pub use quota::{LIMITS, Quota, QuotaFigures, STATS};
+pub use loader::{LoadProgress, SnapshotLoader};
+pub use parallel_load::{DecodedNodes, NodeDecoder};
+pub use quota::{LIMITS, Quota, QuotaValues, STATS};
 pub use snapshot::SnapshotCursor;
 
 pub use crate::watch::EventKind;
@@ -37,6 +37,9 @@ use self::arena::{Arena, NONE, NodeId, ROOT};
 use crate::ids::{SessionId, Zxid};
 use crate::path;
 use crate::record::data::{Acl, Stat, StatPersisted, perms};
+
+#[doc(hidden)]
+pub use crate::compat::in_tree::*;
 
 /// The complete state of a ZooKeeper database at one zxid.
 #[derive(Debug)]
@@ -105,13 +108,13 @@ impl DataTree {
         stat: StatPersisted,
         acl: AclId,
     ) -> Option<NodeId> {
-        let (_, parent, name) = self.split(path)?;
+        let (_, parent, name) = self.resolve_parent(path)?;
         Some(self.attach(parent, name, path, data, stat, acl))
     }
 
     /// Splits `path` into its parent's path, its parent's id and its name. The root is accepted as
     /// a parent only in the form of the empty path; otherwise `//a` would be an alias of `/a`.
-    fn split<'a>(&self, path: &'a str) -> Option<(&'a str, NodeId, &'a str)> {
+    fn resolve_parent<'a>(&self, path: &'a str) -> Option<(&'a str, NodeId, &'a str)> {
         let (parent, name) = path.rsplit_once('/')?;
         let id = self.arena.lookup(parent).filter(|_| parent != "/")?;
         Some((parent, id, name))
@@ -134,7 +137,7 @@ impl DataTree {
             self.digest = self.digest.wrapping_add(node.digest());
         }
         self.data_size += path.len() as i64 + byte_count(data);
-        self.list_owned(id, stat.ephemeral_owner);
+        self.index_by_owner(id, stat.ephemeral_owner);
         id
     }
 
@@ -147,12 +150,12 @@ impl DataTree {
         }
         let owner = node.ephemeral_owner();
         self.data_size -= path.len() as i64 + byte_count(self.arena.data(id));
-        self.unlist_owned(id, owner);
+        self.unindex_by_owner(id, owner);
         self.arena.remove(id);
     }
 
     /// Adds a znode to the index of ephemerals, containers or TTL znodes, depending on `owner`.
-    fn list_owned(&mut self, id: NodeId, owner: i64) {
+    fn index_by_owner(&mut self, id: NodeId, owner: i64) {
         match EphemeralKind::of(owner) {
             EphemeralKind::Persistent => {}
             EphemeralKind::Ephemeral(session) => {
@@ -168,13 +171,13 @@ impl DataTree {
         }
     }
 
-    fn unlist_owned(&mut self, id: NodeId, owner: i64) {
+    fn unindex_by_owner(&mut self, id: NodeId, owner: i64) {
         match EphemeralKind::of(owner) {
             EphemeralKind::Persistent => {}
             EphemeralKind::Ephemeral(session) => {
-                if let Some(own) = self.ephemerals.get_mut(&session) {
-                    self.ephemerals_count -= usize::from(own.remove(&id));
-                    if own.is_empty() {
+                if let Some(nodes) = self.ephemerals.get_mut(&session) {
+                    self.ephemerals_count -= usize::from(nodes.remove(&id));
+                    if nodes.is_empty() {
                         self.ephemerals.remove(&session);
                     }
                 }
@@ -300,13 +303,13 @@ impl DataTree {
 
     /// Iterates over all znodes with their paths, depth first, with siblings sorted by name.
     pub fn znodes(&self) -> impl Iterator<Item = (String, NodeRef<'_>)> {
-        let mut ahead = vec![String::new()];
+        let mut stack = vec![String::new()];
         std::iter::from_fn(move || {
-            let path = ahead.pop()?;
+            let path = stack.pop()?;
             let node = self.node(&path)?;
             let mut names: Vec<&str> = node.children().collect();
             names.sort_unstable();
-            ahead.extend(names.iter().rev().map(|name| format!("{path}/{name}")));
+            stack.extend(names.iter().rev().map(|name| format!("{path}/{name}")));
             let path = if path.is_empty() {
                 "/".to_owned()
             } else {
@@ -414,9 +417,9 @@ impl<'a> NodeRef<'a> {
     /// Returns the names of the children, in the order in which they were created or loaded.
     pub fn children(self) -> impl Iterator<Item = &'a str> {
         let arena = &self.tree.arena;
-        let known = |id| (id != NONE).then_some(id);
-        std::iter::successors(known(arena.get(self.id).first_child), move |&id| {
-            known(arena.get(id).next)
+        let present = |id| (id != NONE).then_some(id);
+        std::iter::successors(present(arena.get(self.id).first_child), move |&id| {
+            present(arena.get(id).next)
         })
         .map(|id| arena.name(id))
     }
@@ -477,7 +480,7 @@ mod tests {
         SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord,
     };
 
-    pub(super) fn apply(tree: &mut DataTree, kind: OpCode, txn: Txn) -> Applied {
+    pub(super) fn apply(tree: &mut DataTree, kind: OpCode, txn: Txn) -> TxnResult {
         let zxid = Zxid(tree.last_processed_zxid().0 + 1);
         let header = TxnHeader {
             client_id: SessionId(0x1_0000),
@@ -527,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_database_is_apaches() {
+    fn empty_database_matches_apache() {
         let tree = DataTree::new();
         assert_eq!(tree.digest(), 0x51c6_d660);
         assert_eq!((tree.node_count(), tree.approximate_data_size()), (5, 44));
@@ -541,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_changes_no_digest() {
+    fn config_node_does_not_affect_the_digest() {
         let mut tree = DataTree::new();
         tree.set_config_node(b"server.1=a:1:2\nversion=100000005", 0x1_0000_0005, 77);
         let config = tree.node("/zookeeper/config").unwrap();
@@ -563,7 +566,7 @@ mod tests {
 
     /// Covers lookups of invalid paths, and transactions that no leader would propose.
     #[test]
-    fn paths_that_are_none() {
+    fn invalid_paths_match_no_znode() {
         let mut tree = DataTree::new();
         create(&mut tree, "/a", b"");
         for path in [
@@ -593,14 +596,14 @@ mod tests {
     }
 
     #[test]
-    fn replies_hold_what_the_operation_answers() {
+    fn applied_body_holds_the_operations_result() {
         let mut tree = DataTree::new();
         let applied = apply(&mut tree, OpCode::Create, create_txn("/a", b"xy", false));
-        assert_eq!(applied.body, AppliedBody::Path("/a".into()));
+        assert_eq!(applied.body, TxnResultBody::Path("/a".into()));
         let applied = apply(&mut tree, OpCode::Create2, create_txn("/a/e", b"xy", true));
         let stat = tree.node("/a/e").unwrap().stat();
         assert_eq!((stat.data_length, stat.ephemeral_owner.0), (2, 0x1_0000));
-        assert_eq!(applied.body, AppliedBody::PathStat("/a/e".into(), stat));
+        assert_eq!(applied.body, TxnResultBody::PathStat("/a/e".into(), stat));
         let txn = SetAclTxn {
             path: "/a".into(),
             acl: None,
@@ -609,12 +612,12 @@ mod tests {
         let applied = apply(&mut tree, OpCode::SetAcl, Txn::SetAcl(txn));
         let stat = tree.node("/a").unwrap().stat();
         assert_eq!((stat.aversion, stat.cversion, stat.num_children), (1, 1, 1));
-        assert_eq!(applied.body, AppliedBody::Stat(stat));
+        assert_eq!(applied.body, TxnResultBody::Stat(stat));
         let paths = None;
         let txn = Txn::CloseSession(CloseSessionTxn { paths });
         assert_eq!(
             apply(&mut tree, OpCode::CloseSession, txn).body,
-            AppliedBody::None
+            TxnResultBody::None
         );
         let stat = tree.node("/a").unwrap().stat();
         assert_eq!((stat.cversion, stat.num_children, stat.pzxid.0), (2, 0, 4));
@@ -643,7 +646,7 @@ mod tests {
         ];
         let applied = apply(&mut tree, OpCode::Multi, Txn::Multi(MultiTxn { ops }));
         assert_eq!(applied.err, ErrorCode::BadVersion);
-        let AppliedBody::Multi(results) = applied.body else {
+        let TxnResultBody::Multi(results) = applied.body else {
             panic!("a multi has results");
         };
         let errors: Vec<i32> = results.iter().map(|result| result.1.code()).collect();
@@ -657,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_reaper_may_take() {
+    fn reap_candidates_are_empty_containers_and_expired_ttls() {
         let mut tree = DataTree::new();
         for path in ["/used", "/fresh", "/full"] {
             let txn = CreateContainerTxn {
@@ -706,7 +709,7 @@ mod tests {
     }
 
     #[test]
-    fn acls_are_shared_and_forgotten() {
+    fn acls_are_shared_and_freed() {
         let mut tree = DataTree::new();
         let read = vec![Acl::world(perms::READ)];
         let set = |acl: &[Acl]| {

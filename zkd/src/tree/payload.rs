@@ -19,22 +19,22 @@ const SMALL_CHUNKS: usize = 16;
 
 /// Location and length of a stored value.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct SlotRef {
     len: u32,
     index: u32,
 }
 
 /// Store for the names and data of a tree's znodes.
 #[derive(Debug, Default)]
-pub(super) struct Payloads {
-    classes: Vec<Class>,
+pub(super) struct PayloadStore {
+    classes: Vec<SizeClass>,
     large: Vec<Box<[u8]>>,
     large_free: Vec<u32>,
 }
 
 /// Slots of one size.
 #[derive(Debug)]
-struct Class {
+struct SizeClass {
     size: usize,
     /// A small chunk has `1 << bits` slots.
     bits: u32,
@@ -44,64 +44,64 @@ struct Class {
     free: Vec<u32>,
 }
 
-impl Payloads {
+impl PayloadStore {
     /// Stores the concatenation of `parts`.
-    pub(super) fn insert(&mut self, parts: [&[u8]; 3]) -> Place {
+    pub(super) fn insert(&mut self, parts: [&[u8]; 3]) -> SlotRef {
         let len = parts.iter().map(|part| part.len()).sum();
-        let place = self.reserve(len);
-        let mut rest = self.get_mut(place);
+        let slot = self.reserve(len);
+        let mut rest = self.get_mut(slot);
         for part in parts {
             let (head, tail) = rest.split_at_mut(part.len());
             head.copy_from_slice(part);
             rest = tail;
         }
-        place
+        slot
     }
 
     #[inline(always)]
-    pub(super) fn get(&self, place: Place) -> &[u8] {
-        let len = place.len as usize;
+    pub(super) fn get(&self, slot: SlotRef) -> &[u8] {
+        let len = slot.len as usize;
         if len > SLOT_MAX {
-            return &self.large[place.index as usize];
+            return &self.large[slot.index as usize];
         }
         if len == 0 {
             return &[];
         }
         let class = &self.classes[class_of(len)];
-        let (chunk, at) = class.position(place.index);
+        let (chunk, at) = class.position(slot.index);
         &class.chunks[chunk][at..at + len]
     }
 
-    pub(super) fn get_mut(&mut self, place: Place) -> &mut [u8] {
-        let len = place.len as usize;
+    pub(super) fn get_mut(&mut self, slot: SlotRef) -> &mut [u8] {
+        let len = slot.len as usize;
         if len > SLOT_MAX {
-            return &mut self.large[place.index as usize];
+            return &mut self.large[slot.index as usize];
         }
         if len == 0 {
             return &mut [];
         }
         let class = &mut self.classes[class_of(len)];
-        let (chunk, at) = class.position(place.index);
+        let (chunk, at) = class.position(slot.index);
         &mut class.chunks[chunk][at..at + len]
     }
 
-    pub(super) fn remove(&mut self, place: Place) {
-        let len = place.len as usize;
+    pub(super) fn remove(&mut self, slot: SlotRef) {
+        let len = slot.len as usize;
         if len > SLOT_MAX {
-            self.large[place.index as usize] = Box::default();
-            self.large_free.push(place.index);
+            self.large[slot.index as usize] = Box::default();
+            self.large_free.push(slot.index);
         } else if len > 0 {
-            self.classes[class_of(len)].free.push(place.index);
+            self.classes[class_of(len)].free.push(slot.index);
         }
     }
 
     /// Returns the length of the value in `slot`.
-    pub(super) fn len(place: Place) -> usize {
-        place.len as usize
+    pub(super) fn len(slot: SlotRef) -> usize {
+        slot.len as usize
     }
 
-    fn reserve(&mut self, len: usize) -> Place {
-        let short = u32::try_from(len).expect("names and data are shorter than their frame");
+    fn reserve(&mut self, len: usize) -> SlotRef {
+        let len32 = u32::try_from(len).expect("names and data are shorter than their frame");
         let index = if len > SLOT_MAX {
             let value = vec![0; len].into_boxed_slice();
             if let Some(index) = self.large_free.pop() {
@@ -116,15 +116,15 @@ impl Payloads {
         } else {
             let class = class_of(len);
             while self.classes.len() <= class {
-                self.classes.push(Class::new(self.classes.len()));
+                self.classes.push(SizeClass::new(self.classes.len()));
             }
             self.classes[class].reserve()
         };
-        Place { len: short, index }
+        SlotRef { len: len32, index }
     }
 }
 
-impl Class {
+impl SizeClass {
     fn new(class: usize) -> Self {
         let size = size_of_class(class);
         Self {
@@ -194,17 +194,17 @@ mod tests {
     }
 
     #[test]
-    fn a_class_that_has_become_large_grows_in_large_chunks() {
-        let mut store = Payloads::default();
+    fn large_class_grows_in_large_chunks() {
+        let mut store = PayloadStore::default();
         for len in [SLOT_MAX, 400] {
             let small = (CHUNK_LEN / size_of_class(class_of(len))).next_power_of_two() as u32;
             let count = small * SMALL_CHUNKS as u32 * 3;
             let value = |number: u32| [&number.to_be_bytes()[..], &vec![1; len - 4]].concat();
-            let places: Vec<Place> = (0..count)
+            let slots: Vec<SlotRef> = (0..count)
                 .map(|number| store.insert([&value(number), &[], &[]]))
                 .collect();
-            for (place, number) in places.iter().zip(0..) {
-                assert!(store.get(*place) == value(number), "{number} of {len}");
+            for (slot, number) in slots.iter().zip(0..) {
+                assert!(store.get(*slot) == value(number), "{number} of {len}");
             }
             let chunks = &store.classes[class_of(len)].chunks;
             assert!(chunks[SMALL_CHUNKS - 1].len() <= CHUNK_LEN);
@@ -214,27 +214,27 @@ mod tests {
     }
 
     #[test]
-    fn values_stay_what_they_are_while_others_come_and_go() {
+    fn values_survive_other_inserts_and_removals() {
         let mut prng = Prng::new(7);
-        let mut store = Payloads::default();
-        let mut values: Vec<(Place, Vec<u8>)> = Vec::new();
+        let mut store = PayloadStore::default();
+        let mut values: Vec<(SlotRef, Vec<u8>)> = Vec::new();
         for round in 0..20_000 {
             if !values.is_empty() && prng.one_in(3) {
                 let at = prng.below(values.len() as u64) as usize;
-                let (place, value) = values.swap_remove(at);
-                assert_eq!(store.get(place), value);
-                store.remove(place);
+                let (slot, value) = values.swap_remove(at);
+                assert_eq!(store.get(slot), value);
+                store.remove(slot);
             } else {
                 let len_max = *prng.pick(&[3, 40, 600, 9000]);
                 let len = prng.below(len_max) as usize;
                 let value = vec![round as u8; len];
                 let cut = len / 3;
-                let place = store.insert([&value[..cut], &[], &value[cut..]]);
-                values.push((place, value));
+                let slot = store.insert([&value[..cut], &[], &value[cut..]]);
+                values.push((slot, value));
             }
         }
-        for (place, value) in &values {
-            assert_eq!(store.get(*place), value);
+        for (slot, value) in &values {
+            assert_eq!(store.get(*slot), value);
         }
     }
 }

@@ -20,7 +20,7 @@ pub const STATS: &str = "zookeeper_stats";
 
 /// Values of a quota's limits znode or stats znode. -1 means unset, and for a limit, unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QuotaFigures {
+pub struct QuotaValues {
     /// Number of znodes, including the root of the subtree.
     pub count: i64,
     /// Bytes of data.
@@ -31,7 +31,7 @@ pub struct QuotaFigures {
     pub bytes_hard: i64,
 }
 
-impl QuotaFigures {
+impl QuotaValues {
     /// All values unset.
     pub const NONE: Self = Self {
         count: -1,
@@ -45,23 +45,23 @@ impl QuotaFigures {
     /// request processing.
     #[must_use]
     pub fn parse(text: &[u8]) -> Self {
-        let mut figures = Self::NONE;
+        let mut values = Self::NONE;
         for pair in text.split(|byte| matches!(byte, b',' | b';')) {
             let mut parts = pair.split(|&byte| byte == b'=');
             let (key, value) = (parts.next(), parts.next());
-            let figure = match key {
-                Some(b"count") => &mut figures.count,
-                Some(b"bytes") => &mut figures.bytes,
-                Some(b"countHardLimit") => &mut figures.count_hard,
-                Some(b"byteHardLimit") => &mut figures.bytes_hard,
+            let field = match key {
+                Some(b"count") => &mut values.count,
+                Some(b"bytes") => &mut values.bytes,
+                Some(b"countHardLimit") => &mut values.count_hard,
+                Some(b"byteHardLimit") => &mut values.bytes_hard,
                 _ => continue,
             };
-            *figure = value
+            *field = value
                 .and_then(|value| std::str::from_utf8(value).ok())
                 .and_then(|value| value.parse().ok())
                 .unwrap_or(-1);
         }
-        figures
+        values
     }
 
     /// Formats the values as Apache ZooKeeper does. The `=` before the hard limits makes older
@@ -90,9 +90,9 @@ pub struct Quota {
     /// Root of the subtree that the quota covers.
     pub path: String,
     /// The configured limits.
-    pub limits: QuotaFigures,
+    pub limits: QuotaValues,
     /// The usage according to the stats znode, or [`QuotaValues::NONE`] if that is missing.
-    pub used: QuotaFigures,
+    pub used: QuotaValues,
 }
 
 /// Set of the paths that have a quota, that is, a `zookeeper_limits` znode.
@@ -111,17 +111,17 @@ impl DataTree {
     /// Returns the quota that applies to `path`: its own, or that of its nearest ancestor with one.
     #[must_use]
     pub fn quota(&self, path: &str) -> Option<Quota> {
-        let top = self.quota_top(path)?;
-        let figures = |name| {
+        let top = self.quota_root(path)?;
+        let values = |name| {
             self.arena
                 .lookup(&format!("{}{top}/{name}", path::QUOTA))
                 .and_then(|id| self.arena.data(id))
-                .map_or(QuotaFigures::NONE, QuotaFigures::parse)
+                .map_or(QuotaValues::NONE, QuotaValues::parse)
         };
         Some(Quota {
             path: top.to_owned(),
-            limits: figures(LIMITS),
-            used: figures(STATS),
+            limits: values(LIMITS),
+            used: values(STATS),
         })
     }
 
@@ -137,7 +137,7 @@ impl DataTree {
         quotas
     }
 
-    fn quota_top<'a>(&self, path: &'a str) -> Option<&'a str> {
+    fn quota_root<'a>(&self, path: &'a str) -> Option<&'a str> {
         if self.quotas.is_empty() {
             return None;
         }
@@ -158,7 +158,7 @@ impl DataTree {
             self.quotas.insert(target.into());
         }
         if let Some(target) = quota_target(parent, name, STATS) {
-            self.measure_quota(target);
+            self.recompute_usage(target);
         }
         self.quota_changed(path, 1, bytes);
     }
@@ -173,20 +173,20 @@ impl DataTree {
 
     /// Adds `count` znodes and `bytes` bytes to the usage of the quota that applies to `path`.
     pub(super) fn quota_changed(&mut self, path: &str, count: i64, bytes: i64) {
-        let Some(top) = self.quota_top(path) else {
+        let Some(top) = self.quota_root(path) else {
             return;
         };
         let Some(stats) = self.arena.lookup(&format!("{}{top}/{STATS}", path::QUOTA)) else {
             return;
         };
-        let mut figures = QuotaFigures::parse(self.arena.data(stats).unwrap_or_default());
-        figures.count = figures.count.wrapping_add(count);
-        figures.bytes = figures.bytes.wrapping_add(bytes);
-        self.write_stats(stats, &figures);
+        let mut values = QuotaValues::parse(self.arena.data(stats).unwrap_or_default());
+        values.count = values.count.wrapping_add(count);
+        values.bytes = values.bytes.wrapping_add(bytes);
+        self.write_stats(stats, &values);
     }
 
     /// Recomputes the usage of a subtree and writes it to its stats znode, if there is one.
-    fn measure_quota(&mut self, target: &str) {
+    fn recompute_usage(&mut self, target: &str) {
         let Some(stats) = self
             .arena
             .lookup(&format!("{}{target}/{STATS}", path::QUOTA))
@@ -200,18 +200,18 @@ impl DataTree {
                 bytes += arena.data(id).map_or(0, |data| data.len() as i64);
             });
         }
-        let figures = QuotaFigures {
+        let values = QuotaValues {
             count,
             bytes,
-            ..QuotaFigures::NONE
+            ..QuotaValues::NONE
         };
-        self.write_stats(stats, &figures);
+        self.write_stats(stats, &values);
     }
 
     /// Writes a stats znode. It is excluded from the digest, so the digest needs no update.
-    fn write_stats(&mut self, stats: NodeId, figures: &QuotaFigures) {
+    fn write_stats(&mut self, stats: NodeId, values: &QuotaValues) {
         self.arena
-            .set_data(stats, Some(figures.to_text().as_bytes()));
+            .set_data(stats, Some(values.to_text().as_bytes()));
     }
 
     /// Finds all quotas after loading and recomputes their usage, because the statistics in a fuzzy
@@ -231,7 +231,7 @@ impl DataTree {
             }
         });
         for target in targets {
-            self.measure_quota(&target);
+            self.recompute_usage(&target);
             self.quotas.insert(target.into());
         }
     }
@@ -244,7 +244,7 @@ mod tests {
     use crate::tree::{SnapshotCursor, SnapshotLoader};
 
     #[test]
-    fn texts_as_apache_writes_and_reads_them() {
+    fn text_format_matches_apache() {
         for (text, figures) in [
             ("count=1,bytes=2", [1, 2, -1, -1]),
             ("count=-1,bytes=2=;byteHardLimit=3", [-1, 2, -1, 3]),
@@ -254,19 +254,19 @@ mod tests {
             ),
         ] {
             let [count, bytes, count_hard, bytes_hard] = figures;
-            let figures = QuotaFigures {
+            let figures = QuotaValues {
                 count,
                 bytes,
                 count_hard,
                 bytes_hard,
             };
-            assert_eq!(QuotaFigures::parse(text.as_bytes()), figures, "{text}");
+            assert_eq!(QuotaValues::parse(text.as_bytes()), figures, "{text}");
             assert_eq!(figures.to_text(), text);
         }
         for text in ["", "count", "count=,,;;bytes=x", "\u{ff}=;=;", "count="] {
             assert_eq!(
-                QuotaFigures::parse(text.as_bytes()),
-                QuotaFigures::NONE,
+                QuotaValues::parse(text.as_bytes()),
+                QuotaValues::NONE,
                 "{text}"
             );
         }
@@ -293,7 +293,11 @@ mod tests {
     fn used(tree: &DataTree) -> &[u8] {
         let stats = tree.node("/zookeeper/quota/q/zookeeper_stats").unwrap();
         let stat = stats.stat();
-        assert_eq!((stat.version, stat.mzxid), (0, stat.czxid), "updating the usage does not change the Stat");
+        assert_eq!(
+            (stat.version, stat.mzxid),
+            (0, stat.czxid),
+            "updating the usage does not change the Stat"
+        );
         stats.data().unwrap()
     }
 
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deepest_quota_counts() {
+    fn deepest_quota_applies() {
         let mut tree = tree_with_quota();
         create(&mut tree, "/zookeeper/quota/q/a", b"");
         create(
@@ -337,7 +341,7 @@ mod tests {
             "the znode counts toward the quota of /q/a"
         );
         let quota = tree.quota("/q/a/b").unwrap();
-        assert_eq!((&*quota.path, quota.used), ("/q/a", QuotaFigures::NONE));
+        assert_eq!((&*quota.path, quota.used), ("/q/a", QuotaValues::NONE));
     }
 
     #[test]
@@ -360,7 +364,7 @@ mod tests {
     /// Each of these znodes stops request processing in Apache ZooKeeper. zkd rejects such
     /// requests, but a transaction log may still contain them.
     #[test]
-    fn poisonous_quota_znodes_are_just_znodes() {
+    fn misplaced_quota_znodes_are_ordinary_znodes() {
         let mut tree = DataTree::new();
         create(&mut tree, "/zookeeper/quota/zookeeper_limits", b"count=1");
         create(&mut tree, "/zookeeper/quota/zookeeper_stats", b"");
@@ -377,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_without_statistics_or_sense() {
+    fn tolerates_invalid_limits_and_missing_stats() {
         let mut tree = DataTree::new();
         create(&mut tree, "/zookeeper/quota/a", b"");
         create(
@@ -389,7 +393,7 @@ mod tests {
         let quota = tree.quota("/a").unwrap();
         assert_eq!(
             (quota.limits, quota.used),
-            (QuotaFigures::NONE, QuotaFigures::NONE)
+            (QuotaValues::NONE, QuotaValues::NONE)
         );
         create(&mut tree, "/zookeeper/quota/a/zookeeper_stats", b"nonsense");
         assert_eq!(tree.quota("/a").unwrap().used.count, 1);

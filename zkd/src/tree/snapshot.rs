@@ -11,7 +11,7 @@
 //! `DataTree.serialize`, `ReferenceCountedACLCache.serialize`.
 
 use super::DataTree;
-use super::arena::{NONE, NodeId, ROOT, Walk};
+use super::arena::{NONE, NodeId, ROOT, WalkGuard};
 use crate::ids::Zxid;
 use crate::jute::{Record, Writer};
 
@@ -21,25 +21,25 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Position in the serialization of a tree, which stays valid when the tree changes.
 #[derive(Debug, Default)]
 pub struct SnapshotCursor {
-    state: State,
+    state: CursorState,
 }
 
 #[derive(Debug, Default)]
-enum State {
+enum CursorState {
     #[default]
     NotStarted,
-    Walking(Walking),
+    Walking(Traversal),
     Done,
 }
 
 #[derive(Debug)]
-struct Walking {
+struct Traversal {
     /// Keeps the slot and the links of `current` valid if that znode is deleted.
-    walk: Walk,
+    guard: WalkGuard,
     /// Znodes created after this zxid are omitted.
     start: Zxid,
     /// The most recently written znode.
-    at: NodeId,
+    current: NodeId,
     /// Path of `current`; empty for the root.
     path: String,
 }
@@ -54,10 +54,10 @@ impl SnapshotCursor {
     /// Returns true if the cursor may be used with `tree`. A started traversal cannot continue in
     /// another tree, for example after learner synchronization has replaced it.
     #[must_use]
-    pub fn is_of(&self, tree: &DataTree) -> bool {
+    pub fn belongs_to(&self, tree: &DataTree) -> bool {
         match &self.state {
-            State::Walking(walking) => tree.arena.is_of(&walking.walk),
-            State::NotStarted | State::Done => true,
+            CursorState::Walking(traversal) => tree.arena.owns_walk(&traversal.guard),
+            CursorState::NotStarted | CursorState::Done => true,
         }
     }
 
@@ -88,87 +88,90 @@ impl SnapshotCursor {
         max_nodes: usize,
         until_len: usize,
     ) -> bool {
-        assert!(self.is_of(tree), "a snapshot cursor must stay with the tree it started in");
+        assert!(
+            self.belongs_to(tree),
+            "a snapshot cursor must stay with the tree it started in"
+        );
         let mut left = max_nodes.max(1);
-        let mut walking = match std::mem::take(&mut self.state) {
-            State::Done => {
-                self.state = State::Done;
+        let mut traversal = match std::mem::take(&mut self.state) {
+            CursorState::Done => {
+                self.state = CursorState::Done;
                 return true;
             }
-            State::Walking(walking) => walking,
-            State::NotStarted => {
-                write_head(tree, out);
+            CursorState::Walking(traversal) => traversal,
+            CursorState::NotStarted => {
+                write_sessions_and_acls(tree, out);
                 write_node(tree, ROOT, "", out);
                 left -= 1;
-                Walking {
-                    walk: tree.arena.walk(),
+                Traversal {
+                    guard: tree.arena.begin_walk(),
                     // A renamed or restored snapshot can contain znodes with a czxid above the
                     // tree's last zxid. No replayed transaction would recreate them, so include
                     // them.
                     start: tree.last_processed_zxid.max(tree.arena.czxid_max),
-                    at: ROOT,
+                    current: ROOT,
                     path: String::new(),
                 }
             }
         };
         while left > 0 && out.len() < until_len {
-            if !walking.advance(tree) {
+            if !traversal.advance(tree) {
                 Writer::new(out).string("/");
-                self.state = State::Done;
+                self.state = CursorState::Done;
                 return true;
             }
-            write_node(tree, walking.at, &walking.path, out);
+            write_node(tree, traversal.current, &traversal.path, out);
             left -= 1;
         }
-        self.state = State::Walking(walking);
+        self.state = CursorState::Walking(traversal);
         false
     }
 }
 
-impl Walking {
+impl Traversal {
     /// Advances depth first to the next znode to serialize. Returns false at the end.
     fn advance(&mut self, tree: &DataTree) -> bool {
         let arena = &tree.arena;
-        let shown = |mut id: NodeId| {
+        let skip_newer = |mut id: NodeId| {
             while id != NONE && arena.get(id).czxid() > self.start {
                 id = arena.next_live(id);
             }
             id
         };
-        let here = arena.get(self.at);
+        let here = arena.get(self.current);
         if here.is_alive() {
-            let child = shown(here.first_child);
+            let child = skip_newer(here.first_child);
             if child != NONE {
-                self.at = child;
+                self.current = child;
                 self.path.push('/');
                 self.path.push_str(arena.name(child));
                 return true;
             }
         }
-        while self.at != ROOT {
-            let sibling = shown(arena.next_live(self.at));
+        while self.current != ROOT {
+            let sibling = skip_newer(arena.next_live(self.current));
             // Use the path to drop the last component: a deleted znode no longer has its name.
             self.path.truncate(self.path.rfind('/').unwrap_or_default());
             if sibling != NONE {
-                self.at = sibling;
+                self.current = sibling;
                 self.path.push('/');
                 self.path.push_str(arena.name(sibling));
                 return true;
             }
-            self.at = arena.get(self.at).parent;
+            self.current = arena.get(self.current).parent;
         }
         false
     }
 }
 
-fn write_head(tree: &DataTree, out: &mut Vec<u8>) {
+fn write_sessions_and_acls(tree: &DataTree, out: &mut Vec<u8>) {
     let mut out = Writer::new(out);
-    out.int(count(tree.sessions.len()));
+    out.int(jute_count(tree.sessions.len()));
     for (session, timeout_ms) in &tree.sessions {
         out.long(session.0);
         out.int(*timeout_ms);
     }
-    out.int(count(tree.acls.listed().count()));
+    out.int(jute_count(tree.acls.listed().count()));
     for (key, acl) in tree.acls.listed() {
         out.long(key);
         out.vector(Some(acl));
@@ -184,6 +187,6 @@ fn write_node(tree: &DataTree, id: NodeId, path: &str, out: &mut Vec<u8>) {
     node.stat().encode(&mut out);
 }
 
-fn count(len: usize) -> i32 {
+fn jute_count(len: usize) -> i32 {
     i32::try_from(len).expect("the number of sessions or ACLs fits into a jute count")
 }

@@ -23,8 +23,8 @@ use crate::ids::ConnId;
 use crate::path;
 use crate::planted::{self, Planted};
 
-use paths::{Paths, Slot};
-use watchers::Mark;
+use self::paths::{PathSlot, PathTable};
+use self::watchers::Registration;
 
 /// Type of a watch event. The discriminant is its code in a `WatcherEvent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -107,7 +107,7 @@ const DATA_TABLE: u8 = DATA | PERSISTENT | RECURSIVE;
 const CHILD_TABLE: u8 = CHILD | PERSISTENT;
 
 /// Number of watches that are removed or listed in one step, which takes about 1 ms.
-const STEP: usize = 2048;
+const WATCHES_PER_STEP: usize = 2048;
 /// In a removal step, this many bytes of path count as one more watch, because the path is hashed
 /// again.
 const STEP_PATH_BYTES: usize = 1024;
@@ -141,12 +141,12 @@ impl WatchCounts {
 
 /// Watches of one connection.
 #[derive(Debug, Default)]
-struct Watched {
+struct ConnectionWatches {
     /// The paths that the connection watches. Each path's [`Registration`] stores its index in this
     /// list.
-    slots: Vec<Slot>,
+    slots: Vec<PathSlot>,
     /// Number of those paths with a watch in the data table.
-    data: usize,
+    data_count: usize,
     /// Memory in bytes of these watches, counting each path as if it were not shared.
     bytes: usize,
 }
@@ -154,10 +154,10 @@ struct Watched {
 /// All watches of a server.
 #[derive(Debug, Default)]
 pub struct WatchManager {
-    paths: Paths,
-    by_conn: HashMap<ConnId, Watched>,
+    paths: PathTable,
+    by_conn: HashMap<ConnId, ConnectionWatches>,
     /// Closed connections whose watches have not all been removed yet.
-    gone: Vec<ConnId>,
+    closed: Vec<ConnId>,
     counts: WatchCounts,
     /// Number of recursive watches. A trigger checks ancestors only if there are any.
     recursive: usize,
@@ -180,20 +180,20 @@ impl WatchManager {
             WatchMode::Persistent => PERSISTENT,
             WatchMode::PersistentRecursive => RECURSIVE,
         };
-        let slot = self.paths.enter(path);
+        let slot = self.paths.find_or_insert(path);
         let kept = if planted::is(Planted::ModesReplace) {
             0
         } else {
             ALL
         };
-        self.change(slot, conn, |bits| bits & kept | bit);
+        self.update_bits(slot, conn, |bits| bits & kept | bit);
     }
 
     /// Removes the watches of type `kind` that `conn` has on `path`. Returns true if there were
     /// any.
     pub fn remove(&mut self, path: &str, conn: ConnId, kind: WatcherType) -> bool {
         let slot = self.paths.find(path);
-        slot.is_some_and(|slot| self.change(slot, conn, |bits| bits & !kind.bits()))
+        slot.is_some_and(|slot| self.update_bits(slot, conn, |bits| bits & !kind.bits()))
     }
 
     /// Returns true if `conn` has a watch of type `kind` on `path`.
@@ -206,8 +206,8 @@ impl WatchManager {
     /// Starts removing all watches of a closed connection. Returns true if some remain for
     /// [`Self::remove_more`].
     pub fn remove_watcher(&mut self, conn: ConnId) -> bool {
-        if self.by_conn.contains_key(&conn) && !self.gone.contains(&conn) {
-            self.gone.push(conn);
+        if self.by_conn.contains_key(&conn) && !self.closed.contains(&conn) {
+            self.closed.push(conn);
         }
         self.remove_more()
     }
@@ -216,16 +216,16 @@ impl WatchManager {
     /// caller should release its lock between calls. Watches that remain still trigger, but their
     /// events are not sent.
     pub fn remove_more(&mut self) -> bool {
-        let mut room = STEP;
-        while let Some(&conn) = self.gone.last() {
+        let mut budget = WATCHES_PER_STEP;
+        while let Some(&conn) = self.closed.last() {
             while let Some(slot) = self.last_watched(conn) {
-                if room == 0 {
+                if budget == 0 {
                     return true;
                 }
-                room = room.saturating_sub(1 + self.paths.bytes(slot) / STEP_PATH_BYTES);
-                self.change(slot, conn, |_| 0);
+                budget = budget.saturating_sub(1 + self.paths.bytes(slot) / STEP_PATH_BYTES);
+                self.update_bits(slot, conn, |_| 0);
             }
-            self.gone.pop();
+            self.closed.pop();
         }
         false
     }
@@ -233,7 +233,7 @@ impl WatchManager {
     /// Appends to `out`, once each, the connections to notify of the event `kind` at `path`, and
     /// consumes their one-shot watches.
     pub fn trigger(&mut self, kind: EventKind, path: &str, out: &mut Vec<ConnId>) {
-        let (told, used) = match kind {
+        let (notified, consumed) = match kind {
             EventKind::Created | EventKind::DataChanged => (DATA_TABLE, DATA),
             EventKind::Deleted => (ALL, DATA | CHILD),
             EventKind::ChildrenChanged => (CHILD_TABLE, CHILD),
@@ -242,8 +242,8 @@ impl WatchManager {
             return;
         }
         let first = out.len();
-        self.trigger_at(path, told, used, out);
-        if self.recursive > 0 && told & RECURSIVE != 0 {
+        self.trigger_at(path, notified, consumed, out);
+        if self.recursive > 0 && notified & RECURSIVE != 0 {
             let mut at = path;
             while let Some(parent) = path::parent(at) {
                 at = parent;
@@ -262,15 +262,15 @@ impl WatchManager {
     ///
     /// Pass 0 as `cursor` first, and then the returned value until it is `None`. The caller should
     /// release its lock between calls.
-    pub fn by_path(&self, at: usize, out: &mut Vec<(String, Vec<ConnId>)>) -> Option<usize> {
-        for (path, watchers) in self.paths.part(at, STEP) {
+    pub fn by_path(&self, cursor: usize, out: &mut Vec<(String, Vec<ConnId>)>) -> Option<usize> {
+        for (path, watchers) in self.paths.page(cursor, WATCHES_PER_STEP) {
             let in_table = watchers.iter().filter(|(_, bits)| bits & DATA_TABLE != 0);
             let conns: Vec<ConnId> = in_table.map(|(conn, _)| conn).collect();
             if !conns.is_empty() {
                 out.push((path.to_owned(), conns));
             }
         }
-        Some(at + STEP).filter(|next| *next < self.paths.end())
+        Some(cursor + WATCHES_PER_STEP).filter(|next| *next < self.paths.slot_count())
     }
 
     /// Returns the watch statistics.
@@ -301,104 +301,118 @@ impl WatchManager {
 
     /// Updates the memory accounting after a watch was added or removed. `is_only` means that the
     /// path was added or removed with it.
-    fn weigh(&mut self, slot: Slot, conn: ConnId, has_come: bool, is_only: bool) {
-        let moved = |sum: usize, bytes| if has_come { sum + bytes } else { sum - bytes };
-        let whole = self.paths.bytes(slot) + WATCH_BYTES;
+    fn account_memory(&mut self, slot: PathSlot, conn: ConnId, is_added: bool, is_only: bool) {
+        let adjust = |sum: usize, bytes| if is_added { sum + bytes } else { sum - bytes };
+        let with_path = self.paths.bytes(slot) + WATCH_BYTES;
         if let Some(watched) = self.by_conn.get_mut(&conn) {
-            watched.bytes = moved(watched.bytes, whole);
+            watched.bytes = adjust(watched.bytes, with_path);
         }
-        let bytes = moved(self.bytes(), if is_only { whole } else { WATCH_BYTES });
+        let bytes = adjust(self.bytes(), if is_only { with_path } else { WATCH_BYTES });
         self.bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Triggers the watches on `path` itself. Watchers with a bit of `notified` are appended to
     /// `out` and lose the bits of `consumed`.
-    fn trigger_at(&mut self, path: &str, told: u8, used: u8, out: &mut Vec<ConnId>) {
+    fn trigger_at(&mut self, path: &str, notified: u8, consumed: u8, out: &mut Vec<ConnId>) {
         let Some(slot) = self.paths.find(path) else {
             return;
         };
         let first = out.len();
         let mut one_shots = false;
         for (conn, bits) in self.paths.watchers(slot).iter() {
-            if bits & told != 0 {
+            if bits & notified != 0 {
                 out.push(conn);
-                one_shots |= bits & used != 0;
+                one_shots |= bits & consumed != 0;
             }
         }
         if one_shots {
             for &conn in &out[first..] {
-                self.change(slot, conn, |bits| bits & !used);
+                self.update_bits(slot, conn, |bits| bits & !consumed);
             }
         }
     }
 
-    fn last_watched(&self, conn: ConnId) -> Option<Slot> {
+    fn last_watched(&self, conn: ConnId) -> Option<PathSlot> {
         self.by_conn.get(&conn)?.slots.last().copied()
     }
 
     /// Applies `change` to the watch bits of `conn` on a path, and updates both indexes and the
     /// counts. A path without watchers is removed. Returns true if the bits changed.
-    fn change(&mut self, slot: Slot, conn: ConnId, change: impl FnOnce(u8) -> u8) -> bool {
+    fn update_bits(
+        &mut self,
+        slot: PathSlot,
+        conn: ConnId,
+        update_bits: impl FnOnce(u8) -> u8,
+    ) -> bool {
         let watchers = self.paths.watchers_mut(slot);
-        let before = watchers.mark(conn);
+        let before = watchers.registration(conn);
         let bits_before = before.map_or(0, |mark| mark.bits);
-        let bits = change(bits_before);
+        let bits = update_bits(bits_before);
         if bits == bits_before {
             return false;
         }
-        let (data_before, is_first) = (watchers.data(), watchers.is_empty());
+        let (data_before, is_first) = (watchers.data_count(), watchers.is_empty());
         let watched = self.by_conn.entry(conn).or_default();
-        let (slots_before, watched_data_before) = (watched.slots.len(), watched.data);
+        let (slots_before, watched_data_before) = (watched.slots.len(), watched.data_count);
         let in_data = |bits: u8| usize::from(bits & DATA_TABLE != 0);
-        watched.data = watched.data + in_data(bits) - in_data(bits_before);
-        let place = before.map_or(slots_before, |mark| mark.place as usize);
+        watched.data_count = watched.data_count + in_data(bits) - in_data(bits_before);
+        let index = before.map_or(slots_before, |mark| mark.list_index as usize);
         let mut moved = None;
         if before.is_none() {
             watched.slots.push(slot);
             self.counts.paths += usize::from(is_first);
         } else if bits == 0 {
-            watched.slots.swap_remove(place);
-            moved = watched.slots.get(place).copied();
+            watched.slots.swap_remove(index);
+            moved = watched.slots.get(index).copied();
         }
-        let place =
-            u32::try_from(place).expect("a connection lists each 32-bit slot at most once");
-        watchers.set(conn, Mark { place, bits });
+        let index = u32::try_from(index).expect("a connection lists each 32-bit slot at most once");
+        watchers.set(
+            conn,
+            Registration {
+                list_index: index,
+                bits,
+            },
+        );
 
-        let step = |count: &mut usize, before: bool, after: bool| {
+        let adjust = |count: &mut usize, before: bool, after: bool| {
             *count = *count + usize::from(after) - usize::from(before);
         };
         let counts = &mut self.counts;
-        step(
+        adjust(
             &mut counts.connections,
             slots_before > 0,
             !watched.slots.is_empty(),
         );
-        step(
+        adjust(
             &mut counts.data_connections,
             watched_data_before > 0,
-            watched.data > 0,
+            watched.data_count > 0,
         );
-        step(&mut counts.data_paths, data_before > 0, watchers.data() > 0);
+        adjust(
+            &mut counts.data_paths,
+            data_before > 0,
+            watchers.data_count() > 0,
+        );
         for (count, table) in [
             (&mut counts.data_watches, DATA_TABLE),
             (&mut counts.child_watches, CHILD_TABLE),
             (&mut self.recursive, RECURSIVE),
         ] {
-            step(count, bits_before & table != 0, bits & table != 0);
+            adjust(count, bits_before & table != 0, bits & table != 0);
         }
         let is_last = watchers.is_empty();
         if watched.slots.is_empty() {
             self.by_conn.remove(&conn);
         }
         if before.is_none() || bits == 0 {
-            self.weigh(slot, conn, before.is_none(), is_first || is_last);
+            self.account_memory(slot, conn, before.is_none(), is_first || is_last);
         }
         if is_last {
             self.counts.paths -= 1;
-            self.paths.forget(slot);
+            self.paths.remove(slot);
         }
         if let Some(moved) = moved {
-            self.paths.watchers_mut(moved).set_place(conn, place);
+            self.paths.watchers_mut(moved).set_list_index(conn, index);
         }
         true
     }
@@ -432,26 +446,26 @@ mod tests {
 
     /// Reference model: Apache's two tables as plain sets of (path, connection, mode).
     #[derive(Default)]
-    struct Twin {
+    struct Model {
         data: BTreeSet<(String, u64, u8)>,
         child: BTreeSet<(String, u64, u8)>,
     }
 
-    const STANDARD: u8 = 0;
-    const STAYS: u8 = 1;
-    const BELOW: u8 = 2;
+    const MODE_STANDARD: u8 = 0;
+    const MODE_PERSISTENT: u8 = 1;
+    const MODE_RECURSIVE: u8 = 2;
 
-    impl Twin {
+    impl Model {
         fn add(&mut self, path: &str, conn: u64, mode: WatchMode) {
             let entry = |mode| (path.to_owned(), conn, mode);
             match mode {
-                WatchMode::Data => self.data.insert(entry(STANDARD)),
-                WatchMode::Child => self.child.insert(entry(STANDARD)),
+                WatchMode::Data => self.data.insert(entry(MODE_STANDARD)),
+                WatchMode::Child => self.child.insert(entry(MODE_STANDARD)),
                 WatchMode::Persistent => {
-                    self.child.insert(entry(STAYS));
-                    self.data.insert(entry(STAYS))
+                    self.child.insert(entry(MODE_PERSISTENT));
+                    self.data.insert(entry(MODE_PERSISTENT))
                 }
-                WatchMode::PersistentRecursive => self.data.insert(entry(BELOW)),
+                WatchMode::PersistentRecursive => self.data.insert(entry(MODE_RECURSIVE)),
             };
         }
 
@@ -459,11 +473,11 @@ mod tests {
             let before = self.data.len() + self.child.len();
             let hit = |mode: u8, only: Option<u8>| only.is_none_or(|only| only == mode);
             let (data, child) = match kind {
-                WatcherType::Children => (Some(99), Some(STANDARD)),
-                WatcherType::Data => (Some(STANDARD), Some(99)),
+                WatcherType::Children => (Some(99), Some(MODE_STANDARD)),
+                WatcherType::Data => (Some(MODE_STANDARD), Some(99)),
                 WatcherType::Any => (None, None),
-                WatcherType::Persistent => (Some(STAYS), Some(STAYS)),
-                WatcherType::PersistentRecursive => (Some(BELOW), Some(BELOW)),
+                WatcherType::Persistent => (Some(MODE_PERSISTENT), Some(MODE_PERSISTENT)),
+                WatcherType::PersistentRecursive => (Some(MODE_RECURSIVE), Some(MODE_RECURSIVE)),
             };
             self.data
                 .retain(|(p, c, m)| p != path || *c != conn || !hit(*m, data));
@@ -472,25 +486,29 @@ mod tests {
             self.data.len() + self.child.len() < before
         }
 
-        fn table(set: &mut BTreeSet<(String, u64, u8)>, path: &str, told: &mut BTreeSet<u64>) {
+        fn trigger_table(
+            set: &mut BTreeSet<(String, u64, u8)>,
+            path: &str,
+            notified: &mut BTreeSet<u64>,
+        ) {
             set.retain(|(p, conn, mode)| {
                 let above = p == "/" || path.starts_with(&format!("{p}/"));
-                if p == path || (above && *mode == BELOW) {
-                    told.insert(*conn);
+                if p == path || (above && *mode == MODE_RECURSIVE) {
+                    notified.insert(*conn);
                 }
-                !(p == path && *mode == STANDARD)
+                !(p == path && *mode == MODE_STANDARD)
             });
         }
 
         fn trigger(&mut self, kind: EventKind, path: &str) -> Vec<ConnId> {
-            let mut told = BTreeSet::new();
+            let mut notified = BTreeSet::new();
             if kind != EventKind::ChildrenChanged {
-                Self::table(&mut self.data, path, &mut told);
+                Self::trigger_table(&mut self.data, path, &mut notified);
             }
             if matches!(kind, EventKind::ChildrenChanged | EventKind::Deleted) {
-                Self::table(&mut self.child, path, &mut told);
+                Self::trigger_table(&mut self.child, path, &mut notified);
             }
-            told.into_iter().map(ConnId).collect()
+            notified.into_iter().map(ConnId).collect()
         }
 
         fn counts(&self) -> WatchCounts {
@@ -515,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn like_apaches_two_tables() {
+    fn agrees_with_model_of_apache_tables() {
         let paths = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/a/bb"];
         let kinds = [
             EventKind::Created,
@@ -525,7 +543,7 @@ mod tests {
         ];
         for seed in 0..50 {
             let mut prng = Prng::new(seed);
-            let (mut watches, mut twin) = (WatchManager::new(), Twin::default());
+            let (mut watches, mut model) = (WatchManager::new(), Model::default());
             for step in 0..500 {
                 let path = *prng.pick(&paths);
                 let conn = prng.below(5);
@@ -534,27 +552,35 @@ mod tests {
                     0..=3 => {
                         let mode = *prng.pick(&MODES);
                         watches.add(path, ConnId(conn), mode);
-                        twin.add(path, conn, mode);
+                        model.add(path, conn, mode);
                     }
                     4 => {
                         let removed = watches.remove(path, ConnId(conn), kind);
-                        assert_eq!(removed, twin.remove(path, conn, kind), "seed {seed}.{step}");
+                        assert_eq!(
+                            removed,
+                            model.remove(path, conn, kind),
+                            "seed {seed}.{step}"
+                        );
                     }
                     5 if prng.one_in(4) => {
                         watches.remove_watcher(ConnId(conn));
-                        twin.data.retain(|(_, c, _)| *c != conn);
-                        twin.child.retain(|(_, c, _)| *c != conn);
+                        model.data.retain(|(_, c, _)| *c != conn);
+                        model.child.retain(|(_, c, _)| *c != conn);
                     }
                     _ => {
                         let event = *prng.pick(&kinds);
-                        let mut told = vec![ConnId(77)];
-                        watches.trigger(event, path, &mut told);
-                        assert_eq!(told[0], ConnId(77), "existing entries are kept");
-                        let expected = twin.trigger(event, path);
-                        assert_eq!(told[1..], expected, "seed {seed}.{step} {event:?} {path}");
+                        let mut notified = vec![ConnId(77)];
+                        watches.trigger(event, path, &mut notified);
+                        assert_eq!(notified[0], ConnId(77), "existing entries are kept");
+                        let expected = model.trigger(event, path);
+                        assert_eq!(
+                            notified[1..],
+                            expected,
+                            "seed {seed}.{step} {event:?} {path}"
+                        );
                     }
                 }
-                assert_eq!(watches.counts(), twin.counts(), "seed {seed}.{step}");
+                assert_eq!(watches.counts(), model.counts(), "seed {seed}.{step}");
             }
         }
     }
@@ -567,44 +593,48 @@ mod tests {
         }
         watches.add("/", ConnId(1), WatchMode::PersistentRecursive);
         watches.add("/", ConnId(2), WatchMode::Child);
-        let mut told = vec![];
-        watches.trigger(EventKind::Deleted, "/a", &mut told);
-        assert_eq!(told, [ConnId(1)]);
+        let mut notified = vec![];
+        watches.trigger(EventKind::Deleted, "/a", &mut notified);
+        assert_eq!(notified, [ConnId(1)]);
         assert!(!watches.contains("/a", ConnId(1), WatcherType::Data));
         assert!(!watches.contains("/a", ConnId(1), WatcherType::Children));
         assert!(watches.contains("/a", ConnId(1), WatcherType::Persistent));
-        told.clear();
-        watches.trigger(EventKind::ChildrenChanged, "/", &mut told);
-        assert_eq!(told, [ConnId(2)], "a recursive watch gets no child events");
+        notified.clear();
+        watches.trigger(EventKind::ChildrenChanged, "/", &mut notified);
+        assert_eq!(
+            notified,
+            [ConnId(2)],
+            "a recursive watch gets no child events"
+        );
     }
 
     #[test]
-    fn many_watchers_of_one_path_are_told_once_and_leave_nothing() {
+    fn many_watchers_of_one_path_fire_once_and_are_freed() {
         let mut watches = WatchManager::new();
         for conn in (0..1000).rev() {
             watches.add("/lock", ConnId(conn), WatchMode::Data);
         }
-        let mut told = vec![];
-        watches.trigger(EventKind::DataChanged, "/lock", &mut told);
-        assert_eq!(told, (0..1000).map(ConnId).collect::<Vec<_>>());
+        let mut notified = vec![];
+        watches.trigger(EventKind::DataChanged, "/lock", &mut notified);
+        assert_eq!(notified, (0..1000).map(ConnId).collect::<Vec<_>>());
         assert_eq!(watches.counts(), WatchCounts::default());
-        assert!(watches.by_conn.is_empty() && watches.paths.end() == 0);
+        assert!(watches.by_conn.is_empty() && watches.paths.slot_count() == 0);
     }
 
     #[test]
-    fn what_a_connection_leaves_behind_is_removed_in_steps() {
+    fn watches_of_a_closed_connection_are_removed_in_steps() {
         let mut watches = WatchManager::new();
-        let count = 3 * STEP + 1;
+        let count = 3 * WATCHES_PER_STEP + 1;
         for n in 0..count {
             watches.add(&format!("/n{n}"), ConnId(1), WatchMode::Data);
             watches.add(&format!("/n{n}"), ConnId(2), WatchMode::Child);
         }
         assert!(watches.remove_watcher(ConnId(1)));
-        assert_eq!(watches.counts().data_watches, count - STEP);
+        assert_eq!(watches.counts().data_watches, count - WATCHES_PER_STEP);
         // Between steps, all operations work, even on watches that are about to be removed.
-        let mut told = vec![];
-        watches.trigger(EventKind::Deleted, "/n0", &mut told);
-        assert_eq!(told, [ConnId(1), ConnId(2)]);
+        let mut notified = vec![];
+        watches.trigger(EventKind::Deleted, "/n0", &mut notified);
+        assert_eq!(notified, [ConnId(1), ConnId(2)]);
         watches.add("/n1", ConnId(3), WatchMode::Persistent);
         assert!(watches.remove_more());
         while watches.remove_more() {}
@@ -619,9 +649,9 @@ mod tests {
     }
 
     #[test]
-    fn of_long_paths_fewer_are_removed_in_a_step() {
+    fn long_paths_shorten_a_removal_step() {
         let mut watches = WatchManager::new();
-        let long = "x".repeat(STEP / 8 * STEP_PATH_BYTES);
+        let long = "x".repeat(WATCHES_PER_STEP / 8 * STEP_PATH_BYTES);
         for number in 0..10 {
             watches.add(
                 &format!("/{long}{number}"),
@@ -635,7 +665,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_watcher_types() {
+    fn decodes_watcher_type_codes() {
         for code in [-1, 0, 6] {
             assert_eq!(WatcherType::from_code(code), None);
         }

@@ -12,69 +12,70 @@ use super::watchers::Watchers;
 /// Number of index shards. Each grows separately, so that no single watch rehashes the whole index.
 const SHARDS: usize = 64;
 /// Maximum number of free slots that are trimmed from the end when a path is removed.
-const TRIMMED: usize = 4;
+const TRIM_PER_REMOVAL: usize = 4;
 
 /// Slot number of a watched path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Slot(u32);
+pub(super) struct PathSlot(u32);
 
 #[derive(Debug, Default)]
-struct Entry {
+struct PathEntry {
     path: Box<str>,
     watchers: Watchers,
 }
 
 /// Index entry of a path, with its cached hash.
 #[derive(Clone, Copy, Debug)]
-struct Indexed {
+struct IndexEntry {
     hash: u32,
     slot: u32,
 }
 
 /// Table of all watched paths and their watchers.
 #[derive(Debug, Default)]
-pub(super) struct Paths {
-    entries: Vec<Entry>,
+pub(super) struct PathTable {
+    entries: Vec<PathEntry>,
     /// Free slots. Some may since have been trimmed from `entries`; the list is emptied before
     /// `entries` grows again.
     free: Vec<u32>,
     /// The shards, created with the first watch because most servers in tests never have one.
-    index: Vec<HashTable<Indexed>>,
+    index: Vec<HashTable<IndexEntry>>,
     hasher: DefaultHashBuilder,
 }
 
-impl Paths {
+impl PathTable {
     /// Returns the slot of `path`, if it is watched.
-    pub(super) fn find(&self, path: &str) -> Option<Slot> {
+    pub(super) fn find(&self, path: &str) -> Option<PathSlot> {
         if self.index.is_empty() {
             return None;
         }
         let hash = self.hash(path);
-        let found =
-            self.index[shard(hash)].find(spread(hash), |indexed| self.is(indexed, hash, path));
-        found.map(|indexed| Slot(indexed.slot))
+        let found = self.index[shard(hash)].find(spread(hash), |indexed| {
+            self.entry_matches(indexed, hash, path)
+        });
+        found.map(|indexed| PathSlot(indexed.slot))
     }
 
     /// Returns the slot of `path`, adding the path if necessary.
-    pub(super) fn enter(&mut self, path: &str) -> Slot {
+    pub(super) fn find_or_insert(&mut self, path: &str) -> PathSlot {
         if let Some(slot) = self.find(path) {
             return slot;
         }
         if self.index.is_empty() {
             self.index.resize_with(SHARDS, HashTable::new);
         }
-        let entry = Entry {
+        let entry = PathEntry {
             path: path.into(),
-            watchers: Watchers::Nobody,
+            watchers: Watchers::Empty,
         };
-        let slot = self.place(entry);
+        let slot = self.allocate_slot(entry);
         let hash = self.hash(path);
-        let indexed = Indexed { hash, slot };
-        self.index[shard(hash)].insert_unique(spread(hash), indexed, |there| spread(there.hash));
-        Slot(slot)
+        let indexed = IndexEntry { hash, slot };
+        self.index[shard(hash)].insert_unique(spread(hash), indexed, |other| spread(other.hash));
+        PathSlot(slot)
     }
 
-    fn place(&mut self, entry: Entry) -> u32 {
+    fn allocate_slot(&mut self, entry: PathEntry) -> u32 {
         while let Some(slot) = self.free.pop() {
             if let Some(free) = self.entries.get_mut(slot as usize) {
                 *free = entry;
@@ -86,8 +87,8 @@ impl Paths {
     }
 
     /// Frees the slot of a path that has no more watchers.
-    pub(super) fn forget(&mut self, slot: Slot) {
-        let Slot(slot) = slot;
+    pub(super) fn remove(&mut self, slot: PathSlot) {
+        let PathSlot(slot) = slot;
         let entry = std::mem::take(&mut self.entries[slot as usize]);
         let hash = self.hash(&entry.path);
         let shard = &mut self.index[shard(hash)];
@@ -95,10 +96,10 @@ impl Paths {
             found.remove();
         }
         if shard.len() < shard.capacity() / 16 {
-            shard.shrink_to(0, |there| spread(there.hash));
+            shard.shrink_to(0, |other| spread(other.hash));
         }
         self.free.push(slot);
-        for _ in 0..TRIMMED {
+        for _ in 0..TRIM_PER_REMOVAL {
             self.entries.pop_if(|last| last.watchers.is_empty());
         }
         if self.entries.is_empty() {
@@ -107,31 +108,33 @@ impl Paths {
     }
 
     /// Returns the memory in bytes of a path, including its slot and its index entry.
-    pub(super) fn bytes(&self, slot: Slot) -> usize {
-        self.entries[slot.0 as usize].path.len() + size_of::<Entry>() + 2 * size_of::<Indexed>()
+    pub(super) fn bytes(&self, slot: PathSlot) -> usize {
+        self.entries[slot.0 as usize].path.len()
+            + size_of::<PathEntry>()
+            + 2 * size_of::<IndexEntry>()
     }
 
-    pub(super) fn watchers(&self, slot: Slot) -> &Watchers {
+    pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {
         &self.entries[slot.0 as usize].watchers
     }
 
-    pub(super) fn watchers_mut(&mut self, slot: Slot) -> &mut Watchers {
+    pub(super) fn watchers_mut(&mut self, slot: PathSlot) -> &mut Watchers {
         &mut self.entries[slot.0 as usize].watchers
     }
 
     /// Returns the paths and their watchers in the `count` slots that start at `at`.
-    pub(super) fn part(&self, at: usize, count: usize) -> impl Iterator<Item = (&str, &Watchers)> {
+    pub(super) fn page(&self, at: usize, count: usize) -> impl Iterator<Item = (&str, &Watchers)> {
         let part = self.entries.iter().skip(at).take(count);
-        let taken = part.filter(|entry| !entry.watchers.is_empty());
-        taken.map(|entry| (&*entry.path, &entry.watchers))
+        let occupied = part.filter(|entry| !entry.watchers.is_empty());
+        occupied.map(|entry| (&*entry.path, &entry.watchers))
     }
 
     /// Returns the number of slots, including free ones.
-    pub(super) fn end(&self) -> usize {
+    pub(super) fn slot_count(&self) -> usize {
         self.entries.len()
     }
 
-    fn is(&self, indexed: &Indexed, hash: u32, path: &str) -> bool {
+    fn entry_matches(&self, indexed: &IndexEntry, hash: u32, path: &str) -> bool {
         indexed.hash == hash && *self.entries[indexed.slot as usize].path == *path
     }
 

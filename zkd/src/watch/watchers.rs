@@ -9,9 +9,9 @@ use super::DATA_TABLE;
 
 /// One connection's watches on one path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct Registration {
     /// Index of the path in the connection's list of watched paths.
-    pub(super) place: u32,
+    pub(super) list_index: u32,
     /// Bit mask of the watch modes. A registration with no bits is never stored.
     pub(super) bits: u8,
 }
@@ -20,90 +20,90 @@ pub(super) struct Mark {
 #[derive(Debug, Default)]
 pub(super) enum Watchers {
     #[default]
-    Nobody,
-    One(ConnId, Mark),
-    Many(Box<Crowd>),
+    Empty,
+    One(ConnId, Registration),
+    Many(Box<WatcherSet>),
 }
 
 /// Two or more watchers of a path, ordered by connection id.
 #[derive(Debug, Default)]
-pub(super) struct Crowd {
-    marks: BTreeMap<ConnId, Mark>,
+pub(super) struct WatcherSet {
+    by_conn: BTreeMap<ConnId, Registration>,
     /// Number of watchers in the data table.
-    data: usize,
+    data_count: usize,
 }
 
 impl Watchers {
     pub(super) fn is_empty(&self) -> bool {
-        matches!(self, Self::Nobody)
+        matches!(self, Self::Empty)
     }
 
     /// Returns the number of watchers in the data table.
-    pub(super) fn data(&self) -> usize {
+    pub(super) fn data_count(&self) -> usize {
         match self {
-            Self::Nobody => 0,
-            Self::One(_, mark) => usize::from(mark.bits & DATA_TABLE != 0),
-            Self::Many(crowd) => crowd.data,
+            Self::Empty => 0,
+            Self::One(_, entry) => usize::from(entry.bits & DATA_TABLE != 0),
+            Self::Many(group) => group.data_count,
         }
     }
 
-    pub(super) fn mark(&self, conn: ConnId) -> Option<Mark> {
+    pub(super) fn registration(&self, conn: ConnId) -> Option<Registration> {
         match self {
-            Self::One(one, mark) if *one == conn => Some(*mark),
-            Self::Many(crowd) => crowd.marks.get(&conn).copied(),
+            Self::One(one, entry) if *one == conn => Some(*entry),
+            Self::Many(group) => group.by_conn.get(&conn).copied(),
             _ => None,
         }
     }
 
     pub(super) fn bits(&self, conn: ConnId) -> u8 {
-        self.mark(conn).map_or(0, |mark| mark.bits)
+        self.registration(conn).map_or(0, |mark| mark.bits)
     }
 
     /// Returns the connections and their watch bits, ordered by connection id.
     pub(super) fn iter(&self) -> impl Iterator<Item = (ConnId, u8)> {
         let (one, many) = match self {
-            Self::Nobody => (None, None),
-            Self::One(conn, mark) => (Some((*conn, mark.bits)), None),
-            Self::Many(crowd) => (None, Some(crowd.marks.iter())),
+            Self::Empty => (None, None),
+            Self::One(conn, entry) => (Some((*conn, entry.bits)), None),
+            Self::Many(group) => (None, Some(group.by_conn.iter())),
         };
         let many = many.into_iter().flatten();
-        iter::chain(one, many.map(|(conn, mark)| (*conn, mark.bits)))
+        iter::chain(one, many.map(|(conn, entry)| (*conn, entry.bits)))
     }
 
     /// Sets the registration of a connection, or removes it if it has no bits.
-    pub(super) fn set(&mut self, conn: ConnId, mark: Mark) {
+    pub(super) fn set(&mut self, conn: ConnId, entry: Registration) {
         match self {
-            Self::Nobody if mark.bits != 0 => *self = Self::One(conn, mark),
-            Self::One(one, there) if *one == conn => {
-                if mark.bits == 0 {
-                    *self = Self::Nobody;
+            Self::Empty if entry.bits != 0 => *self = Self::One(conn, entry),
+            Self::One(one, existing) if *one == conn => {
+                if entry.bits == 0 {
+                    *self = Self::Empty;
                 } else {
-                    *there = mark;
+                    *existing = entry;
                 }
             }
-            Self::One(one, there) if mark.bits != 0 => {
-                let mut crowd = Box::<Crowd>::default();
-                crowd.set(*one, *there);
-                crowd.set(conn, mark);
-                *self = Self::Many(crowd);
+            Self::One(one, existing) if entry.bits != 0 => {
+                let mut group = Box::<WatcherSet>::default();
+                group.set(*one, *existing);
+                group.set(conn, entry);
+                *self = Self::Many(group);
             }
-            Self::Many(crowd) => {
-                crowd.set(conn, mark);
-                if crowd.marks.is_empty() {
-                    *self = Self::Nobody;
+            Self::Many(group) => {
+                group.set(conn, entry);
+                if group.by_conn.is_empty() {
+                    *self = Self::Empty;
                 }
             }
-            Self::Nobody | Self::One(..) => {}
+            Self::Empty | Self::One(..) => {}
         }
     }
 
     /// Updates the index of this path in the list of the watching connection `conn`.
-    pub(super) fn set_place(&mut self, conn: ConnId, place: u32) {
+    pub(super) fn set_list_index(&mut self, conn: ConnId, list_index: u32) {
         match self {
-            Self::One(one, mark) if *one == conn => mark.place = place,
-            Self::Many(crowd) => {
-                if let Some(mark) = crowd.marks.get_mut(&conn) {
-                    mark.place = place;
+            Self::One(one, entry) if *one == conn => entry.list_index = list_index,
+            Self::Many(group) => {
+                if let Some(entry) = group.by_conn.get_mut(&conn) {
+                    entry.list_index = list_index;
                 }
             }
             _ => {}
@@ -111,14 +111,14 @@ impl Watchers {
     }
 }
 
-impl Crowd {
-    fn set(&mut self, conn: ConnId, mark: Mark) {
-        let in_data = |mark: Mark| usize::from(mark.bits & DATA_TABLE != 0);
-        let before = if mark.bits == 0 {
-            self.marks.remove(&conn)
+impl WatcherSet {
+    fn set(&mut self, conn: ConnId, entry: Registration) {
+        let in_data = |entry: Registration| usize::from(entry.bits & DATA_TABLE != 0);
+        let before = if entry.bits == 0 {
+            self.by_conn.remove(&conn)
         } else {
-            self.marks.insert(conn, mark)
+            self.by_conn.insert(conn, entry)
         };
-        self.data = self.data + in_data(mark) - before.map_or(0, in_data);
+        self.data_count = self.data_count + in_data(entry) - before.map_or(0, in_data);
     }
 }

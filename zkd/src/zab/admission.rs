@@ -31,7 +31,7 @@ impl Leader {
     pub(super) fn skip_configuration_epochs(&mut self) {
         let epoch = Zxid(self.config.view.version()).epoch();
         if self.config.is_dynamic && epoch.0 < i64::from(i32::MAX - 1) {
-            self.discovery.heard_of(epoch);
+            self.discovery.raise_above(epoch);
         }
     }
 

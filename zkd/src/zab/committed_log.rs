@@ -25,12 +25,12 @@ pub struct CommittedLog {
 }
 
 /// Factor by which the log may exceed its capacity during a read of the transaction log.
-const KEPT_MAX: usize = 64;
+const RETAIN_FACTOR_MAX: usize = 64;
 /// Size limit in bytes, which only a single transaction may exceed. Older transactions are read
 /// from the transaction log.
 const BYTES_MAX: usize = 4 << 20;
 /// Size limit in bytes during a read of the transaction log.
-const KEPT_BYTES_MAX: usize = 2 * BYTES_MAX;
+const RETAIN_BYTES_MAX: usize = 2 * BYTES_MAX;
 
 impl CommittedLog {
     /// Creates an empty log that keeps the last `capacity` transactions (`commitLogCount`, 500 by
@@ -53,20 +53,20 @@ impl CommittedLog {
         }
         self.bytes += proposal.txn.len();
         self.txns.push_back(proposal);
-        self.forget_oldest();
+        self.evict_oldest();
     }
 
     /// Retains the transactions from `zxid` on until this is called with `None`, up to
     /// [`RETAIN_FACTOR_MAX`] times the capacity and twice the usual size limit.
     pub fn keep_from(&mut self, zxid: Option<Zxid>) {
         self.kept_from = zxid;
-        self.forget_oldest();
+        self.evict_oldest();
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         while self.exceeds(self.capacity, BYTES_MAX)
             && (self.kept_from.is_none_or(|kept| self.min() < Some(kept))
-                || self.exceeds(KEPT_MAX * self.capacity, KEPT_BYTES_MAX))
+                || self.exceeds(RETAIN_FACTOR_MAX * self.capacity, RETAIN_BYTES_MAX))
         {
             self.bytes -= self.txns.pop_front().map_or(0, |old| old.txn.len());
         }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_the_newest_and_no_holes() {
+    fn keeps_the_newest_txns_without_gaps() {
         let mut log = CommittedLog::new(3);
         assert!(log.is_empty() && log.min().is_none() && log.max().is_none());
         for counter in 1..=5 {
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn keeps_more_while_it_is_asked_to() {
+    fn keep_from_retains_txns_beyond_the_capacity() {
         let mut log = CommittedLog::new(2);
         (1..=3).for_each(|counter| log.push(txn(counter)));
         log.keep_from(Some(Zxid(3)));
         (4..=9).for_each(|counter| log.push(txn(counter)));
         assert_eq!((log.min(), log.len()), (Some(Zxid(3)), 7));
         (10..=900).for_each(|counter| log.push(txn(counter)));
-        assert_eq!(log.len(), 2 * KEPT_MAX);
+        assert_eq!(log.len(), 2 * RETAIN_FACTOR_MAX);
         log.keep_from(None);
         assert_eq!((log.min(), log.len()), (Some(Zxid(899)), 2));
     }

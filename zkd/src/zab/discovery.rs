@@ -67,7 +67,7 @@ impl Discovery {
     /// Raises the proposed epoch above a learner's `acceptedEpoch` (TLA+
     /// `LeaderProcessFOLLOWERINFO`). Observers are included. The quorum overlaps that of every
     /// established epoch, so the result is higher than all of those.
-    pub(super) fn heard_of(&mut self, accepted: Epoch) {
+    pub(super) fn raise_above(&mut self, accepted: Epoch) {
         self.proposed = self.proposed.max(accepted.next());
     }
 
@@ -93,14 +93,15 @@ impl Discovery {
 
     /// Returns true if a quorum can still accept the epoch. It may consist of the voters that have
     /// accepted it, and those that are available and not ruled out.
-    pub(super) fn is_possible(
+    pub(super) fn can_reach_quorum(
         &self,
         verifier: &QuorumVerifier,
-        come: impl Fn(ServerId) -> bool,
+        is_available: impl Fn(ServerId) -> bool,
     ) -> bool {
         let acks = self.acks.servers();
-        verifier
-            .is_quorum(|sid| acks.contains(&sid) || (!self.uncounted.contains(&sid) && come(sid)))
+        verifier.is_quorum(|sid| {
+            acks.contains(&sid) || (!self.uncounted.contains(&sid) && is_available(sid))
+        })
     }
 
     /// Returns true if the leader `me` and the voters that have accepted the epoch form a quorum.
@@ -111,7 +112,7 @@ impl Discovery {
 
 /// Returns true if a quorum can still form from `me`, the connected voters, and the voters not
 /// known to support another leader (ZOOKEEPER-3109).
-pub(super) fn quorum_possible(
+pub(super) fn is_quorum_possible(
     verifier: &QuorumVerifier,
     me: ServerId,
     connected: impl Fn(ServerId) -> bool,
@@ -132,17 +133,17 @@ mod tests {
     }
 
     #[test]
-    fn leader_process_followerinfo_takes_more_than_every_accepted_epoch() {
+    fn proposed_epoch_exceeds_every_accepted_epoch() {
         let mut discovery = Discovery::new(summary(1, 5), Epoch(3));
         assert_eq!(discovery.epoch(), Epoch(4));
-        discovery.heard_of(Epoch(2));
+        discovery.raise_above(Epoch(2));
         assert_eq!(discovery.epoch(), Epoch(4));
-        discovery.heard_of(Epoch(9));
+        discovery.raise_above(Epoch(9));
         assert_eq!(discovery.epoch(), Epoch(10));
     }
 
     #[test]
-    fn leader_process_ackepoch_counts_voters_with_a_summary_only() {
+    fn ackepoch_counts_only_voters_with_a_valid_summary() {
         let verifier = QuorumVerifier::majority([1, 2, 3].map(ServerId));
         let me = ServerId(1);
         let mut discovery = Discovery::new(summary(1, 5), Epoch(1));
@@ -173,42 +174,42 @@ mod tests {
     }
 
     #[test]
-    fn who_knows_more_or_promised_before_cannot_make_the_quorum() {
+    fn voters_ahead_or_already_in_the_epoch_do_not_count() {
         let verifier = QuorumVerifier::majority([1, 2, 3, 4].map(ServerId));
         let mut discovery = Discovery::new(summary(3, 5), Epoch(3));
         let _ = discovery.on_ack(&verifier, ServerId(2), summary(4, 5));
-        assert!(discovery.is_possible(&verifier, |_| true));
+        assert!(discovery.can_reach_quorum(&verifier, |_| true));
         let _ = discovery.on_ack(&verifier, ServerId(3), summary(3, 5));
         let _ = discovery.on_ack(&verifier, ServerId(3), summary(-1, 5));
         assert!(
-            discovery.is_possible(&verifier, |_| true),
+            discovery.can_reach_quorum(&verifier, |_| true),
             "3 was counted before"
         );
         assert!(
-            !discovery.is_possible(&verifier, |sid| sid != ServerId(4)),
+            !discovery.can_reach_quorum(&verifier, |sid| sid != ServerId(4)),
             "4 is down"
         );
         let _ = discovery.on_ack(&verifier, ServerId(4), summary(-1, 5));
-        assert!(!discovery.is_possible(&verifier, |_| true));
+        assert!(!discovery.can_reach_quorum(&verifier, |_| true));
     }
 
     #[test]
     fn a_quorum_is_impossible_when_too_many_are_elsewhere() {
         let verifier = QuorumVerifier::majority([1, 2, 3].map(ServerId));
         let elsewhere = BTreeSet::from([2, 3].map(ServerId));
-        assert!(!quorum_possible(
+        assert!(!is_quorum_possible(
             &verifier,
             ServerId(1),
             |_| false,
             &elsewhere
         ));
-        assert!(quorum_possible(
+        assert!(is_quorum_possible(
             &verifier,
             ServerId(1),
             |sid| sid == ServerId(3),
             &elsewhere
         ));
-        assert!(quorum_possible(
+        assert!(is_quorum_possible(
             &verifier,
             ServerId(1),
             |_| false,

@@ -19,15 +19,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::admission::Conflict;
-use super::catch_up::committed_packets;
 use super::discovery::{self, Discovery, StateSummary};
-use super::journal::Journal;
+use super::heartbeat::Heartbeats;
+use super::leader_sync::committed_packets;
 use super::learner::LearnerKind;
-use super::learner_handler::{Link, Phase};
+use super::learner_handler::{LearnerLink, LinkPhase};
+use super::pending_writes::PendingWrites;
 use super::proposals::Proposals;
-use super::roll_call::RollCall;
-use super::succession::Ending;
-use super::{Asked, History, LeaderReady, Mark, Outgoing, Proposal, Revalidation, Write, wire};
+use super::transition::StepDownReason;
+use super::{
+    BatchId, History, LeaderReady, LearnerMessage, Outgoing, Proposal, Revalidation, Write, wire,
+};
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
 use crate::planted::{self, Planted};
@@ -78,7 +80,7 @@ pub enum LeaderInput {
     /// they are unavailable or a snapshot is cheaper.
     TxnsRead(LinkId, Option<Vec<Proposal>>),
     /// This batch and all earlier ones are durable.
-    Wrote(Mark),
+    Wrote(BatchId),
     /// The voters that, according to the election, follow or vote for another server.
     Elsewhere(BTreeSet<ServerId>),
     /// Whether the oracle allows this server to continue without the other voter of a two-server
@@ -116,35 +118,35 @@ pub struct LearnerStatus {
 
 /// The leader's progress through Zab (compare Apache's `ZabState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(super) enum LeaderPhase {
     /// Waiting for a quorum of FOLLOWERINFO.
-    Epoch,
+    AwaitingInfo,
     /// The epoch is fixed; waiting for a quorum of ACKEPOCH.
-    AckEpoch,
+    AwaitingAckEpoch,
     /// Learners are being synchronized; waiting for a quorum of NEWLEADER ACKs.
-    NewLeader,
+    Synchronizing,
     /// The epoch is established, and the leader accepts proposals.
     Broadcast,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Timer {
+pub(super) enum LeaderTimer {
     /// The current phase has exceeded `initLimit`.
-    Stage,
+    InitLimit,
     /// For one tick, the connected voters have been unable to form a quorum that accepts the epoch.
-    Hopeless,
+    NoEpochQuorum,
     /// Sends PINGs every half tick, and checks the quorum every full tick.
     HalfTick,
     /// Completes a planned step-down.
-    End,
+    StepDown,
 }
 
 /// Summary of a submitted write batch: the state that is durable once it completes.
 #[derive(Debug)]
-struct InFlight {
-    mark: Mark,
-    accepted_epoch: bool,
-    current_epoch: bool,
+struct SubmittedBatch {
+    id: BatchId,
+    has_accepted_epoch: bool,
+    has_current_epoch: bool,
     last_txn: Option<Zxid>,
 }
 
@@ -156,35 +158,35 @@ pub struct Leader {
     /// oracle's permission.
     pub(super) rule: QuorumVerifier,
     /// True if the oracle currently allows this server to continue alone.
-    pub(super) is_granted: bool,
-    pub(super) journal: Journal,
-    pub(super) stage: Stage,
+    pub(super) has_oracle_grant: bool,
+    pub(super) writes: PendingWrites,
+    pub(super) phase: LeaderPhase,
     pub(super) discovery: Discovery,
-    pub(super) links: BTreeMap<LinkId, Link>,
+    pub(super) links: BTreeMap<LinkId, LearnerLink>,
     pub(super) proposals: Proposals,
-    pub(super) roll_call: RollCall,
+    pub(super) heartbeats: Heartbeats,
     /// The voters that have acknowledged NEWLEADER, including this server.
     pub(super) new_leader_acks: AckSet,
     /// True once `acceptedEpoch` is durable, so that LEADERINFO may be sent immediately.
-    pub(super) epoch_promised: bool,
+    pub(super) is_epoch_stored: bool,
     pub(super) out: LeaderReady,
     /// See [`Self::take_messages`].
-    pub(super) asked: Vec<Asked>,
+    pub(super) messages: Vec<LearnerMessage>,
     pub(super) now: Instant,
-    pub(super) timers: TimerTable<Timer>,
-    in_flight: VecDeque<InFlight>,
+    pub(super) timers: TimerTable<LeaderTimer>,
+    in_flight: VecDeque<SubmittedBatch>,
     /// See [`LeaderInput::Elsewhere`].
-    elsewhere: BTreeSet<ServerId>,
+    lost_voters: BTreeSet<ServerId>,
     /// When the next half tick is due. A timer that fires much later shows that this process was
     /// stalled.
     half_tick_at: Instant,
     /// True if the next half tick also checks the quorum.
     check_quorum: bool,
     /// Set during a planned step-down, in which nothing more is proposed.
-    pub(super) ending: Option<Ending>,
-    over: bool,
+    pub(super) step_down: Option<StepDownReason>,
+    is_over: bool,
     /// Ids that two live servers have used in this epoch. Each is logged once.
-    pub(super) twins: BTreeSet<ServerId>,
+    pub(super) duplicate_ids: BTreeSet<ServerId>,
     /// See [`Self::accept_version`].
     pub(super) equivalent_version: i64,
     /// See [`Self::take_conflicts`].
@@ -195,15 +197,15 @@ impl Leader {
     /// Starts leading with `history`. `first_batch` must be greater than every batch id of an
     /// earlier role.
     #[must_use]
-    pub fn new(config: LeaderConfig, history: History, first_mark: Mark, now: Instant) -> Self {
-        Self::with_tree(config, history, first_mark, now, true)
+    pub fn new(config: LeaderConfig, history: History, first_batch: BatchId, now: Instant) -> Self {
+        Self::with_tree(config, history, first_batch, now, true)
     }
 
     /// Like [`Self::new`]. `has_data` is false if no client has ever changed the data tree.
     pub(crate) fn with_tree(
         config: LeaderConfig,
         history: History,
-        first_mark: Mark,
+        first_batch: BatchId,
         now: Instant,
         has_data: bool,
     ) -> Self {
@@ -214,35 +216,35 @@ impl Leader {
         let mut leader = Self {
             discovery: Discovery::new(own, history.accepted_epoch),
             proposals: Proposals::new(history.last_zxid),
-            roll_call: RollCall::default(),
-            journal: Journal::new(history, first_mark),
-            stage: Stage::Epoch,
+            heartbeats: Heartbeats::default(),
+            writes: PendingWrites::new(history, first_batch),
+            phase: LeaderPhase::AwaitingInfo,
             links: BTreeMap::new(),
             new_leader_acks: AckSet::new(),
-            epoch_promised: false,
+            is_epoch_stored: false,
             out: LeaderReady::default(),
-            asked: Vec::new(),
+            messages: Vec::new(),
             now,
             timers: TimerTable::default(),
             in_flight: VecDeque::new(),
-            elsewhere: BTreeSet::new(),
+            lost_voters: BTreeSet::new(),
             half_tick_at: now,
             check_quorum: false,
-            ending: None,
-            is_granted: false,
+            step_down: None,
+            has_oracle_grant: false,
             rule: config.view.verifier().clone(),
-            over: false,
-            twins: BTreeSet::new(),
+            is_over: false,
+            duplicate_ids: BTreeSet::new(),
             equivalent_version: 0,
             conflicts: Vec::new(),
             config,
         };
-        leader.choose_rule();
+        leader.update_rule();
         // Wiped servers must stay below the epoch of a survivor, or they would overwrite its data.
         if has_data {
             leader.skip_configuration_epochs();
         }
-        leader.enter(Stage::Epoch);
+        leader.enter(LeaderPhase::AwaitingInfo);
         leader.try_propose_epoch();
         leader
     }
@@ -250,7 +252,7 @@ impl Leader {
     /// Processes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Instant, input: LeaderInput) {
         self.now = now;
-        if self.over {
+        if self.is_over {
             return;
         }
         match input {
@@ -261,12 +263,12 @@ impl Leader {
             LeaderInput::TxnsRead(link, txns) => self.on_txns_read(link, txns),
             LeaderInput::Wrote(mark) => self.on_wrote(mark),
             LeaderInput::Elsewhere(voters) => {
-                self.elsewhere = voters;
-                self.check_possible();
+                self.lost_voters = voters;
+                self.check_quorum_possible();
             }
             LeaderInput::Oracle(is_granted) => {
-                self.is_granted = is_granted;
-                self.count_anew();
+                self.has_oracle_grant = is_granted;
+                self.recheck_quorums();
             }
             LeaderInput::Timeout => self.on_timeout(),
         }
@@ -278,44 +280,44 @@ impl Leader {
     /// stay in order only if they and the session's moves between servers are processed in arrival
     /// order.
     #[must_use]
-    pub fn take_asked(&mut self) -> Vec<Asked> {
-        std::mem::take(&mut self.asked)
+    pub fn take_messages(&mut self) -> Vec<LearnerMessage> {
+        std::mem::take(&mut self.messages)
     }
 
     /// Returns the time at which to call [`Self::step`] with [`LeaderInput::Timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        if self.over {
+        if self.is_over {
             return None;
         }
-        let links = self.links.values().filter_map(|link| link.silent_until);
+        let links = self.links.values().filter_map(|link| link.deadline);
         self.timers.next().into_iter().chain(links).min()
     }
 
     /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> LeaderReady {
         let mut ready = std::mem::take(&mut self.out);
-        if self.over {
+        if self.is_over {
             return ready;
         }
-        (ready.write, ready.mark) = self.journal.hand_out();
+        (ready.write, ready.mark) = self.writes.take_batch();
         assert!(
             ready.mark.is_some() || ready.send_after_write.is_empty(),
             "a packet in send_after_write needs a write batch"
         );
         if let Some(mark) = ready.mark {
             let has = |kind: fn(&Write) -> bool| ready.write.iter().any(kind);
-            self.in_flight.push_back(InFlight {
-                mark,
-                accepted_epoch: has(|write| matches!(write, Write::AcceptedEpoch(_))),
-                current_epoch: has(|write| matches!(write, Write::CurrentEpoch(_))),
+            self.in_flight.push_back(SubmittedBatch {
+                id: mark,
+                has_accepted_epoch: has(|write| matches!(write, Write::AcceptedEpoch(_))),
+                has_current_epoch: has(|write| matches!(write, Write::CurrentEpoch(_))),
                 last_txn: ready.write.iter().rev().find_map(|write| match write {
                     Write::Txn(proposal) => Some(proposal.zxid),
                     _ => None,
                 }),
             });
         }
-        self.journal.handed_to_tree(&ready.committed);
+        self.writes.on_delivered(&ready.committed);
         ready
     }
 
@@ -324,7 +326,7 @@ impl Leader {
     /// case.
     #[must_use]
     pub fn next_zxid(&self) -> Option<Zxid> {
-        if self.stage != Stage::Broadcast || self.over {
+        if self.phase != LeaderPhase::Broadcast || self.is_over {
             return None;
         }
         let next = self.proposals.last_proposed().next()?;
@@ -339,7 +341,7 @@ impl Leader {
     /// Panics if the zxid is not [`Self::next_zxid`], because two transactions must never share a
     /// zxid.
     pub fn propose(&mut self, proposal: Proposal) {
-        if self.over {
+        if self.is_over {
             return;
         }
         assert_eq!(
@@ -350,12 +352,12 @@ impl Leader {
         let zxid = proposal.zxid;
         let packet = QuorumPacket::with(packet::PROPOSAL, zxid, proposal.txn.clone());
         for (&id, link) in &mut self.links {
-            if link.kind == LearnerKind::Participant && link.phase >= Phase::Syncing {
+            if link.kind == LearnerKind::Participant && link.phase >= LinkPhase::Syncing {
                 link.on_proposal_sent(zxid, self.now);
                 self.out.send.push((id, Outgoing::Packet(packet.clone())));
             }
         }
-        self.journal.write(Write::Txn(proposal.clone()));
+        self.writes.write(Write::Txn(proposal.clone()));
         self.proposals.propose(proposal);
     }
 
@@ -363,17 +365,17 @@ impl Leader {
     /// has confirmed this leader. The confirmation keeps a deposed leader from allowing stale
     /// reads, and takes one round trip without a disk write.
     pub fn sync(&mut self, from: SyncFrom) {
-        if self.over {
+        if self.is_over {
             return;
         }
         self.proposals.sync(from);
-        self.ask_for_syncs();
+        self.ping_for_syncs();
     }
 
     /// Sends the response to a learner's REVALIDATE, if the learner is still connected.
-    pub fn answer_revalidation(&mut self, to: &Revalidation, valid: bool) {
-        if !self.over && self.links.contains_key(&to.link) {
-            self.send(to.link, wire::revalidated(to.session, valid));
+    pub fn send_revalidation(&mut self, request: &Revalidation, valid: bool) {
+        if !self.is_over && self.links.contains_key(&request.link) {
+            self.send(request.link, wire::revalidated(request.session, valid));
         }
     }
 
@@ -386,7 +388,7 @@ impl Leader {
     /// Returns true if a quorum has acknowledged NEWLEADER.
     #[must_use]
     pub fn is_established(&self) -> bool {
-        self.stage == Stage::Broadcast
+        self.phase == LeaderPhase::Broadcast
     }
 
     /// Returns the status of each learner that has sent FOLLOWERINFO or OBSERVERINFO.
@@ -394,12 +396,12 @@ impl Leader {
     pub fn learners(&self) -> Vec<LearnerStatus> {
         self.links
             .iter()
-            .filter(|(_, link)| link.phase > Phase::Info)
+            .filter(|(_, link)| link.phase > LinkPhase::Info)
             .map(|(&id, link)| LearnerStatus {
                 link: id,
                 sid: link.sid,
                 kind: link.kind,
-                synced: link.phase > Phase::Syncing,
+                synced: link.phase > LinkPhase::Syncing,
                 votes: self.config.view.verifier().is_voter(link.sid),
                 last_zxid: link.last_zxid,
             })
@@ -429,11 +431,11 @@ impl Leader {
     /// logged transactions that the caller must still apply to its tree, and the next unused batch
     /// id.
     #[must_use]
-    pub fn into_history(self) -> (History, Vec<Proposal>, Mark) {
-        self.journal.into_parts()
+    pub fn into_history(self) -> (History, Vec<Proposal>, BatchId) {
+        self.writes.into_parts()
     }
 
-    pub(super) fn ticks(&self, count: u32) -> u64 {
+    pub(super) fn ticks_to_ms(&self, count: u32) -> u64 {
         self.config.tick_time_ms * u64::from(count)
     }
 
@@ -448,8 +450,8 @@ impl Leader {
     }
 
     /// Returns true if the leadership has ended.
-    pub(super) fn over(&self) -> bool {
-        self.over
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over
     }
 
     /// Closes a learner's connection and logs the reason.
@@ -470,8 +472,8 @@ impl Leader {
     /// Ends the role. Packets, writes and commits that the driver has not collected are dropped
     /// together, so that no packet refers to a write that never happens.
     pub(super) fn fail(&mut self, reason: String) {
-        self.over = true;
-        self.journal.abandon();
+        self.is_over = true;
+        self.writes.abandon();
         self.out = LeaderReady {
             events: std::mem::take(&mut self.out.events),
             notes: std::mem::take(&mut self.out.notes),
@@ -489,51 +491,51 @@ impl Leader {
     /// Voters may be ahead of this server, have already accepted the epoch, or have disconnected.
     /// The missing ones may stay away, so a new election is faster than waiting for `initLimit`.
     /// The delay prevents a tight loop if the same server is elected again.
-    pub(super) fn judge_hope(&mut self) {
+    pub(super) fn check_epoch_quorum(&mut self) {
         let me = self.config.my_id;
-        let possible = self.stage != Stage::AckEpoch
+        let possible = self.phase != LeaderPhase::AwaitingAckEpoch
             || self
                 .discovery
-                .is_possible(&self.rule, |sid| sid == me || self.is_linked(sid));
+                .can_reach_quorum(&self.rule, |sid| sid == me || self.is_connected(sid));
         if possible {
-            self.timers.stop(Timer::Hopeless);
-        } else if self.timers.deadline(Timer::Hopeless).is_none() {
+            self.timers.stop(LeaderTimer::NoEpochQuorum);
+        } else if self.timers.deadline(LeaderTimer::NoEpochQuorum).is_none() {
             let until = self.now + self.config.tick_time_ms;
-            self.timers.set(Timer::Hopeless, until);
+            self.timers.set(LeaderTimer::NoEpochQuorum, until);
         }
     }
 
     /// Advances to `phase`, which may take up to `initLimit`.
-    fn enter(&mut self, stage: Stage) {
-        assert!(stage >= self.stage, "a leader's phase only advances");
-        self.stage = stage;
-        let limit = self.ticks(self.config.init_limit);
-        self.timers.set(Timer::Stage, self.now + limit);
+    fn enter(&mut self, phase: LeaderPhase) {
+        assert!(phase >= self.phase, "a leader's phase only advances");
+        self.phase = phase;
+        let limit = self.ticks_to_ms(self.config.init_limit);
+        self.timers.set(LeaderTimer::InitLimit, self.now + limit);
     }
 
     /// Fixes and proposes the epoch once this server and the voters that have sent FOLLOWERINFO
     /// form a quorum. With fewer, the epoch might not exceed one that is already established.
     pub(super) fn try_propose_epoch(&mut self) {
         let me = self.config.my_id;
-        let here = |sid| sid == me || self.is_linked(sid);
-        if self.stage != Stage::Epoch || !self.rule.is_quorum(here) {
+        let is_present = |sid| sid == me || self.is_connected(sid);
+        if self.phase != LeaderPhase::AwaitingInfo || !self.rule.is_quorum(is_present) {
             return;
         }
         let epoch = self.discovery.epoch();
         assert!(
-            epoch > self.journal.history().accepted_epoch,
+            epoch > self.writes.history().accepted_epoch,
             "a leader proposes an epoch that it has not accepted before"
         );
-        self.enter(Stage::AckEpoch);
-        self.give_first_version(epoch);
+        self.enter(LeaderPhase::AwaitingAckEpoch);
+        self.assign_initial_version(epoch);
         self.out
             .events
             .push(PeerEvent::EpochProposed { epoch: epoch.0 });
         // `acceptedEpoch` must be durable before any learner sees the epoch (ZOOKEEPER-335).
-        self.journal.write(Write::AcceptedEpoch(epoch));
+        self.writes.write(Write::AcceptedEpoch(epoch));
         for (&id, link) in &mut self.links {
-            if link.phase == Phase::AwaitingEpoch {
-                link.phase = Phase::AckEpoch;
+            if link.phase == LinkPhase::AwaitingEpoch {
+                link.phase = LinkPhase::AckEpoch;
                 let packet = Outgoing::Packet(wire::leader_info(epoch));
                 self.out.send_after_write.push((id, packet));
             }
@@ -541,21 +543,25 @@ impl Leader {
     }
 
     /// Returns true if `sid` is connected as a participant and has sent FOLLOWERINFO.
-    fn is_linked(&self, sid: ServerId) -> bool {
+    fn is_connected(&self, sid: ServerId) -> bool {
         self.links.values().any(|link| {
-            link.sid == sid && link.kind == LearnerKind::Participant && link.phase > Phase::Info
+            link.sid == sid && link.kind == LearnerKind::Participant && link.phase > LinkPhase::Info
         })
     }
 
     /// Processes all batches up to `batch_id`, which are now durable. The leader's own
     /// acknowledgements count only from here, like those of any follower.
-    fn on_wrote(&mut self, mark: Mark) {
-        while self.in_flight.front().is_some_and(|done| done.mark <= mark) {
+    fn on_wrote(&mut self, batch_id: BatchId) {
+        while self
+            .in_flight
+            .front()
+            .is_some_and(|done| done.id <= batch_id)
+        {
             let done = self.in_flight.pop_front().expect("the queue is not empty");
-            if done.accepted_epoch {
+            if done.has_accepted_epoch {
                 self.on_accepted_epoch_written();
             }
-            if done.current_epoch {
+            if done.has_current_epoch {
                 let me = self.config.my_id;
                 self.new_leader_acks.add(&self.rule, me);
                 self.try_establish();
@@ -568,11 +574,11 @@ impl Leader {
 
     /// Sends LEADERINFO to the learners that connected while `acceptedEpoch` was being written.
     fn on_accepted_epoch_written(&mut self) {
-        self.epoch_promised = true;
+        self.is_epoch_stored = true;
         let late: Vec<LinkId> = self
             .links
             .iter()
-            .filter(|(_, link)| link.phase == Phase::AwaitingEpoch)
+            .filter(|(_, link)| link.phase == LinkPhase::AwaitingEpoch)
             .map(|(&id, _)| id)
             .collect();
         for id in late {
@@ -585,8 +591,8 @@ impl Leader {
     /// the epoch. The leader's history is then known to contain every committed transaction.
     pub(super) fn try_finish_discovery(&mut self) {
         let me = self.config.my_id;
-        if self.stage != Stage::AckEpoch
-            || !self.epoch_promised
+        if self.phase != LeaderPhase::AwaitingAckEpoch
+            || !self.is_epoch_stored
             || !self.discovery.has_quorum(&self.rule, me)
         {
             return;
@@ -594,21 +600,21 @@ impl Leader {
         let epoch = self.epoch();
         assert_eq!(
             epoch,
-            self.journal.history().accepted_epoch,
+            self.writes.history().accepted_epoch,
             "the epoch is fixed once it is proposed"
         );
-        self.enter(Stage::NewLeader);
-        self.judge_hope();
+        self.enter(LeaderPhase::Synchronizing);
+        self.check_epoch_quorum();
         self.out
             .events
             .push(PeerEvent::EpochEstablished { epoch: epoch.0 });
         // This server's own ACK of NEWLEADER is the completion of this write.
-        self.journal.write(Write::CurrentEpoch(epoch));
+        self.writes.write(Write::CurrentEpoch(epoch));
         self.proposals.start_epoch(Zxid::new(epoch, 0));
         let held: Vec<LinkId> = self
             .links
             .iter()
-            .filter(|(_, link)| link.phase == Phase::AwaitingSync)
+            .filter(|(_, link)| link.phase == LinkPhase::AwaitingSync)
             .map(|(&id, _)| id)
             .collect();
         for id in held {
@@ -623,14 +629,14 @@ impl Leader {
         let me = self.config.my_id;
         // The leader's own `currentEpoch` must be durable, even if the others already form a quorum
         // (ZOOKEEPER-1282).
-        if self.stage != Stage::NewLeader
+        if self.phase != LeaderPhase::Synchronizing
             || !self.new_leader_acks.servers().contains(&me) && self.rule.is_voter(me)
             || !self.new_leader_acks.has_quorum(&self.rule)
         {
             return;
         }
-        self.stage = Stage::Broadcast;
-        self.timers.stop(Timer::Stage);
+        self.phase = LeaderPhase::Broadcast;
+        self.timers.stop(LeaderTimer::InitLimit);
         self.set_half_tick();
         let epoch = self.epoch();
         self.out
@@ -645,7 +651,7 @@ impl Leader {
         let waiting: Vec<LinkId> = self
             .links
             .iter()
-            .filter(|(_, link)| link.phase == Phase::Synced)
+            .filter(|(_, link)| link.phase == LinkPhase::Synced)
             .map(|(&id, _)| id)
             .collect();
         for id in waiting {
@@ -659,35 +665,35 @@ impl Leader {
     pub(super) fn ack(&mut self, sid: ServerId, zxid: Zxid) {
         let verifier = &self.rule;
         self.proposals.ack(verifier, sid, zxid);
-        let reach = self.proposals.reach(verifier);
-        while let Some(proposal) = self.proposals.commit_next(reach) {
+        let quorum_zxid = self.proposals.quorum_zxid(verifier);
+        while let Some(proposal) = self.proposals.commit_next(quorum_zxid) {
             // A quorum has acknowledged this transaction, which confirms the leader for the `sync`
             // requests that arrived before it was proposed. They complete before the COMMIT, so
             // that a session's `sync` gets its response before its next write.
-            while let Some(from) = self.proposals.synced_before(proposal.zxid) {
+            while let Some(from) = self.proposals.pop_sync_before(proposal.zxid) {
                 self.finish_sync(from);
             }
             let designated = self.activate_at(proposal.zxid);
             for (&id, link) in &self.links {
-                if link.phase >= Phase::Syncing {
-                    let packet = link.kind.commit(&proposal, designated);
+                if link.phase >= LinkPhase::Syncing {
+                    let packet = link.kind.commit_packet(&proposal, designated);
                     self.out.send.push((id, Outgoing::Packet(packet)));
                 } else if link.is_receiving_snapshot() {
                     let packets = committed_packets(&proposal);
                     self.out.send.extend(packets.map(|packet| (id, packet)));
                 }
             }
-            self.journal.commit(proposal.clone());
+            self.writes.commit(proposal.clone());
             self.out.committed.push(proposal);
             self.finish_syncs();
         }
-        self.end_if_done();
+        self.step_down_if_drained();
     }
 
     /// Completes the `sync` requests whose proposals are committed and whose quorum confirmation
     /// has arrived.
     pub(super) fn finish_syncs(&mut self) {
-        while let Some(from) = self.proposals.next_synced() {
+        while let Some(from) = self.proposals.pop_completed_sync() {
             self.finish_sync(from);
         }
     }
@@ -700,7 +706,7 @@ impl Leader {
             }
             SyncFrom::Learner(link) => match self.links.get(&link).map(|link| link.phase) {
                 // See `on_later_epoch`.
-                Some(Phase::AwaitingEpoch) => self.send_leader_info(link),
+                Some(LinkPhase::AwaitingEpoch) => self.send_leader_info(link),
                 Some(_) => self.send(link, QuorumPacket::bare(packet::SYNC, Zxid::ZERO)),
                 None => {}
             },
@@ -709,15 +715,15 @@ impl Leader {
 
     /// Steps down before the epoch is established if too many voters support another server for a
     /// quorum to form. Otherwise the leader would wait for `initLimit` (ZOOKEEPER-3109).
-    pub(super) fn check_possible(&mut self) {
-        if self.stage == Stage::Broadcast || self.over {
+    pub(super) fn check_quorum_possible(&mut self) {
+        if self.phase == LeaderPhase::Broadcast || self.is_over {
             return;
         }
-        let possible = discovery::quorum_possible(
+        let possible = discovery::is_quorum_possible(
             &self.rule,
             self.config.my_id,
-            |sid| self.is_linked(sid),
-            &self.elsewhere,
+            |sid| self.is_connected(sid),
+            &self.lost_voters,
         );
         if !possible && !planted::is(Planted::LeaderWaitsInVain) {
             self.fail("too many voters follow or vote for another server".to_owned());
@@ -728,40 +734,43 @@ impl Leader {
         let silent: Vec<LinkId> = self
             .links
             .iter()
-            .filter(|(_, link)| link.silent_until.is_some_and(|at| at <= self.now))
+            .filter(|(_, link)| link.deadline.is_some_and(|at| at <= self.now))
             .map(|(&id, _)| id)
             .collect();
         for id in silent {
             if self.has_claim(id) {
-                self.settle_claim(id);
+                self.resolve_claim(id);
             } else {
                 self.close(id, "timed out waiting for a packet");
             }
         }
         while let Some(timer) = self.timers.expired(self.now) {
-            if self.over {
+            if self.is_over {
                 return;
             }
             match timer {
-                Timer::Stage => self.on_stage_timeout(),
-                Timer::Hopeless => self.fail(
+                LeaderTimer::InitLimit => self.on_phase_timeout(),
+                LeaderTimer::NoEpochQuorum => self.fail(
                     "no quorum can accept the epoch: too many voters are ahead of this server, \
-                     have already accepted the epoch, or are disconnected".to_owned(),
+                     have already accepted the epoch, or are disconnected"
+                        .to_owned(),
                 ),
-                Timer::HalfTick => self.on_half_tick(),
-                Timer::End => self.end(),
-}
+                LeaderTimer::HalfTick => self.on_half_tick(),
+                LeaderTimer::StepDown => self.finish_step_down(),
+            }
         }
     }
 
-    fn on_stage_timeout(&mut self) {
-        let waited_for = match self.stage {
-            Stage::Epoch => "epoch from quorum",
-            Stage::AckEpoch => "epoch to be acked by quorum",
+    fn on_phase_timeout(&mut self) {
+        let waited_for = match self.phase {
+            LeaderPhase::AwaitingInfo => "epoch from quorum",
+            LeaderPhase::AwaitingAckEpoch => "epoch to be acked by quorum",
             _ => "NEWLEADER to be acked by quorum",
         };
-        let limit = self.ticks(self.config.init_limit);
-        self.fail(format!("Timeout while waiting for {waited_for} ({limit} ms)"));
+        let limit = self.ticks_to_ms(self.config.init_limit);
+        self.fail(format!(
+            "Timeout while waiting for {waited_for} ({limit} ms)"
+        ));
     }
 
     /// Returns the ping interval in ms. It is never 0: the timer would fire forever in one instant.
@@ -771,7 +780,7 @@ impl Leader {
 
     fn set_half_tick(&mut self) {
         self.half_tick_at = self.now + self.half_tick_ms();
-        self.timers.set(Timer::HalfTick, self.half_tick_at);
+        self.timers.set(LeaderTimer::HalfTick, self.half_tick_at);
     }
 
     /// Sends PINGs. Once per tick, also checks that a quorum is alive and that the epoch has zxids
@@ -779,16 +788,16 @@ impl Leader {
     fn on_half_tick(&mut self) {
         let half = self.half_tick_ms();
         if self.now - self.half_tick_at >= 2 * half {
-            self.on_woken();
+            self.on_stall();
         }
         self.set_half_tick();
         if self.check_quorum {
             self.check_alive();
-            if self.over {
+            if self.is_over {
                 return;
             }
             if self.next_zxid().is_none() {
-                self.on_unnumbered();
+                self.on_zxids_exhausted();
             }
         }
         self.check_quorum = !self.check_quorum;

@@ -17,8 +17,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::journal::Journal;
-use super::{History, LearnerReady, Mark, Proposal, Write, wire};
+use super::pending_writes::PendingWrites;
+use super::{BatchId, History, LearnerReady, Proposal, Write, wire};
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
 use crate::planted::{self, Planted};
@@ -38,7 +38,11 @@ pub enum LearnerKind {
 impl LearnerKind {
     /// Returns the packet that commits `proposal` on this kind of learner. `designated` is the next
     /// leader if the transaction is a reconfiguration.
-    pub(super) fn commit(self, proposal: &Proposal, designated: Option<ServerId>) -> QuorumPacket {
+    pub(super) fn commit_packet(
+        self,
+        proposal: &Proposal,
+        designated: Option<ServerId>,
+    ) -> QuorumPacket {
         let Proposal { zxid, txn } = proposal;
         match (self, designated) {
             (Self::Participant, None) => QuorumPacket::bare(packet::COMMIT, *zxid),
@@ -85,12 +89,12 @@ pub enum LearnerInput {
     /// A [`Write::Truncate`] has finished, and the reloaded database is installed.
     Truncated {
         /// The id of the batch.
-        mark: Mark,
+        mark: BatchId,
         /// The last zxid of the reloaded database.
         last_zxid: Zxid,
     },
     /// This batch and all earlier ones are durable.
-    Wrote(Mark),
+    Wrote(BatchId),
     /// The connection to the leader failed or closed, for the given reason.
     Closed(String),
     /// The deadline of [`Learner::poll_timeout`] has passed.
@@ -99,7 +103,7 @@ pub enum LearnerInput {
 
 /// The learner's progress through Zab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum LearnerState {
     /// Connecting to the leader.
     Connecting,
     /// FOLLOWERINFO or OBSERVERINFO was sent; waiting for LEADERINFO.
@@ -111,21 +115,21 @@ pub(super) enum State {
     /// Receiving the leader's history; waiting for NEWLEADER.
     Syncing,
     /// NEWLEADER has arrived; this batch is writing the history and `currentEpoch`.
-    StoringEpoch(Mark),
+    StoringEpoch(BatchId),
     /// NEWLEADER was acknowledged; waiting for UPTODATE.
     AwaitingUpToDate,
     /// Synchronized and serving clients.
     Broadcast,
     /// The role has ended.
-    Over,
+    Ended,
 }
 
 /// State machine of a follower or observer, for one connection to a leader.
 #[derive(Debug)]
 pub struct Learner {
     pub(super) config: LearnerConfig,
-    pub(super) journal: Journal,
-    pub(super) state: State,
+    pub(super) writes: PendingWrites,
+    pub(super) state: LearnerState,
     pub(super) mode: SyncMode,
     /// The leader's epoch once LEADERINFO has arrived; before that, this server's `acceptedEpoch`.
     pub(super) epoch: Epoch,
@@ -142,22 +146,22 @@ pub struct Learner {
     /// The zxid of the newest transaction delivered as committed.
     pub(super) last_committed: Zxid,
     /// The epoch in which this server reports an empty history in its ACKEPOCH, to force a SNAP.
-    pub(super) claims_nothing_in: Option<Epoch>,
+    pub(super) force_snap_epoch: Option<Epoch>,
     /// True if this server's tree has diverged, so that only a SNAP is acceptable.
-    pub(super) takes_only_a_snapshot: bool,
+    pub(super) requires_snap: bool,
     /// True if the role ended in order to reconnect to the same leader for a SNAP.
-    comes_back: bool,
+    should_reconnect: bool,
     /// True if the leader lacks the data that this server wrote while it was standalone.
-    is_stranger: bool,
+    has_standalone_conflict: bool,
     /// The epoch of the leader's LEADERINFO, whether or not this server accepted it.
     offered_epoch: Option<Epoch>,
     /// True if a SNAP or TRUNC has changed the database, and the result is not yet durable as a
     /// snapshot.
-    pub(super) unsettled: bool,
+    pub(super) needs_reload: bool,
     pub(super) out: LearnerReady,
     pub(super) now: Instant,
     /// The role ends if nothing arrives from the leader by this time.
-    silent_until: Instant,
+    deadline: Instant,
     /// Received packets that wait for a disk write to finish.
     held: VecDeque<QuorumPacket>,
     /// The zxid field of the leader's last PING, which the reply echoes.
@@ -168,11 +172,16 @@ impl Learner {
     /// Creates a learner with `history`. `first_batch` must be greater than every batch id of an
     /// earlier role.
     #[must_use]
-    pub fn new(config: LearnerConfig, history: History, first_mark: Mark, now: Instant) -> Self {
-        let patience = config.connect_ms;
+    pub fn new(
+        config: LearnerConfig,
+        history: History,
+        first_batch: BatchId,
+        now: Instant,
+    ) -> Self {
+        let timeout_ms = config.connect_ms;
         Self {
             config,
-            state: State::Connecting,
+            state: LearnerState::Connecting,
             mode: SyncMode::Diff,
             epoch: history.accepted_epoch,
             leader_config: None,
@@ -181,49 +190,52 @@ impl Learner {
             pending: VecDeque::new(),
             last_received: history.last_zxid,
             last_committed: history.last_zxid,
-            claims_nothing_in: None,
-            takes_only_a_snapshot: false,
-            comes_back: false,
-            is_stranger: false,
+            force_snap_epoch: None,
+            requires_snap: false,
+            should_reconnect: false,
+            has_standalone_conflict: false,
             offered_epoch: None,
-            unsettled: false,
+            needs_reload: false,
             out: LearnerReady::default(),
             now,
-            silent_until: now + patience,
+            deadline: now + timeout_ms,
             held: VecDeque::new(),
             ping_zxid: Zxid::ZERO,
-            journal: Journal::new(history, first_mark),
+            writes: PendingWrites::new(history, first_batch),
         }
     }
 
     /// Processes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Instant, input: LearnerInput) {
         self.now = now;
-        if self.state == State::Over {
+        if self.state == LearnerState::Ended {
             return;
         }
         match input {
             LearnerInput::Connected => self.on_connected(),
             LearnerInput::Packet(packet) => {
-                self.heard();
+                self.reset_deadline();
                 self.held.push_back(packet);
-                self.take_held();
+                self.process_held();
             }
-            LearnerInput::Receiving => self.heard(),
+            LearnerInput::Receiving => self.reset_deadline(),
             LearnerInput::SnapshotLoaded(zxid) => {
-                self.heard();
+                self.reset_deadline();
                 self.on_snapshot(zxid);
             }
             LearnerInput::Truncated { last_zxid, .. } => {
                 self.on_truncated(last_zxid);
-                self.heard();
-                self.take_held();
+                self.reset_deadline();
+                self.process_held();
             }
             LearnerInput::Wrote(mark) => self.on_wrote(mark),
             LearnerInput::Closed(reason) => self.fail(reason),
             LearnerInput::Timeout => {
                 if self.poll_timeout().is_some_and(|at| at <= now) {
-                    self.fail(format!("timed out: the leader was silent for {} ms", self.patience()));
+                    self.fail(format!(
+                        "timed out: the leader was silent for {} ms",
+                        self.timeout_ms()
+                    ));
                 }
             }
         }
@@ -236,18 +248,18 @@ impl Learner {
         // for this server.
         (!matches!(
             self.state,
-            State::Truncating | State::StoringEpoch(_) | State::Over
+            LearnerState::Truncating | LearnerState::StoringEpoch(_) | LearnerState::Ended
         ))
-        .then_some(self.silent_until)
+        .then_some(self.deadline)
     }
 
     /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> LearnerReady {
         let mut ready = std::mem::take(&mut self.out);
-        if self.state == State::Over {
+        if self.state == LearnerState::Ended {
             return ready;
         }
-        (ready.write, ready.mark) = self.journal.hand_out();
+        (ready.write, ready.mark) = self.writes.take_batch();
         assert!(
             ready.mark.is_some() || ready.send_after_write.is_empty(),
             "a packet in send_after_write needs a write batch"
@@ -256,15 +268,15 @@ impl Learner {
             self.queued_committed <= self.queued.len(),
             "only queued proposals are committed"
         );
-        self.journal.handed_to_tree(&ready.committed);
+        self.writes.on_delivered(&ready.committed);
         ready
     }
 
     /// Forwards a client's write or `sync` request to the leader. Does nothing before UPTODATE or
     /// after the role has ended.
     pub fn request(&mut self, session: SessionId, cxid: Xid, op: i32, payload: Bytes, ids: &[Id]) {
-        if self.state == State::Broadcast {
-            let forwarded = wire::Forwarded {
+        if self.state == LearnerState::Broadcast {
+            let forwarded = wire::ForwardedRequest {
                 session,
                 cxid,
                 op,
@@ -277,22 +289,22 @@ impl Learner {
     /// Sends REVALIDATE to check whether a session is alive. Does nothing unless this server is
     /// serving.
     pub fn revalidate(&mut self, session: SessionId, timeout_ms: i32) {
-        if self.state == State::Broadcast {
+        if self.state == LearnerState::Broadcast {
             self.out.send.push(wire::revalidate(session, timeout_ms));
         }
     }
 
     /// Sends LEASE to renew the leases of sessions. Does nothing unless this server is serving.
     pub(crate) fn renew_leases(&mut self, entries: &[(SessionId, i32)]) {
-        if self.state == State::Broadcast {
+        if self.state == LearnerState::Broadcast {
             self.out.send.push(wire::lease(entries));
         }
     }
 
     /// Replies to the leader's last PING with the sessions that were active since the previous one,
     /// and their timeouts in ms.
-    pub fn answer_ping(&mut self, touched: &[(SessionId, i32)]) {
-        if self.state == State::Broadcast {
+    pub fn send_ping_reply(&mut self, touched: &[(SessionId, i32)]) {
+        if self.state == LearnerState::Broadcast {
             self.out
                 .send
                 .push(wire::ping_reply(self.ping_zxid, touched));
@@ -314,7 +326,7 @@ impl Learner {
     /// Returns true if a SNAP is valid now. The driver must not install one otherwise.
     #[must_use]
     pub fn expects_snapshot(&self) -> bool {
-        self.state == State::AwaitingSync
+        self.state == LearnerState::AwaitingSync
     }
 
     /// Returns true if memory differs from disk, because a SNAP or TRUNC is not yet durable as a
@@ -324,7 +336,7 @@ impl Learner {
     /// next DIFF would be appended to a log that lacks the preceding transactions (ZOOKEEPER-3642).
     #[must_use]
     pub fn must_reload(&self) -> bool {
-        self.unsettled
+        self.needs_reload
     }
 
     /// Returns, after the role has ended, the epoch whose leader must send a SNAP.
@@ -333,24 +345,24 @@ impl Learner {
     /// later snapshot. Pass the epoch to the next learner's [`Self::request_snapshot`], or the same
     /// failure would repeat forever.
     #[must_use]
-    pub fn wants_snapshot_in(&self) -> Option<Epoch> {
-        (self.state == State::Over)
-            .then_some(self.claims_nothing_in)
+    pub fn snapshot_epoch(&self) -> Option<Epoch> {
+        (self.state == LearnerState::Ended)
+            .then_some(self.force_snap_epoch)
             .flatten()
     }
 
     /// Accepts only a SNAP from the leader. Use this if the data tree has diverged, which a DIFF or
     /// TRUNC would not repair.
-    pub fn take_only_a_snapshot(&mut self) {
-        self.takes_only_a_snapshot = true;
+    pub fn require_snapshot(&mut self) {
+        self.requires_snap = true;
     }
 
     /// Ends the role so that the next one requests a SNAP from the same leader. Use this if the
     /// local data differs from the leader's history, whatever the zxids indicate.
     pub fn leave_for_snapshot(&mut self, reason: String) {
-        if self.state != State::Over {
-            self.claims_nothing_in = Some(self.epoch);
-            self.comes_back = true;
+        if self.state != LearnerState::Ended {
+            self.force_snap_epoch = Some(self.epoch);
+            self.should_reconnect = true;
             self.fail(reason);
         }
     }
@@ -359,16 +371,16 @@ impl Learner {
     /// reconnect to the same leader directly: an election could change the epoch, and the snapshot
     /// request is valid only in this one.
     #[must_use]
-    pub fn comes_back(&self) -> bool {
-        self.comes_back
+    pub fn should_reconnect(&self) -> bool {
+        self.should_reconnect
     }
 
     /// Returns true if this server's history consists of transactions of epoch 0, written while it
     /// was standalone. They were acknowledged to clients and never replicated, so a leader must not
     /// truncate them as an uncommitted tail.
     #[must_use]
-    pub fn has_own_history(&self) -> bool {
-        let history = self.journal.history();
+    pub fn has_standalone_history(&self) -> bool {
+        let history = self.writes.history();
         history.current_epoch.0 <= 0
             && history.last_zxid.epoch().0 == 0
             && history.last_zxid.counter() > 0
@@ -376,9 +388,9 @@ impl Learner {
 
     /// Ends the role because the leader lacks this server's standalone data
     /// ([`Self::has_standalone_history`]).
-    pub fn leave_stranger(&mut self) {
-        let last = self.journal.history().last_zxid;
-        self.is_stranger = true;
+    pub fn reject_unrelated_leader(&mut self) {
+        let last = self.writes.history().last_zxid;
+        self.has_standalone_conflict = true;
         self.fail(format!(
             "the leader lacks the transactions up to {last} that this server wrote while it was \
              standalone"
@@ -387,8 +399,8 @@ impl Learner {
 
     /// Returns true if the role ended by [`Self::reject_unrelated_leader`].
     #[must_use]
-    pub fn is_stranger(&self) -> bool {
-        self.is_stranger
+    pub fn has_standalone_conflict(&self) -> bool {
+        self.has_standalone_conflict
     }
 
     /// Returns the epoch of the leader's LEADERINFO, whether or not this server accepted it.
@@ -398,21 +410,24 @@ impl Learner {
 
     /// Returns true if a SNAP has replaced this server's data tree.
     #[must_use]
-    pub fn took_snapshot(&self) -> bool {
+    pub fn received_snapshot(&self) -> bool {
         self.mode == SyncMode::Snap
     }
 
     /// Returns true if the role has ended. [`Self::ready`] reports the reason.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.state == State::Over
+        self.state == LearnerState::Ended
     }
 
     /// Returns true until LEADERINFO arrives, which is the first proof that the elected server
     /// leads.
     #[must_use]
     pub fn awaits_leader(&self) -> bool {
-        matches!(self.state, State::Connecting | State::AwaitingLeaderInfo)
+        matches!(
+            self.state,
+            LearnerState::Connecting | LearnerState::AwaitingLeaderInfo
+        )
     }
 
     /// Makes this learner report an empty history to the leader of `epoch`, so that it sends a
@@ -421,8 +436,8 @@ impl Learner {
     /// The false report is safe because this server has already accepted that epoch, so its
     /// ACKEPOCH is neither counted nor compared. The leader of any other epoch receives the real
     /// zxid.
-    pub fn ask_for_snapshot(&mut self, epoch: Epoch) {
-        self.claims_nothing_in = Some(epoch);
+    pub fn request_snapshot(&mut self, epoch: Epoch) {
+        self.force_snap_epoch = Some(epoch);
     }
 
     /// Returns the zxid of the newest transaction delivered as committed.
@@ -435,15 +450,15 @@ impl Learner {
     /// logged transactions that the caller must still apply to its tree, and the next unused batch
     /// id.
     #[must_use]
-    pub fn into_history(self) -> (History, Vec<Proposal>, Mark) {
-        self.journal.into_parts()
+    pub fn into_history(self) -> (History, Vec<Proposal>, BatchId) {
+        self.writes.into_parts()
     }
 
     /// Ends the role. Packets, writes and commits that the driver has not collected are dropped
     /// together, so that no ACK refers to a write that never happens.
     pub(super) fn fail(&mut self, reason: String) {
-        self.state = State::Over;
-        self.journal.abandon();
+        self.state = LearnerState::Ended;
+        self.writes.abandon();
         self.out = LearnerReady {
             events: std::mem::take(&mut self.out.events),
             notes: std::mem::take(&mut self.out.notes),
@@ -461,47 +476,47 @@ impl Learner {
     }
 
     /// Returns how long the leader may be silent in the current state, in ms.
-    fn patience(&self) -> u64 {
+    fn timeout_ms(&self) -> u64 {
         let ticks = match self.state {
-            State::Connecting => return self.config.connect_ms,
-            State::StoringEpoch(_) | State::AwaitingUpToDate | State::Broadcast => {
-                self.config.sync_limit
-            }
+            LearnerState::Connecting => return self.config.connect_ms,
+            LearnerState::StoringEpoch(_)
+            | LearnerState::AwaitingUpToDate
+            | LearnerState::Broadcast => self.config.sync_limit,
             _ => self.config.init_limit,
         };
         self.config.tick_time_ms * u64::from(ticks)
     }
 
-    pub(super) fn heard(&mut self) {
-        self.silent_until = self.now + self.patience();
+    pub(super) fn reset_deadline(&mut self) {
+        self.deadline = self.now + self.timeout_ms();
     }
 
     /// Sends FOLLOWERINFO or OBSERVERINFO (TLA+ `ConnectAndFollowerSendFOLLOWERINFO`). It carries
     /// `acceptedEpoch`, so that the leader can choose a higher epoch.
     fn on_connected(&mut self) {
-        if self.state != State::Connecting {
+        if self.state != LearnerState::Connecting {
             return;
         }
         let kind = match self.config.kind {
             LearnerKind::Participant => packet::FOLLOWERINFO,
             LearnerKind::Observer => packet::OBSERVERINFO,
         };
-        let accepted = self.journal.history().accepted_epoch;
+        let accepted = self.writes.history().accepted_epoch;
         self.out.send.push(wire::learner_info(
             kind,
             accepted,
             self.config.my_id,
             self.config.config_version,
         ));
-        self.state = State::AwaitingLeaderInfo;
-        self.heard();
+        self.state = LearnerState::AwaitingLeaderInfo;
+        self.reset_deadline();
     }
 
     /// Processes the held packets until one of them requires waiting for the disk.
-    fn take_held(&mut self) {
+    fn process_held(&mut self) {
         while !matches!(
             self.state,
-            State::Truncating | State::StoringEpoch(_) | State::Over
+            LearnerState::Truncating | LearnerState::StoringEpoch(_) | LearnerState::Ended
         ) {
             let Some(packet) = self.held.pop_front() else {
                 return;
@@ -512,27 +527,27 @@ impl Learner {
 
     fn on_packet(&mut self, packet: QuorumPacket) {
         match self.state {
-            State::AwaitingLeaderInfo => self.on_leaderinfo(&packet),
-            State::AwaitingSync => self.on_sync_start(&packet),
-            State::Syncing | State::AwaitingUpToDate => self.on_sync_packet(packet),
-            State::Broadcast => self.on_broadcast_packet(packet),
-            State::Connecting => self.fail(format!(
+            LearnerState::AwaitingLeaderInfo => self.on_leaderinfo(&packet),
+            LearnerState::AwaitingSync => self.on_sync_start(&packet),
+            LearnerState::Syncing | LearnerState::AwaitingUpToDate => self.on_sync_packet(packet),
+            LearnerState::Broadcast => self.on_broadcast_packet(packet),
+            LearnerState::Connecting => self.fail(format!(
                 "unexpected {} before the connection was established",
                 packet::name(packet.kind)
             )),
-            State::Truncating | State::StoringEpoch(_) | State::Over => {}
+            LearnerState::Truncating | LearnerState::StoringEpoch(_) | LearnerState::Ended => {}
         }
     }
 
     /// Resumes packet processing once the history and `currentEpoch` are durable.
-    fn on_wrote(&mut self, mark: Mark) {
-        if let State::StoringEpoch(wanted) = self.state
-            && mark >= wanted
+    fn on_wrote(&mut self, batch_id: BatchId) {
+        if let LearnerState::StoringEpoch(wanted) = self.state
+            && batch_id >= wanted
         {
-            self.state = State::AwaitingUpToDate;
-            self.unsettled = false;
-            self.heard();
-            self.take_held();
+            self.state = LearnerState::AwaitingUpToDate;
+            self.needs_reload = false;
+            self.reset_deadline();
+            self.process_held();
         }
     }
 
@@ -558,13 +573,15 @@ impl Learner {
                 return;
             }
             Err(error) => {
-                self.fail(format!("invalid LEADERINFO packet from the leader: {error}"));
+                self.fail(format!(
+                    "invalid LEADERINFO packet from the leader: {error}"
+                ));
                 return;
             }
         }
         let epoch = packet.zxid.epoch();
         self.offered_epoch = Some(epoch);
-        let history = self.journal.history();
+        let history = self.writes.history();
         let accepted = history.accepted_epoch;
         // An observer is in no quorum, so it may join an older epoch. Otherwise an epoch that was
         // never established could lock it out.
@@ -578,7 +595,7 @@ impl Learner {
         self.epoch = epoch;
         if epoch > accepted {
             let ack = wire::ack_epoch(history.last_zxid, history.current_epoch);
-            self.journal.write(Write::AcceptedEpoch(epoch));
+            self.writes.write(Write::AcceptedEpoch(epoch));
             self.out.send_after_write.push(ack);
             self.out
                 .events
@@ -586,17 +603,17 @@ impl Learner {
         } else {
             // This epoch was already accepted, possibly from another leader. Epoch -1 keeps this
             // ACKEPOCH from counting toward a second quorum.
-            let last_zxid = if self.claims_nothing_in == Some(epoch) {
+            let last_zxid = if self.force_snap_epoch == Some(epoch) {
                 Zxid::ZERO
             } else {
                 history.last_zxid
             };
             self.out.send.push(wire::ack_epoch(last_zxid, Epoch::NONE));
         }
-        if self.claims_nothing_in != Some(epoch) {
-            self.claims_nothing_in = None;
+        if self.force_snap_epoch != Some(epoch) {
+            self.force_snap_epoch = None;
         }
-        self.state = State::AwaitingSync;
+        self.state = LearnerState::AwaitingSync;
     }
 
     /// Handles a packet in the broadcast phase, after UPTODATE.
@@ -614,8 +631,10 @@ impl Learner {
                 self.out.synced_after.push(self.out.committed.len());
             }
             (_, packet::REVALIDATE) => match wire::read_revalidated(&packet) {
-                Ok(answer) => self.out.revalidated.push(answer),
-                Err(error) => self.fail(format!("invalid REVALIDATE packet from the leader: {error}")),
+                Ok(response) => self.out.revalidated.push(response),
+                Err(error) => self.fail(format!(
+                    "invalid REVALIDATE packet from the leader: {error}"
+                )),
             },
             (_, packet::LEASE) => match wire::read_ping_reply(&packet) {
                 Ok(rejected) => self.out.lease_responses.push(rejected),
@@ -656,11 +675,11 @@ impl Learner {
             return;
         }
         self.last_received = zxid;
-        self.log(proposal);
+        self.log_and_ack(proposal);
     }
 
     /// Logs a proposal and acknowledges it once it is durable.
-    pub(super) fn log(&mut self, proposal: Proposal) {
+    pub(super) fn log_and_ack(&mut self, proposal: Proposal) {
         assert!(
             self.config.kind == LearnerKind::Participant,
             "an observer acknowledges no proposal"
@@ -668,7 +687,7 @@ impl Learner {
         self.out
             .send_after_write
             .push(QuorumPacket::bare(packet::ACK, proposal.zxid));
-        self.journal.write(Write::Txn(proposal.clone()));
+        self.writes.write(Write::Txn(proposal.clone()));
         self.pending.push_back(proposal);
     }
 
@@ -683,8 +702,8 @@ impl Learner {
             .push(format!("the leader proposed {} twice", proposal.zxid));
         // The leader counts ACKs for the second proposal separately. The ACK must not be sent
         // before the first proposal is durable, so it waits for a no-op write.
-        let accepted = self.journal.history().accepted_epoch;
-        self.journal.write(Write::AcceptedEpoch(accepted));
+        let accepted = self.writes.history().accepted_epoch;
+        self.writes.write(Write::AcceptedEpoch(accepted));
         let ack = QuorumPacket::bare(packet::ACK, proposal.zxid);
         self.out.send_after_write.push(ack);
     }
@@ -694,7 +713,9 @@ impl Learner {
     /// of applying transactions out of order.
     fn on_commit(&mut self, zxid: Zxid) {
         if zxid <= self.last_committed {
-            self.out.notes.push(format!("ignoring a duplicate commit of {zxid}"));
+            self.out
+                .notes
+                .push(format!("ignoring a duplicate commit of {zxid}"));
             return;
         }
         match self.pending.front() {
@@ -719,7 +740,7 @@ impl Learner {
     /// Logs and delivers the committed transaction in an INFORM, on an observer. A gap ends the
     /// role, so that the observer synchronizes again.
     fn on_inform(&mut self, packet: QuorumPacket) {
-        let Some(proposal) = self.informed(packet) else {
+        let Some(proposal) = self.decode_inform(packet) else {
             return;
         };
         if proposal.zxid <= self.last_committed {
@@ -736,23 +757,27 @@ impl Learner {
             return;
         }
         self.last_received = proposal.zxid;
-        self.journal.write(Write::Txn(proposal.clone()));
+        self.writes.write(Write::Txn(proposal.clone()));
         self.commit(proposal);
     }
 
     /// Returns the transaction in an INFORM or INFORMANDACTIVATE. Ends the role if the packet is
     /// invalid.
-    pub(super) fn informed(&mut self, packet: QuorumPacket) -> Option<Proposal> {
+    pub(super) fn decode_inform(&mut self, packet: QuorumPacket) -> Option<Proposal> {
         let zxid = packet.zxid;
         let txn = if packet.kind == packet::INFORMANDACTIVATE {
             wire::read_inform_and_activate(&packet).map_err(|error| error.to_string())
         } else {
-            packet.data.ok_or_else(|| "it has no transaction".to_owned())
+            packet
+                .data
+                .ok_or_else(|| "it has no transaction".to_owned())
         };
         match txn {
             Ok(txn) => Some(Proposal { zxid, txn }),
             Err(error) => {
-                self.fail(format!("invalid INFORM packet for {zxid} from the leader: {error}"));
+                self.fail(format!(
+                    "invalid INFORM packet for {zxid} from the leader: {error}"
+                ));
                 None
             }
         }
@@ -761,8 +786,8 @@ impl Learner {
     /// Delivers a committed transaction, and adds it to the committed log for later DIFFs.
     pub(super) fn commit(&mut self, proposal: Proposal) {
         self.last_committed = self.last_committed.max(proposal.zxid);
-        if !(planted::is(Planted::CommittedLogHole) && self.state == State::Syncing) {
-            self.journal.commit(proposal.clone());
+        if !(planted::is(Planted::CommittedLogHole) && self.state == LearnerState::Syncing) {
+            self.writes.commit(proposal.clone());
         }
         self.out.committed.push(proposal);
     }

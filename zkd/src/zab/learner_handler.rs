@@ -9,14 +9,14 @@ use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use crate::time::Instant;
 
 use super::discovery::{EpochAck, StateSummary};
-use super::leader::{Leader, Stage};
+use super::heartbeat::PingId;
+use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
-use super::roll_call::Question;
-use super::{Asked, LearnerRequest, Revalidation, wire};
+use super::{LearnerMessage, LearnerRequest, Revalidation, wire};
 
 /// Progress of one learner's connection through Zab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
+pub(super) enum LinkPhase {
     /// Waiting for FOLLOWERINFO or OBSERVERINFO.
     Info,
     /// The epoch is not yet fixed, or not yet durable.
@@ -36,18 +36,18 @@ pub(super) enum Phase {
 
 /// The leader's state for one learner's connection.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct LearnerLink {
     /// The learner's id; [`ServerId::NONE`] until the learner is admitted.
     pub(super) sid: ServerId,
     pub(super) kind: LearnerKind,
-    pub(super) phase: Phase,
+    pub(super) phase: LinkPhase,
     /// The connection is closed if nothing arrives by this time. `None` while the learner waits for
     /// the leader.
-    pub(super) silent_until: Option<Instant>,
+    pub(super) deadline: Option<Instant>,
     /// Until this time, the learner counts as alive even without PING replies.
     pub(super) alive_until: Instant,
     /// The newest PING that the learner has replied to.
-    pub(super) answered: Question,
+    pub(super) acked_ping: PingId,
     /// The last zxid that the learner reported, in its ACKEPOCH or a later ACK.
     pub(super) last_zxid: Zxid,
     /// The oldest unacknowledged proposal and its send time, as in Apache's `SyncLimitCheck`.
@@ -61,30 +61,30 @@ pub(super) struct Link {
     /// election.
     early_ack: Option<Zxid>,
     /// True if the learner is synchronized by SNAP.
-    pub(super) takes_tree: bool,
+    pub(super) uses_snap: bool,
     /// The learner is a voter that has accepted a later epoch, and so can never follow this leader.
     pub(super) has_later_epoch: bool,
     /// The last zxid of the range that is being read from the transaction log for this learner.
-    pub(super) reading: Option<Zxid>,
+    pub(super) reading_until: Option<Zxid>,
     /// Set if the learner's id belongs to another connection, which has one tick to show that it is
     /// alive.
-    claim: Option<Claim>,
+    claim: Option<IdClaim>,
 }
 
 /// A learner's FOLLOWERINFO or OBSERVERINFO, held until its claim to the id is decided.
 #[derive(Clone, Copy, Debug)]
-struct Claim {
+struct IdClaim {
     sid: ServerId,
     kind: LearnerKind,
     accepted: Epoch,
     /// The PING sent to the existing connection with this id when the claim arrived.
-    question: Question,
+    ping: PingId,
 }
 
-impl Link {
+impl LearnerLink {
     /// Starts the `syncLimit` timer for a proposal, unless an older one is still unacknowledged.
     pub(super) fn on_proposal_sent(&mut self, zxid: Zxid, now: Instant) {
-        if self.phase > Phase::Syncing {
+        if self.phase > LinkPhase::Syncing {
             self.newest_sent = Some((zxid, now));
             self.unacked_since.get_or_insert((zxid, now));
         }
@@ -100,9 +100,9 @@ impl Link {
     }
 }
 
-impl Asked {
+impl LearnerMessage {
     /// Decodes a REVALIDATE, LEASE or REQUEST packet.
-    pub(super) fn read(
+    pub(super) fn decode(
         link: LinkId,
         sid: ServerId,
         packet: QuorumPacket,
@@ -119,7 +119,7 @@ impl Asked {
                 timeout_ms,
             }));
         }
-        let wire::Forwarded {
+        let wire::ForwardedRequest {
             session,
             cxid,
             op,
@@ -139,20 +139,21 @@ impl Asked {
 
 impl Leader {
     pub(super) fn on_connected(&mut self, id: LinkId) {
-        let link = Link {
+        let link = LearnerLink {
             sid: ServerId::NONE,
             kind: LearnerKind::Participant,
-            phase: Phase::Info,
-            silent_until: Some(self.now + self.ticks(self.config.init_limit)),
-            alive_until: self.now + self.ticks(self.config.init_limit + self.config.sync_limit),
+            phase: LinkPhase::Info,
+            deadline: Some(self.now + self.ticks_to_ms(self.config.init_limit)),
+            alive_until: self.now
+                + self.ticks_to_ms(self.config.init_limit + self.config.sync_limit),
             last_zxid: Zxid::NONE,
             unacked_since: None,
             newest_sent: None,
             early_ack: None,
-            answered: Question::default(),
-            takes_tree: false,
+            acked_ping: PingId::default(),
+            uses_snap: false,
             has_later_epoch: false,
-            reading: None,
+            reading_until: None,
             claim: None,
         };
         self.links.insert(id, link);
@@ -165,17 +166,17 @@ impl Leader {
             // Two servers with one id also displace each other on the election port, so the second
             // may disconnect before its tick is over. Log the duplicate now.
             if let Some(claim) = gone.claim {
-                self.is_twin(claim);
+                self.detect_duplicate(claim);
             }
-            self.keep_what_is_needed();
-            let claims = |link: &Link| link.claim.is_some_and(|claim| claim.sid == gone.sid);
-            let heir = self.links.iter().find(|(_, link)| claims(link));
-            if let Some((&heir, _)) = heir {
-                self.settle_claim(heir);
+            self.retain_for_reads();
+            let claims = |link: &LearnerLink| link.claim.is_some_and(|claim| claim.sid == gone.sid);
+            let claimant = self.links.iter().find(|(_, link)| claims(link));
+            if let Some((&claimant, _)) = claimant {
+                self.resolve_claim(claimant);
             }
-            self.count_anew();
-            self.judge_hope();
-            self.check_possible();
+            self.recheck_quorums();
+            self.check_epoch_quorum();
+            self.check_quorum_possible();
             self.check_alive();
         }
     }
@@ -187,17 +188,23 @@ impl Leader {
             return; // The packet was in flight when the connection was closed.
         };
         let result = match (link.phase, packet.kind) {
-            (Phase::Info, kind) if link.claim.is_some() => {
-                Err(format!("unexpected {} before LEADERINFO", packet::name(kind)))
-            }
-            (Phase::Info, packet::FOLLOWERINFO) => {
+            (LinkPhase::Info, kind) if link.claim.is_some() => Err(format!(
+                "unexpected {} before LEADERINFO",
+                packet::name(kind)
+            )),
+            (LinkPhase::Info, packet::FOLLOWERINFO) => {
                 self.on_info(id, &packet, LearnerKind::Participant)
             }
-            (Phase::Info, packet::OBSERVERINFO) => self.on_info(id, &packet, LearnerKind::Observer),
-            (Phase::AckEpoch, packet::ACKEPOCH) => self.on_ackepoch(id, &packet),
-            (Phase::Syncing, packet::ACK) => self.on_sync_ack(id, packet.zxid),
-            (Phase::Synced | Phase::Serving, _) => self.on_learner_packet(id, packet),
-            (phase, kind) => Err(format!("unexpected {} in phase {phase:?}", packet::name(kind))),
+            (LinkPhase::Info, packet::OBSERVERINFO) => {
+                self.on_info(id, &packet, LearnerKind::Observer)
+            }
+            (LinkPhase::AckEpoch, packet::ACKEPOCH) => self.on_ackepoch(id, &packet),
+            (LinkPhase::Syncing, packet::ACK) => self.on_sync_ack(id, packet.zxid),
+            (LinkPhase::Synced | LinkPhase::Serving, _) => self.on_learner_packet(id, packet),
+            (phase, kind) => Err(format!(
+                "unexpected {} in phase {phase:?}",
+                packet::name(kind)
+            )),
         };
         if let Err(reason) = result {
             self.close(id, &reason);
@@ -225,9 +232,11 @@ impl Leader {
             ));
         }
         if sid == self.config.my_id {
-            return Err(format!("the learner claims id {sid}, which is this server's own; check its myid file"));
+            return Err(format!(
+                "the learner claims id {sid}, which is this server's own; check its myid file"
+            ));
         }
-        let serves = |link: &Link| link.sid == sid && link.phase == Phase::Serving;
+        let serves = |link: &LearnerLink| link.sid == sid && link.phase == LinkPhase::Serving;
         // Such a participant rejects LEADERINFO, and learns from it why it is kept out.
         let is_kept_out = self.is_established()
             && kind == LearnerKind::Participant
@@ -240,7 +249,10 @@ impl Leader {
             );
             // A leader that does not serve yet can adopt the configuration in the next election.
             // A serving leader has a quorum, so the learner is stale or of another ensemble.
-            if self.config.is_dynamic && self.stage != Stage::Broadcast && self.rule.is_voter(sid) {
+            if self.config.is_dynamic
+                && self.phase != LeaderPhase::Broadcast
+                && self.rule.is_voter(sid)
+            {
                 self.fail(reason);
                 return Ok(());
             }
@@ -255,54 +267,54 @@ impl Leader {
         if accepted.0 < -1 || accepted.0 >= i64::from(i32::MAX) {
             return Err(format!("learner {sid} sent the invalid epoch {accepted}"));
         }
-        let mut claim = Claim {
+        let mut claim = IdClaim {
             sid,
             kind,
             accepted,
-            question: Question::default(),
+            ping: PingId::default(),
         };
         let serving = self.links.iter().find(|(_, link)| serves(link));
         if let Some((&serving, _)) = serving {
-            claim.question = self.ask(serving);
+            claim.ping = self.send_ping(serving);
             // Either the learner has reconnected before its old connection was seen to close, or
             // two servers share the id. A reply to the PING shows the latter.
             let until = self.now + self.config.tick_time_ms;
             if let Some(link) = self.links.get_mut(&id) {
                 link.claim = Some(claim);
-                link.silent_until = Some(until);
+                link.deadline = Some(until);
             }
             return Ok(());
         }
-        self.introduce(id, claim);
+        self.admit(id, claim);
         Ok(())
     }
 
     /// Admits or rejects a learner whose id another connection had. Called when that connection
     /// closes, or after one tick, in which a live learner replies to a PING. Without this check,
     /// two servers with one id would keep displacing each other.
-    pub(super) fn settle_claim(&mut self, id: LinkId) {
+    pub(super) fn resolve_claim(&mut self, id: LinkId) {
         let Some(claim) = self.links.get_mut(&id).and_then(|link| link.claim.take()) else {
             return;
         };
-        if self.is_twin(claim) {
+        if self.detect_duplicate(claim) {
             self.out.close.push(id);
             self.on_closed(id);
         } else {
-            self.introduce(id, claim);
+            self.admit(id, claim);
         }
     }
 
     /// Returns true if the existing holder of the id has replied to a PING since the claim. Logs
     /// each duplicate id once.
-    fn is_twin(&mut self, claim: Claim) -> bool {
+    fn detect_duplicate(&mut self, claim: IdClaim) -> bool {
         let sid = claim.sid;
-        let lives = |link: &Link| {
-            link.sid == sid && link.phase == Phase::Serving && link.answered >= claim.question
+        let is_alive = |link: &LearnerLink| {
+            link.sid == sid && link.phase == LinkPhase::Serving && link.acked_ping >= claim.ping
         };
-        if !self.links.values().any(lives) {
+        if !self.links.values().any(is_alive) {
             return false;
         }
-        if self.twins.insert(sid) {
+        if self.duplicate_ids.insert(sid) {
             self.out.notes.push(format!(
                 "duplicate server id {sid}: rejecting a second server with this id, because the \
                  first is still connected and responding; give each server its own myid"
@@ -313,8 +325,8 @@ impl Leader {
 
     /// Admits a learner. Its `acceptedEpoch` raises the proposed epoch if that is not fixed yet,
     /// and it receives LEADERINFO once the epoch is durable.
-    fn introduce(&mut self, id: LinkId, claim: Claim) {
-        let Claim {
+    fn admit(&mut self, id: LinkId, claim: IdClaim) {
+        let IdClaim {
             sid,
             kind,
             accepted,
@@ -325,24 +337,24 @@ impl Leader {
         };
         link.sid = sid;
         link.kind = kind;
-        link.phase = Phase::AwaitingEpoch;
-        link.silent_until = None;
+        link.phase = LinkPhase::AwaitingEpoch;
+        link.deadline = None;
         self.close_older_links(id, sid);
-        if self.over() {
+        if self.is_over() {
             return;
         }
         let votes = kind == LearnerKind::Participant && self.rule.is_voter(sid);
-        if self.stage != Stage::Epoch && votes && accepted > self.epoch() {
+        if self.phase != LeaderPhase::AwaitingInfo && votes && accepted > self.epoch() {
             self.on_later_epoch(id, sid, accepted);
             return;
         }
-        if self.stage == Stage::Epoch {
-            self.discovery.heard_of(accepted);
+        if self.phase == LeaderPhase::AwaitingInfo {
+            self.discovery.raise_above(accepted);
             self.try_propose_epoch();
-        } else if self.epoch_promised {
+        } else if self.is_epoch_stored {
             self.send_leader_info(id);
         }
-        self.judge_hope();
+        self.check_epoch_quorum();
     }
 
     /// Closes the earlier connections of `sid` and discards its ACKs. The new synchronization may
@@ -357,7 +369,7 @@ impl Leader {
         for other in old {
             self.close(other, "the learner has reconnected");
         }
-        self.proposals.forget(sid);
+        self.proposals.discard_acks(sid);
         self.new_leader_acks.remove(sid);
     }
 
@@ -368,10 +380,10 @@ impl Leader {
     }
 
     pub(super) fn send_leader_info(&mut self, id: LinkId) {
-        let limit = self.ticks(self.config.init_limit);
+        let limit = self.ticks_to_ms(self.config.init_limit);
         if let Some(link) = self.links.get_mut(&id) {
-            link.phase = Phase::AckEpoch;
-            link.silent_until = Some(self.now + limit);
+            link.phase = LinkPhase::AckEpoch;
+            link.deadline = Some(self.now + limit);
         }
         self.send(id, wire::leader_info(self.epoch()));
     }
@@ -387,10 +399,10 @@ impl Leader {
             return Ok(());
         };
         link.last_zxid = packet.zxid;
-        link.silent_until = None;
-        link.phase = Phase::AwaitingSync;
+        link.deadline = None;
+        link.phase = LinkPhase::AwaitingSync;
         let (sid, kind) = (link.sid, link.kind);
-        if self.stage > Stage::AckEpoch {
+        if self.phase > LeaderPhase::AwaitingAckEpoch {
             self.check_last_zxid(sid, packet.zxid);
             self.start_sync(id);
             return Ok(());
@@ -399,7 +411,7 @@ impl Leader {
         // `currentEpoch` that was never established must not keep it from following a leader with
         // at least as many transactions. This is safe: had that epoch been established, every
         // quorum of the current members would include a server that is ahead.
-        let own = self.journal.history();
+        let own = self.writes.history();
         let is_joiner = packet.zxid <= own.last_zxid
             && self.rule.is_voter(sid)
             && !self.config.view.is_participant(sid);
@@ -419,7 +431,7 @@ impl Leader {
             ServerId::NONE
         };
         let ack = self.discovery.on_ack(&self.rule, counted, summary);
-        self.judge_hope();
+        self.check_epoch_quorum();
         if ack == EpochAck::AheadOfLeader {
             return Err(format!(
                 "Follower is ahead of the leader: its history has epoch {current_epoch} and zxid \
@@ -438,24 +450,24 @@ impl Leader {
     /// then never counts the ACK of NEWLEADER; this leader keeps waiting for it.
     fn on_sync_ack(&mut self, id: LinkId, zxid: Zxid) -> Result<(), String> {
         let new_leader = Zxid::new(self.epoch(), 0);
-        let patience = self.ticks(self.config.sync_limit);
+        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
         let Some(link) = self.links.get_mut(&id) else {
             return Ok(());
         };
-        link.silent_until = Some(self.now + patience);
-        link.alive_until = link.alive_until.max(self.now + patience);
+        link.deadline = Some(self.now + timeout_ms);
+        link.alive_until = link.alive_until.max(self.now + timeout_ms);
         if zxid != new_leader {
             if zxid.counter() != 0 {
                 link.early_ack = link.early_ack.max(Some(zxid));
             }
             return Ok(());
         }
-        link.phase = Phase::Synced;
+        link.phase = LinkPhase::Synced;
         let (sid, kind, early_ack) = (link.sid, link.kind, link.early_ack.take());
-        if self.stage == Stage::Broadcast {
+        if self.phase == LeaderPhase::Broadcast {
             self.send_up_to_date(id);
         } else {
-            link.silent_until = None;
+            link.deadline = None;
         }
         if kind == LearnerKind::Participant {
             self.new_leader_acks.add(&self.rule, sid);
@@ -470,39 +482,39 @@ impl Leader {
     /// Sends UPTODATE, which lets the learner serve clients. The epoch must be established, or
     /// those clients could read uncommitted transactions.
     pub(super) fn send_up_to_date(&mut self, id: LinkId) {
-        let patience = self.ticks(self.config.sync_limit);
+        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
         if let Some(link) = self.links.get_mut(&id) {
-            link.phase = Phase::Serving;
-            link.silent_until = Some(self.now + patience);
+            link.phase = LinkPhase::Serving;
+            link.deadline = Some(self.now + timeout_ms);
             // From now on, the learner counts as alive only if it replies to PINGs.
-            link.alive_until = self.now + patience;
+            link.alive_until = self.now + timeout_ms;
         }
         self.send(id, QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
-        self.choose_rule();
-        self.ask_newcomer(id);
+        self.update_rule();
+        self.ping_if_awaited(id);
     }
 
     /// Handles a packet from a learner that has acknowledged NEWLEADER.
     fn on_learner_packet(&mut self, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
-        let patience = self.ticks(self.config.sync_limit);
+        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
         let Some(link) = self.links.get_mut(&id) else {
             return Ok(());
         };
-        if link.phase == Phase::Serving {
-            link.silent_until = Some(self.now + patience);
+        if link.phase == LinkPhase::Serving {
+            link.deadline = Some(self.now + timeout_ms);
         }
         let sid = link.sid;
-        let bad = |error: crate::jute::DecodeError| error.to_string();
+        let describe = |error: crate::jute::DecodeError| error.to_string();
         match packet.kind {
             packet::ACK => self.on_ack(id, packet.zxid),
             packet::PING => {
-                let touched = wire::read_ping_reply(&packet).map_err(bad)?;
+                let touched = wire::read_ping_reply(&packet).map_err(describe)?;
                 self.out.touched.extend(touched);
-                self.on_answer(id, packet.zxid);
+                self.on_ping_reply(id, packet.zxid);
             }
-            packet::REVALIDATE | packet::LEASE | packet::REQUEST => {
-                self.asked.push(Asked::read(id, sid, packet).map_err(bad)?)
-            }
+            packet::REVALIDATE | packet::LEASE | packet::REQUEST => self
+                .messages
+                .push(LearnerMessage::decode(id, sid, packet).map_err(describe)?),
             kind => self
                 .out
                 .notes

@@ -14,7 +14,7 @@
 //! Observers do the same, whereas Apache observers log a DIFF only at UPTODATE, after the epoch.
 //! Apache counterpart: `Learner.syncWithLeader`.
 
-use super::learner::{Learner, LearnerKind, State};
+use super::learner::{Learner, LearnerKind, LearnerState};
 use super::{Proposal, Write};
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::Zxid;
@@ -26,15 +26,18 @@ impl Learner {
     /// `FollowerProcessSyncMessage`). Any other packet stops the server, as in Apache.
     pub(super) fn on_sync_start(&mut self, packet: &QuorumPacket) {
         match packet.kind {
-            packet::DIFF | packet::TRUNC if self.claims_nothing_in.is_some() => self.fail_fatally(
+            packet::DIFF | packet::TRUNC if self.force_snap_epoch.is_some() => self.fail_fatally(
                 13,
                 format!(
                     "expected SNAP for an empty history, but the leader sent {}",
                     packet::name(packet.kind)
                 ),
             ),
-            packet::DIFF | packet::TRUNC if self.takes_only_a_snapshot => {
-                self.leave_for_snapshot("this server's data tree has diverged from the leader's; requesting a snapshot".to_owned());
+            packet::DIFF | packet::TRUNC if self.requires_snap => {
+                self.leave_for_snapshot(
+                    "this server's data tree has diverged from the leader's; requesting a snapshot"
+                        .to_owned(),
+                );
             }
             packet::DIFF => {
                 // The zxid of a DIFF is the leader's position. If the learner adopted it now and
@@ -42,20 +45,20 @@ impl Learner {
                 // (ZOOKEEPER-2355).
                 self.start_sync(SyncMode::Diff, packet.zxid);
                 if planted::is(Planted::DiffZxidTaken) {
-                    self.journal.replace(packet.zxid);
+                    self.writes.on_snapshot(packet.zxid);
                 }
-                self.state = State::Syncing;
+                self.state = LearnerState::Syncing;
             }
-            packet::TRUNC if self.has_own_history() => self.leave_stranger(),
+            packet::TRUNC if self.has_standalone_history() => self.reject_unrelated_leader(),
             packet::TRUNC => {
                 self.warn_of_loss(packet.zxid);
                 let too_many = i64::from(planted::is(Planted::TruncOffByOne));
                 let to = Zxid(packet.zxid.0 + too_many);
                 self.start_sync(SyncMode::Trunc, to);
-                self.journal.write(Write::Truncate(to));
-                self.unsettled = true;
+                self.writes.write(Write::Truncate(to));
+                self.needs_reload = true;
                 self.last_received = to;
-                self.state = State::Truncating;
+                self.state = LearnerState::Truncating;
             }
             kind => self.fail_fatally(
                 13,
@@ -69,7 +72,7 @@ impl Learner {
 
     /// Logs a warning if following the leader discards local transactions after `to`.
     fn warn_of_loss(&mut self, to: Zxid) {
-        let last = self.journal.history().last_zxid;
+        let last = self.writes.history().last_zxid;
         if last <= to || last.counter() == 0 {
             return;
         }
@@ -93,7 +96,7 @@ impl Learner {
         self.out.events.push(PeerEvent::Sync {
             learner: self.config.my_id.0,
             mode,
-            from: self.journal.history().last_zxid.0,
+            from: self.writes.history().last_zxid.0,
             to: to.0,
         });
     }
@@ -102,33 +105,33 @@ impl Learner {
     /// database has to be reloaded should the role end early ([`Self::must_reload`]). A tree from
     /// standalone operation is kept, because the leader's has to be compared with it.
     pub(crate) fn discard_tree(&mut self) -> bool {
-        let may_discard = self.expects_snapshot() && !self.has_own_history();
-        self.unsettled |= may_discard;
+        let may_discard = self.expects_snapshot() && !self.has_standalone_history();
+        self.needs_reload |= may_discard;
         may_discard
     }
 
     /// Handles a SNAP whose tree the driver has already installed. The tree exists only in memory
     /// until NEWLEADER.
     pub(super) fn on_snapshot(&mut self, zxid: Zxid) {
-        if self.state != State::AwaitingSync {
+        if self.state != LearnerState::AwaitingSync {
             // The tree has been replaced regardless, so the database must be reloaded.
-            self.unsettled = true;
+            self.needs_reload = true;
             self.fail(format!("unexpected SNAP with zxid {zxid}"));
             return;
         }
         self.warn_of_loss(zxid);
         self.start_sync(SyncMode::Snap, zxid);
-        self.journal.replace(zxid);
-        self.unsettled = true;
+        self.writes.on_snapshot(zxid);
+        self.needs_reload = true;
         self.last_received = zxid;
         self.last_committed = zxid;
-        self.state = State::Syncing;
+        self.state = LearnerState::Syncing;
     }
 
     /// Continues after the transaction log was truncated and the database reloaded, provided that
     /// it now ends at the requested zxid.
     pub(super) fn on_truncated(&mut self, last_zxid: Zxid) {
-        if self.state != State::Truncating {
+        if self.state != LearnerState::Truncating {
             return;
         }
         if last_zxid != self.last_received && !planted::is(Planted::FailedCutIgnored) {
@@ -142,9 +145,9 @@ impl Learner {
             ));
             return;
         }
-        self.journal.truncated(last_zxid);
+        self.writes.on_truncated(last_zxid);
         self.last_committed = last_zxid;
-        self.state = State::Syncing;
+        self.state = LearnerState::Syncing;
     }
 
     /// Handles a packet between DIFF, TRUNC or SNAP and UPTODATE. Unrelated packets are ignored, as
@@ -172,12 +175,12 @@ impl Learner {
         // A snapshot may be newer than its position in the stream, so the first proposal after it
         // may repeat an earlier zxid.
         let may_repeat = self.mode == SyncMode::Snap
-            && self.last_received == self.journal.history().last_zxid
-            && self.state == State::Syncing;
-        let fits = zxid.follows(self.last_received)
+            && self.last_received == self.writes.history().last_zxid
+            && self.state == LearnerState::Syncing;
+        let is_contiguous = zxid.follows(self.last_received)
             || (may_repeat && zxid <= self.last_received)
             || planted::is(Planted::DiffHole);
-        if !fits {
+        if !is_contiguous {
             self.fail(format!(
                 "gap in the learner synchronization: {zxid} does not follow {}",
                 self.last_received
@@ -202,11 +205,11 @@ impl Learner {
             ));
             return;
         }
-        if self.state == State::AwaitingUpToDate {
+        if self.state == LearnerState::AwaitingUpToDate {
             return self.log_and_commit_oldest();
         }
         self.queued_committed += 1;
-        if self.mode != SyncMode::Diff && self.state == State::Syncing {
+        if self.mode != SyncMode::Diff && self.state == LearnerState::Syncing {
             self.apply_queued();
         }
     }
@@ -215,7 +218,10 @@ impl Learner {
     /// this until UPTODATE could exhaust memory: everything that the leader queued while this
     /// server wrote its snapshot arrives first.
     fn log_and_commit_oldest(&mut self) {
-        let proposal = self.queued.pop_front().expect("the COMMIT matched a queued proposal");
+        let proposal = self
+            .queued
+            .pop_front()
+            .expect("the COMMIT matched a queued proposal");
         if self.config.kind == LearnerKind::Participant {
             let ack = QuorumPacket::bare(packet::ACK, proposal.zxid);
             self.out.send_after_write.push(ack);
@@ -223,7 +229,7 @@ impl Learner {
             self.last_committed = proposal.zxid;
             return;
         }
-        self.journal.write(Write::Txn(proposal.clone()));
+        self.writes.write(Write::Txn(proposal.clone()));
         self.commit(proposal);
     }
 
@@ -231,7 +237,7 @@ impl Learner {
     /// Uncommitted proposals are dropped first, because the leader sends each again as an INFORM
     /// when it commits.
     fn on_inform_in_sync(&mut self, packet: QuorumPacket) {
-        let Some(proposal) = self.informed(packet) else {
+        let Some(proposal) = self.decode_inform(packet) else {
             return;
         };
         if self.queued.len() > self.queued_committed {
@@ -243,7 +249,7 @@ impl Learner {
         }
         let Proposal { zxid, txn } = proposal;
         self.on_proposal_in_sync(QuorumPacket::with(packet::PROPOSAL, zxid, txn));
-        if self.state != State::Over {
+        if self.state != LearnerState::Ended {
             self.on_commit_in_sync(zxid);
         }
     }
@@ -264,7 +270,7 @@ impl Learner {
     /// module comment explains the order.
     fn on_newleader(&mut self, packet: QuorumPacket) {
         let first = Zxid::new(self.epoch, 0);
-        if self.state != State::Syncing || packet.zxid != first {
+        if self.state != LearnerState::Syncing || packet.zxid != first {
             self.fail(format!(
                 "unexpected NEWLEADER {} in epoch {}",
                 packet.zxid, self.epoch
@@ -275,19 +281,19 @@ impl Learner {
         self.leader_config = packet.data.filter(|text| text.len() > 1);
         if self.mode == SyncMode::Diff {
             for proposal in self.queued.iter().take(self.queued_committed) {
-                self.journal.write(Write::Txn(proposal.clone()));
+                self.writes.write(Write::Txn(proposal.clone()));
             }
             self.apply_queued();
         } else {
             // The snapshot covers the transactions delivered so far. Those delivered in the same
             // `ready` may not be in the tree yet, so they are logged after it.
-            let applied = self.journal.applied();
-            self.journal.write(Write::Snapshot(applied));
+            let applied = self.writes.applied();
+            self.writes.write(Write::Snapshot(applied));
             for proposal in self.out.committed.iter().filter(|txn| txn.zxid > applied) {
-                self.journal.write(Write::Txn(proposal.clone()));
+                self.writes.write(Write::Txn(proposal.clone()));
             }
         }
-        self.journal.write(Write::CurrentEpoch(self.epoch));
+        self.writes.write(Write::CurrentEpoch(self.epoch));
         if planted::is(Planted::DiffAckedEarly) && self.mode == SyncMode::Diff {
             self.out.send.push(QuorumPacket::bare(packet::ACK, first));
         }
@@ -297,8 +303,8 @@ impl Learner {
         self.out.events.push(PeerEvent::EpochEstablished {
             epoch: self.epoch.0,
         });
-        self.state = State::StoringEpoch(self.journal.next_mark());
-        self.heard();
+        self.state = LearnerState::StoringEpoch(self.writes.next_batch());
+        self.reset_deadline();
     }
 
     /// Handles UPTODATE (TLA+ `FollowerProcessUPTODATE`) and enters the broadcast phase.
@@ -307,7 +313,7 @@ impl Learner {
     /// uncommitted proposals, which may need its ACK to commit. An observer drops them, because it
     /// receives an INFORM for each one that commits.
     fn on_uptodate(&mut self) {
-        if self.state != State::AwaitingUpToDate {
+        if self.state != LearnerState::AwaitingUpToDate {
             self.fail("unexpected UPTODATE before NEWLEADER".to_owned());
             return;
         }
@@ -316,13 +322,13 @@ impl Learner {
         let queued = std::mem::take(&mut self.queued);
         if self.config.kind == LearnerKind::Participant {
             for proposal in queued {
-                self.log(proposal);
+                self.log_and_ack(proposal);
             }
         } else {
             self.last_received = self.last_committed;
         }
-        self.state = State::Broadcast;
+        self.state = LearnerState::Broadcast;
         self.out.up_to_date = true;
-        self.heard();
+        self.reset_deadline();
     }
 }

@@ -24,35 +24,38 @@
 //! handlers cite the actions of the TLA+ specification of ZooKeeper 3.7.
 
 mod admission;
-mod catch_up;
 pub mod committed_log;
 mod discovery;
-mod journal;
+mod heartbeat;
 pub mod leader;
+mod leader_sync;
 pub mod learner;
 mod learner_handler;
 mod learner_sync;
 pub mod observer_master;
+mod pending_writes;
 mod proposals;
 mod quorum_check;
-mod roll_call;
-mod succession;
 pub mod sync_plan;
 #[cfg(test)]
 mod tests;
+mod transition;
 pub mod wire;
 
 use bytes::Bytes;
 
 pub(crate) use admission::Conflict;
 pub(crate) use quorum_check::QuorumCheck;
-pub use succession::Ending;
+pub use transition::StepDownReason;
 
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::quorum::View;
 use crate::record::data::Id;
 use crate::record::quorum::QuorumPacket;
+
+#[doc(hidden)]
+pub use crate::compat::in_zab::*;
 
 /// A serialized transaction with its zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +97,7 @@ pub enum Write {
 /// Identifier of a write batch, reported back when the batch is durable. Ids increase, and batches
 /// complete in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Mark(pub u64);
+pub struct BatchId(pub u64);
 
 /// Data to send on a learner's connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,7 +157,7 @@ pub struct Revalidation {
 /// A learner's message that Zab passes on to the leader's request pipeline. Messages arrive in the
 /// order in which the learner received the requests, across all its client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum LearnerMessage {
     /// A write or `sync` request of a client.
     Request(LearnerRequest),
     /// A session check. Respond with [`leader::Leader::send_revalidation`].
@@ -188,7 +191,7 @@ pub struct LeaderReady {
     pub write: Vec<Write>,
     /// The batch id, to report in [`leader::LeaderInput::Wrote`] after the fsync. Set if and only
     /// if `write` is not empty.
-    pub mark: Option<Mark>,
+    pub mark: Option<BatchId>,
     /// Packets that must not be sent before the fsync of `write`.
     pub send_after_write: Vec<(LinkId, Outgoing)>,
     /// Committed txns to apply, in zxid order, before the next step.
@@ -232,7 +235,7 @@ pub struct LearnerReady {
     /// The batch id, to report in [`learner::LearnerInput::Wrote`] after the fsync. A
     /// [`Write::Truncate`] is always a batch of its own and is reported as `Truncated`. Set if and
     /// only if `write` is not empty.
-    pub mark: Option<Mark>,
+    pub mark: Option<BatchId>,
     /// Packets that must not be sent before the fsync of `write`.
     pub send_after_write: Vec<QuorumPacket>,
     /// Committed txns to apply, in zxid order, before the next step.

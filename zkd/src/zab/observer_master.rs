@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use super::catch_up::push_committed;
+use super::leader_sync::push_committed;
 use super::learner::{Learner, LearnerKind};
 use super::sync_plan::SyncPlan;
-use super::{Asked, Outgoing, Proposal, wire};
+use super::{LearnerMessage, Outgoing, Proposal, wire};
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::jute::DecodeError;
 use crate::quorum::View;
@@ -21,7 +21,7 @@ use crate::time::Instant;
 
 /// Progress of an observer's connection, named after the packet or event that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+enum ObserverPhase {
     Info,
     AckEpoch,
     /// A SNAP is being sent, and no packet is expected.
@@ -31,18 +31,18 @@ enum Phase {
 }
 
 #[derive(Debug)]
-struct Link {
+struct ObserverLink {
     sid: ServerId,
-    phase: Phase,
+    phase: ObserverPhase,
     /// When the observer was last active. `None` while a snapshot is being sent, which suspends the
     /// timeout.
-    heard: Option<Instant>,
+    active_at: Option<Instant>,
 }
 
 /// The observers connected to one follower, and the pending actions for them.
 #[derive(Debug, Default)]
 pub struct ObserverMaster {
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<LinkId, ObserverLink>,
     /// Packets that may be sent immediately.
     pub send: Vec<(LinkId, Outgoing)>,
     /// Connections to close, each with the reason.
@@ -57,10 +57,10 @@ impl ObserverMaster {
     pub fn on_connected(&mut self, now: Instant, id: LinkId) {
         self.links.insert(
             id,
-            Link {
+            ObserverLink {
                 sid: ServerId::NONE,
-                phase: Phase::Info,
-                heard: Some(now),
+                phase: ObserverPhase::Info,
+                active_at: Some(now),
             },
         );
     }
@@ -71,26 +71,26 @@ impl ObserverMaster {
     }
 
     /// Restarts the timeout of a connection.
-    pub fn on_heard(&mut self, now: Instant, id: LinkId) {
+    pub fn on_activity(&mut self, now: Instant, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id) {
-            link.heard = Some(now);
+            link.active_at = Some(now);
         }
     }
 
     /// Sends NEWLEADER after a snapshot and every transaction that the snapshot may contain.
     pub(crate) fn on_snapshot_sent(&mut self, id: LinkId, follower: &Learner, view: &View) {
         let link = self.links.get(&id);
-        if link.is_some_and(|link| link.phase == Phase::Snapshot) {
+        if link.is_some_and(|link| link.phase == ObserverPhase::Snapshot) {
             self.send_new_leader(id, follower, view);
         }
     }
 
     fn send_new_leader(&mut self, id: LinkId, follower: &Learner, view: &View) {
         if let Some(link) = self.links.get_mut(&id) {
-            link.phase = Phase::NewLeaderAck;
+            link.phase = ObserverPhase::NewLeaderAck;
         }
         let (first, text) = (Zxid::new(follower.epoch, 0), view.text().as_bytes());
-        self.tell(
+        self.send_to(
             id,
             QuorumPacket::with(packet::NEWLEADER, first, text.to_vec()),
         );
@@ -104,8 +104,8 @@ impl ObserverMaster {
         packet: QuorumPacket,
         follower: &Learner,
         view: &View,
-    ) -> Option<Asked> {
-        self.take(id, packet, follower, view)
+    ) -> Option<LearnerMessage> {
+        self.handle_packet(id, packet, follower, view)
             .unwrap_or_else(|reason| {
                 self.links.remove(&id);
                 self.close.push((id, reason));
@@ -116,8 +116,8 @@ impl ObserverMaster {
     /// Sends a committed transaction to the observers. `designated` is the next leader if the
     /// transaction is a reconfiguration.
     pub fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
-        self.tell_all(Phase::Snapshot, || {
-            LearnerKind::Observer.commit(committed, designated)
+        self.broadcast(ObserverPhase::Snapshot, || {
+            LearnerKind::Observer.commit_packet(committed, designated)
         });
     }
 
@@ -126,24 +126,24 @@ impl ObserverMaster {
     pub fn ping(&mut self, follower: &Learner) {
         let config = &follower.config;
         let silent = self.links.extract_if(.., |_, link| {
-            let ticks = if link.phase == Phase::Serving {
+            let ticks = if link.phase == ObserverPhase::Serving {
                 config.sync_limit
             } else {
                 config.init_limit
             };
-            link.heard.is_some_and(|at| {
+            link.active_at.is_some_and(|at| {
                 follower.now.ms_since(at) > config.tick_time_ms * u64::from(ticks)
             })
         });
         self.close
             .extend(silent.map(|(id, _)| (id, "timed out waiting for a packet".to_owned())));
-        self.tell_all(Phase::Serving, || {
+        self.broadcast(ObserverPhase::Serving, || {
             QuorumPacket::bare(packet::PING, follower.last_committed)
         });
     }
 
     /// Queues a packet for an observer, if it is still connected.
-    pub fn tell(&mut self, id: LinkId, packet: QuorumPacket) {
+    pub fn send_to(&mut self, id: LinkId, packet: QuorumPacket) {
         if self.links.contains_key(&id) {
             self.send.push((id, Outgoing::Packet(packet)));
         }
@@ -155,57 +155,62 @@ impl ObserverMaster {
     }
 
     /// Queues a packet for every observer that has reached `min_phase`.
-    fn tell_all(&mut self, from: Phase, packet: impl Fn() -> QuorumPacket) {
-        let links = self.links.iter().filter(|(_, link)| link.phase >= from);
+    fn broadcast(&mut self, min_phase: ObserverPhase, packet: impl Fn() -> QuorumPacket) {
+        let links = self
+            .links
+            .iter()
+            .filter(|(_, link)| link.phase >= min_phase);
         self.send
             .extend(links.map(|(&id, _)| (id, Outgoing::Packet(packet()))));
     }
 
     /// Handles a packet according to the connection's phase. An error is the reason to close the
     /// connection.
-    fn take(
+    fn handle_packet(
         &mut self,
         id: LinkId,
         packet: QuorumPacket,
         follower: &Learner,
         view: &View,
-    ) -> Result<Option<Asked>, String> {
+    ) -> Result<Option<LearnerMessage>, String> {
         let Some(link) = self.links.get_mut(&id) else {
             return Ok(None);
         };
-        let bad = |error: DecodeError| error.to_string();
+        let describe = |error: DecodeError| error.to_string();
         let first = Zxid::new(follower.epoch, 0);
         match (link.phase, packet.kind) {
-            (Phase::Info, packet::OBSERVERINFO) => {
+            (ObserverPhase::Info, packet::OBSERVERINFO) => {
                 link.sid = wire::read_learner_info(&packet)
-                    .map_err(bad)?
+                    .map_err(describe)?
                     .sid
                     .unwrap_or(ServerId::NONE);
-                link.phase = Phase::AckEpoch;
-                self.tell(id, wire::leader_info(follower.epoch));
+                link.phase = ObserverPhase::AckEpoch;
+                self.send_to(id, wire::leader_info(follower.epoch));
             }
-            (Phase::AckEpoch, packet::ACKEPOCH) => {
-                let lacking = lacking(follower, packet.zxid)?;
-                let is_snap = matches!(lacking[0], Outgoing::Snapshot(_));
+            (ObserverPhase::AckEpoch, packet::ACKEPOCH) => {
+                let packets = sync_packets(follower, packet.zxid)?;
+                let is_snap = matches!(packets[0], Outgoing::Snapshot(_));
                 self.send
-                    .extend(lacking.into_iter().map(|packet| (id, packet)));
+                    .extend(packets.into_iter().map(|packet| (id, packet)));
                 if is_snap {
-                    link.heard = None;
-                    link.phase = Phase::Snapshot;
+                    link.active_at = None;
+                    link.phase = ObserverPhase::Snapshot;
                 } else {
                     self.send_new_leader(id, follower, view);
                 }
             }
-            (Phase::NewLeaderAck, packet::ACK) if packet.zxid == first => {
-                link.phase = Phase::Serving;
-                self.tell(id, QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
+            (ObserverPhase::NewLeaderAck, packet::ACK) if packet.zxid == first => {
+                link.phase = ObserverPhase::Serving;
+                self.send_to(id, QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
             }
-            (Phase::NewLeaderAck | Phase::Serving, packet::ACK) => {}
-            (Phase::Serving, packet::PING) => self
+            (ObserverPhase::NewLeaderAck | ObserverPhase::Serving, packet::ACK) => {}
+            (ObserverPhase::Serving, packet::PING) => self
                 .touched
-                .extend(wire::read_ping_reply(&packet).map_err(bad)?),
-            (Phase::Serving, packet::REVALIDATE | packet::LEASE | packet::REQUEST) => {
-                return Asked::read(id, link.sid, packet).map(Some).map_err(bad);
+                .extend(wire::read_ping_reply(&packet).map_err(describe)?),
+            (ObserverPhase::Serving, packet::REVALIDATE | packet::LEASE | packet::REQUEST) => {
+                return LearnerMessage::decode(id, link.sid, packet)
+                    .map(Some)
+                    .map_err(describe);
             }
             (_, kind) => return Err(format!("unexpected {} packet", packet::name(kind))),
         }
@@ -215,10 +220,10 @@ impl ObserverMaster {
 
 /// Returns the packets that bring an observer from `peer_last` to the tree of `follower`. Fails if
 /// the observer is ahead.
-fn lacking(follower: &Learner, peer_last: Zxid) -> Result<Vec<Outgoing>, String> {
+fn sync_packets(follower: &Learner, peer_last: Zxid) -> Result<Vec<Outgoing>, String> {
     let (committed, applied) = (
-        &follower.journal.history().committed,
-        follower.journal.applied(),
+        &follower.writes.history().committed,
+        follower.writes.applied(),
     );
     let last_processed = applied.max(Zxid::new(follower.epoch, 0));
     if peer_last > last_processed {

@@ -34,7 +34,7 @@ pub(super) struct Proposals {
     sync_count: u64,
     /// The number of the newest `sync` request after whose arrival a quorum has confirmed this
     /// leader. Invariant: `confirmed_syncs <= sync_count`.
-    proven_syncs: u64,
+    confirmed_syncs: u64,
 }
 
 /// A `sync` request that has not completed yet.
@@ -57,7 +57,7 @@ impl Proposals {
             acked: Vec::new(),
             syncs: VecDeque::new(),
             sync_count: 0,
-            proven_syncs: 0,
+            confirmed_syncs: 0,
         }
     }
 
@@ -114,30 +114,30 @@ impl Proposals {
     }
 
     /// Discards the ACKs of a voter that synchronizes again, because its log may be truncated.
-    pub(super) fn forget(&mut self, sid: ServerId) {
+    pub(super) fn discard_acks(&mut self, sid: ServerId) {
         self.acked.retain(|(known, _)| *known != sid);
     }
 
     /// Returns the highest zxid that a quorum has acknowledged, and at least `last_committed` (TLA+
     /// `LeaderTryToCommit`).
-    pub(super) fn reach(&self, verifier: &QuorumVerifier) -> Zxid {
-        let mut reach = self.last_committed;
+    pub(super) fn quorum_zxid(&self, verifier: &QuorumVerifier) -> Zxid {
+        let mut highest = self.last_committed;
         for &(_, candidate) in &self.acked {
             let has_quorum = planted::is(Planted::CommitWithoutQuorum)
-                || verifier.is_quorum(|sid| self.has(sid, candidate));
-            if candidate > reach && has_quorum {
-                reach = candidate;
+                || verifier.is_quorum(|sid| self.has_acked(sid, candidate));
+            if candidate > highest && has_quorum {
+                highest = candidate;
             }
         }
-        reach
+        highest
     }
 
     /// Commits and returns the oldest proposal if its zxid is at most `quorum_zxid`. Proposals
     /// commit one at a time, so that a `sync` request can complete between two of them.
-    pub(super) fn commit_next(&mut self, reach: Zxid) -> Option<Proposal> {
+    pub(super) fn commit_next(&mut self, quorum_zxid: Zxid) -> Option<Proposal> {
         let proposal = self
             .outstanding
-            .pop_front_if(|oldest| oldest.zxid <= reach)?;
+            .pop_front_if(|oldest| oldest.zxid <= quorum_zxid)?;
         assert!(
             self.last_committed < proposal.zxid && proposal.zxid <= self.last_proposed,
             "txns commit in zxid order, and only after they were proposed"
@@ -147,7 +147,7 @@ impl Proposals {
     }
 
     /// Returns true if the voter `sid` has acknowledged `zxid`.
-    pub(super) fn has(&self, sid: ServerId, zxid: Zxid) -> bool {
+    pub(super) fn has_acked(&self, sid: ServerId, zxid: Zxid) -> bool {
         self.acked
             .iter()
             .any(|&(known, acked)| known == sid && acked >= zxid)
@@ -170,20 +170,23 @@ impl Proposals {
     }
 
     /// Returns the number of the newest `sync` request if it still needs a quorum's confirmation.
-    pub(super) fn unproven_syncs(&self) -> Option<u64> {
+    pub(super) fn unconfirmed_syncs(&self) -> Option<u64> {
         let newest = self.syncs.back()?.number;
-        (newest > self.proven_syncs).then_some(newest)
+        (newest > self.confirmed_syncs).then_some(newest)
     }
 
     /// Records that a quorum has confirmed this leader after the `sync` request `number` arrived.
-    pub(super) fn prove_syncs(&mut self, number: u64) {
-        assert!(number <= self.sync_count, "only received sync requests are confirmed");
-        self.proven_syncs = self.proven_syncs.max(number);
+    pub(super) fn confirm_syncs(&mut self, number: u64) {
+        assert!(
+            number <= self.sync_count,
+            "only received sync requests are confirmed"
+        );
+        self.confirmed_syncs = self.confirmed_syncs.max(number);
     }
 
     /// Removes and returns the oldest `sync` request if it is complete.
-    pub(super) fn next_synced(&mut self) -> Option<SyncFrom> {
-        let (committed, proven) = (self.last_committed, self.proven_syncs);
+    pub(super) fn pop_completed_sync(&mut self) -> Option<SyncFrom> {
+        let (committed, proven) = (self.last_committed, self.confirmed_syncs);
         self.syncs
             .pop_front_if(|sync| sync.after <= committed && sync.number <= proven)
             .map(|sync| sync.from)
@@ -192,7 +195,7 @@ impl Proposals {
     /// Removes and returns the oldest `sync` request if it arrived before `zxid` was proposed. Call
     /// this when `zxid` commits: its ACKs were sent after the request arrived, so they confirm the
     /// leader as PING replies would.
-    pub(super) fn synced_before(&mut self, zxid: Zxid) -> Option<SyncFrom> {
+    pub(super) fn pop_sync_before(&mut self, zxid: Zxid) -> Option<SyncFrom> {
         self.syncs
             .pop_front_if(|sync| sync.after < zxid)
             .map(|sync| sync.from)
@@ -223,14 +226,14 @@ mod tests {
     }
 
     fn committed(proposals: &mut Proposals, verifier: &QuorumVerifier) -> Vec<Zxid> {
-        let reach = proposals.reach(verifier);
-        std::iter::from_fn(|| proposals.commit_next(reach))
+        let quorum_zxid = proposals.quorum_zxid(verifier);
+        std::iter::from_fn(|| proposals.commit_next(quorum_zxid))
             .map(|proposal| proposal.zxid)
             .collect()
     }
 
     #[test]
-    fn leader_process_ack_commits_what_a_quorum_has_in_order() {
+    fn commits_in_order_what_a_quorum_has_acked() {
         let verifier = QuorumVerifier::majority([1, 2, 3].map(ServerId));
         let mut proposals = proposals(3);
         proposals.ack(&verifier, ServerId(1), z(3));
@@ -256,11 +259,11 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_is_synchronized_anew_counts_again_only_after_its_next_ack() {
+    fn resynchronized_voter_must_ack_again() {
         let verifier = QuorumVerifier::majority([1, 2, 3].map(ServerId));
         let mut proposals = proposals(1);
         proposals.ack(&verifier, ServerId(2), z(1));
-        proposals.forget(ServerId(2));
+        proposals.discard_acks(ServerId(2));
         proposals.ack(&verifier, ServerId(1), z(1));
         assert!(committed(&mut proposals, &verifier).is_empty());
         proposals.ack(&verifier, ServerId(2), z(1));
@@ -273,28 +276,32 @@ mod tests {
         let mut proposals = proposals(0);
         let sync = |conn| SyncFrom::Local(ConnId(conn));
         proposals.sync(sync(1));
-        assert_eq!(proposals.next_synced(), None, "no quorum has confirmed the leader");
-        assert_eq!(proposals.unproven_syncs(), Some(1));
-        proposals.prove_syncs(1);
-        assert_eq!(proposals.next_synced(), Some(sync(1)));
+        assert_eq!(
+            proposals.pop_completed_sync(),
+            None,
+            "no quorum has confirmed the leader"
+        );
+        assert_eq!(proposals.unconfirmed_syncs(), Some(1));
+        proposals.confirm_syncs(1);
+        assert_eq!(proposals.pop_completed_sync(), Some(sync(1)));
         proposals.propose(Proposal {
             zxid: z(1),
             txn: Bytes::new(),
         });
         proposals.sync(sync(2));
-        proposals.prove_syncs(2);
-        assert_eq!(proposals.unproven_syncs(), None);
-        assert_eq!(proposals.next_synced(), None);
+        proposals.confirm_syncs(2);
+        assert_eq!(proposals.unconfirmed_syncs(), None);
+        assert_eq!(proposals.pop_completed_sync(), None);
         proposals.ack(&verifier, ServerId(1), z(1));
         assert_eq!(committed(&mut proposals, &verifier), [z(1)]);
-        assert_eq!(proposals.next_synced(), Some(sync(2)));
-        assert_eq!(proposals.next_synced(), None);
+        assert_eq!(proposals.pop_completed_sync(), Some(sync(2)));
+        assert_eq!(proposals.pop_completed_sync(), None);
     }
 
     /// The ACKs of a transaction confirm the leader just like replies to a PING sent at the same
     /// time.
     #[test]
-    fn a_later_txn_that_is_committed_speaks_for_the_syncs_before_it() {
+    fn later_commit_confirms_earlier_syncs() {
         let verifier = QuorumVerifier::majority([ServerId(1)]);
         let mut proposals = proposals(1);
         let sync = |cxid| SyncFrom::Local(ConnId(cxid));
@@ -306,8 +313,8 @@ mod tests {
         proposals.sync(sync(2));
         proposals.ack(&verifier, ServerId(1), z(2));
         assert_eq!(committed(&mut proposals, &verifier), [z(1), z(2)]);
-        assert_eq!(proposals.synced_before(z(2)), Some(sync(1)));
-        assert_eq!(proposals.synced_before(z(2)), None);
-        assert_eq!(proposals.next_synced(), None);
+        assert_eq!(proposals.pop_sync_before(z(2)), Some(sync(1)));
+        assert_eq!(proposals.pop_sync_before(z(2)), None);
+        assert_eq!(proposals.pop_completed_sync(), None);
     }
 }

@@ -74,13 +74,18 @@ impl SyncPlan {
         if peer_last < min || peer_last > max {
             return Self::Snap;
         }
-        Self::within(peer_last, is_epoch_zxid, max, committed)
+        Self::within_log(peer_last, is_epoch_zxid, max, committed)
     }
 
     /// Returns the plan for a `peer_last` within the bounds of the committed log. A DIFF requires
     /// that the leader has that transaction; otherwise the learner would keep one that was never
     /// committed.
-    fn within(peer_last: Zxid, is_epoch_zxid: bool, max: Zxid, committed: &CommittedLog) -> Self {
+    fn within_log(
+        peer_last: Zxid,
+        is_epoch_zxid: bool,
+        max: Zxid,
+        committed: &CommittedLog,
+    ) -> Self {
         let shared = committed.at_or_before(peer_last).unwrap_or(max);
         if shared == peer_last || is_epoch_zxid || planted::is(Planted::StaleEpoch) {
             return Self::Diff {
@@ -152,18 +157,22 @@ mod tests {
     ];
 
     #[test]
-    fn the_decision_table() {
-        let (last, ten) = (0x3_0000_0002, 0x3_0000_0002);
+    fn plan_follows_the_decision_table() {
+        let (last, newest) = (0x3_0000_0002, 0x3_0000_0002);
         for (peer, want, why) in [
             (last, diff(last, last), "in sync"),
+            (0x3_0000_0009, trunc(last, last), "after the last committed"),
             (
-                0x3_0000_0009,
-                trunc(last, last),
-                "after the last committed",
+                0x1_0000_0003,
+                diff(newest, 0x1_0000_0003),
+                "the oldest entry",
             ),
-            (0x1_0000_0003, diff(ten, 0x1_0000_0003), "the oldest entry"),
-            (0x1_0000_0005, diff(ten, 0x1_0000_0005), "an entry"),
-            (0x3_0000_0000, diff(ten, 0x3_0000_0000), "zxid of an epoch"),
+            (0x1_0000_0005, diff(newest, 0x1_0000_0005), "an entry"),
+            (
+                0x3_0000_0000,
+                diff(newest, 0x3_0000_0000),
+                "zxid of an epoch",
+            ),
             (
                 0x1_0000_0009,
                 SyncPlan::Snap,
@@ -182,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_txn_inside_an_epoch_is_cut_off() {
+    fn unknown_txn_at_the_end_of_an_epoch_needs_a_snap() {
         // The learner's last transaction lies between the leader's last one of epoch 1 and its
         // first of epoch 2.
         let log = log(&[0x1_0000_0003, 0x2_0000_0001]);
@@ -196,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_log() {
+    fn empty_log_is_bounded_by_the_last_txn() {
         let established = 0x5_0000_0000;
         assert_eq!(plan(0, established, 0, &[]), SyncPlan::Snap, "as in Apache");
         assert_eq!(plan(0, 0, 0, &[]), diff(0, 0), "a fresh ensemble");
@@ -215,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_txn_before_the_first_that_the_leader_has_of_its_epoch_is_cut() {
+    fn truncates_an_unknown_txn_within_the_same_epoch() {
         let [kept, foreign, last] = [0x1_0000_0005, 0x2_0000_0001, 0x2_0000_0003];
         assert_eq!(
             plan(foreign, last, last, &[kept, last]),

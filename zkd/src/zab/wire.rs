@@ -12,6 +12,9 @@ use crate::jute::{DecodeError, Reader, Record, Writer};
 use crate::record::data::Id;
 use crate::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet};
 
+#[doc(hidden)]
+pub use crate::compat::in_zab_wire::*;
+
 /// Default limit for a packet's payload in bytes: twice Apache's default `jute.maxbuffer`
 /// (0xfffff).
 pub const DATA_MAX: usize = 2 * 0xf_ffff;
@@ -31,12 +34,12 @@ pub fn packet_len(bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
 /// See [`packet_len`].
 #[inline]
 pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>, DecodeError> {
-    let mut scan = Scan {
+    let mut scan = FieldScanner {
         bytes,
-        at: 12, // type and zxid
+        offset: 12, // type and zxid
         data_max,
     };
-    if scan.buffer("packet data")?.is_none() {
+    if scan.skip_buffer("packet data")?.is_none() {
         return Ok(None);
     }
     let Some(count) = scan.int() else {
@@ -52,25 +55,25 @@ pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>,
     }
     for _ in 0..count.max(0) {
         for what in ["identity scheme", "identity id"] {
-            if scan.buffer(what)?.is_none() {
+            if scan.skip_buffer(what)?.is_none() {
                 return Ok(None);
             }
         }
     }
-    Ok((scan.at <= bytes.len()).then_some(scan.at))
+    Ok((scan.offset <= bytes.len()).then_some(scan.offset))
 }
 
 /// Cursor that skips length-prefixed fields without decoding them.
-struct Scan<'a> {
+struct FieldScanner<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
     data_max: usize,
 }
 
-impl Scan<'_> {
+impl FieldScanner<'_> {
     fn int(&mut self) -> Option<i32> {
-        let bytes = self.bytes.get(self.at..self.at + 4)?;
-        self.at += 4;
+        let bytes = self.bytes.get(self.offset..self.offset + 4)?;
+        self.offset += 4;
         Some(i32::from_be_bytes(
             bytes
                 .try_into()
@@ -79,7 +82,7 @@ impl Scan<'_> {
     }
 
     /// Skips a buffer or string. Returns `None` if it is incomplete.
-    fn buffer(&mut self, what: &'static str) -> Result<Option<()>, DecodeError> {
+    fn skip_buffer(&mut self, field: &'static str) -> Result<Option<()>, DecodeError> {
         let Some(length) = self.int() else {
             return Ok(None);
         };
@@ -88,10 +91,13 @@ impl Scan<'_> {
         }
         match usize::try_from(length) {
             Ok(count) if count <= self.data_max => {
-                self.at += count;
-                Ok((self.at <= self.bytes.len()).then_some(()))
+                self.offset += count;
+                Ok((self.offset <= self.bytes.len()).then_some(()))
             }
-            _ => Err(DecodeError::Length { what, length }),
+            _ => Err(DecodeError::Length {
+                what: field,
+                length,
+            }),
         }
     }
 }
@@ -104,7 +110,7 @@ fn payload(packet: &QuorumPacket) -> Reader<'_> {
         .map_or_else(|| Reader::new(&[]), Reader::shared)
 }
 
-fn built(kind: i32, zxid: Zxid, fill: impl FnOnce(&mut Writer<'_>)) -> QuorumPacket {
+fn build_packet(kind: i32, zxid: Zxid, fill: impl FnOnce(&mut Writer<'_>)) -> QuorumPacket {
     let mut data = Vec::new();
     fill(&mut Writer::new(&mut data));
     QuorumPacket::with(kind, zxid, data)
@@ -112,7 +118,7 @@ fn built(kind: i32, zxid: Zxid, fill: impl FnOnce(&mut Writer<'_>)) -> QuorumPac
 
 /// Decoded FOLLOWERINFO or OBSERVERINFO: a learner's id, versions and accepted epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Introduction {
+pub struct LearnerHello {
     /// The learner's id; `None` if the packet has no payload.
     pub sid: Option<ServerId>,
     /// The learner's protocol version; 0 if the packet omits it.
@@ -144,22 +150,22 @@ pub fn learner_info(
 ///
 /// # Errors
 /// Fails if the payload ends within a field.
-pub fn read_learner_info(packet: &QuorumPacket) -> Result<Introduction, DecodeError> {
-    let mut from = payload(packet);
-    let mut out = Introduction {
+pub fn read_learner_info(packet: &QuorumPacket) -> Result<LearnerHello, DecodeError> {
+    let mut reader = payload(packet);
+    let mut out = LearnerHello {
         sid: None,
         protocol_version: 0,
         config_version: 0,
         accepted_epoch: packet.zxid.epoch(),
     };
     if packet.data.is_some() {
-        out.sid = Some(ServerId(from.long("learner sid")?));
+        out.sid = Some(ServerId(reader.long("learner sid")?));
     }
-    if !from.is_empty() {
-        out.protocol_version = from.int("protocol version")?;
+    if !reader.is_empty() {
+        out.protocol_version = reader.int("protocol version")?;
     }
-    if !from.is_empty() {
-        out.config_version = from.long("configuration version")?;
+    if !reader.is_empty() {
+        out.config_version = reader.long("configuration version")?;
     }
     Ok(out)
 }
@@ -167,7 +173,7 @@ pub fn read_learner_info(packet: &QuorumPacket) -> Result<Introduction, DecodeEr
 /// Builds the LEADERINFO packet that proposes `epoch`.
 #[must_use]
 pub fn leader_info(epoch: Epoch) -> QuorumPacket {
-    built(packet::LEADERINFO, Zxid::new(epoch, 0), |out| {
+    build_packet(packet::LEADERINFO, Zxid::new(epoch, 0), |out| {
         out.int(PROTOCOL_VERSION);
     })
 }
@@ -184,7 +190,7 @@ pub fn read_leader_info(packet: &QuorumPacket) -> Result<i32, DecodeError> {
 /// accepted the proposed epoch.
 #[must_use]
 pub fn ack_epoch(last_zxid: Zxid, current_epoch: Epoch) -> QuorumPacket {
-    built(packet::ACKEPOCH, last_zxid, |out| {
+    build_packet(packet::ACKEPOCH, last_zxid, |out| {
         #[expect(
             clippy::cast_possible_truncation,
             reason = "an epoch is the high half of a zxid: 32 bits"
@@ -203,7 +209,7 @@ pub fn read_ack_epoch(packet: &QuorumPacket) -> Result<Epoch, DecodeError> {
 
 /// Payload of a REQUEST packet. The client's identities are in the packet's `authinfo` instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Forwarded {
+pub struct ForwardedRequest {
     /// The client's session.
     pub session: SessionId,
     /// The client's xid for the request.
@@ -217,7 +223,7 @@ pub struct Forwarded {
 /// Builds a REQUEST packet. `authinfo` is null if `ids` is empty, as when a session is created or
 /// closed.
 #[must_use]
-pub fn request(request: &Forwarded, ids: &[Id]) -> QuorumPacket {
+pub fn request(request: &ForwardedRequest, ids: &[Id]) -> QuorumPacket {
     let mut data = Vec::with_capacity(16 + request.payload.len());
     let mut out = Writer::new(&mut data);
     out.long(request.session.0);
@@ -234,13 +240,13 @@ pub fn request(request: &Forwarded, ids: &[Id]) -> QuorumPacket {
 ///
 /// # Errors
 /// Fails if the payload is too short.
-pub fn read_request(packet: &QuorumPacket) -> Result<Forwarded, DecodeError> {
-    let mut from = payload(packet);
-    Ok(Forwarded {
-        session: SessionId(from.long("request session")?),
-        cxid: Xid(from.int("request cxid")?),
-        op: from.int("request type")?,
-        payload: from.rest_bytes(),
+pub fn read_request(packet: &QuorumPacket) -> Result<ForwardedRequest, DecodeError> {
+    let mut reader = payload(packet);
+    Ok(ForwardedRequest {
+        session: SessionId(reader.long("request session")?),
+        cxid: Xid(reader.int("request cxid")?),
+        op: reader.int("request type")?,
+        payload: reader.rest_bytes(),
     })
 }
 
@@ -248,7 +254,7 @@ pub fn read_request(packet: &QuorumPacket) -> Result<Forwarded, DecodeError> {
 /// never null, because an Apache leader fails on that.
 #[must_use]
 pub fn ping_reply(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
-    built(packet::PING, zxid, |out| {
+    build_packet(packet::PING, zxid, |out| {
         for (session, timeout_ms) in touched {
             out.long(session.0);
             out.int(*timeout_ms);
@@ -270,11 +276,11 @@ pub(crate) fn lease(entries: &[(SessionId, i32)]) -> QuorumPacket {
 /// # Errors
 /// Fails if the payload ends within an entry.
 pub fn read_ping_reply(packet: &QuorumPacket) -> Result<Vec<(SessionId, i32)>, DecodeError> {
-    let mut from = payload(packet);
-    let mut touched = Vec::with_capacity(from.rest().len() / 12);
-    while !from.is_empty() {
-        let session = SessionId(from.long("touched session")?);
-        touched.push((session, from.int("touched timeout")?));
+    let mut reader = payload(packet);
+    let mut touched = Vec::with_capacity(reader.rest().len() / 12);
+    while !reader.is_empty() {
+        let session = SessionId(reader.long("touched session")?);
+        touched.push((session, reader.int("touched timeout")?));
     }
     Ok(touched)
 }
@@ -282,7 +288,7 @@ pub fn read_ping_reply(packet: &QuorumPacket) -> Result<Vec<(SessionId, i32)>, D
 /// Builds a learner's REVALIDATE request.
 #[must_use]
 pub fn revalidate(session: SessionId, timeout_ms: i32) -> QuorumPacket {
-    built(packet::REVALIDATE, Zxid::NONE, |out| {
+    build_packet(packet::REVALIDATE, Zxid::NONE, |out| {
         out.long(session.0);
         out.int(timeout_ms);
     })
@@ -293,17 +299,17 @@ pub fn revalidate(session: SessionId, timeout_ms: i32) -> QuorumPacket {
 /// # Errors
 /// Fails if the payload is too short.
 pub fn read_revalidate(packet: &QuorumPacket) -> Result<(SessionId, i32), DecodeError> {
-    let mut from = payload(packet);
+    let mut reader = payload(packet);
     Ok((
-        SessionId(from.long("revalidated session")?),
-        from.int("revalidated timeout")?,
+        SessionId(reader.long("revalidated session")?),
+        reader.int("revalidated timeout")?,
     ))
 }
 
 /// Builds the leader's REVALIDATE response.
 #[must_use]
 pub fn revalidated(session: SessionId, valid: bool) -> QuorumPacket {
-    built(packet::REVALIDATE, Zxid::NONE, |out| {
+    build_packet(packet::REVALIDATE, Zxid::NONE, |out| {
         out.long(session.0);
         out.bool(valid);
     })
@@ -314,10 +320,10 @@ pub fn revalidated(session: SessionId, valid: bool) -> QuorumPacket {
 /// # Errors
 /// Fails if the payload is too short.
 pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), DecodeError> {
-    let mut from = payload(packet);
+    let mut reader = payload(packet);
     Ok((
-        SessionId(from.long("revalidated session")?),
-        from.bool("session validity")?,
+        SessionId(reader.long("revalidated session")?),
+        reader.bool("session validity")?,
     ))
 }
 
@@ -325,7 +331,7 @@ pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), Deco
 /// the former.
 #[must_use]
 pub fn activate(kind: i32, zxid: Zxid, designated: ServerId, txn: &[u8]) -> QuorumPacket {
-    built(kind, zxid, |out| {
+    build_packet(kind, zxid, |out| {
         out.long(designated.0);
         out.raw(txn);
     })
@@ -349,9 +355,9 @@ pub fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
 /// # Errors
 /// Fails if the payload is too short.
 pub fn read_inform_and_activate(packet: &QuorumPacket) -> Result<Bytes, DecodeError> {
-    let mut from = payload(packet);
-    from.long("designated leader")?;
-    Ok(from.rest_bytes())
+    let mut reader = payload(packet);
+    reader.long("designated leader")?;
+    Ok(reader.rest_bytes())
 }
 
 #[cfg(test)]
@@ -402,11 +408,11 @@ mod tests {
     }
 
     #[test]
-    fn payloads_read_what_they_wrote() {
+    fn payloads_round_trip() {
         let info = learner_info(packet::OBSERVERINFO, Epoch(7), ServerId(3), 9);
         assert_eq!(
             read_learner_info(&info),
-            Ok(Introduction {
+            Ok(LearnerHello {
                 sid: Some(ServerId(3)),
                 protocol_version: PROTOCOL_VERSION,
                 config_version: 9,
@@ -439,7 +445,7 @@ mod tests {
             Ok((SessionId(8), true))
         );
         assert!(read_revalidated(&QuorumPacket::bare(packet::REVALIDATE, Zxid::NONE)).is_err());
-        let forwarded = Forwarded {
+        let forwarded = ForwardedRequest {
             session: SessionId(4),
             cxid: Xid(-1),
             op: 99,
@@ -452,9 +458,9 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_is_whole_only_at_its_last_byte() {
+    fn packet_is_complete_only_at_its_last_byte() {
         let packet = request(
-            &Forwarded {
+            &ForwardedRequest {
                 session: SessionId(4),
                 cxid: Xid(1),
                 op: 1,
@@ -478,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_come_before_the_bytes() {
+    fn lengths_are_checked_before_the_bytes_arrive() {
         let head = hex("00000002 0000000000000001");
         for length in ["7fffffff", "fffffffe", "00200000"] {
             let mut bytes = head.clone();

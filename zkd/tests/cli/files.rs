@@ -14,7 +14,7 @@ use super::{text, zkd};
 const LOG: &str = "data/version-2/log.100000001";
 
 /// Returns a temporary directory with a copy of the first server's files in `data/version-2`.
-fn server() -> TempDir {
+fn server_dir() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("data/version-2");
     fs::create_dir_all(&copy).unwrap();
@@ -42,8 +42,8 @@ fn run(dir: &TempDir, line: &str) -> (i32, String, String) {
 
 /// Returns the path and contents of every data file, sorted by path.
 fn files(dir: &TempDir) -> Vec<(PathBuf, Vec<u8>)> {
-    let folder = fs::read_dir(dir.path().join("data/version-2")).unwrap();
-    let mut files: Vec<_> = folder
+    let entries = fs::read_dir(dir.path().join("data/version-2")).unwrap();
+    let mut files: Vec<_> = entries
         .map(|file| file.unwrap().path())
         .map(|path| (path.clone(), fs::read(path).unwrap()))
         .collect();
@@ -52,8 +52,8 @@ fn files(dir: &TempDir) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn what_is_printed_of_a_real_servers_files() {
-    let dir = server();
+fn output_for_apache_files_matches_golden_files() {
+    let dir = server_dir();
     for (golden, line) in [
         (
             "txnlog-show.txt",
@@ -74,19 +74,19 @@ fn what_is_printed_of_a_real_servers_files() {
         ),
         ("snapshot-verify.txt", "snapshot verify data"),
     ] {
-        let (code, printed, told) = run(&dir, line);
-        assert_eq!((code, told.as_str()), (0, ""), "{line}");
+        let (code, stdout, stderr) = run(&dir, line);
+        assert_eq!((code, stderr.as_str()), (0, ""), "{line}");
         let path = testdata("tools").join(golden);
         if std::env::var_os("ZKD_REWRITE").is_some() {
-            fs::write(&path, &printed).unwrap();
+            fs::write(&path, &stdout).unwrap();
         }
-        assert_eq!(printed, fs::read_to_string(path).unwrap(), "{line}");
+        assert_eq!(stdout, fs::read_to_string(path).unwrap(), "{line}");
     }
 }
 
 #[test]
-fn damage_is_told_at_its_place_and_nothing_repaired() {
-    let dir = server();
+fn corruption_is_reported_with_offset_and_not_repaired() {
+    let dir = server_dir();
     let path = dir.path().join(LOG);
     let mut bytes = fs::read(&path).unwrap();
     bytes[600] ^= 0xff;
@@ -107,18 +107,18 @@ fn damage_is_told_at_its_place_and_nothing_repaired() {
 
     let snapshot = "data/version-2/snapshot.100000054";
     let path = dir.path().join(snapshot);
-    let half = fs::read(&path).unwrap();
-    fs::write(&path, &half[..half.len() / 2]).unwrap();
-    let (code, shown, told) = run(&dir, &format!("snapshot show {snapshot}"));
+    let original = fs::read(&path).unwrap();
+    fs::write(&path, &original[..original.len() / 2]).unwrap();
+    let (code, shown, stderr) = run(&dir, &format!("snapshot show {snapshot}"));
     assert_eq!(code, 3);
     assert!(shown.contains("\n----\n/f\n"), "{shown}");
-    assert!(told.contains("snapshot.100000054 at offset "), "{told}");
+    assert!(stderr.contains("snapshot.100000054 at offset "), "{stderr}");
     // An empty snapshot must not prevent the other snapshots from being verified.
     fs::write(&path, b"").unwrap();
-    let packed = path.with_file_name("snapshot.100000055.gz");
-    fs::write(&packed, b"\x1f\x8b\x08").unwrap();
-    let (code, summary, told) = run(&dir, "snapshot verify data");
-    assert_eq!((code, told.as_str()), (3, ""));
+    let compressed = path.with_file_name("snapshot.100000055.gz");
+    fs::write(&compressed, b"\x1f\x8b\x08").unwrap();
+    let (code, summary, stderr) = run(&dir, "snapshot verify data");
+    assert_eq!((code, stderr.as_str()), (3, ""));
     assert!(
         summary.contains("\nsnapshot.100000054: DAMAGED at offset 0: "),
         "{summary}"
@@ -131,14 +131,14 @@ fn damage_is_told_at_its_place_and_nothing_repaired() {
         summary.contains("\nsnapshot.0: whole, 5 znodes"),
         "{summary}"
     );
-    fs::remove_file(packed).unwrap();
-    fs::write(&path, half).unwrap();
+    fs::remove_file(compressed).unwrap();
+    fs::write(&path, original).unwrap();
     assert_eq!(files(&dir), before);
 }
 
 #[test]
-fn a_folder_in_use_is_read_and_not_written() {
-    let dir = server();
+fn directory_in_use_can_be_read_but_not_modified() {
+    let dir = server_dir();
     let data = dir.path().join("data");
     let server = RealDisk::open(&data, &data, false).unwrap();
     let before = files(&dir);
@@ -148,35 +148,35 @@ fn a_folder_in_use_is_read_and_not_written() {
         "purge --dry-run data",
         "backup data copy",
     ] {
-        let (code, _, told) = run(&dir, line);
-        assert_eq!((code, told.as_str()), (0, ""), "{line}");
+        let (code, _, stderr) = run(&dir, line);
+        assert_eq!((code, stderr.as_str()), (0, ""), "{line}");
     }
     for line in [
         "purge data",
         "restore copy data",
         "txnlog chop data/version-2/log.100000001 -z 0x100000010",
     ] {
-        let (code, _, told) = run(&dir, line);
+        let (code, _, stderr) = run(&dir, line);
         assert_ne!(code, 0, "{line}");
-        assert!(told.contains("running server"), "{line}: {told}");
+        assert!(stderr.contains("running server"), "{line}: {stderr}");
     }
     assert_eq!(files(&dir), before);
     drop(server);
-    let (code, _, told) = run(&dir, "restore copy data");
+    let (code, _, stderr) = run(&dir, "restore copy data");
     assert_eq!(code, 2);
-    assert!(told.contains("there are data already"), "{told}");
+    assert!(stderr.contains("there are data already"), "{stderr}");
     assert_eq!(files(&dir), before);
 }
 
 #[test]
-fn a_log_is_copied_up_to_a_txn() {
-    let dir = server();
+fn chop_copies_log_up_to_zxid() {
+    let dir = server_dir();
     let before = files(&dir);
     let line = format!("txnlog chop {LOG} -z 0x100000010");
-    let (code, told, _) = run(&dir, &line);
+    let (code, stdout, _) = run(&dir, &line);
     assert_eq!(code, 0);
     assert_eq!(
-        told,
+        stdout,
         format!("{LOG}.chopped100000010: 16 txns up to 0x100000010; 32 behind it left out\n")
     );
     let (code, summary, _) = run(&dir, &format!("txnlog verify {LOG}.chopped100000010"));
@@ -185,24 +185,24 @@ fn a_log_is_copied_up_to_a_txn() {
         summary.ends_with(": whole, 16 txns from 0x100000001 to 0x100000010\n"),
         "{summary}"
     );
-    let (code, _, told) = run(&dir, &line);
+    let (code, _, stderr) = run(&dir, &line);
     assert_eq!(code, 2);
-    assert!(told.contains("not written over"), "{told}");
+    assert!(stderr.contains("not written over"), "{stderr}");
     assert_eq!(run(&dir, &format!("txnlog chop {LOG} -z 0x200000010")).0, 2);
     fs::remove_file(dir.path().join(format!("{LOG}.chopped100000010"))).unwrap();
     assert_eq!(files(&dir), before);
 }
 
 #[test]
-fn a_purge_says_what_it_removes() {
-    let dir = server();
+fn purge_lists_removed_files() {
+    let dir = server_dir();
     let before = files(&dir);
-    let (code, would, _) = run(&dir, "purge --dry-run data");
+    let (code, dry_run, _) = run(&dir, "purge --dry-run data");
     assert_eq!(code, 0);
     assert_eq!(files(&dir), before);
     let (code, removed, _) = run(&dir, "purge -n 3 data");
     assert_eq!(code, 0);
-    assert_eq!(removed, would.replace("Would remove", "Removing"));
+    assert_eq!(removed, dry_run.replace("Would remove", "Removing"));
     assert_eq!(removed.lines().count(), before.len() - files(&dir).len());
     assert_eq!(run(&dir, "purge data").1, "Nothing to remove\n");
     assert_eq!(run(&dir, "purge -n 2 data").0, 2);
@@ -210,48 +210,45 @@ fn a_purge_says_what_it_removes() {
 
 #[test]
 fn a_backup_is_restored() {
-    let dir = server();
+    let dir = server_dir();
     fs::write(
         dir.path().join("zoo.cfg"),
         "dataDir=new\ndataLogDir=logs\nclientPort=2181\n",
     )
     .unwrap();
-    let (code, told, _) = run(&dir, "backup data copy");
+    let (code, stdout, _) = run(&dir, "backup data copy");
     assert_eq!(code, 0);
     assert!(
-        told.starts_with("copy/version-2/snapshot.300000053: "),
-        "{told}"
+        stdout.starts_with("copy/version-2/snapshot.300000053: "),
+        "{stdout}"
     );
-    let (code, _, told) = run(&dir, "restore copy zoo.cfg");
-    assert_eq!((code, told.as_str()), (0, ""));
+    let (code, _, stderr) = run(&dir, "restore copy zoo.cfg");
+    assert_eq!((code, stderr.as_str()), (0, ""));
     assert_eq!(
         run(&dir, "snapshot diff copy new"),
         (0, String::new(), String::new())
     );
     let (code, ..) = run(&dir, "backup data --until 0x300000010 earlier");
     assert_eq!(code, 0);
-    let (code, differ, _) = run(&dir, "snapshot diff earlier new");
+    let (code, diff, _) = run(&dir, "snapshot diff earlier new");
     assert_eq!(code, 1);
-    assert!(
-        differ.lines().any(|line| line.starts_with("+ /")),
-        "{differ}"
-    );
+    assert!(diff.lines().any(|line| line.starts_with("+ /")), "{diff}");
     for line in [
         "backup data copy",
         "backup nowhere.cfg other",
         "backup copy other",
         "backup data --until 0x900000000 other",
     ] {
-        let (code, _, told) = run(&dir, line);
+        let (code, _, stderr) = run(&dir, line);
         assert_ne!(code, 0, "{line}");
-        assert!(told.starts_with("error: "), "{line}: {told}");
+        assert!(stderr.starts_with("error: "), "{line}: {stderr}");
         assert!(!dir.path().join("other").exists(), "{line}");
     }
 }
 
 #[test]
-fn snapshots_without_their_logs_are_no_database() {
-    let dir = server();
+fn backup_and_restore_reject_snapshots_without_logs() {
+    let dir = server_dir();
     for (path, _) in files(&dir) {
         if path.to_string_lossy().contains("/log.") {
             fs::remove_file(path).unwrap();
@@ -259,18 +256,18 @@ fn snapshots_without_their_logs_are_no_database() {
     }
     fs::create_dir(dir.path().join("new")).unwrap();
     for line in ["backup data copy", "restore data new"] {
-        let (code, _, told) = run(&dir, line);
+        let (code, _, stderr) = run(&dir, line);
         assert_eq!(code, 2, "{line}");
-        assert!(told.contains("no txn logs"), "{line}: {told}");
+        assert!(stderr.contains("no txn logs"), "{line}: {stderr}");
     }
     // A single snapshot can still be restored by naming its file.
-    let (code, told, _) = run(&dir, "restore data/version-2/snapshot.100000054 new");
+    let (code, stdout, _) = run(&dir, "restore data/version-2/snapshot.100000054 new");
     assert_eq!(code, 0);
-    assert!(told.contains("51 znodes"), "{told}");
+    assert!(stdout.contains("51 znodes"), "{stdout}");
 }
 
 #[test]
-fn a_new_server_is_made_ready_once() {
+fn init_prepares_data_dir_only_once() {
     let dir = tempfile::tempdir().unwrap();
     let config = "dataDir=d\nclientPort=2181\ninitLimit=5\nsyncLimit=5\n\
                   server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
@@ -279,9 +276,9 @@ fn a_new_server_is_made_ready_once() {
         ("init zoo.cfg", "--myid"),
         ("init zoo.cfg --myid 9", "no server.9"),
     ] {
-        let (code, _, told) = run(&dir, line);
+        let (code, _, stderr) = run(&dir, line);
         assert_eq!(code, 2);
-        assert!(told.contains(reason), "{told}");
+        assert!(stderr.contains(reason), "{stderr}");
         assert!(!dir.path().join("d").exists(), "{line}");
     }
     assert_eq!(run(&dir, "init zoo.cfg --myid 2").0, 0);
@@ -291,14 +288,14 @@ fn a_new_server_is_made_ready_once() {
     );
     assert!(dir.path().join("d/initialize").exists());
     assert!(dir.path().join("d/version-2").is_dir());
-    let (code, _, told) = run(&dir, "init zoo.cfg --myid 3");
+    let (code, _, stderr) = run(&dir, "init zoo.cfg --myid 3");
     assert_eq!(code, 2);
-    assert!(told.contains("not written over"), "{told}");
+    assert!(stderr.contains("not written over"), "{stderr}");
 }
 
 #[test]
 fn a_restored_data_dir_without_its_logs_is_not_a_backup() {
-    let dir = server();
+    let dir = server_dir();
     let config = "dataDir=new\ndataLogDir=logs\nclientPort=2181\n";
     fs::write(dir.path().join("zoo.cfg"), config).unwrap();
     fs::create_dir(dir.path().join("target")).unwrap();
@@ -332,7 +329,7 @@ fn an_unfinished_restore_blocks_the_server_until_it_is_repeated() {
         fs::write(dir.path().join("new/version-2/snapshot.5.tmp"), "ZKSN").unwrap();
     };
     for interrupt in [fail_on_a_corrupt_source, interrupt_an_earlier_build] {
-        let dir = server();
+        let dir = server_dir();
         // With the port taken, a server that accepted the directory would exit with 14.
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();

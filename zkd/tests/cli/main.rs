@@ -22,7 +22,7 @@ fn text(bytes: &[u8]) -> &str {
 }
 
 #[test]
-fn check_prints_what_is_in_effect() {
+fn check_prints_effective_config() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(
         dir.path().join("zoo.cfg"),
@@ -44,11 +44,14 @@ fn check_prints_what_is_in_effect() {
         ),
         "{warnings}"
     );
-    assert!(!dir.path().join("d").exists(), "`zkd check` must not create files");
+    assert!(
+        !dir.path().join("d").exists(),
+        "`zkd check` must not create files"
+    );
 }
 
 #[test]
-fn every_problem_is_told_and_the_code_is_2() {
+fn invalid_config_reports_all_errors_and_exits_with_2() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("zoo.cfg"), "clientPort=x\ntickTime=0\n").unwrap();
     for command in ["check", "serve"] {
@@ -64,7 +67,7 @@ fn every_problem_is_told_and_the_code_is_2() {
 }
 
 #[test]
-fn files_that_cannot_be_read_and_arguments_that_make_no_sense() {
+fn unreadable_files_and_invalid_arguments_exit_with_2() {
     let dir = tempfile::tempdir().unwrap();
     for (args, reason) in [
         (&["check", "nowhere.cfg"][..], "nowhere.cfg: cannot be read"),
@@ -154,7 +157,7 @@ fn nothing_is_planted_in_what_is_shipped() {
 
 #[cfg(feature = "planted")]
 #[test]
-fn a_bug_that_is_none_is_refused() {
+fn unknown_planted_bug_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let out = Command::new(env!("CARGO_BIN_EXE_zkd"))
         .args(["serve", "zoo.cfg"])
@@ -163,15 +166,15 @@ fn a_bug_that_is_none_is_refused() {
         .output()
         .unwrap();
     assert_eq!(out.status.code(), Some(2));
-    let told = text(&out.stderr);
+    let stderr = text(&out.stderr);
     assert!(
-        told.starts_with("error: ZKD_PLANTED: \"ack-after-lunch\" is none of ack-before-sync"),
-        "{told}"
+        stderr.starts_with("error: ZKD_PLANTED: \"ack-after-lunch\" is none of ack-before-sync"),
+        "{stderr}"
     );
 }
 
 #[test]
-fn shells_and_man_know_the_commands() {
+fn completions_and_man_pages_cover_commands() {
     let dir = tempfile::tempdir().unwrap();
     for shell in ["bash", "zsh", "fish"] {
         let out = zkd(&["completions", shell], dir.path());

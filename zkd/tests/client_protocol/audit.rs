@@ -24,7 +24,7 @@ impl Write for Buffer {
 
 /// Runs `steps` on an audited server that holds back commits, and returns each audit line as
 /// `operation znode result`.
-fn audited(steps: impl FnOnce(&mut TestServer, Client)) -> Vec<String> {
+fn audit_lines(steps: impl FnOnce(&mut TestServer, Client)) -> Vec<String> {
     let buffer = Buffer::default();
     let writer = buffer.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
@@ -51,8 +51,8 @@ fn send_create(s: &mut TestServer, client: Client, xid: i32, path: &str, flags: 
 }
 
 #[test]
-fn writes_of_a_client_that_disconnected() {
-    let lines = audited(|s, client| {
+fn audits_writes_of_disconnected_client() {
+    let lines = audit_lines(|s, client| {
         send_create(s, client, 1, "/a", 2);
         send_create(s, client, 2, "/missing/b", 0);
         s.disconnect(client);
@@ -63,10 +63,10 @@ fn writes_of_a_client_that_disconnected() {
 }
 
 #[test]
-fn a_new_connection_that_reuses_a_request_id() {
-    let lines = audited(|s, client| {
+fn audits_both_writes_when_new_connection_reuses_xid() {
+    let lines = audit_lines(|s, client| {
         send_create(s, client, 1, "/missing/a", 0);
-        let resumed = s.come_back(client);
+        let resumed = s.reconnect(client);
         send_create(s, resumed, 1, "/b", 0);
         s.release();
     });
@@ -75,10 +75,10 @@ fn a_new_connection_that_reuses_a_request_id() {
 
 #[test]
 fn a_failed_write_through_another_server_does_not_hide_a_change() {
-    let lines = audited(|s, client| {
+    let lines = audit_lines(|s, client| {
         let elsewhere = create("/missing/a", b"", 0);
-        s.order(&request(s.session(client), 1, OpCode::Create, &elsewhere));
-        let resumed = s.come_back(client);
+        s.inject(&request(s.session(client), 1, OpCode::Create, &elsewhere));
+        let resumed = s.reconnect(client);
         send_create(s, resumed, 1, "/b", 0);
         s.release();
     });
@@ -87,11 +87,11 @@ fn a_failed_write_through_another_server_does_not_hide_a_change() {
 
 #[test]
 fn writes_in_flight_when_the_leader_is_lost_are_recorded_once() {
-    for has_gap in [true, false] {
-        let lines = audited(|s, client| {
+    for uses_failover in [true, false] {
+        let lines = audit_lines(|s, client| {
             let ops = ["/a", "/b"].map(|path| (OpCode::Create, create(path, b"", 0)));
             s.send(client, &frame(1, OpCode::Multi.code(), &multi(&ops)));
-            if has_gap {
+            if uses_failover {
                 s.server.apply(&[Delivery::GapBegins], s.now);
             } else {
                 s.server.stop_serving(ServerState::Looking);
@@ -103,11 +103,11 @@ fn writes_in_flight_when_the_leader_is_lost_are_recorded_once() {
 }
 
 #[test]
-fn the_deletion_of_an_empty_container() {
-    let lines = audited(|s, client| {
+fn audits_deletion_of_empty_container() {
+    let lines = audit_lines(|s, client| {
         s.release();
-        s.ask(client, OpCode::CreateContainer, &create("/c", b"", 4));
-        s.order(&Request::reap("/c"));
+        s.call(client, OpCode::CreateContainer, &create("/c", b"", 4));
+        s.inject(&Request::reap("/c"));
         s.release();
     });
     assert_eq!(lines, ["create /c success", "delete /c success"]);

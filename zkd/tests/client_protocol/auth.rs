@@ -1,6 +1,6 @@
 //! Tests authentication (credentials, SASL, enforced schemes) and ACL checks.
 
-use zkd::auth::sasl::kerberos::{self, Proof};
+use zkd::auth::sasl::kerberos::{self, GssOutcome};
 use zkd::auth::sasl::{self, Mechanism, SaslConfig, digest_md5};
 use zkd::auth::{AuthConfig, IDENTITIES_MAX};
 use zkd::config::{Scheme, Schemes, Secret};
@@ -33,7 +33,7 @@ fn creator_all() -> Vec<Acl> {
 }
 
 #[test]
-fn digest_opens_what_its_owner_closed() {
+fn digest_credentials_grant_access_to_creator_only_znode() {
     let mut s = TestServer::new();
     let (c, other) = (s.connect(), s.connect());
     assert_eq!(
@@ -60,12 +60,12 @@ fn digest_opens_what_its_owner_closed() {
         s.err(other, OpCode::Create, &create("/mine/x", b"", 0)),
         -102
     );
-    s.ask(other, OpCode::Auth, &auth("digest", Some(b"pat:wrong")));
+    s.call(other, OpCode::Auth, &auth("digest", Some(b"pat:wrong")));
     assert_eq!(
         s.err(other, OpCode::GetData, &path_watch("/mine", false)),
         -102
     );
-    s.ask(other, OpCode::Auth, &auth("digest", Some(b"pat:pass")));
+    s.call(other, OpCode::Auth, &auth("digest", Some(b"pat:pass")));
     assert_eq!(
         s.err(other, OpCode::GetData, &path_watch("/mine", false)),
         0
@@ -80,11 +80,11 @@ fn digest_opens_what_its_owner_closed() {
 }
 
 #[test]
-fn credentials_do_not_reach_back() {
+fn credentials_do_not_apply_to_earlier_requests() {
     let mut s = TestServer::new();
     let c = s.connect();
-    s.ask(c, OpCode::Auth, &auth("digest", Some(b"a:a")));
-    s.ask(
+    s.call(c, OpCode::Auth, &auth("digest", Some(b"a:a")));
+    s.call(
         c,
         OpCode::Create,
         &create_acl("/mine", b"", Some(&creator_all()), 0),
@@ -101,7 +101,7 @@ fn credentials_do_not_reach_back() {
 }
 
 #[test]
-fn odd_credentials() {
+fn unusual_credentials_are_accepted_or_close_connection() {
     for (scheme, data, err) in [
         ("digest", Some(b"".as_slice()), 0),
         ("digest", Some(b"blah"), 0),
@@ -115,7 +115,7 @@ fn odd_credentials() {
     ] {
         let mut s = TestServer::new();
         let c = s.connect();
-        let reply = s.ask(c, OpCode::Auth, &auth(scheme, data));
+        let reply = s.call(c, OpCode::Auth, &auth(scheme, data));
         assert_eq!((reply.err, reply.zxid), (err, 0), "{scheme}");
         assert_eq!(s.is_closed(c), err != 0, "{scheme}");
     }
@@ -126,10 +126,10 @@ fn odd_credentials() {
 }
 
 #[test]
-fn sasl_without_configuration_says_null() {
+fn unconfigured_sasl_returns_null_token() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let reply = s.ask(c, OpCode::Sasl, &body(|out| out.buffer(Some(b"token"))));
+    let reply = s.call(c, OpCode::Sasl, &body(|out| out.buffer(Some(b"token"))));
     assert_eq!((reply.err, reply.body), (0, vec![0xff; 4]));
 }
 
@@ -151,32 +151,36 @@ fn with_sasl(failures_allowed: bool, enforced: &[&str]) -> TestServer {
 }
 
 /// Runs both rounds of DIGEST-MD5 as `bob` and returns the response to the second.
-fn log_in(s: &mut TestServer, c: Client, password: &str) -> Reply {
+fn authenticate(s: &mut TestServer, c: Client, password: &str) -> Reply {
     let empty = body(|out| out.buffer(Some(b"")));
-    let challenge = s.ask(c, OpCode::Sasl, &empty);
+    let challenge = s.call(c, OpCode::Sasl, &empty);
     assert_eq!((challenge.err, challenge.zxid), (0, 0));
     let challenge = Reader::new(&challenge.body)
         .buffer("token")
         .unwrap()
         .unwrap();
     let password = Secret::from(password);
-    let (answer, _) = digest_md5::answer(&challenge, sasl::CLIENTS, "bob", &password, "c").unwrap();
-    s.ask(c, OpCode::Sasl, &body(|out| out.buffer(Some(&answer))))
+    let (response, _) =
+        digest_md5::respond(&challenge, sasl::CLIENT_REALM, "bob", &password, "c").unwrap();
+    s.call(c, OpCode::Sasl, &body(|out| out.buffer(Some(&response))))
 }
 
 #[test]
-fn sasl_opens_what_its_user_closed() {
+fn sasl_identity_is_used_for_creator_only_acl() {
     let mut s = with_sasl(false, &["sasl"]);
     let c = s.connect();
-    let proof = log_in(&mut s, c, "bobsecret");
-    let token = Reader::new(&proof.body).buffer("token").unwrap().unwrap();
-    assert!(proof.err == 0 && token.starts_with(b"rspauth="));
-    s.ask(
+    let response = authenticate(&mut s, c, "bobsecret");
+    let token = Reader::new(&response.body)
+        .buffer("token")
+        .unwrap()
+        .unwrap();
+    assert!(response.err == 0 && token.starts_with(b"rspauth="));
+    s.call(
         c,
         OpCode::Create,
         &create_acl("/mine", b"", Some(&creator_all()), 0),
     );
-    let reply = s.ask(c, OpCode::GetAcl, &only_path("/mine"));
+    let reply = s.call(c, OpCode::GetAcl, &path_body("/mine"));
     let acl = Reader::new(&reply.body)
         .vector::<Acl>("acl")
         .unwrap()
@@ -190,7 +194,7 @@ fn sasl_opens_what_its_user_closed() {
 }
 
 #[test]
-fn who_cannot_log_in_by_sasl_is_told_and_leaves_or_is_nobody() {
+fn failed_sasl_closes_connection_or_leaves_it_anonymous() {
     for (failures_allowed, enforced, err) in [
         (false, &[][..], -115),
         (false, &["sasl"], -124),
@@ -199,13 +203,13 @@ fn who_cannot_log_in_by_sasl_is_told_and_leaves_or_is_nobody() {
     ] {
         let mut s = with_sasl(failures_allowed, enforced);
         let c = s.connect();
-        let reply = log_in(&mut s, c, "wrong");
+        let reply = authenticate(&mut s, c, "wrong");
         assert_eq!((reply.err, reply.body), (err, vec![0xff; 4]));
         assert_eq!(s.is_closed(c), err != 0);
         if err == 0 {
             // Further attempts do not authenticate the client either.
             for _ in 0..3 {
-                let reply = s.ask(c, OpCode::Sasl, &body(|out| out.buffer(Some(b""))));
+                let reply = s.call(c, OpCode::Sasl, &body(|out| out.buffer(Some(b""))));
                 assert_eq!((reply.err, reply.body), (0, vec![0xff; 4]));
             }
             let acl = create_acl("/mine", b"", Some(&creator_all()), 0);
@@ -216,27 +220,30 @@ fn who_cannot_log_in_by_sasl_is_told_and_leaves_or_is_nobody() {
 
 /// Requests that follow a Kerberos ticket wait for its verification and then run with its identity.
 #[test]
-fn a_ticket_is_judged_before_the_next_request() {
+fn kerberos_ticket_is_verified_before_next_request() {
     let mut s = with_auth(AuthConfig {
         enforced_schemes: vec!["sasl".to_owned()],
         schemes: Schemes::default().with(Scheme::Sasl),
         sasl: SaslConfig {
-            mechanism: Mechanism::Kerberos(kerberos::Naming::default()),
+            mechanism: Mechanism::Kerberos(kerberos::PrincipalMapping::default()),
             ..SaslConfig::default()
         },
         ..AuthConfig::default()
     });
-    let bob = Proof::Known(kerberos::Identity {
+    let bob = GssOutcome::Known(kerberos::Identity {
         principal: "bob@R".to_owned(),
         ..kerberos::Identity::default()
     });
-    for (proof, errs) in [(Ok(bob), &[0, 0][..]), (Err("no".to_owned()), &[-124])] {
+    for (outcome, errs) in [(Ok(bob), &[0, 0][..]), (Err("no".to_owned()), &[-124])] {
         let c = s.connect();
         let ticket = frame(1, 102, &body(|out| out.buffer(Some(b"ticket"))));
         let read = frame(2, 4, &path_watch("/", false));
         s.send(c, &[ticket, read].concat());
         assert!(s.replies(c).is_empty());
-        assert_eq!(s.prove(c, proof).as_deref(), Some(&b"ticket"[..]));
+        assert_eq!(
+            s.finish_kerberos(c, outcome).as_deref(),
+            Some(&b"ticket"[..])
+        );
         let replies = s.replies(c);
         assert_eq!(replies[0].body, [0xff; 4]);
         let found: Vec<i32> = replies.iter().map(|reply| reply.err).collect();
@@ -245,7 +252,7 @@ fn a_ticket_is_judged_before_the_next_request() {
 }
 
 #[test]
-fn a_client_of_another_ensemble_goes_elsewhere() {
+fn client_of_another_ensemble_is_disconnected() {
     let mut s = with_auth(AuthConfig {
         schemes: Schemes::default().with(Scheme::Ensemble),
         ensemble_names: Some(vec!["ours".to_owned()]),
@@ -268,26 +275,26 @@ fn a_client_of_another_ensemble_goes_elsewhere() {
 }
 
 #[test]
-fn the_superuser_may_do_everything() {
+fn superuser_bypasses_acls() {
     let mut s = with_auth(AuthConfig {
         super_digest: Some("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".into()),
         ..AuthConfig::default()
     });
     let c = s.connect();
-    let nobody = [Acl {
+    let deny_all = [Acl {
         perms: 0,
         id: Id::new("world", "anyone"),
     }];
-    s.ask(
+    s.call(
         c,
         OpCode::Create,
-        &create_acl("/closed", b"", Some(&nobody), 0),
+        &create_acl("/closed", b"", Some(&deny_all), 0),
     );
     assert_eq!(
         s.err(c, OpCode::SetData, &set_data("/closed", b"", -1)),
         -102
     );
-    s.ask(c, OpCode::Auth, &auth("digest", Some(b"super:test")));
+    s.call(c, OpCode::Auth, &auth("digest", Some(b"super:test")));
     assert_eq!(s.err(c, OpCode::SetData, &set_data("/closed", b"", -1)), 0);
     assert_eq!(s.err(c, OpCode::GetData, &path_watch("/closed", false)), 0);
     assert_eq!(
@@ -305,33 +312,33 @@ fn the_superuser_may_do_everything() {
 }
 
 #[test]
-fn skip_acl() {
+fn skip_acl_disables_permission_checks() {
     let mut s = with_auth(AuthConfig {
         skip_acl: true,
         ..AuthConfig::default()
     });
     let c = s.connect();
-    let nobody = [Acl {
+    let deny_all = [Acl {
         perms: 0,
         id: Id::new("digest", "a:secret"),
     }];
-    s.ask(
+    s.call(
         c,
         OpCode::Create,
-        &create_acl("/closed", b"", Some(&nobody), 0),
+        &create_acl("/closed", b"", Some(&deny_all), 0),
     );
     s.create(c, "/closed/x");
     assert_eq!(s.err(c, OpCode::GetData, &path_watch("/closed", false)), 0);
-    let reply = s.ask(c, OpCode::GetAcl, &only_path("/closed"));
+    let reply = s.call(c, OpCode::GetAcl, &path_body("/closed"));
     let acl = Reader::new(&reply.body)
         .vector::<Acl>("acl")
         .unwrap()
         .unwrap();
-    assert_eq!(acl, nobody, "the password hash must not be masked");
+    assert_eq!(acl, deny_all, "the password hash must not be masked");
 }
 
 #[test]
-fn hashes_are_hidden() {
+fn get_acl_masks_password_hashes() {
     let mut s = TestServer::new();
     let c = s.connect();
     let acl = [
@@ -344,8 +351,8 @@ fn hashes_are_hidden() {
             id: Id::new("digest", "u:hash"),
         },
     ];
-    s.ask(c, OpCode::Create, &create_acl("/a", b"", Some(&acl), 0));
-    let reply = s.ask(c, OpCode::GetAcl, &only_path("/a"));
+    s.call(c, OpCode::Create, &create_acl("/a", b"", Some(&acl), 0));
+    let reply = s.call(c, OpCode::GetAcl, &path_body("/a"));
     let seen = Reader::new(&reply.body)
         .vector::<Acl>("acl")
         .unwrap()
@@ -354,10 +361,10 @@ fn hashes_are_hidden() {
 }
 
 #[test]
-fn addresses_open_and_close() {
+fn ip_acls_match_client_address() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let from = |id: &str| {
+    let ip_acl = |id: &str| {
         vec![Acl {
             perms: perms::ALL,
             id: Id::new("ip", id),
@@ -373,10 +380,10 @@ fn addresses_open_and_close() {
     .enumerate()
     {
         let path = format!("/n{at}");
-        s.ask(
+        s.call(
             c,
             OpCode::Create,
-            &create_acl(&path, b"", Some(&from(id)), 0),
+            &create_acl(&path, b"", Some(&ip_acl(id)), 0),
         );
         assert_eq!(
             s.err(c, OpCode::GetData, &path_watch(&path, false)),
@@ -386,7 +393,7 @@ fn addresses_open_and_close() {
     }
     let v6 = s.accept_from("::1").unwrap();
     s.send(v6, &connect_frame(&Connect::default()));
-    s.connected(v6);
+    s.connect_response(v6);
     assert_eq!(s.err(v6, OpCode::GetData, &path_watch("/n3", false)), 0);
     assert_eq!(s.err(v6, OpCode::GetData, &path_watch("/n0", false)), -102);
 }
@@ -405,13 +412,13 @@ fn enforced_schemes_close_on_the_first_other_request() {
         let mut s = with_auth(enforced(&["digest"]));
         let c = s.connect();
         let zxid = s.zxid;
-        let reply = s.ask(c, op, &body);
+        let reply = s.call(c, op, &body);
         assert_eq!((reply.err, reply.zxid, s.zxid), (-124, 0, zxid), "{op:?}");
         assert!(s.is_closed(c));
     }
     let mut s = with_auth(enforced(&["digest"]));
     let c = s.connect();
-    s.ask(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
+    s.call(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
     s.create(c, "/a");
     let mut s = with_auth(enforced(&["digest", "ip"]));
     let c = s.connect();
@@ -419,7 +426,7 @@ fn enforced_schemes_close_on_the_first_other_request() {
 }
 
 #[test]
-fn a_connection_has_so_many_identities_and_no_more() {
+fn identities_per_connection_are_limited() {
     let mut s = TestServer::new();
     let c = s.connect();
     let credentials = |number: usize| auth("digest", Some(format!("{number}:p").as_bytes()));
@@ -427,13 +434,17 @@ fn a_connection_has_so_many_identities_and_no_more() {
     for number in 1..IDENTITIES_MAX {
         assert_eq!(s.err(c, OpCode::Auth, &credentials(number)), 0);
     }
-    assert_eq!(s.err(c, OpCode::Auth, &credentials(1)), 0, "a repeated identity does not count");
+    assert_eq!(
+        s.err(c, OpCode::Auth, &credentials(1)),
+        0,
+        "a repeated identity does not count"
+    );
     assert_eq!(s.err(c, OpCode::Auth, &credentials(IDENTITIES_MAX)), -115);
     assert!(s.is_closed(c));
 }
 
 #[test]
-fn only_who_may_write_the_config_reconfigures() {
+fn reconfig_requires_write_access_to_config_znode() {
     let rules = zkd::quorum::ReconfigRules {
         standalone_enabled: false,
         multi_address_enabled: false,
@@ -446,14 +457,14 @@ fn only_who_may_write_the_config_reconfigures() {
     let mut s = TestServer::with(ServerOptions::default(), prep);
     let c = s.connect();
     // The request body is three null strings and version -1 (any).
-    let mut asked = request(s.session(c), 1, OpCode::Reconfig, &[0xff; 20]);
+    let mut reconfig = request(s.session(c), 1, OpCode::Reconfig, &[0xff; 20]);
     for scheme in ["digest", "super"] {
-        asked.ids = [Id::new(scheme, "")].into();
-        let judge = |_, _: &_| Ok(zkd::quorum::View::parse("server.1=a:1:2;3").unwrap());
+        reconfig.ids = [Id::new(scheme, "")].into();
+        let validate = |_, _: &_| Ok(zkd::quorum::View::parse("server.1=a:1:2;3").unwrap());
         let tree = s.server.tree().read();
         let (record, next) =
             s.prep
-                .prepare_reconfig(&tree, &mut s.tracker, &asked, s.zxid, s.now, judge);
+                .prepare_reconfig(&tree, &mut s.tracker, &reconfig, s.zxid, s.now, validate);
         assert_eq!(next.is_some(), scheme == "super");
         let is_set = matches!(record.txn, Txn::SetData(set) if set.version == -1);
         assert_eq!(is_set, next.is_some());
@@ -467,7 +478,7 @@ fn challenges_come_from_the_servers_own_key() {
         let mut s = with_sasl(false, &[]);
         s.server = s.server.with_nonce_key(sasl::NonceKey([byte; 32]));
         let c = s.connect();
-        s.ask(c, OpCode::Sasl, &body(|out| out.buffer(Some(b""))))
+        s.call(c, OpCode::Sasl, &body(|out| out.buffer(Some(b""))))
             .body
     });
     assert_ne!(one, other);

@@ -25,21 +25,21 @@ fn session_txn(zxid: i64, tree_digest: i64) -> Delivery {
 }
 
 #[test]
-fn a_tree_that_differs_from_the_leaders_is_counted_while_serving_and_told_once() {
+fn digest_mismatches_are_counted_while_serving_and_logged_once() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let to_log = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
-    let _telling = tracing::subscriber::set_default(to_log.finish());
+    let _log_guard = tracing::subscriber::set_default(to_log.finish());
     let server = ZkServer::new(ServerOptions::default(), Instant(1));
-    let right = server.tree().read().digest();
+    let correct = server.tree().read().digest();
     let mismatches = || server.metrics().digest_mismatches_count.count();
     // Mismatches do not count during learner synchronization, because the tree may be fuzzy.
-    server.apply(&[session_txn(1, right + 1)], Now::default());
+    server.apply(&[session_txn(1, correct + 1)], Now::default());
     assert_eq!(mismatches(), 0);
     server.start_serving(ServerState::Following);
-    server.apply(&[session_txn(2, right)], Now::default());
+    server.apply(&[session_txn(2, correct)], Now::default());
     assert_eq!(mismatches(), 0);
     server.apply(
-        &[3, 4, 5].map(|zxid| session_txn(zxid, right + 1)),
+        &[3, 4, 5].map(|zxid| session_txn(zxid, correct + 1)),
         Now::default(),
     );
     assert_eq!(mismatches(), 3);

@@ -34,29 +34,31 @@ const STREAMS: [&str; 8] = [
     "036-client-to-s4",
 ];
 
-fn same<R: Record>(bytes: &[u8]) {
+fn assert_round_trip<R: Record>(bytes: &[u8]) {
     assert_eq!(R::from_slice(bytes).unwrap().to_vec(), bytes);
 }
 
 /// Asserts that a request body is unchanged by decoding and encoding.
-fn request_again(op: OpCode, body: &[u8]) {
+fn round_trip_request(op: OpCode, body: &[u8]) {
     match op {
-        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => same::<CreateRequest>(body),
-        OpCode::CreateTtl => same::<CreateTtlRequest>(body),
-        OpCode::Delete => same::<PathVersionRequest>(body),
-        OpCode::SetData => same::<SetDataRequest>(body),
-        OpCode::SetAcl => same::<SetAclRequest>(body),
-        OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
-            same::<PathWatchRequest>(body);
+        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
+            assert_round_trip::<CreateRequest>(body)
         }
-        OpCode::Sync | OpCode::GetEphemerals => same::<OptPathRequest>(body),
-        OpCode::Auth => same::<AuthPacket>(body),
-        OpCode::SetWatches => same::<SetWatches>(body),
+        OpCode::CreateTtl => assert_round_trip::<CreateTtlRequest>(body),
+        OpCode::Delete => assert_round_trip::<PathVersionRequest>(body),
+        OpCode::SetData => assert_round_trip::<SetDataRequest>(body),
+        OpCode::SetAcl => assert_round_trip::<SetAclRequest>(body),
+        OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
+            assert_round_trip::<PathWatchRequest>(body);
+        }
+        OpCode::Sync | OpCode::GetEphemerals => assert_round_trip::<OptPathRequest>(body),
+        OpCode::Auth => assert_round_trip::<AuthPacket>(body),
+        OpCode::SetWatches => assert_round_trip::<SetWatches>(body),
         OpCode::Ping | OpCode::WhoAmI | OpCode::CloseSession => assert!(body.is_empty()),
         OpCode::Multi | OpCode::MultiRead => {
             let mut from = Reader::new(body);
-            let mut again = Vec::new();
-            let mut out = Writer::new(&mut again);
+            let mut encoded = Vec::new();
+            let mut out = Writer::new(&mut encoded);
             loop {
                 let header = MultiHeader::decode(&mut from).unwrap();
                 header.encode(&mut out);
@@ -84,38 +86,38 @@ fn request_again(op: OpCode, body: &[u8]) {
                 }
             }
             from.finish().unwrap();
-            assert_eq!(again, body);
+            assert_eq!(encoded, body);
         }
         other => panic!("{other:?} is not in the streams"),
     }
 }
 
 /// Asserts that a response body is unchanged by decoding and encoding.
-fn answer_again(op: OpCode, body: &[u8]) {
+fn round_trip_response(op: OpCode, body: &[u8]) {
     match op {
-        OpCode::Create | OpCode::Sync => same::<PathResponse>(body),
+        OpCode::Create | OpCode::Sync => assert_round_trip::<PathResponse>(body),
         OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
-            same::<PathStatResponse>(body);
+            assert_round_trip::<PathStatResponse>(body);
         }
-        OpCode::SetData | OpCode::SetAcl | OpCode::Exists => same::<Stat>(body),
-        OpCode::GetData => same::<DataResponse>(body),
-        OpCode::GetChildren2 => same::<ChildrenStatResponse>(body),
+        OpCode::SetData | OpCode::SetAcl | OpCode::Exists => assert_round_trip::<Stat>(body),
+        OpCode::GetData => assert_round_trip::<DataResponse>(body),
+        OpCode::GetChildren2 => assert_round_trip::<ChildrenStatResponse>(body),
         OpCode::GetChildren | OpCode::GetEphemerals => {
             let mut from = Reader::new(body);
             let list = from.vector::<String>("list").unwrap();
             from.finish().unwrap();
-            let mut again = Vec::new();
-            Writer::new(&mut again).vector(list.as_deref());
-            assert_eq!(again, body);
+            let mut encoded = Vec::new();
+            Writer::new(&mut encoded).vector(list.as_deref());
+            assert_eq!(encoded, body);
         }
         OpCode::Multi | OpCode::MultiRead => drop(multi_results(body)),
         OpCode::WhoAmI => {
             let mut from = Reader::new(body);
             let list = from.vector::<ClientInfo>("infos").unwrap();
             from.finish().unwrap();
-            let mut again = Vec::new();
-            Writer::new(&mut again).vector(list.as_deref());
-            assert_eq!(again, body);
+            let mut encoded = Vec::new();
+            Writer::new(&mut encoded).vector(list.as_deref());
+            assert_eq!(encoded, body);
         }
         _ => assert!(body.is_empty()),
     }
@@ -127,23 +129,23 @@ fn captured_streams_survive_decoding_and_encoding() {
         let requests = testdata(&format!("streams/{name}.c2s.bin"));
         let replies = testdata(&format!("streams/{name}.s2c.bin"));
         let frames = split_frames(&requests);
-        same::<ConnectRequest>(&frames[0][4..]);
-        let mut asked = BTreeMap::new();
+        assert_round_trip::<ConnectRequest>(&frames[0][4..]);
+        let mut op_by_xid = BTreeMap::new();
         for frame in &frames[1..] {
             let mut from = Reader::new(&frame[4..]);
             let header = RequestHeader::decode(&mut from).unwrap();
             let op = OpCode::from_code(header.kind).unwrap();
-            request_again(op, from.rest());
-            asked.insert(header.xid.0, op);
+            round_trip_request(op, from.rest());
+            op_by_xid.insert(header.xid.0, op);
         }
         let frames = split_frames(&replies);
-        same::<ConnectResponse>(&frames[0][4..]);
+        assert_round_trip::<ConnectResponse>(&frames[0][4..]);
         for frame in &frames[1..] {
             let reply = parse_reply(frame);
             if reply.xid == -1 {
-                same::<WatcherEvent>(&reply.body);
+                assert_round_trip::<WatcherEvent>(&reply.body);
             } else if reply.err == 0 {
-                answer_again(asked[&reply.xid], &reply.body);
+                round_trip_response(op_by_xid[&reply.xid], &reply.body);
             }
         }
     }
@@ -153,15 +155,16 @@ fn captured_streams_survive_decoding_and_encoding() {
 fn log_records(name: &str) -> Vec<TxnRecord> {
     let bytes = Bytes::from(testdata(name));
     let mut records = Vec::new();
-    let mut at = 16;
-    while at + 12 <= bytes.len() {
-        let length = u32::from_be_bytes(bytes[at + 8..at + 12].try_into().unwrap()) as usize;
+    let mut offset = 16;
+    while offset + 12 <= bytes.len() {
+        let length =
+            u32::from_be_bytes(bytes[offset + 8..offset + 12].try_into().unwrap()) as usize;
         if length == 0 {
             break;
         }
-        let payload = bytes.slice(at + 12..at + 12 + length);
+        let payload = bytes.slice(offset + 12..offset + 12 + length);
         records.push(TxnRecord::from_bytes(&payload).unwrap());
-        at += 12 + length + 1;
+        offset += 12 + length + 1;
     }
     records
 }
@@ -177,7 +180,7 @@ fn sorted(mut record: TxnRecord) -> TxnRecord {
 }
 
 /// Normalizes a response by sorting all lists that Apache returns in hash table order.
-fn comparable(op: OpCode, reply: &Reply) -> (i32, i64, i32, Vec<u8>) {
+fn normalize(op: OpCode, reply: &Reply) -> (i32, i64, i32, Vec<u8>) {
     let mut body = reply.body.clone();
     let sort_strings = |bytes: &[u8]| {
         let mut from = Reader::new(bytes);
@@ -220,9 +223,9 @@ fn comparable(op: OpCode, reply: &Reply) -> (i32, i64, i32, Vec<u8>) {
 /// Replays a Java client's complete session with an Apache ensemble. The same requests, at the
 /// logged times, must produce the same transactions (including digests) and the same responses.
 #[test]
-fn a_session_of_an_apache_ensemble_comes_out_the_same() {
+fn replayed_apache_session_gives_same_txns_and_responses() {
     let requests = split_frames(&testdata("streams/006-client-to-s1.c2s.bin"));
-    let answers = split_frames(&testdata("streams/006-client-to-s1.s2c.bin"));
+    let responses = split_frames(&testdata("streams/006-client-to-s1.s2c.bin"));
     let mut log = log_records("apache-3.9.3/s1/log.100000001")
         .into_iter()
         .peekable();
@@ -238,7 +241,7 @@ fn a_session_of_an_apache_ensemble_comes_out_the_same() {
     s.zxid = Zxid(0x1_0000_0000);
 
     let c = s.accept();
-    let mut asked = BTreeMap::new();
+    let mut op_by_xid = BTreeMap::new();
     let mut replies = Vec::new();
     for (at, bytes) in requests.iter().enumerate() {
         let next = log.peek().expect("the log continues after the session");
@@ -255,13 +258,13 @@ fn a_session_of_an_apache_ensemble_comes_out_the_same() {
             assert_eq!(ours.header.client_id, session);
         }
         if at == 0 {
-            let hello = s.connected(c);
+            let hello = s.connect_response(c);
             assert_eq!(hello.session, session);
-            let theirs = ConnectResponse::from_slice(&answers[0][4..]).unwrap();
+            let theirs = ConnectResponse::from_slice(&responses[0][4..]).unwrap();
             assert_eq!(hello.password, theirs.passwd.unwrap());
         } else {
             let op = OpCode::from_code(i32::from_be_bytes(bytes[8..12].try_into().unwrap()));
-            asked.insert(
+            op_by_xid.insert(
                 i32::from_be_bytes(bytes[4..8].try_into().unwrap()),
                 op.unwrap(),
             );
@@ -269,12 +272,12 @@ fn a_session_of_an_apache_ensemble_comes_out_the_same() {
         }
     }
     assert!(s.is_closed(c));
-    let theirs = answers[1..].iter().map(|frame| parse_reply(frame));
+    let theirs = responses[1..].iter().map(|frame| parse_reply(frame));
     for (ours, theirs) in replies.iter().zip(theirs) {
-        let op = asked[&ours.xid];
-        assert_eq!(comparable(op, ours), comparable(op, &theirs), "{op:?}");
+        let op = op_by_xid[&ours.xid];
+        assert_eq!(normalize(op, ours), normalize(op, &theirs), "{op:?}");
     }
-    assert_eq!(replies.len(), answers.len() - 1);
+    assert_eq!(replies.len(), responses.len() - 1);
     assert_eq!(log.next().unwrap().header.zxid.0, s.zxid.0 + 1);
 }
 
@@ -282,7 +285,7 @@ fn a_session_of_an_apache_ensemble_comes_out_the_same() {
 /// and must match. All other transactions (expiry, container deletion, other sessions) are only
 /// applied.
 #[test]
-fn the_txns_of_an_observers_client_come_out_the_same() {
+fn replayed_observer_session_gives_same_txns() {
     let requests = split_frames(&testdata("streams/011-client-to-s4.c2s.bin"));
     let prep = PrepOptions {
         extended_types_enabled: true,
@@ -292,8 +295,8 @@ fn the_txns_of_an_observers_client_come_out_the_same() {
     let mut by_xid = BTreeMap::new();
     let mut ids = zkd::auth::initial_ids("127.0.0.1".parse().unwrap());
     for bytes in &requests[1..] {
-        let word = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().unwrap());
-        let (xid, op) = (word(4), OpCode::from_code(word(8)).unwrap());
+        let int_at = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().unwrap());
+        let (xid, op) = (int_at(4), OpCode::from_code(int_at(8)).unwrap());
         if op == OpCode::Auth {
             let packet = AuthPacket::from_slice(&bytes[12..]).unwrap();
             let more = zkd::auth::authenticate(
@@ -318,8 +321,8 @@ fn the_txns_of_an_observers_client_come_out_the_same() {
                     observed.get_or_insert(session);
                 }
             }
-            let asked = by_xid.get(&record.header.cxid.0);
-            if let Some((op, payload, ids)) = asked
+            let captured = by_xid.get(&record.header.cxid.0);
+            if let Some((op, payload, ids)) = captured
                 && observed == Some(session)
                 && record.header.cxid.0 > 0
             {
@@ -334,7 +337,7 @@ fn the_txns_of_an_observers_client_come_out_the_same() {
                 compared += 1;
             }
             s.server.apply(&[Delivery::Txn(record.clone())], s.now);
-            s.prep.applied(&record.header, &mut s.tracker);
+            s.prep.on_applied(&record.header, &mut s.tracker);
         }
     }
     assert!(compared > 30, "{compared} txns compared");

@@ -4,13 +4,13 @@ use zkd::auth::session_password;
 use zkd::config::FourLetterWord;
 use zkd::event::ServerState;
 use zkd::ids::{ServerId, SessionId, Zxid};
-use zkd::pipeline::{Flow, PrepOptions, ServerOptions};
+use zkd::pipeline::{PrepOptions, ReadInterest, ServerOptions};
 use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
 
 #[test]
-fn a_session_is_a_txn_and_the_answer_comes_after_it() {
+fn connect_response_waits_for_create_session_commit() {
     let mut s = TestServer::new();
     s.hold = true;
     let c = s.accept();
@@ -21,7 +21,7 @@ fn a_session_is_a_txn_and_the_answer_comes_after_it() {
     s.send(c, &frame(1, 4, &path_watch("/", false)));
     assert!(s.received(c).is_empty());
     s.release();
-    let hello = s.connected(c);
+    let hello = s.connect_response(c);
     assert_eq!(hello.session, SessionId(0x0100_0011_9138_0000));
     assert_eq!(hello.timeout_ms, 10_000);
     assert_eq!(hello.password, session_password(hello.session));
@@ -41,7 +41,7 @@ fn clients_without_the_read_only_byte_get_none() {
         ..Connect::default()
     };
     s.send(c, &connect_frame(&connect));
-    assert_eq!(s.connected(c).read_only, None);
+    assert_eq!(s.connect_response(c).read_only, None);
     for password in [None, Some(vec![]), Some(vec![1; 3]), Some(vec![1; 40])] {
         let c = s.accept();
         s.send(
@@ -51,14 +51,14 @@ fn clients_without_the_read_only_byte_get_none() {
                 ..Connect::default()
             }),
         );
-        assert_ne!(s.connected(c).session, SessionId::NONE);
+        assert_ne!(s.connect_response(c).session, SessionId::NONE);
     }
 }
 
 #[test]
 fn timeouts_are_clamped() {
     let mut s = TestServer::new();
-    for (asked, granted) in [
+    for (requested, granted) in [
         (0, 6_000),
         (-5, 6_000),
         (5_999, 6_000),
@@ -68,15 +68,15 @@ fn timeouts_are_clamped() {
     ] {
         let c = s.accept();
         let connect = Connect {
-            timeout_ms: asked,
+            timeout_ms: requested,
             ..Connect::default()
         };
         s.send(c, &connect_frame(&connect));
-        assert_eq!(s.connected(c).timeout_ms, granted, "{asked}");
+        assert_eq!(s.connect_response(c).timeout_ms, granted, "{requested}");
     }
 }
 
-fn again(session: SessionId) -> Connect {
+fn resume(session: SessionId) -> Connect {
     Connect {
         session,
         password: Some(session_password(session).to_vec()),
@@ -89,14 +89,14 @@ fn a_second_connection_takes_the_session_over() {
     let mut s = TestServer::new();
     let first = s.connect();
     let session = s.session(first);
-    s.ask(first, OpCode::Create, &create("/e", b"", 1));
+    s.call(first, OpCode::Create, &create("/e", b"", 1));
     let second = s.accept();
     let connect = Connect {
         timeout_ms: 20_000,
-        ..again(session)
+        ..resume(session)
     };
     s.send(second, &connect_frame(&connect));
-    let hello = s.connected(second);
+    let hello = s.connect_response(second);
     assert_eq!((hello.session, hello.timeout_ms), (session, 20_000));
     assert!(s.is_closed(first));
     assert_eq!(s.stat(second, "/e").ephemeral_owner, session);
@@ -112,55 +112,58 @@ fn a_broken_connection_does_not_end_the_session() {
     let mut s = TestServer::new();
     let first = s.connect();
     let session = s.session(first);
-    s.ask(first, OpCode::Create, &create("/e", b"", 1));
+    s.call(first, OpCode::Create, &create("/e", b"", 1));
     s.disconnect(first);
     let second = s.accept();
-    s.send(second, &connect_frame(&again(session)));
-    assert_eq!(s.connected(second).session, session);
+    s.send(second, &connect_frame(&resume(session)));
+    assert_eq!(s.connect_response(second).session, session);
     assert_eq!(s.stat(second, "/e").ephemeral_owner, session);
 }
 
 #[test]
-fn wrong_password_unknown_and_closed_sessions_get_the_expired_answer() {
+fn wrong_password_or_unknown_session_is_reported_as_expired() {
     let mut s = TestServer::new();
     let live = s.connect();
     let session = s.session(live);
     let mut wrong = session_password(session).to_vec();
     wrong[3] ^= 1;
-    let gone = {
+    let closed = {
         let c = s.connect();
         let session = s.session(c);
-        s.ask(c, OpCode::CloseSession, b"");
+        s.call(c, OpCode::CloseSession, b"");
         session
     };
     for connect in [
         Connect {
             password: Some(wrong),
-            ..again(session)
+            ..resume(session)
         },
         Connect {
             password: None,
-            ..again(session)
+            ..resume(session)
         },
-        again(SessionId(0x1234)),
+        resume(SessionId(0x1234)),
         Connect {
             password: Some(vec![7; 16]),
-            ..again(SessionId(0x1234))
+            ..resume(SessionId(0x1234))
         },
-        again(gone),
+        resume(closed),
     ] {
         let c = s.accept();
         s.send(c, &connect_frame(&connect));
-        let hello = s.connected(c);
+        let hello = s.connect_response(c);
         assert_eq!((hello.timeout_ms, hello.session), (0, SessionId::NONE));
         assert_eq!(hello.password, [0; 16]);
         assert!(s.is_closed(c));
     }
-    assert!(s.is_closed(live), "even a wrong password closes the old connection");
+    assert!(
+        s.is_closed(live),
+        "even a wrong password closes the old connection"
+    );
 }
 
 #[test]
-fn a_client_from_the_future_hears_nothing() {
+fn client_with_newer_zxid_is_closed_without_response() {
     let mut s = TestServer::new();
     let c = s.accept();
     let ahead = Connect {
@@ -173,11 +176,15 @@ fn a_client_from_the_future_hears_nothing() {
     s.connect();
     let c = s.accept();
     s.send(c, &connect_frame(&ahead));
-    assert_ne!(s.connected(c).session, SessionId::NONE, "the server has caught up");
+    assert_ne!(
+        s.connect_response(c).session,
+        SessionId::NONE,
+        "the server has caught up"
+    );
 }
 
 #[test]
-fn a_server_that_does_not_serve_closes() {
+fn non_serving_server_closes_connections() {
     let mut s = TestServer::new();
     let before = s.connect();
     s.server.stop_serving(ServerState::Looking);
@@ -191,7 +198,7 @@ fn a_server_that_does_not_serve_closes() {
 }
 
 #[test]
-fn what_is_on_its_way_when_serving_stops_is_never_answered() {
+fn in_flight_request_gets_no_response_after_serving_stops() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.hold = true;
@@ -206,37 +213,40 @@ fn what_is_on_its_way_when_serving_stops_is_never_answered() {
 }
 
 #[test]
-fn a_read_only_server() {
+fn read_only_server_accepts_only_read_only_clients_and_reads() {
     let mut s = TestServer::new();
     let known = s.connect();
     let session = s.session(known);
     s.create(known, "/a");
     s.server.stop_serving(ServerState::Looking);
     s.server.start_serving_read_only();
-    let refused = s.accept();
-    s.send(refused, &connect_frame(&Connect::default()));
-    assert!(s.received(refused).is_empty(), "the client did not allow read-only mode");
-    assert!(s.is_closed(refused));
-    let content = |connect: Connect| {
+    let rejected = s.accept();
+    s.send(rejected, &connect_frame(&Connect::default()));
+    assert!(
+        s.received(rejected).is_empty(),
+        "the client did not allow read-only mode"
+    );
+    assert!(s.is_closed(rejected));
+    let allow_read_only = |connect: Connect| {
         connect_frame(&Connect {
             read_only: Some(true),
             ..connect
         })
     };
-    let back = s.accept();
-    s.send(back, &content(again(session)));
+    let resumed = s.accept();
+    s.send(resumed, &allow_read_only(resume(session)));
     assert!(
-        s.received(back).is_empty(),
+        s.received(resumed).is_empty(),
         "a global session has to wait for a quorum"
     );
-    assert!(s.is_closed(back));
+    assert!(s.is_closed(resumed));
     let unknown = s.accept();
-    s.send(unknown, &content(again(SessionId(99))));
-    assert_eq!(s.connected(unknown).session, SessionId::NONE);
+    s.send(unknown, &allow_read_only(resume(SessionId(99))));
+    assert_eq!(s.connect_response(unknown).session, SessionId::NONE);
 
     let c = s.accept();
-    s.send(c, &content(Connect::default()));
-    let hello = s.connected(c);
+    s.send(c, &allow_read_only(Connect::default()));
+    let hello = s.connect_response(c);
     assert_eq!(hello.read_only, Some(true));
     assert!(s.uncommitted.is_empty() && s.zxid == Zxid(2), "no txn");
     s.stat(c, "/a");
@@ -245,9 +255,9 @@ fn a_read_only_server() {
         (OpCode::Create, create("/b", b"", 0)),
         (OpCode::Multi, multi(&[])),
         (OpCode::SetData, set_data("/a", b"", -1)),
-        (OpCode::Sync, only_path("/")),
+        (OpCode::Sync, path_body("/")),
     ] {
-        let reply = s.ask(c, op, &body);
+        let reply = s.call(c, op, &body);
         assert_eq!((reply.err, reply.zxid), (-119, zxid), "{op:?}");
     }
     assert_eq!(s.err(c, OpCode::CloseSession, b""), 0);
@@ -255,7 +265,7 @@ fn a_read_only_server() {
 }
 
 #[test]
-fn too_many_from_one_address() {
+fn per_address_and_total_connection_limits_are_enforced() {
     let options = ServerOptions {
         max_client_cnxns: 2,
         ..ServerOptions::default()
@@ -279,20 +289,20 @@ fn too_many_from_one_address() {
 }
 
 #[test]
-fn silent_connections_are_closed_and_sessions_are_not() {
+fn idle_connection_without_session_times_out() {
     let mut s = TestServer::new();
     let with_session = s.connect();
     let silent = s.accept();
-    s.pass(9_999);
+    s.advance(9_999);
     assert!(!s.is_closed(silent));
-    s.ask(with_session, OpCode::Exists, &path_watch("/", false));
-    s.pass(1);
+    s.call(with_session, OpCode::Exists, &path_watch("/", false));
+    s.advance(1);
     assert!(s.is_closed(silent));
     assert!(!s.is_closed(with_session));
 }
 
 #[test]
-fn four_letter_words_are_seen_whole_split_and_with_a_newline() {
+fn four_letter_words_are_recognized_when_split_or_with_newline() {
     let s = TestServer::new();
     let now = s.now;
     for (id, parts) in [
@@ -305,32 +315,35 @@ fn four_letter_words_are_seen_whole_split_and_with_a_newline() {
             .open(
                 zkd::ids::ConnId(id),
                 "127.0.0.1".parse().unwrap(),
-                std::sync::Arc::new(Quiet),
+                std::sync::Arc::new(NoopWaker),
                 now.instant,
             )
             .unwrap();
         let mut input = bytes::BytesMut::new();
-        let mut flow = Flow::Read;
+        let mut flow = ReadInterest::Read;
         for part in parts {
             input.extend_from_slice(part.as_bytes());
             flow = cnxn.on_bytes(&s.server, &mut input, now, &mut Vec::new());
         }
-        assert_eq!(flow, Flow::FourLetter(FourLetterWord::Ruok));
+        assert_eq!(flow, ReadInterest::FourLetter(FourLetterWord::Ruok));
     }
     let mut s = TestServer::new();
     let c = s.connect();
     s.send(c, b"ruok");
-    assert!(s.is_closed(c), "after the handshake, the four bytes are a frame length");
+    assert!(
+        s.is_closed(c),
+        "after the handshake, the four bytes are a frame length"
+    );
 }
 
-struct Quiet;
+struct NoopWaker;
 
-impl zkd::pipeline::Waker for Quiet {
+impl zkd::pipeline::Waker for NoopWaker {
     fn wake(&self) {}
 }
 
 #[test]
-fn session_ids_count_up_and_name_the_server() {
+fn session_ids_are_sequential_and_contain_server_id() {
     let options = ServerOptions {
         server_id: ServerId(3),
         ..ServerOptions::default()

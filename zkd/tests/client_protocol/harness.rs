@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use zkd::auth::sasl::kerberos::Proof;
+use zkd::auth::sasl::kerberos::GssOutcome;
 use zkd::event::ServerState;
 use zkd::ids::{ConnId, SessionId, Xid, Zxid};
 use zkd::jute::{Reader, Record, Writer};
 use zkd::pipeline::{
-    Delivery, Flow, Origin, Prep, PrepOptions, Request, ServerCnxn, ServerOptions, Submit, Waker,
-    ZkServer,
+    Delivery, Origin, Prep, PrepOptions, ReadInterest, Request, ServerCnxn, ServerOptions, Submit,
+    Waker, ZkServer,
 };
 use zkd::record::data::{Acl, Stat};
 use zkd::record::opcode::OpCode;
@@ -25,9 +25,9 @@ use zkd::time::{Instant, Now};
 
 /// Waker that only counts its calls, because the harness polls every connection anyway.
 #[derive(Default)]
-struct Wakes(AtomicUsize);
+struct WakeCounter(AtomicUsize);
 
-impl Waker for Wakes {
+impl Waker for WakeCounter {
     fn wake(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
@@ -45,22 +45,22 @@ pub(crate) struct TestServer {
     pub(crate) hold: bool,
     /// All transactions prepared so far.
     pub(crate) log: Vec<TxnRecord>,
-    clients: BTreeMap<u64, Socket>,
+    clients: BTreeMap<u64, FakeSocket>,
     next_client: u64,
     /// Number of times that a connection yielded to others with work remaining.
-    pub(crate) steps: usize,
+    pub(crate) yields: usize,
 }
 
-struct Socket {
+struct FakeSocket {
     cnxn: Arc<ServerCnxn>,
-    wakes: Arc<Wakes>,
+    wakes: Arc<WakeCounter>,
     input: BytesMut,
     received: Vec<u8>,
     closed: bool,
     /// True if the client has stopped reading from the socket.
-    is_stuck: bool,
+    is_stalled: bool,
     /// Number of input bytes that the server has already scanned while reading was paused.
-    seen: usize,
+    scanned: usize,
 }
 
 /// Handle of a client connection to the test server.
@@ -107,7 +107,7 @@ impl TestServer {
             log: Vec::new(),
             clients: BTreeMap::new(),
             next_client: 0,
-            steps: 0,
+            yields: 0,
         }
     }
 
@@ -116,21 +116,21 @@ impl TestServer {
         self.next_client += 1;
         let id = self.next_client;
         let peer: IpAddr = address.parse().unwrap();
-        let wakes = Arc::<Wakes>::default();
+        let wakes = Arc::<WakeCounter>::default();
         let cnxn = self
             .server
             .open(ConnId(id), peer, wakes.clone(), self.now.instant)
             .ok()?;
         self.clients.insert(
             id,
-            Socket {
+            FakeSocket {
                 cnxn,
                 wakes,
                 input: BytesMut::new(),
                 received: Vec::new(),
                 closed: false,
-                is_stuck: false,
-                seen: 0,
+                is_stalled: false,
+                scanned: 0,
             },
         );
         Some(Client(id))
@@ -141,7 +141,7 @@ impl TestServer {
     }
 
     /// Opens a new connection and sends a request to resume the session of `lost`.
-    pub(crate) fn come_back(&mut self, lost: Client) -> Client {
+    pub(crate) fn reconnect(&mut self, lost: Client) -> Client {
         let session = self.session(lost);
         let client = self.accept();
         let connect = Connect {
@@ -157,7 +157,7 @@ impl TestServer {
     pub(crate) fn connect(&mut self) -> Client {
         let client = self.accept();
         self.send(client, &connect_frame(&Connect::default()));
-        assert_ne!(self.connected(client).session, SessionId::NONE);
+        assert_ne!(self.connect_response(client).session, SessionId::NONE);
         client
     }
 
@@ -168,24 +168,24 @@ impl TestServer {
             return;
         }
         socket.input.extend_from_slice(bytes);
-        self.turn(client);
+        self.process_input(client);
         self.settle();
     }
 
-    fn turn(&mut self, client: Client) -> Flow {
+    fn process_input(&mut self, client: Client) -> ReadInterest {
         let mut submits = Vec::new();
         let socket = self.clients.get_mut(&client.0).unwrap();
         let before = socket.input.len();
         let flow = socket
             .cnxn
             .on_bytes(&self.server, &mut socket.input, self.now, &mut submits);
-        if flow == Flow::Hold {
+        if flow == ReadInterest::Hold {
             let served = before - socket.input.len();
-            socket.seen = socket.seen.saturating_sub(served);
+            socket.scanned = socket.scanned.saturating_sub(served);
             let (input, now) = (&socket.input, self.now.instant);
             socket
                 .cnxn
-                .on_waiting_bytes(&self.server, input, &mut socket.seen, now);
+                .on_waiting_bytes(&self.server, input, &mut socket.scanned, now);
         }
         for submit in submits {
             self.submit(submit);
@@ -217,7 +217,7 @@ impl TestServer {
 
     /// Prepares a request that has no local connection, such as one from a learner or the server
     /// itself.
-    pub(crate) fn order(&mut self, request: &Request) {
+    pub(crate) fn inject(&mut self, request: &Request) {
         self.prepare(request);
         self.settle();
     }
@@ -238,7 +238,7 @@ impl TestServer {
         self.server.apply(&batch, self.now);
         for delivery in &batch {
             if let Delivery::Txn(record) = delivery {
-                self.prep.applied(&record.header, &mut self.tracker);
+                self.prep.on_applied(&record.header, &mut self.tracker);
                 if let Some(digest) = &record.digest {
                     let tree = self.server.tree().read();
                     if tree.last_processed_zxid() == record.header.zxid {
@@ -278,14 +278,14 @@ impl TestServer {
                 self.commit(1);
             }
             for id in self.clients.keys().copied().collect::<Vec<_>>() {
-                self.take(Client(id));
+                self.flush_output(Client(id));
                 while !self.clients[&id].closed {
-                    let flow = self.turn(Client(id));
-                    let took = self.take(Client(id));
-                    if flow == Flow::Large {
-                        self.steps += 1;
-                        self.clients[&id].cnxn.take_turn();
-                    } else if !took || flow != Flow::Hold {
+                    let flow = self.process_input(Client(id));
+                    let has_output = self.flush_output(Client(id));
+                    if flow == ReadInterest::Large {
+                        self.yields += 1;
+                        self.clients[&id].cnxn.grant_slice();
+                    } else if !has_output || flow != ReadInterest::Hold {
                         break;
                     }
                 }
@@ -297,9 +297,9 @@ impl TestServer {
     }
 
     /// Moves pending output to the client. Returns false if there was none.
-    fn take(&mut self, client: Client) -> bool {
+    fn flush_output(&mut self, client: Client) -> bool {
         let socket = self.clients.get_mut(&client.0).unwrap();
-        if socket.closed || socket.is_stuck {
+        if socket.closed || socket.is_stalled {
             return false;
         }
         let before = socket.received.len();
@@ -313,21 +313,21 @@ impl TestServer {
 
     /// Completes the verification of the client's Kerberos token with the given result, and returns
     /// the token.
-    pub(crate) fn prove(
+    pub(crate) fn finish_kerberos(
         &mut self,
         client: Client,
-        proof: Result<Proof, String>,
+        outcome: Result<GssOutcome, String>,
     ) -> Option<Vec<u8>> {
         let cnxn = &self.clients[&client.0].cnxn;
         let token = cnxn.take_token();
-        cnxn.prove(proof);
+        cnxn.set_gss_outcome(outcome);
         self.settle();
         token
     }
 
     /// Sets whether the client reads from its socket.
     pub(crate) fn set_reading(&mut self, client: Client, reads: bool) {
-        self.clients.get_mut(&client.0).unwrap().is_stuck = !reads;
+        self.clients.get_mut(&client.0).unwrap().is_stalled = !reads;
         self.settle();
     }
 
@@ -336,18 +336,20 @@ impl TestServer {
     }
 
     /// Returns the number of wake-ups of the connection since the last call.
-    pub(crate) fn wakes(&self, client: Client) -> usize {
+    pub(crate) fn take_wakeups(&self, client: Client) -> usize {
         self.clients[&client.0].wakes.0.swap(0, Ordering::Relaxed)
     }
 
     /// Returns true if the server has dropped the client for exceeding a memory or read limit.
-    pub(crate) fn is_given_up(&self, client: Client) -> bool {
-        self.clients[&client.0].cnxn.is_given_up()
+    pub(crate) fn is_evicted(&self, client: Client) -> bool {
+        self.clients[&client.0].cnxn.is_aborted()
     }
 
     /// Returns true if the client's throttled requests would be dropped if it disconnected now.
-    pub(crate) fn drops_waiting(&self, client: Client) -> bool {
-        self.clients[&client.0].cnxn.drops_waiting(&self.server)
+    pub(crate) fn would_drop_throttled(&self, client: Client) -> bool {
+        self.clients[&client.0]
+            .cnxn
+            .should_drop_throttled(&self.server)
     }
 
     /// Simulates a broken socket.
@@ -368,12 +370,12 @@ impl TestServer {
         std::mem::take(&mut self.clients.get_mut(&client.0).unwrap().received)
     }
 
-    pub(crate) fn connected(&mut self, client: Client) -> Connected {
-        self.try_connected(client)
+    pub(crate) fn connect_response(&mut self, client: Client) -> Connected {
+        self.try_connect_response(client)
             .expect("no connect response received")
     }
 
-    pub(crate) fn try_connected(&mut self, client: Client) -> Option<Connected> {
+    pub(crate) fn try_connect_response(&mut self, client: Client) -> Option<Connected> {
         let bytes = self.received(client);
         let mut frames = split_frames(&bytes);
         let rest: Vec<u8> = frames.split_off(1.min(frames.len())).concat();
@@ -409,7 +411,7 @@ impl TestServer {
     }
 
     /// Sends one request and returns its response.
-    pub(crate) fn ask(&mut self, client: Client, op: OpCode, body: &[u8]) -> Reply {
+    pub(crate) fn call(&mut self, client: Client, op: OpCode, body: &[u8]) -> Reply {
         self.send(client, &frame(77, op.code(), body));
         let mut replies = self.replies(client);
         assert_eq!(replies.len(), 1, "{op:?}: {replies:?}");
@@ -420,18 +422,18 @@ impl TestServer {
 
     /// Sends one request and returns the error code of its response.
     pub(crate) fn err(&mut self, client: Client, op: OpCode, body: &[u8]) -> i32 {
-        self.ask(client, op, body).err
+        self.call(client, op, body).err
     }
 
     /// Creates a persistent znode with an open ACL and returns its path.
     pub(crate) fn create(&mut self, client: Client, path: &str) -> String {
-        let reply = self.ask(client, OpCode::Create, &create(path, b"", 0));
+        let reply = self.call(client, OpCode::Create, &create(path, b"", 0));
         assert_eq!(reply.err, 0, "create {path}");
         Reader::new(&reply.body).string("path").unwrap()
     }
 
     pub(crate) fn stat(&mut self, client: Client, path: &str) -> Stat {
-        let reply = self.ask(client, OpCode::Exists, &path_watch(path, false));
+        let reply = self.call(client, OpCode::Exists, &path_watch(path, false));
         assert_eq!(reply.err, 0, "exists {path}");
         Stat::from_slice(&reply.body).unwrap()
     }
@@ -441,7 +443,7 @@ impl TestServer {
     }
 
     /// Advances time by `ms` and expires the sessions that time out.
-    pub(crate) fn pass(&mut self, ms: u64) {
+    pub(crate) fn advance(&mut self, ms: u64) {
         self.now.instant = self.now.instant + ms;
         self.now.wall_ms += ms.cast_signed();
         let tracker = &mut self.tracker;
@@ -451,7 +453,7 @@ impl TestServer {
         for session in self.tracker.expired(self.now.instant) {
             self.prepare(&Request::expire(session));
         }
-        self.server.sweep(self.now.instant);
+        self.server.close_timed_out(self.now.instant);
         self.settle();
     }
 }
@@ -488,20 +490,20 @@ pub(crate) fn connect_frame(connect: &Connect) -> Vec<u8> {
     if let Some(read_only) = connect.read_only {
         out.bool(read_only);
     }
-    prefix(&body)
+    length_prefixed(&body)
 }
 
-fn prefix(body: &[u8]) -> Vec<u8> {
+fn length_prefixed(body: &[u8]) -> Vec<u8> {
     let mut frame = u32::try_from(body.len()).unwrap().to_be_bytes().to_vec();
     frame.extend_from_slice(body);
     frame
 }
 
 pub(crate) fn frame(xid: i32, op: i32, body: &[u8]) -> Vec<u8> {
-    let mut whole = xid.to_be_bytes().to_vec();
-    whole.extend_from_slice(&op.to_be_bytes());
-    whole.extend_from_slice(body);
-    prefix(&whole)
+    let mut payload = xid.to_be_bytes().to_vec();
+    payload.extend_from_slice(&op.to_be_bytes());
+    payload.extend_from_slice(body);
+    length_prefixed(&payload)
 }
 
 /// Splits a stream into frames, each with its length prefix.
@@ -591,7 +593,7 @@ pub(crate) fn data_watches(since: Zxid, paths: &[String]) -> Vec<u8> {
     })
 }
 
-pub(crate) fn only_path(path: &str) -> Vec<u8> {
+pub(crate) fn path_body(path: &str) -> Vec<u8> {
     body(|out| out.string(path))
 }
 

@@ -54,7 +54,7 @@ fn kinds(log: &[TxnRecord]) -> Vec<i32> {
 }
 
 #[test]
-fn a_session_with_many_ephemerals_ends_in_parts() {
+fn session_with_many_ephemerals_closes_in_several_txns() {
     let mut s = closing_in_parts_of(10);
     let c = with_ephemerals(&mut s, 25);
     let before = s.log.len();
@@ -62,9 +62,9 @@ fn a_session_with_many_ephemerals_ends_in_parts() {
     s.release();
     let log = &s.log[before..];
     assert_eq!(kinds(log), [-10, 14, 14, -11]);
-    let ours = |txn: &TxnRecord| (txn.header.client_id == s.session(c), txn.header.cxid.0);
-    let whose: Vec<_> = log.iter().map(ours).collect();
-    assert_eq!(whose, [(true, 0), (false, 0), (false, 0), (true, 99)]);
+    let origin_of = |txn: &TxnRecord| (txn.header.client_id == s.session(c), txn.header.cxid.0);
+    let origins: Vec<_> = log.iter().map(origin_of).collect();
+    assert_eq!(origins, [(true, 0), (false, 0), (false, 0), (true, 99)]);
     let reply = s.replies(c).pop().unwrap();
     assert_eq!((reply.xid, reply.zxid, reply.err), (99, s.zxid.0, 0));
     assert!(s.is_closed(c));
@@ -104,12 +104,12 @@ fn a_session_closes_atomically_whenever_apache_could_read_the_txn() {
 }
 
 #[test]
-fn others_write_between_the_parts() {
+fn other_sessions_can_write_during_a_split_close() {
     let mut s = closing_in_parts_of(5);
     let (c, other) = (with_ephemerals(&mut s, 22), s.accept());
     s.release();
     s.send(other, &connect_frame(&Connect::default()));
-    assert_ne!(s.connected(other).session, SessionId::NONE);
+    assert_ne!(s.connect_response(other).session, SessionId::NONE);
     s.hold = true;
     s.send(c, &frame(99, -11, b""));
     // Replaces an ephemeral that a later part would delete with another session's znode.
@@ -130,26 +130,30 @@ fn others_write_between_the_parts() {
 /// The leader fails after deleting some of the ephemerals. The session must not resume without
 /// them.
 #[test]
-fn the_next_leader_goes_on_closing() {
+fn new_leader_finishes_a_split_close() {
     let mut s = closing_in_parts_of(5);
     let c = with_ephemerals(&mut s, 22);
     s.release();
     let session = s.session(c);
     s.hold = true;
-    s.order(&Request::expire(session));
+    s.inject(&Request::expire(session));
     s.commit(1);
     s.commit(1);
     assert_eq!(s.server.tree().read().node("/d").unwrap().child_count(), 17);
     s.change_leader();
-    let back = s.accept();
+    let resumed = s.accept();
     let connect = Connect {
         session,
         password: Some(session_password(session).to_vec()),
         ..Connect::default()
     };
-    s.send(back, &connect_frame(&connect));
+    s.send(resumed, &connect_frame(&connect));
     s.release();
-    assert_eq!(s.connected(back).session, SessionId::NONE, "expired");
+    assert_eq!(
+        s.connect_response(resumed).session,
+        SessionId::NONE,
+        "expired"
+    );
     let other = s.connect();
     assert_eq!(s.stat(other, "/d").num_children, 0);
     assert_eq!(s.tracker.len(), 1);
@@ -157,7 +161,7 @@ fn the_next_leader_goes_on_closing() {
 
 /// A few long paths split a close just as many short paths do.
 #[test]
-fn no_part_is_longer_than_a_txn_may_be() {
+fn split_close_respects_txn_size_limit() {
     let prep = PrepOptions {
         txn_max: 1000,
         ..PrepOptions::default()
@@ -178,7 +182,7 @@ fn no_part_is_longer_than_a_txn_may_be() {
 }
 
 #[test]
-fn a_txn_that_would_be_too_long_is_refused() {
+fn oversized_txn_is_rejected() {
     let prep = PrepOptions {
         txn_max: 4000,
         ..PrepOptions::default()
@@ -187,7 +191,7 @@ fn a_txn_that_would_be_too_long_is_refused() {
     let c = s.connect();
     for user in 0..30 {
         let credentials = format!("{user}:password");
-        let reply = s.ask(
+        let reply = s.call(
             c,
             OpCode::Auth,
             &auth("digest", Some(credentials.as_bytes())),
@@ -218,7 +222,7 @@ fn a_txn_that_would_be_too_long_is_refused() {
         (OpCode::SetData, set_data("/a", &[7; 4000], -1)),
         (OpCode::Multi, grown),
     ] {
-        let reply = s.ask(c, op, &body);
+        let reply = s.call(c, op, &body);
         assert_eq!((reply.err, reply.body.len()), (-5, 0), "{op:?}");
     }
     assert_eq!(
@@ -233,7 +237,7 @@ fn a_txn_that_would_be_too_long_is_refused() {
 }
 
 /// Sets the sequence counter of `/lock` as if it had already had `count` children.
-fn old_parent(s: &mut TestServer, count: i32) {
+fn set_sequence_counter(s: &mut TestServer, count: i32) {
     let txn = CreateTxn {
         path: "/lock/first".to_owned(),
         data: None,
@@ -244,21 +248,21 @@ fn old_parent(s: &mut TestServer, count: i32) {
     apply(s, OpCode::Create, Txn::Create(txn));
 }
 
-fn contend(s: &mut TestServer, c: Client, path: &str) -> String {
-    let reply = s.ask(c, OpCode::Create, &create(path, b"", 2));
+fn create_sequential(s: &mut TestServer, c: Client, path: &str) -> String {
+    let reply = s.call(c, OpCode::Create, &create(path, b"", 2));
     assert_eq!(reply.err, 0, "{path}");
     Reader::new(&reply.body).string("path").unwrap()
 }
 
 #[test]
-fn sequence_numbers_run_on_into_the_negative() {
+fn sequence_numbers_wrap_to_negative() {
     for prefix in ["/lock/n-", "/lock/__lock__"] {
         let mut s = TestServer::new();
         let c = s.connect();
         s.create(c, "/lock");
-        old_parent(&mut s, i32::MAX - 1);
+        set_sequence_counter(&mut s, i32::MAX - 1);
         let expect = |s: &mut TestServer, number: &str| {
-            assert_eq!(contend(s, c, prefix), format!("{prefix}{number}"));
+            assert_eq!(create_sequential(s, c, prefix), format!("{prefix}{number}"));
         };
         for number in ["2147483646", "2147483647", "-2147483648", "-2147483647"] {
             expect(&mut s, number);
@@ -266,8 +270,8 @@ fn sequence_numbers_run_on_into_the_negative() {
         // A new leader continues after the highest number among the existing children.
         s.change_leader();
         expect(&mut s, "-2147483646");
-        let gone = format!("{prefix}-2147483646");
-        assert_eq!(s.err(c, OpCode::Delete, &path_version(&gone, -1)), 0);
+        let newest = format!("{prefix}-2147483646");
+        assert_eq!(s.err(c, OpCode::Delete, &path_version(&newest, -1)), 0);
         expect(&mut s, "-2147483645");
     }
 }
@@ -284,7 +288,7 @@ fn large_znodes_do_not_grow_above_the_soft_memory_limit() {
 }
 
 #[test]
-fn a_version_is_never_the_one_that_means_any() {
+fn version_wraparound_skips_minus_one() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.create(c, "/a");
@@ -299,7 +303,7 @@ fn a_version_is_never_the_one_that_means_any() {
 }
 
 #[test]
-fn whoever_has_most_of_too_many_watches_is_cut_off() {
+fn watch_memory_limit_evicts_client_with_most_watches() {
     let mut s = TestServer::new();
     s.server.limit_memory(1 << 20);
     let (modest, greedy) = (s.connect(), s.connect());
@@ -310,14 +314,14 @@ fn whoever_has_most_of_too_many_watches_is_cut_off() {
     for n in 100..110 {
         assert_eq!(s.err(modest, OpCode::Exists, &watch(n)), -101);
     }
-    assert!(s.is_given_up(greedy));
+    assert!(s.is_evicted(greedy));
     assert_eq!(s.server.watches().lock().counts().total(), 10);
     s.disconnect(modest);
     assert_eq!(s.server.watches().lock().bytes(), 0);
 }
 
 #[test]
-fn what_just_fits_into_a_txn_is_taken() {
+fn txn_just_below_size_limit_is_accepted() {
     let prep = PrepOptions {
         txn_max: 4000,
         ..PrepOptions::default()
@@ -331,15 +335,15 @@ fn what_just_fits_into_a_txn_is_taken() {
 }
 
 #[test]
-fn nobody_sits_on_a_session_whose_end_has_begun() {
+fn connection_closes_when_split_close_starts() {
     let mut s = closing_in_parts_of(5);
     let c = with_ephemerals(&mut s, 22);
     s.release();
     s.hold = true;
-    s.order(&Request::expire(s.session(c)));
+    s.inject(&Request::expire(s.session(c)));
     let headers = [&s.log[0], s.log.last().unwrap()].map(|txn| txn.header);
     assert_eq!(
-        headers.map(|header| s.prep.is_unfinished(&[header])),
+        headers.map(|header| s.prep.has_unfinished(&[header])),
         [false, true]
     );
     s.commit(1);
@@ -347,7 +351,7 @@ fn nobody_sits_on_a_session_whose_end_has_begun() {
 }
 
 #[test]
-fn each_connection_that_goes_makes_room_for_one() {
+fn closed_connection_frees_one_slot() {
     let options = ServerOptions {
         max_client_cnxns: 3,
         ..ServerOptions::default()

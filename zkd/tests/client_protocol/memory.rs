@@ -1,13 +1,13 @@
 //! Tests backpressure for large responses and slow clients: yielding, pausing reads and eviction.
 
 use zkd::ids::Zxid;
-use zkd::pipeline::{Fault, Flow};
+use zkd::pipeline::{CloseReason, ReadInterest};
 use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
 
 /// Returns a server and a client that has created the 64 KiB znode `/large`.
-fn with_large() -> (TestServer, Client) {
+fn with_large_znode() -> (TestServer, Client) {
     let mut s = TestServer::new();
     let c = s.connect();
     assert_eq!(
@@ -22,8 +22,8 @@ fn reads(count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn only_large_answers_wait_for_a_turn_and_only_while_others_do() {
-    let (mut s, c) = with_large();
+fn only_large_responses_yield_and_only_under_contention() {
+    let (mut s, c) = with_large_znode();
     for (path, size) in [("/below", (64 << 10) - 33), ("/at", (64 << 10) - 32)] {
         assert_eq!(
             s.err(c, OpCode::Create, &create(path, &vec![7; size], 0)),
@@ -34,30 +34,30 @@ fn only_large_answers_wait_for_a_turn_and_only_while_others_do() {
         }
     }
     for others_wait in [true, false] {
-        s.server.change_turns(others_wait);
-        for (op, asked, is_large) in [
+        s.server.set_slice_demand(others_wait);
+        for (op, payload, is_large) in [
             (OpCode::GetData, path_watch("/large", false), true),
             (OpCode::Exists, path_watch("/large", false), false),
             (OpCode::GetChildren, path_watch("/below", false), false),
             (OpCode::GetChildren, path_watch("/at", false), true),
-            (OpCode::GetEphemerals, only_path("/"), true),
+            (OpCode::GetEphemerals, path_body("/"), true),
             (OpCode::SetWatches, data_watches(Zxid::ZERO, &[]), false),
         ] {
-            s.steps = 0;
-            assert_eq!(s.err(c, op, &asked), 0);
-            assert_eq!(s.steps > 0, is_large && others_wait, "{op:?}");
+            s.yields = 0;
+            assert_eq!(s.err(c, op, &payload), 0);
+            assert_eq!(s.yields > 0, is_large && others_wait, "{op:?}");
         }
     }
 }
 
 #[test]
-fn a_client_that_takes_nothing_is_no_longer_read() {
+fn server_stops_reading_from_stalled_client() {
     // Above 50 % of the memory limit, one pending response is enough to pause reading.
-    for (others_have, served) in [(0, 4), (5 << 20, 1)] {
-        let (mut s, c) = with_large();
+    for (other_bytes, served) in [(0, 4), (5 << 20, 1)] {
+        let (mut s, c) = with_large_znode();
         s.server.limit_memory(8 << 20);
         let other = s.connect();
-        s.cnxn(other).note_driven(&s.server, others_have);
+        s.cnxn(other).set_buffered_bytes(&s.server, other_bytes);
         s.server.reset_stats();
         s.set_reading(c, false);
         s.send(c, &reads(9));
@@ -68,44 +68,44 @@ fn a_client_that_takes_nothing_is_no_longer_read() {
 }
 
 #[test]
-fn reads_are_answered_before_a_later_write_or_their_client_is_given_up() {
-    for (count, is_given_up) in [(10, false), (20, true)] {
-        let (mut s, c) = with_large();
+fn queued_reads_finish_before_later_write_or_client_is_evicted() {
+    for (count, is_evicted) in [(10, false), (20, true)] {
+        let (mut s, c) = with_large_znode();
         s.server.limit_memory(8 << 20);
         s.set_reading(c, false);
         let write = |path| frame(2, 5, &set_data(path, b"", -1));
         s.send(c, &[write("/"), reads(count), write("/large")].concat());
-        assert_eq!(s.is_given_up(c), is_given_up);
+        assert_eq!(s.is_evicted(c), is_evicted);
         s.set_reading(c, true);
-        let whole = s
+        let full_replies = s
             .replies(c)
             .into_iter()
             .filter(|reply| reply.body.len() > 64 << 10);
-        assert_eq!(whole.count(), if is_given_up { 0 } else { count });
+        assert_eq!(full_replies.count(), if is_evicted { 0 } else { count });
     }
 }
 
 #[test]
-fn only_a_whole_request_that_waits_is_a_sign_of_life() {
-    let (mut s, c) = with_large();
+fn only_complete_unread_request_touches_session() {
+    let (mut s, c) = with_large_znode();
     s.set_reading(c, false);
     s.send(c, &reads(9));
     let (ping, before) = (frame(-2, 11, b""), s.now.instant);
-    s.pass(1000);
-    for (part, heard) in [(&ping[..5], before), (&ping[5..], before + 1000)] {
+    s.advance(1000);
+    for (part, last_touch) in [(&ping[..5], before), (&ping[5..], before + 1000)] {
         s.send(c, part);
-        assert_eq!(s.server.connections()[0].last_touch, heard);
+        assert_eq!(s.server.connections()[0].last_touch, last_touch);
     }
-    s.cnxn(c).give_up(0, 1000);
-    assert!(s.is_given_up(c));
-    let fault = s.cnxn(c).take_fault().unwrap();
-    assert!(matches!(fault, Fault::NotReading(1.., 1000)));
-    assert!(!fault.is_ordinary() && Fault::Silent(1000).is_ordinary());
+    s.cnxn(c).abort_stalled(0, 1000);
+    assert!(s.is_evicted(c));
+    let reason = s.cnxn(c).take_close_reason().unwrap();
+    assert!(matches!(reason, CloseReason::NotReading(1.., 1000)));
+    assert!(!reason.is_ordinary() && CloseReason::Silent(1000).is_ordinary());
 }
 
 #[test]
-fn what_was_answered_takes_no_memory() {
-    let (mut s, c) = with_large();
+fn completed_requests_release_their_memory() {
+    let (mut s, c) = with_large_znode();
     s.server.limit_memory(256 << 10);
     for _ in 0..9 {
         assert_eq!(
@@ -116,9 +116,9 @@ fn what_was_answered_takes_no_memory() {
 }
 
 #[test]
-fn nobody_is_cut_off_for_the_watches_of_a_client_that_has_gone() {
+fn watches_of_disconnected_client_cause_no_eviction() {
     let mut s = TestServer::new();
-    let (gone, stays) = (s.connect(), s.connect());
+    let (leaving, remaining) = (s.connect(), s.connect());
     let paths: Vec<_> = (0..30_000).map(|n| format!("/{n}")).collect();
     let exist_watches = body(|out| {
         out.long(0);
@@ -126,28 +126,28 @@ fn nobody_is_cut_off_for_the_watches_of_a_client_that_has_gone() {
             out.vector(Some(list));
         }
     });
-    assert_eq!(s.err(stays, OpCode::SetWatches, &exist_watches), 0);
-    let its_own = s.server.watches().lock().bytes();
-    assert_eq!(s.err(gone, OpCode::SetWatches, &exist_watches), 0);
-    s.server.limit_memory(its_own);
-    s.disconnect(gone);
+    assert_eq!(s.err(remaining, OpCode::SetWatches, &exist_watches), 0);
+    let remaining_bytes = s.server.watches().lock().bytes();
+    assert_eq!(s.err(leaving, OpCode::SetWatches, &exist_watches), 0);
+    s.server.limit_memory(remaining_bytes);
+    s.disconnect(leaving);
     while s.server.remove_more_watches() {}
-    assert!(!s.is_given_up(stays));
-    assert_eq!(s.server.watches().lock().bytes(), its_own);
+    assert!(!s.is_evicted(remaining));
+    assert_eq!(s.server.watches().lock().bytes(), remaining_bytes);
 }
 
 #[test]
-fn large_reads_behind_a_write_wait_for_turns_too() {
-    let (mut s, c) = with_large();
+fn large_reads_queued_after_a_write_also_yield() {
+    let (mut s, c) = with_large_znode();
     s.set_reading(c, false);
     s.send(
         c,
         &[frame(2, 5, &set_data("/", b"", -1)), reads(30)].concat(),
     );
-    s.server.change_turns(true);
+    s.server.set_slice_demand(true);
     let (cnxn, mut out) = (s.cnxn(c), Vec::new());
     cnxn.take_output(&mut Vec::new());
     let flow = cnxn.on_bytes(&s.server, &mut Default::default(), s.now, &mut Vec::new());
     cnxn.take_output(&mut out);
-    assert_eq!((flow, out.len()), (Flow::Large, 0));
+    assert_eq!((flow, out.len()), (ReadInterest::Large, 0));
 }

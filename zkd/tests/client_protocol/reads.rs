@@ -6,7 +6,7 @@ use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
 
-fn strings(bytes: &[u8]) -> Vec<String> {
+fn sorted_strings(bytes: &[u8]) -> Vec<String> {
     let mut from = Reader::new(bytes);
     let mut list = from.vector::<String>("list").unwrap().unwrap();
     list.sort();
@@ -14,7 +14,7 @@ fn strings(bytes: &[u8]) -> Vec<String> {
 }
 
 #[test]
-fn missing_nodes_and_bad_paths_are_just_missing() {
+fn missing_nodes_and_invalid_paths_return_no_node() {
     let mut s = TestServer::new();
     let c = s.connect();
     for path in ["/missing", "relative", "/a//b", "/a/", "/\u{10000}"] {
@@ -26,7 +26,7 @@ fn missing_nodes_and_bad_paths_are_just_missing() {
             OpCode::GetAcl,
             OpCode::GetAllChildrenNumber,
         ] {
-            let reply = s.ask(c, op, &path_watch(path, true));
+            let reply = s.call(c, op, &path_watch(path, true));
             assert_eq!((reply.err, reply.body.len()), (-101, 0), "{op:?} {path:?}");
             assert_eq!(reply.zxid, 1);
         }
@@ -35,29 +35,29 @@ fn missing_nodes_and_bad_paths_are_just_missing() {
     let null = body(|out| out.opt_string(None));
     assert_eq!(s.err(c, OpCode::GetData, &null), -5);
     assert_eq!(s.err(c, OpCode::GetData, b""), -5);
-    let reply = s.ask(c, OpCode::GetData, &path_watch("", false));
+    let reply = s.call(c, OpCode::GetData, &path_watch("", false));
     assert_eq!(reply.err, 0, "the empty path is the root");
     let stat = s.stat(c, "/");
     assert_eq!((stat.cversion, stat.num_children, stat.czxid.0), (-1, 1, 0));
 }
 
 #[test]
-fn children_data_and_counts() {
+fn lists_and_counts_children() {
     let mut s = TestServer::new();
     let c = s.connect();
     for path in ["/a", "/a/x", "/a/y", "/a/y/z"] {
         s.create(c, path);
     }
-    let reply = s.ask(c, OpCode::GetChildren, &path_watch("/a", false));
-    assert_eq!(strings(&reply.body), ["x", "y"]);
-    let reply = s.ask(c, OpCode::GetChildren2, &path_watch("/a", false));
+    let reply = s.call(c, OpCode::GetChildren, &path_watch("/a", false));
+    assert_eq!(sorted_strings(&reply.body), ["x", "y"]);
+    let reply = s.call(c, OpCode::GetChildren2, &path_watch("/a", false));
     assert_eq!(
         Stat::from_slice(&reply.body[reply.body.len() - 68..]).unwrap(),
         s.stat(c, "/a")
     );
-    let reply = s.ask(c, OpCode::GetAllChildrenNumber, &only_path("/a"));
+    let reply = s.call(c, OpCode::GetAllChildrenNumber, &path_body("/a"));
     assert_eq!(reply.body, 3_i32.to_be_bytes());
-    let reply = s.ask(c, OpCode::GetAllChildrenNumber, &only_path("/"));
+    let reply = s.call(c, OpCode::GetAllChildrenNumber, &path_body("/"));
     assert_eq!(
         reply.body,
         7_i32.to_be_bytes(),
@@ -66,7 +66,7 @@ fn children_data_and_counts() {
 }
 
 #[test]
-fn permissions_of_reads() {
+fn reads_check_permissions() {
     let mut s = TestServer::new();
     let c = s.connect();
     let acl = |perms| {
@@ -80,7 +80,7 @@ fn permissions_of_reads() {
         ("/admin", perms::ADMIN),
         ("/read", perms::READ),
     ] {
-        s.ask(
+        s.call(
             c,
             OpCode::Create,
             &create_acl(path, b"", Some(&acl(perms)), 0),
@@ -97,21 +97,21 @@ fn permissions_of_reads() {
         assert_eq!(s.err(c, op, &path_watch("/admin", false)), -102, "{op:?}");
         assert_eq!(s.err(c, op, &path_watch("/read", false)), 0, "{op:?}");
     }
-    assert_eq!(s.err(c, OpCode::GetAcl, &only_path("/none")), -102);
-    assert_eq!(s.err(c, OpCode::GetAcl, &only_path("/admin")), 0);
-    assert_eq!(s.err(c, OpCode::GetAcl, &only_path("/read")), 0);
+    assert_eq!(s.err(c, OpCode::GetAcl, &path_body("/none")), -102);
+    assert_eq!(s.err(c, OpCode::GetAcl, &path_body("/admin")), 0);
+    assert_eq!(s.err(c, OpCode::GetAcl, &path_body("/read")), 0);
 }
 
 #[test]
-fn the_ephemerals_of_the_session() {
+fn get_ephemerals_filters_by_session_and_prefix() {
     let mut s = TestServer::new();
     let c = s.connect();
     let other = s.connect();
     s.create(c, "/a");
     for path in ["/a/e1", "/a/e2", "/ab"] {
-        s.ask(c, OpCode::Create, &create(path, b"", 1));
+        s.call(c, OpCode::Create, &create(path, b"", 1));
     }
-    s.ask(other, OpCode::Create, &create("/other", b"", 1));
+    s.call(other, OpCode::Create, &create("/other", b"", 1));
     for (prefix, expected) in [
         (Some("/"), vec!["/a/e1", "/a/e2", "/ab"]),
         (Some(""), vec!["/a/e1", "/a/e2", "/ab"]),
@@ -121,26 +121,30 @@ fn the_ephemerals_of_the_session() {
         (Some("/a"), vec!["/a/e1", "/a/e2", "/ab"]),
         (Some("/x"), vec![]),
     ] {
-        let reply = s.ask(
+        let reply = s.call(
             c,
             OpCode::GetEphemerals,
             &body(|out| out.opt_string(prefix)),
         );
-        assert_eq!(strings(&reply.body), expected, "{prefix:?}");
+        assert_eq!(sorted_strings(&reply.body), expected, "{prefix:?}");
     }
 }
 
 #[test]
-fn several_reads_at_once() {
+fn multi_read_returns_one_result_per_operation() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.create(c, "/a");
-    let dark = [Acl {
+    let deny_all = [Acl {
         perms: 0,
         id: Id::new("world", "anyone"),
     }];
-    s.ask(c, OpCode::Create, &create_acl("/dark", b"", Some(&dark), 0));
-    let reply = s.ask(
+    s.call(
+        c,
+        OpCode::Create,
+        &create_acl("/dark", b"", Some(&deny_all), 0),
+    );
+    let reply = s.call(
         c,
         OpCode::MultiRead,
         &multi(&[
@@ -157,7 +161,7 @@ fn several_reads_at_once() {
         .map(|(kind, err, _)| (*kind, *err))
         .collect();
     assert_eq!(results, [(4, 0), (8, 0), (-1, -101), (-1, -102), (4, 0)]);
-    s.ask(c, OpCode::SetData, &set_data("/a", b"", -1));
+    s.call(c, OpCode::SetData, &set_data("/a", b"", -1));
     assert!(
         s.replies(c).is_empty(),
         "the watch flags inside are ignored"
@@ -169,37 +173,40 @@ fn several_reads_at_once() {
         let ops = [(OpCode::GetData, path_watch("/", false)), bad];
         assert_eq!(s.err(c, OpCode::MultiRead, &multi(&ops)), -5);
     }
-    assert_eq!(s.ask(c, OpCode::MultiRead, &multi(&[])).body, multi(&[]));
+    assert_eq!(s.call(c, OpCode::MultiRead, &multi(&[])).body, multi(&[]));
 }
 
 #[test]
-fn a_multi_read_cannot_blow_the_server_up() {
+fn multi_read_response_size_is_limited() {
     let mut s = TestServer::new();
     let c = s.connect();
-    s.ask(c, OpCode::Create, &create("/big", &vec![0; 900_000], 0));
+    s.call(c, OpCode::Create, &create("/big", &vec![0; 900_000], 0));
     let ops = vec![(OpCode::GetData, path_watch("/big", false)); 200];
     assert_eq!(s.err(c, OpCode::MultiRead, &multi(&ops)), -5);
     assert_eq!(
-        s.ask(c, OpCode::MultiRead, &multi(&ops[..3])).body.len(),
+        s.call(c, OpCode::MultiRead, &multi(&ops[..3])).body.len(),
         3 * (9 + 4 + 900_000 + 68) + 9
     );
 }
 
 #[test]
-fn who_am_i() {
+fn who_am_i_lists_identities() {
     let mut s = TestServer::new();
     let c = s.connect();
-    s.ask(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
-    let reply = s.ask(c, OpCode::WhoAmI, b"");
+    s.call(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
+    let reply = s.call(c, OpCode::WhoAmI, b"");
     let mut from = Reader::new(&reply.body);
     assert_eq!(from.int("count").unwrap(), 2);
-    let mut said = Vec::new();
+    let mut identities = Vec::new();
     for _ in 0..2 {
-        said.push((from.string("scheme").unwrap(), from.string("user").unwrap()));
+        identities.push((from.string("scheme").unwrap(), from.string("user").unwrap()));
     }
-    said.sort();
+    identities.sort();
     let expected = [("digest", "u"), ("ip", "127.0.0.1")];
-    assert_eq!(said, expected.map(|(a, b)| (a.to_owned(), b.to_owned())));
+    assert_eq!(
+        identities,
+        expected.map(|(a, b)| (a.to_owned(), b.to_owned()))
+    );
 }
 
 #[test]
@@ -214,7 +221,7 @@ fn sync_echoes_any_path() {
         None,
     ] {
         let body = body(|out| out.opt_string(path));
-        let reply = s.ask(c, OpCode::Sync, &body);
+        let reply = s.call(c, OpCode::Sync, &body);
         assert_eq!(
             (reply.err, reply.body, reply.zxid),
             (0, body, 1),
@@ -238,16 +245,16 @@ fn trailing_bytes_are_ignored() {
 }
 
 #[test]
-fn nulls_and_blanks_are_taken_as_apache_takes_them() {
+fn null_and_blank_paths_behave_as_in_apache() {
     let mut s = TestServer::new();
     let c = s.connect();
-    s.ask(c, OpCode::Create, &create("/e", b"", 1));
+    s.call(c, OpCode::Create, &create("/e", b"", 1));
     let null = |out: &mut Writer<'_>| out.opt_string(None);
-    let nobody_watches = body(|out| {
+    let null_path_check = body(|out| {
         null(out);
         out.int(2);
     });
-    assert_eq!(s.err(c, OpCode::CheckWatches, &nobody_watches), -121);
+    assert_eq!(s.err(c, OpCode::CheckWatches, &null_path_check), -121);
     let lists_of_null = body(|out| {
         out.long(0);
         (0..3).for_each(|_| null(out));
@@ -262,13 +269,13 @@ fn nulls_and_blanks_are_taken_as_apache_takes_them() {
         assert_eq!(s.err(c, op, &record), err);
     }
     let below_root = |s: &mut TestServer, root: &str| {
-        let reply = s.ask(c, OpCode::GetAllChildrenNumber, &only_path(root));
+        let reply = s.call(c, OpCode::GetAllChildrenNumber, &path_body(root));
         reply.body
     };
     assert_eq!(below_root(&mut s, "/"), [0, 0, 0, 4]);
     assert_eq!(below_root(&mut s, ""), [0, 0, 0, 5]);
     for (prefix, count) in [(" / ", 1), ("\t", 1), ("/x", 0), (" /e", 0)] {
-        let reply = s.ask(c, OpCode::GetEphemerals, &only_path(prefix));
+        let reply = s.call(c, OpCode::GetEphemerals, &path_body(prefix));
         assert_eq!(reply.body[..4], [0, 0, 0, count], "{prefix:?}");
     }
 }

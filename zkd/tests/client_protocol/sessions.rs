@@ -9,13 +9,13 @@ use zkd::record::txn::{ErrorTxn, Txn};
 use crate::harness::*;
 
 #[test]
-fn a_silent_session_expires_and_its_connection_is_closed_without_a_word() {
+fn idle_session_expires_and_connection_closes_without_response() {
     let mut s = TestServer::new();
     let (c, other) = (s.connect(), s.connect());
-    s.ask(c, OpCode::Create, &create("/e", b"", 1));
-    s.ask(other, OpCode::Exists, &path_watch("/e", true));
+    s.call(c, OpCode::Create, &create("/e", b"", 1));
+    s.call(other, OpCode::Exists, &path_watch("/e", true));
     for _ in 0..4 {
-        s.pass(3_000);
+        s.advance(3_000);
         s.send(other, &frame(-2, 11, b""));
     }
     assert!(s.received(c).is_empty());
@@ -37,7 +37,7 @@ fn pings_alone_keep_a_session() {
     let mut s = TestServer::new();
     let c = s.connect();
     for _ in 0..10 {
-        s.pass(5_000);
+        s.advance(5_000);
         s.send(c, &frame(-2, 11, b""));
         assert_eq!(s.replies(c)[0].xid, -2);
     }
@@ -45,12 +45,12 @@ fn pings_alone_keep_a_session() {
 }
 
 #[test]
-fn close_session_takes_what_is_on_its_way_along() {
+fn close_session_includes_uncommitted_ephemerals() {
     let mut s = TestServer::new();
     let c = s.connect();
     for path in ["/committed", "/deleted", "/d", "/d/x"] {
         let flags = i32::from(!path.starts_with("/d") || path == "/deleted" || path == "/d/x");
-        s.ask(c, OpCode::Create, &create(path, b"", flags));
+        s.call(c, OpCode::Create, &create(path, b"", flags));
     }
     s.hold = true;
     let mut bytes = frame(1, 1, &create("/pending", b"", 1));
@@ -81,11 +81,11 @@ fn close_session_takes_what_is_on_its_way_along() {
 }
 
 #[test]
-fn a_parent_may_go_right_behind_the_session_that_filled_it() {
+fn parent_of_ephemerals_can_be_deleted_right_after_close_session() {
     let mut s = TestServer::new();
     let (c, other) = (s.connect(), s.connect());
     s.create(c, "/d");
-    s.ask(c, OpCode::Create, &create("/d/e", b"", 1));
+    s.call(c, OpCode::Create, &create("/d/e", b"", 1));
     s.hold = true;
     s.send(c, &frame(1, -11, b""));
     s.send(other, &frame(1, 2, &path_version("/d", -1)));
@@ -94,12 +94,12 @@ fn a_parent_may_go_right_behind_the_session_that_filled_it() {
 }
 
 #[test]
-fn writes_of_a_closing_session_are_refused() {
+fn writes_of_a_closing_session_are_rejected() {
     let mut s = TestServer::new();
     let c = s.connect();
     let session = s.session(c);
     s.hold = true;
-    s.order(&Request::expire(session));
+    s.inject(&Request::expire(session));
     s.send(c, &frame(1, 1, &create("/late", b"", 1)));
     let Txn::Error(ErrorTxn { code }) = s.log.last().unwrap().txn else {
         panic!("the write was accepted");
@@ -112,14 +112,14 @@ fn writes_of_a_closing_session_are_refused() {
 }
 
 #[test]
-fn a_moved_session_is_closed_without_a_word() {
+fn write_on_moved_session_closes_connection_without_response() {
     for op in [OpCode::SetData, OpCode::Multi] {
         let mut s = TestServer::new();
         let c = s.connect();
         let session = s.session(c);
         // The client has reconnected to a learner.
-        let link = zkd::session::Owner::Learner(ServerId(5));
-        assert!(s.tracker.reattach(session, 10_000, link, s.now.instant));
+        let owner = zkd::session::Owner::Learner(ServerId(5));
+        assert!(s.tracker.reattach(session, 10_000, owner, s.now.instant));
         assert_eq!(
             s.err(c, OpCode::Exists, &path_watch("/", false)),
             0,
@@ -137,7 +137,7 @@ fn a_moved_session_is_closed_without_a_word() {
         // The same write succeeds through the learner.
         let mut forwarded = request(session, 9, OpCode::SetData, &set_data("/", b"", -1));
         forwarded.origin = Origin::Learner(ServerId(5));
-        s.order(&forwarded);
+        s.inject(&forwarded);
         assert_eq!(s.log.last().unwrap().header.kind, OpCode::SetData.code());
     }
 }
@@ -157,14 +157,14 @@ fn close_session_needs_no_ownership() {
 fn txns_of_other_servers_reach_only_watchers() {
     let mut s = TestServer::new();
     let w = s.connect();
-    s.ask(w, OpCode::GetChildren, &path_watch("/", true));
+    s.call(w, OpCode::GetChildren, &path_watch("/", true));
     let foreign = SessionId(0x0500_0000_0000_0001);
     let mut open = request(foreign, 0, OpCode::CreateSession, &10_000_i32.to_be_bytes());
     open.origin = Origin::Learner(ServerId(1));
-    s.order(&open);
+    s.inject(&open);
     let mut write = request(foreign, 1, OpCode::Create, &create("/x", b"", 1));
     write.origin = Origin::Learner(ServerId(1));
-    s.order(&write);
+    s.inject(&write);
     let replies = s.replies(w);
     assert_eq!(event(&replies[0]), (4, "/".into()));
     assert_eq!(replies.len(), 1);
@@ -178,6 +178,6 @@ fn txns_of_other_servers_reach_only_watchers() {
             ..Connect::default()
         }),
     );
-    assert_eq!(s.connected(c).session, foreign);
+    assert_eq!(s.connect_response(c).session, foreign);
     assert_eq!(s.err(c, OpCode::Delete, &path_version("/x", 0)), 0);
 }

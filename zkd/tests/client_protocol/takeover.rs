@@ -10,30 +10,33 @@ use zkd::session::Owner;
 use crate::harness::*;
 
 /// Returns `(xid, err)` of each received response.
-fn answers(s: &mut TestServer, c: Client) -> Vec<(i32, i32)> {
+fn responses(s: &mut TestServer, c: Client) -> Vec<(i32, i32)> {
     s.replies(c).iter().map(|r| (r.xid, r.err)).collect()
 }
 
 #[test]
-fn an_answer_belongs_to_the_connection_that_asked() {
+fn response_is_not_sent_to_new_connection_with_same_xid() {
     let mut s = TestServer::new();
     let lost = s.connect();
     s.create(lost, "/a");
     s.hold = true;
     s.send(lost, &frame(1, 1, &create("/seq-", b"old", 2)));
-    s.send(lost, &frame(2, 9, &only_path("/a")));
+    s.send(lost, &frame(2, 9, &path_body("/a")));
     s.disconnect(lost);
-    let c = s.come_back(lost);
+    let c = s.reconnect(lost);
     // Reuses the old xids, once for the same request type and once for a different request that
     // fails.
     s.send(c, &frame(1, 1, &create("/seq-", b"new", 2)));
     s.send(c, &frame(2, 5, &set_data("/a", b"", 99)));
-    s.send(c, &frame(3, 9, &only_path("/a")));
+    s.send(c, &frame(3, 9, &path_body("/a")));
     // Commits the two old requests, the session revalidation and the `sync` request that follows
     // it.
     s.commit(4);
-    s.connected(c);
-    assert!(answers(&mut s, c).is_empty(), "no request of the new connection has committed");
+    s.connect_response(c);
+    assert!(
+        responses(&mut s, c).is_empty(),
+        "no request of the new connection has committed"
+    );
     s.release();
     let replies = s.replies(c);
     let path = Reader::new(&replies[0].body).string("path").unwrap();
@@ -49,11 +52,11 @@ fn a_ping_does_not_wait_for_the_sync_after_a_reconnect() {
     let mut s = TestServer::new();
     let lost = s.connect();
     s.hold = true;
-    let c = s.come_back(lost);
+    let c = s.reconnect(lost);
     s.commit(1);
-    s.connected(c);
+    s.connect_response(c);
     s.send(c, &frame(-2, OpCode::Ping.code(), &[]));
-    assert_eq!(answers(&mut s, c), [(-2, 0)]);
+    assert_eq!(responses(&mut s, c), [(-2, 0)]);
 }
 
 #[test]
@@ -63,13 +66,16 @@ fn a_session_sees_what_it_wrote_on_the_connection_before() {
     s.hold = true;
     s.send(lost, &frame(1, 1, &create("/lock", b"", 1)));
     // The server has not yet noticed that the first connection is broken.
-    let c = s.come_back(lost);
+    let c = s.reconnect(lost);
     s.send(c, &frame(1, 8, &path_watch("/", false)));
     assert!(s.received(c).is_empty());
     s.commit(1);
-    assert!(s.received(c).is_empty(), "no response may precede the connect response");
+    assert!(
+        s.received(c).is_empty(),
+        "no response may precede the connect response"
+    );
     s.release();
-    s.connected(c);
+    s.connect_response(c);
     let replies = s.replies(c);
     assert_eq!((replies[0].xid, replies[0].err), (1, 0));
     let children = Reader::new(&replies[0].body).vector::<String>("children");
@@ -82,35 +88,35 @@ fn syncs_of_two_connections_of_a_session_are_not_mixed_up() {
     let mut s = TestServer::new();
     let first = s.connect();
     s.hold = true;
-    s.send(first, &frame(1, 9, &only_path("/")));
-    let second = s.come_back(first);
-    let third = s.come_back(first);
-    s.send(third, &frame(1, 9, &only_path("/")));
+    s.send(first, &frame(1, 9, &path_body("/")));
+    let second = s.reconnect(first);
+    let third = s.reconnect(first);
+    s.send(third, &frame(1, 9, &path_body("/")));
     // Commits the first connection's `sync` and both revalidations, each with its `sync`. The third
     // connection's own `sync` request stays pending.
     s.commit(5);
-    s.connected(third);
-    assert!(answers(&mut s, third).is_empty());
+    s.connect_response(third);
+    assert!(responses(&mut s, third).is_empty());
     s.release();
-    assert_eq!(answers(&mut s, third), [(1, 0)]);
+    assert_eq!(responses(&mut s, third), [(1, 0)]);
     assert!(s.is_closed(first) && s.is_closed(second));
 }
 
 #[test]
-fn a_refusal_of_an_older_connection_says_nothing_to_this_one() {
+fn rejected_write_of_old_connection_does_not_affect_new_one() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.hold = true;
     // A late request from the server that the session has left.
     let mut late = request(s.session(c), 1, OpCode::Create, &create("/late", b"", 0));
     late.origin = Origin::Learner(ServerId(5));
-    s.order(&late);
+    s.inject(&late);
     s.send(c, &frame(1, 1, &create("/here", b"", 0)));
     s.commit(1);
     assert!(!s.is_closed(c));
-    assert!(answers(&mut s, c).is_empty());
+    assert!(responses(&mut s, c).is_empty());
     s.release();
-    assert_eq!(answers(&mut s, c), [(1, 0)]);
+    assert_eq!(responses(&mut s, c), [(1, 0)]);
     assert!(!s.is_closed(c));
     let exists = |s: &mut TestServer, path| s.err(c, OpCode::Exists, &path_watch(path, false));
     assert_eq!(
@@ -120,59 +126,59 @@ fn a_refusal_of_an_older_connection_says_nothing_to_this_one() {
 }
 
 #[test]
-fn each_connection_hears_whether_its_own_question_found_the_session() {
+fn each_connection_gets_its_own_revalidation_result() {
     let mut s = TestServer::new();
     let lost = s.connect();
     let session = s.session(lost);
     s.hold = true;
-    let first = s.come_back(lost);
+    let first = s.reconnect(lost);
     // The session closes between the two revalidations.
-    s.order(&request(session, 0, OpCode::CloseSession, b""));
-    let second = s.come_back(lost);
+    s.inject(&request(session, 0, OpCode::CloseSession, b""));
+    let second = s.reconnect(lost);
     assert!(s.is_closed(first));
     // Commits the first connection's revalidation, which succeeded, and its `sync`.
     s.commit(2);
     assert!(s.received(second).is_empty());
     s.release();
-    assert_eq!(s.connected(second).session, SessionId::NONE);
+    assert_eq!(s.connect_response(second).session, SessionId::NONE);
     assert!(s.is_closed(second));
 }
 
 #[test]
-fn a_client_that_ends_its_session_is_answered_though_it_expires_meanwhile() {
+fn close_session_succeeds_despite_concurrent_expiry() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.hold = true;
-    s.order(&Request::expire(s.session(c)));
+    s.inject(&Request::expire(s.session(c)));
     s.send(c, &frame(7, -11, b""));
     s.release();
-    assert_eq!(answers(&mut s, c), [(7, 0)]);
+    assert_eq!(responses(&mut s, c), [(7, 0)]);
     assert!(s.is_closed(c));
 }
 
 #[test]
-fn a_txn_of_the_same_session_answers_no_other_request() {
-    for (op, asked, cxid) in [
+fn txn_does_not_complete_unrelated_request_of_same_session() {
+    for (op, payload, cxid) in [
         (OpCode::SetData, set_data("/", b"", -1), 2),
-        (OpCode::Sync, only_path("/"), 1),
+        (OpCode::Sync, path_body("/"), 1),
     ] {
         let mut s = TestServer::new();
         let c = s.connect();
         s.hold = true;
-        s.order(&request(
+        s.inject(&request(
             s.session(c),
             cxid,
             OpCode::Create,
             &create("/a", b"", 0),
         ));
-        s.send(c, &frame(1, op.code(), &asked));
+        s.send(c, &frame(1, op.code(), &payload));
         s.commit(1);
         assert_eq!(s.replies(c), [], "{op:?}");
     }
 }
 
 #[test]
-fn a_multi_of_a_session_that_has_moved_is_not_answered() {
+fn multi_of_moved_session_gets_no_response() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.tracker

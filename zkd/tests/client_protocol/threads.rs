@@ -23,7 +23,7 @@ use crate::harness::*;
 
 const CLIENTS: u64 = 4;
 /// Number of requests per client.
-const COUNT: i32 = 1500;
+const REQUESTS: i32 = 1500;
 /// Maximum number of outstanding requests per client.
 const WINDOW: i32 = 40;
 const NOW: Now = Now {
@@ -31,9 +31,9 @@ const NOW: Now = Now {
     wall_ms: 1,
 };
 
-struct Bell(Sender<()>);
+struct ChannelWaker(Sender<()>);
 
-impl Waker for Bell {
+impl Waker for ChannelWaker {
     fn wake(&self) {
         // The client may already have finished.
         let _ = self.0.send(());
@@ -41,7 +41,7 @@ impl Waker for Bell {
 }
 
 /// Prepares and commits submitted requests in batches until the channel closes.
-fn core(server: &ZkServer, submits: &Receiver<Submit>) {
+fn run_driver(server: &ZkServer, submits: &Receiver<Submit>) {
     let mut prep = Prep::new(PrepOptions::default());
     let mut tracker = SessionTracker::new(1000);
     let mut zxid = Zxid::ZERO;
@@ -59,7 +59,7 @@ fn core(server: &ZkServer, submits: &Receiver<Submit>) {
         server.apply(&batch, NOW);
         for delivery in &batch {
             if let Delivery::Txn(record) = delivery {
-                prep.applied(&record.header, &mut tracker);
+                prep.on_applied(&record.header, &mut tracker);
             }
         }
     }
@@ -68,7 +68,7 @@ fn core(server: &ZkServer, submits: &Receiver<Submit>) {
 struct TestClient<'a> {
     server: &'a ZkServer,
     cnxn: Arc<ServerCnxn>,
-    rung: Receiver<()>,
+    wakeups: Receiver<()>,
     submits: Sender<Submit>,
     input: BytesMut,
 }
@@ -88,7 +88,7 @@ impl TestClient<'_> {
             if !out.is_empty() {
                 return split_frames(&out);
             }
-            self.rung.recv().unwrap();
+            self.wakeups.recv().unwrap();
         }
     }
 
@@ -100,11 +100,11 @@ impl TestClient<'_> {
         let watch = path_version("/", 0);
         self.input
             .extend_from_slice(&frame(0, OpCode::AddWatch.code(), &watch));
-        let (mut sent, mut answered) = (0, -1);
+        let (mut sent, mut completed) = (0, -1);
         // The zxid of the latest watch event.
-        let mut told = 0;
-        while answered < COUNT {
-            while sent < COUNT && sent - answered < WINDOW {
+        let mut event_zxid = 0;
+        while completed < REQUESTS {
+            while sent < REQUESTS && sent - completed < WINDOW {
                 sent += 1;
                 let (op, body) = match sent % 3 {
                     0 => (OpCode::SetData, set_data("/", b"x", -1)),
@@ -115,17 +115,20 @@ impl TestClient<'_> {
             for bytes in self.frames() {
                 let reply = parse_reply(&bytes);
                 if reply.xid == -1 {
-                    assert!(reply.zxid > told, "events must arrive in zxid order");
-                    told = reply.zxid;
+                    assert!(reply.zxid > event_zxid, "events must arrive in zxid order");
+                    event_zxid = reply.zxid;
                     continue;
                 }
-                answered += 1;
-                assert_eq!((reply.xid, reply.err), (answered, 0));
-                if answered > 0 && answered % 3 != 0 {
+                completed += 1;
+                assert_eq!((reply.xid, reply.err), (completed, 0));
+                if completed > 0 && completed % 3 != 0 {
                     let mut from = Reader::new(&reply.body);
                     from.buffer("data").unwrap();
-                    let shown = Stat::decode(&mut from).unwrap().mzxid.0;
-                    assert!(shown == told || told == 0, "read zxid {shown}, last event zxid {told}");
+                    let read_zxid = Stat::decode(&mut from).unwrap().mzxid.0;
+                    assert!(
+                        read_zxid == event_zxid || event_zxid == 0,
+                        "read zxid {read_zxid}, last event zxid {event_zxid}"
+                    );
                 }
             }
         }
@@ -133,27 +136,27 @@ impl TestClient<'_> {
 }
 
 #[test]
-fn clients_on_threads() {
+fn concurrent_clients_get_ordered_responses_and_events() {
     let server = ZkServer::new(ServerOptions::default(), Instant(1));
     server.start_serving(ServerState::Standalone);
     let (submits, submitted) = channel();
     thread::scope(|scope| {
         let server = &server;
-        scope.spawn(move || core(server, &submitted));
+        scope.spawn(move || run_driver(server, &submitted));
         for id in 0..CLIENTS {
-            let (bell, rung) = channel();
+            let (sender, wakeups) = channel();
             let cnxn = server
                 .open(
                     ConnId(id),
                     "127.0.0.1".parse().unwrap(),
-                    Arc::new(Bell(bell)),
+                    Arc::new(ChannelWaker(sender)),
                     NOW.instant,
                 )
                 .unwrap();
             let client = TestClient {
                 server,
                 cnxn,
-                rung,
+                wakeups,
                 submits: submits.clone(),
                 input: BytesMut::new(),
             };
@@ -170,9 +173,9 @@ fn clients_on_threads() {
 }
 
 /// Sink for submitted requests that calls a hook while it receives them.
-struct Interrupted<F>(Vec<Submit>, F);
+struct HookedSink<F>(Vec<Submit>, F);
 
-impl<F: FnMut()> Extend<Submit> for Interrupted<F> {
+impl<F: FnMut()> Extend<Submit> for HookedSink<F> {
     fn extend<T: IntoIterator<Item = Submit>>(&mut self, submits: T) {
         self.0.extend(submits);
         (self.1)();
@@ -180,13 +183,18 @@ impl<F: FnMut()> Extend<Submit> for Interrupted<F> {
 }
 
 #[test]
-fn nobody_takes_a_session_over_before_what_it_asked_for_is_handed_on() {
+fn takeover_waits_until_old_requests_are_submitted() {
     let server = ZkServer::new(ServerOptions::default(), Instant(1));
     server.start_serving(ServerState::Standalone);
     let [old, new] = [1, 2].map(|id| {
-        let (bell, _) = channel();
+        let (sender, _) = channel();
         let address = "127.0.0.1".parse().unwrap();
-        let cnxn = server.open(ConnId(id), address, Arc::new(Bell(bell)), NOW.instant);
+        let cnxn = server.open(
+            ConnId(id),
+            address,
+            Arc::new(ChannelWaker(sender)),
+            NOW.instant,
+        );
         cnxn.unwrap()
     });
     let mut input = BytesMut::from(&connect_frame(&Connect::default())[..]);
@@ -195,28 +203,31 @@ fn nobody_takes_a_session_over_before_what_it_asked_for_is_handed_on() {
     let (sender, receiver) = channel();
     sender.send(submits.remove(0)).unwrap();
     drop(sender);
-    core(&server, &receiver);
+    run_driver(&server, &receiver);
     let session = old.session();
-    let back = connect_frame(&Connect {
+    let resume = connect_frame(&Connect {
         session,
         password: Some(zkd::auth::session_password(session).to_vec()),
         ..Connect::default()
     });
     thread::scope(|scope| {
-        let (server, new, back) = (&server, &new, &back[..]);
+        let (server, new, resume) = (&server, &new, &resume[..]);
         let (done, taken_over) = channel();
         let mut done = Some(done);
-        let mut sink = Interrupted(Vec::new(), || {
+        let mut sink = HookedSink(Vec::new(), || {
             let done = done.take().expect("the write is submitted only once");
             scope.spawn(move || {
                 let mut submits = Vec::new();
-                let mut input = BytesMut::from(back);
+                let mut input = BytesMut::from(resume);
                 new.on_bytes(server, &mut input, NOW, &mut submits);
                 assert!(matches!(submits[0], Submit::Revalidate { .. }));
                 done.send(()).unwrap();
             });
             let early = taken_over.recv_timeout(Duration::from_millis(100));
-            assert!(early.is_err(), "the session was taken over before the write was submitted");
+            assert!(
+                early.is_err(),
+                "the session was taken over before the write was submitted"
+            );
         });
         let write = frame(1, OpCode::SetData.code(), &set_data("/", b"x", -1));
         old.on_bytes(server, &mut BytesMut::from(&write[..]), NOW, &mut sink);

@@ -1,7 +1,7 @@
 //! Tests throttling under overload: which requests wait, which are rejected, and the effect on
 //! other clients.
 
-use zkd::config::LoadConfig;
+use zkd::config::ThrottleConfig;
 use zkd::ids::SessionId;
 use zkd::pipeline::{PrepOptions, ServerOptions};
 use zkd::record::opcode::OpCode;
@@ -11,7 +11,7 @@ use crate::harness::*;
 const THROTTLED_OP: i32 = -127;
 const QUOTA_EXCEEDED: i32 = -125;
 
-fn with(load: LoadConfig) -> TestServer {
+fn throttled_server(load: ThrottleConfig) -> TestServer {
     let options = ServerOptions {
         load,
         ..ServerOptions::default()
@@ -32,18 +32,18 @@ fn write(xid: i32, size: usize) -> Vec<u8> {
 fn gets_session(s: &mut TestServer) -> bool {
     let client = s.accept();
     s.send(client, &connect_frame(&Connect::default()));
-    let connected = s.try_connected(client);
+    let connected = s.try_connect_response(client);
     assert_eq!(connected.is_none(), s.is_closed(client));
     connected.is_some_and(|connected| connected.session != SessionId::NONE)
 }
 
 #[test]
-fn sessions_take_tokens() {
-    let mut s = with(LoadConfig {
+fn new_sessions_consume_connection_tokens() {
+    let mut s = throttled_server(ThrottleConfig {
         connection_tokens: 2,
         connection_fill_time_ms: 1000,
         connection_fill_count: 1,
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let first = s.connect();
     assert!(gets_session(&mut s));
@@ -51,16 +51,16 @@ fn sessions_take_tokens() {
     assert_eq!(s.server.metrics().connection_rejected.count(), 1);
     // Established sessions are not affected.
     s.create(first, "/a");
-    s.pass(1001);
+    s.advance(1001);
     assert!(gets_session(&mut s));
     assert!(!gets_session(&mut s));
 }
 
 #[test]
-fn requests_wait_until_fewer_are_under_way() {
-    let mut s = with(LoadConfig {
+fn requests_wait_for_in_flight_limit() {
+    let mut s = throttled_server(ThrottleConfig {
         requests_max: 2,
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let clients = [0; 5].map(|_| s.connect());
     s.hold = true;
@@ -76,11 +76,11 @@ fn requests_wait_until_fewer_are_under_way() {
 }
 
 #[test]
-fn what_waited_for_long_is_not_done() {
-    let mut s = with(LoadConfig {
+fn long_throttled_request_fails_with_throttled_op() {
+    let mut s = throttled_server(ThrottleConfig {
         requests_max: 1,
         throttled_op_wait_ms: 300,
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let (first, second) = (s.connect(), s.connect());
     s.hold = true;
@@ -89,42 +89,49 @@ fn what_waited_for_long_is_not_done() {
         second,
         &[write(1, 0), write(2, 0), frame(-2, 11, b"")].concat(),
     );
-    s.pass(301);
+    s.advance(301);
     s.release();
     assert_eq!(errors(&mut s, first), [(1, 0)]);
-    let answers = [(1, THROTTLED_OP), (2, THROTTLED_OP), (-2, 0)];
-    assert_eq!(errors(&mut s, second), answers);
+    let expected = [(1, THROTTLED_OP), (2, THROTTLED_OP), (-2, 0)];
+    assert_eq!(errors(&mut s, second), expected);
     s.send(second, &write(3, 0));
-    assert_eq!(errors(&mut s, second), [(3, 0)], "this request did not wait");
+    assert_eq!(
+        errors(&mut s, second),
+        [(3, 0)],
+        "this request did not wait"
+    );
     assert_eq!(s.server.metrics().throttled_ops.count(), 2);
 }
 
 #[test]
-fn what_waits_is_dropped_when_its_client_has_gone() {
+fn throttled_request_is_dropped_on_disconnect() {
     for (stale_by_connection, is_dropped) in [(false, false), (true, true)] {
-        let mut s = with(LoadConfig {
+        let mut s = throttled_server(ThrottleConfig {
             requests_max: 1,
             stale_by_connection,
-            ..LoadConfig::default()
+            ..ThrottleConfig::default()
         });
         let (first, second) = (s.connect(), s.connect());
         s.hold = true;
         s.send(first, &write(1, 0));
         s.send(second, &write(1, 0));
-        assert!(!s.drops_waiting(first), "the request is already in flight");
-        assert_eq!(s.drops_waiting(second), is_dropped);
+        assert!(
+            !s.would_drop_throttled(first),
+            "the request is already in flight"
+        );
+        assert_eq!(s.would_drop_throttled(second), is_dropped);
         s.release();
-        assert!(!s.drops_waiting(second), "the request has completed");
+        assert!(!s.would_drop_throttled(second), "the request has completed");
     }
 }
 
 #[test]
-fn what_waited_for_longer_than_its_session_is_dropped() {
+fn request_throttled_beyond_session_timeout_is_dropped() {
     for (stale_by_latency, is_closed) in [(false, false), (true, true)] {
-        let mut s = with(LoadConfig {
+        let mut s = throttled_server(ThrottleConfig {
             requests_max: 1,
             stale_by_latency,
-            ..LoadConfig::default()
+            ..ThrottleConfig::default()
         });
         let (first, second) = (s.connect(), s.connect());
         s.hold = true;
@@ -132,7 +139,7 @@ fn what_waited_for_longer_than_its_session_is_dropped() {
         s.send(second, &write(1, 0));
         // Both clients keep their sessions alive while their requests wait.
         for xid in [2, 3] {
-            s.pass(9_000);
+            s.advance(9_000);
             s.send(first, &write(xid, 0));
             s.send(second, &write(xid, 0));
         }
@@ -143,11 +150,11 @@ fn what_waited_for_longer_than_its_session_is_dropped() {
 }
 
 #[test]
-fn large_requests_share_what_they_may_have() {
-    let mut s = with(LoadConfig {
+fn large_requests_share_a_byte_budget() {
+    let mut s = throttled_server(ThrottleConfig {
         large_request_threshold: Some(1000),
         large_request_max_bytes: 5000,
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let (first, second, third) = (s.connect(), s.connect(), s.connect());
     s.hold = true;
@@ -168,7 +175,7 @@ fn large_requests_share_what_they_may_have() {
 }
 
 #[test]
-fn without_memory_nothing_is_created() {
+fn creates_are_rejected_above_soft_memory_limit() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.create(c, "/a");
@@ -182,17 +189,17 @@ fn without_memory_nothing_is_created() {
 }
 
 #[test]
-fn a_request_may_wait_for_just_as_long_as_is_allowed() {
-    let mut s = with(LoadConfig {
+fn request_may_wait_exactly_the_throttle_limit() {
+    let mut s = throttled_server(ThrottleConfig {
         requests_max: 1,
         throttled_op_wait_ms: 10_000,
         stale_by_latency: true,
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let c = s.connect();
     s.hold = true;
     s.send(c, &[write(1, 0), write(2, 0)].concat());
-    s.pass(10_000);
+    s.advance(10_000);
     s.release();
     assert_eq!(errors(&mut s, c), [(1, 0), (2, 0)]);
     let waited = s
@@ -204,12 +211,12 @@ fn a_request_may_wait_for_just_as_long_as_is_allowed() {
 }
 
 #[test]
-fn the_limits_of_large_requests_hold_to_the_byte() {
+fn large_request_limits_are_exact() {
     let length = |size| write(0, size).len() - 4;
-    let mut s = with(LoadConfig {
+    let mut s = throttled_server(ThrottleConfig {
         large_request_threshold: Some(length(100)),
         large_request_max_bytes: length(101),
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let c = s.connect();
     for _ in 0..2 {
@@ -221,23 +228,23 @@ fn the_limits_of_large_requests_hold_to_the_byte() {
 }
 
 #[test]
-fn a_session_that_comes_back_weighs_less() {
-    let mut s = with(LoadConfig {
+fn resumed_session_costs_fewer_tokens() {
+    let mut s = throttled_server(ThrottleConfig {
         connection_tokens: 9,
         connection_weights: true,
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let c = s.connect();
-    s.come_back(c);
+    s.reconnect(c);
     let deficit = s.server.metrics().connection_token_deficit.summary();
     assert_eq!((deficit.min, deficit.max), (3, 5));
 }
 
 #[test]
-fn a_request_under_way_takes_the_room_of_one() {
-    let mut s = with(LoadConfig {
+fn each_in_flight_request_takes_one_slot() {
+    let mut s = throttled_server(ThrottleConfig {
         requests_max: 2,
-        ..LoadConfig::default()
+        ..ThrottleConfig::default()
     });
     let c = s.connect();
     s.hold = true;

@@ -14,7 +14,7 @@ fn events(s: &mut TestServer, c: Client) -> Vec<(i32, String)> {
     s.replies(c).iter().map(event).collect()
 }
 
-fn named(list: &[(i32, &str)]) -> Vec<(i32, String)> {
+fn owned(list: &[(i32, &str)]) -> Vec<(i32, String)> {
     list.iter()
         .map(|(kind, path)| (*kind, (*path).to_owned()))
         .collect()
@@ -38,26 +38,26 @@ fn one_shots_fire_once() {
     s.create(c, "/a");
     assert_eq!(
         events(&mut s, w),
-        named(&[(CREATED, "/a"), (CHILDREN, "/")])
+        owned(&[(CREATED, "/a"), (CHILDREN, "/")])
     );
-    s.ask(c, OpCode::SetData, &set_data("/a", b"", -1));
+    s.call(c, OpCode::SetData, &set_data("/a", b"", -1));
     assert!(events(&mut s, w).is_empty());
-    s.ask(w, OpCode::Exists, &path_watch("/a", true));
-    s.ask(w, OpCode::GetData, &path_watch("/a", true));
-    s.ask(w, OpCode::GetChildren, &path_watch("/a", true));
-    s.ask(w, OpCode::GetChildren2, &path_watch("/", true));
-    s.ask(c, OpCode::SetAcl, &set_acl("/a", Some(&Acl::open()), -1));
-    s.ask(c, OpCode::SetData, &set_data("/a", b"", -1));
+    s.call(w, OpCode::Exists, &path_watch("/a", true));
+    s.call(w, OpCode::GetData, &path_watch("/a", true));
+    s.call(w, OpCode::GetChildren, &path_watch("/a", true));
+    s.call(w, OpCode::GetChildren2, &path_watch("/", true));
+    s.call(c, OpCode::SetAcl, &set_acl("/a", Some(&Acl::open()), -1));
+    s.call(c, OpCode::SetData, &set_data("/a", b"", -1));
     assert_eq!(
         events(&mut s, w),
-        named(&[(CHANGED, "/a")]),
+        owned(&[(CHANGED, "/a")]),
         "two data watches, one event"
     );
-    s.ask(w, OpCode::GetData, &path_watch("/a", true));
-    s.ask(c, OpCode::Delete, &path_version("/a", -1));
+    s.call(w, OpCode::GetData, &path_watch("/a", true));
+    s.call(c, OpCode::Delete, &path_version("/a", -1));
     assert_eq!(
         events(&mut s, w),
-        named(&[(DELETED, "/a"), (CHILDREN, "/")])
+        owned(&[(DELETED, "/a"), (CHILDREN, "/")])
     );
 }
 
@@ -65,7 +65,7 @@ fn one_shots_fire_once() {
 fn the_event_precedes_the_reply_and_carries_the_zxid() {
     let mut s = TestServer::new();
     let c = s.connect();
-    s.ask(c, OpCode::Exists, &path_watch("/a", true));
+    s.call(c, OpCode::Exists, &path_watch("/a", true));
     s.send(c, &frame(5, 1, &create("/a", b"", 0)));
     let replies = s.replies(c);
     assert_eq!(event(&replies[0]), (CREATED, "/a".into()));
@@ -75,11 +75,11 @@ fn the_event_precedes_the_reply_and_carries_the_zxid() {
 }
 
 #[test]
-fn persistent_and_recursive() {
+fn persistent_and_recursive_watches_keep_firing() {
     let mut s = TestServer::new();
     let (c, p, r) = (s.connect(), s.connect(), s.connect());
     for (client, mode) in [(p, 0), (r, 1)] {
-        let reply = s.ask(client, OpCode::AddWatch, &add_watch("/a", mode));
+        let reply = s.call(client, OpCode::AddWatch, &add_watch("/a", mode));
         assert_eq!((reply.err, reply.body), (0, vec![0; 4]));
     }
     assert_eq!(s.err(p, OpCode::AddWatch, &add_watch("/a", 2)), -5);
@@ -87,13 +87,13 @@ fn persistent_and_recursive() {
         s.create(c, "/a");
         s.create(c, "/a/b");
         s.create(c, "/a/b/c");
-        s.ask(c, OpCode::SetData, &set_data("/a/b", b"", -1));
+        s.call(c, OpCode::SetData, &set_data("/a/b", b"", -1));
         for path in ["/a/b/c", "/a/b", "/a"] {
             assert_eq!(s.err(c, OpCode::Delete, &path_version(path, -1)), 0);
         }
         assert_eq!(
             events(&mut s, p),
-            named(&[
+            owned(&[
                 (CREATED, "/a"),
                 (CHILDREN, "/a"),
                 (CHILDREN, "/a"),
@@ -102,7 +102,7 @@ fn persistent_and_recursive() {
         );
         assert_eq!(
             events(&mut s, r),
-            named(&[
+            owned(&[
                 (CREATED, "/a"),
                 (CREATED, "/a/b"),
                 (CREATED, "/a/b/c"),
@@ -116,11 +116,11 @@ fn persistent_and_recursive() {
     // A one-shot child watch still fires if the client also has a recursive watch.
     s.create(c, "/a");
     s.replies(r);
-    s.ask(r, OpCode::GetChildren, &path_watch("/a", true));
+    s.call(r, OpCode::GetChildren, &path_watch("/a", true));
     s.create(c, "/a/b");
     assert_eq!(
         events(&mut s, r),
-        named(&[(CREATED, "/a/b"), (CHILDREN, "/a")])
+        owned(&[(CREATED, "/a/b"), (CHILDREN, "/a")])
     );
 }
 
@@ -128,31 +128,31 @@ fn persistent_and_recursive() {
 fn multis_fire_per_operation_and_failed_ones_not_at_all() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
-    s.ask(w, OpCode::AddWatch, &add_watch("/", 1));
+    s.call(w, OpCode::AddWatch, &add_watch("/", 1));
     let ops = [
         (OpCode::Create, create("/a", b"", 0)),
         (OpCode::SetData, set_data("/a", b"", -1)),
         (OpCode::Delete, path_version("/a", -1)),
     ];
-    s.ask(c, OpCode::Multi, &multi(&ops));
+    s.call(c, OpCode::Multi, &multi(&ops));
     let replies = s.replies(w);
     assert!(replies.iter().all(|reply| reply.zxid == s.zxid.0));
-    let said: Vec<_> = replies.iter().map(event).collect();
+    let received: Vec<_> = replies.iter().map(event).collect();
     assert_eq!(
-        said,
-        named(&[(CREATED, "/a"), (CHANGED, "/a"), (DELETED, "/a")])
+        received,
+        owned(&[(CREATED, "/a"), (CHANGED, "/a"), (DELETED, "/a")])
     );
     let mut failing = ops.to_vec();
     failing.push((OpCode::Check, path_version("/missing", 0)));
-    s.ask(c, OpCode::Multi, &multi(&failing));
+    s.call(c, OpCode::Multi, &multi(&failing));
     assert!(events(&mut s, w).is_empty());
 }
 
 #[test]
-fn who_may_not_read_hears_nothing_but_the_watch_is_used_up() {
+fn watch_without_read_permission_is_consumed_silently() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
-    s.ask(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
+    s.call(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
     let mine = [Acl {
         perms: perms::ALL,
         id: Id {
@@ -160,30 +160,30 @@ fn who_may_not_read_hears_nothing_but_the_watch_is_used_up() {
             id: None,
         },
     }];
-    s.ask(w, OpCode::Exists, &path_watch("/a", true));
-    s.ask(w, OpCode::AddWatch, &add_watch("/", 1));
-    s.ask(w, OpCode::GetChildren, &path_watch("/", true));
-    s.ask(c, OpCode::Create, &create_acl("/a", b"", Some(&mine), 0));
+    s.call(w, OpCode::Exists, &path_watch("/a", true));
+    s.call(w, OpCode::AddWatch, &add_watch("/", 1));
+    s.call(w, OpCode::GetChildren, &path_watch("/", true));
+    s.call(c, OpCode::Create, &create_acl("/a", b"", Some(&mine), 0));
     assert_eq!(
         events(&mut s, w),
-        named(&[(CHILDREN, "/")]),
+        owned(&[(CHILDREN, "/")]),
         "the parent may be read"
     );
-    s.ask(c, OpCode::SetAcl, &set_acl("/a", Some(&Acl::open()), -1));
-    s.ask(c, OpCode::SetData, &set_data("/a", b"", -1));
+    s.call(c, OpCode::SetAcl, &set_acl("/a", Some(&Acl::open()), -1));
+    s.call(c, OpCode::SetData, &set_data("/a", b"", -1));
     assert_eq!(
         events(&mut s, w),
-        named(&[(CHANGED, "/a")]),
+        owned(&[(CHANGED, "/a")]),
         "only the recursive watch may fire"
     );
 }
 
 #[test]
-fn watches_go_with_their_connection() {
+fn watches_are_removed_on_disconnect() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
-    s.ask(w, OpCode::GetChildren, &path_watch("/", true));
-    s.ask(w, OpCode::AddWatch, &add_watch("/", 1));
+    s.call(w, OpCode::GetChildren, &path_watch("/", true));
+    s.call(w, OpCode::AddWatch, &add_watch("/", 1));
     assert_eq!(s.server.watches().lock().counts().connections, 1);
     s.disconnect(w);
     assert_eq!(s.server.watches().lock().counts().connections, 0);
@@ -191,13 +191,13 @@ fn watches_go_with_their_connection() {
 }
 
 #[test]
-fn check_and_remove() {
+fn watches_can_be_checked_and_removed() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
     s.create(c, "/a");
-    s.ask(w, OpCode::GetData, &path_watch("/a", true));
-    s.ask(w, OpCode::GetChildren, &path_watch("/a", true));
-    s.ask(w, OpCode::AddWatch, &add_watch("/a", 0));
+    s.call(w, OpCode::GetData, &path_watch("/a", true));
+    s.call(w, OpCode::GetChildren, &path_watch("/a", true));
+    s.call(w, OpCode::AddWatch, &add_watch("/a", 0));
     for kind in [1, 2, 3, 4] {
         assert_eq!(
             s.err(w, OpCode::CheckWatches, &path_version("/a", kind)),
@@ -240,7 +240,7 @@ fn missed_events_need_read_permission() {
     let mut s = TestServer::new();
     let owner = s.connect();
     let credentials = auth("digest", Some(b"ann:secret"));
-    s.ask(owner, OpCode::Auth, &credentials);
+    s.call(owner, OpCode::Auth, &credentials);
     let private = [Acl {
         perms: perms::ALL,
         id: Id::new("auth", ""),
@@ -256,7 +256,7 @@ fn missed_events_need_read_permission() {
         for (is_owner, visible) in [(true, paths), (false, &["/public"])] {
             let client = s.connect();
             if is_owner {
-                s.ask(client, OpCode::Auth, &credentials);
+                s.call(client, OpCode::Auth, &credentials);
             }
             s.send(client, &frame(-8, op, &set_watches(0, lists)));
             let mut replies = s.replies(client);
@@ -271,14 +271,14 @@ fn missed_events_need_read_permission() {
 }
 
 #[test]
-fn watches_set_again_catch_up() {
+fn set_watches_fires_missed_events() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
     for path in ["/old", "/changed", "/parent", "/quiet"] {
         s.create(c, path);
     }
-    let seen = s.zxid.0;
-    s.ask(c, OpCode::SetData, &set_data("/changed", b"", -1));
+    let last_seen = s.zxid.0;
+    s.call(c, OpCode::SetData, &set_data("/changed", b"", -1));
     s.create(c, "/parent/x");
     s.send(
         w,
@@ -286,7 +286,7 @@ fn watches_set_again_catch_up() {
             -8,
             101,
             &set_watches(
-                seen,
+                last_seen,
                 &[
                     &["/changed", "/gone", "/old"],
                     &["/old", "/missing"],
@@ -302,10 +302,10 @@ fn watches_set_again_catch_up() {
         (-8, 0, s.zxid.0, 0)
     );
     assert!(replies.iter().all(|reply| reply.zxid == -1));
-    let said: Vec<_> = replies.iter().map(event).collect();
+    let received: Vec<_> = replies.iter().map(event).collect();
     assert_eq!(
-        said,
-        named(&[
+        received,
+        owned(&[
             (CHANGED, "/changed"),
             (DELETED, "/gone"),
             (CREATED, "/old"),
@@ -320,13 +320,13 @@ fn watches_set_again_catch_up() {
     );
     assert_eq!(s.replies(w)[0].xid, 9, "any xid is echoed");
     s.create(c, "/missing");
-    s.ask(c, OpCode::SetData, &set_data("/old", b"", -1));
-    s.ask(c, OpCode::SetData, &set_data("/quiet", b"", -1));
-    s.ask(c, OpCode::SetData, &set_data("/changed", b"", -1));
+    s.call(c, OpCode::SetData, &set_data("/old", b"", -1));
+    s.call(c, OpCode::SetData, &set_data("/quiet", b"", -1));
+    s.call(c, OpCode::SetData, &set_data("/changed", b"", -1));
     s.create(c, "/quiet/x");
     assert_eq!(
         events(&mut s, w),
-        named(&[
+        owned(&[
             (CREATED, "/missing"),
             (CHANGED, "/old"),
             (CHANGED, "/quiet"),
@@ -336,19 +336,19 @@ fn watches_set_again_catch_up() {
 }
 
 #[test]
-fn persistent_watches_set_again_do_not_catch_up() {
+fn set_watches_does_not_replay_events_for_persistent_watches() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
     s.create(c, "/a");
     let lists: [&[&str]; 5] = [&[], &[], &[], &["/a"], &["/b"]];
-    let reply = s.ask(w, OpCode::SetWatches2, &set_watches(0, &lists));
+    let reply = s.call(w, OpCode::SetWatches2, &set_watches(0, &lists));
     assert_eq!(reply.err, 0);
     s.create(c, "/a/x");
     s.create(c, "/b");
     s.create(c, "/b/x");
     assert_eq!(
         events(&mut s, w),
-        named(&[(CHILDREN, "/a"), (CREATED, "/b"), (CREATED, "/b/x")])
+        owned(&[(CHILDREN, "/a"), (CREATED, "/b"), (CREATED, "/b/x")])
     );
     let short = set_watches(0, &[&["/a"], &[], &[]]);
     assert_eq!(s.err(w, OpCode::SetWatches2, &short), -5);
@@ -357,7 +357,7 @@ fn persistent_watches_set_again_do_not_catch_up() {
 /// When a client re-registers very many watches, the connection yields so that other clients are
 /// served.
 #[test]
-fn many_watches_are_set_again_in_steps() {
+fn large_set_watches_is_processed_in_steps() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
     s.create(c, "/a");
@@ -365,7 +365,7 @@ fn many_watches_are_set_again_in_steps() {
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let lists: [&[&str]; 5] = [&["/gone"], &many, &["/a"], &[], &["/b"]];
     s.send(w, &frame(-8, 105, &set_watches(s.zxid.0, &lists)));
-    assert!(s.steps > 0);
+    assert!(s.yields > 0);
     let replies = s.replies(w);
     assert_eq!(event(&replies[0]), (DELETED, "/gone".to_owned()));
     assert_eq!((replies.len(), replies[1].xid, replies[1].err), (2, -8, 0));
@@ -374,7 +374,7 @@ fn many_watches_are_set_again_in_steps() {
     }
     assert_eq!(
         events(&mut s, w),
-        named(&[
+        owned(&[
             (CREATED, "/many/000000"),
             (CREATED, "/many/009999"),
             (CHILDREN, "/a"),
@@ -388,17 +388,17 @@ fn rearming_keeps_firing() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
     for _ in 0..3 {
-        s.ask(w, OpCode::Exists, &path_watch("/a", true));
+        s.call(w, OpCode::Exists, &path_watch("/a", true));
         s.create(c, "/a");
-        assert_eq!(events(&mut s, w), named(&[(CREATED, "/a")]));
-        s.ask(w, OpCode::GetData, &path_watch("/a", true));
-        s.ask(c, OpCode::Delete, &path_version("/a", -1));
-        assert_eq!(events(&mut s, w), named(&[(DELETED, "/a")]));
+        assert_eq!(events(&mut s, w), owned(&[(CREATED, "/a")]));
+        s.call(w, OpCode::GetData, &path_watch("/a", true));
+        s.call(c, OpCode::Delete, &path_version("/a", -1));
+        assert_eq!(events(&mut s, w), owned(&[(DELETED, "/a")]));
     }
 }
 
 #[test]
-fn the_last_change_that_a_client_saw_is_not_told_again() {
+fn set_watches_does_not_repeat_last_seen_change() {
     let mut s = TestServer::new();
     let c = s.connect();
     let path = s.create(c, "/a");
@@ -419,5 +419,5 @@ fn a_long_last_list_is_set_in_steps_too() {
         &frame(-8, 101, &set_watches(s.zxid.0, &[&[], &[], &many])),
     );
     assert_eq!(s.replies(w).len(), 1);
-    assert!(s.steps > 1, "{}", s.steps);
+    assert!(s.yields > 1, "{}", s.yields);
 }

@@ -9,7 +9,7 @@ use zkd::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
 
 use crate::harness::*;
 
-fn extended() -> TestServer {
+fn with_extended_types() -> TestServer {
     let prep = PrepOptions {
         extended_types_enabled: true,
         ..PrepOptions::default()
@@ -26,10 +26,10 @@ fn path_and_stat(body: &[u8]) -> (String, Stat) {
 }
 
 #[test]
-fn a_fresh_node_and_what_changes_its_stat() {
+fn stat_reflects_create_and_later_writes() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let reply = s.ask(c, OpCode::Create2, &create("/a", b"xyz", 0));
+    let reply = s.call(c, OpCode::Create2, &create("/a", b"xyz", 0));
     assert_eq!((reply.err, reply.zxid), (0, 2));
     let (path, stat) = path_and_stat(&reply.body);
     assert_eq!(path, "/a");
@@ -40,13 +40,13 @@ fn a_fresh_node_and_what_changes_its_stat() {
     assert_eq!(stat, s.stat(c, "/a"));
 
     s.now.wall_ms += 5;
-    let reply = s.ask(c, OpCode::SetData, &set_data("/a", b"", 0));
+    let reply = s.call(c, OpCode::SetData, &set_data("/a", b"", 0));
     let stat = Stat::from_slice(&reply.body).unwrap();
     assert_eq!(
         (stat.version, stat.mzxid.0, stat.mtime - stat.ctime),
         (1, 3, 5)
     );
-    let reply = s.ask(c, OpCode::SetAcl, &set_acl("/a", Some(&Acl::open()), 0));
+    let reply = s.call(c, OpCode::SetAcl, &set_acl("/a", Some(&Acl::open()), 0));
     assert_eq!(Stat::from_slice(&reply.body).unwrap().aversion, 1);
     s.create(c, "/a/b");
     s.create(c, "/a/c");
@@ -69,7 +69,7 @@ fn null_data_is_not_empty_data() {
     assert_eq!(s.err(c, OpCode::Create, &null), 0);
     s.create(c, "/e");
     let data = |s: &mut TestServer, path| {
-        let reply = s.ask(c, OpCode::GetData, &path_watch(path, false));
+        let reply = s.call(c, OpCode::GetData, &path_watch(path, false));
         Reader::new(&reply.body).buffer("data").unwrap()
     };
     assert_eq!(data(&mut s, "/n"), None);
@@ -84,12 +84,12 @@ fn null_data_is_not_empty_data() {
 }
 
 #[test]
-fn sequence_names() {
+fn sequential_names_count_successful_creates() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.create(c, "/folder");
     let mut seq = |path: &str| {
-        let reply = s.ask(c, OpCode::Create, &create(path, b"", 2));
+        let reply = s.call(c, OpCode::Create, &create(path, b"", 2));
         if reply.err == 0 {
             Ok(Reader::new(&reply.body).string("path").unwrap())
         } else {
@@ -113,7 +113,7 @@ fn sequence_names() {
         0
     );
     s.create(c, "/folder/plain");
-    let reply = s.ask(c, OpCode::Create, &create("/folder/d", b"", 3));
+    let reply = s.call(c, OpCode::Create, &create("/folder/d", b"", 3));
     let path = Reader::new(&reply.body).string("path").unwrap();
     assert_eq!(
         path, "/folder/d0000000007",
@@ -122,7 +122,7 @@ fn sequence_names() {
 }
 
 #[test]
-fn paths_that_are_refused() {
+fn invalid_paths_are_rejected() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.create(c, "/p");
@@ -169,22 +169,22 @@ fn paths_that_are_refused() {
 }
 
 #[test]
-fn the_order_of_checks_of_create() {
+fn create_validates_in_apache_order() {
     let mut s = TestServer::new();
     let c = s.connect();
     let locked = [Acl {
         perms: perms::READ,
         id: Id::new("world", "anyone"),
     }];
-    s.ask(
+    s.call(
         c,
         OpCode::Create,
         &create_acl("/locked", b"", Some(&locked), 0),
     );
-    s.ask(c, OpCode::Create, &create("/eph", b"", 1));
+    s.call(c, OpCode::Create, &create("/eph", b"", 1));
     s.create(c, "/a");
     let open = Acl::open();
-    for (what, path, acl, flags, err) in [
+    for (case, path, acl, flags, err) in [
         ("flags first", "noslash", None, 9, -8),
         ("TTL without ttl", "/a/x", Some(&open), 5, -6),
         ("slash before ACL", "noslash", None, 0, -8),
@@ -200,27 +200,27 @@ fn the_order_of_checks_of_create() {
     ] {
         let body = create_acl(path, b"", acl.map(Vec::as_slice), flags);
         let before = s.zxid;
-        assert_eq!(s.err(c, OpCode::Create, &body), err, "{what}");
+        assert_eq!(s.err(c, OpCode::Create, &body), err, "{case}");
         assert_eq!(
             s.zxid.0,
             before.0 + 1,
-            "a rejected write uses a zxid: {what}"
+            "a rejected write uses a zxid: {case}"
         );
     }
-    let mut s = extended();
+    let mut s = with_extended_types();
     let c = s.connect();
     assert_eq!(s.err(c, OpCode::Create, &create("/x", b"", 5)), -8);
 }
 
 #[test]
-fn the_order_of_checks_of_the_others() {
+fn delete_set_data_and_set_acl_validate_in_apache_order() {
     let mut s = TestServer::new();
     let c = s.connect();
     let locked = [Acl {
         perms: perms::READ,
         id: Id::new("world", "anyone"),
     }];
-    s.ask(
+    s.call(
         c,
         OpCode::Create,
         &create_acl("/locked", b"", Some(&locked), 0),
@@ -270,14 +270,14 @@ fn the_order_of_checks_of_the_others() {
 }
 
 #[test]
-fn the_order_of_checks_of_check() {
+fn check_validates_in_apache_order() {
     let mut s = TestServer::new();
     let c = s.connect();
     let unreadable = [Acl {
         perms: perms::CREATE | perms::DELETE,
         id: Id::new("world", "anyone"),
     }];
-    s.ask(
+    s.call(
         c,
         OpCode::Create,
         &create_acl("/dark", b"", Some(&unreadable), 0),
@@ -292,14 +292,14 @@ fn the_order_of_checks_of_check() {
         ("/a", 0, 0),
         ("/a", -1, 0),
     ] {
-        let reply = s.ask(c, OpCode::Multi, &check(path, version));
+        let reply = s.call(c, OpCode::Multi, &check(path, version));
         let results = multi_results(&reply.body);
         assert_eq!((reply.err, results[0].1), (0, err), "check {path:?}");
     }
 }
 
 #[test]
-fn acls_that_are_refused() {
+fn invalid_acls_are_rejected() {
     let mut s = TestServer::new();
     let c = s.connect();
     let entry = |scheme: Option<&str>, id: Option<&str>| Acl {
@@ -322,24 +322,24 @@ fn acls_that_are_refused() {
         let body = create_acl("/x", b"", acl.as_deref(), 0);
         assert_eq!(s.err(c, OpCode::Create, &body), err, "{acl:?}");
     }
-    let reply = s.ask(c, OpCode::GetAcl, &only_path("/x"));
+    let reply = s.call(c, OpCode::GetAcl, &path_body("/x"));
     let mut from = Reader::new(&reply.body);
     assert_eq!(
         from.vector::<Acl>("acl").unwrap().unwrap(),
         open,
         "duplicates collapse"
     );
-    s.ask(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
+    s.call(c, OpCode::Auth, &auth("digest", Some(b"u:p")));
     let body = create_acl("/mine", b"", Some(&[entry(Some("auth"), None)]), 0);
     assert_eq!(s.err(c, OpCode::Create, &body), 0);
 }
 
 #[test]
-fn ttl_nodes() {
+fn create_ttl_validates_flags_and_ttl() {
     let mut s = TestServer::new();
     let c = s.connect();
     assert_eq!(s.err(c, OpCode::CreateTtl, &create_ttl("/t", 5, 10)), -6);
-    let mut s = extended();
+    let mut s = with_extended_types();
     let c = s.connect();
     for (flags, ttl, err) in [
         (5, 0, -8),
@@ -358,24 +358,24 @@ fn ttl_nodes() {
         );
     }
     assert_eq!(s.stat(c, "/t").ephemeral_owner, SessionId::NONE);
-    let reply = s.ask(c, OpCode::CreateTtl, &create_ttl("/s-", 6, 10));
+    let reply = s.call(c, OpCode::CreateTtl, &create_ttl("/s-", 6, 10));
     assert_eq!(path_and_stat(&reply.body).0, "/s-0000000001");
 }
 
 #[test]
-fn containers() {
+fn container_is_deleted_only_after_its_last_child() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let reply = s.ask(c, OpCode::CreateContainer, &create("/c", b"", 4));
+    let reply = s.call(c, OpCode::CreateContainer, &create("/c", b"", 4));
     let (path, stat) = path_and_stat(&reply.body);
     assert_eq!(
         (path.as_str(), stat.ephemeral_owner),
         ("/c", SessionId::NONE)
     );
-    let reply = s.ask(c, OpCode::CreateContainer, &create("/c-", b"", 2));
+    let reply = s.call(c, OpCode::CreateContainer, &create("/c-", b"", 2));
     assert_eq!(path_and_stat(&reply.body).0, "/c-0000000001");
     // The container flag (4) on a plain create request creates an ordinary znode.
-    s.ask(c, OpCode::Create, &create("/plain", b"", 4));
+    s.call(c, OpCode::Create, &create("/plain", b"", 4));
     let reap = |s: &TestServer| s.server.tree().read().reap_candidates(s.now.wall_ms, 0, 10);
     assert!(reap(&s).is_empty(), "never had a child");
     for path in ["/c/x", "/plain/x"] {
@@ -385,22 +385,22 @@ fn containers() {
     assert_eq!(reap(&s), ["/c"]);
     // A container survives if it gains a child before its deletion is prepared.
     s.create(c, "/c/y");
-    s.order(&zkd::pipeline::Request::reap("/c"));
+    s.inject(&zkd::pipeline::Request::reap("/c"));
     s.stat(c, "/c");
     assert_eq!(s.err(c, OpCode::Delete, &path_version("/c/y", -1)), 0);
-    s.order(&zkd::pipeline::Request::reap("/c"));
-    s.order(&zkd::pipeline::Request::reap("/plain"));
-    s.order(&zkd::pipeline::Request::reap("/missing"));
+    s.inject(&zkd::pipeline::Request::reap("/c"));
+    s.inject(&zkd::pipeline::Request::reap("/plain"));
+    s.inject(&zkd::pipeline::Request::reap("/missing"));
     assert_eq!(s.err(c, OpCode::Exists, &path_watch("/c", false)), -101);
     s.stat(c, "/plain");
 }
 
 #[test]
-fn a_multi_succeeds_as_a_whole() {
-    let mut s = extended();
+fn multi_applies_all_operations_atomically() {
+    let mut s = with_extended_types();
     let c = s.connect();
     s.create(c, "/f");
-    let reply = s.ask(
+    let reply = s.call(
         c,
         OpCode::Multi,
         &multi(&[
@@ -423,12 +423,12 @@ fn a_multi_succeeds_as_a_whole() {
     let kinds: Vec<_> = results.iter().map(|(kind, err, _)| (*kind, *err)).collect();
     let expected = [1, 1, 15, 5, 13, 1, 2, 15, 15, 1, 1, 2].map(|kind| (kind, 0));
     assert_eq!(kinds, expected);
-    assert_eq!(results[1].2, only_path("/f/s-0000000001"));
+    assert_eq!(results[1].2, path_body("/f/s-0000000001"));
     assert_eq!(path_and_stat(&results[2].2).0, "/f/s-0000000002");
     let stat = Stat::from_slice(&results[3].2).unwrap();
     assert_eq!((stat.version, stat.data_length), (1, 2));
     assert_eq!(s.err(c, OpCode::Exists, &path_watch("/f/m", false)), -101);
-    let empty = s.ask(c, OpCode::Multi, &multi(&[]));
+    let empty = s.call(c, OpCode::Multi, &multi(&[]));
     assert_eq!((empty.err, empty.body), (0, multi(&[])));
 }
 
@@ -465,7 +465,7 @@ fn a_failed_multi_changes_nothing() {
         .map(|(kind, err, _)| (*kind, *err))
         .collect();
     assert_eq!(errs, [(-1, 0), (-1, 0), (-1, -103), (-1, -2), (-1, -2)]);
-    assert_eq!(replies[1].body, only_path("/f/a-0000000000"), "no gap");
+    assert_eq!(replies[1].body, path_body("/f/a-0000000000"), "no gap");
     assert_eq!(replies[2].err, 0);
     let after = s.stat(c, "/f");
     assert_eq!((after.cversion, after.version), (before.cversion + 1, 1));
@@ -473,7 +473,7 @@ fn a_failed_multi_changes_nothing() {
 
 /// Regression test for ZOOKEEPER-1624.
 #[test]
-fn a_failed_multi_leaves_what_was_under_way_before_it() {
+fn failed_multi_keeps_earlier_outstanding_changes() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.create(c, "/f");
@@ -487,14 +487,14 @@ fn a_failed_multi_leaves_what_was_under_way_before_it() {
 }
 
 #[test]
-fn multis_that_cannot_be_read() {
-    let mut s = extended();
+fn malformed_multis_are_rejected() {
+    let mut s = with_extended_types();
     let c = s.connect();
-    let fine = (OpCode::Create, create("/ok", b"", 0));
-    for (what, ops) in [
+    let valid = (OpCode::Create, create("/ok", b"", 0));
+    for (case, ops) in [
         (
             "a read",
-            vec![fine.clone(), (OpCode::GetData, path_watch("/", false))],
+            vec![valid.clone(), (OpCode::GetData, path_watch("/", false))],
         ),
         (
             "setACL",
@@ -502,7 +502,7 @@ fn multis_that_cannot_be_read() {
         ),
         (
             "deleteContainer",
-            vec![(OpCode::DeleteContainer, only_path("/x"))],
+            vec![(OpCode::DeleteContainer, path_body("/x"))],
         ),
         ("TTL flags", vec![(OpCode::Create, create("/t", b"", 5))]),
         (
@@ -523,20 +523,20 @@ fn multis_that_cannot_be_read() {
         ("a nested multi", vec![(OpCode::Multi, multi(&[]))]),
         ("truncated", vec![(OpCode::Create, b"\0\0".to_vec())]),
     ] {
-        let reply = s.ask(c, OpCode::Multi, &multi(&ops));
-        assert_eq!((reply.err, reply.body.len()), (-5, 0), "{what}");
+        let reply = s.call(c, OpCode::Multi, &multi(&ops));
+        assert_eq!((reply.err, reply.body.len()), (-5, 0), "{case}");
     }
-    for (what, record, err) in [
+    for (case, record, err) in [
         ("empty ACL", create_acl("/t", b"", Some(&[]), 0), -114),
         ("TTL out of range", create_ttl("/t", 5, 0), -8),
     ] {
-        let op = if what.starts_with("TTL") {
+        let op = if case.starts_with("TTL") {
             OpCode::CreateTtl
         } else {
             OpCode::Create
         };
-        let reply = s.ask(c, OpCode::Multi, &multi(&[fine.clone(), (op, record)]));
-        assert_eq!(multi_results(&reply.body)[1].1, err, "{what}");
+        let reply = s.call(c, OpCode::Multi, &multi(&[valid.clone(), (op, record)]));
+        assert_eq!(multi_results(&reply.body)[1].1, err, "{case}");
     }
     assert_eq!(s.err(c, OpCode::Exists, &path_watch("/ok", false)), -101);
 }
@@ -592,7 +592,7 @@ fn quotas_are_enforced_only_where_asked() {
 }
 
 #[test]
-fn what_stops_an_apache_server_is_refused() {
+fn requests_that_crash_apache_are_rejected() {
     let mut s = TestServer::new();
     let c = s.connect();
     let limits = "/zookeeper/quota/zookeeper_limits";
@@ -605,9 +605,9 @@ fn what_stops_an_apache_server_is_refused() {
         s.session(c),
         5,
         OpCode::DeleteContainer,
-        &only_path("/plain"),
+        &path_body("/plain"),
     );
-    s.order(&reap);
+    s.inject(&reap);
     s.stat(c, "/plain");
 }
 
@@ -621,7 +621,7 @@ fn reconfig() -> Vec<u8> {
 }
 
 #[test]
-fn reconfig_is_switched_off() {
+fn reconfig_is_disabled_by_default() {
     let mut s = TestServer::new();
     let c = s.connect();
     assert_eq!(s.err(c, OpCode::Reconfig, &reconfig()), -123);
@@ -629,18 +629,18 @@ fn reconfig_is_switched_off() {
 
 /// Simulates a learner whose client's reconfig request was accepted by an Apache leader.
 #[test]
-fn a_reconfiguration_of_another_leader_is_answered_with_the_new_text() {
+fn reconfig_by_another_leader_returns_new_config() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.hold = true;
     s.send(c, &frame(8, OpCode::Reconfig.code(), &reconfig()));
-    let Some(Delivery::Txn(refused)) = s.uncommitted.pop_front() else {
+    let Some(Delivery::Txn(rejected)) = s.uncommitted.pop_front() else {
         panic!("nothing prepared");
     };
     let done = TxnRecord {
         header: TxnHeader {
             kind: OpCode::Reconfig.code(),
-            ..refused.header
+            ..rejected.header
         },
         txn: Txn::SetData(SetDataTxn {
             path: "/zookeeper/config".into(),

@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::Value;
 use zkd::storage::{ReadOnlyDisk, read_snapshot};
 
-use crate::harness::{Ensemble, Node, PATIENCE};
+use crate::harness::{Ensemble, Node, WAIT_TIMEOUT};
 
 const SUPER: &str = "Authorization: digest super:test\r\n";
 const ADMIN: &str = "admin.enableServer=true\nadmin.rateLimiterIntervalInMS=1\n\
     DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n";
 
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap()
     }
@@ -31,9 +31,9 @@ impl Answer {
 }
 
 /// Sends one HTTP request on a new connection.
-fn ask(host: &str, port: u16, line: &str, headers: &str, body: &[u8]) -> Answer {
+fn http(host: &str, port: u16, line: &str, headers: &str, body: &[u8]) -> HttpResponse {
     let stream = TcpStream::connect((host, port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     exchange(stream, line, headers, body)
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn exchange(
     line: &str,
     headers: &str,
     body: &[u8],
-) -> Answer {
+) -> HttpResponse {
     let length = body.len();
     let head = format!(
         "{line} HTTP/1.1\r\nHost: zk\r\nConnection: close\r\n{headers}Content-Length: {length}\r\n\r\n"
@@ -51,65 +51,68 @@ pub(crate) fn exchange(
     stream.write_all(head.as_bytes()).unwrap();
     // The server may reject the request before it has read the body.
     let _ = stream.write_all(body);
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    let end = answer.windows(4).position(|at| at == b"\r\n\r\n").unwrap();
-    let head = String::from_utf8_lossy(&answer[..end]);
-    Answer {
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    let end = response
+        .windows(4)
+        .position(|at| at == b"\r\n\r\n")
+        .unwrap();
+    let head = String::from_utf8_lossy(&response[..end]);
+    HttpResponse {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
-        body: answer[end + 4..].to_vec(),
+        body: response[end + 4..].to_vec(),
     }
 }
 
-fn get(node: &Node, path: &str) -> Answer {
-    ask(&node.address.host, 8080, &format!("GET {path}"), "", b"")
+fn get(node: &Node, path: &str) -> HttpResponse {
+    http(&node.address.host, 8080, &format!("GET {path}"), "", b"")
 }
 
 /// Enables the admin server on the node's own address and appends extra configuration lines.
-pub(crate) fn with_admin(node: &Node, more: &str) {
+pub(crate) fn enable_admin(node: &Node, extra: &str) {
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     let host = &node.address.host;
-    let text = format!("{text}{ADMIN}admin.serverAddress={host}\n{more}");
+    let text = format!("{text}{ADMIN}admin.serverAddress={host}\n{extra}");
     std::fs::write(node.config_file(), text).unwrap();
 }
 
 /// Downloads a snapshot of the node's database.
 pub(crate) fn snapshot_of(node: &Node) -> Vec<u8> {
-    let answer = ask(
+    let response = http(
         &node.address.host,
         8080,
         "GET /commands/snapshot",
         SUPER,
         b"",
     );
-    assert_eq!(answer.status, 200);
-    answer.body
+    assert_eq!(response.status, 200);
+    response.body
 }
 
 /// Uploads a snapshot to the admin server on `host`.
-pub(crate) fn restore_on(host: &str, snapshot: &[u8]) -> Answer {
-    ask(host, 8080, "POST /commands/restore", SUPER, snapshot)
+pub(crate) fn restore_on(host: &str, snapshot: &[u8]) -> HttpResponse {
+    http(host, 8080, "POST /commands/restore", SUPER, snapshot)
 }
 
 #[test]
 fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
-    let mut one = Node::standalone("");
-    with_admin(&one, "");
-    one.start();
-    let mut client = one.connect();
+    let mut source = Node::standalone("");
+    enable_admin(&source, "");
+    source.start();
+    let mut client = source.connect();
     for name in ["/a", "/a/b", "/c"] {
         assert_eq!(client.create(name, b"data").err, 0);
     }
-    let host = &one.address.host;
+    let host = &source.address.host;
     let path = "GET /commands/snapshot";
-    assert_eq!(ask(host, 8080, path, "", b"").status, 401);
-    let snapshot = ask(host, 8080, path, SUPER, b"");
+    assert_eq!(http(host, 8080, path, "", b"").status, 401);
+    let snapshot = http(host, 8080, path, SUPER, b"");
     assert_eq!(snapshot.status, 200);
-    let digest = one.metric("tree_digest");
+    let digest = source.metric("tree_digest");
 
     let mut ensemble = Ensemble::new(3, "");
     for node in &ensemble.nodes {
-        with_admin(node, "");
+        enable_admin(node, "");
     }
     ensemble.start_all();
     let leader = ensemble.leader();
@@ -119,9 +122,9 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
         let host = &node.address.host;
         // Retries if the rate limit (one request per millisecond) rejects the request.
         loop {
-            let answer = ask(host, 8080, "POST /commands/restore", SUPER, body);
-            if answer.status != 429 {
-                return answer;
+            let response = http(host, 8080, "POST /commands/restore", SUPER, body);
+            if response.status != 429 {
+                return response;
             }
         }
     };
@@ -129,14 +132,18 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     assert_eq!(restore(follower, &snapshot.body).status, 409);
     // An invalid snapshot changes nothing.
     let half = &snapshot.body[..snapshot.body.len() / 2];
-    for wrong in [&b"no snapshot"[..], half] {
-        let answer = restore(&ensemble.nodes[leader], wrong);
-        assert_eq!(answer.status, 500, "{}", answer.text());
-        assert!(answer.json()["error"].is_string());
+    for invalid in [&b"no snapshot"[..], half] {
+        let response = restore(&ensemble.nodes[leader], invalid);
+        assert_eq!(response.status, 500, "{}", response.text());
+        assert!(response.json()["error"].is_string());
     }
-    assert_eq!(client.create("/old/b", b"").err, 0, "the server must keep serving");
-    let answer = restore(&ensemble.nodes[leader], &snapshot.body);
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    assert_eq!(
+        client.create("/old/b", b"").err,
+        0,
+        "the server must keep serving"
+    );
+    let response = restore(&ensemble.nodes[leader], &snapshot.body);
+    assert_eq!(response.status, 200, "{}", response.text());
     for node in &mut ensemble.nodes {
         node.await_serving();
         assert_eq!(node.metric("tree_digest"), digest);
@@ -156,12 +163,12 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
 #[test]
 fn a_snapshot_taken_while_clients_write_lacks_none_of_their_txns() {
     let mut node = Node::standalone("");
-    with_admin(&node, "");
+    enable_admin(&node, "");
     node.start();
     let host = &node.address.host;
     let stop = &AtomicBool::new(false);
     let mut client = node.connect();
-    let snapshots: Vec<Answer> = std::thread::scope(|scope| {
+    let snapshots: Vec<HttpResponse> = std::thread::scope(|scope| {
         scope.spawn(move || {
             for n in 0.. {
                 assert_eq!(client.create(&format!("/w{n}"), b"").err, 0);
@@ -170,7 +177,7 @@ fn a_snapshot_taken_while_clients_write_lacks_none_of_their_txns() {
                 }
             }
         });
-        let take = |_| ask(host, 8080, "GET /commands/snapshot", SUPER, b"");
+        let take = |_| http(host, 8080, "GET /commands/snapshot", SUPER, b"");
         let taken = (0..4).map(take).collect();
         stop.store(true, Ordering::Relaxed);
         taken
@@ -191,13 +198,13 @@ fn a_snapshot_taken_while_clients_write_lacks_none_of_their_txns() {
 }
 
 #[test]
-fn probes_commands_and_metrics() {
+fn serves_probes_commands_and_metrics() {
     let mut node = Node::standalone("");
     let host = node.address.host.clone();
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
     let metrics =
         format!("metricsProvider.className={provider}\nmetricsProvider.httpHost={host}\n");
-    with_admin(&node, &metrics);
+    enable_admin(&node, &metrics);
     node.start();
     let mut client = node.connect();
     assert_eq!(client.create("/a", b"").err, 0);
@@ -216,18 +223,21 @@ fn probes_commands_and_metrics() {
     assert!(!initial.text().contains("D/InIHSb7yEEbrWz8b9l71RjZJU="));
 
     let shed = "POST /commands/shed_connections";
-    let answer = ask(&host, 8080, shed, SUPER, b"{\"percentage\": 101}");
-    assert_eq!(answer.status, 400);
-    let answer = ask(&host, 8080, shed, SUPER, b"{\"percentage\": 100}");
-    assert_eq!(answer.json()["connections_shed"], 1);
-    assert!(client.receive().is_err(), "the client's connection must be closed");
+    let response = http(&host, 8080, shed, SUPER, b"{\"percentage\": 101}");
+    assert_eq!(response.status, 400);
+    let response = http(&host, 8080, shed, SUPER, b"{\"percentage\": 100}");
+    assert_eq!(response.json()["connections_shed"], 1);
+    assert!(
+        client.receive().is_err(),
+        "the client's connection must be closed"
+    );
 
-    every_query_of_the_dashboard_has_data(ask(&host, 7000, "GET /metrics", "", b"").text());
+    assert_dashboard_metrics_exist(http(&host, 7000, "GET /metrics", "", b"").text());
 }
 
-fn every_query_of_the_dashboard_has_data(page: &str) {
+fn assert_dashboard_metrics_exist(page: &str) {
     let lines = page.lines().filter(|line| !line.starts_with('#'));
-    let told: BTreeSet<&str> = lines
+    let exported: BTreeSet<&str> = lines
         .filter_map(|line| line.split(['{', ' ']).next())
         .collect();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../configs/grafana/zkd.json");
@@ -236,7 +246,7 @@ fn every_query_of_the_dashboard_has_data(page: &str) {
     let targets = panels
         .iter()
         .flat_map(|panel| panel["targets"].as_array().unwrap());
-    let mut seen = 0;
+    let mut checked = 0;
     for target in targets {
         let query = target["expr"].as_str().unwrap();
         // A metric name precedes each label selector.
@@ -248,17 +258,17 @@ fn every_query_of_the_dashboard_has_data(page: &str) {
             let start = before.rfind(|c| !is_name(c)).map_or(0, |at| at + 1);
             let name = &before[start..];
             // A standalone server does not export these leader and ensemble metrics.
-            let elsewhere = [
+            let ensemble_only = [
                 "quorum_size",
                 "synced_followers",
                 "leader_uptime",
                 "zkd_ack_latency_seconds_bucket",
             ];
-            if !name.is_empty() && !elsewhere.contains(&name) {
-                assert!(told.contains(name), "{query}: no {name} in\n{page}");
-                seen += 1;
+            if !name.is_empty() && !ensemble_only.contains(&name) {
+                assert!(exported.contains(name), "{query}: no {name} in\n{page}");
+                checked += 1;
             }
         }
     }
-    assert!(seen > 20, "{seen} names in all queries");
+    assert!(checked > 20, "{checked} names in all queries");
 }

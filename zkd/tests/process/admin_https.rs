@@ -7,11 +7,11 @@ use zkd::config::Config;
 use zkd::jute::Writer;
 use zkd::record::data::{Acl, Id};
 use zkd::record::opcode::OpCode;
-use zkd::runtime::Visitor;
+use zkd::runtime::LocalTlsClient;
 
-use crate::admin::{Answer, exchange, with_admin};
-use crate::harness::{Node, PATIENCE};
-use crate::tls::stores;
+use crate::admin::{HttpResponse, enable_admin, exchange};
+use crate::harness::{Node, WAIT_TIMEOUT};
+use crate::tls::store_config;
 
 /// The subject of the certificate in `testdata/tls`.
 const SUBJECT: &str = r"CN=server,O=Example\, Inc.,C=DE";
@@ -19,25 +19,25 @@ const SNAPSHOT: &str = "GET /commands/snapshot";
 
 fn dial(node: &Node) -> TcpStream {
     let stream = TcpStream::connect((node.address.host.as_str(), 8080)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream
 }
 
 /// Sends one request over HTTP.
-fn plain(node: &Node, line: &str, headers: &str) -> Answer {
+fn plain(node: &Node, line: &str, headers: &str) -> HttpResponse {
     exchange(dial(node), line, headers, b"")
 }
 
 /// Sends one request over HTTPS, with the server's own certificate as the client certificate.
-fn secure(node: &Node, line: &str, headers: &str) -> Answer {
+fn secure(node: &Node, line: &str, headers: &str) -> HttpResponse {
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     let (config, _) = Config::parse(&text, "zoo.cfg").unwrap();
-    let visitor = Visitor::of(&config.tls.servers).unwrap();
-    exchange(visitor.enter(dial(node)).unwrap(), line, headers, b"")
+    let connector = LocalTlsClient::from_settings(&config.tls.servers).unwrap();
+    exchange(connector.connect(dial(node)).unwrap(), line, headers, b"")
 }
 
 /// Sets the ACL of `/` so that only the given identity has access.
-fn reserve(node: &Node, scheme: &str, id: &str) {
+fn restrict_root(node: &Node, scheme: &str, id: &str) {
     let acl = Acl {
         perms: 31,
         id: Id {
@@ -50,21 +50,21 @@ fn reserve(node: &Node, scheme: &str, id: &str) {
     writer.string("/");
     writer.vector(Some(&[acl]));
     writer.int(-1);
-    let answer = node.connect().ask(OpCode::SetAcl, &body).unwrap();
-    assert_eq!(answer.err, 0);
+    let response = node.connect().call(OpCode::SetAcl, &body).unwrap();
+    assert_eq!(response.err, 0);
 }
 
 #[test]
-fn only_https_and_only_with_a_certificate() {
+fn force_https_rejects_http_and_authenticates_by_certificate() {
     let mut node = Node::standalone("");
-    let asks = "admin.forceHttps=true\nadmin.needClientAuth=true\n";
-    with_admin(&node, &format!("{asks}{}", stores("ssl.quorum.")));
+    let settings = "admin.forceHttps=true\nadmin.needClientAuth=true\n";
+    enable_admin(&node, &format!("{settings}{}", store_config("ssl.quorum.")));
     node.start();
-    reserve(&node, "x509", SUBJECT);
+    restrict_root(&node, "x509", SUBJECT);
     let ready = "GET /ready";
     assert_eq!(secure(&node, ready, "").status, 200);
-    let refused = plain(&node, ready, "");
-    assert_eq!(refused.status, 400, "{}", refused.text());
+    let rejected = plain(&node, ready, "");
+    assert_eq!(rejected.status, 400, "{}", rejected.text());
     node.await_log("it came by HTTP, and admin.forceHttps=true lets nobody in without TLS");
     assert_eq!(secure(&node, SNAPSHOT, "Authorization: ip\r\n").status, 403);
     let snapshot = secure(&node, SNAPSHOT, "Authorization: x509\r\n");
@@ -75,10 +75,10 @@ fn only_https_and_only_with_a_certificate() {
 fn http_and_https_on_one_port_behind_a_proxy() {
     let mut node = Node::standalone("");
     let keys = "admin.portUnification=true\nIPAuthenticationProvider.usexforwardedfor=true\n";
-    with_admin(&node, &format!("{keys}{}", stores("ssl.quorum.")));
+    enable_admin(&node, &format!("{keys}{}", store_config("ssl.quorum.")));
     node.start();
-    reserve(&node, "ip", "10.1.2.3");
-    for ask in [plain, secure] {
+    restrict_root(&node, "ip", "10.1.2.3");
+    for send in [plain, secure] {
         for (forwarded, status) in [
             ("", 403),
             ("X-Forwarded-For: 10.1.2.3, 10.0.0.1\r\n", 403),
@@ -86,19 +86,19 @@ fn http_and_https_on_one_port_behind_a_proxy() {
             ("X-Forwarded-For: me, 10.1.2.3\r\n", 200),
         ] {
             let headers = format!("Authorization: ip\r\n{forwarded}");
-            let answer = ask(&node, SNAPSHOT, &headers);
+            let response = send(&node, SNAPSHOT, &headers);
             // Status 429 is the rate limit (one request per millisecond), and counts as success.
-            let got = if answer.status == 429 {
+            let actual = if response.status == 429 {
                 200
             } else {
-                answer.status
+                response.status
             };
-            assert_eq!(got, status, "{forwarded}");
+            assert_eq!(actual, status, "{forwarded}");
         }
     }
     // The server requested no client certificate.
-    let answer = secure(&node, SNAPSHOT, "Authorization: x509\r\n");
-    assert_eq!(answer.status, 401, "{}", answer.text());
-    assert!(answer.text().contains("admin.needClientAuth=true"));
+    let response = secure(&node, SNAPSHOT, "Authorization: x509\r\n");
+    assert_eq!(response.status, 401, "{}", response.text());
+    assert!(response.text().contains("admin.needClientAuth=true"));
     assert_eq!(node.metric("insecure_admin_count").as_deref(), Some("4"));
 }

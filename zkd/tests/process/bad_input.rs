@@ -10,24 +10,24 @@ use zkd::prng::Prng;
 use zkd::record::opcode::OpCode;
 use zkd::record::quorum::{QuorumPacket, packet};
 
-use crate::client::{dial, frame, hello, read_to_close};
+use crate::client::{connect_request, dial, frame, read_to_close};
 use crate::harness::{ELECTION_PORT, Ensemble, Node, QUORUM_PORT};
 
 /// Returns the number of occurrences of `text` in the server log.
-fn count(node: &Node, text: &str) -> usize {
+fn count_in_log(node: &Node, text: &str) -> usize {
     node.log().matches(text).count()
 }
 
-fn length_word(length: i32) -> Vec<u8> {
+fn length_prefix(length: i32) -> Vec<u8> {
     length.to_be_bytes().to_vec()
 }
 
 #[test]
-fn what_is_no_client_is_closed_with_the_reason() {
+fn invalid_handshake_is_closed_and_logged() {
     for (bytes, reason) in [
-        (length_word(-1), "length -1"),
-        (length_word(4097), "length 4097"),
-        (length_word(i32::MAX), "length 2147483647"),
+        (length_prefix(-1), "length -1"),
+        (length_prefix(4097), "length 4097"),
+        (length_prefix(i32::MAX), "length 2147483647"),
         (frame(&[1, 2, 3]), "the first frame"),
         (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "length 1195725856"),
     ] {
@@ -42,16 +42,16 @@ fn what_is_no_client_is_closed_with_the_reason() {
         assert_eq!(read_to_close(&mut stream), b"");
         let line = node.await_log(&from);
         assert!(line.contains("WARN") && line.contains(reason), "{line}");
-        assert_eq!(count(&node, &from), 1, "{}", node.log());
+        assert_eq!(count_in_log(&node, &from), 1, "{}", node.log());
         assert_eq!(good.create("/still", b"").err, 0);
     }
 }
 
 #[test]
-fn a_session_that_leaves_the_protocol_is_closed_with_the_reason() {
+fn protocol_violation_in_session_is_closed_and_logged() {
     for (bytes, reason) in [
-        (length_word(-7), "length -7"),
-        (length_word(1 << 20), "length 1048576"),
+        (length_prefix(-7), "length -7"),
+        (length_prefix(1 << 20), "length 1048576"),
         (frame(&[0; 4]), "4 bytes"),
         (frame(&[0, 0, 0, 1, 0, 0, 3, 0xe7]), "opcode 999"),
     ] {
@@ -63,20 +63,20 @@ fn a_session_that_leaves_the_protocol_is_closed_with_the_reason() {
         read_to_close(&mut client.stream);
         let line = node.await_log(&from);
         assert!(line.contains("WARN") && line.contains(reason), "{line}");
-        assert_eq!(count(&node, &from), 1, "{}", node.log());
+        assert_eq!(count_in_log(&node, &from), 1, "{}", node.log());
     }
     // A truncated record in a complete frame only returns an error; the connection stays open.
     let mut node = Node::standalone("");
     node.start();
     let mut client = node.connect();
-    let answer = client.ask(OpCode::Create, &[0, 0, 0, 9, b'/']).unwrap();
-    assert_eq!(answer.err, -5, "a marshalling error");
+    let response = client.call(OpCode::Create, &[0, 0, 0, 9, b'/']).unwrap();
+    assert_eq!(response.err, -5, "a marshalling error");
     assert_eq!(client.create("/still", b"").err, 0);
 }
 
 /// A frame of exactly `jute.maxbuffer` bytes is served, one more closes the connection.
 #[test]
-fn the_largest_frame() {
+fn frame_size_limit_is_exact() {
     let mut node = Node::standalone("jute.maxbuffer=2000");
     node.start();
     let mut client = node.connect();
@@ -91,18 +91,18 @@ fn the_largest_frame() {
 /// Connections that send nothing, one byte or half a frame block neither other clients nor
 /// shutdown.
 #[test]
-fn half_open_and_slow_connections_hold_nobody_up() {
+fn half_open_and_slow_connections_do_not_block_others() {
     let mut node = Node::standalone("maxClientCnxns=0\nnio.sessionlessCnxnTimeout=1000");
     node.start();
     let mut idle: Vec<TcpStream> = (0..60)
         .map(|n| {
             let mut stream = dial(&node.address.client()).unwrap();
-            stream.write_all(&hello(10_000)[..n % 4]).unwrap();
+            stream.write_all(&connect_request(10_000)[..n % 4]).unwrap();
             stream
         })
         .collect();
     let mut half = node.connect();
-    half.stream.write_all(&length_word(100)).unwrap();
+    half.stream.write_all(&length_prefix(100)).unwrap();
     half.stream.write_all(b"half of").unwrap();
     let mut closing = node.connect();
     closing.stream.shutdown(Shutdown::Write).unwrap();
@@ -118,7 +118,7 @@ fn half_open_and_slow_connections_hold_nobody_up() {
 }
 
 #[test]
-fn any_bytes_on_the_client_port() {
+fn survives_random_bytes_on_client_port() {
     let seed = 0x5eed_0001;
     let mut prng = Prng::new(seed);
     let mut node = Node::standalone("maxClientCnxns=0");
@@ -128,7 +128,7 @@ fn any_bytes_on_the_client_port() {
     for round in 0..150 {
         let mut stream = dial(&node.address.client()).unwrap();
         let mut bytes = if prng.below(2) == 0 {
-            hello(10_000)
+            connect_request(10_000)
         } else {
             Vec::new()
         };
@@ -158,7 +158,7 @@ fn any_bytes_on_the_client_port() {
 }
 
 #[test]
-fn any_bytes_on_the_ports_of_the_ensemble() {
+fn survives_random_bytes_on_quorum_and_election_ports() {
     let seed = 0x5eed_0002;
     let mut prng = Prng::new(seed);
     let mut ensemble = Ensemble::start(3, "maxClientCnxns=0");
@@ -174,7 +174,7 @@ fn any_bytes_on_the_ports_of_the_ensemble() {
         let address = format!("{}:{port}", node.address.host);
         let mut stream = dial(&address).unwrap();
         let bytes: Vec<u8> = match prng.below(5) {
-            0 => length_word(-1),
+            0 => length_prefix(-1),
             1 => i32::MAX.to_be_bytes().into(),
             2 => (-65536_i64)
                 .to_be_bytes()
@@ -203,7 +203,7 @@ fn any_bytes_on_the_ports_of_the_ensemble() {
     }
     for node in &mut ensemble.nodes {
         assert!(
-            !node.has_told(|event| matches!(event, zkd::event::PeerEvent::SteppedDown { .. })),
+            !node.has_emitted(|event| matches!(event, zkd::event::PeerEvent::SteppedDown { .. })),
             "garbage must not make the leader step down: {}",
             node.log()
         );
@@ -225,7 +225,7 @@ fn learner_info(kind: i32, sid: i64, accepted_epoch: i64) -> Vec<u8> {
 /// Covers a learner that claims the leader's id, one with an impossible epoch, and one that starts
 /// with the wrong packet.
 #[test]
-fn impossible_learners_are_refused_and_told_of_once() {
+fn invalid_learners_are_rejected_and_logged_once() {
     let mut ensemble = Ensemble::start(3, "");
     let leader = ensemble.leader();
     let id = i64::try_from(leader).unwrap() + 1;
@@ -249,16 +249,16 @@ fn impossible_learners_are_refused_and_told_of_once() {
         stream.write_all(&bytes).unwrap();
         read_to_close(&mut stream);
         node.await_log(&reason);
-        assert_eq!(count(node, &reason), 1, "{}", node.log());
+        assert_eq!(count_in_log(node, &reason), 1, "{}", node.log());
     }
     // As in Apache ZooKeeper, a server outside the member list may follow without a vote: it
     // receives LEADERINFO, but its ACKs do not count.
-    let mut stranger = dial(&quorum).unwrap();
-    stranger
+    let mut non_member = dial(&quorum).unwrap();
+    non_member
         .write_all(&learner_info(packet::FOLLOWERINFO, 77, 0))
         .unwrap();
     let mut head = [0; 12];
-    std::io::Read::read_exact(&mut stranger, &mut head).unwrap();
+    std::io::Read::read_exact(&mut non_member, &mut head).unwrap();
     let kind = Reader::new(&head).int("type").unwrap();
     assert_eq!(kind, packet::LEADERINFO);
     assert_eq!(node.connect().create("/a", b"").err, 0);

@@ -4,14 +4,14 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 
 use bytes::Bytes;
-use zkd::client::{self, Ticket};
+use zkd::client::{self, SessionState};
 use zkd::ids::{SessionId, Xid};
 use zkd::jute::{Reader, Record, Writer};
 use zkd::record::data::{Acl, Id, Stat};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{ConnectResponse, CreateRequest, PathWatchRequest, SetDataRequest};
 
-use crate::harness::PATIENCE;
+use crate::harness::WAIT_TIMEOUT;
 
 /// A connection with a session.
 pub(crate) struct Client {
@@ -24,7 +24,7 @@ pub(crate) struct Client {
 
 /// A decoded response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) xid: i32,
     pub(crate) zxid: i64,
     pub(crate) err: i32,
@@ -34,7 +34,7 @@ pub(crate) struct Answer {
 /// Connects to `address` and sets a read timeout.
 pub(crate) fn dial(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -54,8 +54,8 @@ pub(crate) fn frame(body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns a connect request for a new session.
-pub(crate) fn hello(timeout_ms: i32) -> Vec<u8> {
-    Ticket::default().hello(timeout_ms)
+pub(crate) fn connect_request(timeout_ms: i32) -> Vec<u8> {
+    SessionState::default().connect_frame(timeout_ms)
 }
 
 fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
@@ -73,22 +73,22 @@ impl Client {
     }
 
     pub(crate) fn connect_with(address: &str, timeout_ms: i32) -> io::Result<Self> {
-        Self::shake_hands(address, &hello(timeout_ms))
+        Self::handshake(address, &connect_request(timeout_ms))
     }
 
     /// Resumes the session of `other` on a new connection.
     pub(crate) fn reattach(address: &str, other: &Self) -> io::Result<Self> {
-        let ticket = Ticket {
+        let session = SessionState {
             id: other.session,
             passwd: other.password.clone(),
-            ..Ticket::default()
+            ..SessionState::default()
         };
-        Self::shake_hands(address, &ticket.hello(other.timeout_ms))
+        Self::handshake(address, &session.connect_frame(other.timeout_ms))
     }
 
-    fn shake_hands(address: &str, hello: &[u8]) -> io::Result<Self> {
+    fn handshake(address: &str, request: &[u8]) -> io::Result<Self> {
         let mut stream = dial(address)?;
-        stream.write_all(hello)?;
+        stream.write_all(request)?;
         let body = read_frame(&mut stream)?;
         let response = ConnectResponse::decode(&mut Reader::new(&body)).unwrap();
         Ok(Self {
@@ -110,10 +110,10 @@ impl Client {
     }
 
     /// Reads the next response.
-    pub(crate) fn receive(&mut self) -> io::Result<Answer> {
+    pub(crate) fn receive(&mut self) -> io::Result<Response> {
         let body = read_frame(&mut self.stream)?;
         let mut reader = Reader::new(&body);
-        Ok(Answer {
+        Ok(Response {
             xid: reader.int("xid").unwrap(),
             zxid: reader.long("zxid").unwrap(),
             err: reader.int("err").unwrap(),
@@ -121,25 +121,25 @@ impl Client {
         })
     }
 
-    pub(crate) fn ask(&mut self, op: OpCode, body: &[u8]) -> io::Result<Answer> {
+    pub(crate) fn call(&mut self, op: OpCode, body: &[u8]) -> io::Result<Response> {
         let xid = self.send(op, body)?;
-        let answer = self.receive()?;
-        assert_eq!(answer.xid, xid, "responses must arrive in request order");
-        Ok(answer)
+        let response = self.receive()?;
+        assert_eq!(response.xid, xid, "responses must arrive in request order");
+        Ok(response)
     }
 
-    pub(crate) fn create(&mut self, path: &str, data: &[u8]) -> Answer {
-        self.ask(OpCode::Create, &create_body(path, data, 0))
+    pub(crate) fn create(&mut self, path: &str, data: &[u8]) -> Response {
+        self.call(OpCode::Create, &create_body(path, data, 0))
             .unwrap()
     }
 
-    pub(crate) fn set(&mut self, path: &str, data: &[u8]) -> Answer {
+    pub(crate) fn set(&mut self, path: &str, data: &[u8]) -> Response {
         let body = SetDataRequest {
             path: path.to_owned(),
             data: Some(Bytes::copy_from_slice(data)),
             version: -1,
         };
-        self.ask(OpCode::SetData, &body.to_vec()).unwrap()
+        self.call(OpCode::SetData, &body.to_vec()).unwrap()
     }
 
     /// Returns the data and stat of a znode, or `None` if the read fails.
@@ -148,11 +148,11 @@ impl Client {
             path: path.to_owned(),
             watch: false,
         };
-        let answer = self.ask(OpCode::GetData, &body.to_vec()).unwrap();
-        if answer.err != 0 {
+        let response = self.call(OpCode::GetData, &body.to_vec()).unwrap();
+        if response.err != 0 {
             return None;
         }
-        let mut reader = Reader::new(&answer.body);
+        let mut reader = Reader::new(&response.body);
         let data = reader.buffer("data").unwrap().unwrap_or_default();
         Some((data.to_vec(), Stat::decode(&mut reader).unwrap()))
     }
@@ -162,9 +162,9 @@ impl Client {
             path: path.to_owned(),
             watch: false,
         };
-        let answer = self.ask(OpCode::GetChildren, &body.to_vec()).unwrap();
-        assert_eq!(answer.err, 0);
-        let mut reader = Reader::new(&answer.body);
+        let response = self.call(OpCode::GetChildren, &body.to_vec()).unwrap();
+        assert_eq!(response.err, 0);
+        let mut reader = Reader::new(&response.body);
         let count = reader.int("count").unwrap();
         (0..count)
             .map(|_| reader.string("child").unwrap())
@@ -174,7 +174,7 @@ impl Client {
     pub(crate) fn sync(&mut self, path: &str) {
         let mut body = Vec::new();
         Writer::new(&mut body).string(path);
-        assert_eq!(self.ask(OpCode::Sync, &body).unwrap().err, 0);
+        assert_eq!(self.call(OpCode::Sync, &body).unwrap().err, 0);
     }
 }
 

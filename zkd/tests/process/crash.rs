@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use crate::harness::{Ensemble, Node};
 
 /// Returns a killed server with ten acknowledged writes, `/n0` to `/n9`.
-fn crashed() -> Node {
+fn crashed_node() -> Node {
     let mut node = Node::standalone("preAllocSize=64");
     node.start();
     let mut client = node.connect();
@@ -26,14 +26,14 @@ fn position(log: &[u8], path: &str) -> usize {
 }
 
 #[test]
-fn a_corrupt_record_in_the_middle() {
-    let mut node = crashed();
+fn corrupt_record_in_mid_log_prevents_startup() {
+    let mut node = crashed_node();
     let log = node.files("log.").pop().unwrap();
     let bytes = fs::read(&log).unwrap();
     let at = position(&bytes, "/n4");
     let file = OpenOptions::new().write(true).open(&log).unwrap();
     file.write_all_at(b"X", at as u64 + 1).unwrap();
-    let (code, text) = node.run_to_end();
+    let (code, text) = node.run_to_exit();
     assert_eq!(code, Some(3), "{text}");
     assert!(text.contains(&log.display().to_string()), "{text}");
     let offset = text
@@ -47,12 +47,16 @@ fn a_corrupt_record_in_the_middle() {
     assert!(!text.contains("panicked"), "{text}");
     let mut changed = bytes;
     changed[at + 1] = b'X';
-    assert_eq!(fs::read(&log).unwrap(), changed, "the file must not be modified");
+    assert_eq!(
+        fs::read(&log).unwrap(),
+        changed,
+        "the file must not be modified"
+    );
 }
 
 #[test]
-fn a_torn_tail() {
-    let mut node = crashed();
+fn torn_tail_is_truncated_and_logged() {
+    let mut node = crashed_node();
     let log = node.files("log.").pop().unwrap();
     let at = position(&fs::read(&log).unwrap(), "/n9");
     let file = OpenOptions::new().write(true).open(&log).unwrap();
@@ -73,8 +77,8 @@ fn a_torn_tail() {
 }
 
 #[test]
-fn an_empty_log_and_a_half_written_snapshot() {
-    let mut node = crashed();
+fn empty_log_and_partial_snapshot_are_skipped() {
+    let mut node = crashed_node();
     fs::write(node.version_dir().join("log.ffff"), b"").unwrap();
     fs::write(node.version_dir().join("snapshot.ff"), b"ZKSN").unwrap();
     node.start();
@@ -87,7 +91,7 @@ fn an_empty_log_and_a_half_written_snapshot() {
 }
 
 #[test]
-fn a_missing_log_under_a_snapshot_it_continues() {
+fn log_covered_by_a_snapshot_may_be_missing() {
     // Takes frequent snapshots, then deletes the oldest transaction log. Recovery needs only the
     // newest snapshot and the logs after it.
     let mut node = Node::standalone("snapCount=4\npreAllocSize=64");
@@ -100,13 +104,13 @@ fn a_missing_log_under_a_snapshot_it_continues() {
     assert_eq!(node.stop(), Some(0));
     let logs = node.files("log.");
     assert!(logs.len() > 2, "{logs:?}");
-    let begin = |path: &std::path::Path| {
+    let zxid_of = |path: &std::path::Path| {
         let name = path.file_name().unwrap().to_str().unwrap();
         i64::from_str_radix(name.rsplit('.').next().unwrap(), 16).ok()
     };
     let snapshots = node.files("snapshot.");
-    let snapshot = snapshots.iter().filter_map(|path| begin(path)).max();
-    if begin(&logs[1]) <= snapshot.map(|zxid| zxid + 1) {
+    let snapshot = snapshots.iter().filter_map(|path| zxid_of(path)).max();
+    if zxid_of(&logs[1]) <= snapshot.map(|zxid| zxid + 1) {
         fs::remove_file(&logs[0]).unwrap();
     }
     node.start();
@@ -118,13 +122,13 @@ fn a_missing_log_under_a_snapshot_it_continues() {
 
 /// An ensemble member depends on its epoch files, so it must not guess the value of a corrupt one.
 #[test]
-fn an_epoch_file_that_is_none() {
+fn corrupt_epoch_file_prevents_startup() {
     let mut ensemble = Ensemble::new(3, "");
     let node = &mut ensemble.nodes[0];
     fs::create_dir(node.version_dir()).unwrap();
     for name in ["currentEpoch", "acceptedEpoch"] {
         fs::write(node.version_dir().join(name), b"many").unwrap();
-        let (code, text) = node.run_to_end();
+        let (code, text) = node.run_to_exit();
         assert_eq!(code, Some(3), "{text}");
         assert!(text.contains(name) && !text.contains("panicked"), "{text}");
         fs::remove_file(node.version_dir().join(name)).unwrap();

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::harness::{Address, CLIENT_PORT, ELECTION_PORT, Ensemble, Node, QUORUM_PORT};
 
 #[test]
-fn writes_go_on_through_every_member_after_the_leader_is_killed() {
+fn every_member_accepts_writes_after_the_leader_is_killed() {
     let mut ensemble = Ensemble::start(3, "");
     let leader = ensemble.leader();
     for (index, node) in ensemble.nodes.iter().enumerate() {
@@ -41,37 +41,37 @@ fn writes_go_on_through_every_member_after_the_leader_is_killed() {
 /// With two of three servers down, the survivor rejects clients and reports this in `srvr`. It
 /// serves again when one server returns.
 #[test]
-fn without_a_quorum_nobody_is_served_and_one_return_is_enough() {
+fn serving_stops_without_quorum_and_resumes_with_it() {
     let mut ensemble = Ensemble::start(3, "tickTime=200\n");
     assert_eq!(ensemble.nodes[2].connect().create("/kept", b"").err, 0);
     let leader = ensemble.leader();
-    let stays = (leader + 1) % 3;
-    let returns = (leader + 2) % 3;
+    let survivor = (leader + 1) % 3;
+    let restarted = (leader + 2) % 3;
     ensemble.nodes[leader].kill();
-    ensemble.nodes[returns].kill();
-    ensemble.nodes[stays].await_event(|event| match event {
+    ensemble.nodes[restarted].kill();
+    ensemble.nodes[survivor].await_event(|event| match event {
         PeerEvent::NotServing { .. } => Some(()),
         _ => None,
     });
-    let refused = Client::connect(&ensemble.nodes[stays].address.client());
+    let rejected = Client::connect(&ensemble.nodes[survivor].address.client());
     assert!(
-        refused.is_err(),
+        rejected.is_err(),
         "a server without a quorum closes the connection"
     );
-    let srvr = ensemble.nodes[stays].word("srvr");
+    let srvr = ensemble.nodes[survivor].four_letter("srvr");
     assert!(srvr.contains("not currently serving requests"), "{srvr}");
-    ensemble.nodes[returns].start();
-    ensemble.nodes[stays].await_serving();
-    assert!(ensemble.nodes[stays].connect().get("/kept").is_some());
+    ensemble.nodes[restarted].start();
+    ensemble.nodes[survivor].await_serving();
+    assert!(ensemble.nodes[survivor].connect().get("/kept").is_some());
 }
 
 /// A second server with a member's id is rejected, the conflict is logged, and the ensemble keeps
 /// serving.
 #[test]
-fn two_servers_with_one_sid() {
+fn server_with_duplicate_sid_is_rejected() {
     let mut ensemble = Ensemble::start(3, "");
     let leader = ensemble.leader();
-    let twin_of = (leader + 1) % 3;
+    let original = (leader + 1) % 3;
     // The duplicate has a follower's id but its own address.
     let address = Address::new();
     let members: String = ensemble
@@ -79,7 +79,7 @@ fn two_servers_with_one_sid() {
         .iter()
         .enumerate()
         .map(|(index, node)| {
-            let host = if index == twin_of {
+            let host = if index == original {
                 &address.host
             } else {
                 &node.address.host
@@ -90,10 +90,17 @@ fn two_servers_with_one_sid() {
             )
         })
         .collect();
-    let mut twin = Node::new(address, &format!("initLimit=10\nsyncLimit=5\n{members}"));
-    fs::write(twin.data().join("myid"), format!("{}\n", twin_of + 1)).unwrap();
-    twin.spawn();
-    ensemble.nodes[leader].await_log(&format!("another server says it is server {}", twin_of + 1));
+    let mut duplicate = Node::new(address, &format!("initLimit=10\nsyncLimit=5\n{members}"));
+    fs::write(
+        duplicate.data_dir().join("myid"),
+        format!("{}\n", original + 1),
+    )
+    .unwrap();
+    duplicate.spawn();
+    ensemble.nodes[leader].await_log(&format!(
+        "another server says it is server {}",
+        original + 1
+    ));
     for node in &ensemble.nodes {
         assert_eq!(
             node.connect()
@@ -102,8 +109,8 @@ fn two_servers_with_one_sid() {
             0
         );
     }
-    assert!(!twin.has_told(|event| matches!(event, PeerEvent::Serving { .. })));
-    assert_eq!(twin.stop(), Some(0));
+    assert!(!duplicate.has_emitted(|event| matches!(event, PeerEvent::Serving { .. })));
+    assert_eq!(duplicate.stop(), Some(0));
     for node in &mut ensemble.nodes {
         assert_eq!(node.stop(), Some(0));
     }

@@ -21,7 +21,7 @@ use zkd::event::{FeedLine, PeerEvent, ServerState};
 use crate::client::Client;
 
 /// Timeout of every wait in these tests. Only a failing test reaches it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Client port of every server.
 pub(crate) const CLIENT_PORT: u16 = 2181;
 /// Quorum port of every server.
@@ -72,29 +72,29 @@ pub(crate) struct Node {
 
 struct Process {
     child: Child,
-    feed: Option<Feed>,
-    log: Arc<Log>,
+    feed: Option<EventFeed>,
+    log: Arc<ServerLog>,
 }
 
-struct Feed {
+struct EventFeed {
     fifo: PathBuf,
     events: Receiver<PeerEvent>,
 }
 
 /// Everything that the process has written to stderr so far.
 #[derive(Default)]
-struct Log {
+struct ServerLog {
     /// The captured text, and whether stderr has been closed.
     text: Mutex<(String, bool)>,
-    grown: Condvar,
+    changed: Condvar,
 }
 
 impl Node {
     /// Creates a standalone server with extra configuration lines.
-    pub(crate) fn standalone(more: &str) -> Self {
+    pub(crate) fn standalone(extra: &str) -> Self {
         let address = Address::new();
         let config = format!(
-            "clientPort={CLIENT_PORT}\nclientPortAddress={}\n{more}",
+            "clientPort={CLIENT_PORT}\nclientPortAddress={}\n{extra}",
             address.host
         );
         Self::new(address, &config)
@@ -111,12 +111,12 @@ impl Node {
             process: None,
         };
         node.configure(config);
-        fs::create_dir(node.data()).unwrap();
+        fs::create_dir(node.data_dir()).unwrap();
         node
     }
 
     pub(crate) fn configure(&self, config: &str) {
-        let data = self.data();
+        let data = self.data_dir();
         let tick = if config.contains("tickTime=") {
             ""
         } else {
@@ -133,12 +133,12 @@ impl Node {
         self.dir.path().join("zoo.cfg")
     }
 
-    pub(crate) fn data(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
     pub(crate) fn version_dir(&self) -> PathBuf {
-        self.data().join("version-2")
+        self.data_dir().join("version-2")
     }
 
     /// Returns the data files whose names start with `prefix`, oldest first.
@@ -179,7 +179,7 @@ impl Node {
         self.process = None;
         let fifo = self.dir.path().join("events");
         let _ = fs::remove_file(&fifo);
-        let feed = Feed::open(fifo.clone());
+        let feed = EventFeed::open(fifo.clone());
         let mut command = self.command(&fifo);
         self.process = Some(Process::spawn(&mut command, Some(feed)));
     }
@@ -189,7 +189,7 @@ impl Node {
         self.process = None;
         let fifo = self.dir.path().join("events");
         let _ = fs::remove_file(&fifo);
-        let feed = Feed::open(fifo.clone());
+        let feed = EventFeed::open(fifo.clone());
         let mut command = Command::new("/bin/sh");
         command
             .arg("-c")
@@ -210,9 +210,9 @@ impl Node {
     }
 
     /// Starts the process, waits for it to exit, and returns its exit code and server log.
-    pub(crate) fn run_to_end(&mut self) -> (Option<i32>, String) {
+    pub(crate) fn run_to_exit(&mut self) -> (Option<i32>, String) {
         self.spawn();
-        let code = self.await_end().code();
+        let code = self.await_exit().code();
         (code, self.log())
     }
 
@@ -229,7 +229,7 @@ impl Node {
     pub(crate) fn await_event<T>(&mut self, mut wanted: impl FnMut(&PeerEvent) -> Option<T>) -> T {
         let process = self.process();
         let feed = process.feed.as_ref().expect("the event feed was closed");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             match feed
                 .events
@@ -240,13 +240,13 @@ impl Node {
                         return found;
                     }
                 }
-                Err(why) => {
-                    let what = if why == RecvTimeoutError::Timeout {
+                Err(error) => {
+                    let cause = if error == RecvTimeoutError::Timeout {
                         "did not arrive in time"
                     } else {
                         "cannot arrive, because the feed is closed"
                     };
-                    panic!("the event {what}; server log:\n{}", process.log.text());
+                    panic!("the event {cause}; server log:\n{}", process.log.text());
                 }
             }
         }
@@ -260,13 +260,17 @@ impl Node {
     }
 
     /// Returns true if a matching event has already arrived. Earlier events are discarded.
-    pub(crate) fn has_told(&mut self, mut wanted: impl FnMut(&PeerEvent) -> bool) -> bool {
-        let feed = self.process().feed.as_ref().expect("the event feed was closed");
+    pub(crate) fn has_emitted(&mut self, mut wanted: impl FnMut(&PeerEvent) -> bool) -> bool {
+        let feed = self
+            .process()
+            .feed
+            .as_ref()
+            .expect("the event feed was closed");
         feed.events.try_iter().any(|event| wanted(&event))
     }
 
     /// Stops reading the event feed.
-    pub(crate) fn abandon_feed(&mut self) {
+    pub(crate) fn close_feed(&mut self) {
         self.process().feed = None;
     }
 
@@ -295,9 +299,9 @@ impl Node {
         kill(self.pid(), signal).unwrap();
     }
 
-    pub(crate) fn await_end(&mut self) -> ExitStatus {
+    pub(crate) fn await_exit(&mut self) -> ExitStatus {
         let process = self.process();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         // stderr closes when the process exits, which allows a timed wait without polling.
         process.log.wait_for_end(deadline);
         process.child.wait().unwrap()
@@ -306,13 +310,13 @@ impl Node {
     /// Sends SIGTERM, waits for the process to exit, and returns its exit code.
     pub(crate) fn stop(&mut self) -> Option<i32> {
         self.signal(Signal::SIGTERM);
-        self.await_end().code()
+        self.await_exit().code()
     }
 
     /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
-        self.await_end();
+        self.await_exit();
     }
 
     pub(crate) fn connect(&self) -> Client {
@@ -320,19 +324,19 @@ impl Node {
     }
 
     /// Sends a four-letter word and returns the response.
-    pub(crate) fn word(&self, word: &str) -> String {
+    pub(crate) fn four_letter(&self, four_letter: &str) -> String {
         use std::io::Write;
         let mut stream = std::net::TcpStream::connect(self.address.client()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.write_all(word.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        stream.write_all(four_letter.as_bytes()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     }
 
     /// Returns the value of `zk_<name>` in the `mntr` response.
     pub(crate) fn metric(&self, name: &str) -> Option<String> {
-        let text = self.word("mntr");
+        let text = self.four_letter("mntr");
         text.lines().find_map(|line| {
             let (key, value) = line.split_once('\t')?;
             (key == format!("zk_{name}")).then(|| value.to_owned())
@@ -341,7 +345,7 @@ impl Node {
 }
 
 impl Process {
-    fn spawn(command: &mut Command, feed: Option<Feed>) -> Self {
+    fn spawn(command: &mut Command, feed: Option<EventFeed>) -> Self {
         let mut child = command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -349,9 +353,9 @@ impl Process {
             .spawn()
             .unwrap();
         let stderr = child.stderr.take().unwrap();
-        let log = Arc::new(Log::default());
+        let log = Arc::new(ServerLog::default());
         let writing = Arc::clone(&log);
-        std::thread::spawn(move || writing.fill(stderr));
+        std::thread::spawn(move || writing.capture(stderr));
         Self { child, feed, log }
     }
 }
@@ -364,7 +368,7 @@ impl Drop for Process {
     }
 }
 
-impl Feed {
+impl EventFeed {
     /// Creates the FIFO and starts a thread that reads it. The read end is open before the server
     /// starts.
     fn open(fifo: PathBuf) -> Self {
@@ -394,7 +398,7 @@ impl Feed {
     }
 }
 
-impl Drop for Feed {
+impl Drop for EventFeed {
     fn drop(&mut self) {
         // Unblocks the reader thread if the server never opened the FIFO.
         let _ = fs::OpenOptions::new()
@@ -404,17 +408,17 @@ impl Drop for Feed {
     }
 }
 
-impl Log {
-    fn fill(&self, stderr: impl Read) {
+impl ServerLog {
+    fn capture(&self, stderr: impl Read) {
         let mut stderr = BufReader::new(stderr);
         let mut line = Vec::new();
         while matches!(stderr.read_until(b'\n', &mut line), Ok(count) if count > 0) {
             self.text.lock().unwrap().0 += &String::from_utf8_lossy(&line);
             line.clear();
-            self.grown.notify_all();
+            self.changed.notify_all();
         }
         self.text.lock().unwrap().1 = true;
-        self.grown.notify_all();
+        self.changed.notify_all();
     }
 
     fn text(&self) -> String {
@@ -430,8 +434,8 @@ impl Log {
         let state = self.text.lock().unwrap();
         let waiting = |state: &mut (String, bool)| !state.1 && found(&state.0).is_none();
         let (state, _) = self
-            .grown
-            .wait_timeout_while(state, PATIENCE, waiting)
+            .changed
+            .wait_timeout_while(state, WAIT_TIMEOUT, waiting)
             .unwrap();
         let text = state.0.clone();
         drop(state);
@@ -440,10 +444,10 @@ impl Log {
 
     fn wait_for_end(&self, deadline: Instant) {
         let state = self.text.lock().unwrap();
-        let left = deadline.saturating_duration_since(Instant::now());
+        let remaining = deadline.saturating_duration_since(Instant::now());
         let (state, _) = self
-            .grown
-            .wait_timeout_while(state, left, |state| !state.1)
+            .changed
+            .wait_timeout_while(state, remaining, |state| !state.1)
             .unwrap();
         let (text, ended) = state.clone();
         drop(state);
@@ -458,7 +462,7 @@ pub(crate) struct Ensemble {
 
 impl Ensemble {
     /// Configures `count` voters without starting them.
-    pub(crate) fn new(count: usize, more: &str) -> Self {
+    pub(crate) fn new(count: usize, extra: &str) -> Self {
         let addresses: Vec<Address> = (0..count).map(|_| Address::new()).collect();
         let members: String = addresses
             .iter()
@@ -470,10 +474,10 @@ impl Ensemble {
                 )
             })
             .collect();
-        let config = format!("initLimit=10\nsyncLimit=5\n{more}\n{members}");
+        let config = format!("initLimit=10\nsyncLimit=5\n{extra}\n{members}");
         let nodes = addresses.into_iter().zip(1..).map(|(address, id)| {
             let node = Node::new(address, &config);
-            fs::write(node.data().join("myid"), format!("{id}\n")).unwrap();
+            fs::write(node.data_dir().join("myid"), format!("{id}\n")).unwrap();
             node
         });
         Self {
@@ -482,8 +486,8 @@ impl Ensemble {
     }
 
     /// Creates and starts `count` voters, and waits until all of them serve clients.
-    pub(crate) fn start(count: usize, more: &str) -> Self {
-        let mut ensemble = Self::new(count, more);
+    pub(crate) fn start(count: usize, extra: &str) -> Self {
+        let mut ensemble = Self::new(count, extra);
         ensemble.start_all();
         ensemble
     }
@@ -500,7 +504,7 @@ impl Ensemble {
 
     /// Kills the leader of a three-server ensemble, and asserts that the survivors keep its writes
     /// and accept new ones.
-    pub(crate) fn outlives_its_leader(&mut self) {
+    pub(crate) fn assert_survives_failover(&mut self) {
         let leader = self.leader();
         self.nodes[leader].connect().create("/before", b"1");
         self.nodes[leader].kill();
@@ -514,7 +518,7 @@ impl Ensemble {
 
     /// Returns the index of the server whose `srvr` response reports it as the leader.
     pub(crate) fn leader(&self) -> usize {
-        let leads = |node: &Node| node.word("srvr").contains("Mode: leader");
+        let leads = |node: &Node| node.four_letter("srvr").contains("Mode: leader");
         self.nodes
             .iter()
             .position(leads)

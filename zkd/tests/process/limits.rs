@@ -10,7 +10,7 @@ use crate::harness::Node;
 const QUOTA_EXCEEDED: i32 = -125;
 
 #[test]
-fn connection_throttle() {
+fn connection_throttle_rejects_excess_sessions() {
     let mut node =
         Node::standalone("connection_throttle_tokens=2\nconnection_throttle_fill_time=3600000");
     node.start();
@@ -22,7 +22,7 @@ fn connection_throttle() {
 }
 
 #[test]
-fn request_throttle() {
+fn request_throttle_loses_no_writes() {
     let mut node = Node::standalone("request_throttle_max_requests=1");
     node.start();
     node.connect().create("/a", b"");
@@ -41,7 +41,7 @@ fn request_throttle() {
 }
 
 #[test]
-fn large_requests() {
+fn oversized_large_request_closes_connection() {
     let mut node = Node::standalone("largeRequestThreshold=1000\nlargeRequestMaxBytes=5000");
     node.start();
     let mut client = node.connect();
@@ -53,7 +53,7 @@ fn large_requests() {
 }
 
 #[test]
-fn txn_log_size_limit() {
+fn txn_log_rolls_at_size_limit() {
     let mut node = Node::standalone("txnLogSizeLimitInKb=10\npreAllocSize=4");
     node.start();
     let mut client = node.connect();
@@ -71,7 +71,7 @@ fn txn_log_size_limit() {
 /// Above the soft limit, creates fail until znodes are deleted. The process keeps the freed memory
 /// and reuses it.
 #[test]
-fn memory_soft_limit() {
+fn memory_soft_limit_blocks_creates_until_deletes() {
     let mut node = Node::standalone("memorySoftLimitBytes=67108864");
     node.start();
     let mut client = node.connect();
@@ -93,8 +93,8 @@ fn memory_soft_limit() {
             path: format!("/{number}"),
             version: -1,
         };
-        let answer = client.ask(OpCode::Delete, &body.to_vec()).unwrap();
-        assert_eq!(answer.err, 0);
+        let response = client.call(OpCode::Delete, &body.to_vec()).unwrap();
+        assert_eq!(response.err, 0);
     }
     node.await_log("creates are accepted");
     assert_eq!(client.create("/again", &data).err, 0);

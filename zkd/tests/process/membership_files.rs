@@ -18,7 +18,7 @@ fn reconfig(node: &Node, joining: Option<&str>, leaving: Option<&str>) {
     let string = |text: Option<&str>| text.map_or(null.clone(), |text| frame(text.as_bytes()));
     let any_version = (-1_i64).to_be_bytes().to_vec();
     let body = [string(joining), string(leaving), string(None), any_version].concat();
-    if let Ok(response) = node.connect().ask(OpCode::Reconfig, &body) {
+    if let Ok(response) = node.connect().call(OpCode::Reconfig, &body) {
         assert_eq!(response.err, 0);
     }
 }
@@ -72,7 +72,7 @@ fn a_leftover_dynamic_file_is_ignored() {
         node.await_log("zoo.cfg.dynamic.700000002")
             .contains("ignoring")
     );
-    assert!(!node.word("conf").contains("server.7"));
+    assert!(!node.four_letter("conf").contains("server.7"));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_leftover_next_file_is_ignored() {
     }
     ensemble.start_all();
     ensemble.nodes[0].await_log("is not a reconfiguration");
-    assert!(!ensemble.nodes[0].word("conf").contains("server.7"));
+    assert!(!ensemble.nodes[0].four_letter("conf").contains("server.7"));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_reconfiguration_survives_a_restart_if_zoo_cfg_cannot_be_rewritten() {
     stop_all(&mut ensemble);
     ensemble.start_all();
     for node in &ensemble.nodes {
-        let conf = node.word("conf");
+        let conf = node.four_letter("conf");
         assert_eq!(conf.matches("\nserver.").count(), 2, "{conf}");
         assert!(
             !conf.contains(&format!("server.{}=", removed + 1)),
@@ -118,7 +118,7 @@ fn a_removed_server_does_not_look_like_a_voter_and_can_be_added_again() {
     let line = server_line(&ensemble, removed, QUORUM_PORT);
     let node = &mut ensemble.nodes[removed];
     node.connect().sync("/");
-    assert!(node.word("srvr").contains("Mode: observer"));
+    assert!(node.four_letter("srvr").contains("Mode: observer"));
     node.stop();
     node.start();
     assert!(
@@ -134,7 +134,7 @@ fn a_removed_server_does_not_look_like_a_voter_and_can_be_added_again() {
 
     reconfig(node, Some(&line), None);
     node.connect().sync("/");
-    assert!(node.word("srvr").contains("Mode: follower"));
+    assert!(node.four_letter("srvr").contains("Mode: follower"));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_withdrawn_move_of_the_quorum_port_does_not_happen_later() {
     // The task that retries the port logs this line as it ends.
     let line = ensemble.nodes[moved].await_log("cancelled the move of the quorum port");
     assert!(line.contains(&format!(":{TAKEN_PORT}:")), "{line}");
-    ensemble.outlives_its_leader();
+    ensemble.assert_survives_failover();
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::fs;
 use nix::sys::signal::Signal;
 use zkd::event::{PeerEvent, ServerState};
 
-use crate::admin::{restore_on, snapshot_of, with_admin};
+use crate::admin::{enable_admin, restore_on, snapshot_of};
 use crate::harness::{Ensemble, Node};
 
 const DYNAMIC: &str = "reconfigEnabled=true\n";
@@ -59,10 +59,10 @@ fn with_one_survivor() -> Ensemble {
     ensemble
 }
 
-fn with_admin_servers(more: &str) -> Ensemble {
-    let mut ensemble = Ensemble::new(3, more);
+fn with_admin_servers(extra: &str) -> Ensemble {
+    let mut ensemble = Ensemble::new(3, extra);
     for node in &ensemble.nodes {
-        with_admin(node, "");
+        enable_admin(node, "");
     }
     ensemble.start_all();
     ensemble
@@ -73,12 +73,16 @@ fn a_stale_server_is_kept_out_and_does_not_win_the_next_election() {
     let mut ensemble = with_one_survivor();
     start(&mut ensemble.nodes[..2]);
     create(&ensemble.nodes[0], "/acknowledged");
-    let leader = usize::from(ensemble.nodes[1].word("srvr").contains("Mode: leader"));
+    let leader = usize::from(
+        ensemble.nodes[1]
+            .four_letter("srvr")
+            .contains("Mode: leader"),
+    );
     ensemble.nodes[2].spawn();
     ensemble.nodes[leader].await_log("keeping server 3 out");
     ensemble.nodes[2].await_log("staying out of the ensemble");
     assert!(
-        !ensemble.nodes[leader].has_told(|event| matches!(event, PeerEvent::SteppedDown { .. }))
+        !ensemble.nodes[leader].has_emitted(|event| matches!(event, PeerEvent::SteppedDown { .. }))
     );
 
     kill(&mut ensemble.nodes[..2]);
@@ -151,7 +155,7 @@ fn grow(old: usize, new: usize) {
     for (node, text) in members.iter_mut().zip(texts) {
         assert_eq!(node.stop(), Some(0));
         for node in added.iter_mut() {
-            assert!(!node.has_told(|event| matches!(event, PeerEvent::Serving { .. })));
+            assert!(!node.has_emitted(|event| matches!(event, PeerEvent::Serving { .. })));
         }
         fs::write(node.config_file(), text).unwrap();
         node.spawn();
@@ -181,8 +185,8 @@ fn a_restore_keeps_the_member_list_of_the_target() {
     let mut target = with_admin_servers(DYNAMIC);
     let list = |node: &Node| node.connect().get("/zookeeper/config").unwrap().0;
     let before = list(&target.nodes[0]);
-    let answer = restore_on(&target.nodes[target.leader()].address.host, &snapshot);
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = restore_on(&target.nodes[target.leader()].address.host, &snapshot);
+    assert_eq!(response.status, 200, "{}", response.text());
     for node in &mut target.nodes {
         node.await_serving();
         assert!(has(node, "/copied"));
@@ -194,7 +198,7 @@ fn a_restore_keeps_the_member_list_of_the_target() {
 fn a_restore_that_no_quorum_has_fails_and_replaces_no_later_write() {
     let mut ensemble = Ensemble::new(3, "tickTime=1000\n");
     for node in &ensemble.nodes {
-        with_admin(node, "initLimit=2\n");
+        enable_admin(node, "initLimit=2\n");
     }
     ensemble.start_all();
     let leader = ensemble.leader();
@@ -204,8 +208,8 @@ fn a_restore_that_no_quorum_has_fails_and_replaces_no_later_write() {
     for node in &ensemble.nodes[1..] {
         node.signal(Signal::SIGSTOP);
     }
-    let answer = restore_on(&ensemble.nodes[0].address.host, &snapshot);
-    assert_eq!(answer.status, 503, "{}", answer.text());
+    let response = restore_on(&ensemble.nodes[0].address.host, &snapshot);
+    assert_eq!(response.status, 503, "{}", response.text());
     kill(&mut ensemble.nodes);
     start(&mut ensemble.nodes[1..]);
     create(&ensemble.nodes[1], "/acknowledged");

@@ -11,8 +11,8 @@ use zkd::jute::Record;
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::SetDataRequest;
 
-use crate::admin::{exchange, with_admin};
-use crate::harness::{Ensemble, Node, PATIENCE};
+use crate::admin::{enable_admin, exchange};
+use crate::harness::{Ensemble, Node, WAIT_TIMEOUT};
 
 const MIB: usize = 1 << 20;
 const SOFT_LIMIT: usize = 72 * MIB;
@@ -78,35 +78,35 @@ fn await_sync(node: &mut Node) -> SyncMode {
 #[test]
 fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
     let mut ensemble = Ensemble::start(3, &config());
-    let at = ensemble.leader();
-    ensemble.nodes.rotate_left(at);
-    let [leader, away, other] = &mut ensemble.nodes[..] else {
+    let leader_index = ensemble.leader();
+    ensemble.nodes.rotate_left(leader_index);
+    let [leader, lagging, other] = &mut ensemble.nodes[..] else {
         unreachable!("there are three servers")
     };
     let count = fill(leader);
 
-    away.kill();
+    lagging.kill();
     // Less than a third of the tree, so only the memory budget rules out a DIFF.
     overwrite(leader, count / 4);
-    away.spawn();
-    assert_eq!(await_sync(away), SyncMode::Snap);
+    lagging.spawn();
+    assert_eq!(await_sync(lagging), SyncMode::Snap);
     overwrite(leader, count / 2);
-    away.await_serving();
-    assert_caught_up(away, leader, "SNAP");
+    lagging.await_serving();
+    assert_caught_up(lagging, leader, "SNAP");
 
-    away.signal(Signal::SIGSTOP);
+    lagging.signal(Signal::SIGSTOP);
     overwrite(leader, count);
-    away.signal(Signal::SIGCONT);
+    lagging.signal(Signal::SIGCONT);
     // On a slow host the leader may have given up on the follower meanwhile.
-    while !away.word("srvr").contains("Mode: follower") {
-        away.await_serving();
+    while !lagging.four_letter("srvr").contains("Mode: follower") {
+        lagging.await_serving();
     }
-    assert_caught_up(away, leader, "stalled follower");
+    assert_caught_up(lagging, leader, "stalled follower");
 
-    log_without_quorum(leader, [away, other]);
-    away.spawn();
+    log_without_quorum(leader, [lagging, other]);
+    lagging.spawn();
     other.spawn();
-    away.await_serving();
+    lagging.await_serving();
     other.await_serving();
     leader.spawn();
     assert_eq!(await_sync(leader), SyncMode::Trunc);
@@ -130,10 +130,10 @@ fn log_without_quorum(leader: &mut Node, followers: [&mut Node; 2]) {
         version: -1,
     };
     let batches = || leader.metric("cnt_sync_processor_batch_size").unwrap();
-    let (before, begin) = (batches(), std::time::Instant::now());
+    let (before, started) = (batches(), std::time::Instant::now());
     client.send(OpCode::SetData, &request.to_vec()).unwrap();
     while batches() == before {
-        assert!(begin.elapsed() < PATIENCE, "{}", leader.log());
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", leader.log());
     }
     leader.kill();
     followers.into_iter().for_each(Node::kill);
@@ -142,7 +142,7 @@ fn log_without_quorum(leader: &mut Node, followers: [&mut Node; 2]) {
 #[test]
 fn a_restore_that_does_not_fit_beside_the_tree_is_rejected() {
     let mut node = Node::standalone(&config());
-    with_admin(&node, "");
+    enable_admin(&node, "");
     node.start();
     fill(&node);
     let admin = |line, body: &[u8]| {
@@ -154,8 +154,8 @@ fn a_restore_that_does_not_fit_beside_the_tree_is_rejected() {
     assert_within_limit(&node, "snapshot");
     let files = node.files("snapshot.");
     let bytes = std::fs::read(files.last().unwrap()).unwrap();
-    let answer = admin("POST /commands/restore", &bytes);
-    assert_eq!(answer.status, 413, "{}", answer.text());
+    let response = admin("POST /commands/restore", &bytes);
+    assert_eq!(response.status, 413, "{}", response.text());
     assert_within_limit(&node, "restore");
     assert!(node.connect().get("/0").is_some());
 }

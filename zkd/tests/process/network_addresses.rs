@@ -23,17 +23,17 @@ fn loopbacks(port: u16) -> Vec<SocketAddr> {
 }
 
 #[test]
-fn a_client_port_without_an_address_takes_both_families() {
+fn wildcard_client_port_accepts_ipv4_and_ipv6() {
     for address in ["", "clientPortAddress=0.0.0.0\n", "clientPortAddress=::\n"] {
         let port = free_port();
         let config = format!("clientPort={port}\nmaxClientCnxns=1\n{address}");
         let mut node = Node::new(Address::new(), &config);
         node.start();
-        for at in loopbacks(port) {
-            let mut client = Client::connect(&at.to_string()).unwrap();
-            assert_eq!(client.create(&format!("/{}", at.ip()), b"").err, 0);
+        for addr in loopbacks(port) {
+            let mut client = Client::connect(&addr.to_string()).unwrap();
+            assert_eq!(client.create(&format!("/{}", addr.ip()), b"").err, 0);
             // `maxClientCnxns` applies per client address, regardless of the listening socket.
-            assert!(Client::connect(&at.to_string()).is_err(), "{at}");
+            assert!(Client::connect(&addr.to_string()).is_err(), "{addr}");
         }
         // An IPv4 client is logged with its IPv4 address, not an IPv4-mapped one.
         node.await_log("127.0.0.1:");
@@ -57,28 +57,28 @@ fn a_name_with_several_addresses_is_served_on_all_of_them() {
 
 /// Startup must fail, because clients of the other address family would reach a different program.
 #[test]
-fn a_port_that_is_taken_on_one_family_only_is_named() {
+fn port_in_use_on_one_address_family_prevents_startup() {
     for taken in loopbacks(0) {
         let taken = TcpListener::bind(taken).unwrap();
         let port = taken.local_addr().unwrap().port();
         let mut node = Node::new(Address::new(), &format!("clientPort={port}\n"));
-        let (code, log) = node.run_to_end();
+        let (code, log) = node.run_to_exit();
         assert_eq!(code, Some(14), "{log}");
         let family = if taken.local_addr().unwrap().is_ipv4() {
             "0.0.0.0"
         } else {
             "[::]"
         };
-        let blamed = format!("client port 0.0.0.0:{port} cannot be opened: {family}:{port}");
-        assert!(log.contains(&blamed), "{log}");
+        let expected = format!("client port 0.0.0.0:{port} cannot be opened: {family}:{port}");
+        assert!(log.contains(&expected), "{log}");
     }
 }
 
 /// If a non-leader accepted the connection, the learner could wait for `initLimit`, because it
 /// cannot tell such a server from a hung leader.
 #[test]
-fn only_a_leader_takes_learners() {
-    let knock = |node: &Node| {
+fn only_the_leader_accepts_quorum_connections() {
+    let try_connect = |node: &Node| {
         TcpStream::connect((node.address.host.as_str(), QUORUM_PORT)).map_err(|error| error.kind())
     };
     let mut ensemble = Ensemble::new(3, "");
@@ -87,7 +87,7 @@ fn only_a_leader_takes_learners() {
         PeerEvent::State { .. } => Some(()),
         _ => None,
     });
-    let refused = knock(&ensemble.nodes[0]).unwrap_err();
+    let refused = try_connect(&ensemble.nodes[0]).unwrap_err();
     assert_eq!(refused, ErrorKind::ConnectionRefused);
     for node in &mut ensemble.nodes[1..] {
         node.spawn();
@@ -97,13 +97,18 @@ fn only_a_leader_takes_learners() {
     }
     let leader = ensemble.leader();
     for (index, node) in ensemble.nodes.iter().enumerate() {
-        assert_eq!(knock(node).is_ok(), index == leader, "server {}", index + 1);
+        assert_eq!(
+            try_connect(node).is_ok(),
+            index == leader,
+            "server {}",
+            index + 1
+        );
     }
 }
 
 /// This is the first thing that an operator needs to know when an ensemble does not start.
 #[test]
-fn the_log_names_who_cannot_be_reached_and_why() {
+fn unreachable_peers_are_logged_with_the_reason() {
     let mut ensemble = Ensemble::new(3, "");
     let others: Vec<String> = ensemble.nodes[1..]
         .iter()

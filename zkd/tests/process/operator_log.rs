@@ -16,10 +16,10 @@ use zkd::event::PeerEvent;
 use zkd::record::opcode::OpCode;
 
 use crate::client::{create_body, dial, read_to_close};
-use crate::harness::{Node, PATIENCE};
+use crate::harness::{Node, WAIT_TIMEOUT};
 
 #[test]
-fn a_session_that_expires_is_named() {
+fn expired_session_is_logged() {
     let mut node = Node::standalone("tickTime=100");
     node.start();
     let client = node.connect();
@@ -33,7 +33,7 @@ fn a_session_that_expires_is_named() {
 
 /// Imitates a load balancer that sends HTTP to the client port, or a client that keeps retrying.
 #[test]
-fn what_somebody_causes_again_and_again_is_told_once_and_counted() {
+fn repeated_warning_is_logged_once_and_then_counted() {
     let mut node = Node::standalone("");
     node.start();
     for _ in 0..200 {
@@ -43,12 +43,15 @@ fn what_somebody_causes_again_and_again_is_told_once_and_counted() {
     }
     assert_eq!(node.stop(), Some(0));
     let log = node.log();
-    let told: Vec<&str> = log
+    let warnings: Vec<&str> = log
         .lines()
         .filter(|line| line.contains("a frame of length"))
         .collect();
-    assert_eq!(told.len(), 2, "{log}");
-    assert!(told[1].contains("199 more like this in the last"), "{log}");
+    assert_eq!(warnings.len(), 2, "{log}");
+    assert!(
+        warnings[1].contains("199 more like this in the last"),
+        "{log}"
+    );
 }
 
 /// Creates a FIFO, fills it, and returns a handle that keeps it open without reading.
@@ -70,7 +73,7 @@ fn full_pipe(path: &Path) -> File {
 }
 
 #[test]
-fn an_event_feed_that_nobody_reads_holds_nobody_up() {
+fn unread_event_feed_does_not_block_the_server() {
     let node = Node::standalone("");
     let feed = node.dir.path().join("feed");
     let _pipe = full_pipe(&feed);
@@ -94,7 +97,7 @@ fn an_event_feed_that_nobody_reads_holds_nobody_up() {
 
 /// stderr is a full pipe whose reader has stalled.
 #[test]
-fn a_log_that_nobody_reads_holds_nobody_up() {
+fn unread_stderr_does_not_block_the_server() {
     let mut node = Node::standalone("");
     let path = node.dir.path().join("log");
     let mut pipe = full_pipe(&path);
@@ -103,7 +106,7 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
     assert_eq!(node.connect().create("/a", b"").err, 0);
     // When reading resumes, the server log reports that lines were dropped.
     let mut log = String::new();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !log.contains("lines of this log are missing") {
         assert!(Instant::now() < deadline, "{log}");
         let mut piece = [0; 4096];
@@ -121,29 +124,29 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
         _ => None,
     });
     assert_eq!(code, 0);
-    assert_eq!(node.await_end().code(), Some(0));
+    assert_eq!(node.await_exit().code(), Some(0));
     fs::remove_file(&path).unwrap();
 }
 
 #[test]
-fn the_audit_log_tells_a_servers_life() {
+fn audit_log_records_start_writes_and_stop() {
     let mut node = Node::standalone("audit.enable=true");
     node.start();
     let mut client = node.connect();
     for _ in 0..2 {
         client
-            .ask(OpCode::Create, &create_body("/e", b"", 1))
+            .call(OpCode::Create, &create_body("/e", b"", 1))
             .unwrap();
     }
-    client.ask(OpCode::CloseSession, b"").unwrap();
+    client.call(OpCode::CloseSession, b"").unwrap();
     assert_eq!(node.stop(), Some(0));
     let log = node.log();
-    let told = log.lines().filter_map(|line| {
+    let entries = log.lines().filter_map(|line| {
         let operation = line.split_once("operation=")?.1.split_whitespace().next()?;
         Some((operation, line.contains("ERROR")))
     });
     assert_eq!(
-        told.collect::<Vec<_>>(),
+        entries.collect::<Vec<_>>(),
         [
             ("serverStart", false),
             ("create", false),

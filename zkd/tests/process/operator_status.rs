@@ -19,36 +19,36 @@ fn status(dir: &Path, args: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn a_server_that_serves_and_one_that_is_gone() {
+fn reports_running_and_stopped_server() {
     let mut node = Node::standalone("");
     node.start();
     let (dir, address) = (node.dir.path().to_owned(), node.address.client());
     // Selects the server by address, by configuration file, and by the default `zoo.cfg` in the
     // current directory.
     for args in [&[address.as_str()][..], &["zoo.cfg"], &[]] {
-        let (code, told, errors) = status(&dir, args);
+        let (code, stdout, errors) = status(&dir, args);
         assert_eq!((code, errors.as_str()), (Some(0), ""), "{args:?}");
         assert!(
-            told.starts_with(&format!(
+            stdout.starts_with(&format!(
                 "{address} serves clients: standalone, epoch 0, zxid 0x"
             )),
-            "{told}"
+            "{stdout}"
         );
-        assert!(told.contains("\nMode: standalone\n"), "{told}");
+        assert!(stdout.contains("\nMode: standalone\n"), "{stdout}");
     }
-    let (code, told, _) = status(&dir, &["--json"]);
-    let told: serde_json::Value = serde_json::from_str(&told).unwrap();
+    let (code, stdout, _) = status(&dir, &["--json"]);
+    let json: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(code, Some(0));
-    assert_eq!(told["serves"], true);
-    assert_eq!(told["mode"], "standalone");
+    assert_eq!(json["serves"], true);
+    assert_eq!(json["mode"], "standalone");
     node.stop();
-    let (code, told, errors) = status(&dir, &[]);
-    assert_eq!((code, told.as_str()), (Some(1), ""));
+    let (code, stdout, errors) = status(&dir, &[]);
+    assert_eq!((code, stdout.as_str()), (Some(1), ""));
     assert_eq!(errors, format!("error: {address}: nobody listens there\n"));
-    let (code, told, errors) = status(&dir, &["--json"]);
-    let told: serde_json::Value = serde_json::from_str(&told).unwrap();
+    let (code, stdout, errors) = status(&dir, &["--json"]);
+    let json: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!((code, errors.as_str()), (Some(1), ""));
-    assert_eq!(told["serves"], false);
+    assert_eq!(json["serves"], false);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_server_without_a_quorum_does_not_serve() {
 
 /// Imitates a hung server with a listener that accepts connections and never responds.
 #[test]
-fn a_server_that_hangs_takes_no_longer_than_the_limit() {
+fn hung_server_times_out() {
     let address = Address::new();
     let _silent = std::net::TcpListener::bind(address.client()).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -74,7 +74,7 @@ fn a_server_that_hangs_takes_no_longer_than_the_limit() {
 }
 
 #[test]
-fn what_is_no_server() {
+fn invalid_targets_exit_with_2() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("none.cfg"), "dataDir=d\nclientPort=0\n").unwrap();
     fs::write(dir.path().join("bad.cfg"), "dataDir=d\nclientPort=x\n").unwrap();
@@ -87,23 +87,26 @@ fn what_is_no_server() {
         (&["127.0.0.1:x"], "is no address: expected HOST:PORT"),
         (&["--timeout", "soon"], "expected a time such as 5s"),
     ] {
-        let (code, told, errors) = status(dir.path(), args);
-        assert_eq!((code, told.as_str()), (Some(2), ""), "{args:?}: {errors}");
+        let (code, stdout, errors) = status(dir.path(), args);
+        assert_eq!((code, stdout.as_str()), (Some(2), ""), "{args:?}: {errors}");
         assert!(errors.contains(reason), "{args:?}: {errors}");
     }
 }
 
 /// Uses files as a Windows editor saves them, with a byte-order mark and CRLF line endings.
 #[test]
-fn a_configuration_with_a_byte_order_mark() {
+fn config_with_byte_order_mark_is_accepted() {
     let mut node = Node::standalone("");
     let text = fs::read_to_string(node.config_file()).unwrap();
     let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     fs::write(node.config_file(), text).unwrap();
-    fs::write(node.data().join("myid"), "\u{feff}1\r\n").unwrap();
+    fs::write(node.data_dir().join("myid"), "\u{feff}1\r\n").unwrap();
     node.start();
     assert!(!node.log().contains("unknown key"), "{}", node.log());
-    let (code, told, _) = status(node.dir.path(), &["zoo.cfg"]);
+    let (code, stdout, _) = status(node.dir.path(), &["zoo.cfg"]);
     assert_eq!(code, Some(0));
-    assert!(told.contains(&format!(":{CLIENT_PORT} serves")), "{told}");
+    assert!(
+        stdout.contains(&format!(":{CLIENT_PORT} serves")),
+        "{stdout}"
+    );
 }

@@ -17,7 +17,7 @@ fn jaas(password: &str) -> String {
 }
 
 #[test]
-fn an_ensemble_with_passwords_outlives_its_leader_and_lets_nobody_else_in() {
+fn sasl_ensemble_survives_failover_and_rejects_wrong_password() {
     let dir = tempfile::tempdir().unwrap();
     let keys = format!(
         "fips-mode=false\nquorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\n\
@@ -49,10 +49,13 @@ fn an_ensemble_with_passwords_outlives_its_leader_and_lets_nobody_else_in() {
         node.await_serving();
     }
     let leader = ensemble.leader();
-    let refused = "it could not log in by SASL: the password of user \"server\" is another one";
-    ensemble.nodes[leader].await_log(refused);
-    ensemble.outlives_its_leader();
-    let outside = &mut ensemble.nodes[3];
-    assert!(!outside.has_told(|event| matches!(event, PeerEvent::Serving { .. })));
-    assert!(!outside.log().contains("melon"), "the server log contains a password");
+    let expected = "it could not log in by SASL: the password of user \"server\" is another one";
+    ensemble.nodes[leader].await_log(expected);
+    ensemble.assert_survives_failover();
+    let rejected = &mut ensemble.nodes[3];
+    assert!(!rejected.has_emitted(|event| matches!(event, PeerEvent::Serving { .. })));
+    assert!(
+        !rejected.log().contains("melon"),
+        "the server log contains a password"
+    );
 }

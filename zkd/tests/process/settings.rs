@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use crate::client::{Client, dial, hello, read_to_close};
+use crate::client::{Client, connect_request, dial, read_to_close};
 use crate::harness::{CLIENT_PORT, ELECTION_PORT, Ensemble, Node, QUORUM_PORT};
 
 #[test]
-fn max_client_cnxns() {
+fn max_client_cnxns_limits_connections_per_address() {
     let mut node = Node::standalone("maxClientCnxns=2");
     node.start();
     let first = node.connect();
@@ -22,32 +22,32 @@ fn max_client_cnxns() {
 
 /// As in Apache ZooKeeper, a member list with one server means standalone mode, which reports id 0.
 #[test]
-fn one_server_of_a_list_has_no_id() {
+fn single_member_list_reports_server_id_0() {
     let mut node = Node::standalone("server.7=127.0.0.1:2888:3888");
-    std::fs::write(node.data().join("myid"), "7\n").unwrap();
+    std::fs::write(node.data_dir().join("myid"), "7\n").unwrap();
     node.start();
-    assert!(node.word("conf").contains("serverId=0\n"));
+    assert!(node.four_letter("conf").contains("serverId=0\n"));
 }
 
 #[test]
-fn session_timeouts() {
+fn session_timeouts_are_clamped_to_configured_range() {
     let mut node =
         Node::standalone("tickTime=1000\nminSessionTimeout=3000\nmaxSessionTimeout=9000");
     node.start();
-    for (asked, granted) in [(1, 3000), (5000, 5000), (100_000, 9000)] {
-        let client = Client::connect_with(&node.address.client(), asked).unwrap();
+    for (requested, granted) in [(1, 3000), (5000, 5000), (100_000, 9000)] {
+        let client = Client::connect_with(&node.address.client(), requested).unwrap();
         assert_eq!(client.timeout_ms, granted);
     }
     let mut node = Node::standalone("tickTime=500");
     node.start();
-    for (asked, granted) in [(1, 1000), (100_000, 10_000)] {
-        let client = Client::connect_with(&node.address.client(), asked).unwrap();
+    for (requested, granted) in [(1, 1000), (100_000, 10_000)] {
+        let client = Client::connect_with(&node.address.client(), requested).unwrap();
         assert_eq!(client.timeout_ms, granted);
     }
 }
 
 #[test]
-fn snap_count_and_autopurge() {
+fn snap_count_triggers_snapshots_and_autopurge_keeps_three() {
     let mut node = Node::standalone(
         "snapCount=10\npreAllocSize=64\nautopurge.snapRetainCount=3\nautopurge.purgeInterval=50ms",
     );
@@ -69,7 +69,7 @@ fn snap_count_and_autopurge() {
 
 /// A file that cannot be purged is logged and left in place, and the server keeps working.
 #[test]
-fn a_purge_that_fails() {
+fn failed_purge_is_logged_and_harmless() {
     let mut node = Node::standalone("snapCount=10\npreAllocSize=64\nautopurge.purgeInterval=50ms");
     node.start();
     // Named like an old snapshot, but a directory, which not even root can unlink.
@@ -95,7 +95,7 @@ fn a_purge_that_fails() {
 
 /// The size of a transaction log is its header plus a multiple of `preAllocSize`.
 #[test]
-fn pre_alloc_size_and_data_log_dir() {
+fn logs_are_preallocated_in_data_log_dir() {
     let mut node = Node::standalone("");
     let logs = node.dir.path().join("logs");
     node.configure(&format!(
@@ -116,22 +116,22 @@ fn pre_alloc_size_and_data_log_dir() {
 }
 
 #[test]
-fn force_sync() {
+fn force_sync_controls_fsync() {
     for (value, synced) in [("yes", true), ("no", false)] {
         let mut node = Node::standalone(&format!("forceSync={value}"));
         node.start();
         assert_eq!(node.connect().create("/a", b"").err, 0);
-        let told = node.metric("cnt_fsynctime").unwrap();
-        assert_eq!(told != "0", synced, "{value}: {told}");
+        let fsyncs = node.metric("cnt_fsynctime").unwrap();
+        assert_eq!(fsyncs != "0", synced, "{value}: {fsyncs}");
     }
 }
 
 #[test]
-fn four_letter_whitelist() {
+fn whitelist_restricts_four_letter_words() {
     let mut node = Node::standalone("");
     node.start();
-    assert_eq!(node.word("ruok"), "imok");
-    assert!(node.word("conf").contains("clientPort=2181"));
+    assert_eq!(node.four_letter("ruok"), "imok");
+    assert!(node.four_letter("conf").contains("clientPort=2181"));
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     std::fs::write(
         node.config_file(),
@@ -141,15 +141,15 @@ fn four_letter_whitelist() {
     node.stop();
     node.start();
     assert_eq!(
-        node.word("ruok"),
+        node.four_letter("ruok"),
         "ruok is not executed because it is not in the whitelist.\n"
     );
-    assert_eq!(node.word("isro"), "rw");
-    assert!(node.word("srvr").contains("Mode: standalone"));
+    assert_eq!(node.four_letter("isro"), "rw");
+    assert!(node.four_letter("srvr").contains("Mode: standalone"));
 }
 
 #[test]
-fn leader_serves_no() {
+fn leader_serves_no_makes_leader_reject_clients() {
     let ensemble = Ensemble::start(3, "leaderServes=no");
     let mut served = 0;
     for node in &ensemble.nodes {
@@ -168,7 +168,7 @@ fn leader_serves_no() {
 }
 
 #[test]
-fn quorum_listen_on_all_ips() {
+fn quorum_listen_on_all_ips_binds_wildcard_address() {
     // Every server binds the wildcard address, so each needs its own ports.
     let mut ensemble = Ensemble::new(3, "");
     let hosts: Vec<String> = ensemble
@@ -220,21 +220,25 @@ fn quorum_listen_on_all_ips() {
 
 /// With `standaloneEnabled=false`, a single server runs as an ensemble of one and has an epoch.
 #[test]
-fn standalone_enabled() {
+fn standalone_disabled_runs_single_server_as_leader() {
     let mut one = Ensemble::start(1, "standaloneEnabled=false");
-    assert!(one.nodes[0].word("srvr").contains("Mode: leader"));
+    assert!(one.nodes[0].four_letter("srvr").contains("Mode: leader"));
     assert_eq!(one.nodes[0].connect().create("/a", b"").err, 0);
     assert_eq!(one.nodes[0].stop(), Some(0));
     assert_eq!(one.nodes[0].start(), zkd::event::ServerState::Leading);
     assert!(one.nodes[0].connect().get("/a").is_some());
     let one = Ensemble::start(1, "");
-    assert!(one.nodes[0].word("srvr").contains("Mode: standalone"));
+    assert!(
+        one.nodes[0]
+            .four_letter("srvr")
+            .contains("Mode: standalone")
+    );
 }
 
 /// The server stops reading from a client that exceeds the limit with pipelined requests. The
 /// client still receives every response, in order.
 #[test]
-fn global_outstanding_limit() {
+fn global_outstanding_limit_keeps_responses_in_order() {
     let mut node = Node::standalone("globalOutstandingLimit=5");
     node.start();
     let mut client = node.connect();
@@ -248,18 +252,18 @@ fn global_outstanding_limit() {
         );
     }
     for xid in xids {
-        let answer = client.receive().unwrap();
-        assert_eq!((answer.xid, answer.err), (xid, 0));
+        let response = client.receive().unwrap();
+        assert_eq!((response.xid, response.err), (xid, 0));
     }
     assert_eq!(node.metric("outstanding_requests").as_deref(), Some("0"));
 }
 
 #[test]
-fn connections_without_a_session_end() {
+fn sessionless_connection_times_out() {
     let mut node = Node::standalone("nio.sessionlessCnxnTimeout=200");
     node.start();
     let mut stream = dial(&node.address.client()).unwrap();
-    stream.write_all(&hello(10_000)[..3]).unwrap();
+    stream.write_all(&connect_request(10_000)[..3]).unwrap();
     assert_eq!(read_to_close(&mut stream), b"");
     assert_eq!(
         node.metric("sessionless_connections_expired").as_deref(),
@@ -269,7 +273,7 @@ fn connections_without_a_session_end() {
 
 /// Clients are served the same way on the driver's thread and on separate client threads.
 #[test]
-fn client_threads() {
+fn serves_clients_with_any_number_of_selector_threads() {
     for threads in 0..=2 {
         let mut node = Node::standalone(&format!("nio.numSelectorThreads={threads}"));
         node.start();

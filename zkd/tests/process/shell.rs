@@ -14,7 +14,7 @@ use crate::harness::{Address, Node};
 
 /// An unknown command that is sent after each real one. Its error message marks the end of the
 /// output.
-const MARK: &str = "===";
+const END_MARKER: &str = "===";
 
 /// A shell that reads its commands from a pipe.
 struct Shell {
@@ -55,11 +55,11 @@ impl Shell {
 
     /// Runs a command and returns its output lines. Watch events are collected in `events` instead.
     fn run(&mut self, command: &str) -> Vec<String> {
-        writeln!(self.commands, "{command}\n{MARK}").unwrap();
+        writeln!(self.commands, "{command}\n{END_MARKER}").unwrap();
         let mut lines = Vec::new();
         for line in self.output.by_ref().lines() {
             let line = line.unwrap();
-            if line.starts_with(&format!("Command not found: {MARK}")) {
+            if line.starts_with(&format!("Command not found: {END_MARKER}")) {
                 return lines;
             }
             if let Some(event) = line.strip_prefix("WatchedEvent ") {
@@ -71,7 +71,7 @@ impl Shell {
         panic!("the shell exited during {command} after printing {lines:?}");
     }
 
-    fn end(mut self) -> Option<i32> {
+    fn quit(mut self) -> Option<i32> {
         // `quit` exits with the status of the last command, and the marker is an unknown command.
         writeln!(self.commands, "ls /\nquit").unwrap();
         self.child.wait().unwrap().code()
@@ -81,10 +81,10 @@ impl Shell {
 /// Normalizes stat output: gives each distinct zxid a stable short name, and masks times and
 /// session ids.
 #[derive(Default)]
-struct Names(HashMap<String, usize>);
+struct StatNormalizer(HashMap<String, usize>);
 
-impl Names {
-    fn clean(&mut self, line: &str) -> String {
+impl StatNormalizer {
+    fn normalize(&mut self, line: &str) -> String {
         let Some((key, value)) = line.split_once(" = ") else {
             return line.to_owned();
         };
@@ -103,7 +103,7 @@ impl Names {
 
 /// Returns true for commands that are not compared, because they need an ensemble or zkd's output
 /// differs on purpose.
-fn is_other(command: &str) -> bool {
+fn is_exempt(command: &str) -> bool {
     command.starts_with("config")
         || command.starts_with("reconfig")
         || command == "setAcl /cli/nodata bogus"
@@ -117,12 +117,12 @@ fn every_command_prints_what_zkcli_prints() {
     let mut node = Node::standalone("extendedTypesEnabled=true\n");
     node.start();
     let mut shell = Shell::start(&node.address.client());
-    let mut names = Names::default();
+    let mut normalizer = StatNormalizer::default();
     for block in recorded.split("\n> ") {
         let mut expected: Vec<&str> = block.lines().collect();
         let command = expected.remove(0).trim_start_matches("> ");
         if command == "(watch events)" {
-            let told: Vec<String> = shell
+            let actual: Vec<String> = shell
                 .events
                 .iter()
                 .map(|event| {
@@ -135,26 +135,29 @@ fn every_command_prints_what_zkcli_prints() {
                 .collect();
             // zkd prints connection state events only on a terminal.
             expected.retain(|event| !event.contains("type:None"));
-            assert_eq!(told, expected);
+            assert_eq!(actual, expected);
             continue;
         }
-        let mut told = shell.run(&command.replace("@host", &node.address.host));
-        if is_other(command) {
+        let mut actual = shell.run(&command.replace("@host", &node.address.host));
+        if is_exempt(command) {
             continue;
         }
         if command == "ls /" {
-            told = told
+            actual = actual
                 .iter()
                 .map(|line| line.replace("[zookeeper]", "[...]"))
                 .collect();
         }
         if command == "whoami" {
-            told.sort_unstable();
+            actual.sort_unstable();
         }
-        let told: Vec<String> = told.iter().map(|line| names.clean(line)).collect();
-        assert_eq!(told, expected, "{command}");
+        let actual: Vec<String> = actual
+            .iter()
+            .map(|line| normalizer.normalize(line))
+            .collect();
+        assert_eq!(actual, expected, "{command}");
     }
-    assert_eq!(shell.end(), Some(0));
+    assert_eq!(shell.quit(), Some(0));
 }
 
 /// Runs one command given as arguments, and returns the exit code, stdout and stderr.
@@ -170,7 +173,7 @@ fn cli(server: &str, args: &[&str]) -> (Option<i32>, Vec<u8>, String) {
 }
 
 #[test]
-fn scripts_get_values_and_codes() {
+fn single_commands_print_values_and_set_exit_codes() {
     let mut node = Node::standalone("");
     node.start();
     let server = node.address.client();
@@ -210,8 +213,12 @@ fn scripts_get_values_and_codes() {
         (&["deleteall", "/app"], 0, "", ""),
         (&["ls", "/"], 0, "[zookeeper]\n", ""),
     ] {
-        let (got, stdout, stderr) = cli(&server, args);
-        assert_eq!((got, stderr.as_str()), (Some(code), error), "{args:?}");
+        let (actual_code, stdout, stderr) = cli(&server, args);
+        assert_eq!(
+            (actual_code, stderr.as_str()),
+            (Some(code), error),
+            "{args:?}"
+        );
         assert_eq!(String::from_utf8(stdout).unwrap(), printed, "{args:?}");
     }
     let (code, _, error) = cli(&server, &["set", "/app", "{\"a\":", "1}"]);
@@ -220,11 +227,11 @@ fn scripts_get_values_and_codes() {
 }
 
 #[test]
-fn servers_that_are_away() {
+fn unreachable_servers_are_skipped_or_reported() {
     let mut node = Node::standalone("");
     node.start();
-    let nobody = Address::new().client();
-    let both = format!("{nobody},{}/app", node.address.client());
+    let unreachable = Address::new().client();
+    let both = format!("{unreachable},{}/app", node.address.client());
     let (code, ..) = cli(&node.address.client(), &["create", "/app"]);
     assert_eq!(code, Some(0));
     let (code, stdout, error) = cli(&both, &["create", "/inside", "x"]);
@@ -232,14 +239,14 @@ fn servers_that_are_away() {
     assert_eq!(stdout, b"Created /inside\n");
     let (_, stdout, _) = cli(&node.address.client(), &["ls", "-R", "/app"]);
     assert_eq!(stdout, b"/app\n/app/inside\n");
-    let (code, stdout, error) = cli(&nobody, &["ls", "/"]);
+    let (code, stdout, error) = cli(&unreachable, &["ls", "/"]);
     assert_eq!((code, stdout.len()), (Some(4), 0));
     assert!(error.contains("ConnectionLoss"), "{error}");
 }
 
 /// After a server restart, the shell still has its session, ephemerals, identities and watches.
 #[test]
-fn a_session_survives_its_server() {
+fn shell_session_survives_server_restart() {
     let mut node = Node::standalone("");
     node.start();
     let mut shell = Shell::start(&node.address.client());
@@ -253,7 +260,7 @@ fn a_session_survives_its_server() {
     assert!(shell.run("whoami").contains(&"digest: joe".to_owned()));
     assert!(shell.run("set /here x").is_empty());
     assert_eq!(shell.events.len(), 1, "{:?}", shell.events);
-    assert_eq!(shell.end(), Some(0));
+    assert_eq!(shell.quit(), Some(0));
 }
 
 /// A shell that is paused for longer than the session timeout loses its session and continues with
@@ -269,8 +276,8 @@ fn an_expired_session_is_followed_by_a_new_one() {
     node.await_log("Expiring session");
     kill(pid, Signal::SIGCONT).unwrap();
     let lines = shell.run("ls /");
-    let told = "the session has expired: its ephemerals and watches are gone";
-    assert!(lines.iter().any(|line| line == told), "{lines:?}");
+    let expected = "the session has expired: its ephemerals and watches are gone";
+    assert!(lines.iter().any(|line| line == expected), "{lines:?}");
     assert_eq!(lines.last().unwrap(), "[zookeeper]");
-    assert_eq!(shell.end(), Some(0));
+    assert_eq!(shell.quit(), Some(0));
 }

@@ -7,11 +7,11 @@ use std::process::{Command, Stdio};
 use rcgen::{CertificateParams, KeyPair};
 
 use crate::harness::{Address, CLIENT_PORT, Node};
-use crate::tls::stores;
+use crate::tls::store_config;
 
 /// Returns the path of a store in `testdata/tls`. The certificate there is for 127.0.0.1 and
 /// localhost, which do not match the addresses of the test servers.
-fn stored(name: &str) -> String {
+fn store_path(name: &str) -> String {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tls");
     dir.join(name).display().to_string()
 }
@@ -46,53 +46,58 @@ impl User<'_> {
 }
 
 #[test]
-fn over_tls_with_options_properties_and_flags() {
-    let mut node = Node::standalone(&format!("client.portUnification=true\n{}", stores("ssl.")));
+fn tls_can_be_configured_by_options_properties_or_flags() {
+    let mut node = Node::standalone(&format!(
+        "client.portUnification=true\n{}",
+        store_config("ssl.")
+    ));
     node.start();
     let user = User { node: &node };
     user.file("password", "mellon\n");
     let any_name = "-Dzookeeper.ssl.hostnameVerification=false";
-    let (ca, cert) = (stored("ca.pem"), stored("server.p12"));
+    let (ca, cert) = (store_path("ca.pem"), store_path("server.p12"));
     let options = ["-ca", &ca, "-cert", &cert, "-password-file", "password"];
-    let (code, told) = user.cli(any_name, &options, &["whoami"]);
-    assert_eq!(code, 0, "{told}");
+    let (code, output) = user.cli(any_name, &options, &["whoami"]);
+    assert_eq!(code, 0, "{output}");
     assert!(
-        told.contains(r"x509: CN=server,O=Example\, Inc.,C=DE"),
-        "{told}"
+        output.contains(r"x509: CN=server,O=Example\, Inc.,C=DE"),
+        "{output}"
     );
     // Sends a large value in both directions.
     let data = "x".repeat(100_000);
-    let (code, told) = user.cli(any_name, &options, &["create", "/large", &data]);
-    assert_eq!((code, told.as_str()), (0, "Created /large\n"));
-    let (_, told) = user.cli(any_name, &options, &["get", "/large"]);
-    assert!(told == format!("{data}\n"));
+    let (code, output) = user.cli(any_name, &options, &["create", "/large", &data]);
+    assert_eq!((code, output.as_str()), (0, "Created /large\n"));
+    let (_, output) = user.cli(any_name, &options, &["get", "/large"]);
+    assert!(output == format!("{data}\n"));
 
-    let properties = stores("zookeeper.ssl.")
+    let properties = store_config("zookeeper.ssl.")
         + "zookeeper.client.secure=true\nzookeeper.ssl.hostnameVerification=false\n";
     user.file("client.cfg", &properties);
-    let (code, told) = user.cli("", &["-client-configuration", "client.cfg"], &["whoami"]);
-    assert!(code == 0 && told.contains("x509: CN=server"), "{told}");
+    let (code, output) = user.cli("", &["-client-configuration", "client.cfg"], &["whoami"]);
+    assert!(code == 0 && output.contains("x509: CN=server"), "{output}");
     let flags: Vec<String> = properties.lines().map(|line| format!("-D{line}")).collect();
-    let (code, told) = user.cli(&flags.join(" "), &[], &["whoami"]);
-    assert!(code == 0 && told.contains("x509: CN=server"), "{told}");
+    let (code, output) = user.cli(&flags.join(" "), &[], &["whoami"]);
+    assert!(code == 0 && output.contains("x509: CN=server"), "{output}");
 }
 
 #[test]
-fn whoever_does_not_get_in_is_told_why() {
+fn tls_failures_are_explained() {
     let address = Address::new();
     let ports = format!(
         "secureClientPort={CLIENT_PORT}\nsecureClientPortAddress={}\n",
         address.host
     );
-    let mut node = Node::new(address, &(ports + &stores("ssl.")));
+    let mut node = Node::new(address, &(ports + &store_config("ssl.")));
     node.start();
     let user = User { node: &node };
     user.file("password", "mellon");
-    let stranger = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
-    let stranger = stranger.self_signed(&KeyPair::generate().unwrap()).unwrap();
-    user.file("other.pem", &stranger.pem());
+    let untrusted = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+    let untrusted = untrusted
+        .self_signed(&KeyPair::generate().unwrap())
+        .unwrap();
+    user.file("other.pem", &untrusted.pem());
     let any_name = "-Dzookeeper.ssl.hostnameVerification=false";
-    let (ca, cert) = (stored("ca.pem"), stored("server.jks"));
+    let (ca, cert) = (store_path("ca.pem"), store_path("server.jks"));
     for (flags, options, code, reason) in [
         (
             "",
@@ -132,26 +137,29 @@ fn whoever_does_not_get_in_is_told_why() {
             "but there is zookeeper.ssl.keyStore.location",
         ),
     ] {
-        let (ended, told) = user.cli(flags, options, &["ls", "/"]);
-        assert!(told.contains(reason), "{options:?}: {told}");
-        assert_eq!(ended, code, "{told}");
+        let (actual_code, output) = user.cli(flags, options, &["ls", "/"]);
+        assert!(output.contains(reason), "{options:?}: {output}");
+        assert_eq!(actual_code, code, "{output}");
     }
 }
 
 #[test]
-fn a_port_without_tls_is_named() {
+fn tls_to_plaintext_port_is_explained() {
     let mut node = Node::standalone("");
     node.start();
-    let ca = stored("ca.pem");
-    let (code, told) = User { node: &node }.cli("", &["-ca", &ca], &["ls", "/"]);
+    let ca = store_path("ca.pem");
+    let (code, output) = User { node: &node }.cli("", &["-ca", &ca], &["ls", "/"]);
     assert_eq!(code, 4);
-    assert!(told.contains("this is probably not a TLS port"), "{told}");
+    assert!(
+        output.contains("this is probably not a TLS port"),
+        "{output}"
+    );
 }
 
 const PROVIDER: &str = "org.apache.zookeeper.server.auth";
 
 #[test]
-fn by_sasl_with_a_jaas_file() {
+fn authenticates_by_sasl_with_jaas_file() {
     let mut node = Node::standalone(&format!(
         "authProvider.1={PROVIDER}.SASLAuthenticationProvider\njava.security.auth.login.config=server.conf\n"
     ));
@@ -170,7 +178,7 @@ fn by_sasl_with_a_jaas_file() {
     node.start();
     let user = User { node: &node };
     let flag = "-Djava.security.auth.login.config=";
-    for (flags, options, code, said) in [
+    for (flags, options, code, expected) in [
         (format!("{flag}bob.conf"), &[][..], 0, "sasl: bob"),
         (String::new(), &["-jaas", "bob.conf"], 0, "sasl: bob"),
         (
@@ -198,8 +206,8 @@ fn by_sasl_with_a_jaas_file() {
             "there is no section Client: expected one with username and password",
         ),
     ] {
-        let (ended, told) = user.cli(&flags, options, &["whoami"]);
-        assert!(told.contains(said), "{flags} {options:?}: {told}");
-        assert_eq!(ended, code, "{told}");
+        let (actual_code, output) = user.cli(&flags, options, &["whoami"]);
+        assert!(output.contains(expected), "{flags} {options:?}: {output}");
+        assert_eq!(actual_code, code, "{output}");
     }
 }

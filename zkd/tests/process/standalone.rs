@@ -8,7 +8,7 @@ use crate::client::{Client, create_body};
 use crate::harness::Node;
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_stop() {
+fn acknowledged_writes_survive_a_stop() {
     let mut node = Node::standalone("");
     assert_eq!(node.start(), ServerState::Standalone);
     let mut client = node.connect();
@@ -26,7 +26,7 @@ fn what_was_acknowledged_is_there_after_a_stop() {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_kill() {
+fn acknowledged_writes_survive_a_kill() {
     let mut node = Node::standalone("");
     node.start();
     for round in 0..3 {
@@ -48,7 +48,7 @@ fn what_was_acknowledged_is_there_after_a_kill() {
 
 /// Sends SIGTERM while 1,000 writes are in flight. Every acknowledged write must survive.
 #[test]
-fn a_stop_in_the_middle_of_writes_loses_no_answer() {
+fn stop_during_writes_loses_no_acknowledged_write() {
     let mut node = Node::standalone("");
     node.start();
     let mut client = node.connect();
@@ -57,9 +57,9 @@ fn a_stop_in_the_middle_of_writes_loses_no_answer() {
         client.send(OpCode::Create, &body).unwrap();
     }
     let mut acknowledged = Vec::new();
-    while let Ok(answer) = client.receive() {
-        assert_eq!(answer.err, 0);
-        acknowledged.push(answer.xid - 1);
+    while let Ok(response) = client.receive() {
+        assert_eq!(response.err, 0);
+        acknowledged.push(response.xid - 1);
         if acknowledged.len() == 10 {
             node.signal(Signal::SIGTERM);
         }
@@ -68,7 +68,7 @@ fn a_stop_in_the_middle_of_writes_loses_no_answer() {
         }
     }
     assert!(acknowledged.len() >= 10);
-    assert_eq!(node.await_end().code(), Some(0));
+    assert_eq!(node.await_exit().code(), Some(0));
     node.start();
     let children = node.connect().children("/");
     for n in &acknowledged {
@@ -80,7 +80,7 @@ fn a_stop_in_the_middle_of_writes_loses_no_answer() {
 }
 
 #[test]
-fn both_signals_end_it_in_order() {
+fn sigterm_and_sigint_stop_the_server_cleanly() {
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         let mut node = Node::standalone("");
         node.start();
@@ -91,7 +91,7 @@ fn both_signals_end_it_in_order() {
             _ => None,
         });
         assert_eq!((code, reason.as_str()), (0, "told to stop"));
-        assert_eq!(node.await_end().code(), Some(0));
+        assert_eq!(node.await_exit().code(), Some(0));
         drop(idle);
     }
 }
@@ -103,7 +103,7 @@ fn a_session_survives_a_restart_with_its_ephemeral() {
     node.start();
     let mut client = node.connect();
     let body = create_body("/e", b"", 1);
-    assert_eq!(client.ask(OpCode::Create, &body).unwrap().err, 0);
+    assert_eq!(client.call(OpCode::Create, &body).unwrap().err, 0);
     node.kill();
     node.start();
     let owner = node
@@ -111,16 +111,16 @@ fn a_session_survives_a_restart_with_its_ephemeral() {
         .get("/e")
         .map(|(_, stat)| stat.ephemeral_owner);
     assert_eq!(owner, Some(client.session));
-    let mut back = Client::reattach(&node.address.client(), &client).unwrap();
-    assert_eq!(back.session, client.session);
-    assert!(back.get("/e").is_some());
-    assert_eq!(back.ask(OpCode::CloseSession, &[]).unwrap().err, 0);
+    let mut resumed = Client::reattach(&node.address.client(), &client).unwrap();
+    assert_eq!(resumed.session, client.session);
+    assert!(resumed.get("/e").is_some());
+    assert_eq!(resumed.call(OpCode::CloseSession, &[]).unwrap().err, 0);
     assert!(node.connect().get("/e").is_none());
 }
 
 /// SIGHUP arrives when a terminal closes, or when log rotation asks daemons to reopen their files.
 #[test]
-fn a_hang_up_ends_no_server() {
+fn sighup_does_not_stop_the_server() {
     let mut node = Node::standalone("");
     node.start();
     node.signal(Signal::SIGHUP);

@@ -13,19 +13,19 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, version};
 use zkd::config::Config;
-use zkd::runtime::Visitor;
+use zkd::runtime::LocalTlsClient;
 
-use crate::client::{dial, frame, hello, read_to_close};
+use crate::client::{connect_request, dial, frame, read_to_close};
 use crate::harness::{CLIENT_PORT, Ensemble, Node};
 
 /// Returns configuration lines, with keys that start with `prefix`, for the stores in
 /// `testdata/tls`.
-pub(crate) fn stores(prefix: &str) -> String {
+pub(crate) fn store_config(prefix: &str) -> String {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tls");
-    let store = |what: &str, file: &str| {
+    let store = |kind: &str, file: &str| {
         let path = dir.join(file);
         format!(
-            "{prefix}{what}.location={}\n{prefix}{what}.password=mellon\n",
+            "{prefix}{kind}.location={}\n{prefix}{kind}.password=mellon\n",
             path.display()
         )
     };
@@ -34,43 +34,46 @@ pub(crate) fn stores(prefix: &str) -> String {
 
 #[test]
 fn clients_with_and_without_tls_on_one_port() {
-    let mut node = Node::standalone(&format!("client.portUnification=true\n{}", stores("ssl.")));
+    let mut node = Node::standalone(&format!(
+        "client.portUnification=true\n{}",
+        store_config("ssl.")
+    ));
     node.start();
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     let (config, _) = Config::parse(&text, "zoo.cfg").unwrap();
-    let visitor = Visitor::of(&config.tls.clients).unwrap();
-    let secure = |said: &[u8]| {
+    let connector = LocalTlsClient::from_settings(&config.tls.clients).unwrap();
+    let secure = |request: &[u8]| {
         let stream = TcpStream::connect(node.address.client()).unwrap();
-        let mut stream = visitor.enter(stream).unwrap();
-        stream.write_all(said).unwrap();
+        let mut stream = connector.connect(stream).unwrap();
+        stream.write_all(request).unwrap();
         stream
     };
-    let mut session = secure(&hello(10_000));
+    let mut session = secure(&connect_request(10_000));
     let mut length = [0; 4];
     session.read_exact(&mut length).unwrap();
-    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-    session.read_exact(&mut answer).unwrap();
+    let mut response = vec![0; u32::from_be_bytes(length) as usize];
+    session.read_exact(&mut response).unwrap();
     // whoAmI returns the identity from the client certificate.
     session
         .write_all(&frame(&[0, 0, 0, 1, 0, 0, 0, 107]))
         .unwrap();
     session.read_exact(&mut length).unwrap();
-    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-    session.read_exact(&mut answer).unwrap();
-    let told = String::from_utf8_lossy(&answer);
+    let mut response = vec![0; u32::from_be_bytes(length) as usize];
+    session.read_exact(&mut response).unwrap();
+    let identities = String::from_utf8_lossy(&response);
     assert!(
-        told.contains(r"CN=server,O=Example\, Inc.,C=DE"),
-        "{told:?}"
+        identities.contains(r"CN=server,O=Example\, Inc.,C=DE"),
+        "{identities:?}"
     );
-    let mut word = String::new();
-    secure(b"ruok").read_to_string(&mut word).unwrap();
-    assert_eq!(word, "imok");
-    assert_eq!(node.word("ruok"), "imok");
+    let mut ruok = String::new();
+    secure(b"ruok").read_to_string(&mut ruok).unwrap();
+    assert_eq!(ruok, "imok");
+    assert_eq!(node.four_letter("ruok"), "imok");
     node.connect().create("/plain", b"");
 }
 
 #[test]
-fn a_port_for_tls_alone_turns_others_away_and_serves_on() {
+fn secure_port_rejects_plaintext_and_keeps_serving() {
     let mut node = Node::standalone("");
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     let lines = text
@@ -80,27 +83,30 @@ fn a_port_for_tls_alone_turns_others_away_and_serves_on() {
             None => format!("{line}\n"),
         });
     let text: String = lines.collect();
-    std::fs::write(node.config_file(), text + &stores("ssl.")).unwrap();
+    std::fs::write(node.config_file(), text + &store_config("ssl.")).unwrap();
     node.start();
     let mut plain = dial(&node.address.client()).unwrap();
-    plain.write_all(&hello(10_000)).unwrap();
+    plain.write_all(&connect_request(10_000)).unwrap();
     assert_eq!(read_to_close(&mut plain), b"");
     node.await_log("the peer does not use TLS, which this port requires");
-    let told = Command::new(env!("CARGO_BIN_EXE_zkd"))
+    let output = Command::new(env!("CARGO_BIN_EXE_zkd"))
         .args(["status", "zoo.cfg"])
         .current_dir(node.dir.path())
         .output()
         .unwrap();
-    let text = String::from_utf8_lossy(&told.stdout);
+    let text = String::from_utf8_lossy(&output.stdout);
     assert!(
-        told.status.success() && text.contains(&format!(":{CLIENT_PORT} serves clients")),
+        output.status.success() && text.contains(&format!(":{CLIENT_PORT} serves clients")),
         "{text}"
     );
 }
 
 #[test]
 fn a_certificate_is_useless_without_its_private_key() {
-    let mut node = Node::standalone(&format!("client.portUnification=true\n{}", stores("ssl.")));
+    let mut node = Node::standalone(&format!(
+        "client.portUnification=true\n{}",
+        store_config("ssl.")
+    ));
     node.start();
     let pem = include_bytes!("../../testdata/tls/encrypted.pem");
     let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).flatten().collect();
@@ -143,8 +149,8 @@ fn a_certificate_is_useless_without_its_private_key() {
 /// Host name verification is off because the certificate is for 127.0.0.1 and localhost, and each
 /// server has a different address.
 #[test]
-fn an_ensemble_that_speaks_nothing_else_outlives_its_leader() {
-    let more = "sslQuorum=true\nssl.quorum.hostnameVerification=false\n";
-    let mut ensemble = Ensemble::start(3, &format!("{more}{}", stores("ssl.quorum.")));
-    ensemble.outlives_its_leader();
+fn tls_only_ensemble_survives_failover() {
+    let extra = "sslQuorum=true\nssl.quorum.hostnameVerification=false\n";
+    let mut ensemble = Ensemble::start(3, &format!("{extra}{}", store_config("ssl.quorum.")));
+    ensemble.assert_survives_failover();
 }

@@ -2,6 +2,9 @@
 
 use std::fs;
 
+#[doc(hidden)]
+pub use crate::compat::in_bench_contention::*;
+
 /// Returns the CPU time in ns of the main threads of these processes, which run zkd's driver, and
 /// of their client threads.
 #[must_use]
@@ -29,12 +32,12 @@ pub fn thread_times(pids: &[u32]) -> [u64; 2] {
 /// Uses mean value analysis of a closed queueing network: threads are added one at a time, and each
 /// finds the queue that the previous ones produce.
 #[must_use]
-pub fn growth(serial: f64, threads: u32) -> f64 {
+pub fn speedup(serial: f64, threads: u32) -> f64 {
     let (mut rate, mut queue) = (0.0, 0.0);
     for count in 1..=threads {
-        let stay = serial * (1.0 + queue);
-        rate = f64::from(count) / (1.0 - serial + stay);
-        queue = rate * stay;
+        let residence_time = serial * (1.0 + queue);
+        rate = f64::from(count) / (1.0 - serial + residence_time);
+        queue = rate * residence_time;
     }
     rate
 }
@@ -44,11 +47,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn growth_ends_where_the_serial_share_fills_a_processor() {
+    fn speedup_is_limited_by_serial_fraction() {
         for (serial, threads, rate) in
             [(0.0, 8, 8.0), (1.0, 8, 1.0), (0.5, 2, 1.6), (0.25, 64, 4.0)]
         {
-            assert!((growth(serial, threads) - rate).abs() < 1e-6, "{serial}");
+            assert!((speedup(serial, threads) - rate).abs() < 1e-6, "{serial}");
         }
     }
 }

@@ -15,50 +15,50 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use socket2::{Domain, Socket, Type};
-use zkd::client::Ticket;
+use zkd::client::SessionState;
 use zkd::ids::{SessionId, Xid};
 use zkd::jute::{Reader, Record};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{ConnectResponse, ReplyHeader, xid};
 
-use crate::failure::{Context, Failure};
+use crate::error::{ErrorContext, LabError};
 
 /// Maximum number of events per `epoll_wait` call.
-const EVENTS: usize = 512;
+const EVENTS_MAX: usize = 512;
 /// Size of the read buffer in bytes.
-const READ: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Maximum response size in bytes. A longer frame cannot be a ZooKeeper response.
 const FRAME_MAX: usize = 64 << 20;
 /// The epoll token of the timer.
-const TIMER: u64 = u64::MAX;
+const TIMER_TOKEN: u64 = u64::MAX;
 /// Size in bytes of a reply header: xid, zxid and error code.
 const REPLY_HEADER: usize = 16;
 /// If no server sends anything for this long, the engine pings every connection with outstanding
 /// requests. Apache ZooKeeper before 3.8.1 can hold back a response until the next request arrives
 /// (ZOOKEEPER-4537), and every real client sends pings.
-const SILENCE_NS: u64 = 1_000_000_000;
+const IDLE_PING_AFTER_NS: u64 = 1_000_000_000;
 
 /// Event on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Got {
+pub(super) enum ConnectionEvent {
     /// The session was established.
-    Session,
+    SessionOpened,
     /// A response arrived, with this error code.
-    Answer(i32),
+    Response(i32),
     /// The response to a ping arrived.
     Pong,
     /// A watch event.
-    Event,
+    WatchEvent,
     /// The connection was closed; its outstanding requests are lost.
     Lost,
 }
 
 /// A [`ConnectionEvent`] with its connection and timestamps.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+pub(super) struct TimedEvent {
     /// Index of the connection.
     pub(super) client: usize,
-    pub(super) got: Got,
+    pub(super) event: ConnectionEvent,
     /// Timestamp that the caller passed with the request, in ns since the engine was created.
     pub(super) sent_ns: u64,
     /// Time at which the frame was read.
@@ -73,16 +73,16 @@ struct Client {
     out: Vec<u8>,
     written: usize,
     /// Whether the socket is registered for `EPOLLOUT`.
-    waits_for_room: bool,
+    awaits_writable: bool,
     /// Bytes received so far of an incomplete frame.
-    rest: Vec<u8>,
+    partial_frame: Vec<u8>,
     has_session: bool,
     is_lost: bool,
     /// The xid and timestamp of each outstanding request, oldest first.
-    sent: VecDeque<(i32, u64)>,
+    outstanding: VecDeque<(i32, u64)>,
     /// Whether a ping sent by the engine itself is in flight. Its response is hidden from the
     /// caller.
-    is_waking: bool,
+    has_wakeup_ping: bool,
     next_xid: i32,
     timeout_ms: i32,
 }
@@ -94,11 +94,11 @@ pub(super) struct Engine {
     timer: TimerFd,
     timer_at: Option<u64>,
     /// Time of the next check whether anything was received since the previous check.
-    listen_until_ns: u64,
-    has_heard: bool,
+    next_idle_check_ns: u64,
+    has_received: bool,
     clients: Vec<Client>,
     /// Received events that the caller has not processed yet.
-    pub(super) arrivals: Vec<Arrival>,
+    pub(super) events: Vec<TimedEvent>,
     read_buffer: Vec<u8>,
     begin: Instant,
     /// Reason why the most recently lost connection was closed.
@@ -110,23 +110,26 @@ impl Engine {
     ///
     /// # Errors
     /// Fails if the epoll set or the timer cannot be created.
-    pub(super) fn new() -> Result<Self, Failure> {
+    pub(super) fn new() -> Result<Self, LabError> {
         let cannot = || "cannot create the load generator".to_owned();
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).doing(cannot)?;
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags).doing(cannot)?;
         epoll
-            .add(timer.as_fd(), EpollEvent::new(EpollFlags::EPOLLIN, TIMER))
+            .add(
+                timer.as_fd(),
+                EpollEvent::new(EpollFlags::EPOLLIN, TIMER_TOKEN),
+            )
             .doing(cannot)?;
         Ok(Self {
             epoll,
             timer,
             timer_at: None,
-            listen_until_ns: SILENCE_NS,
-            has_heard: false,
+            next_idle_check_ns: IDLE_PING_AFTER_NS,
+            has_received: false,
             clients: Vec::new(),
-            arrivals: Vec::new(),
-            read_buffer: vec![0; READ],
+            events: Vec::new(),
+            read_buffer: vec![0; READ_BUFFER_BYTES],
             begin: Instant::now(),
             last_loss: None,
         })
@@ -143,8 +146,8 @@ impl Engine {
     }
 
     /// Returns the number of outstanding requests on a connection.
-    pub(super) fn waiting(&self, client: usize) -> usize {
-        self.clients[client].sent.len()
+    pub(super) fn outstanding(&self, client: usize) -> usize {
+        self.clients[client].outstanding.len()
     }
 
     /// Returns the server address of a connection.
@@ -173,9 +176,9 @@ impl Engine {
         server: SocketAddr,
         from: Option<Ipv4Addr>,
         timeout: Duration,
-    ) -> Result<usize, Failure> {
+    ) -> Result<usize, LabError> {
         let number = self.clients.len();
-        let client = self.greet(number, server, from, timeout)?;
+        let client = self.open_connection(number, server, from, timeout)?;
         self.clients.push(client);
         self.flush(number);
         Ok(number)
@@ -185,28 +188,28 @@ impl Engine {
     ///
     /// # Errors
     /// Same as [`Self::connect`].
-    pub(super) fn connect_again(
+    pub(super) fn reconnect(
         &mut self,
         number: usize,
         server: SocketAddr,
         timeout: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), LabError> {
         self.drop_client(number);
-        self.clients[number] = self.greet(number, server, None, timeout)?;
+        self.clients[number] = self.open_connection(number, server, None, timeout)?;
         self.flush(number);
         Ok(())
     }
 
     /// Opens a connection and puts the connect request into its output buffer.
-    fn greet(
+    fn open_connection(
         &self,
         number: usize,
         server: SocketAddr,
         from: Option<Ipv4Addr>,
         timeout: Duration,
-    ) -> Result<Client, Failure> {
+    ) -> Result<Client, LabError> {
         let cannot = || format!("cannot connect to {server}");
-        let stream = connected(server, from).doing(cannot)?;
+        let stream = connect_socket(server, from).doing(cannot)?;
         stream.set_nodelay(true).doing(cannot)?;
         stream.set_nonblocking(true).doing(cannot)?;
         let interest = EpollEvent::new(EpollFlags::EPOLLIN, number as u64);
@@ -216,17 +219,17 @@ impl Engine {
             stream,
             out: Vec::new(),
             written: 0,
-            waits_for_room: false,
-            rest: Vec::new(),
+            awaits_writable: false,
+            partial_frame: Vec::new(),
             has_session: false,
             is_lost: false,
-            sent: VecDeque::new(),
-            is_waking: false,
+            outstanding: VecDeque::new(),
+            has_wakeup_ping: false,
             next_xid: 1,
             timeout_ms: 0,
         };
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        client.out = Ticket::default().hello(timeout_ms);
+        client.out = SessionState::default().connect_frame(timeout_ms);
         Ok(client)
     }
 
@@ -236,8 +239,8 @@ impl Engine {
         let client = &mut self.clients[client];
         let number = client.next_xid;
         client.next_xid = number.checked_add(1).unwrap_or(1);
-        client.sent.push_back((number, stamp_ns));
-        framed(&mut client.out, |out| {
+        client.outstanding.push_back((number, stamp_ns));
+        put_frame(&mut client.out, |out| {
             out.extend_from_slice(&number.to_be_bytes());
             put(out);
         });
@@ -246,21 +249,21 @@ impl Engine {
     /// Appends a ping to the output buffer.
     pub(super) fn ping(&mut self, client: usize, stamp_ns: u64) {
         let client = &mut self.clients[client];
-        client.sent.push_back((xid::PING.0, stamp_ns));
-        framed(&mut client.out, put_ping);
+        client.outstanding.push_back((xid::PING.0, stamp_ns));
+        put_frame(&mut client.out, put_ping);
     }
 
     fn wake_silent_servers(&mut self, now_ns: u64) {
-        self.listen_until_ns = now_ns + SILENCE_NS;
-        if std::mem::take(&mut self.has_heard) {
+        self.next_idle_check_ns = now_ns + IDLE_PING_AFTER_NS;
+        if std::mem::take(&mut self.has_received) {
             return;
         }
         for number in 0..self.len() {
-            let is_owed = self.is_open(number) && self.waiting(number) > 0;
+            let has_pending = self.is_open(number) && self.outstanding(number) > 0;
             let client = &mut self.clients[number];
-            if is_owed && !client.is_waking {
-                client.is_waking = true;
-                framed(&mut client.out, put_ping);
+            if has_pending && !client.has_wakeup_ping {
+                client.has_wakeup_ping = true;
+                put_frame(&mut client.out, put_ping);
                 self.flush(number);
             }
         }
@@ -277,7 +280,7 @@ impl Engine {
                 Ok(count) => client.written += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return self.lose(number, &error.to_string()),
+                Err(error) => return self.mark_lost(number, &error.to_string()),
             }
         }
         let is_done = client.written == client.out.len();
@@ -285,13 +288,13 @@ impl Engine {
             client.out.clear();
             client.written = 0;
         }
-        if client.waits_for_room == is_done {
-            client.waits_for_room = !is_done;
+        if client.awaits_writable == is_done {
+            client.awaits_writable = !is_done;
             let mut flags = EpollFlags::EPOLLIN;
             flags.set(EpollFlags::EPOLLOUT, !is_done);
             let mut interest = EpollEvent::new(flags, number as u64);
             if let Err(error) = self.epoll.modify(&client.stream, &mut interest) {
-                self.lose(number, &error.to_string());
+                self.mark_lost(number, &error.to_string());
             }
         }
     }
@@ -301,13 +304,13 @@ impl Engine {
     ///
     /// # Errors
     /// Fails if setting the timer or `epoll_wait` fails.
-    pub(super) fn poll(&mut self, until_ns: u64) -> Result<(), Failure> {
+    pub(super) fn poll(&mut self, until_ns: u64) -> Result<(), LabError> {
         let cannot = || "cannot poll for responses".to_owned();
         let now_ns = self.now_ns();
-        if now_ns >= self.listen_until_ns {
+        if now_ns >= self.next_idle_check_ns {
             self.wake_silent_servers(now_ns);
         }
-        let until_ns = until_ns.min(self.listen_until_ns);
+        let until_ns = until_ns.min(self.next_idle_check_ns);
         let timeout = if until_ns <= now_ns {
             EpollTimeout::ZERO
         } else {
@@ -320,14 +323,14 @@ impl Engine {
             }
             EpollTimeout::NONE
         };
-        let mut events = [EpollEvent::empty(); EVENTS];
+        let mut events = [EpollEvent::empty(); EVENTS_MAX];
         let count = match self.epoll.wait(&mut events, timeout) {
             Ok(count) => count,
             Err(nix::errno::Errno::EINTR) => 0,
             Err(error) => return Err(error).doing(cannot),
         };
         for event in &events[..count] {
-            if event.data() == TIMER {
+            if event.data() == TIMER_TOKEN {
                 // Reading the timer clears its readiness until it is set again.
                 let _ = self.timer.wait();
                 self.timer_at = None;
@@ -362,35 +365,37 @@ impl Engine {
         if client.is_lost {
             return;
         }
-        let held = client.rest.len();
+        let held = client.partial_frame.len();
         let mut buffer = std::mem::take(&mut self.read_buffer);
-        if buffer.len() < held + READ / 2 {
-            buffer.resize(held + READ, 0);
+        if buffer.len() < held + READ_BUFFER_BYTES / 2 {
+            buffer.resize(held + READ_BUFFER_BYTES, 0);
         }
-        buffer[..held].copy_from_slice(&client.rest);
-        client.rest.clear();
+        buffer[..held].copy_from_slice(&client.partial_frame);
+        client.partial_frame.clear();
         let read = client.stream.read(&mut buffer[held..]);
         match read {
-            Ok(0) => self.lose(number, "the server closed the connection"),
+            Ok(0) => self.mark_lost(number, "the server closed the connection"),
             Ok(count) => {
-                self.has_heard = true;
+                self.has_received = true;
                 let at_ns = self.now_ns();
-                if let Err(reason) = self.take_apart(number, &buffer[..held + count], at_ns) {
-                    self.lose(number, &reason);
+                if let Err(reason) = self.split_frames(number, &buffer[..held + count], at_ns) {
+                    self.mark_lost(number, &reason);
                 }
             }
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
             {
-                self.clients[number].rest.extend_from_slice(&buffer[..held]);
+                self.clients[number]
+                    .partial_frame
+                    .extend_from_slice(&buffer[..held]);
             }
-            Err(error) => self.lose(number, &error.to_string()),
+            Err(error) => self.mark_lost(number, &error.to_string()),
         }
         self.read_buffer = buffer;
     }
 
     /// Decodes the complete frames in `bytes` and buffers the remainder.
-    fn take_apart(&mut self, number: usize, mut bytes: &[u8], at_ns: u64) -> Result<(), String> {
+    fn split_frames(&mut self, number: usize, mut bytes: &[u8], at_ns: u64) -> Result<(), String> {
         while let Some(length) = bytes.first_chunk() {
             let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
             if length > FRAME_MAX {
@@ -402,29 +407,29 @@ impl Engine {
             bytes = &bytes[4 + length..];
             let client = &mut self.clients[number];
             let is_pong = frame.starts_with(&xid::PING.0.to_be_bytes());
-            if client.is_waking && is_pong && !client.is_pong_due() {
-                client.is_waking = false;
+            if client.has_wakeup_ping && is_pong && !client.is_pong_due() {
+                client.has_wakeup_ping = false;
                 continue;
             }
-            let (got, sent_ns) = client.understand(frame)?;
-            self.arrivals.push(Arrival {
+            let (got, sent_ns) = client.decode_frame(frame)?;
+            self.events.push(TimedEvent {
                 client: number,
-                got,
+                event: got,
                 sent_ns,
                 at_ns,
             });
         }
-        self.clients[number].rest.extend_from_slice(bytes);
+        self.clients[number].partial_frame.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn lose(&mut self, number: usize, reason: &str) {
+    fn mark_lost(&mut self, number: usize, reason: &str) {
         self.drop_client(number);
         self.last_loss = Some(reason.to_owned());
         let at_ns = self.now_ns();
-        self.arrivals.push(Arrival {
+        self.events.push(TimedEvent {
             client: number,
-            got: Got::Lost,
+            event: ConnectionEvent::Lost,
             sent_ns: at_ns,
             at_ns,
         });
@@ -433,28 +438,28 @@ impl Engine {
 
 impl Client {
     fn is_pong_due(&self) -> bool {
-        matches!(self.sent.front(), Some((number, _)) if Xid(*number) == xid::PING)
+        matches!(self.outstanding.front(), Some((number, _)) if Xid(*number) == xid::PING)
     }
 
-    fn understand(&mut self, frame: &[u8]) -> Result<(Got, u64), String> {
+    fn decode_frame(&mut self, frame: &[u8]) -> Result<(ConnectionEvent, u64), String> {
         if !self.has_session {
-            let answer = ConnectResponse::decode(&mut Reader::new(frame))
+            let response = ConnectResponse::decode(&mut Reader::new(frame))
                 .map_err(|error| format!("invalid connect response: {error}"))?;
-            if answer.session_id == SessionId::NONE {
+            if response.session_id == SessionId::NONE {
                 return Err("the server rejected the session".to_owned());
             }
             self.has_session = true;
-            self.timeout_ms = answer.timeout_ms;
-            return Ok((Got::Session, 0));
+            self.timeout_ms = response.timeout_ms;
+            return Ok((ConnectionEvent::SessionOpened, 0));
         }
         let header = frame
             .get(..REPLY_HEADER)
             .and_then(|header| ReplyHeader::decode(&mut Reader::new(header)).ok())
             .ok_or("response without a header")?;
         if header.xid == xid::NOTIFICATION {
-            return Ok((Got::Event, 0));
+            return Ok((ConnectionEvent::WatchEvent, 0));
         }
-        let expected = self.sent.pop_front();
+        let expected = self.outstanding.pop_front();
         let Some((number, sent_ns)) = expected.filter(|(number, _)| Xid(*number) == header.xid)
         else {
             return Err(format!(
@@ -464,9 +469,9 @@ impl Client {
             ));
         };
         let got = if Xid(number) == xid::PING {
-            Got::Pong
+            ConnectionEvent::Pong
         } else {
-            Got::Answer(header.err)
+            ConnectionEvent::Response(header.err)
         };
         Ok((got, sent_ns))
     }
@@ -478,7 +483,7 @@ fn put_ping(out: &mut Vec<u8>) {
 }
 
 /// Writes a frame: its length, then what `put` writes.
-fn framed(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
+fn put_frame(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
     out.extend_from_slice(&[0; 4]);
     put(out);
@@ -486,7 +491,7 @@ fn framed(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
     out[at..at + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-fn connected(server: SocketAddr, from: Option<Ipv4Addr>) -> io::Result<TcpStream> {
+fn connect_socket(server: SocketAddr, from: Option<Ipv4Addr>) -> io::Result<TcpStream> {
     let Some(from) = from else {
         return TcpStream::connect_timeout(&server, Duration::from_secs(5));
     };

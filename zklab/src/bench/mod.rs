@@ -1,12 +1,12 @@
 //! Load generator and measurements for `zklab bench`. The generator is designed never to be the
 //! bottleneck.
 
-mod bystanders;
+mod background_clients;
+pub mod baseline;
 pub mod contention;
 mod engine;
-pub mod floor;
-mod others;
-mod pressure;
+mod failover_load;
+mod host_load;
 mod recorder;
 mod run;
 mod sessions;
@@ -14,17 +14,20 @@ mod sessions;
 mod tests;
 pub mod usage;
 mod warm_up;
-mod work;
+mod workload;
 
-pub use self::bystanders::{Bystanders, Seen};
-pub use self::others::{Others, Since};
-pub use self::pressure::Pressure;
-pub use self::recorder::{Latency, Percentile, Slice};
+pub use self::background_clients::{BackgroundClients, BackgroundStats};
+pub use self::failover_load::FailoverLoad;
+pub use self::host_load::{HostLoad, HostLoadMeter};
+pub use self::recorder::{Latency, Percentile, TimeSlice};
 pub(crate) use self::run::run_with;
-pub use self::run::{Edge, Outcome, Plan, fill, first_read, overwrite, run};
-pub use self::sessions::{Part, churn, idle, idle_part, watchers};
+pub use self::run::{BenchPlan, Measurement, Milestone, fill, overwrite, run, time_first_read};
+pub use self::sessions::{PartialResult, churn, idle, idle_part, watchers};
 pub(crate) use self::sessions::{churn_with, watchers_with};
-pub use self::usage::{Monitored, Syncs, Usage};
+pub use self::usage::{MntrResponses, PendingMntr, ResourceUsage};
 pub use self::warm_up::WarmUp;
 pub(crate) use self::warm_up::WarmUpDetector;
-pub use self::work::Work;
+pub use self::workload::Workload;
+
+#[doc(hidden)]
+pub use crate::compat::in_bench::*;

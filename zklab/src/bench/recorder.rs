@@ -3,17 +3,17 @@
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::run::{Plan, nanos};
+use super::run::{BenchPlan, nanos};
 use super::warm_up::WarmUpDetector;
 
 /// Upper bound of the histograms, in ns. Longer latencies are clamped to it.
-const LONGEST_NS: u64 = 3_600_000_000_000;
+const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
 /// Length of a slice, in ns.
 pub(super) const SLICE_NS: u64 = 250_000_000;
 
 /// Throughput and latency during one 250 ms interval of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Slice {
+pub struct TimeSlice {
     /// Start of the slice, in ms since the start of the measurement.
     pub at_ms: u64,
     /// Operations per second.
@@ -42,7 +42,7 @@ pub struct Latency {
 }
 
 /// Quantiles at which latency is reported, spaced more closely in the tail.
-const SHARES: [f64; 22] = [
+const QUANTILES: [f64; 22] = [
     0.0, 0.1, 0.25, 0.5, 0.6, 0.7, 0.75, 0.8, 0.85, 0.9, 0.925, 0.95, 0.975, 0.99, 0.995, 0.9975,
     0.999, 0.9995, 0.9999, 0.99995, 0.99999, 1.0,
 ];
@@ -74,7 +74,7 @@ pub(super) struct Recorder<'d> {
     all: Histogram<u64>,
     slice: Histogram<u64>,
     slice_from_ns: u64,
-    pub(super) slices: Vec<Slice>,
+    pub(super) slices: Vec<TimeSlice>,
     /// Number of responses within the measurement interval.
     pub(super) done: u64,
     /// Number of those responses that had an error code.
@@ -102,7 +102,7 @@ impl<'d> Recorder<'d> {
 
     /// Creates a recorder whose warm-up starts now. Without a detector it lasts `plan.warm_up`.
     pub(super) fn after_warm_up(
-        plan: &Plan,
+        plan: &BenchPlan,
         now_ns: u64,
         detector: Option<&'d mut WarmUpDetector>,
     ) -> Self {
@@ -131,7 +131,7 @@ impl<'d> Recorder<'d> {
     }
 
     /// Records a response with the error code `err`.
-    pub(super) fn answer(&mut self, sent_ns: u64, at_ns: u64, err: i32) {
+    pub(super) fn record(&mut self, sent_ns: u64, at_ns: u64, err: i32) {
         if let Some((detector, _)) = &mut self.warm_up {
             detector.count();
         }
@@ -152,7 +152,7 @@ impl<'d> Recorder<'d> {
     }
 
     /// Closes the remaining time slices, including empty ones at the end of the measurement.
-    pub(super) fn end(&mut self) {
+    pub(super) fn finish(&mut self) {
         while self.to_ns < u64::MAX && self.slice_from_ns + SLICE_NS <= self.to_ns {
             self.end_slice();
         }
@@ -174,8 +174,9 @@ impl<'d> Recorder<'d> {
     /// Returns the latency at each of `QUANTILES`, omitting those for which there are too few
     /// samples.
     pub(super) fn percentiles(&self) -> Vec<Percentile> {
-        let told = |share: &&f64| **share >= 1.0 || (1.0 - **share) * self.all.len() as f64 >= 1.0;
-        let shares = SHARES.iter().filter(told);
+        let has_samples =
+            |share: &&f64| **share >= 1.0 || (1.0 - **share) * self.all.len() as f64 >= 1.0;
+        let shares = QUANTILES.iter().filter(has_samples);
         shares
             .filter(|_| !self.all.is_empty())
             .map(|share| Percentile {
@@ -205,7 +206,7 @@ impl<'d> Recorder<'d> {
 
     fn end_slice(&mut self) {
         let seconds = SLICE_NS as f64 / 1e9;
-        self.slices.push(Slice {
+        self.slices.push(TimeSlice {
             at_ms: (self.slice_from_ns - self.from_ns) / 1_000_000,
             rate: self.slice.len() as f64 / seconds,
             p50_us: micros(self.slice.value_at_quantile(0.5)),
@@ -217,7 +218,7 @@ impl<'d> Recorder<'d> {
 }
 
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LONGEST_NS, 3).expect("the histogram bounds are valid")
+    Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("the histogram bounds are valid")
 }
 
 fn micros(ns: u64) -> f64 {
@@ -229,28 +230,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_time_measured_counts_and_slices_are_whole() {
+    fn records_only_measured_interval_in_full_slices() {
         let mut recorder = Recorder::new(1000, 1000 + 2 * SLICE_NS);
-        recorder.answer(0, 999, 0);
-        recorder.answer(900, 1000, 0);
-        recorder.answer(1000, 1000 + SLICE_NS, -101);
-        recorder.answer(1000, 1000 + 2 * SLICE_NS, 0);
+        recorder.record(0, 999, 0);
+        recorder.record(900, 1000, 0);
+        recorder.record(1000, 1000 + SLICE_NS, -101);
+        recorder.record(1000, 1000 + 2 * SLICE_NS, 0);
         assert_eq!((recorder.done, recorder.failed), (2, 1));
         assert_eq!(recorder.first_error, Some(-101));
         assert_eq!(recorder.slices.len(), 1);
-        recorder.end();
+        recorder.finish();
         assert_eq!(recorder.slices.len(), 2);
         assert!((recorder.latency().p50_us - 0.1).abs() < 0.001);
     }
     #[test]
-    fn a_share_is_told_only_if_there_were_enough_answers() {
+    fn quantile_needs_enough_samples() {
         let mut recorder = Recorder::new(0, u64::MAX);
         assert!(recorder.percentiles().is_empty());
         for us in 1..=100 {
-            recorder.answer(0, us * 1000, 0);
+            recorder.record(0, us * 1000, 0);
         }
-        let told = recorder.percentiles();
-        let at = |share: f64| told.iter().find(|p| (p.share - share).abs() < 1e-9);
+        let percentiles = recorder.percentiles();
+        let at = |share: f64| percentiles.iter().find(|p| (p.share - share).abs() < 1e-9);
         assert!((at(0.9).unwrap().us - 90.0).abs() < 0.1);
         assert!(at(0.99).is_some() && at(0.995).is_none() && at(1.0).is_some());
     }
@@ -264,18 +265,18 @@ mod tests {
         recorder.warm_up = Some((&mut detector, 2 * SECOND));
         for second in 0..10 {
             recorder.advance(second * SECOND);
-            recorder.answer(0, second * SECOND + 1, 0);
+            recorder.record(0, second * SECOND + 1, 0);
         }
         assert_eq!((recorder.from_ns, recorder.done), (3 * SECOND, 2));
         assert_eq!(detector.result().unwrap().stable, Some(true));
     }
 
     #[test]
-    fn two_processes_make_one_histogram() {
+    fn histograms_of_two_processes_merge() {
         let mut one = Recorder::new(0, u64::MAX);
         let mut other = Recorder::new(0, u64::MAX);
-        one.answer(0, 1_000, 0);
-        other.answer(0, 9_000, 0);
+        one.record(0, 1_000, 0);
+        other.record(0, 9_000, 0);
         one.add(&other.buckets());
         assert!((one.latency().max_us - 9.0).abs() < 0.1);
         assert_eq!(one.percentiles().len(), 5);

@@ -5,43 +5,43 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::engine::{Engine, Got};
-use super::recorder::{Latency, Percentile, Recorder, Slice};
-use super::sessions::end_all;
+use super::engine::{ConnectionEvent, Engine};
+use super::recorder::{Latency, Percentile, Recorder, TimeSlice};
+use super::sessions::close_sessions;
 use super::warm_up::WarmUpDetector;
-use super::work::{Maker, Work};
-use crate::failure::{Exit, Failure};
+use super::workload::{RequestGenerator, Workload};
+use crate::error::{Exit, LabError};
 
 /// Timeout for opening all sessions: a base value, plus an increment per session.
-const OPEN_PATIENCE: Duration = Duration::from_secs(20);
-const OPEN_EACH: Duration = Duration::from_millis(6);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
+const OPEN_TIMEOUT_PER_SESSION: Duration = Duration::from_millis(6);
 /// Maximum number of session handshakes in flight.
-pub(super) const GREETINGS: usize = 256;
+pub(super) const HANDSHAKES_MAX: usize = 256;
 /// Number of clients per source address. An address has only about 28,000 ports per server.
 const CLIENTS_PER_ADDRESS: usize = 20_000;
 /// Maximum time without a response while znodes are created or deleted.
-const KEYS_PATIENCE: Duration = Duration::from_secs(120);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for the last responses. It is long because a server may have thousands of writes queued.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timestamp that marks setup and cleanup requests, to distinguish their responses from late
 /// responses to measured requests.
-const CHORE: u64 = u64::MAX;
+const SETUP_STAMP: u64 = u64::MAX;
 /// Maximum number of setup requests in flight per connection.
-const KEYS_WINDOW: usize = 64;
+const SETUP_WINDOW: usize = 64;
 /// Maximum bytes of setup requests in flight per connection. The server holds them in memory.
-const KEYS_BYTES: usize = 256 << 10;
+const SETUP_WINDOW_BYTES: usize = 256 << 10;
 /// Backlog of requests at which an open-loop run considers the servers overloaded.
 const OPEN_LOOP_MAX: usize = 1 << 20;
 /// Number of children per parent in a large data tree.
 const FAN_OUT: u64 = 1000;
 /// Delay between two attempts to connect to a server that is starting.
-const KNOCK_AGAIN: Duration = Duration::from_millis(1);
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(1);
 /// ZooKeeper's error code for a znode that already exists.
 const NODE_EXISTS: i32 = -110;
 
 /// Parameters of one measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Plan {
+pub struct BenchPlan {
     /// Client addresses of the servers. Clients are assigned to them round-robin.
     pub servers: Vec<SocketAddr>,
     /// Number of clients, each with its own session.
@@ -49,7 +49,7 @@ pub struct Plan {
     /// Number of requests that each client keeps in flight.
     pub depth: usize,
     /// Kind of requests to send.
-    pub work: Work,
+    pub work: Workload,
     /// Size of each znode's data in bytes.
     pub size: usize,
     /// Number of znodes to operate on.
@@ -67,7 +67,7 @@ pub struct Plan {
     pub seed: u64,
 }
 
-impl Plan {
+impl BenchPlan {
     /// Returns the path of the znode under which the benchmark creates all others.
     pub(super) fn root(&self) -> String {
         format!("/zklab-bench-{:08x}", self.seed & 0xffff_ffff)
@@ -76,7 +76,7 @@ impl Plan {
 
 /// Result of one measurement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct Measurement {
     /// Number of operations that got a response.
     pub ops: u64,
     /// Number of those operations that failed.
@@ -95,12 +95,12 @@ pub struct Outcome {
     #[serde(default)]
     pub percentiles: Vec<Percentile>,
     /// Throughput and latency over time.
-    pub slices: Vec<Slice>,
+    pub slices: Vec<TimeSlice>,
 }
 
 /// Point in a measurement at which the caller is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Edge {
+pub enum Milestone {
     /// All sessions are open and all znodes exist.
     Ready,
     /// The warm-up is over and the measurement starts.
@@ -113,65 +113,69 @@ pub enum Edge {
 ///
 /// # Errors
 /// Fails if the servers are unreachable, reject sessions or stop responding.
-pub fn run(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failure> {
-    run_with(plan, None, at_edge)
+pub fn run(
+    plan: &BenchPlan,
+    on_milestone: &mut dyn FnMut(Milestone),
+) -> Result<Measurement, LabError> {
+    run_with(plan, None, on_milestone)
 }
 
 /// Like [`run`], but a detector, if given, decides how long the warm-up lasts.
 pub(crate) fn run_with(
-    plan: &Plan,
+    plan: &BenchPlan,
     detector: Option<&mut WarmUpDetector>,
-    at_edge: &mut dyn FnMut(Edge),
-) -> Result<Outcome, Failure> {
+    on_milestone: &mut dyn FnMut(Milestone),
+) -> Result<Measurement, LabError> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
-    let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
-    one_by_one(&mut engine, "create the root znode", |out| {
-        maker.put_root(out)
+    let mut generator =
+        RequestGenerator::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
+    request_one(&mut engine, "create the root znode", |out| {
+        generator.put_root(out)
     })?;
-    if maker.needs_keys() {
-        many(
+    if generator.needs_keys() {
+        request_many(
             &mut engine,
             "create the znodes",
             plan.keys,
             |number, out| {
-                maker.put_key(number, out);
+                generator.put_key(number, out);
             },
         )?;
     }
-    sync_all(&mut engine, &maker)?;
-    at_edge(Edge::Ready);
+    sync_all(&mut engine, &generator)?;
+    on_milestone(Milestone::Ready);
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
-    let mut drive = Drive {
+    let mut driver = LoadDriver {
         engine: &mut engine,
-        maker: &mut maker,
+        generator: &mut generator,
         recorder: &mut recorder,
-        at_edge,
+        on_milestone,
         lost: 0,
     };
     match plan.rate {
-        None => drive.closed(plan)?,
-        Some(rate) => drive.open(plan, rate)?,
+        None => driver.run_closed_loop(plan)?,
+        Some(rate) => driver.run_open_loop(plan, rate)?,
     }
-    let lost = drive.lost;
+    let lost = driver.lost;
     drain(&mut engine)?;
-    let (kind, count) = match maker.needs_keys() {
+    let (kind, count) = match generator.needs_keys() {
         true => ('k', plan.keys),
-        false => ('c', maker.made()),
+        false => ('c', generator.created()),
     };
-    many(&mut engine, "delete the znodes", count, |number, out| {
-        maker.put_delete(Some((number, kind)), out);
+    request_many(&mut engine, "delete the znodes", count, |number, out| {
+        generator.put_delete(Some((number, kind)), out);
     })?;
-    one_by_one(&mut engine, "delete the root znode", |out| {
-        maker.put_delete(None, out);
+    request_one(&mut engine, "delete the root znode", |out| {
+        generator.put_delete(None, out);
     })?;
-    Ok(outcome(plan, &mut recorder, lost))
+    Ok(summarize(plan, &mut recorder, lost))
 }
 
 /// Builds the result from the recorded latencies.
-pub(super) fn outcome(plan: &Plan, recorder: &mut Recorder<'_>, lost: u64) -> Outcome {
-    recorder.end();
-    Outcome {
+pub(super) fn summarize(plan: &BenchPlan, recorder: &mut Recorder<'_>, lost: u64) -> Measurement {
+    recorder.finish();
+    Measurement {
         ops: recorder.done,
         failed: recorder.failed,
         first_error: recorder.first_error,
@@ -185,67 +189,72 @@ pub(super) fn outcome(plan: &Plan, recorder: &mut Recorder<'_>, lost: u64) -> Ou
 }
 
 /// Driver that sends the workload during the warm-up and the measurement.
-struct Drive<'a, 'd> {
+struct LoadDriver<'a, 'd> {
     engine: &'a mut Engine,
-    maker: &'a mut Maker,
+    generator: &'a mut RequestGenerator,
     recorder: &'a mut Recorder<'d>,
-    at_edge: &'a mut dyn FnMut(Edge),
+    on_milestone: &'a mut dyn FnMut(Milestone),
     lost: u64,
 }
 
-impl Drive<'_, '_> {
+impl LoadDriver<'_, '_> {
     /// Runs a closed loop: each response triggers the next request.
-    fn closed(&mut self, plan: &Plan) -> Result<(), Failure> {
+    fn run_closed_loop(&mut self, plan: &BenchPlan) -> Result<(), LabError> {
         let now_ns = self.engine.now_ns();
         for client in 0..self.engine.len() {
             for _ in 0..plan.depth {
-                self.engine.send(client, now_ns, |out| self.maker.put(out));
+                self.engine
+                    .send(client, now_ns, |out| self.generator.put(out));
             }
             self.engine.flush(client);
         }
-        self.until_over(|drive| {
-            let mut arrivals = std::mem::take(&mut drive.engine.arrivals);
-            for (place, arrival) in arrivals.iter().enumerate() {
+        self.run_until_end(|drive| {
+            let mut arrivals = std::mem::take(&mut drive.engine.events);
+            for (index, arrival) in arrivals.iter().enumerate() {
                 let client = arrival.client;
-                match arrival.got {
-                    Got::Answer(err) => {
-                        drive.recorder.answer(arrival.sent_ns, arrival.at_ns, err);
+                match arrival.event {
+                    ConnectionEvent::Response(err) => {
+                        drive.recorder.record(arrival.sent_ns, arrival.at_ns, err);
                         let stamp_ns = arrival.at_ns;
                         drive
                             .engine
-                            .send(client, stamp_ns, |out| drive.maker.put(out));
+                            .send(client, stamp_ns, |out| drive.generator.put(out));
                     }
-                    Got::Lost => drive.lost += 1,
-                    Got::Session | Got::Pong | Got::Event => {}
+                    ConnectionEvent::Lost => drive.lost += 1,
+                    ConnectionEvent::SessionOpened
+                    | ConnectionEvent::Pong
+                    | ConnectionEvent::WatchEvent => {}
                 }
                 if arrivals
-                    .get(place + 1)
+                    .get(index + 1)
                     .is_none_or(|next| next.client != client)
                 {
                     drive.engine.flush(client);
                 }
             }
             arrivals.clear();
-            drive.engine.arrivals.append(&mut arrivals);
+            drive.engine.events.append(&mut arrivals);
             Ok(u64::MAX)
         })
     }
 
     /// Runs an open loop: requests are sent on schedule even if the servers fall behind. Latency is
     /// measured from the scheduled time.
-    fn open(&mut self, plan: &Plan, rate: f64) -> Result<(), Failure> {
+    fn run_open_loop(&mut self, plan: &BenchPlan, rate: f64) -> Result<(), LabError> {
         let begin_ns = self.engine.now_ns();
         let gap_ns = 1e9 / rate;
         let mut number = 0_u64;
-        self.until_over(|drive| {
+        self.run_until_end(|drive| {
             let mut waiting = 0;
-            for arrival in std::mem::take(&mut drive.engine.arrivals) {
-                match arrival.got {
-                    Got::Answer(err) => {
-                        drive.recorder.answer(arrival.sent_ns, arrival.at_ns, err);
+            for arrival in std::mem::take(&mut drive.engine.events) {
+                match arrival.event {
+                    ConnectionEvent::Response(err) => {
+                        drive.recorder.record(arrival.sent_ns, arrival.at_ns, err);
                     }
-                    Got::Lost => drive.lost += 1,
-                    Got::Session | Got::Pong | Got::Event => {}
+                    ConnectionEvent::Lost => drive.lost += 1,
+                    ConnectionEvent::SessionOpened
+                    | ConnectionEvent::Pong
+                    | ConnectionEvent::WatchEvent => {}
                 }
             }
             let now_ns = drive.engine.now_ns();
@@ -256,9 +265,9 @@ impl Drive<'_, '_> {
                 }
                 let client = (number % drive.engine.len() as u64) as usize;
                 number += 1;
-                waiting += drive.engine.waiting(client);
+                waiting += drive.engine.outstanding(client);
                 if waiting > OPEN_LOOP_MAX {
-                    return Err(Failure::new(
+                    return Err(LabError::new(
                         Exit::Missed,
                         format!("the servers cannot keep up with {rate:.0} operations per second"),
                     )
@@ -266,47 +275,47 @@ impl Drive<'_, '_> {
                 }
                 drive
                     .engine
-                    .send(client, due_ns, |out| drive.maker.put(out));
+                    .send(client, due_ns, |out| drive.generator.put(out));
                 drive.engine.flush(client);
             }
         })
     }
 
     /// Calls `step` until the measurement ends. `step` returns the latest time for its next call.
-    fn until_over(
+    fn run_until_end(
         &mut self,
-        mut turn: impl FnMut(&mut Self) -> Result<u64, Failure>,
-    ) -> Result<(), Failure> {
+        mut step: impl FnMut(&mut Self) -> Result<u64, LabError>,
+    ) -> Result<(), LabError> {
         let mut has_begun = false;
         loop {
-            let next_ns = turn(self)?;
+            let next_ns = step(self)?;
             let now_ns = self.engine.now_ns();
             let (from_ns, to_ns) = (self.recorder.advance(now_ns), self.recorder.to_ns);
             if !has_begun && now_ns >= from_ns {
                 has_begun = true;
-                (self.at_edge)(Edge::Begin);
+                (self.on_milestone)(Milestone::Begin);
             }
             if now_ns >= to_ns {
-                (self.at_edge)(Edge::End);
+                (self.on_milestone)(Milestone::End);
                 return Ok(());
             }
             let edge_ns = if has_begun { to_ns } else { from_ns };
             self.engine.poll(next_ns.min(edge_ns))?;
-            self.somebody_lives()?;
+            self.ensure_connected()?;
         }
     }
 
-    fn somebody_lives(&self) -> Result<(), Failure> {
+    fn ensure_connected(&self) -> Result<(), LabError> {
         if self.lost < self.engine.len() as u64 {
             return Ok(());
         }
-        Err(all_lost(self.engine))
+        Err(all_lost_error(self.engine))
     }
 }
 
-pub(super) fn all_lost(engine: &Engine) -> Failure {
+pub(super) fn all_lost_error(engine: &Engine) -> LabError {
     let reason = engine.last_loss.as_deref().unwrap_or("unknown reason");
-    Failure::new(
+    LabError::new(
         Exit::Missed,
         format!("all connections were lost; the last error was: {reason}"),
     )
@@ -318,16 +327,16 @@ pub(super) fn all_lost(engine: &Engine) -> Failure {
 ///
 /// # Errors
 /// Same as [`run`].
-pub fn fill(plan: &Plan) -> Result<Duration, Failure> {
+pub fn fill(plan: &BenchPlan) -> Result<Duration, LabError> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
-    let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
-    one_by_one(&mut engine, "create the root znode", |out| {
+    let mut maker = RequestGenerator::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
+    request_one(&mut engine, "create the root znode", |out| {
         maker.put_root(out)
     })?;
     let begin_ns = engine.now_ns();
     let parents = plan.keys.div_ceil(FAN_OUT);
-    many(
+    request_many(
         &mut engine,
         "create the parent znodes",
         parents,
@@ -335,7 +344,7 @@ pub fn fill(plan: &Plan) -> Result<Duration, Failure> {
             maker.put_parent(number, out);
         },
     )?;
-    many(
+    request_many(
         &mut engine,
         "create the znodes",
         plan.keys,
@@ -345,7 +354,7 @@ pub fn fill(plan: &Plan) -> Result<Duration, Failure> {
     )?;
     sync_all(&mut engine, &maker)?;
     let took_ns = engine.now_ns() - begin_ns;
-    end_all(&mut engine)?;
+    close_sessions(&mut engine)?;
     Ok(Duration::from_nanos(took_ns))
 }
 
@@ -353,15 +362,15 @@ pub fn fill(plan: &Plan) -> Result<Duration, Failure> {
 ///
 /// # Errors
 /// Same as [`run`].
-pub fn overwrite(plan: &Plan, count: u64) -> Result<(), Failure> {
+pub fn overwrite(plan: &BenchPlan, count: u64) -> Result<(), LabError> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
-    let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
-    many(&mut engine, "write to the znodes", count, |number, out| {
+    let mut maker = RequestGenerator::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
+    request_many(&mut engine, "write to the znodes", count, |number, out| {
         let number = number % plan.keys;
-        maker.put_write_to(number / FAN_OUT, number, out);
+        maker.put_write_leaf(number / FAN_OUT, number, out);
     })?;
-    end_all(&mut engine)
+    close_sessions(&mut engine)
 }
 
 /// Returns the time until a new session has read the last znode that [`fill`] created. The server
@@ -369,60 +378,60 @@ pub fn overwrite(plan: &Plan, count: u64) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Fails if no read succeeds within `timeout`.
-pub fn first_read(plan: &Plan, patience: Duration) -> Result<Duration, Failure> {
+pub fn time_first_read(plan: &BenchPlan, timeout: Duration) -> Result<Duration, LabError> {
     let begin = Instant::now();
-    let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
+    let mut maker = RequestGenerator::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
     let last = plan.keys.saturating_sub(1);
     loop {
         let mut engine = Engine::new()?;
         let server = plan.servers[0];
         if engine.connect(server, None, plan.session_timeout).is_ok()
-            && read_once(&mut engine, patience, &mut |out| {
-                maker.put_read_of(last / FAN_OUT, last, out);
+            && read_once(&mut engine, timeout, &mut |out| {
+                maker.put_read_leaf(last / FAN_OUT, last, out);
             })?
         {
             let took = begin.elapsed();
-            end_all(&mut engine)?;
+            close_sessions(&mut engine)?;
             return Ok(took);
         }
-        if begin.elapsed() > patience {
-            return Err(Failure::new(
+        if begin.elapsed() > timeout {
+            return Err(LabError::new(
                 Exit::Missed,
                 format!(
                     "{server} did not serve a read within {} s",
-                    patience.as_secs()
+                    timeout.as_secs()
                 ),
             ));
         }
         // No event signals that a starting server is listening, so poll.
-        std::thread::sleep(KNOCK_AGAIN);
+        std::thread::sleep(CONNECT_RETRY_DELAY);
     }
 }
 
 /// Returns true if the connected server opens a session and then responds to a read.
 fn read_once(
     engine: &mut Engine,
-    patience: Duration,
+    timeout: Duration,
     put: &mut dyn FnMut(&mut Vec<u8>),
-) -> Result<bool, Failure> {
-    let give_up_ns = engine.now_ns() + nanos(patience);
+) -> Result<bool, LabError> {
+    let give_up_ns = engine.now_ns() + nanos(timeout);
     while engine.now_ns() < give_up_ns {
         engine.poll(give_up_ns)?;
-        for arrival in std::mem::take(&mut engine.arrivals) {
-            match arrival.got {
-                Got::Session => {
-                    engine.send(0, CHORE, &mut *put);
+        for arrival in std::mem::take(&mut engine.events) {
+            match arrival.event {
+                ConnectionEvent::SessionOpened => {
+                    engine.send(0, SETUP_STAMP, &mut *put);
                     engine.flush(0);
                 }
-                Got::Answer(0) => return Ok(true),
-                Got::Answer(err) => {
-                    return Err(Failure::new(
+                ConnectionEvent::Response(0) => return Ok(true),
+                ConnectionEvent::Response(err) => {
+                    return Err(LabError::new(
                         Exit::Bug,
                         format!("cannot read a znode that existed before the restart: error {err}"),
                     ));
                 }
-                Got::Lost => return Ok(false),
-                Got::Pong | Got::Event => {}
+                ConnectionEvent::Lost => return Ok(false),
+                ConnectionEvent::Pong | ConnectionEvent::WatchEvent => {}
             }
         }
     }
@@ -431,44 +440,48 @@ fn read_once(
 
 /// Opens all sessions of the plan, with limited concurrency and from as many source addresses as
 /// needed.
-pub(super) fn open_sessions(engine: &mut Engine, plan: &Plan) -> Result<(), Failure> {
-    let give_up_ns = engine.now_ns() + nanos(open_patience(plan.clients));
-    let (mut asked, mut open) = (0, 0);
+pub(super) fn open_sessions(engine: &mut Engine, plan: &BenchPlan) -> Result<(), LabError> {
+    let deadline_ns = engine.now_ns() + nanos(open_timeout(plan.clients));
+    let (mut requested, mut open) = (0, 0);
     while open < plan.clients {
-        while asked < plan.clients && asked - open < GREETINGS {
-            open_one(engine, plan, asked)?;
-            asked += 1;
+        while requested < plan.clients && requested - open < HANDSHAKES_MAX {
+            open_one(engine, plan, requested)?;
+            requested += 1;
         }
-        engine.poll(give_up_ns)?;
-        for arrival in std::mem::take(&mut engine.arrivals) {
-            match arrival.got {
-                Got::Session => open += 1,
-                Got::Lost => return Err(all_lost(engine)),
+        engine.poll(deadline_ns)?;
+        for arrival in std::mem::take(&mut engine.events) {
+            match arrival.event {
+                ConnectionEvent::SessionOpened => open += 1,
+                ConnectionEvent::Lost => return Err(all_lost_error(engine)),
                 _ => {}
             }
         }
-        if engine.now_ns() >= give_up_ns {
-            return Err(too_few(open, plan.clients));
+        if engine.now_ns() >= deadline_ns {
+            return Err(too_few_sessions_error(open, plan.clients));
         }
     }
     Ok(())
 }
 
 /// Requests the session of client `number`. Clients are assigned to servers round-robin.
-pub(super) fn open_one(engine: &mut Engine, plan: &Plan, number: usize) -> Result<(), Failure> {
+pub(super) fn open_one(
+    engine: &mut Engine,
+    plan: &BenchPlan,
+    number: usize,
+) -> Result<(), LabError> {
     let server = plan.servers[number % plan.servers.len()];
-    let from = from_address(server.ip().is_loopback(), number / CLIENTS_PER_ADDRESS);
+    let from = source_address(server.ip().is_loopback(), number / CLIENTS_PER_ADDRESS);
     engine.connect(server, from, plan.session_timeout)?;
     Ok(())
 }
 
 /// Returns the timeout for opening `clients` sessions.
-pub(super) fn open_patience(clients: usize) -> Duration {
-    OPEN_PATIENCE + OPEN_EACH * u32::try_from(clients).unwrap_or(u32::MAX)
+pub(super) fn open_timeout(clients: usize) -> Duration {
+    OPEN_TIMEOUT + OPEN_TIMEOUT_PER_SESSION * u32::try_from(clients).unwrap_or(u32::MAX)
 }
 
-pub(super) fn too_few(open: usize, wanted: usize) -> Failure {
-    Failure::new(
+pub(super) fn too_few_sessions_error(open: usize, wanted: usize) -> LabError {
+    LabError::new(
         Exit::Missed,
         format!("only {open} of {wanted} sessions were opened in time"),
     )
@@ -476,20 +489,20 @@ pub(super) fn too_few(open: usize, wanted: usize) -> Failure {
 
 /// Returns the source address for a block of clients, or `None` for the default address. Only
 /// loopback has spare addresses.
-fn from_address(is_loopback: bool, block: usize) -> Option<Ipv4Addr> {
+fn source_address(is_loopback: bool, block: usize) -> Option<Ipv4Addr> {
     let last = u8::try_from(block).ok().filter(|block| *block > 0)?;
     is_loopback.then(|| Ipv4Addr::new(127, 77, 0, last))
 }
 
 /// Sends one setup request and waits for its response. `NODE_EXISTS` is not an error. `action`
 /// describes the request in error messages.
-pub(super) fn one_by_one(
+pub(super) fn request_one(
     engine: &mut Engine,
-    doing: &str,
+    action: &str,
     put: impl FnOnce(&mut Vec<u8>),
-) -> Result<(), Failure> {
+) -> Result<(), LabError> {
     let mut put = Some(put);
-    many(engine, doing, 1, |_, out| {
+    request_many(engine, action, 1, |_, out| {
         if let Some(put) = put.take() {
             put(out);
         }
@@ -498,42 +511,42 @@ pub(super) fn one_by_one(
 
 /// Sends a `sync` request on every session. Otherwise a read on a lagging follower could miss the
 /// new znodes.
-pub(super) fn sync_all(engine: &mut Engine, maker: &Maker) -> Result<(), Failure> {
+pub(super) fn sync_all(engine: &mut Engine, maker: &RequestGenerator) -> Result<(), LabError> {
     let mut open = 0;
     for client in 0..engine.len() {
         if engine.is_open(client) {
-            engine.send(client, CHORE, |out| maker.put_sync(out));
+            engine.send(client, SETUP_STAMP, |out| maker.put_sync(out));
             engine.flush(client);
             open += 1;
         }
     }
-    answered(engine, "sync", open, &mut |_| {})
+    await_responses(engine, "sync", open, &mut |_| {})
 }
 
 /// Spreads `count` setup requests over all connections and waits for all responses.
-pub(super) fn many(
+pub(super) fn request_many(
     engine: &mut Engine,
-    doing: &str,
+    action: &str,
     count: u64,
     mut put: impl FnMut(u64, &mut Vec<u8>),
-) -> Result<(), Failure> {
-    let (mut asked, mut bytes) = (0, 0);
-    answered(engine, doing, count, &mut |engine| {
+) -> Result<(), LabError> {
+    let (mut sent, mut bytes) = (0, 0);
+    await_responses(engine, action, count, &mut |engine| {
         for client in 0..engine.len() {
-            let before = asked;
-            while asked < count
+            let before = sent;
+            while sent < count
                 && engine.is_open(client)
-                && engine.waiting(client) < KEYS_WINDOW
-                && engine.waiting(client) * bytes <= KEYS_BYTES
+                && engine.outstanding(client) < SETUP_WINDOW
+                && engine.outstanding(client) * bytes <= SETUP_WINDOW_BYTES
             {
-                engine.send(client, CHORE, |out| {
+                engine.send(client, SETUP_STAMP, |out| {
                     let before = out.len();
-                    put(asked, out);
+                    put(sent, out);
                     bytes = out.len() - before;
                 });
-                asked += 1;
+                sent += 1;
             }
-            if asked > before {
+            if sent > before {
                 engine.flush(client);
             }
         }
@@ -541,48 +554,48 @@ pub(super) fn many(
 }
 
 /// Waits for `count` responses to setup requests. `send_more` is called before each poll.
-fn answered(
+fn await_responses(
     engine: &mut Engine,
-    doing: &str,
+    action: &str,
     count: u64,
-    ask: &mut dyn FnMut(&mut Engine),
-) -> Result<(), Failure> {
-    let mut give_up_ns = engine.now_ns() + nanos(KEYS_PATIENCE);
-    let mut answered = 0;
-    let mut refused = None;
-    while answered < count {
-        ask(engine);
+    send_more: &mut dyn FnMut(&mut Engine),
+) -> Result<(), LabError> {
+    let mut give_up_ns = engine.now_ns() + nanos(SETUP_TIMEOUT);
+    let mut received = 0;
+    let mut first_error = None;
+    while received < count {
+        send_more(engine);
         engine.poll(give_up_ns)?;
-        for arrival in std::mem::take(&mut engine.arrivals) {
-            match arrival.got {
-                Got::Answer(err) if arrival.sent_ns == CHORE => {
-                    answered += 1;
-                    give_up_ns = arrival.at_ns + nanos(KEYS_PATIENCE);
+        for arrival in std::mem::take(&mut engine.events) {
+            match arrival.event {
+                ConnectionEvent::Response(err) if arrival.sent_ns == SETUP_STAMP => {
+                    received += 1;
+                    give_up_ns = arrival.at_ns + nanos(SETUP_TIMEOUT);
                     if err != 0 && err != NODE_EXISTS {
-                        refused.get_or_insert((err, arrival.client));
+                        first_error.get_or_insert((err, arrival.client));
                     }
                 }
-                Got::Lost => return Err(all_lost(engine)),
+                ConnectionEvent::Lost => return Err(all_lost_error(engine)),
                 _ => {}
             }
         }
         if engine.now_ns() >= give_up_ns {
-            return Err(Failure::new(
+            return Err(LabError::new(
                 Exit::Missed,
                 format!(
-                    "cannot {doing}: the servers responded to {answered} of {count} requests and \
+                    "cannot {action}: the servers responded to {received} of {count} requests and \
                      then stalled for {} s",
-                    KEYS_PATIENCE.as_secs()
+                    SETUP_TIMEOUT.as_secs()
                 ),
             ));
         }
     }
-    match refused {
+    match first_error {
         None => Ok(()),
-        Some((err, client)) => Err(Failure::new(
+        Some((err, client)) => Err(LabError::new(
             Exit::Missed,
             format!(
-                "cannot {doing}: {} returned error {err}",
+                "cannot {action}: {} returned error {err}",
                 engine.server(client)
             ),
         )
@@ -592,27 +605,27 @@ fn answered(
 
 /// Waits until no request is in flight. A write that arrived after the znodes were deleted would
 /// fail.
-fn drain(engine: &mut Engine) -> Result<(), Failure> {
-    let give_up_ns = engine.now_ns() + nanos(DRAIN_PATIENCE);
-    let late = |engine: &Engine, client| engine.is_open(client) && engine.waiting(client) > 0;
+fn drain(engine: &mut Engine) -> Result<(), LabError> {
+    let give_up_ns = engine.now_ns() + nanos(DRAIN_TIMEOUT);
+    let late = |engine: &Engine, client| engine.is_open(client) && engine.outstanding(client) > 0;
     while (0..engine.len()).any(|client| late(engine, client)) {
         if engine.now_ns() >= give_up_ns {
             let client = (0..engine.len())
                 .find(|client| late(engine, *client))
                 .unwrap_or(0);
-            return Err(Failure::new(
+            return Err(LabError::new(
                 Exit::Missed,
                 format!(
                     "{} still has outstanding requests {} s after the last one was sent",
                     engine.server(client),
-                    DRAIN_PATIENCE.as_secs()
+                    DRAIN_TIMEOUT.as_secs()
                 ),
             ));
         }
         engine.poll(give_up_ns)?;
-        engine.arrivals.clear();
+        engine.events.clear();
     }
-    engine.arrivals.clear();
+    engine.events.clear();
     Ok(())
 }
 

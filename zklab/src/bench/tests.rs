@@ -13,44 +13,44 @@ use zkd::jute::{Record, Writer};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{ConnectResponse, ReplyHeader};
 
-use super::engine::{Engine, Got};
-use super::run::{many, run};
-use super::{Plan, Work};
+use super::engine::{ConnectionEvent, Engine};
+use super::run::{request_many, run};
+use super::{BenchPlan, Workload};
 
 /// Opcodes received on each connection, in order.
-type Heard = Arc<Mutex<Vec<Vec<i32>>>>;
+type ReceivedOps = Arc<Mutex<Vec<Vec<i32>>>>;
 
 /// Opcode whose response the mock server withholds until the next request arrives.
-const OVERSLEPT: OpCode = OpCode::WhoAmI;
+const WITHHELD_OP: OpCode = OpCode::WhoAmI;
 
 /// Starts a mock server that responds to each request with the error code `error_of(opcode)`.
-fn server(error_of: fn(i32) -> i32) -> (SocketAddr, Heard) {
+fn server(error_of: fn(i32) -> i32) -> (SocketAddr, ReceivedOps) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let heard = Heard::default();
-    let all = Arc::clone(&heard);
+    let received = ReceivedOps::default();
+    let all = Arc::clone(&received);
     thread::spawn(move || {
         for stream in listener.incoming() {
             let number = all.lock().unwrap().len();
             all.lock().unwrap().push(Vec::new());
             let all = Arc::clone(&all);
-            thread::spawn(move || talk(stream.unwrap(), &all, number, error_of));
+            thread::spawn(move || serve(stream.unwrap(), &all, number, error_of));
         }
     });
-    (address, heard)
+    (address, received)
 }
 
 /// Serves one connection until the client closes it.
-fn talk(mut stream: TcpStream, heard: &Heard, number: usize, error_of: fn(i32) -> i32) {
+fn serve(mut stream: TcpStream, received: &ReceivedOps, number: usize, error_of: fn(i32) -> i32) {
     let mut has_session = false;
     let mut held = Vec::new();
     while let Some(frame) = frame(&mut stream) {
         let mut out = vec![0; 4];
-        let mut oversleeps = false;
+        let mut withholds = false;
         if has_session {
             let op = i32::from_be_bytes(frame[4..8].try_into().unwrap());
-            heard.lock().unwrap()[number].push(op);
-            oversleeps = op == OVERSLEPT.code();
+            received.lock().unwrap()[number].push(op);
+            withholds = op == WITHHELD_OP.code();
             let header = ReplyHeader {
                 xid: Xid(i32::from_be_bytes(frame[..4].try_into().unwrap())),
                 zxid: Zxid(1),
@@ -71,7 +71,7 @@ fn talk(mut stream: TcpStream, heard: &Heard, number: usize, error_of: fn(i32) -
         let length = u32::try_from(out.len() - 4).unwrap();
         out[..4].copy_from_slice(&length.to_be_bytes());
         held.extend(out);
-        if !oversleeps && stream.write_all(&std::mem::take(&mut held)).is_err() {
+        if !withholds && stream.write_all(&std::mem::take(&mut held)).is_err() {
             return;
         }
     }
@@ -85,8 +85,8 @@ fn frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-fn plan(server: SocketAddr, work: Work) -> Plan {
-    Plan {
+fn plan(server: SocketAddr, work: Workload) -> BenchPlan {
+    BenchPlan {
         servers: vec![server],
         clients: 3,
         depth: 2,
@@ -114,12 +114,12 @@ fn session_at(server: SocketAddr) -> Engine {
 
 #[test]
 fn every_session_syncs_before_it_measures() {
-    let (server, heard) = server(|_| 0);
-    let outcome = run(&plan(server, Work::Read), &mut |_| {}).unwrap();
+    let (server, received) = server(|_| 0);
+    let outcome = run(&plan(server, Workload::Read), &mut |_| {}).unwrap();
     assert!(outcome.ops > 0 && outcome.failed == 0, "{outcome:?}");
-    let heard = heard.lock().unwrap();
-    assert_eq!(heard.len(), 3);
-    for ops in heard.iter() {
+    let received = received.lock().unwrap();
+    assert_eq!(received.len(), 3);
+    for ops in received.iter() {
         let first = |wanted: OpCode| ops.iter().position(|op| *op == wanted.code());
         let sync = first(OpCode::Sync).expect("a sync");
         let read = first(OpCode::GetData).expect("a read");
@@ -132,46 +132,58 @@ fn every_session_syncs_before_it_measures() {
 }
 
 #[test]
-fn what_is_still_on_its_way_is_no_answer_to_a_chore() {
+fn late_response_is_not_counted_for_setup_request() {
     let (server, _) = server(|op| match op {
         op if op == OpCode::SetData.code() => -101,
         _ => 0,
     });
     let mut engine = session_at(server);
-    engine.arrivals.clear();
+    engine.events.clear();
     engine.send(0, 7, |out| out.extend(OpCode::SetData.code().to_be_bytes()));
     let mut asked = 0;
-    many(&mut engine, "delete the keys", 3, |_, out| {
+    request_many(&mut engine, "delete the keys", 3, |_, out| {
         asked += 1;
         out.extend(OpCode::Delete.code().to_be_bytes());
     })
     .unwrap();
-    assert_eq!((asked, engine.waiting(0)), (3, 0));
-    assert!(engine.arrivals.is_empty());
+    assert_eq!((asked, engine.outstanding(0)), (3, 0));
+    assert!(engine.events.is_empty());
 }
 
 #[test]
-fn a_server_that_sleeps_on_an_answer_is_woken() {
-    let (server, heard) = server(|_| 0);
+fn withheld_response_is_released_by_ping() {
+    let (server, received) = server(|_| 0);
     let mut engine = session_at(server);
-    for op in [OVERSLEPT, OpCode::Sync] {
+    for op in [WITHHELD_OP, OpCode::Sync] {
         engine.send(0, 7, |out| out.extend(op.code().to_be_bytes()));
         engine.flush(0);
-        while engine.waiting(0) > 0 {
+        while engine.outstanding(0) > 0 {
             engine.poll(u64::MAX).unwrap();
         }
     }
-    let got: Vec<_> = engine.arrivals.iter().map(|each| each.got).collect();
-    assert_eq!(got, [Got::Session, Got::Answer(0), Got::Answer(0)]);
-    assert_eq!(heard.lock().unwrap()[0][1], OpCode::Ping.code());
+    let got: Vec<_> = engine.events.iter().map(|each| each.event).collect();
+    assert_eq!(
+        got,
+        [
+            ConnectionEvent::SessionOpened,
+            ConnectionEvent::Response(0),
+            ConnectionEvent::Response(0)
+        ]
+    );
+    assert_eq!(received.lock().unwrap()[0][1], OpCode::Ping.code());
 }
 
 #[test]
-fn a_refused_chore_says_which_server_refuses_what() {
+fn failed_setup_request_names_server_and_error() {
     let (server, _) = server(|_| -101);
     let mut engine = session_at(server);
-    assert!(engine.arrivals.iter().any(|got| got.got == Got::Session));
-    let failure = many(&mut engine, "delete the keys", 1, |_, out| {
+    assert!(
+        engine
+            .events
+            .iter()
+            .any(|got| got.event == ConnectionEvent::SessionOpened)
+    );
+    let failure = request_many(&mut engine, "delete the keys", 1, |_, out| {
         out.extend(OpCode::Delete.code().to_be_bytes());
     })
     .unwrap_err();

@@ -8,14 +8,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::in_bench_usage::*;
+
 /// Clock ticks per second in `/proc` (`USER_HZ`). Linux has never changed this value.
-pub(super) const TICKS: u64 = 100;
+pub(super) const TICKS_PER_SECOND: u64 = 100;
 /// Timeout for the `mntr` command.
-const PATIENCE: Duration = Duration::from_secs(10);
+const MNTR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Resource counters, summed over a set of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// User and system time, in µs.
     pub cpu_us: u64,
     /// Bytes passed to write system calls. These go to files and, for some servers, also to
@@ -33,7 +36,7 @@ pub struct Usage {
     pub peak: u64,
 }
 
-impl Usage {
+impl ResourceUsage {
     /// Reads the counters of these processes. A process that has exited contributes zero.
     #[must_use]
     pub fn of(pids: &[u32]) -> Self {
@@ -69,7 +72,7 @@ impl Usage {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let field = |name: &str| number_after(&io, name).unwrap_or(0);
         Some(Self {
-            cpu_us: ticks(&stat)? * (1_000_000 / TICKS),
+            cpu_us: cpu_ticks(&stat)? * (1_000_000 / TICKS_PER_SECOND),
             written: field("wchar:"),
             disk: field("write_bytes:"),
             write_calls: field("syscw:"),
@@ -81,7 +84,7 @@ impl Usage {
 
 /// Resets [`ResourceUsage::peak`] of these processes to their current resident memory. If the
 /// kernel does not support this, the peak covers each process's whole lifetime.
-pub fn forget_peaks(pids: &[u32]) {
+pub fn reset_peaks(pids: &[u32]) {
     for pid in pids {
         let _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
     }
@@ -89,38 +92,38 @@ pub fn forget_peaks(pids: &[u32]) {
 
 /// `mntr` requests in flight, which fetch the servers' fsync counts and other counters.
 #[derive(Debug)]
-pub struct Syncs {
-    asking: Vec<JoinHandle<Option<String>>>,
+pub struct PendingMntr {
+    threads: Vec<JoinHandle<Option<String>>>,
 }
 
-impl Syncs {
+impl PendingMntr {
     /// Sends `mntr` to all servers without waiting. A loaded server responds slowly, and the load
     /// generator must not block on it.
     #[must_use]
-    pub fn ask(servers: &[SocketAddr]) -> Self {
+    pub fn send(servers: &[SocketAddr]) -> Self {
         let asking = servers.iter().map(|server| {
             let server = *server;
-            thread::spawn(move || monitor(server).ok())
+            thread::spawn(move || fetch_mntr(server).ok())
         });
         Self {
-            asking: asking.collect(),
+            threads: asking.collect(),
         }
     }
 
     /// Waits for all responses. Returns `None` if a server did not respond, for example because it
     /// is down or `mntr` is disabled.
     #[must_use]
-    pub fn answers(self) -> Option<Monitored> {
-        let answers = self.asking.into_iter().map(|asking| asking.join().ok()?);
-        answers.collect::<Option<_>>().map(Monitored)
+    pub fn wait(self) -> Option<MntrResponses> {
+        let answers = self.threads.into_iter().map(|asking| asking.join().ok()?);
+        answers.collect::<Option<_>>().map(MntrResponses)
     }
 }
 
 /// The `mntr` response of each server.
 #[derive(Debug)]
-pub struct Monitored(Vec<String>);
+pub struct MntrResponses(Vec<String>);
 
-impl Monitored {
+impl MntrResponses {
     /// Key of the counter of transaction log fsyncs.
     pub const SYNCS: &str = "zk_cnt_fsynctime";
 
@@ -133,9 +136,9 @@ impl Monitored {
 }
 
 /// Sends `mntr` and returns the response.
-fn monitor(server: SocketAddr) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&server, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+fn fetch_mntr(server: SocketAddr) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&server, MNTR_TIMEOUT)?;
+    stream.set_read_timeout(Some(MNTR_TIMEOUT))?;
     stream.write_all(b"mntr")?;
     let _ = stream.shutdown(Shutdown::Write);
     let mut text = String::new();
@@ -145,7 +148,7 @@ fn monitor(server: SocketAddr) -> std::io::Result<String> {
 
 /// Parses user plus system time from `/proc/PID/stat`. The program name may contain any character,
 /// but it ends at the last parenthesis.
-pub(super) fn ticks(stat: &str) -> Option<u64> {
+pub(super) fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
@@ -163,15 +166,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_program_does_not_confuse() {
+    fn parses_program_name_with_parenthesis() {
         let stat = "7 (a b) c) S 1 7 7 0 -1 0 0 0 0 0 12 34 0 0 20 0 1 0 0 0 0";
-        assert_eq!(ticks(stat), Some(46));
+        assert_eq!(cpu_ticks(stat), Some(46));
     }
 
     #[test]
-    fn this_process_uses_something() {
-        let own = Usage::of(&[std::process::id()]);
+    fn reads_usage_of_own_process() {
+        let own = ResourceUsage::of(&[std::process::id()]);
         assert!(own.resident > 1 << 20, "{own:?}");
-        assert_eq!(Usage::of(&[u32::MAX]), Usage::default());
+        assert_eq!(ResourceUsage::of(&[u32::MAX]), ResourceUsage::default());
     }
 }

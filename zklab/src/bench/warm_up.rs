@@ -10,7 +10,7 @@ use std::fs;
 
 use serde::{Deserialize, Serialize};
 
-use super::usage::{TICKS, Usage, ticks};
+use super::usage::{ResourceUsage, TICKS_PER_SECOND, cpu_ticks};
 
 /// Length of one sample.
 const SAMPLE_NS: u64 = 1_000_000_000;
@@ -150,11 +150,11 @@ fn cpu_totals(pids: &[u32]) -> Sample {
         .flatten()
         .filter_map(|task| fs::read_to_string(task.ok()?.path().join("stat")).ok())
         .filter(|stat| stat.contains(" CompilerThre"))
-        .filter_map(|stat| ticks(&stat));
+        .filter_map(|stat| cpu_ticks(&stat));
     Sample {
         ops: 0,
-        cpu_us: Usage::of(pids).cpu_us,
-        jit_us: jit_ticks.sum::<u64>() * (1_000_000 / TICKS),
+        cpu_us: ResourceUsage::of(pids).cpu_us,
+        jit_us: jit_ticks.sum::<u64>() * (1_000_000 / TICKS_PER_SECOND),
     }
 }
 

@@ -7,75 +7,75 @@
 
 use zkd::ids::Zxid;
 
-use super::Sessions;
+use super::SessionOps;
 use crate::history::{History, Op, OpIndex, Outcome};
 
 /// Upper bound that stands for "no bound".
-pub(super) const NEVER: Zxid = Zxid(i64::MAX);
+pub(super) const UNBOUNDED: Zxid = Zxid(i64::MAX);
 
 /// Range of possible zxids for every response.
 #[derive(Debug, Default)]
-pub(super) struct Bounds {
+pub(super) struct ZxidBounds {
     /// Indexed by operation. Empty if every response carries its zxid.
-    spans: Vec<Span>,
+    spans: Vec<ZxidSpan>,
 }
 
 /// Inclusive range of zxids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Span {
+pub(super) struct ZxidSpan {
     pub(super) from: Zxid,
     pub(super) to: Zxid,
 }
 
 /// Returns true if the operation has a response whose zxid the client did not expose.
-pub(super) fn is_hidden(op: &Op) -> bool {
-    op.is_answered() && op.zxid == Zxid::ZERO
+pub(super) fn has_no_zxid(op: &Op) -> bool {
+    op.has_response() && op.zxid == Zxid::ZERO
 }
 
 /// Returns the greatest zxid in the response's `Stat`, a lower bound for the response's zxid.
-fn shown(op: &Op) -> Zxid {
+fn max_stat_zxid(op: &Op) -> Zxid {
     match op.outcome {
         Outcome::Ok => op.mzxid.max(op.czxid).max(op.pzxid),
         _ => Zxid::ZERO,
     }
 }
 
-fn is_ordered(op: &Op) -> bool {
+fn is_ordered_write(op: &Op) -> bool {
     op.zxid > Zxid::ZERO
         && op.kind.is_write()
         && (op.outcome == Outcome::Ok || op.is_ordered_failure())
 }
 
-impl Bounds {
-    pub(super) fn of(history: &History, sessions: &Sessions) -> Self {
-        if !history.ops.iter().any(is_hidden) {
+impl ZxidBounds {
+    pub(super) fn new(history: &History, sessions: &SessionOps) -> Self {
+        if !history.ops.iter().any(has_no_zxid) {
             return Self::default();
         }
-        let later = Later::of(history);
-        let mut spans: Vec<Span> = history
+        let later = WritesBySendTime::new(history);
+        let mut spans: Vec<ZxidSpan> = history
             .ops
             .iter()
-            .map(|op| Span {
+            .map(|op| ZxidSpan {
                 from: op.zxid,
-                to: if is_hidden(op) { NEVER } else { op.zxid },
+                to: if has_no_zxid(op) { UNBOUNDED } else { op.zxid },
             })
             .collect();
         for (_, ops) in sessions.iter() {
             let mut newest = Zxid::ZERO;
             for index in ops {
-                let (op, span) = (&history.ops[index.at()], &mut spans[index.at()]);
-                if is_hidden(op) {
-                    span.from = newest.max(shown(op));
+                let (op, span) = (&history.ops[index.get()], &mut spans[index.get()]);
+                if has_no_zxid(op) {
+                    span.from = newest.max(max_stat_zxid(op));
                 }
                 newest = newest.max(span.from);
             }
-            let mut next = NEVER;
+            let mut next = UNBOUNDED;
             for index in ops.iter().rev() {
-                let (op, span) = (&history.ops[index.at()], &mut spans[index.at()]);
-                if is_hidden(op) {
-                    span.to = next.min(later.first_after(op.t1));
+                let (op, span) = (&history.ops[index.get()], &mut spans[index.get()]);
+                if has_no_zxid(op) {
+                    span.to = next.min(later.max_visible_at(op.t1));
                 }
-                let before = if is_ordered(op) {
+                let before = if is_ordered_write(op) {
                     Zxid(op.zxid.0 - 1)
                 } else {
                     span.to
@@ -87,29 +87,29 @@ impl Bounds {
     }
 
     /// Returns the range of zxids from which the operation's response may have been served.
-    pub(super) fn span(&self, history: &History, index: OpIndex) -> Span {
-        let told = history.ops[index.at()].zxid;
-        let exact = Span {
-            from: told,
-            to: told,
+    pub(super) fn span(&self, history: &History, index: OpIndex) -> ZxidSpan {
+        let zxid = history.ops[index.get()].zxid;
+        let exact = ZxidSpan {
+            from: zxid,
+            to: zxid,
         };
-        self.spans.get(index.at()).copied().unwrap_or(exact)
+        self.spans.get(index.get()).copied().unwrap_or(exact)
     }
 }
 
 /// Index of writes by send time, which bounds the zxid that a client can have seen at a given time.
-struct Later {
+struct WritesBySendTime {
     /// For each write: its send time, and the zxid just before the smallest zxid of this write and
     /// all writes sent later.
     sent: Vec<(u64, Zxid)>,
 }
 
-impl Later {
-    fn of(history: &History) -> Self {
-        let writes = history.ops.iter().filter(|op| is_ordered(op));
+impl WritesBySendTime {
+    fn new(history: &History) -> Self {
+        let writes = history.ops.iter().filter(|op| is_ordered_write(op));
         let mut sent: Vec<(u64, Zxid)> = writes.map(|op| (op.t0, Zxid(op.zxid.0 - 1))).collect();
         sent.sort_unstable();
-        let mut first = NEVER;
+        let mut first = UNBOUNDED;
         for (_, before) in sent.iter_mut().rev() {
             first = first.min(*before);
             *before = first;
@@ -118,8 +118,8 @@ impl Later {
     }
 
     /// Returns the greatest zxid that a client can have seen by the given time.
-    fn first_after(&self, moment: u64) -> Zxid {
-        let next = self.sent.partition_point(|(t0, _)| *t0 <= moment);
-        self.sent.get(next).map_or(NEVER, |(_, before)| *before)
+    fn max_visible_at(&self, time: u64) -> Zxid {
+        let next = self.sent.partition_point(|(t0, _)| *t0 <= time);
+        self.sent.get(next).map_or(UNBOUNDED, |(_, before)| *before)
     }
 }

@@ -6,13 +6,13 @@
 
 use zkd::ids::Zxid;
 
-use super::bounds::{Span, is_hidden};
-use super::state::{at, missing};
+use super::bounds::{ZxidSpan, has_no_zxid};
+use super::state::{check_missing, format_span};
 use super::timeline::{Change, Timeline};
 use super::{Findings, Rule};
 use crate::history::{Op, OpIndex, PathId};
 
-pub(super) fn listed(
+pub(super) fn check_listing(
     timeline: &Timeline<'_>,
     dir: PathId,
     index: OpIndex,
@@ -20,8 +20,8 @@ pub(super) fn listed(
     findings: &mut Findings<'_>,
 ) {
     let history = timeline.history;
-    findings.looked(Rule::Reads);
-    let state = if is_hidden(op) { op.pzxid } else { op.zxid };
+    findings.count_case(Rule::Reads);
+    let state = if has_no_zxid(op) { op.pzxid } else { op.zxid };
     let name = history.path_text(dir);
     if op.pzxid > state {
         let what = || {
@@ -30,10 +30,10 @@ pub(super) fn listed(
                 op.pzxid
             )
         };
-        findings.broken(Rule::Reads, what, &[index]);
+        findings.report(Rule::Reads, what, &[index]);
         return;
     }
-    if let Some((zxid, by)) = timeline.family.after(dir, op.pzxid)
+    if let Some((zxid, by)) = timeline.parents.next_change(dir, op.pzxid)
         && zxid <= state
     {
         let what = || {
@@ -43,47 +43,47 @@ pub(super) fn listed(
                 op.pzxid
             )
         };
-        findings.broken(Rule::Reads, what, &[by, index]);
+        findings.report(Rule::Reads, what, &[by, index]);
         return;
     }
-    let kids: Vec<PathId> = history.parts_of(op).iter().map(|part| part.path).collect();
-    for kid in timeline.family.kids(dir) {
-        if kids.contains(kid) {
-            present(timeline, *kid, state, index, findings);
+    let listed: Vec<PathId> = history.parts_of(op).iter().map(|part| part.path).collect();
+    for child in timeline.parents.children(dir) {
+        if listed.contains(child) {
+            check_listed_child(timeline, *child, state, index, findings);
         } else {
-            let span = Span {
+            let span = ZxidSpan {
                 from: state,
                 to: state,
             };
-            missing(timeline, *kid, span, index, findings);
+            check_missing(timeline, *child, span, index, findings);
         }
     }
 }
 
 /// Checks that a listed child had not been deleted at `state`.
-fn present(
+fn check_listed_child(
     timeline: &Timeline<'_>,
-    kid: PathId,
+    child: PathId,
     state: Zxid,
     index: OpIndex,
     findings: &mut Findings<'_>,
 ) {
-    if let Some(last) = timeline.at(kid, state)
-        && last.change == Change::Gone
-        && timeline.doubts_before(kid, index) == 0
+    if let Some(last) = timeline.at(child, state)
+        && last.change == Change::Deleted
+        && timeline.unknown_before(child, index) == 0
     {
         let what = || {
-            let span = Span {
+            let span = ZxidSpan {
                 from: state,
                 to: state,
             };
-            let name = timeline.history.path_text(kid);
+            let name = timeline.history.path_text(child);
             format!(
                 "{name} was deleted at {} but is still listed{}",
                 last.zxid,
-                at(span)
+                format_span(span)
             )
         };
-        findings.broken(Rule::Reads, what, &[last.op, index]);
+        findings.report(Rule::Reads, what, &[last.op, index]);
     }
 }

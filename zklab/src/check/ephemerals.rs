@@ -9,33 +9,33 @@
 use zkd::ids::Zxid;
 use zkd::planted::{self, Planted};
 
-use super::bounds::{NEVER, Span, is_hidden};
+use super::bounds::{UNBOUNDED, ZxidSpan, has_no_zxid};
 use super::timeline::{Change, Timeline};
 use super::{Findings, Rule, op_index};
-use crate::history::{Kind, Op, OpIndex, Outcome, PathId};
+use crate::history::{Op, OpIndex, OpKind, Outcome, PathId};
 
 /// A zxid and the operation that observed it. `None` stands for the final state.
-type Sign = (Zxid, Option<OpIndex>);
+type Evidence = (Zxid, Option<OpIndex>);
 
 /// Bounds on the zxid at which one session ended.
 #[derive(Clone, Copy, Default)]
-struct Life {
-    last_alive: Option<Sign>,
-    first_gone: Option<Sign>,
+struct SessionLifetime {
+    last_alive: Option<Evidence>,
+    first_ended: Option<Evidence>,
     /// The create of the ephemeral whose absence showed that the session had ended.
     missing: Option<OpIndex>,
 }
 
-impl Life {
-    fn alive(&mut self, zxid: Zxid, by: Option<OpIndex>) {
+impl SessionLifetime {
+    fn record_alive(&mut self, zxid: Zxid, by: Option<OpIndex>) {
         if self.last_alive.is_none_or(|(known, _)| known < zxid) {
             self.last_alive = Some((zxid, by));
         }
     }
 
-    fn gone(&mut self, zxid: Zxid, by: OpIndex, missing: Option<OpIndex>) {
-        if self.first_gone.is_none_or(|(known, _)| zxid < known) {
-            self.first_gone = Some((zxid, Some(by)));
+    fn record_ended(&mut self, zxid: Zxid, by: OpIndex, missing: Option<OpIndex>) {
+        if self.first_ended.is_none_or(|(known, _)| zxid < known) {
+            self.first_ended = Some((zxid, Some(by)));
             self.missing = missing;
         }
     }
@@ -43,23 +43,23 @@ impl Life {
 
 pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
-    let mut lives = vec![Life::default(); history.sessions.len()];
+    let mut lifetimes = vec![SessionLifetime::default(); history.sessions.len()];
     for (index, op) in history.ops.iter().enumerate() {
         let index = op_index(index);
         if op.ephemeral && timeline.zxid_of(index).is_some() && op.outcome != Outcome::Failed(-110)
         {
-            findings.looked(Rule::Ephemerals);
+            findings.count_case(Rule::Ephemerals);
         }
-        signs(timeline, index, op, &mut lives);
-        owner(timeline, index, op, findings);
+        record_evidence(timeline, index, op, &mut lifetimes);
+        check_owner(timeline, index, op, findings);
     }
     for last in &history.finals {
         if let Some(owner) = last.owner {
-            lives[owner.0 as usize].alive(last.zxid, None);
+            lifetimes[owner.0 as usize].record_alive(last.zxid, None);
         }
     }
-    for (index, life) in lives.iter().enumerate() {
-        if let (Some((alive, seen)), Some((gone, by))) = (life.last_alive, life.first_gone)
+    for (index, life) in lifetimes.iter().enumerate() {
+        if let (Some((alive, seen)), Some((gone, by))) = (life.last_alive, life.first_ended)
             && alive >= gone
         {
             let what = || {
@@ -67,54 +67,64 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
                 format!("session {session} had ended by {gone} but was alive at {alive}")
             };
             let witness: Vec<OpIndex> = life.missing.into_iter().chain(by).chain(seen).collect();
-            findings.broken(Rule::Ephemerals, what, &witness);
+            findings.report(Rule::Ephemerals, what, &witness);
         }
     }
     if history.end.is_some() && !planted::is(Planted::LabEndUnseen) {
-        outlived(timeline, findings);
+        check_leftovers(timeline, findings);
     }
 }
 
 /// Records what one operation shows about the lifetimes of sessions.
-fn signs(timeline: &Timeline<'_>, index: OpIndex, op: &Op, lives: &mut [Life]) {
+fn record_evidence(
+    timeline: &Timeline<'_>,
+    index: OpIndex,
+    op: &Op,
+    lifetimes: &mut [SessionLifetime],
+) {
     let own = op.session.0 as usize;
     let span = timeline.bounds.span(timeline.history, index);
     match (op.kind, op.outcome) {
-        (Kind::Close, Outcome::Ok) if span.to < NEVER => lives[own].gone(span.to, index, None),
-        (Kind::Set | Kind::Create | Kind::Delete | Kind::Multi, Outcome::Ok | Outcome::Unknown) => {
+        (OpKind::Close, Outcome::Ok) if span.to < UNBOUNDED => {
+            lifetimes[own].record_ended(span.to, index, None)
+        }
+        (
+            OpKind::Set | OpKind::Create | OpKind::Delete | OpKind::Multi,
+            Outcome::Ok | Outcome::Unknown,
+        ) => {
             if let Some(zxid) = timeline.zxid_of(index) {
-                lives[own].alive(zxid, Some(index));
+                lifetimes[own].record_alive(zxid, Some(index));
             }
-            if let (Kind::Create, Outcome::Ok, Some(path)) = (op.kind, op.outcome, op.target()) {
+            if let (OpKind::Create, Outcome::Ok, Some(path)) = (op.kind, op.outcome, op.target()) {
                 let before = Zxid(op.zxid.0 - 1);
-                let before = Span {
+                let before = ZxidSpan {
                     from: before,
                     to: before,
                 };
-                missing(timeline, path, before, index, lives);
+                record_missing(timeline, path, before, index, lifetimes);
             }
         }
-        (Kind::Get | Kind::Exists, Outcome::Ok) => {
+        (OpKind::Get | OpKind::Exists, Outcome::Ok) => {
             if let Some(owner) = op.owner {
-                lives[owner.0 as usize].alive(span.from, Some(index));
+                lifetimes[owner.0 as usize].record_alive(span.from, Some(index));
             }
         }
-        (Kind::Get | Kind::Exists, Outcome::Failed(-101)) => {
+        (OpKind::Get | OpKind::Exists, Outcome::Failed(-101)) => {
             if let Some(path) = op.path {
-                missing(timeline, path, span, index, lives);
+                record_missing(timeline, path, span, index, lifetimes);
             }
         }
-        (Kind::Children, Outcome::Ok) => {
-            let state = if is_hidden(op) { op.pzxid } else { op.zxid };
-            let kids = timeline.history.parts_of(op);
-            let all = op.path.map(|dir| timeline.family.kids(dir));
-            for kid in all.into_iter().flatten() {
-                if !kids.iter().any(|listed| listed.path == *kid) {
-                    let span = Span {
+        (OpKind::Children, Outcome::Ok) => {
+            let state = if has_no_zxid(op) { op.pzxid } else { op.zxid };
+            let children = timeline.history.parts_of(op);
+            let all = op.path.map(|dir| timeline.parents.children(dir));
+            for child in all.into_iter().flatten() {
+                if !children.iter().any(|listed| listed.path == *child) {
+                    let span = ZxidSpan {
                         from: state,
                         to: state,
                     };
-                    missing(timeline, *kid, span, index, lives);
+                    record_missing(timeline, *child, span, index, lifetimes);
                 }
             }
         }
@@ -124,29 +134,35 @@ fn signs(timeline: &Timeline<'_>, index: OpIndex, op: &Op, lives: &mut [Life]) {
 
 /// Records that a znode was missing. If it was an ephemeral that no client deleted, its session
 /// must have ended.
-fn missing(timeline: &Timeline<'_>, path: PathId, span: Span, by: OpIndex, lives: &mut [Life]) {
+fn record_missing(
+    timeline: &Timeline<'_>,
+    path: PathId,
+    span: ZxidSpan,
+    by: OpIndex,
+    lifetimes: &mut [SessionLifetime],
+) {
     let history = timeline.history;
-    let is_there = timeline
+    let exists = timeline
         .at(path, span.from)
-        .is_some_and(|last| last.change != Change::Gone)
+        .is_some_and(|last| last.change != Change::Deleted)
         && timeline
             .within(path, span)
             .all(|m| matches!(m.change, Change::Set(_)));
-    let Some(birth) = timeline
-        .birth(path, span.from)
-        .filter(|_| is_there && span.to < NEVER)
+    let Some(creation) = timeline
+        .creation(path, span.from)
+        .filter(|_| exists && span.to < UNBOUNDED)
     else {
         return;
     };
-    let born = &history.ops[birth.op.at()];
-    let t1 = history.ops[by.at()].t1;
-    if born.ephemeral && !timeline.may_be_deleted(path, birth.zxid, span.to, t1) {
-        lives[born.session.0 as usize].gone(span.to, by, Some(birth.op));
+    let create = &history.ops[creation.op.get()];
+    let t1 = history.ops[by.get()].t1;
+    if create.ephemeral && !timeline.may_be_deleted(path, creation.zxid, span.to, t1) {
+        lifetimes[create.session.0 as usize].record_ended(span.to, by, Some(creation.op));
     }
 }
 
 /// Checks that a read returns the ephemeral owner with which the znode was created.
-fn owner(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
+fn check_owner(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
     let history = timeline.history;
     let Some(path) = op
         .path
@@ -154,34 +170,34 @@ fn owner(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findin
     else {
         return;
     };
-    let Some(birth) = timeline
-        .birth(path, op.zxid.max(op.mzxid))
+    let Some(creation) = timeline
+        .creation(path, op.zxid.max(op.mzxid))
         .filter(|birth| birth.zxid == op.czxid)
     else {
         return;
     };
-    let born = &history.ops[birth.op.at()];
-    let wanted = born.ephemeral.then_some(born.session);
-    if born.kind == Kind::Create && op.owner != wanted {
+    let create = &history.ops[creation.op.get()];
+    let expected = create.ephemeral.then_some(create.session);
+    if create.kind == OpKind::Create && op.owner != expected {
         let what = || {
             format!(
                 "{} has a different owner than the session that created it",
                 history.path_text(path)
             )
         };
-        findings.broken(Rule::Ephemerals, what, &[birth.op, index]);
+        findings.report(Rule::Ephemerals, what, &[creation.op, index]);
     }
 }
 
 /// Checks that the final state has no ephemeral of an expired session. The workload waits for their
 /// deletion before it reads the final state.
-fn outlived(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
+fn check_leftovers(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
     for last in &history.finals {
-        let over = |owner| history.expired.iter().any(|(session, _)| *session == owner);
-        if last.owner.is_some_and(over) {
-            let born: Vec<OpIndex> = timeline
-                .birth(last.path, last.zxid)
+        let has_expired = |owner| history.expired.iter().any(|(session, _)| *session == owner);
+        if last.owner.is_some_and(has_expired) {
+            let witness: Vec<OpIndex> = timeline
+                .creation(last.path, last.zxid)
                 .map(|birth| birth.op)
                 .into_iter()
                 .collect();
@@ -192,7 +208,7 @@ fn outlived(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
                     ended"
                 )
             };
-            findings.broken(Rule::Ephemerals, what, &born);
+            findings.report(Rule::Ephemerals, what, &witness);
         }
     }
 }

@@ -5,91 +5,98 @@ use std::fmt::Write;
 use zkd::error::ErrorCode;
 use zkd::ids::Zxid;
 
-use crate::history::{History, Kind, Op, Outcome};
+use crate::history::{History, Op, OpKind, Outcome};
 
 /// Formats an operation, for example `op 8812  client 3  get /e/3-1 → ok, zxid 0x100000731, version
 /// 4, value of op 17  (1.204–1.206 s)`.
-pub(super) fn op(history: &History, op: &Op) -> String {
-    let mut text = format!("op {}  client {}  ", op.id, op.client);
-    if history.own_clients.is_some_and(|own| op.client > own) {
+pub(super) fn format_op(history: &History, format_op: &Op) -> String {
+    let mut text = format!("op {}  client {}  ", format_op.id, format_op.client);
+    if history
+        .own_clients
+        .is_some_and(|own| format_op.client > own)
+    {
         text.push_str("(zookeeper-client)  ");
     }
-    asked(history, op, &mut text);
-    answered(history, op, &mut text);
-    let from = seconds(history, op.t0);
-    let _ = if op.is_answered() {
-        write!(text, "  ({from}–{} s)", seconds(history, op.t1))
+    format_request(history, format_op, &mut text);
+    format_response(history, format_op, &mut text);
+    let from = format_seconds(history, format_op.t0);
+    let _ = if format_op.has_response() {
+        write!(
+            text,
+            "  ({from}–{} s)",
+            format_seconds(history, format_op.t1)
+        )
     } else {
         write!(text, "  (from {from} s)")
     };
     text
 }
 
-fn asked(history: &History, op: &Op, text: &mut String) {
-    let mut say = |arguments: std::fmt::Arguments<'_>| {
+fn format_request(history: &History, op: &Op, text: &mut String) {
+    let mut push = |arguments: std::fmt::Arguments<'_>| {
         let _ = text.write_fmt(arguments);
     };
     if op.sequential {
-        say(format_args!("sequential "));
+        push(format_args!("sequential "));
     }
     if op.ephemeral {
-        say(format_args!("ephemeral "));
+        push(format_args!("ephemeral "));
     }
-    say(format_args!("{}", op.kind.word()));
+    push(format_args!("{}", op.kind.as_str()));
     if let Some(path) = op.path {
-        say(format_args!(" {}", history.path_text(path)));
+        push(format_args!(" {}", history.path_text(path)));
     }
-    if op.kind == Kind::Children {
-        say(format_args!(" ({} of them)", op.part_count));
+    if op.kind == OpKind::Children {
+        push(format_args!(" ({} of them)", op.part_count));
     }
     let parts = history.parts_of(op).iter();
-    for part in parts.filter(|_| op.kind != Kind::Children) {
-        say(format_args!(
+    for part in parts.filter(|_| op.kind != OpKind::Children) {
+        push(format_args!(
             " {} {}",
-            part.kind.word(),
+            part.kind.as_str(),
             history.path_text(part.path)
         ));
     }
     if op.rel != Zxid::ZERO {
-        say(format_args!(" after {}", op.rel));
+        push(format_args!(" after {}", op.rel));
     }
     if op.watch {
-        say(format_args!(" with a watch"));
+        push(format_args!(" with a watch"));
     }
     if op.expected != -1 {
-        say(format_args!(" if version {}", op.expected));
+        push(format_args!(" if version {}", op.expected));
     }
 }
 
-fn answered(history: &History, op: &Op, text: &mut String) {
-    let mut say = |arguments: std::fmt::Arguments<'_>| {
+fn format_response(history: &History, op: &Op, text: &mut String) {
+    let mut push = |arguments: std::fmt::Arguments<'_>| {
         let _ = text.write_fmt(arguments);
     };
     match op.outcome {
-        Outcome::Ok => say(format_args!(" → ok")),
-        Outcome::Unknown => say(format_args!(" → no response")),
+        Outcome::Ok => push(format_args!(" → ok")),
+        Outcome::Unknown => push(format_args!(" → no response")),
         Outcome::Failed(code) => match ErrorCode::from_code(code) {
-            Some(code) => say(format_args!(" → {code}")),
-            None => say(format_args!(" → error {code}")),
+            Some(code) => push(format_args!(" → {code}")),
+            None => push(format_args!(" → error {code}")),
         },
     }
     if let Some(made) = op.made {
-        say(format_args!(" {}", history.path_text(made)));
+        push(format_args!(" {}", history.path_text(made)));
     }
-    if op.is_answered() && op.zxid > Zxid::ZERO {
-        say(format_args!(", zxid {}", op.zxid));
+    if op.has_response() && op.zxid > Zxid::ZERO {
+        push(format_args!(", zxid {}", op.zxid));
     }
     if op.mzxid != Zxid::ZERO {
-        say(format_args!(
+        push(format_args!(
             ", version {}, changed at {}",
             op.version, op.mzxid
         ));
     }
     if op.kind.is_read() && op.value != 0 {
-        say(format_args!(", value of op {}", op.value));
+        push(format_args!(", value of op {}", op.value));
     }
     if let Some(owner) = op.owner {
-        say(format_args!(
+        push(format_args!(
             ", owner {}",
             history.sessions[owner.0 as usize]
         ));
@@ -98,6 +105,6 @@ fn answered(history: &History, op: &Op, text: &mut String) {
 
 /// Formats a timestamp as seconds since the start of the history.
 #[expect(clippy::cast_precision_loss, reason = "a lab runs less than 2^52 µs")]
-fn seconds(history: &History, at: u64) -> String {
+fn format_seconds(history: &History, at: u64) -> String {
     format!("{:.6}", at.saturating_sub(history.start_us) as f64 / 1e6)
 }

@@ -20,7 +20,10 @@ use zkd::record::opcode::OpCode;
 use zkd::record::txn::{MultiOp, MultiTxn, Txn, TxnRecord};
 use zkd::storage::{LogReader, RealDisk};
 
-use crate::failure::Failure;
+use crate::error::LabError;
+
+#[doc(hidden)]
+pub use crate::compat::in_check_logs::*;
 
 /// Maximum number of bytes of a value that are printed.
 const VALUE_MAX: usize = 24;
@@ -80,11 +83,11 @@ pub struct LoggedTxn {
 }
 
 impl LoggedTxn {
-    fn of(log: &Log, record: &TxnRecord) -> Self {
+    fn new(log: &LogCursor, record: &TxnRecord) -> Self {
         Self {
             log: log.span.name.clone(),
             zxid: record.header.zxid,
-            what: told(&record.txn),
+            what: describe_txn(&record.txn),
             session: record.header.client_id,
             request: record.header.cxid,
             time_ms: record.header.time,
@@ -110,7 +113,7 @@ impl fmt::Display for LoggedTxn {
 }
 
 /// Read position in one server's transaction log.
-struct Log {
+struct LogCursor {
     span: LogSpan,
     reader: LogReader<RealDisk>,
     next: Option<TxnRecord>,
@@ -120,17 +123,17 @@ struct Log {
     snapshots: Vec<Zxid>,
 }
 
-impl Log {
-    fn open(name: &str, dir: &Path) -> Result<Self, Failure> {
-        let cannot = |error: &dyn fmt::Display| {
-            Failure::usage(format!(
+impl LogCursor {
+    fn open(name: &str, dir: &Path) -> Result<Self, LabError> {
+        let read_error = |error: &dyn fmt::Display| {
+            LabError::usage(format!(
                 "cannot read the transaction log in {}: {error}",
                 dir.display()
             ))
             .hint("stop the servers first: `zklab down --keep-data`")
         };
-        let disk = RealDisk::open(dir, dir, false).map_err(|error| cannot(&error))?;
-        let reader = LogReader::new(&disk, Zxid::ZERO).map_err(|error| cannot(&error))?;
+        let disk = RealDisk::open(dir, dir, false).map_err(|error| read_error(&error))?;
+        let reader = LogReader::new(&disk, Zxid::ZERO).map_err(|error| read_error(&error))?;
         let span = LogSpan {
             name: name.to_owned(),
             count: 0,
@@ -142,26 +145,26 @@ impl Log {
             reader,
             next: None,
             previous: None,
-            snapshots: snapshots(dir),
+            snapshots: snapshot_zxids(dir),
         };
         log.advance()?;
         Ok(log)
     }
 
-    fn advance(&mut self) -> Result<(), Failure> {
-        let wrong = |name: &str, error: &dyn fmt::Display| {
-            Failure::usage(format!("transaction log of {name}: {error}"))
+    fn advance(&mut self) -> Result<(), LabError> {
+        let log_error = |name: &str, error: &dyn fmt::Display| {
+            LabError::usage(format!("transaction log of {name}: {error}"))
         };
         self.previous = self.next.as_ref().map(|record| record.header.zxid);
         let found = self
             .reader
             .next_record()
-            .map_err(|error| wrong(&self.span.name, &error))?;
+            .map_err(|error| log_error(&self.span.name, &error))?;
         self.next = match found {
             None => None,
             Some(found) => {
                 let record = TxnRecord::from_bytes(&found.txn)
-                    .map_err(|error| wrong(&self.span.name, &error))?;
+                    .map_err(|error| log_error(&self.span.name, &error))?;
                 self.span.count += 1;
                 self.span.first = self.span.first.or(Some(record.header.zxid));
                 self.span.last = Some(record.header.zxid);
@@ -173,7 +176,7 @@ impl Log {
 
     /// Returns true if the absence of `zxid` is a gap: the log has records before and after it, and
     /// no snapshot covers it.
-    fn has_hole(&self, zxid: Zxid) -> bool {
+    fn has_gap(&self, zxid: Zxid) -> bool {
         let is_inside = self.previous.is_some() && self.next.is_some();
         is_inside && self.snapshots.iter().all(|snapshot| *snapshot < zxid)
     }
@@ -187,7 +190,7 @@ impl Log {
 
 /// Transactions and snapshots in one server's data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct OnDiskState {
     /// Name of the server.
     pub name: String,
     /// All zxids in the transaction log, in log order.
@@ -203,25 +206,29 @@ pub struct Kept {
 ///
 /// # Errors
 /// Fails if the log is unreadable, in use or corrupt.
-pub fn read(name: &str, dir: &Path, wanted: impl Fn(&TxnRecord) -> bool) -> Result<Kept, Failure> {
-    let mut log = Log::open(name, dir)?;
-    let mut kept = Kept {
+pub fn read(
+    name: &str,
+    dir: &Path,
+    filter: impl Fn(&TxnRecord) -> bool,
+) -> Result<OnDiskState, LabError> {
+    let mut log = LogCursor::open(name, dir)?;
+    let mut state = OnDiskState {
         name: name.to_owned(),
         snapshots: std::mem::take(&mut log.snapshots),
-        ..Kept::default()
+        ..OnDiskState::default()
     };
     while let Some(record) = &log.next {
-        kept.zxids.push(record.header.zxid);
-        if wanted(record) {
-            kept.txns.push(LoggedTxn::of(&log, record));
+        state.zxids.push(record.header.zxid);
+        if filter(record) {
+            state.txns.push(LoggedTxn::new(&log, record));
         }
         log.advance()?;
     }
-    Ok(kept)
+    Ok(state)
 }
 
 /// Returns the zxids of the snapshots in a data directory.
-fn snapshots(dir: &Path) -> Vec<Zxid> {
+fn snapshot_zxids(dir: &Path) -> Vec<Zxid> {
     let Ok(entries) = std::fs::read_dir(dir.join("version-2")) else {
         return Vec::new();
     };
@@ -245,10 +252,10 @@ fn snapshots(dir: &Path) -> Vec<Zxid> {
 ///
 /// # Errors
 /// Fails if a log is unreadable, in use or corrupt.
-pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, Failure> {
+pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, LabError> {
     let mut logs = dirs
         .iter()
-        .map(|(name, dir)| Log::open(name, dir.as_ref()))
+        .map(|(name, dir)| LogCursor::open(name, dir.as_ref()))
         .collect::<Result<Vec<_>, _>>()?;
     let (mut compared, mut violation) = (0, None);
     while let Some(zxid) = logs
@@ -256,7 +263,7 @@ pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, Failu
         .filter_map(|log| Some(log.next.as_ref()?.header.zxid))
         .min()
     {
-        let here: Vec<usize> = (0..logs.len())
+        let holders: Vec<usize> = (0..logs.len())
             .filter(|index| {
                 logs[*index]
                     .next
@@ -265,14 +272,14 @@ pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, Failu
             })
             .collect();
         if violation.is_none() {
-            let counts: Vec<usize> = here
+            let relevant: Vec<usize> = holders
                 .iter()
                 .copied()
                 .filter(|index| !logs[*index].is_superseded(zxid))
                 .collect();
-            violation = differ(&logs, &counts, zxid, &mut compared);
+            violation = find_violation(&logs, &relevant, zxid, &mut compared);
         }
-        for index in here {
+        for index in holders {
             let log = &mut logs[index];
             log.advance()?;
             // Skip duplicates: a learner may log the same transactions again after a restart.
@@ -294,39 +301,52 @@ pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, Failu
 }
 
 /// Looks for a differing transaction or a gap at `zxid`. `holders` indexes the logs that have it.
-fn differ(logs: &[Log], here: &[usize], zxid: Zxid, compared: &mut u64) -> Option<LogsViolation> {
+fn find_violation(
+    logs: &[LogCursor],
+    holders: &[usize],
+    zxid: Zxid,
+    compared: &mut u64,
+) -> Option<LogsViolation> {
     let at = |index: usize| {
         let log = &logs[index];
         Some((log, log.next.as_ref()?))
     };
-    let (first, others) = here.split_first()?;
+    let (first, others) = holders.split_first()?;
     let (one, ours) = at(*first)?;
     *compared += others.len() as u64;
-    let is_other = |index: &usize| at(*index).is_some_and(|(_, theirs)| !is_same(ours, theirs));
-    if let Some((two, theirs)) = others.iter().copied().find(is_other).and_then(at) {
-        let mut proof = [LoggedTxn::of(one, ours), LoggedTxn::of(two, theirs)];
+    let differs = |index: &usize| at(*index).is_some_and(|(_, theirs)| !is_same(ours, theirs));
+    if let Some((two, theirs)) = others.iter().copied().find(differs).and_then(at) {
+        let mut witness = [LoggedTxn::new(one, ours), LoggedTxn::new(two, theirs)];
         // Put the minority's transaction last, because it is probably the wrong one.
-        if others.iter().copied().filter(is_other).count() * 2 > here.len() {
-            proof.reverse();
+        if others.iter().copied().filter(differs).count() * 2 > holders.len() {
+            witness.reverse();
         }
-        let [a, b] = &proof;
+        let [a, b] = &witness;
         let what = format!("{} has {a} and {} has {b}", a.log, b.log);
-        return Some(LogsViolation { zxid, what, proof });
+        return Some(LogsViolation {
+            zxid,
+            what,
+            proof: witness,
+        });
     }
-    let hole = logs.iter().find(|log| {
+    let gapped = logs.iter().find(|log| {
         let next = log.next.as_ref();
-        next.is_some_and(|next| next.header.zxid > zxid) && log.has_hole(zxid)
+        next.is_some_and(|next| next.header.zxid > zxid) && log.has_gap(zxid)
     })?;
-    let proof = [
-        LoggedTxn::of(one, ours),
-        LoggedTxn::of(hole, hole.next.as_ref()?),
+    let witness = [
+        LoggedTxn::new(one, ours),
+        LoggedTxn::new(gapped, gapped.next.as_ref()?),
     ];
-    let [a, b] = &proof;
+    let [a, b] = &witness;
     let what = format!(
         "{} has {a}, but {} skips it and continues with {}",
         a.log, b.log, b.zxid
     );
-    Some(LogsViolation { zxid, what, proof })
+    Some(LogsViolation {
+        zxid,
+        what,
+        proof: witness,
+    })
 }
 
 /// Returns true if two records are the same transaction. Digests are compared only if both records
@@ -360,16 +380,24 @@ fn is_same_body(one: &Txn, two: &Txn) -> bool {
 }
 
 /// Describes a transaction, for example `setData /a version 5, 3 bytes "abc"`.
-fn told(txn: &Txn) -> String {
+fn describe_txn(txn: &Txn) -> String {
     match txn {
-        Txn::Create(txn) => format!("create {}, {}", txn.path, value(txn.data.as_ref())),
-        Txn::CreateTtl(txn) => format!("createTTL {}, {}", txn.path, value(txn.data.as_ref())),
+        Txn::Create(txn) => format!("create {}, {}", txn.path, describe_data(txn.data.as_ref())),
+        Txn::CreateTtl(txn) => format!(
+            "createTTL {}, {}",
+            txn.path,
+            describe_data(txn.data.as_ref())
+        ),
         Txn::CreateContainer(txn) => {
-            format!("createContainer {}, {}", txn.path, value(txn.data.as_ref()))
+            format!(
+                "createContainer {}, {}",
+                txn.path,
+                describe_data(txn.data.as_ref())
+            )
         }
         Txn::Delete(txn) => format!("delete {}", txn.path),
         Txn::SetData(txn) => {
-            let value = value(txn.data.as_ref());
+            let value = describe_data(txn.data.as_ref());
             format!("setData {} version {}, {value}", txn.path, txn.version)
         }
         Txn::SetAcl(txn) => format!("setACL {} version {}", txn.path, txn.version),
@@ -380,42 +408,46 @@ fn told(txn: &Txn) -> String {
             Some([]) => "closeSession that deletes nothing".to_owned(),
             Some(paths) => format!("closeSession that deletes {}", paths.join(", ")),
         },
-        Txn::Error(txn) => refusal(txn.code),
+        Txn::Error(txn) => describe_error(txn.code),
         Txn::Multi(txn) => {
-            let parts: Vec<String> = txn.ops.iter().map(part).collect();
+            let parts: Vec<String> = txn.ops.iter().map(describe_multi_op).collect();
             format!("multi of {}", parts.join("; "))
         }
     }
 }
 
 /// Describes one operation of a multi.
-fn part(op: &MultiOp) -> String {
+fn describe_multi_op(op: &MultiOp) -> String {
     let body = op.data.clone().unwrap_or_default();
     if op.kind == OpCode::Error.code() {
         let code = body
             .first_chunk()
             .map_or(0, |code| i32::from_be_bytes(*code));
-        return refusal(code);
+        return describe_error(code);
     }
     Txn::decode(op.kind, &mut Reader::shared(&body)).map_or_else(
-        |_| format!("type {}, {}", op.kind, value(Some(&body))),
-        |txn| told(&txn),
+        |_| format!("type {}, {}", op.kind, describe_data(Some(&body))),
+        |txn| describe_txn(&txn),
     )
 }
 
-fn refusal(code: i32) -> String {
+fn describe_error(code: i32) -> String {
     let known = ErrorCode::from_code(code);
     known.map_or_else(|| format!("error {code}"), |code| format!("error {code}"))
 }
 
 /// Formats the length and the first bytes of a value.
-fn value(data: Option<&Bytes>) -> String {
+fn describe_data(data: Option<&Bytes>) -> String {
     let Some(data) = data else {
         return "no value".to_owned();
     };
-    let begin = &data[..data.len().min(VALUE_MAX)];
-    let more = if begin.len() < data.len() { "…" } else { "" };
-    format!("{} bytes \"{}{more}\"", data.len(), begin.escape_ascii())
+    let prefix = &data[..data.len().min(VALUE_MAX)];
+    let ellipsis = if prefix.len() < data.len() { "…" } else { "" };
+    format!(
+        "{} bytes \"{}{ellipsis}\"",
+        data.len(),
+        prefix.escape_ascii()
+    )
 }
 
 #[cfg(test)]
@@ -458,15 +490,17 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_multi_may_be_logged_before_or_after_its_operations_are_marked() {
+    fn failed_multi_matches_in_prepared_and_applied_form() {
         let multi = |kinds: [i32; 2]| {
             let ops = kinds.map(|kind| MultiOp { kind, data: None });
             record(1, Txn::Multi(MultiTxn { ops: ops.into() }))
         };
         let (as_prepared, as_applied, good) = (multi([5, -1]), multi([-1, -1]), multi([5, 5]));
         let logs = [std::slice::from_ref(&as_prepared), &[as_applied]];
-        assert_eq!(judge(&logs).violation, None);
-        let found = judge(&[&[as_prepared], &[good]]).violation.unwrap();
+        assert_eq!(compare_records(&logs).violation, None);
+        let found = compare_records(&[&[as_prepared], &[good]])
+            .violation
+            .unwrap();
         assert_eq!(found.zxid, Zxid(1));
         assert_eq!(
             found.proof.map(|txn| txn.what),
@@ -485,7 +519,7 @@ mod tests {
         record(zxid, Txn::Multi(MultiTxn { ops: vec![op] }))
     }
 
-    fn log(records: &[TxnRecord]) -> tempfile::TempDir {
+    fn write_log(records: &[TxnRecord]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
         let (mut storage, _) = Storage::open(disk, StorageOptions::default()).unwrap();
@@ -498,8 +532,8 @@ mod tests {
         dir
     }
 
-    fn judge(logs: &[&[TxnRecord]]) -> LogsVerdict {
-        let dirs: Vec<_> = logs.iter().map(|records| log(records)).collect();
+    fn compare_records(logs: &[&[TxnRecord]]) -> LogsVerdict {
+        let dirs: Vec<_> = logs.iter().map(|records| write_log(records)).collect();
         let names = (1..).map(|number| format!("n{number}"));
         let named: Vec<_> = names
             .zip(dirs.iter().map(tempfile::TempDir::path))
@@ -509,14 +543,14 @@ mod tests {
 
     /// Returns the zxid at which the logs differ, the two conflicting transactions and the
     /// description.
-    fn proof(logs: &[&[TxnRecord]]) -> (Zxid, [String; 2], String) {
-        let found = judge(logs).violation.unwrap();
-        let told = |txn: &LoggedTxn| format!("{} {}: {}", txn.log, txn.zxid, txn.what);
-        (found.zxid, found.proof.each_ref().map(told), found.what)
+    fn first_difference(logs: &[&[TxnRecord]]) -> (Zxid, [String; 2], String) {
+        let found = compare_records(logs).violation.unwrap();
+        let describe = |txn: &LoggedTxn| format!("{} {}: {}", txn.log, txn.zxid, txn.what);
+        (found.zxid, found.proof.each_ref().map(describe), found.what)
     }
 
     #[test]
-    fn the_proof_is_two_txns_and_the_odd_one_is_last() {
+    fn witness_lists_minority_txn_last() {
         let write = |version, data: &'static str| {
             let txn = SetDataTxn {
                 path: "/a".to_owned(),
@@ -531,7 +565,7 @@ mod tests {
         );
         let (good, bad) = ([good], [bad]);
         let logs: [&[TxnRecord]; 3] = [&bad, &good, &good];
-        let (zxid, txns, what) = proof(&logs);
+        let (zxid, txns, what) = first_difference(&logs);
         assert_eq!(zxid, Zxid(7));
         assert_eq!(
             txns,
@@ -545,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_the_same_history_is_allowed_and_anything_else_is_not() {
+    fn accepts_partial_logs_and_rejects_differences_and_gaps() {
         let error = |zxid| record(zxid, Txn::Error(ErrorTxn { code: -101 }));
         let all = [set(1, 1), failed_multi(2, b"\0\0\0\0"), error(3), set(4, 2)];
         let other_bytes = [
@@ -553,7 +587,7 @@ mod tests {
             failed_multi(2, b"\xff\xff\xff\x9bmore"),
             error(3),
         ];
-        let good = judge(&[&all, &other_bytes, &all[2..], &[]]);
+        let good = compare_records(&[&all, &other_bytes, &all[2..], &[]]);
         assert_eq!(good.violation, None);
         assert_eq!(good.compared, 3 + 2);
         assert_eq!((good.dirs[1].count, good.dirs[1].last), (3, Some(Zxid(3))));
@@ -562,9 +596,9 @@ mod tests {
             (Some(Zxid(3)), None)
         );
 
-        let differs = judge(&[&all, &[set(1, 1), failed_multi(2, b""), set(3, 9)]]);
+        let differs = compare_records(&[&all, &[set(1, 1), failed_multi(2, b""), set(3, 9)]]);
         assert_eq!(differs.violation.unwrap().zxid, Zxid(3));
-        let (zxid, proof, what) = proof(&[&all, &[set(1, 1), error(3)]]);
+        let (zxid, proof, what) = first_difference(&[&all, &[set(1, 1), error(3)]]);
         assert_eq!(zxid, Zxid(2));
         assert_eq!(proof, ["n1 0x2: multi of error Ok", "n2 0x3: error NoNode"]);
         assert!(
@@ -574,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_the_leader_stands_above_what_the_log_had_before() {
+    fn snapshot_supersedes_earlier_log_records() {
         let epoch = |epoch: i64, counter: i64| epoch << 32 | counter;
         let all = [
             set(epoch(1, 1), 1),
@@ -589,21 +623,21 @@ mod tests {
             set(epoch(1, 2), 9),
             set(epoch(2, 3), 4),
         ];
-        let (one, two) = (log(&all), log(&old));
+        let (one, two) = (write_log(&all), write_log(&old));
         let dirs = [("n1".to_owned(), one.path()), ("n2".to_owned(), two.path())];
-        let judge = || compare(&dirs).unwrap().violation.map(|found| found.zxid);
-        assert_eq!(judge(), Some(Zxid(epoch(1, 2))));
+        let violation_zxid = || compare(&dirs).unwrap().violation.map(|found| found.zxid);
+        assert_eq!(violation_zxid(), Some(Zxid(epoch(1, 2))));
         let snapshot = two.path().join("version-2/snapshot.200000002");
         std::fs::write(&snapshot, "").unwrap();
-        assert_eq!(judge(), None);
+        assert_eq!(violation_zxid(), None);
         // A snapshot that does not cover the whole gap does not excuse it.
         std::fs::rename(&snapshot, two.path().join("version-2/snapshot.200000001")).unwrap();
-        assert_eq!(judge(), Some(Zxid(epoch(2, 2))));
+        assert_eq!(violation_zxid(), Some(Zxid(epoch(2, 2))));
     }
 
     #[test]
-    fn logs_in_use_or_missing_are_refused() {
-        let dir = log(&[set(1, 1)]);
+    fn rejects_locked_or_missing_logs() {
+        let dir = write_log(&[set(1, 1)]);
         let _in_use = RealDisk::open(dir.path(), dir.path(), false).unwrap();
         for dir in [dir.path(), Path::new("/nowhere/at/all")] {
             assert!(compare(&[("n1".to_owned(), dir)]).is_err());

@@ -15,13 +15,13 @@ mod bounds;
 mod children;
 mod ephemerals;
 mod explain;
-mod family;
-mod lasting;
 pub mod logs;
+mod parent_index;
+mod persistent_watches;
 mod real_time;
-mod rewatch;
 mod sequences;
 mod session;
+mod set_watches;
 mod state;
 mod sync;
 #[cfg(test)]
@@ -35,9 +35,12 @@ use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use self::bounds::Bounds;
+use self::bounds::ZxidBounds;
 use self::timeline::Timeline;
 use crate::history::{History, OpIndex, SessionIndex};
+
+#[doc(hidden)]
+pub use crate::compat::in_check::*;
 
 /// Consistency guarantee of ZooKeeper that the checker verifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -115,7 +118,7 @@ pub struct Violation {
 
 /// Result of checking one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Judged {
+pub struct RuleResult {
     /// The checked rule.
     pub rule: Rule,
     /// Number of cases checked.
@@ -128,7 +131,7 @@ pub struct Judged {
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
     /// One result for each requested rule.
-    pub rules: Vec<Judged>,
+    pub rules: Vec<RuleResult>,
     /// The first violations of each rule.
     pub violations: Vec<Violation>,
     /// Observations that are worth reporting but are not violations.
@@ -139,19 +142,19 @@ impl Verdict {
     /// Returns true if no rule was violated.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        self.rules.iter().all(|judged| judged.broken == 0)
+        self.rules.iter().all(|result| result.broken == 0)
     }
 }
 
 /// Maximum number of violations per rule that are reported in detail.
-const TOLD_MAX: u64 = 5;
+const REPORTED_MAX: u64 = 5;
 
 /// Collector for the case counts, violations and notes of the checks.
 #[derive(Debug)]
 struct Findings<'h> {
     history: &'h History,
     cases: [u64; Rule::ALL.len()],
-    broken: [u64; Rule::ALL.len()],
+    violation_counts: [u64; Rule::ALL.len()],
     violations: Vec<Violation>,
     notes: Vec<String>,
 }
@@ -161,77 +164,77 @@ impl<'h> Findings<'h> {
         Self {
             history,
             cases: [0; Rule::ALL.len()],
-            broken: [0; Rule::ALL.len()],
+            violation_counts: [0; Rule::ALL.len()],
             violations: Vec::new(),
             notes: Vec::new(),
         }
     }
 
     /// Merges the findings of a later pass into these.
-    fn add(&mut self, later: Self) {
+    fn merge(&mut self, later: Self) {
         for rule in 0..Rule::ALL.len() {
             self.cases[rule] += later.cases[rule];
-            self.broken[rule] += later.broken[rule];
+            self.violation_counts[rule] += later.violation_counts[rule];
         }
         for violation in later.violations {
-            let of_its_rule = |told: &&Violation| told.rule == violation.rule;
-            if (self.violations.iter().filter(of_its_rule).count() as u64) < TOLD_MAX {
+            let has_same_rule = |other: &&Violation| other.rule == violation.rule;
+            if (self.violations.iter().filter(has_same_rule).count() as u64) < REPORTED_MAX {
                 self.violations.push(violation);
             }
         }
         self.notes.extend(later.notes);
     }
 
-    fn looked(&mut self, rule: Rule) {
+    fn count_case(&mut self, rule: Rule) {
         self.cases[rule as usize] += 1;
     }
 
     /// Records a violation. `witness` lists the operations in causal order. The final state is not
     /// an operation, so it appears only in the description.
-    fn broken(&mut self, rule: Rule, what: impl FnOnce() -> String, witness: &[OpIndex]) {
-        self.broken[rule as usize] += 1;
-        if self.broken[rule as usize] > TOLD_MAX {
+    fn report(&mut self, rule: Rule, describe: impl FnOnce() -> String, witness: &[OpIndex]) {
+        self.violation_counts[rule as usize] += 1;
+        if self.violation_counts[rule as usize] > REPORTED_MAX {
             return;
         }
-        let mut seen: Vec<OpIndex> = Vec::new();
+        let mut unique: Vec<OpIndex> = Vec::new();
         for op in witness {
-            if !seen.contains(op) {
-                seen.push(*op);
+            if !unique.contains(op) {
+                unique.push(*op);
             }
         }
-        let ops = seen.iter().map(|op| &self.history.ops[op.at()]);
+        let ops = unique.iter().map(|op| &self.history.ops[op.get()]);
         self.violations.push(Violation {
             rule,
-            what: what(),
+            what: describe(),
             witness: ops.clone().map(|op| op.id).collect(),
-            lines: ops.map(|op| explain::op(self.history, op)).collect(),
+            lines: ops.map(|op| explain::format_op(self.history, op)).collect(),
         });
     }
 }
 
 /// Operations of each session in response order. Operations without a response are omitted.
 #[derive(Debug)]
-struct Sessions {
+struct SessionOps {
     ops: Vec<Vec<OpIndex>>,
 }
 
-impl Sessions {
-    fn of(history: &History) -> Self {
+impl SessionOps {
+    fn new(history: &History) -> Self {
         let count = history.sessions.len();
         let mut ops: Vec<Vec<OpIndex>> = vec![Vec::new(); count];
         // A history from a single writer is already sorted.
         let mut last = vec![(0, 0); count];
         let mut is_sorted = vec![true; count];
         let answered = history.ops.iter().enumerate();
-        for (index, op) in answered.filter(|(_, op)| op.is_answered()) {
+        for (index, op) in answered.filter(|(_, op)| op.has_response()) {
             let session = op.session.0 as usize;
-            let place = (op.conn, op.pos);
-            is_sorted[session] &= last[session] <= place;
-            last[session] = place;
+            let position = (op.conn, op.pos);
+            is_sorted[session] &= last[session] <= position;
+            last[session] = position;
             ops[session].push(op_index(index));
         }
         for (ops, _) in ops.iter_mut().zip(is_sorted).filter(|(_, sorted)| !sorted) {
-            ops.sort_by_key(|op| (history.ops[op.at()].conn, history.ops[op.at()].pos));
+            ops.sort_by_key(|op| (history.ops[op.get()].conn, history.ops[op.get()].pos));
         }
         Self { ops }
     }
@@ -249,25 +252,25 @@ fn op_index(index: usize) -> OpIndex {
 }
 
 /// Indexes of the history that all passes share.
-struct Known<'h> {
-    sessions: &'h Sessions,
-    answers: &'h real_time::Answers,
+struct CheckContext<'h> {
+    sessions: &'h SessionOps,
+    responses: &'h real_time::ResponseIndex,
     timeline: &'h Timeline<'h>,
 }
 
 /// A pass over the history.
-type Pass = fn(&Known<'_>, &mut Findings<'_>);
+type Pass = fn(&CheckContext<'_>, &mut Findings<'_>);
 
 /// All passes, in the order in which their findings are reported.
 const PASSES: [Pass; 8] = [
-    |known, findings| real_time::check(known.timeline, known.answers, findings),
-    |known, findings| state::check(known.timeline, findings),
-    |known, findings| session::check(known.sessions, known.timeline, findings),
-    |known, findings| session::moved(known.timeline, findings),
-    |known, findings| sync::check(known.sessions, known.timeline, known.answers, findings),
-    |known, findings| watches::check(known.sessions, known.timeline, findings),
-    |known, findings| ephemerals::check(known.timeline, findings),
-    |known, findings| sequences::check(known.timeline, findings),
+    |ctx, findings| real_time::check(ctx.timeline, ctx.responses, findings),
+    |ctx, findings| state::check(ctx.timeline, findings),
+    |ctx, findings| session::check(ctx.sessions, ctx.timeline, findings),
+    |ctx, findings| session::check_moved_sessions(ctx.timeline, findings),
+    |ctx, findings| sync::check(ctx.sessions, ctx.timeline, ctx.responses, findings),
+    |ctx, findings| watches::check(ctx.sessions, ctx.timeline, findings),
+    |ctx, findings| ephemerals::check(ctx.timeline, findings),
+    |ctx, findings| sequences::check(ctx.timeline, findings),
 ];
 
 /// Maximum number of checker threads. More would only wait for the longest pass.
@@ -275,7 +278,7 @@ const THREADS_MAX: usize = 4;
 
 /// Runs all passes in parallel and merges their findings in the order of `PASSES`, so that the
 /// result does not depend on scheduling.
-fn all_passes<'h>(known: &Known<'h>, history: &'h History) -> Findings<'h> {
+fn run_passes<'h>(ctx: &CheckContext<'h>, history: &'h History) -> Findings<'h> {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut done = Vec::new();
@@ -285,64 +288,64 @@ fn all_passes<'h>(known: &Known<'h>, history: &'h History) -> Findings<'h> {
             .checked_sub(next.fetch_add(1, Ordering::Relaxed) + 1)
         {
             let mut findings = Findings::new(history);
-            PASSES[pass](known, &mut findings);
+            PASSES[pass](ctx, &mut findings);
             done.push((pass, findings));
         }
         done
     };
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let mut done = thread::scope(|scope| {
-        let others: Vec<_> = (1..threads.min(THREADS_MAX))
+        let workers: Vec<_> = (1..threads.min(THREADS_MAX))
             .map(|_| scope.spawn(work))
             .collect();
         let mut done = work();
-        for other in others {
-            done.extend(joined(other));
+        for worker in workers {
+            done.extend(join_or_panic(worker));
         }
         done
     });
     done.sort_by_key(|(pass, _)| *pass);
     let mut all = Findings::new(history);
     for (_, findings) in done {
-        all.add(findings);
+        all.merge(findings);
     }
     all
 }
 
 /// Joins a thread and returns its result, propagating a panic.
-fn joined<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+fn join_or_panic<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     match thread.join() {
-        Ok(left) => left,
+        Ok(result) => result,
         Err(panic) => std::panic::resume_unwind(panic),
     }
 }
 
 /// Checks a history and returns the results for the given rules.
 #[must_use]
-pub fn judge(history: &History, rules: &[Rule]) -> Verdict {
-    let sessions = Sessions::of(history);
-    let bounds = Bounds::of(history, &sessions);
-    let (answers, begun) = thread::scope(|scope| {
-        let answers = scope.spawn(|| real_time::Answers::of(history, &bounds));
-        let begun = Timeline::begun(history, &bounds);
-        (joined(answers), begun)
+pub fn check_history(history: &History, rules: &[Rule]) -> Verdict {
+    let sessions = SessionOps::new(history);
+    let bounds = ZxidBounds::new(history, &sessions);
+    let (responses, partial) = thread::scope(|scope| {
+        let responses = scope.spawn(|| real_time::ResponseIndex::new(history, &bounds));
+        let partial = Timeline::start(history, &bounds);
+        (join_or_panic(responses), partial)
     });
-    let timeline = begun.finished(&answers);
-    let known = Known {
+    let timeline = partial.finish(&responses);
+    let ctx = CheckContext {
         sessions: &sessions,
-        answers: &answers,
+        responses: &responses,
         timeline: &timeline,
     };
-    let findings = all_passes(&known, history);
+    let findings = run_passes(&ctx, history);
     let wanted = |rule: &Rule| rules.contains(rule);
     Verdict {
         rules: Rule::ALL
             .into_iter()
             .filter(wanted)
-            .map(|rule| Judged {
+            .map(|rule| RuleResult {
                 rule,
                 cases: findings.cases[rule as usize],
-                broken: findings.broken[rule as usize],
+                broken: findings.violation_counts[rule as usize],
             })
             .collect(),
         violations: findings

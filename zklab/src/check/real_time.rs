@@ -6,14 +6,14 @@
 use zkd::ids::Zxid;
 use zkd::planted::{self, Planted};
 
-use super::bounds::Bounds;
+use super::bounds::ZxidBounds;
 use super::timeline::Timeline;
 use super::{Findings, Rule, op_index};
 use crate::history::{History, OpIndex};
 
 /// Responses sorted by arrival time, each with the greatest zxid received so far.
 #[derive(Debug)]
-pub(super) struct Answers {
+pub(super) struct ResponseIndex {
     /// Arrival time, the greatest zxid of any response until then, and the operation that received
     /// it.
     all: Vec<(u64, Zxid, OpIndex)>,
@@ -21,27 +21,27 @@ pub(super) struct Answers {
     writes: Vec<(u64, Zxid, OpIndex)>,
 }
 
-impl Answers {
-    pub(super) fn of(history: &History, bounds: &Bounds) -> Self {
-        let collect = |wanted: &dyn Fn(&crate::history::Op) -> bool| {
-            let mut answers: Vec<(u64, Zxid, OpIndex)> = history
+impl ResponseIndex {
+    pub(super) fn new(history: &History, bounds: &ZxidBounds) -> Self {
+        let collect = |include: &dyn Fn(&crate::history::Op) -> bool| {
+            let mut responses: Vec<(u64, Zxid, OpIndex)> = history
                 .ops
                 .iter()
                 .enumerate()
-                .filter(|(_, op)| op.is_answered() && wanted(op))
+                .filter(|(_, op)| op.has_response() && include(op))
                 .map(|(index, op)| {
                     let index = op_index(index);
                     (op.t1, bounds.span(history, index).from, index)
                 })
                 .filter(|(_, zxid, _)| *zxid > Zxid::ZERO)
                 .collect();
-            answers.sort_by_key(|(t1, ..)| *t1);
+            responses.sort_by_key(|(t1, ..)| *t1);
             let mut greatest = (Zxid::ZERO, OpIndex(0));
-            for (_, zxid, op) in &mut answers {
+            for (_, zxid, op) in &mut responses {
                 greatest = greatest.max((*zxid, *op));
                 (*zxid, *op) = greatest;
             }
-            answers
+            responses
         };
         let is_ordered = |op: &crate::history::Op| {
             op.kind.is_write()
@@ -55,23 +55,27 @@ impl Answers {
     }
 
     /// Returns the greatest zxid that any client had received before `time`.
-    pub(super) fn before(&self, moment: u64) -> Option<(Zxid, OpIndex)> {
-        last_before(&self.all, moment)
+    pub(super) fn max_zxid_before(&self, time: u64) -> Option<(Zxid, OpIndex)> {
+        last_before(&self.all, time)
     }
 
     /// Returns the greatest zxid of a write whose response arrived before `time`.
-    pub(super) fn write_before(&self, moment: u64) -> Option<(Zxid, OpIndex)> {
-        last_before(&self.writes, moment)
+    pub(super) fn max_write_before(&self, time: u64) -> Option<(Zxid, OpIndex)> {
+        last_before(&self.writes, time)
     }
 }
 
-fn last_before(answers: &[(u64, Zxid, OpIndex)], moment: u64) -> Option<(Zxid, OpIndex)> {
-    let moment = moment + u64::from(planted::is(Planted::LabTieIsOrder));
-    let count = answers.partition_point(|(t1, ..)| *t1 < moment);
-    answers[..count].last().map(|(_, zxid, op)| (*zxid, *op))
+fn last_before(responses: &[(u64, Zxid, OpIndex)], time: u64) -> Option<(Zxid, OpIndex)> {
+    let time = time + u64::from(planted::is(Planted::LabTieIsOrder));
+    let count = responses.partition_point(|(t1, ..)| *t1 < time);
+    responses[..count].last().map(|(_, zxid, op)| (*zxid, *op))
 }
 
-pub(super) fn check(timeline: &Timeline<'_>, answers: &Answers, findings: &mut Findings<'_>) {
+pub(super) fn check(
+    timeline: &Timeline<'_>,
+    responses: &ResponseIndex,
+    findings: &mut Findings<'_>,
+) {
     let history = timeline.history;
     let mut writes: Vec<(Zxid, OpIndex)> = Vec::new();
     for (index, op) in history
@@ -84,9 +88,9 @@ pub(super) fn check(timeline: &Timeline<'_>, answers: &Answers, findings: &mut F
         let Some(zxid) = timeline.zxid_of(index) else {
             continue;
         };
-        findings.looked(Rule::ZxidOrder);
+        findings.count_case(Rule::ZxidOrder);
         writes.push((zxid, index));
-        if let Some((earlier, by)) = answers.before(op.t0)
+        if let Some((earlier, by)) = responses.max_zxid_before(op.t0)
             && earlier >= zxid
         {
             let what = || {
@@ -95,12 +99,12 @@ pub(super) fn check(timeline: &Timeline<'_>, answers: &Answers, findings: &mut F
                      {earlier}"
                 )
             };
-            findings.broken(Rule::ZxidOrder, what, &[by, index]);
+            findings.report(Rule::ZxidOrder, what, &[by, index]);
         }
     }
     writes.sort_unstable();
     for pair in writes.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         let what = || format!("two writes have the zxid {}", pair[0].0);
-        findings.broken(Rule::ZxidOrder, what, &[pair[0].1, pair[1].1]);
+        findings.report(Rule::ZxidOrder, what, &[pair[0].1, pair[1].1]);
     }
 }

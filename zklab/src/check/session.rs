@@ -2,53 +2,53 @@
 
 use zkd::ids::Zxid;
 
-use super::bounds::is_hidden;
+use super::bounds::has_no_zxid;
 use super::timeline::Timeline;
-use super::{Findings, Rule, Sessions, op_index};
+use super::{Findings, Rule, SessionOps, op_index};
 use crate::history::{History, OpIndex, Outcome, PathId, SessionIndex};
 
-pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
+pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = findings.history;
-    let mut looks = Looks::of(history);
+    let mut seen = SeenVersions::new(history);
     for (session, ops) in sessions.iter() {
         let mut newest = (Zxid::ZERO, OpIndex(0));
         let mut last_write = (Zxid::ZERO, OpIndex(0));
         let mut previous: Option<OpIndex> = None;
         for index in ops.iter().copied() {
-            let op = &history.ops[index.at()];
-            findings.looked(Rule::SessionFifo);
+            let op = &history.ops[index.get()];
+            findings.count_case(Rule::SessionFifo);
             if let Some(before) = previous
-                && history.ops[before.at()].xid >= op.xid
+                && history.ops[before.get()].xid >= op.xid
             {
                 let what = || {
-                    let before = history.ops[before.at()].xid;
+                    let before = history.ops[before.get()].xid;
                     format!(
                         "the response to request {} arrived after the response to request \
                         {before}",
                         op.xid
                     )
                 };
-                findings.broken(Rule::SessionFifo, what, &[before, index]);
+                findings.report(Rule::SessionFifo, what, &[before, index]);
             }
             previous = Some(index);
-            let to = timeline.newest_of(index);
+            let to = timeline.max_zxid_of(index);
             if to > Zxid::ZERO && to < newest.0 {
                 let what = || {
                     format!(
                         "the session had seen {} and then received a response from {to}{}",
                         newest.0,
-                        if is_hidden(op) { " or earlier" } else { "" }
+                        if has_no_zxid(op) { " or earlier" } else { "" }
                     )
                 };
-                findings.broken(Rule::SessionFifo, what, &[newest.1, index]);
+                findings.report(Rule::SessionFifo, what, &[newest.1, index]);
             }
-            let from = if is_hidden(op) {
+            let from = if has_no_zxid(op) {
                 op.mzxid.max(op.pzxid)
             } else {
                 op.zxid
             };
             newest = newest.max((from, index));
-            if is_hidden(op) {
+            if has_no_zxid(op) {
                 continue;
             }
             if op.kind.is_write() && (op.outcome == Outcome::Ok || op.is_ordered_failure()) {
@@ -59,24 +59,24 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
                             last_write.0, op.zxid
                         )
                     };
-                    findings.broken(Rule::SessionFifo, what, &[last_write.1, index]);
+                    findings.report(Rule::SessionFifo, what, &[last_write.1, index]);
                 }
                 last_write = (op.zxid, index);
             }
             if let (Some(path), true) =
                 (op.path, op.outcome == Outcome::Ok && op.mzxid > Zxid::ZERO)
             {
-                looks.add(session, path, op.mzxid, index);
+                seen.add(session, path, op.mzxid, index);
             }
         }
-        report_stale_reads(&mut looks, findings);
+        report_stale_reads(&mut seen, findings);
     }
 }
 
 /// Reports each znode of which the current session has seen an older state after a newer one.
-fn report_stale_reads(looks: &mut Looks, findings: &mut Findings<'_>) {
+fn report_stale_reads(seen: &mut SeenVersions, findings: &mut Findings<'_>) {
     let history = findings.history;
-    for Back { path, from, to } in looks.went_back() {
+    for StaleRead { path, from, to } in seen.drain_stale_reads() {
         let path = history.path_text(path);
         let what = || {
             format!(
@@ -84,39 +84,39 @@ fn report_stale_reads(looks: &mut Looks, findings: &mut Findings<'_>) {
                 from.0, to.0
             )
         };
-        findings.broken(Rule::SessionFifo, what, &[from.1, to.1]);
+        findings.report(Rule::SessionFifo, what, &[from.1, to.1]);
     }
 }
 
 /// The latest mzxid that the current session has seen for each znode.
-struct Looks {
+struct SeenVersions {
     /// Indexed by path: the last session that saw the znode, the mzxid, and the operation.
     last: Vec<(SessionIndex, Zxid, OpIndex)>,
     /// Cases in which the session saw an older mzxid than before.
-    back: Vec<Back>,
+    stale_reads: Vec<StaleRead>,
 }
 
 /// Case of a session seeing a newer mzxid of a znode (`from`) and then an older one (`to`).
-struct Back {
+struct StaleRead {
     path: PathId,
     from: (Zxid, OpIndex),
     to: (Zxid, OpIndex),
 }
 
-impl Looks {
-    fn of(history: &History) -> Self {
-        let nobody = (SessionIndex(u32::MAX), Zxid::ZERO, OpIndex(0));
+impl SeenVersions {
+    fn new(history: &History) -> Self {
+        let unseen = (SessionIndex(u32::MAX), Zxid::ZERO, OpIndex(0));
         Self {
-            last: vec![nobody; history.paths.len()],
-            back: Vec::new(),
+            last: vec![unseen; history.paths.len()],
+            stale_reads: Vec::new(),
         }
     }
 
     fn add(&mut self, session: SessionIndex, path: PathId, mzxid: Zxid, by: OpIndex) {
         let last = &mut self.last[path.0 as usize];
-        let (of, before, index) = std::mem::replace(last, (session, mzxid, by));
-        if of == session && mzxid < before {
-            self.back.push(Back {
+        let (last_session, before, index) = std::mem::replace(last, (session, mzxid, by));
+        if last_session == session && mzxid < before {
+            self.stale_reads.push(StaleRead {
                 path,
                 from: (before, index),
                 to: (mzxid, by),
@@ -125,22 +125,22 @@ impl Looks {
     }
 
     /// Removes and returns the stale reads found since the last call, sorted by path.
-    fn went_back(&mut self) -> impl Iterator<Item = Back> {
-        self.back.sort_by_key(|back| back.path);
-        self.back.drain(..)
+    fn drain_stale_reads(&mut self) -> impl Iterator<Item = StaleRead> {
+        self.stale_reads.sort_by_key(|back| back.path);
+        self.stale_reads.drain(..)
     }
 }
 
 /// Checks that a session's writes take effect in send order, including writes without a response.
 /// After a session has moved to another server, its requests that remain on the old server must be
 /// rejected.
-pub(super) fn moved(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
+pub(super) fn check_moved_sessions(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
     // Pairs of writes that both have a response are covered by `check`.
-    let mut is_meant = vec![false; history.sessions.len()];
+    let mut needs_check = vec![false; history.sessions.len()];
     let mut any = false;
-    for index in timeline.settled() {
-        is_meant[history.ops[index.at()].session.0 as usize] = true;
+    for index in timeline.resolved_ops() {
+        needs_check[history.ops[index.get()].session.0 as usize] = true;
         any = true;
     }
     if !any {
@@ -150,19 +150,19 @@ pub(super) fn moved(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     for (index, op) in history.ops.iter().enumerate() {
         let index = op_index(index);
         if op.kind.is_write()
-            && is_meant[op.session.0 as usize]
+            && needs_check[op.session.0 as usize]
             && let Some(zxid) = timeline.zxid_of(index)
         {
             writes.push((op.session, op.xid, zxid, index));
         }
     }
     writes.sort_unstable();
-    let unanswered = |index: OpIndex| !history.ops[index.at()].is_answered();
-    for of_one in writes.chunk_by(|a, b| a.0 == b.0) {
+    let unanswered = |index: OpIndex| !history.ops[index.get()].has_response();
+    for session_writes in writes.chunk_by(|a, b| a.0 == b.0) {
         let mut newest: Option<(Zxid, OpIndex)> = None;
-        for (_, _, zxid, index) in of_one.iter().copied() {
+        for (_, _, zxid, index) in session_writes.iter().copied() {
             if unanswered(index) {
-                findings.looked(Rule::SessionFifo);
+                findings.count_case(Rule::SessionFifo);
             }
             if let Some((earlier, by)) = newest
                 && zxid <= earlier
@@ -174,7 +174,7 @@ pub(super) fn moved(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
                          connection got {earlier}"
                     )
                 };
-                findings.broken(Rule::SessionFifo, what, &[by, index]);
+                findings.report(Rule::SessionFifo, what, &[by, index]);
             }
             newest = newest.max(Some((zxid, index)));
         }

@@ -7,14 +7,14 @@
 
 use zkd::ids::Zxid;
 
-use super::bounds::{NEVER, Span, is_hidden};
-use super::children::listed;
+use super::bounds::{UNBOUNDED, ZxidSpan, has_no_zxid};
+use super::children::check_listing;
 use super::timeline::{Change, Mutation, Timeline, writes_to};
 use super::{Findings, Rule, op_index};
-use crate::history::{History, Kind, Op, OpIndex, Outcome, PathId};
+use crate::history::{History, Op, OpIndex, OpKind, Outcome, PathId};
 
 /// State of a znode as observed by a read or in the final state.
-struct Sight {
+struct ObservedZnode {
     path: PathId,
     /// Zxid at which the znode had this state.
     zxid: Zxid,
@@ -35,22 +35,22 @@ struct Sight {
 pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
     for mutations in timeline.paths() {
-        chain(timeline, mutations, findings);
+        check_mutations(timeline, mutations, findings);
     }
-    for (op, again) in &timeline.doubled {
+    for (op, second_zxid) in &timeline.applied_twice {
         let zxid = timeline.zxid_of(*op).unwrap_or_default();
-        let what = || format!("one write was applied twice, at {zxid} and at {again}");
-        findings.broken(Rule::AckedWrites, what, &[*op]);
+        let what = || format!("one write was applied twice, at {zxid} and at {second_zxid}");
+        findings.report(Rule::AckedWrites, what, &[*op]);
     }
     for (index, op) in history.ops.iter().enumerate() {
-        if op.kind == Kind::Multi && op.is_answered() {
-            findings.looked(Rule::Multi);
+        if op.kind == OpKind::Multi && op.has_response() {
+            findings.count_case(Rule::Multi);
         }
-        answer(timeline, op_index(index), op, findings);
+        check_response(timeline, op_index(index), op, findings);
     }
     for last in &history.finals {
-        findings.looked(Rule::AckedWrites);
-        let sight = Sight {
+        findings.count_case(Rule::AckedWrites);
+        let observed = ObservedZnode {
             path: last.path,
             zxid: last.zxid,
             from: last.zxid,
@@ -61,17 +61,17 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             by: None,
             until: u64::MAX,
         };
-        seen(timeline, &sight, findings);
+        check_observed(timeline, &observed, findings);
     }
     if let Some(end) = history.end {
-        all_told(timeline, end, findings);
-        not_behind(history, end, findings);
+        check_final_znodes(timeline, end, findings);
+        check_final_zxid(history, end, findings);
     }
 }
 
 /// Checks that the final zxid is not less than that of any acknowledged write. The final state is
 /// read after the workload has ended and after a `sync` request.
-fn not_behind(history: &History, end: Zxid, findings: &mut Findings<'_>) {
+fn check_final_zxid(history: &History, end: Zxid, findings: &mut Findings<'_>) {
     for (index, op) in history.ops.iter().enumerate() {
         if op.outcome == Outcome::Ok && op.kind.is_write() && op.zxid > end {
             let what = || {
@@ -80,132 +80,132 @@ fn not_behind(history: &History, end: Zxid, findings: &mut Findings<'_>) {
                     op.zxid
                 )
             };
-            findings.broken(Rule::AckedWrites, what, &[op_index(index)]);
+            findings.report(Rule::AckedWrites, what, &[op_index(index)]);
         }
     }
 }
 
 /// Checks one response against the timeline.
-fn answer(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
+fn check_response(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
     let Some(path) = op
         .path
-        .filter(|_| op.zxid >= Zxid::ZERO && op.is_answered())
+        .filter(|_| op.zxid >= Zxid::ZERO && op.has_response())
     else {
         return;
     };
     let span = timeline.bounds.span(timeline.history, index);
     // A rejected write reveals the state just before its own zxid.
-    let before = if is_hidden(op) {
+    let before = if has_no_zxid(op) {
         span
     } else {
         let zxid = Zxid(op.zxid.0 - 1);
-        Span {
+        ZxidSpan {
             from: zxid,
             to: zxid,
         }
     };
     match (op.kind, op.outcome) {
-        (Kind::Get | Kind::Exists, Outcome::Ok) => {
-            findings.looked(Rule::Reads);
-            let sight = Sight {
+        (OpKind::Get | OpKind::Exists, Outcome::Ok) => {
+            findings.count_case(Rule::Reads);
+            let observed = ObservedZnode {
                 path,
-                zxid: if is_hidden(op) { op.mzxid } else { op.zxid },
+                zxid: if has_no_zxid(op) { op.mzxid } else { op.zxid },
                 from: span.from,
                 czxid: op.czxid,
                 mzxid: op.mzxid,
                 version: op.version,
-                value: (op.kind == Kind::Get).then_some(op.value),
+                value: (op.kind == OpKind::Get).then_some(op.value),
                 by: Some(index),
                 until: op.t1,
             };
-            seen(timeline, &sight, findings);
+            check_observed(timeline, &observed, findings);
         }
-        (Kind::Children, Outcome::Ok) => listed(timeline, path, index, op, findings),
-        (Kind::Get | Kind::Exists | Kind::Children, Outcome::Failed(-101)) => {
-            findings.looked(Rule::Reads);
-            missing(timeline, path, span, index, findings);
+        (OpKind::Children, Outcome::Ok) => check_listing(timeline, path, index, op, findings),
+        (OpKind::Get | OpKind::Exists | OpKind::Children, Outcome::Failed(-101)) => {
+            findings.count_case(Rule::Reads);
+            check_missing(timeline, path, span, index, findings);
         }
-        (Kind::Set | Kind::Delete, Outcome::Failed(-101)) => {
-            findings.looked(Rule::Reads);
-            missing(timeline, path, before, index, findings);
+        (OpKind::Set | OpKind::Delete, Outcome::Failed(-101)) => {
+            findings.count_case(Rule::Reads);
+            check_missing(timeline, path, before, index, findings);
         }
-        (Kind::Create, Outcome::Failed(-110)) if !op.sequential => {
-            refused_as_existing(timeline, path, before, index, findings);
+        (OpKind::Create, Outcome::Failed(-110)) if !op.sequential => {
+            check_node_exists(timeline, path, before, index, findings);
         }
-        (Kind::Set | Kind::Delete, Outcome::Failed(-103)) => {
-            refused_as_changed(timeline, path, before, index, op.expected, findings);
+        (OpKind::Set | OpKind::Delete, Outcome::Failed(-103)) => {
+            check_bad_version(timeline, path, before, index, op.expected, findings);
         }
-        (Kind::Set, Outcome::Ok) if op.expected >= 0 && op.version != op.expected + 1 => {
+        (OpKind::Set, Outcome::Ok) if op.expected >= 0 && op.version != op.expected + 1 => {
             let what = || {
                 format!(
                     "a setData that expected version {} was acknowledged with version {}",
                     op.expected, op.version
                 )
             };
-            findings.broken(Rule::AckedWrites, what, &[index]);
+            findings.report(Rule::AckedWrites, what, &[index]);
         }
         _ => {}
     }
 }
 
 /// Checks a create that failed with `NodeExists`.
-fn refused_as_existing(
+fn check_node_exists(
     timeline: &Timeline<'_>,
     path: PathId,
-    before: Span,
+    before: ZxidSpan,
     index: OpIndex,
     findings: &mut Findings<'_>,
 ) {
-    findings.looked(Rule::Reads);
+    findings.count_case(Rule::Reads);
     if let Some(last) = timeline.at(path, before.from)
-        && last.change == Change::Gone
+        && last.change == Change::Deleted
         && !timeline
             .within(path, before)
-            .any(|m| m.change == Change::Born)
-        && timeline.doubts_before(path, index) == 0
+            .any(|m| m.change == Change::Created)
+        && timeline.unknown_before(path, index) == 0
     {
         let what = || {
             format!(
                 "a znode that was deleted at {} was reported to exist{}",
                 last.zxid,
-                at(before)
+                format_span(before)
             )
         };
-        let rule = rule_of(timeline, last, before.from, Rule::Reads);
-        findings.broken(rule, what, &[last.op, index]);
+        let rule = violated_rule(timeline, last, before.from, Rule::Reads);
+        findings.report(rule, what, &[last.op, index]);
     }
 }
 
 /// Checks a write that failed with `BadVersion`.
-fn refused_as_changed(
+fn check_bad_version(
     timeline: &Timeline<'_>,
     path: PathId,
-    before: Span,
+    before: ZxidSpan,
     index: OpIndex,
     expected: i32,
     findings: &mut Findings<'_>,
 ) {
-    findings.looked(Rule::Reads);
+    findings.count_case(Rule::Reads);
     if let Some(last) = timeline.at(path, before.from)
         && version_after(last.change) == Some(expected)
         && timeline.within(path, before).next().is_none()
-        && timeline.doubts_before(path, index) == 0
+        && timeline.unknown_before(path, index) == 0
     {
         let what = || {
             format!(
                 "version {expected} was rejected{}, although it was the current version",
-                at(before)
+                format_span(before)
             )
         };
-        findings.broken(Rule::Reads, what, &[last.op, index]);
+        findings.report(Rule::Reads, what, &[last.op, index]);
     }
 }
 
 /// Formats a zxid range as a suffix for a message, such as ` at 0x…` or `, between 0x… and 0x…`.
-pub(super) fn at(span: Span) -> String {
+pub(super) fn format_span(span: ZxidSpan) -> String {
     if span.from == span.to {
         format!(" at {}", span.from)
-    } else if span.to == NEVER {
+    } else if span.to == UNBOUNDED {
         format!(", at {} or later", span.from)
     } else {
         format!(", between {} and {}", span.from, span.to)
@@ -215,7 +215,7 @@ pub(super) fn at(span: Span) -> String {
 /// Returns the znode's version after a change, if known.
 fn version_after(change: Change) -> Option<i32> {
     match change {
-        Change::Born => Some(0),
+        Change::Created => Some(0),
         Change::Set(version) if version >= 0 => Some(version),
         _ => None,
     }
@@ -223,126 +223,126 @@ fn version_after(change: Change) -> Option<i32> {
 
 /// Returns the rule that is violated if `state` lacks the change `missed`. A multi that is missing
 /// entirely counts as a lost write, not as a violation of atomicity.
-fn rule_of(timeline: &Timeline<'_>, missed: &Mutation, state: Zxid, otherwise: Rule) -> Rule {
-    match timeline.history.ops[missed.op.at()].kind {
-        Kind::Multi if timeline.is_half(missed, state) => Rule::Multi,
-        Kind::Close => Rule::Ephemerals,
-        _ => otherwise,
+fn violated_rule(timeline: &Timeline<'_>, missed: &Mutation, state: Zxid, fallback: Rule) -> Rule {
+    match timeline.history.ops[missed.op.get()].kind {
+        OpKind::Multi if timeline.is_partial(missed, state) => Rule::Multi,
+        OpKind::Close => Rule::Ephemerals,
+        _ => fallback,
     }
 }
 
 /// Checks an observed znode against the timeline.
-fn seen(timeline: &Timeline<'_>, sight: &Sight, findings: &mut Findings<'_>) {
+fn check_observed(timeline: &Timeline<'_>, seen: &ObservedZnode, findings: &mut Findings<'_>) {
     let history = timeline.history;
-    let otherwise = if sight.by.is_some() {
+    let fallback = if seen.by.is_some() {
         Rule::Reads
     } else {
         Rule::AckedWrites
     };
-    let path = history.path_text(sight.path);
-    let mut broken = |rule: Rule, what: String, first: Option<OpIndex>| {
-        let witness: Vec<OpIndex> = first.into_iter().chain(sight.by).collect();
-        findings.broken(rule, || what, &witness);
+    let path = history.path_text(seen.path);
+    let mut report = |rule: Rule, what: String, first: Option<OpIndex>| {
+        let witness: Vec<OpIndex> = first.into_iter().chain(seen.by).collect();
+        findings.report(rule, || what, &witness);
     };
-    if sight.mzxid > sight.zxid {
+    if seen.mzxid > seen.zxid {
         let what = format!(
             "a read of {path} at {} reflects a later change at {}",
-            sight.zxid, sight.mzxid
+            seen.zxid, seen.mzxid
         );
-        return broken(otherwise, what, None);
+        return report(fallback, what, None);
     }
-    if let Some(delete) = timeline.surely_deleted(sight.path, sight.czxid, sight.from) {
+    if let Some(delete) = timeline.certain_delete(seen.path, seen.czxid, seen.from) {
         let what = format!(
             "{path} was created at {} and later deleted, but still exists at {}",
-            sight.czxid, sight.from
+            seen.czxid, seen.from
         );
-        return broken(otherwise, what, Some(delete));
+        return report(fallback, what, Some(delete));
     }
-    if let Some(last) = timeline.at(sight.path, sight.zxid) {
-        let rule = rule_of(timeline, last, sight.from, otherwise);
-        if last.change == Change::Gone {
-            if sight.czxid < last.zxid {
+    if let Some(last) = timeline.at(seen.path, seen.zxid) {
+        let rule = violated_rule(timeline, last, seen.from, fallback);
+        if last.change == Change::Deleted {
+            if seen.czxid < last.zxid {
                 let what = format!(
                     "{path} should have been deleted at {} but still exists at {}",
-                    last.zxid, sight.zxid
+                    last.zxid, seen.zxid
                 );
-                return broken(rule, what, Some(last.op));
+                return report(rule, what, Some(last.op));
             }
-        } else if last.zxid > sight.mzxid {
+        } else if last.zxid > seen.mzxid {
             let what = format!(
                 "{path} was changed at {}, but a read at {} returned its state as of {}",
-                last.zxid, sight.zxid, sight.mzxid
+                last.zxid, seen.zxid, seen.mzxid
             );
-            return broken(rule, what, Some(last.op));
-        } else if last.zxid == sight.mzxid {
-            if version_after(last.change).is_some_and(|version| version != sight.version) {
+            return report(rule, what, Some(last.op));
+        } else if last.zxid == seen.mzxid {
+            if version_after(last.change).is_some_and(|version| version != seen.version) {
                 let what = format!(
                     "{path} at {} has version {}, which differs from the acknowledged version",
-                    last.zxid, sight.version
+                    last.zxid, seen.version
                 );
-                broken(rule, what, Some(last.op));
+                report(rule, what, Some(last.op));
             }
-            let written = history.ops[last.op.at()].value;
-            if let Some(value) = sight.value.filter(|value| *value != written) {
+            let written = history.ops[last.op.get()].value;
+            if let Some(value) = seen.value.filter(|value| *value != written) {
                 let what = format!(
                     "{path} was written at {} by op {written} but has the value of op {value}",
                     last.zxid
                 );
-                broken(rule, what, Some(last.op));
+                report(rule, what, Some(last.op));
             }
             return;
         }
     }
-    unacknowledged(timeline, sight, otherwise, findings);
+    check_unknown_change(timeline, seen, fallback, findings);
 }
 
 /// Checks an observed znode whose last change is not a known write.
-fn unacknowledged(
+fn check_unknown_change(
     timeline: &Timeline<'_>,
-    sight: &Sight,
-    otherwise: Rule,
+    seen: &ObservedZnode,
+    fallback: Rule,
     findings: &mut Findings<'_>,
 ) {
     let history = timeline.history;
-    let path = history.path_text(sight.path);
-    let mut broken = |rule: Rule, what: String, first: Option<OpIndex>| {
-        let witness: Vec<OpIndex> = first.into_iter().chain(sight.by).collect();
-        findings.broken(rule, || what, &witness);
+    let path = history.path_text(seen.path);
+    let mut report = |rule: Rule, what: String, first: Option<OpIndex>| {
+        let witness: Vec<OpIndex> = first.into_iter().chain(seen.by).collect();
+        findings.report(rule, || what, &witness);
     };
-    let Some(value) = sight.value.filter(|value| *value != 0) else {
+    let Some(value) = seen.value.filter(|value| *value != 0) else {
         return;
     };
     let Some(writer) = timeline.writer(value) else {
         // If the workload was killed, some operations may be missing from the history.
         if history.end.is_some() {
-            broken(
-                otherwise,
+            report(
+                fallback,
                 format!("{path} has a value that no client wrote: {value}"),
                 None,
             );
         }
         return;
     };
-    let op = &history.ops[writer.at()];
-    if op.t0 > sight.until {
-        broken(
-            otherwise,
+    let op = &history.ops[writer.get()];
+    if op.t0 > seen.until {
+        report(
+            fallback,
             format!("{path} has a value that was only written later"),
             Some(writer),
         );
-    } else if !writes_to(history, op, sight.path) {
-        broken(
-            otherwise,
+    } else if !writes_to(history, op, seen.path) {
+        report(
+            fallback,
             format!("{path} has the value of another znode"),
             Some(writer),
         );
     } else if matches!(op.outcome, Outcome::Failed(_)) {
-        let rule = if op.kind == Kind::Multi {
+        let rule = if op.kind == OpKind::Multi {
             Rule::Multi
         } else {
-            otherwise
+            fallback
         };
-        broken(
+        report(
             rule,
             format!("{path} has the value of a rejected write"),
             Some(writer),
@@ -350,38 +350,38 @@ fn unacknowledged(
     } else if op.outcome == Outcome::Ok {
         let what = format!(
             "{path} at {} has a value that was acknowledged at {}",
-            sight.mzxid, op.zxid
+            seen.mzxid, op.zxid
         );
-        broken(otherwise, what, Some(writer));
+        report(fallback, what, Some(writer));
     }
 }
 
 /// Checks that a znode that was reported missing could have been absent at some zxid in `span`.
-pub(super) fn missing(
+pub(super) fn check_missing(
     timeline: &Timeline<'_>,
     path: PathId,
-    span: Span,
+    span: ZxidSpan,
     by: OpIndex,
     findings: &mut Findings<'_>,
 ) {
     let history = timeline.history;
     let Some(last) = timeline
         .at(path, span.from)
-        .filter(|last| last.change != Change::Gone)
+        .filter(|last| last.change != Change::Deleted)
     else {
         return;
     };
     if timeline
         .within(path, span)
-        .any(|m| m.change == Change::Gone)
+        .any(|m| m.change == Change::Deleted)
     {
         return;
     }
     let is_ephemeral = timeline
-        .birth(path, span.from)
-        .is_some_and(|birth| history.ops[birth.op.at()].ephemeral);
+        .creation(path, span.from)
+        .is_some_and(|birth| history.ops[birth.op.get()].ephemeral);
     // The `ephemerals` module checks when an ephemeral disappears.
-    let t1 = history.ops[by.at()].t1;
+    let t1 = history.ops[by.get()].t1;
     if is_ephemeral || timeline.may_be_deleted(path, last.zxid, span.to, t1) {
         return;
     }
@@ -390,11 +390,11 @@ pub(super) fn missing(
         format!(
             "{path} was written at {} and never deleted, but is missing{}",
             last.zxid,
-            at(span)
+            format_span(span)
         )
     };
-    let rule = rule_of(timeline, last, span.from, Rule::Reads);
-    findings.broken(rule, what, &[last.op, by]);
+    let rule = violated_rule(timeline, last, span.from, Rule::Reads);
+    findings.report(rule, what, &[last.op, by]);
 }
 
 /// Returns the violated rule and the witness for a mutation that is inconsistent with `previous`.
@@ -405,44 +405,44 @@ fn nearest_cause(
     timeline: &Timeline<'_>,
     previous: Option<&Mutation>,
     mutation: &Mutation,
-    may_be_half: bool,
+    may_be_partial: bool,
 ) -> (Rule, Vec<OpIndex>) {
     let since = previous.map_or(Zxid::ZERO, |previous| previous.zxid);
-    let half = timeline
-        .refused_multi(mutation.path, since, mutation.zxid)
-        .filter(|_| may_be_half);
-    let rule = if half.is_some() {
+    let multi = timeline
+        .rejected_multi(mutation.path, since, mutation.zxid)
+        .filter(|_| may_be_partial);
+    let rule = if multi.is_some() {
         Rule::Multi
     } else {
         Rule::AckedWrites
     };
-    let first = previous.iter().map(|previous| previous.op).chain(half);
+    let first = previous.iter().map(|previous| previous.op).chain(multi);
     (rule, first.chain([mutation.op]).collect())
 }
 
 /// Describes two acknowledged writes whose versions are not consecutive.
-fn wrong_version(
+fn describe_bad_version(
     name: &str,
-    told: i32,
+    version: i32,
     mutation: &Mutation,
     before: i32,
     previous: Option<&Mutation>,
 ) -> String {
     let at = mutation.zxid;
     let since = previous.map_or_else(String::new, |previous| format!(" at {}", previous.zxid));
-    if told == before {
+    if version == before {
         format!(
-            "{name} got version {told} at {at}, although an acknowledged write had already given \
+            "{name} got version {version} at {at}, although an acknowledged write had already given \
              it this version{since}: that write was lost"
         )
-    } else if told < before {
+    } else if version < before {
         format!(
-            "{name} got version {told} at {at}, although an acknowledged write had already given \
+            "{name} got version {version} at {at}, although an acknowledged write had already given \
              it version {before}{since}: that write was lost"
         )
     } else {
         format!(
-            "{name} got version {told} at {at}, but the previous write gave it version \
+            "{name} got version {version} at {at}, but the previous write gave it version \
              {before}{since}: it was changed by a write that was never acknowledged"
         )
     }
@@ -450,56 +450,57 @@ fn wrong_version(
 
 /// Checks that the known writes to one znode are consistent: versions neither repeat nor skip, and
 /// creates and deletes alternate.
-fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Findings<'_>) {
+fn check_mutations(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Findings<'_>) {
     let history = timeline.history;
     let name = history.path_text(mutations[0].path);
-    let may_be_deleted = timeline.may_be_deleted(mutations[0].path, Zxid::ZERO, NEVER, u64::MAX);
+    let may_be_deleted =
+        timeline.may_be_deleted(mutations[0].path, Zxid::ZERO, UNBOUNDED, u64::MAX);
     let mut previous: Option<&Mutation> = None;
     let mut version = None;
     for mutation in mutations {
-        findings.looked(Rule::AckedWrites);
-        let doubts = timeline.doubts_before(mutation.path, mutation.op);
-        let is_sure = doubts == 0;
+        findings.count_case(Rule::AckedWrites);
+        let unknown = timeline.unknown_before(mutation.path, mutation.op);
+        let certain = unknown == 0;
         // If unknown operations deleted and re-created the znode, its version restarts at 0.
-        let may_begin_again = !is_sure && may_be_deleted;
+        let may_restart = !certain && may_be_deleted;
         let at = mutation.zxid;
-        let mut broken = |what: String, may_be_half: bool| {
-            let (rule, witness) = nearest_cause(timeline, previous, mutation, may_be_half);
-            findings.broken(rule, || what, &witness);
+        let mut report = |what: String, may_be_partial: bool| {
+            let (rule, witness) = nearest_cause(timeline, previous, mutation, may_be_partial);
+            findings.report(rule, || what, &witness);
         };
-        let gone = previous.is_some_and(|previous| previous.change == Change::Gone);
+        let gone = previous.is_some_and(|previous| previous.change == Change::Deleted);
         match mutation.change {
-            Change::Born => {
+            Change::Created => {
                 let was_ephemeral = timeline
-                    .birth(mutation.path, Zxid(mutation.zxid.0 - 1))
-                    .is_some_and(|birth| history.ops[birth.op.at()].ephemeral);
+                    .creation(mutation.path, Zxid(mutation.zxid.0 - 1))
+                    .is_some_and(|birth| history.ops[birth.op.get()].ephemeral);
                 let since = previous.map_or(mutation.zxid, |previous| previous.zxid);
                 let was_deleted = timeline.was_deleted_between(mutation.path, since, mutation.zxid);
-                if is_sure && previous.is_some() && !gone && !was_ephemeral && !was_deleted {
-                    broken(
+                if certain && previous.is_some() && !gone && !was_ephemeral && !was_deleted {
+                    report(
                         format!("{name} was created at {at} although it already existed"),
                         true,
                     );
                 }
                 version = Some(0);
             }
-            Change::Set(told) => {
-                if is_sure && gone {
+            Change::Set(actual) => {
+                if certain && gone {
                     let what = format!("{name} was set at {at} after it had been deleted");
-                    broken(what, true);
+                    report(what, true);
                 }
                 let next = version.map(|version: i32| version.wrapping_add(1));
-                if let Some(next) = next.filter(|_| told >= 0 && !gone && !may_begin_again)
-                    && (told < next || told > next.saturating_add(doubts))
+                if let Some(next) = next.filter(|_| actual >= 0 && !gone && !may_restart)
+                    && (actual < next || actual > next.saturating_add(unknown))
                 {
-                    let what = wrong_version(name, told, mutation, next - 1, previous);
-                    broken(what, told >= next);
+                    let what = describe_bad_version(name, actual, mutation, next - 1, previous);
+                    report(what, actual >= next);
                 }
-                version = if told >= 0 { Some(told) } else { next };
+                version = if actual >= 0 { Some(actual) } else { next };
             }
-            Change::Gone => {
-                if is_sure && gone {
-                    broken(
+            Change::Deleted => {
+                if certain && gone {
+                    report(
                         format!("{name} was deleted at {at} although it did not exist"),
                         true,
                     );
@@ -512,7 +513,7 @@ fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Finding
 }
 
 /// Checks that the final state contains every znode that must still exist.
-fn all_told(timeline: &Timeline<'_>, end: Zxid, findings: &mut Findings<'_>) {
+fn check_final_znodes(timeline: &Timeline<'_>, end: Zxid, findings: &mut Findings<'_>) {
     let history = timeline.history;
     let mut found = vec![false; history.paths.len()];
     for last in &history.finals {
@@ -522,13 +523,13 @@ fn all_told(timeline: &Timeline<'_>, end: Zxid, findings: &mut Findings<'_>) {
         let path = mutations[0].path;
         let Some(last) = timeline
             .at(path, end)
-            .filter(|last| last.change != Change::Gone)
+            .filter(|last| last.change != Change::Deleted)
         else {
             continue;
         };
         let is_ephemeral = timeline
-            .birth(path, end)
-            .is_some_and(|birth| history.ops[birth.op.at()].ephemeral);
+            .creation(path, end)
+            .is_some_and(|birth| history.ops[birth.op.get()].ephemeral);
         let is_inside = history.path_text(path).starts_with(&history.root);
         if found[path.0 as usize]
             || is_ephemeral
@@ -544,7 +545,7 @@ fn all_told(timeline: &Timeline<'_>, end: Zxid, findings: &mut Findings<'_>) {
                 last.zxid
             )
         };
-        let rule = rule_of(timeline, last, end, Rule::AckedWrites);
-        findings.broken(rule, what, &[last.op]);
+        let rule = violated_rule(timeline, last, end, Rule::AckedWrites);
+        findings.report(rule, what, &[last.op]);
     }
 }

@@ -9,15 +9,15 @@
 use zkd::ids::Zxid;
 use zkd::planted::{self, Planted};
 
-use super::real_time::Answers;
+use super::real_time::ResponseIndex;
 use super::timeline::Timeline;
-use super::{Findings, Rule, Sessions};
-use crate::history::{Kind, OpIndex, Outcome};
+use super::{Findings, Rule, SessionOps};
+use crate::history::{OpIndex, OpKind, Outcome};
 
 pub(super) fn check(
-    sessions: &Sessions,
+    sessions: &SessionOps,
     timeline: &Timeline<'_>,
-    answers: &Answers,
+    responses: &ResponseIndex,
     findings: &mut Findings<'_>,
 ) {
     let history = findings.history;
@@ -25,38 +25,38 @@ pub(super) fn check(
     for (_, ops) in sessions.iter() {
         // The zxid that the next read must reflect, with the write and the `sync` request that
         // require it.
-        let mut owed: Option<(Zxid, OpIndex, OpIndex)> = None;
+        let mut required: Option<(Zxid, OpIndex, OpIndex)> = None;
         for index in ops.iter().copied() {
-            let op = &history.ops[index.at()];
-            if op.kind == Kind::Sync && op.outcome == Outcome::Ok {
+            let op = &history.ops[index.get()];
+            if op.kind == OpKind::Sync && op.outcome == Outcome::Ok {
                 let sent = if planted::is(Planted::LabSyncFromAnswer) {
                     op.t1
                 } else {
                     op.t0
                 };
-                if let Some((zxid, write)) = answers.write_before(sent)
-                    && owed.is_none_or(|(known, ..)| known < zxid)
+                if let Some((zxid, write)) = responses.max_write_before(sent)
+                    && required.is_none_or(|(known, ..)| known < zxid)
                 {
-                    owed = Some((zxid, write, index));
+                    required = Some((zxid, write, index));
                 }
                 continue;
             }
             let Some((zxid, write, sync)) =
-                owed.filter(|_| op.kind.is_read() && op.zxid >= Zxid::ZERO)
+                required.filter(|_| op.kind.is_read() && op.zxid >= Zxid::ZERO)
             else {
                 continue;
             };
-            findings.looked(Rule::Sync);
-            let newest = timeline.newest_of(index);
+            findings.count_case(Rule::Sync);
+            let newest = timeline.max_zxid_of(index);
             if newest >= zxid {
                 // The read may be fresh enough. Keep checking later reads unless its lower bound
                 // proves that it is.
                 if timeline.bounds.span(history, index).from >= zxid {
-                    owed = None;
+                    required = None;
                 }
             } else if newest.epoch() < zxid.epoch() {
                 stale += 1;
-                owed = None;
+                required = None;
             } else {
                 let what = || {
                     format!(
@@ -64,8 +64,8 @@ pub(super) fn check(
                          older than the write at {zxid} that was acknowledged before the sync"
                     )
                 };
-                findings.broken(Rule::Sync, what, &[write, sync, index]);
-                owed = None;
+                findings.report(Rule::Sync, what, &[write, sync, index]);
+                required = None;
             }
         }
     }

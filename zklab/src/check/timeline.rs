@@ -10,21 +10,21 @@ use std::sync::OnceLock;
 
 use zkd::ids::Zxid;
 
-use super::bounds::{Bounds, Span};
-use super::family::Family;
+use super::bounds::{ZxidBounds, ZxidSpan};
 use super::op_index;
-use super::real_time::Answers;
-use crate::history::{History, Kind, Op, OpIndex, Outcome, PathId};
+use super::parent_index::ParentIndex;
+use super::real_time::ResponseIndex;
+use crate::history::{History, Op, OpIndex, OpKind, Outcome, PathId};
 
 /// Kind of change to a znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     /// The znode was created.
-    Born,
+    Created,
     /// The data was replaced. Holds the new version, or -1 if it is unknown.
     Set(i32),
     /// The znode was deleted.
-    Gone,
+    Deleted,
 }
 
 /// A change of one znode.
@@ -40,48 +40,48 @@ pub(super) struct Mutation {
 #[derive(Debug)]
 pub(super) struct Timeline<'h> {
     pub(super) history: &'h History,
-    pub(super) bounds: &'h Bounds,
+    pub(super) bounds: &'h ZxidBounds,
     /// Sorted by path, then by zxid.
     mutations: Vec<Mutation>,
     /// For each mutation, the index of the latest create of the same znode at or before it.
-    births: Vec<Option<u32>>,
+    creations: Vec<Option<u32>>,
     /// Start index of each path in `mutations`, followed by the total length.
     starts: Vec<u32>,
     /// Writes without a response whose value was observed, with the zxid and the path at which it
     /// was observed.
-    settled: HashMap<OpIndex, (Zxid, PathId)>,
+    resolved: HashMap<OpIndex, (Zxid, PathId)>,
     /// Writes whose value was observed at two different zxids, with the second zxid.
-    pub(super) doubled: Vec<(OpIndex, Zxid)>,
+    pub(super) applied_twice: Vec<(OpIndex, Zxid)>,
     /// For each znode, the writes without a response whose value was never observed, sorted by send
     /// time.
-    doubts: HashMap<PathId, Vec<OpIndex>>,
+    unknown_ops: HashMap<PathId, Vec<OpIndex>>,
     /// Acknowledged deletes for which only a range of zxids is known.
-    deletes: HashMap<PathId, Deletes>,
+    deletes: HashMap<PathId, DeleteSpans>,
     /// Maps an operation id to its index.
     by_id: Vec<u32>,
     /// For each session, its acknowledged close operation.
     closes: Vec<Option<OpIndex>>,
-    pub(super) family: Family,
+    pub(super) parents: ParentIndex,
     /// All changes sorted by zxid. Computed on first use.
     in_order: OnceLock<Vec<Mutation>>,
     /// Cached result of `collect_multi_effects`. Computed on first use.
-    shown: OnceLock<HashMap<Zxid, Vec<(PathId, Zxid)>>>,
+    multi_effects: OnceLock<HashMap<Zxid, Vec<(PathId, Zxid)>>>,
 }
 
 /// Entry of `by_id` for an id that no operation has.
-const NOBODY: u32 = u32::MAX;
+const NO_OP: u32 = u32::MAX;
 
 /// Deletes of one znode for which only a range of zxids is known.
 #[derive(Debug, Default)]
-struct Deletes {
+struct DeleteSpans {
     /// Ranges sorted by lower bound, each with the greatest upper bound so far.
     by_from: Vec<(Zxid, Zxid)>,
     /// Ranges sorted by upper bound, each with the greatest lower bound so far and its operation.
     by_to: Vec<(Zxid, Zxid, OpIndex)>,
 }
 
-impl Deletes {
-    fn add(&mut self, op: OpIndex, span: Span) {
+impl DeleteSpans {
+    fn add(&mut self, op: OpIndex, span: ZxidSpan) {
         self.by_from.push((span.from, span.to));
         self.by_to.push((span.to, span.from, op));
     }
@@ -102,7 +102,7 @@ impl Deletes {
     }
 
     /// Returns true if a delete may have a zxid greater than `after` and at most `until`.
-    fn between(&self, after: Zxid, until: Zxid) -> bool {
+    fn may_be_between(&self, after: Zxid, until: Zxid) -> bool {
         let count = self.by_from.partition_point(|(from, _)| *from < until);
         self.by_from[..count]
             .last()
@@ -110,11 +110,11 @@ impl Deletes {
     }
 
     /// Returns a delete whose zxid is certainly greater than `created` and at most `seen`.
-    fn surely_between(&self, born: Zxid, seen: Zxid) -> Option<OpIndex> {
+    fn certainly_between(&self, created: Zxid, seen: Zxid) -> Option<OpIndex> {
         let count = self.by_to.partition_point(|(to, ..)| *to <= seen);
         let (_, _, op) = self.by_to[..count]
             .last()
-            .filter(|(_, from, _)| *from >= born)?;
+            .filter(|(_, from, _)| *from >= created)?;
         Some(*op)
     }
 }
@@ -124,66 +124,68 @@ impl<'h> Timeline<'h> {
     ///
     /// That is the case if another znode reflects the multi in the same epoch or a later one. A
     /// multi that was last observed in an earlier epoch counts as lost entirely.
-    pub(super) fn is_half(&self, missed: &Mutation, state: Zxid) -> bool {
-        let shown = self.shown.get_or_init(|| self.shown_of_multis());
-        let mut shown = shown.get(&missed.zxid).into_iter().flatten();
-        shown.any(|(path, newest)| *path != missed.path && newest.epoch() >= state.epoch())
+    pub(super) fn is_partial(&self, missed: &Mutation, state: Zxid) -> bool {
+        let effects = self
+            .multi_effects
+            .get_or_init(|| self.collect_multi_effects());
+        let mut effects = effects.get(&missed.zxid).into_iter().flatten();
+        effects.any(|(path, newest)| *path != missed.path && newest.epoch() >= state.epoch())
     }
 
     /// Maps the zxid of each applied multi to the znodes on which its effect was observed, and the
     /// zxids of those observations. The multi's own response does not count.
-    fn shown_of_multis(&self) -> HashMap<Zxid, Vec<(PathId, Zxid)>> {
+    fn collect_multi_effects(&self) -> HashMap<Zxid, Vec<(PathId, Zxid)>> {
         let ops = &self.history.ops;
-        let multis = (0..ops.len()).filter(|index| ops[*index].kind == Kind::Multi);
-        let mut shown: HashMap<_, Vec<_>> = multis
+        let multis = (0..ops.len()).filter(|index| ops[*index].kind == OpKind::Multi);
+        let mut effects: HashMap<_, Vec<_>> = multis
             .filter_map(|index| Some((self.zxid_of(op_index(index))?, Vec::new())))
             .collect();
-        let of_ops = ops.iter().filter(|op| op.kind != Kind::Multi);
-        let of_ops = of_ops.filter_map(|op| Some((op.target()?, op.czxid, op.mzxid, op.zxid)));
+        let observed = ops.iter().filter(|op| op.kind != OpKind::Multi);
+        let observed = observed.filter_map(|op| Some((op.target()?, op.czxid, op.mzxid, op.zxid)));
         let finals = self.history.finals.iter();
         let finals = finals.map(|last| (last.path, last.czxid, last.mzxid, last.zxid));
-        for (path, czxid, mzxid, state) in of_ops.chain(finals) {
+        for (path, czxid, mzxid, state) in observed.chain(finals) {
             for zxid in [czxid, mzxid] {
-                if let Some(shown) = shown.get_mut(&zxid) {
-                    shown.push((path, state.max(zxid)));
+                if let Some(observations) = effects.get_mut(&zxid) {
+                    observations.push((path, state.max(zxid)));
                 }
             }
         }
-        shown
+        effects
     }
 
     /// Runs the part of the construction that needs no `ResponseIndex`: indexes the writers and
     /// resolves writes without a response. Call [`Self::finish`] next.
-    pub(super) fn begun(history: &'h History, bounds: &'h Bounds) -> Self {
+    pub(super) fn start(history: &'h History, bounds: &'h ZxidBounds) -> Self {
         let mut timeline = Self {
             history,
             bounds,
             mutations: Vec::with_capacity(history.ops.len()),
-            births: Vec::new(),
+            creations: Vec::new(),
             starts: Vec::new(),
-            settled: HashMap::new(),
-            doubled: Vec::new(),
-            doubts: HashMap::new(),
+            resolved: HashMap::new(),
+            applied_twice: Vec::new(),
+            unknown_ops: HashMap::new(),
             deletes: HashMap::new(),
-            by_id: by_id(history),
+            by_id: index_by_id(history),
             closes: vec![None; history.sessions.len()],
-            family: Family::default(),
+            parents: ParentIndex::default(),
             in_order: OnceLock::new(),
-            shown: OnceLock::new(),
+            multi_effects: OnceLock::new(),
         };
-        timeline.settle();
+        timeline.resolve_unknown_writes();
         timeline
     }
 
     /// Completes the timeline by collecting and sorting all changes.
-    pub(super) fn finished(mut self, answers: &Answers) -> Self {
-        self.collect(answers);
+    pub(super) fn finish(mut self, responses: &ResponseIndex) -> Self {
+        self.collect(responses);
         self.sort();
-        if self.bury_ephemerals() {
+        if self.delete_ephemerals() {
             self.sort();
         }
-        let doubtful = self.doubts.keys().chain(self.deletes.keys());
-        self.family = Family::of(self.history, &self.mutations, doubtful.copied());
+        let uncertain = self.unknown_ops.keys().chain(self.deletes.keys());
+        self.parents = ParentIndex::new(self.history, &self.mutations, uncertain.copied());
         self
     }
 
@@ -202,37 +204,42 @@ impl<'h> Timeline<'h> {
     }
 
     /// Finds the writes without a response whose value appears in a read or in the final state.
-    fn settle(&mut self) {
+    fn resolve_unknown_writes(&mut self) {
         let seen = self
             .history
             .ops
             .iter()
-            .filter(|op| op.kind == Kind::Get && op.outcome == Outcome::Ok)
+            .filter(|op| op.kind == OpKind::Get && op.outcome == Outcome::Ok)
             .filter_map(|op| Some((op.path?, op.value, op.mzxid)));
-        let last = self
+        let finals = self
             .history
             .finals
             .iter()
             .map(|f| (f.path, f.value, f.mzxid));
-        for (path, value, mzxid) in seen.chain(last) {
+        for (path, value, mzxid) in seen.chain(finals) {
             let Some(writer) = self.writer(value) else {
                 continue;
             };
-            let op = &self.history.ops[writer.at()];
-            if op.is_answered() || !writes_to(self.history, op, path) {
+            let op = &self.history.ops[writer.get()];
+            if op.has_response() || !writes_to(self.history, op, path) {
                 continue;
             }
-            let (zxid, _) = *self.settled.entry(writer).or_insert((mzxid, path));
-            if zxid != mzxid && self.doubled.last().is_none_or(|(last, _)| *last != writer) {
-                self.doubled.push((writer, mzxid));
+            let (zxid, _) = *self.resolved.entry(writer).or_insert((mzxid, path));
+            if zxid != mzxid
+                && self
+                    .applied_twice
+                    .last()
+                    .is_none_or(|(last, _)| *last != writer)
+            {
+                self.applied_twice.push((writer, mzxid));
             }
         }
     }
 
-    fn collect(&mut self, answers: &Answers) {
+    fn collect(&mut self, responses: &ResponseIndex) {
         for (index, op) in self.history.ops.iter().enumerate() {
             let index = op_index(index);
-            if op.outcome == Outcome::Ok && op.kind == Kind::Close && op.zxid > Zxid::ZERO {
+            if op.outcome == Outcome::Ok && op.kind == OpKind::Close && op.zxid > Zxid::ZERO {
                 self.closes[op.session.0 as usize] = Some(index);
             }
             if !op.kind.is_write() || matches!(op.outcome, Outcome::Failed(_)) {
@@ -240,12 +247,12 @@ impl<'h> Timeline<'h> {
             }
             match self.zxid_of(index) {
                 Some(zxid) => self.add(op, index, zxid),
-                None if op.outcome == Outcome::Ok => self.add_delete(op, index, answers),
-                None => self.doubt(op, index),
+                None if op.outcome == Outcome::Ok => self.add_delete(op, index, responses),
+                None => self.add_unknown(op, index),
             }
         }
-        for doubts in self.doubts.values_mut() {
-            doubts.sort_by_key(|doubt| self.history.ops[doubt.at()].t0);
+        for ops in self.unknown_ops.values_mut() {
+            ops.sort_by_key(|index| self.history.ops[index.get()].t0);
         }
         for deletes in self.deletes.values_mut() {
             deletes.sort();
@@ -254,22 +261,24 @@ impl<'h> Timeline<'h> {
 
     /// Records an acknowledged write without a zxid. Only deletes and closes lack one, and closes
     /// have no znode.
-    fn add_delete(&mut self, op: &Op, index: OpIndex, answers: &Answers) {
-        if let Some(path) = op.path.filter(|_| op.kind == Kind::Delete) {
+    fn add_delete(&mut self, op: &Op, index: OpIndex, responses: &ResponseIndex) {
+        if let Some(path) = op.path.filter(|_| op.kind == OpKind::Delete) {
             let mut span = self.bounds.span(self.history, index);
             // The delete is ordered after every zxid that a client received before it was sent.
-            let read = answers.before(op.t0).map_or(Zxid::ZERO, |(zxid, _)| zxid);
+            let read = responses
+                .max_zxid_before(op.t0)
+                .map_or(Zxid::ZERO, |(zxid, _)| zxid);
             span.from = span.from.max(read);
             self.deletes.entry(path).or_default().add(index, span);
         }
     }
 
     fn add(&mut self, op: &Op, index: OpIndex, zxid: Zxid) {
-        let mut push = |path: Option<PathId>, kind: Kind, version: i32| {
+        let mut push = |path: Option<PathId>, kind: OpKind, version: i32| {
             let change = match kind {
-                Kind::Create => Change::Born,
-                Kind::Set => Change::Set(version),
-                Kind::Delete => Change::Gone,
+                OpKind::Create => Change::Created,
+                OpKind::Set => Change::Set(version),
+                OpKind::Delete => Change::Deleted,
                 _ => return,
             };
             if let Some(path) = path {
@@ -281,23 +290,23 @@ impl<'h> Timeline<'h> {
                 });
             }
         };
-        if op.kind == Kind::Multi {
+        if op.kind == OpKind::Multi {
             for part in self.history.parts_of(op) {
                 push(Some(part.path), part.kind, part.version);
             }
         } else {
-            let settled = self.settled.get(&index).map(|(_, path)| *path);
-            push(op.made.or(settled).or(op.path), op.kind, op.version);
+            let resolved = self.resolved.get(&index).map(|(_, path)| *path);
+            push(op.made.or(resolved).or(op.path), op.kind, op.version);
         }
     }
 
-    fn doubt(&mut self, op: &Op, index: OpIndex) {
-        if op.kind == Kind::Multi {
+    fn add_unknown(&mut self, op: &Op, index: OpIndex) {
+        if op.kind == OpKind::Multi {
             for part in self.history.parts_of(op) {
-                self.doubts.entry(part.path).or_default().push(index);
+                self.unknown_ops.entry(part.path).or_default().push(index);
             }
         } else if let Some(path) = op.path {
-            self.doubts.entry(path).or_default().push(index);
+            self.unknown_ops.entry(path).or_default().push(index);
         }
     }
 
@@ -314,66 +323,66 @@ impl<'h> Timeline<'h> {
         let mut next = starts.clone();
         let mut sorted = self.mutations.clone();
         for mutation in &self.mutations {
-            let place = &mut next[mutation.path.0 as usize];
-            sorted[*place as usize] = *mutation;
-            *place += 1;
+            let slot = &mut next[mutation.path.0 as usize];
+            sorted[*slot as usize] = *mutation;
+            *slot += 1;
         }
         for bounds in starts.windows(2) {
             sorted[bounds[0] as usize..bounds[1] as usize].sort_by_key(|m| m.zxid);
         }
         self.mutations = sorted;
         self.starts = starts;
-        let mut birth: Option<(PathId, u32)> = None;
-        self.births.clear();
+        let mut creation: Option<(PathId, u32)> = None;
+        self.creations.clear();
         for (index, mutation) in self.mutations.iter().enumerate() {
-            if mutation.change == Change::Born {
-                birth = Some((mutation.path, op_index(index).0));
+            if mutation.change == Change::Created {
+                creation = Some((mutation.path, op_index(index).0));
             }
-            let own = birth.filter(|(path, _)| *path == mutation.path);
-            self.births.push(own.map(|(_, index)| index));
+            let own = creation.filter(|(path, _)| *path == mutation.path);
+            self.creations.push(own.map(|(_, index)| index));
         }
     }
 
     /// Adds a deletion for each ephemeral of a closed session, at the zxid of the close. Returns
     /// true if any was added.
-    fn bury_ephemerals(&mut self) -> bool {
-        let mut buried = Vec::new();
-        for pair in 0..self.mutations.len() {
-            let born = self.mutations[pair];
-            let op = &self.history.ops[born.op.at()];
-            if born.change != Change::Born || !op.ephemeral {
+    fn delete_ephemerals(&mut self) -> bool {
+        let mut deletions = Vec::new();
+        for index in 0..self.mutations.len() {
+            let created = self.mutations[index];
+            let op = &self.history.ops[created.op.get()];
+            if created.change != Change::Created || !op.ephemeral {
                 continue;
             }
             let Some(close) = self.closes[op.session.0 as usize] else {
                 continue;
             };
-            let zxid = self.history.ops[close.at()].zxid;
+            let zxid = self.history.ops[close.get()].zxid;
             // Skip the ephemeral if a client may have deleted it before the session closed.
-            if self.may_be_deleted(born.path, born.zxid, zxid, u64::MAX) {
+            if self.may_be_deleted(created.path, created.zxid, zxid, u64::MAX) {
                 continue;
             }
             let deleted = self
-                .of_path(born.path)
+                .changes_of(created.path)
                 .iter()
-                .filter(|m| m.zxid > born.zxid)
+                .filter(|m| m.zxid > created.zxid)
                 .find(|m| !matches!(m.change, Change::Set(_)));
-            if deleted.is_none_or(|next| next.zxid > zxid) && zxid > born.zxid {
-                let path = born.path;
-                buried.push(Mutation {
+            if deleted.is_none_or(|next| next.zxid > zxid) && zxid > created.zxid {
+                let path = created.path;
+                deletions.push(Mutation {
                     path,
                     zxid,
                     op: close,
-                    change: Change::Gone,
+                    change: Change::Deleted,
                 });
             }
         }
-        let any = !buried.is_empty();
-        self.mutations.append(&mut buried);
+        let any = !deletions.is_empty();
+        self.mutations.append(&mut deletions);
         any
     }
 
     /// Returns the known changes of a znode, sorted by zxid.
-    pub(super) fn of_path(&self, path: PathId) -> &[Mutation] {
+    pub(super) fn changes_of(&self, path: PathId) -> &[Mutation] {
         let path = path.0 as usize;
         &self.mutations[self.starts[path] as usize..self.starts[path + 1] as usize]
     }
@@ -388,10 +397,15 @@ impl<'h> Timeline<'h> {
 
     /// Returns a rejected multi on this znode whose zxid lies strictly between `after` and
     /// `before`.
-    pub(super) fn refused_multi(&self, path: PathId, after: Zxid, before: Zxid) -> Option<OpIndex> {
+    pub(super) fn rejected_multi(
+        &self,
+        path: PathId,
+        after: Zxid,
+        before: Zxid,
+    ) -> Option<OpIndex> {
         let history = self.history;
         let found = history.ops.iter().position(|op| {
-            op.kind == Kind::Multi
+            op.kind == OpKind::Multi
                 && op.is_ordered_failure()
                 && op.zxid > after
                 && op.zxid < before
@@ -402,20 +416,20 @@ impl<'h> Timeline<'h> {
 
     /// Returns the last known change of a znode at or before `zxid`.
     pub(super) fn at(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
-        let mutations = self.of_path(path);
+        let mutations = self.changes_of(path);
         let after = mutations.partition_point(|m| m.zxid <= zxid);
         mutations[..after].last()
     }
 
     /// Returns the first known change of a znode after `zxid`.
     pub(super) fn after(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
-        let mutations = self.of_path(path);
+        let mutations = self.changes_of(path);
         mutations.get(mutations.partition_point(|m| m.zxid <= zxid))
     }
 
     /// Returns the known changes of a znode after `span.from`, up to and including `span.to`.
-    pub(super) fn within(&self, path: PathId, span: Span) -> impl Iterator<Item = &Mutation> {
-        let mutations = self.of_path(path);
+    pub(super) fn within(&self, path: PathId, span: ZxidSpan) -> impl Iterator<Item = &Mutation> {
+        let mutations = self.changes_of(path);
         let from = mutations.partition_point(|m| m.zxid <= span.from);
         mutations[from..]
             .iter()
@@ -423,17 +437,17 @@ impl<'h> Timeline<'h> {
     }
 
     /// Returns true if an unknown operation may have changed this znode.
-    pub(super) fn has_doubts(&self, path: PathId) -> bool {
-        self.doubts.contains_key(&path)
+    pub(super) fn has_unknown_ops(&self, path: PathId) -> bool {
+        self.unknown_ops.contains_key(&path)
     }
 
     /// Counts the unknown operations that may have changed the znode before the operation `index`.
     /// Those sent after its response arrived do not count.
-    pub(super) fn doubts_before(&self, path: PathId, index: OpIndex) -> i32 {
-        let count = self.doubts.get(&path).map_or(0, |doubts| {
+    pub(super) fn unknown_before(&self, path: PathId, index: OpIndex) -> i32 {
+        let count = self.unknown_ops.get(&path).map_or(0, |doubts| {
             let ops = &self.history.ops;
-            let op = &ops[index.at()];
-            doubts.partition_point(|doubt| !op.is_answered() || ops[doubt.at()].t0 <= op.t1)
+            let op = &ops[index.get()];
+            doubts.partition_point(|other| !op.has_response() || ops[other.get()].t0 <= op.t1)
         });
         i32::try_from(count).unwrap_or(i32::MAX)
     }
@@ -450,14 +464,14 @@ impl<'h> Timeline<'h> {
         if self.was_deleted_between(path, after, state) {
             return true;
         }
-        self.doubts_of(path).any(|index| {
-            let op = &self.history.ops[index.at()];
-            let deletes = op.kind == Kind::Delete
+        self.unknown_ops_of(path).any(|index| {
+            let op = &self.history.ops[index.get()];
+            let deletes = op.kind == OpKind::Delete
                 || self
                     .history
                     .parts_of(op)
                     .iter()
-                    .any(|part| part.path == path && part.kind == Kind::Delete);
+                    .any(|part| part.path == path && part.kind == OpKind::Delete);
             deletes && op.t0 <= until
         })
     }
@@ -466,79 +480,87 @@ impl<'h> Timeline<'h> {
     /// `until`.
     pub(super) fn was_deleted_between(&self, path: PathId, after: Zxid, until: Zxid) -> bool {
         let deletes = self.deletes.get(&path);
-        deletes.is_some_and(|deletes| deletes.between(after, until))
+        deletes.is_some_and(|deletes| deletes.may_be_between(after, until))
     }
 
     /// Returns a delete that certainly took effect after the zxid `created` and at or before
     /// `seen`.
-    pub(super) fn surely_deleted(&self, path: PathId, born: Zxid, seen: Zxid) -> Option<OpIndex> {
-        self.deletes.get(&path)?.surely_between(born, seen)
+    pub(super) fn certain_delete(
+        &self,
+        path: PathId,
+        created: Zxid,
+        seen: Zxid,
+    ) -> Option<OpIndex> {
+        self.deletes.get(&path)?.certainly_between(created, seen)
     }
 
     /// Returns the greatest zxid at which the znode can have had the state that this response
     /// shows.
-    pub(super) fn newest_of(&self, index: OpIndex) -> Zxid {
-        let op = &self.history.ops[index.at()];
+    pub(super) fn max_zxid_of(&self, index: OpIndex) -> Zxid {
+        let op = &self.history.ops[index.get()];
         let to = self.bounds.span(self.history, index).to;
         if op.zxid > Zxid::ZERO || !op.kind.is_read() || op.outcome != Outcome::Ok {
             return to;
         }
         let next = op.path.and_then(|path| match op.kind {
-            Kind::Children => self.family.after(path, op.pzxid).map(|(zxid, _)| zxid),
+            OpKind::Children => self
+                .parents
+                .next_change(path, op.pzxid)
+                .map(|(zxid, _)| zxid),
             _ => self.after(path, op.mzxid).map(|next| next.zxid),
         });
         next.map_or(to, |next| to.min(Zxid(next.0 - 1)))
     }
 
     /// Returns the last known create of a znode at or before `zxid`.
-    pub(super) fn birth(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
-        let before = self.of_path(path).partition_point(|m| m.zxid <= zxid);
+    pub(super) fn creation(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
+        let before = self.changes_of(path).partition_point(|m| m.zxid <= zxid);
         let last = (self.starts[path.0 as usize] as usize + before).checked_sub(1)?;
-        let birth = self.births[last].filter(|_| before > 0)?;
-        self.mutations.get(birth as usize)
+        let index = self.creations[last].filter(|_| before > 0)?;
+        self.mutations.get(index as usize)
     }
 
     /// Returns the unknown operations that may have changed this znode.
-    pub(super) fn doubts_of(&self, path: PathId) -> impl Iterator<Item = OpIndex> {
-        self.doubts.get(&path).into_iter().flatten().copied()
+    pub(super) fn unknown_ops_of(&self, path: PathId) -> impl Iterator<Item = OpIndex> {
+        self.unknown_ops.get(&path).into_iter().flatten().copied()
     }
 
     /// Returns the zxid of a write that is known to have been applied, or of its error transaction.
     pub(super) fn zxid_of(&self, index: OpIndex) -> Option<Zxid> {
-        let op = &self.history.ops[index.at()];
+        let op = &self.history.ops[index.get()];
         match op.outcome {
             Outcome::Ok => Some(op.zxid).filter(|zxid| *zxid > Zxid::ZERO),
             Outcome::Failed(_) => {
                 let is_ordered = op.is_ordered_failure() && op.zxid > Zxid::ZERO;
                 is_ordered.then_some(op.zxid)
             }
-            Outcome::Unknown => self.settled.get(&index).map(|(zxid, _)| *zxid),
+            Outcome::Unknown => self.resolved.get(&index).map(|(zxid, _)| *zxid),
         }
     }
 
     /// Returns the path that a sequential create was assigned, if known.
-    pub(super) fn made_by(&self, index: OpIndex) -> Option<PathId> {
-        let op = &self.history.ops[index.at()];
-        let settled = self.settled.get(&index).map(|(_, path)| *path);
-        op.made.or(settled)
+    pub(super) fn created_path(&self, index: OpIndex) -> Option<PathId> {
+        let op = &self.history.ops[index.get()];
+        let resolved = self.resolved.get(&index).map(|(_, path)| *path);
+        op.made.or(resolved)
     }
 
     /// Returns the writes without a response that are known to have been applied, in arbitrary
     /// order.
-    pub(super) fn settled(&self) -> impl Iterator<Item = OpIndex> {
-        self.settled.keys().copied()
+    pub(super) fn resolved_ops(&self) -> impl Iterator<Item = OpIndex> {
+        self.resolved.keys().copied()
     }
 
     /// Returns the operation that wrote `value`.
     pub(super) fn writer(&self, value: u32) -> Option<OpIndex> {
         let found = *self.by_id.get(value as usize)?;
-        (found != NOBODY && value != 0).then_some(OpIndex(found))
+        (found != NO_OP && value != 0).then_some(OpIndex(found))
     }
 }
 
 /// Builds the table from operation id to index. Ids are dense, so ids far beyond the number of
 /// operations are ignored.
-fn by_id(history: &History) -> Vec<u32> {
+fn index_by_id(history: &History) -> Vec<u32> {
     let limit = history.ops.len().saturating_mul(4) + 1024;
     let mut table = Vec::new();
     for (index, op) in history.ops.iter().enumerate() {
@@ -547,7 +569,7 @@ fn by_id(history: &History) -> Vec<u32> {
             continue;
         }
         if id >= table.len() {
-            table.resize((id + 1).next_power_of_two(), NOBODY);
+            table.resize((id + 1).next_power_of_two(), NO_OP);
         }
         table[id] = op_index(index).0;
     }
@@ -557,20 +579,20 @@ fn by_id(history: &History) -> Vec<u32> {
 /// Returns true if the operation could have written its value to `path`.
 pub(super) fn writes_to(history: &History, op: &Op, path: PathId) -> bool {
     match op.kind {
-        Kind::Set => op.path == Some(path),
-        Kind::Create if op.sequential => op.made.map_or_else(
+        OpKind::Set => op.path == Some(path),
+        OpKind::Create if op.sequential => op.made.map_or_else(
             || {
-                let asked = op.path.map_or("", |asked| history.path_text(asked));
-                let made = history.path_text(path);
-                made.len() == asked.len() + 10 && made.starts_with(asked)
+                let prefix = op.path.map_or("", |prefix| history.path_text(prefix));
+                let created = history.path_text(path);
+                created.len() == prefix.len() + 10 && created.starts_with(prefix)
             },
             |made| made == path,
         ),
-        Kind::Create => op.path == Some(path),
-        Kind::Multi => history
+        OpKind::Create => op.path == Some(path),
+        OpKind::Multi => history
             .parts_of(op)
             .iter()
-            .any(|part| part.path == path && matches!(part.kind, Kind::Set | Kind::Create)),
+            .any(|part| part.path == path && matches!(part.kind, OpKind::Set | OpKind::Create)),
         _ => false,
     }
 }

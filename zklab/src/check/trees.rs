@@ -18,6 +18,9 @@ use zkd::tree::digest::node_digest;
 
 use crate::probe::session::{Session, SessionError};
 
+#[doc(hidden)]
+pub use crate::compat::in_check_trees::*;
+
 /// The `NoNode` error code.
 const NO_NODE: i32 = -101;
 
@@ -32,7 +35,7 @@ pub struct Znode {
 
 /// Copy of a server's data tree, read through the client protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tree {
+pub struct TreeCopy {
     /// Zxid of the first response.
     pub from: Zxid,
     /// Zxid of the last response. Equals `from` if nothing was written during the read.
@@ -69,10 +72,10 @@ impl fmt::Display for Difference {
     }
 }
 
-impl Tree {
+impl TreeCopy {
     /// Returns true if nothing was written while the tree was read.
     #[must_use]
-    pub fn is_still(&self) -> bool {
+    pub fn is_consistent(&self) -> bool {
         self.from == self.to
     }
 
@@ -83,17 +86,17 @@ impl Tree {
             .iter()
             .map(|(path, znode)| {
                 let data = znode.data.as_deref();
-                node_digest(path, data, &persisted(&znode.stat))
+                node_digest(path, data, &to_persisted(&znode.stat))
             })
             .fold(0, i64::wrapping_add)
     }
 
     /// Returns the first path, in sorted order, at which the trees differ, and how they differ.
     #[must_use]
-    pub fn differs(&self, other: &Self) -> Option<(String, Difference)> {
-        let counts = |path: &&String| !path.starts_with("/zookeeper/");
+    pub fn first_difference(&self, other: &Self) -> Option<(String, Difference)> {
+        let is_compared = |path: &&String| !path.starts_with("/zookeeper/");
         let mut paths: Vec<&String> = self.znodes.keys().chain(other.znodes.keys()).collect();
-        paths.retain(counts);
+        paths.retain(is_compared);
         paths.sort_unstable();
         paths.dedup();
         // A parent's `Stat` also differs if its children do, so prefer the descendant as the cause.
@@ -157,7 +160,7 @@ fn difference(one: Option<&Znode>, two: Option<&Znode>) -> Option<Difference> {
 
 /// Converts a `Stat` to its persisted form. The cversion that clients see is twice the number of
 /// child creations minus the current number of children.
-fn persisted(stat: &Stat) -> StatPersisted {
+fn to_persisted(stat: &Stat) -> StatPersisted {
     StatPersisted {
         czxid: stat.czxid,
         mzxid: stat.mzxid,
@@ -173,11 +176,11 @@ fn persisted(stat: &Stat) -> StatPersisted {
 
 /// One session per server, for reading the data trees.
 #[derive(Debug)]
-pub struct Readers {
+pub struct TreeReaders {
     sessions: Vec<Session>,
 }
 
-impl Readers {
+impl TreeReaders {
     /// Opens all sessions up front, because each one is a transaction that would disturb a read in
     /// progress.
     ///
@@ -185,11 +188,11 @@ impl Readers {
     /// Fails with the index of a server that does not accept a session.
     pub async fn open(
         addresses: &[SocketAddr],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, (usize, SessionError)> {
         let mut sessions = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
-            let opened = Session::open(*address, patience, None, patience).await;
+            let opened = Session::open(*address, timeout, None, timeout).await;
             sessions.push(opened.map_err(|error| (index, error))?);
         }
         Ok(Self { sessions })
@@ -199,10 +202,10 @@ impl Readers {
     ///
     /// # Errors
     /// Fails with the index of a server whose request failed.
-    pub async fn read(&mut self) -> Result<Vec<Tree>, (usize, SessionError)> {
+    pub async fn read(&mut self) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
         let mut trees = Vec::new();
         for (index, session) in self.sessions.iter_mut().enumerate() {
-            trees.push(walk(session).await.map_err(|error| (index, error))?);
+            trees.push(read_tree(session).await.map_err(|error| (index, error))?);
         }
         Ok(trees)
     }
@@ -216,13 +219,13 @@ impl Readers {
     }
 }
 
-async fn walk(session: &mut Session) -> Result<Tree, SessionError> {
+async fn read_tree(session: &mut Session) -> Result<TreeCopy, SessionError> {
     session.sync("/").await?;
     let mut znodes = BTreeMap::new();
     let mut paths = vec!["/".to_owned()];
     let (mut from, mut to) = (None, Zxid::ZERO);
     while let Some(path) = paths.pop() {
-        let (zxid, found) = match session.look(&path).await {
+        let (zxid, found) = match session.get_with_zxid(&path).await {
             Ok(found) => found,
             // The znode was deleted during the walk. The differing zxids will reveal that.
             Err(SessionError::Refused(NO_NODE)) => continue,
@@ -242,7 +245,7 @@ async fn walk(session: &mut Session) -> Result<Tree, SessionError> {
         };
         znodes.insert(path, znode);
     }
-    Ok(Tree {
+    Ok(TreeCopy {
         from: from.unwrap_or(to),
         to,
         znodes,
@@ -253,7 +256,7 @@ async fn walk(session: &mut Session) -> Result<Tree, SessionError> {
 mod tests {
     use super::*;
 
-    fn tree(znodes: &[(&str, &'static str, i64)]) -> Tree {
+    fn tree(znodes: &[(&str, &'static str, i64)]) -> TreeCopy {
         let znode = |data: &'static str, pzxid: i64| Znode {
             data: Some(Bytes::from_static(data.as_bytes())),
             stat: Stat {
@@ -264,7 +267,7 @@ mod tests {
         let znodes = znodes
             .iter()
             .map(|(path, data, pzxid)| ((*path).to_owned(), znode(data, *pzxid)));
-        Tree {
+        TreeCopy {
             from: Zxid(9),
             to: Zxid(9),
             znodes: znodes.collect(),
@@ -272,30 +275,30 @@ mod tests {
     }
 
     #[test]
-    fn the_first_path_that_differs_is_the_cause_and_not_its_parent() {
+    fn reports_differing_child_rather_than_its_parent() {
         let one = tree(&[("/", "", 7), ("/a", "", 7), ("/a/x", "1", 0), ("/b", "", 0)]);
-        assert_eq!(one.differs(&one), None);
+        assert_eq!(one.first_difference(&one), None);
         let without = tree(&[("/", "", 7), ("/a", "", 8), ("/b", "", 0)]);
-        let (path, what) = one.differs(&without).unwrap();
+        let (path, what) = one.first_difference(&without).unwrap();
         assert_eq!((path.as_str(), what), ("/a/x", Difference::OnlyFirst(None)));
         let other = tree(&[("/", "", 7), ("/a", "", 7), ("/a/x", "2", 0), ("/b", "", 0)]);
-        let (path, what) = one.differs(&other).unwrap();
+        let (path, what) = one.first_difference(&other).unwrap();
         assert_eq!((path.as_str(), what), ("/a/x", Difference::Data));
         assert_ne!(one.digest(), other.digest());
         // Only the parent differs, and none of its descendants.
         let parent = tree(&[("/", "", 7), ("/a", "", 8), ("/a/x", "1", 0), ("/b", "", 0)]);
-        let (path, what) = one.differs(&parent).unwrap();
+        let (path, what) = one.first_difference(&parent).unwrap();
         assert_eq!(
             (path.as_str(), what.to_string().as_str()),
             ("/a", "different pzxid: 0x7 and 0x8")
         );
         // Znodes below /zookeeper are ignored.
-        let mut corner = one.clone();
-        corner
+        let mut with_quota = one.clone();
+        with_quota
             .znodes
             .insert("/zookeeper/quota".to_owned(), one.znodes["/b"].clone());
         assert_eq!(
-            (one.differs(&corner), corner.digest()),
+            (one.first_difference(&with_quota), with_quota.digest()),
             (None, one.digest())
         );
     }

@@ -11,16 +11,18 @@ use std::collections::{BinaryHeap, HashMap};
 
 use zkd::ids::Zxid;
 
-use super::bounds::{NEVER, is_hidden};
-use super::lasting::{Lasting, event_of};
-use super::rewatch;
+use super::bounds::{UNBOUNDED, has_no_zxid};
+use super::persistent_watches::{PersistentWatches, event_of};
+use super::set_watches;
 use super::timeline::Timeline;
-use super::{Findings, Rule, Sessions, op_index};
-use crate::history::{Event, Happened, Kind, Op, OpIndex, Outcome, PathId, SessionIndex};
+use super::{Findings, Rule, SessionOps, op_index};
+use crate::history::{
+    Op, OpIndex, OpKind, Outcome, PathId, SessionIndex, WatchEvent, WatchEventType,
+};
 
 /// Kind of one-shot watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Table {
+pub(super) enum WatchKind {
     /// Watches the znode's existence and data.
     Data,
     /// Watches the znode's list of children.
@@ -29,43 +31,43 @@ pub(super) enum Table {
 
 /// Registered one-shot watch.
 #[derive(Clone, Copy, Debug)]
-struct Left {
+struct OneShotWatch {
     /// The read or `setWatches` that set the watch.
-    by: OpIndex,
+    set_by: OpIndex,
     /// The watch reports the first change after this zxid.
     from: Zxid,
 }
 
 /// The watches of one connection.
 #[derive(Default)]
-pub(super) struct Armed<'h> {
-    left: HashMap<(Table, PathId), Left>,
+pub(super) struct ConnWatches<'h> {
+    one_shot: HashMap<(WatchKind, PathId), OneShotWatch>,
     /// Min-heap of the events that must arrive: the zxid of the first change, the watch's kind and
     /// path, and the operation that set it.
-    due: BinaryHeap<Reverse<(Zxid, Table, PathId, OpIndex)>>,
-    lasting: Lasting,
+    due: BinaryHeap<Reverse<(Zxid, WatchKind, PathId, OpIndex)>>,
+    persistent: PersistentWatches,
     /// The `setWatches` that awaits its response, and the events received so far.
-    again: Option<(OpIndex, Vec<&'h Event>)>,
+    set_watches: Option<(OpIndex, Vec<&'h WatchEvent>)>,
     /// Greatest zxid of any response so far.
-    answered: Zxid,
+    response_zxid: Zxid,
     /// Greatest zxid of any event so far.
-    told: Zxid,
+    event_zxid: Zxid,
 }
 
-pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
+pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
-    let again = history.ops.iter().enumerate();
-    let again: HashMap<(SessionIndex, u32), OpIndex> = again
-        .filter(|(_, op)| op.kind == Kind::Rewatch)
+    let set_watches = history.ops.iter().enumerate();
+    let set_watches: HashMap<(SessionIndex, u32), OpIndex> = set_watches
+        .filter(|(_, op)| op.kind == OpKind::Rewatch)
         .map(|(index, op)| ((op.session, op.conn), op_index(index)))
         .collect();
-    let mut events: Vec<&Event> = history.events.iter().collect();
+    let mut events: Vec<&WatchEvent> = history.events.iter().collect();
     events.sort_by_key(|event| (event.session, event.conn, event.pos));
     let mut events = events.into_iter().peekable();
     for (session, ops) in sessions.iter() {
         let mut ops = ops.iter().copied().peekable();
         loop {
-            let next_op = ops.peek().map(|op| history.ops[op.at()].conn);
+            let next_op = ops.peek().map(|op| history.ops[op.get()].conn);
             let next_event = events
                 .peek()
                 .filter(|event| event.session == session)
@@ -73,37 +75,39 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
             let Some(conn) = next_op.into_iter().chain(next_event).min() else {
                 break;
             };
-            let mut armed = Armed {
-                again: again.get(&(session, conn)).map(|op| (*op, Vec::new())),
-                ..Armed::default()
+            let mut watches = ConnWatches {
+                set_watches: set_watches
+                    .get(&(session, conn))
+                    .map(|op| (*op, Vec::new())),
+                ..ConnWatches::default()
             };
             loop {
                 let op = ops
                     .peek()
                     .copied()
-                    .filter(|op| history.ops[op.at()].conn == conn);
+                    .filter(|op| history.ops[op.get()].conn == conn);
                 let event = events
                     .peek()
                     .copied()
                     .filter(|event| event.session == session && event.conn == conn);
                 match (op, event) {
                     (None, None) => break,
-                    (Some(op), Some(event)) if event.pos < history.ops[op.at()].pos => {
+                    (Some(op), Some(event)) if event.pos < history.ops[op.get()].pos => {
                         events.next();
-                        armed.event(timeline, event, findings);
+                        watches.on_event(timeline, event, findings);
                     }
                     (None, Some(event)) => {
                         events.next();
-                        armed.event(timeline, event, findings);
+                        watches.on_event(timeline, event, findings);
                     }
                     (Some(op), _) => {
                         ops.next();
-                        armed.answered(timeline, op, findings);
+                        watches.on_response(timeline, op, findings);
                     }
                 }
             }
-            if let Some((op, early)) = armed.again {
-                rewatch::unanswered(timeline, op, &early, findings);
+            if let Some((op, early)) = watches.set_watches {
+                set_watches::check_without_response(timeline, op, &early, findings);
             }
         }
     }
@@ -111,18 +115,18 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
 
 /// Returns the kind of watch that an operation set, if any. `exists` sets one even if the znode is
 /// missing.
-fn table(op: &Op) -> Option<Table> {
-    let table = match op.kind {
-        Kind::Get | Kind::Exists => Table::Data,
-        Kind::Children => Table::Child,
+fn watch_set_by(op: &Op) -> Option<WatchKind> {
+    let kind = match op.kind {
+        OpKind::Get | OpKind::Exists => WatchKind::Data,
+        OpKind::Children => WatchKind::Child,
         _ => return None,
     };
-    let leaves = match op.outcome {
+    let sets_watch = match op.outcome {
         Outcome::Ok => op.watch,
-        Outcome::Failed(code) => op.watch && op.kind == Kind::Exists && code == -101,
+        Outcome::Failed(code) => op.watch && op.kind == OpKind::Exists && code == -101,
         Outcome::Unknown => false,
     };
-    leaves.then_some(table)
+    sets_watch.then_some(kind)
 }
 
 /// Returns the zxid after which the watch set by this read reports the first change.
@@ -130,169 +134,180 @@ fn table(op: &Op) -> Option<Table> {
 /// If the response's zxid is hidden, the mzxid or pzxid is used, because the znode did not change
 /// in between. A missing znode gives no such bound: it may have been created and deleted while the
 /// client was disconnected, which the re-registered watch would correctly not report.
-fn left_at(op: &Op) -> Zxid {
+fn watch_start(op: &Op) -> Zxid {
     match op.outcome {
-        _ if !is_hidden(op) => op.zxid,
-        Outcome::Ok if op.kind == Kind::Children => op.pzxid,
+        _ if !has_no_zxid(op) => op.zxid,
+        Outcome::Ok if op.kind == OpKind::Children => op.pzxid,
         Outcome::Ok => op.mzxid,
-        _ => NEVER,
+        _ => UNBOUNDED,
     }
 }
 
 /// Returns the first known change after `state` that triggers a watch of this kind.
-pub(super) fn first_after(
+pub(super) fn first_trigger(
     timeline: &Timeline<'_>,
-    table: Table,
+    kind: WatchKind,
     path: PathId,
     state: Zxid,
 ) -> Option<(Zxid, OpIndex)> {
-    match table {
-        Table::Data => timeline.after(path, state).map(|next| (next.zxid, next.op)),
-        Table::Child => timeline.family.after(path, state),
+    match kind {
+        WatchKind::Data => timeline.after(path, state).map(|next| (next.zxid, next.op)),
+        WatchKind::Child => timeline.parents.next_change(path, state),
     }
 }
 
-impl<'h> Armed<'h> {
-    fn answered(&mut self, timeline: &Timeline<'_>, index: OpIndex, findings: &mut Findings<'_>) {
-        let op = &timeline.history.ops[index.at()];
+impl<'h> ConnWatches<'h> {
+    fn on_response(
+        &mut self,
+        timeline: &Timeline<'_>,
+        index: OpIndex,
+        findings: &mut Findings<'_>,
+    ) {
+        let op = &timeline.history.ops[index.get()];
         let seen = timeline.bounds.span(timeline.history, index).from;
         if self
-            .again
+            .set_watches
             .as_ref()
-            .is_some_and(|(again, _)| *again == index)
-            && let Some((_, early)) = self.again.take()
+            .is_some_and(|(pending, _)| *pending == index)
+            && let Some((_, early)) = self.set_watches.take()
         {
-            rewatch::answered(timeline, index, &early, self, findings);
+            set_watches::check_response(timeline, index, &early, self, findings);
         }
-        self.overdue(timeline, seen, index, findings);
-        self.lasting.answered(timeline, seen, index, findings);
-        self.answered = self.answered.max(seen);
+        self.check_overdue(timeline, seen, index, findings);
+        self.persistent.on_response(timeline, seen, index, findings);
+        self.response_zxid = self.response_zxid.max(seen);
         let Some(path) = op.path else {
             return;
         };
         if op.kind.is_read()
             && op.outcome == Outcome::Ok
-            && let Some(left) = self.left.get(&(Table::Data, path)).copied()
-            && left.from == NEVER
+            && let Some(watch) = self.one_shot.get(&(WatchKind::Data, path)).copied()
+            && watch.from == UNBOUNDED
         {
-            self.left.remove(&(Table::Data, path));
+            self.one_shot.remove(&(WatchKind::Data, path));
             let what = || {
                 let path = timeline.history.path_text(path);
                 format!("{path} was visible before the notification of its creation")
             };
-            findings.broken(Rule::Watches, what, &[left.by, index]);
+            findings.report(Rule::Watches, what, &[watch.set_by, index]);
         }
         match (op.kind, op.outcome) {
-            (Kind::Persistent | Kind::Recursive, Outcome::Ok) => {
-                findings.looked(Rule::Watches);
-                self.stay(timeline, path, op.kind, index, op.zxid);
+            (OpKind::Persistent | OpKind::Recursive, Outcome::Ok) => {
+                findings.count_case(Rule::Watches);
+                self.add_persistent(timeline, path, op.kind, index, op.zxid);
             }
             _ => {
-                if let Some(table) = table(op) {
-                    findings.looked(Rule::Watches);
-                    self.arm(timeline, table, path, index, left_at(op));
+                if let Some(kind) = watch_set_by(op) {
+                    findings.count_case(Rule::Watches);
+                    self.add_one_shot(timeline, kind, path, index, watch_start(op));
                 }
             }
         }
     }
 
     /// Registers a one-shot watch, unless it is already registered.
-    pub(super) fn arm(
+    pub(super) fn add_one_shot(
         &mut self,
         timeline: &Timeline<'_>,
-        table: Table,
+        kind: WatchKind,
         path: PathId,
-        by: OpIndex,
+        set_by: OpIndex,
         from: Zxid,
     ) {
-        if self.left.contains_key(&(table, path)) {
+        if self.one_shot.contains_key(&(kind, path)) {
             return;
         }
-        self.left.insert((table, path), Left { by, from });
-        if let Some((zxid, _)) = first_after(timeline, table, path, from) {
-            self.due.push(Reverse((zxid, table, path, by)));
+        self.one_shot
+            .insert((kind, path), OneShotWatch { set_by, from });
+        if let Some((zxid, _)) = first_trigger(timeline, kind, path, from) {
+            self.due.push(Reverse((zxid, kind, path, set_by)));
         }
     }
 
     /// Registers a persistent or recursive watch.
-    pub(super) fn stay(
+    pub(super) fn add_persistent(
         &mut self,
         timeline: &Timeline<'_>,
         path: PathId,
-        kind: Kind,
-        by: OpIndex,
+        kind: OpKind,
+        set_by: OpIndex,
         from: Zxid,
     ) {
-        let recursive = kind == Kind::Recursive;
-        self.lasting.leave(timeline, path, recursive, by, from);
+        let recursive = kind == OpKind::Recursive;
+        self.persistent.add(timeline, path, recursive, set_by, from);
     }
 
     /// Reports each watch whose first change is at or before the response's zxid, `seen`, but whose
     /// event has not arrived.
-    fn overdue(
+    fn check_overdue(
         &mut self,
         timeline: &Timeline<'_>,
         seen: Zxid,
         index: OpIndex,
         findings: &mut Findings<'_>,
     ) {
-        while let Some(Reverse((zxid, table, path, by))) = self.due.peek().copied() {
+        while let Some(Reverse((zxid, kind, path, set_by))) = self.due.peek().copied() {
             if zxid > seen {
                 break;
             }
             self.due.pop();
             if self
-                .left
-                .get(&(table, path))
-                .is_none_or(|left| left.by != by)
+                .one_shot
+                .get(&(kind, path))
+                .is_none_or(|watch| watch.set_by != set_by)
             {
                 continue;
             }
-            self.left.remove(&(table, path));
-            let cause = first_after(timeline, table, path, Zxid(zxid.0 - 1)).map(|(_, op)| op);
-            let witness: Vec<OpIndex> = [by].into_iter().chain(cause).chain([index]).collect();
+            self.one_shot.remove(&(kind, path));
+            let cause = first_trigger(timeline, kind, path, Zxid(zxid.0 - 1)).map(|(_, op)| op);
+            let witness: Vec<OpIndex> = [set_by].into_iter().chain(cause).chain([index]).collect();
             let what = || {
                 let path = timeline.history.path_text(path);
-                let whose = if table == Table::Child {
+                let prefix = if kind == WatchKind::Child {
                     "children of "
                 } else {
                     ""
                 };
                 format!(
                     "a response at {seen} arrived before the notification for the change of \
-                     {whose}{path} at {zxid}"
+                     {prefix}{path} at {zxid}"
                 )
             };
-            findings.broken(Rule::Watches, what, &witness);
+            findings.report(Rule::Watches, what, &witness);
         }
     }
 
-    fn event(&mut self, timeline: &Timeline<'_>, event: &'h Event, findings: &mut Findings<'_>) {
-        match &mut self.again {
-            Some((_, early)) => early.push(event),
-            None => self.fired(timeline, event, findings),
+    fn on_event(
+        &mut self,
+        timeline: &Timeline<'_>,
+        on_event: &'h WatchEvent,
+        findings: &mut Findings<'_>,
+    ) {
+        match &mut self.set_watches {
+            Some((_, early)) => early.push(on_event),
+            None => self.check_event(timeline, on_event, findings),
         }
     }
 
     /// Checks an event against the watches of this connection, and removes the one-shot watches
     /// that it consumes.
-    pub(super) fn fired(
+    pub(super) fn check_event(
         &mut self,
         timeline: &Timeline<'_>,
-        event: &Event,
+        event: &WatchEvent,
         findings: &mut Findings<'_>,
     ) {
         let history = timeline.history;
-        let tables: &[Table] = match event.what {
-            Happened::Created | Happened::Changed => &[Table::Data],
-            Happened::Children => &[Table::Child],
-            Happened::Deleted => &[Table::Data, Table::Child],
+        let kinds: &[WatchKind] = match event.what {
+            WatchEventType::Created | WatchEventType::Changed => &[WatchKind::Data],
+            WatchEventType::Children => &[WatchKind::Child],
+            WatchEventType::Deleted => &[WatchKind::Data, WatchKind::Child],
         };
-        let mut is_known = self.lasting.fired(timeline, event, findings);
-        for table in tables {
-            if let Some(left) = self.left.remove(&(*table, event.path)) {
+        let mut is_known = self.persistent.on_event(timeline, event, findings);
+        for kind in kinds {
+            if let Some(watch) = self.one_shot.remove(&(*kind, event.path)) {
                 is_known = true;
-                once(timeline, *table, left, event, findings);
+                check_one_shot_event(timeline, *kind, watch, event, findings);
             }
         }
         if !is_known {
@@ -304,66 +319,74 @@ impl<'h> Armed<'h> {
                     event.client
                 )
             };
-            findings.broken(Rule::Watches, what, &[]);
+            findings.report(Rule::Watches, what, &[]);
         }
-        self.in_order(timeline, event, findings);
+        self.check_order(timeline, event, findings);
     }
 
     /// Checks that events arrive in zxid order and before the responses that reflect their changes.
-    fn in_order(&mut self, timeline: &Timeline<'_>, event: &Event, findings: &mut Findings<'_>) {
+    fn check_order(
+        &mut self,
+        timeline: &Timeline<'_>,
+        event: &WatchEvent,
+        findings: &mut Findings<'_>,
+    ) {
         let history = timeline.history;
         if event.zxid <= Zxid::ZERO {
             return;
         }
         // The third-party client does not expose the order in which its watches fired.
-        let is_foreign = history.own_clients.is_some_and(|own| event.client > own);
-        let (newest, of) = if is_foreign || self.answered >= self.told {
-            (self.answered, "a response at")
+        let third_party = history.own_clients.is_some_and(|own| event.client > own);
+        let (newest, source) = if third_party || self.response_zxid >= self.event_zxid {
+            (self.response_zxid, "a response at")
         } else {
-            (Zxid(self.told.0 - 1), "a notification for a change after")
+            (
+                Zxid(self.event_zxid.0 - 1),
+                "a notification for a change after",
+            )
         };
         if event.zxid <= newest {
             let what = || {
                 let path = history.path_text(event.path);
                 format!(
-                    "client {} was notified that {path} was {} at {} after {of} {newest}",
+                    "client {} was notified that {path} was {} at {} after {source} {newest}",
                     event.client,
-                    event.what.word(),
+                    event.what.as_str(),
                     event.zxid
                 )
             };
             let cause = timeline.exactly_at(event.path, event.zxid).map(|m| m.op);
             let witness: Vec<OpIndex> = cause.into_iter().collect();
-            findings.broken(Rule::Watches, what, &witness);
+            findings.report(Rule::Watches, what, &witness);
         }
-        self.told = self.told.max(event.zxid);
+        self.event_zxid = self.event_zxid.max(event.zxid);
     }
 }
 
 /// Checks the zxid and type of the event that a one-shot watch fired.
-fn once(
+fn check_one_shot_event(
     timeline: &Timeline<'_>,
-    table: Table,
-    left: Left,
-    event: &Event,
+    kind: WatchKind,
+    watch: OneShotWatch,
+    event: &WatchEvent,
     findings: &mut Findings<'_>,
 ) {
     // Events have no zxid before Apache ZooKeeper 3.9, or if they report a change missed during a
     // reconnect.
-    if event.zxid <= Zxid::ZERO || left.from == NEVER {
+    if event.zxid <= Zxid::ZERO || watch.from == UNBOUNDED {
         return;
     }
     let path = timeline.history.path_text(event.path);
-    if event.zxid <= left.from {
+    if event.zxid <= watch.from {
         let what = || {
             format!(
                 "a notification for {path} has zxid {}, but the watch was set at {}",
-                event.zxid, left.from
+                event.zxid, watch.from
             )
         };
-        findings.broken(Rule::Watches, what, &[left.by]);
+        findings.report(Rule::Watches, what, &[watch.set_by]);
     }
-    if let Some((first, cause)) = first_after(timeline, table, event.path, left.from)
+    if let Some((first, cause)) = first_trigger(timeline, kind, event.path, watch.from)
         && first < event.zxid
     {
         let what = || {
@@ -372,19 +395,19 @@ fn once(
                 event.zxid
             )
         };
-        findings.broken(Rule::Watches, what, &[left.by, cause]);
+        findings.report(Rule::Watches, what, &[watch.set_by, cause]);
     }
-    let told = timeline.exactly_at(event.path, event.zxid);
-    if let Some(told) =
-        told.filter(|told| table == Table::Data && event_of(told.change) != event.what)
+    let mutation = timeline.exactly_at(event.path, event.zxid);
+    if let Some(mutation) =
+        mutation.filter(|told| kind == WatchKind::Data && event_of(told.change) != event.what)
     {
         let what = || {
             format!(
                 "the notification for {path} at {} has the wrong type: {}",
                 event.zxid,
-                event.what.word()
+                event.what.as_str()
             )
         };
-        findings.broken(Rule::Watches, what, &[left.by, told.op]);
+        findings.report(Rule::Watches, what, &[watch.set_by, mutation.op]);
     }
 }

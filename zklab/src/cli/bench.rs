@@ -8,7 +8,10 @@ use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
 
 use super::value::{duration, ratio};
-use crate::report::history::count;
+use crate::report::terminal::history::format_count;
+
+#[doc(hidden)]
+pub use crate::compat::in_cli_bench::*;
 
 /// Arguments of `zklab bench`.
 #[derive(Debug, Args)]
@@ -27,7 +30,7 @@ use crate::report::history::count;
 pub struct BenchArgs {
     /// The benchmark to run
     #[arg(default_value = "write")]
-    pub mode: Mode,
+    pub mode: BenchMode,
     /// Number of clients, each with its own session
     #[arg(short, long, default_value_t = 32, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=200_000))]
@@ -132,8 +135,8 @@ impl BenchArgs {
     #[must_use]
     pub fn keys(&self) -> u32 {
         self.keys.unwrap_or(match self.mode {
-            Mode::Tree | Mode::CatchUp => 1_000_000,
-            Mode::Children => 100_000,
+            BenchMode::Tree | BenchMode::CatchUp => 1_000_000,
+            BenchMode::Children => 100_000,
             _ => 1000,
         })
     }
@@ -142,8 +145,8 @@ impl BenchArgs {
     #[must_use]
     pub fn nodes(&self) -> u8 {
         self.nodes.unwrap_or(match self.mode {
-            Mode::Election => 5,
-            Mode::Tree => 1,
+            BenchMode::Election => 5,
+            BenchMode::Tree => 1,
             _ => 3,
         })
     }
@@ -165,31 +168,36 @@ impl BenchArgs {
             more => format!("{more} servers"),
         };
         let (size, kills) = (self.size, self.kills);
-        let (keys, clients) = (count(self.keys().into()), count(self.clients.into()));
+        let (keys, clients) = (
+            format_count(self.keys().into()),
+            format_count(self.clients.into()),
+        );
         let what = match self.mode {
-            Mode::Read => "reads".to_owned(),
-            Mode::Write => "writes".to_owned(),
-            Mode::Create => "creates".to_owned(),
-            Mode::Mix => format!("reads and writes {}:{}", self.ratio.0, self.ratio.1),
-            Mode::Multi => format!("multis of {} writes", self.parts),
-            Mode::Children => format!("getChildren of {keys} children"),
-            Mode::Idle => {
+            BenchMode::Read => "reads".to_owned(),
+            BenchMode::Write => "writes".to_owned(),
+            BenchMode::Create => "creates".to_owned(),
+            BenchMode::Mix => format!("reads and writes {}:{}", self.ratio.0, self.ratio.1),
+            BenchMode::Multi => format!("multis of {} writes", self.parts),
+            BenchMode::Children => format!("getChildren of {keys} children"),
+            BenchMode::Idle => {
                 return format!("heartbeats of {clients} idle sessions, {servers}");
             }
-            Mode::Watch => return format!("one znode watched by {clients} clients, {servers}"),
-            Mode::Churn => "short-lived sessions".to_owned(),
-            Mode::Floor => {
+            BenchMode::Watch => {
+                return format!("one znode watched by {clients} clients, {servers}");
+            }
+            BenchMode::Churn => "short-lived sessions".to_owned(),
+            BenchMode::Floor => {
                 return format!("floor (baseline) for {servers}: sequential requests of {size} B");
             }
-            Mode::Start => return "ensemble startup".to_owned(),
-            Mode::Election => {
+            BenchMode::Start => return "ensemble startup".to_owned(),
+            BenchMode::Election => {
                 return format!(
                     "leader failover with {servers}: {kills} kills without load and {kills} while \
                      {clients} clients write"
                 );
             }
-            Mode::Tree => return format!("{keys} znodes of {size} B, {servers}"),
-            Mode::CatchUp => {
+            BenchMode::Tree => return format!("{keys} znodes of {size} B, {servers}"),
+            BenchMode::CatchUp => {
                 return format!("follower catch-up with {keys} znodes of {size} B, {servers}");
             }
         };
@@ -203,7 +211,7 @@ impl BenchArgs {
 
 /// Benchmark that `zklab bench` runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Mode {
+pub enum BenchMode {
     /// getData requests
     Read,
     /// setData requests
@@ -234,7 +242,7 @@ pub enum Mode {
     Floor,
 }
 
-impl Mode {
+impl BenchMode {
     /// Returns true if the benchmark starts and kills servers itself.
     #[must_use]
     pub fn needs_labs(self) -> bool {

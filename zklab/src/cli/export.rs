@@ -34,16 +34,16 @@ pub struct ChaosMeshArgs {
     #[arg(long, default_value = "3", value_name = "N", value_parser = clap::value_parser!(u64).range(1..=25))]
     pub replicas: u64,
     /// Kubernetes namespace of the ensemble
-    #[arg(long, default_value = "default", value_name = "NAME", value_parser = name)]
+    #[arg(long, default_value = "default", value_name = "NAME", value_parser = kubernetes_name)]
     pub namespace: String,
     /// Name of the StatefulSet
-    #[arg(long, default_value = "zkd", value_name = "NAME", value_parser = name)]
+    #[arg(long, default_value = "zkd", value_name = "NAME", value_parser = kubernetes_name)]
     pub statefulset: String,
     /// Ordinal of the pod that corresponds to n1; 0 in most Helm charts
     #[arg(long, default_value = "1", value_name = "N")]
     pub first_ordinal: u16,
     /// Name of the server's container
-    #[arg(long, default_value = "zkd", value_name = "NAME", value_parser = name)]
+    #[arg(long, default_value = "zkd", value_name = "NAME", value_parser = kubernetes_name)]
     pub container: String,
     /// Mount path of the volume that holds the transaction log
     #[arg(long, default_value = "/datalog", value_name = "DIR")]
@@ -54,7 +54,7 @@ pub struct ChaosMeshArgs {
     pub tick: Duration,
 }
 
-fn name(text: &str) -> Result<String, &'static str> {
+fn kubernetes_name(text: &str) -> Result<String, &'static str> {
     let is_plain = text
         .bytes()
         .all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9' | b'-'));

@@ -82,28 +82,28 @@ fn template(command: &Command) -> String {
         if commands.is_empty() {
             return;
         }
-        let _ = write!(text, "\n{}:\n", painted(header, title));
+        let _ = write!(text, "\n{}:\n", styled(header, title));
         for (name, about) in commands {
             let pad = " ".repeat(width - name.len());
-            let _ = writeln!(text, "  {}{pad}  {about}", painted(literal, name));
+            let _ = writeln!(text, "  {}{pad}  {about}", styled(literal, name));
         }
     };
     for (title, names) in GROUPS {
         let mut commands = Vec::new();
         for name in names {
-            if let Some(place) = rest.iter().position(|(known, _)| known == name) {
-                commands.push(rest.remove(place));
+            if let Some(index) = rest.iter().position(|(known, _)| known == name) {
+                commands.push(rest.remove(index));
             }
         }
         group(title, commands);
     }
     group("More", rest);
-    let options = painted(header, "Global options");
+    let options = styled(header, "Global options");
     let _ = write!(text, "\n{options}:\n{{options}}{{after-help}}");
     text
 }
 
-fn painted(style: &Style, text: &str) -> String {
+fn styled(style: &Style, text: &str) -> String {
     format!("{}{text}{}", style.render(), style.render_reset())
 }
 

@@ -9,7 +9,7 @@ use super::value::{duration, version_of};
 use crate::ensemble::apps::AppRequest;
 use crate::id::NodeId;
 use crate::net::NetKind;
-use crate::node::settings::{setting, variable};
+use crate::node::settings::{parse_setting, parse_variable};
 use crate::supervisor::protocol::HexSeed;
 
 /// Arguments of `zklab up`.
@@ -70,10 +70,10 @@ pub struct UpArgs {
     #[arg(long, value_name = "DIR", requires = "from")]
     pub from_logs: Option<PathBuf>,
     /// Add a setting to every server's zoo.cfg: --set jute.maxbuffer=4194304 (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub set: Vec<(String, String)>,
     /// Set an environment variable for every server (repeatable)
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
     pub env: Vec<(String, String)>,
     /// JVM options for Apache ZooKeeper, appended to SERVER_JVMFLAGS: --jvm -Xmx1g (repeatable)
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]

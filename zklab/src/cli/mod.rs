@@ -7,6 +7,7 @@ pub mod digest;
 pub mod export;
 mod help;
 pub mod lab;
+pub mod message;
 pub mod network;
 pub mod nodes;
 pub mod observe;
@@ -15,7 +16,6 @@ pub mod report;
 pub mod run;
 pub mod test;
 pub mod value;
-pub mod wire;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
@@ -26,6 +26,7 @@ pub use self::digest::DigestArgs;
 pub use self::export::ExportCommand;
 pub use self::help::command;
 pub use self::lab::{DownArgs, StatusArgs, UpArgs};
+pub use self::message::MessageArgs;
 pub use self::network::{ExecArgs, HealArgs, LinkCommand, LinkSetArgs, PartitionArgs, ShellArgs};
 pub use self::nodes::{
     AddArgs, ClockArgs, DiskArgs, KillArgs, KillLeaderArgs, NodesArgs, PauseArgs, RestartArgs,
@@ -37,7 +38,9 @@ pub use self::report::{ReportArgs, WatchArgs};
 pub use self::run::RunArgs;
 pub use self::test::TestArgs;
 pub use self::value::{data_dir, duration, version_of};
-pub use self::wire::MessageArgs;
+
+#[doc(hidden)]
+pub use crate::compat::in_cli::*;
 
 /// Run ZooKeeper ensembles on one host, inject faults and check consistency
 #[derive(Debug, Parser)]
@@ -55,7 +58,7 @@ pub use self::wire::MessageArgs;
 pub struct Cli {
     /// Options that apply to every command.
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalArgs,
     /// The command to run.
     #[command(subcommand)]
     pub command: Command,
@@ -63,7 +66,7 @@ pub struct Cli {
 
 /// Options that apply to every command.
 #[derive(Debug, Clone, Args)]
-pub struct Global {
+pub struct GlobalArgs {
     /// Name of the lab to use
     #[arg(
         short = 'L',

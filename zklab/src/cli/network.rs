@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use super::value::duration;
 use crate::fault::links::change;
 use crate::fault::partition;
-use crate::fault::{Clients, Style};
+use crate::fault::{ClientScope, PartitionStyle};
 
 /// Subcommand of `zklab link`.
 #[derive(Debug, Subcommand)]
@@ -52,25 +52,25 @@ pub struct LinkSetArgs {
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub jitter: Option<Duration>,
     /// Loss probability, such as 1%
-    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
+    #[arg(long, value_parser = change::parse_probability, value_name = "PROBABILITY")]
     pub loss: Option<f64>,
     /// Mean length of a loss burst, in packets; at least one packet is delivered between two bursts
-    #[arg(long, value_parser = change::burst, value_name = "PACKETS")]
+    #[arg(long, value_parser = change::parse_burst, value_name = "PACKETS")]
     pub burst: Option<f64>,
     /// Duplication probability
-    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
+    #[arg(long, value_parser = change::parse_probability, value_name = "PROBABILITY")]
     pub dup: Option<f64>,
     /// Reordering probability; a reordered packet is held for half the delay (at least 1ms)
-    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
+    #[arg(long, value_parser = change::parse_probability, value_name = "PROBABILITY")]
     pub reorder: Option<f64>,
     /// Probability that one bit of a packet is flipped
-    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
+    #[arg(long, value_parser = change::parse_probability, value_name = "PROBABILITY")]
     pub corrupt: Option<f64>,
     /// Bandwidth limit, such as 10mbit
-    #[arg(long, value_parser = change::rate, value_name = "RATE")]
+    #[arg(long, value_parser = change::parse_rate, value_name = "RATE")]
     pub rate: Option<u64>,
     /// Queue size of a link with a bandwidth limit, such as 64k
-    #[arg(long, value_parser = change::size, value_name = "BYTES")]
+    #[arg(long, value_parser = change::parse_size, value_name = "BYTES")]
     pub queue: Option<u64>,
     /// Link profile: lan, wan3, lossy or a TOML file; the other options override it
     #[arg(long, value_name = "PROFILE")]
@@ -106,12 +106,12 @@ pub struct PartitionArgs {
     pub kind: Vec<String>,
     /// What happens to packets: drop (discard them), jam (delay them until healed), slow (delay
     /// them by 500 ms) or reset (reset TCP connections, then drop)
-    #[arg(long, default_value = "drop", value_parser = partition::style, value_name = "STYLE")]
-    pub style: Style,
+    #[arg(long, default_value = "drop", value_parser = partition::parse_style, value_name = "STYLE")]
+    pub style: PartitionStyle,
     /// include: also cut the isolated nodes off from their clients; exclude: affect only quorum and
     /// election traffic (default: all traffic between the nodes)
-    #[arg(long, value_parser = clients, value_name = "include|exclude")]
-    pub clients: Option<Clients>,
+    #[arg(long, value_parser = parse_clients, value_name = "include|exclude")]
+    pub clients: Option<ClientScope>,
     /// For flap: mean time between two cuts (default: 1s)
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub period: Option<Duration>,
@@ -138,11 +138,11 @@ pub struct HealArgs {
 }
 
 /// Parses `include` or `exclude`.
-fn clients(word: &str) -> Result<Clients, String> {
-    match word {
-        "include" => Ok(Clients::Include),
-        "exclude" => Ok(Clients::Exclude),
-        _ => Err(format!("expected include or exclude, got {word:?}")),
+fn parse_clients(text: &str) -> Result<ClientScope, String> {
+    match text {
+        "include" => Ok(ClientScope::Include),
+        "exclude" => Ok(ClientScope::Exclude),
+        _ => Err(format!("expected include or exclude, got {text:?}")),
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Args;
 
 use super::value::duration;
-use crate::supervisor::protocol::Death;
-use crate::wall::jump;
+use crate::clock_skew::parse_jump;
+use crate::supervisor::protocol::FailureMode;
 
 /// Arguments of `zklab kill-leader`.
 #[derive(Debug, Args)]
@@ -27,8 +27,8 @@ pub struct KillLeaderArgs {
     pub restart_after: Option<Duration>,
     /// Simulate the failure of a `process` or a `host`; with `host`, links are cut first, so peers
     /// get no TCP reset
-    #[arg(long = "as", default_value = "process", value_parser = death, value_name = "WHAT")]
-    pub as_: Death,
+    #[arg(long = "as", default_value = "process", value_parser = parse_failure_mode, value_name = "WHAT")]
+    pub as_: FailureMode,
     /// Exit with status 3 if writes are unavailable for longer than this
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub budget: Option<Duration>,
@@ -89,8 +89,8 @@ pub struct KillArgs {
     pub signal: String,
     /// Simulate the failure of a `process` or a `host`; with `host`, links are cut first, so peers
     /// get no TCP reset
-    #[arg(long = "as", default_value = "process", value_parser = death, value_name = "WHAT")]
-    pub as_: Death,
+    #[arg(long = "as", default_value = "process", value_parser = parse_failure_mode, value_name = "WHAT")]
+    pub as_: FailureMode,
     /// Restart the nodes after this time
     #[arg(long, visible_alias = "for", value_parser = duration, value_name = "DURATION")]
     pub restart_after: Option<Duration>,
@@ -147,7 +147,7 @@ pub struct ClockArgs {
     #[command(flatten)]
     pub nodes: NodesArgs,
     /// Move the clock forward or back: 1h, -30s
-    #[arg(long, value_parser = jump, value_name = "DURATION", allow_hyphen_values = true)]
+    #[arg(long, value_parser = parse_jump, value_name = "DURATION", allow_hyphen_values = true)]
     pub jump: Option<i64>,
     /// Run the clock at this multiple of real time
     #[arg(long, value_name = "N")]
@@ -209,10 +209,10 @@ pub struct PauseArgs {
 }
 
 /// Parses `process` or `host`.
-fn death(word: &str) -> Result<Death, String> {
-    match word {
-        "process" => Ok(Death::Process),
-        "host" => Ok(Death::Host),
-        _ => Err(format!("expected process or host, got {word:?}")),
+fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
+    match text {
+        "process" => Ok(FailureMode::Process),
+        "host" => Ok(FailureMode::Host),
+        _ => Err(format!("expected process or host, got {text:?}")),
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::value::duration;
-use crate::load::Via;
+use crate::load::ClientKind;
 
 /// Arguments of `zklab wait`.
 #[derive(Debug, Args)]
@@ -95,7 +95,7 @@ pub struct LoadArgs {
     pub rate: u32,
     /// Client implementation to use
     #[arg(long, default_value = "both", value_name = "VIA")]
-    pub via: Via,
+    pub via: ClientKind,
     /// Operations and their weights
     #[arg(long, value_name = "MIX")]
     #[arg(default_value = "cas=3,set=3,get=3,watch=1,create,delete,seq,ephemeral,multi,sync")]

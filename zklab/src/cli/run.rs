@@ -9,6 +9,9 @@ use super::value::duration;
 use crate::net::NetKind;
 use crate::supervisor::protocol::HexSeed;
 
+#[doc(hidden)]
+pub use crate::compat::in_cli_run::*;
+
 /// Arguments of `zklab run`.
 #[derive(Debug, Args)]
 #[command(
@@ -58,7 +61,7 @@ pub struct RunArgs {
     pub runs: PathBuf,
     /// Which run directories to keep (default: on-fail; all if there is only one case)
     #[arg(long, value_name = "WHEN")]
-    pub keep: Option<Keep>,
+    pub keep: Option<KeepPolicy>,
     /// Stop at the first case that fails
     #[arg(long)]
     pub fail_fast: bool,
@@ -91,7 +94,7 @@ pub(super) fn first_seed(text: &str) -> Result<FirstSeed, String> {
 
 /// Value of `--keep`: which run directories to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Keep {
+pub enum KeepPolicy {
     /// Keep all run directories
     All,
     /// Keep those of cases that did not pass
@@ -100,7 +103,7 @@ pub enum Keep {
     Never,
 }
 
-impl Keep {
+impl KeepPolicy {
     /// Returns true if the run directory of a case with this result is kept.
     #[must_use]
     pub fn keeps(self, has_passed: bool) -> bool {

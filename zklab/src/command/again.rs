@@ -7,39 +7,38 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use zkd::prng::Prng;
 
-use super::run::{How, carry_out, exit, network, place};
-use super::{Context, named};
-use crate::cli::run::{FirstSeed, Keep};
+use super::run::{RunOptions, assign_run_dirs, exit_status, network, run_cases};
+use super::{Context, target_lab};
+use crate::cli::run::{FirstSeed, KeepPolicy};
 use crate::cli::{ChaosArgs, ReplayArgs, ShrinkArgs};
 use crate::clock::{ms, now_us};
-use crate::failure::{Context as _, Exit, Failure};
-use crate::fault::step::Options;
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::fault::registry::StepOptions;
 use crate::net::NetKind;
-use crate::report::cases as report;
-use crate::report::progress::Progress;
-use crate::scenario::chaos::Chaos;
-use crate::scenario::plan::Step;
-use crate::scenario::record::{ScheduleLine, Summary};
-use crate::scenario::{
-    Case, Folder, Plan, RunRecord, Scenario, Servers, Verdict, shrink as smaller,
-};
+use crate::report::terminal::cases as report;
+use crate::report::terminal::progress::Progress;
+use crate::scenario::artifacts::record::{ScheduleLine, Summary};
+use crate::scenario::plan::PlannedStep;
+use crate::scenario::plan::shrink as smaller;
+use crate::scenario::spec::chaos::ChaosSpec;
+use crate::scenario::{Case, Plan, RunDir, RunRecord, Scenario, ServerSelection, Verdict};
 use crate::supervisor::protocol::HexSeed;
 
 /// A longer host stall makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;
 
-fn how(keep: Keep) -> How {
-    How {
+fn run_options(keep: KeepPolicy) -> RunOptions {
+    RunOptions {
         jobs: 1,
         keep,
         fail_fast: false,
         inconclusive_as: None,
         html: None,
-        until_us: None,
+        deadline_us: None,
     }
 }
 
-fn case(plan: Plan, servers: Servers, net: NetKind) -> Result<Case, Failure> {
+fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result<Case, LabError> {
     Ok(Case {
         on: None,
         subject: None,
@@ -51,13 +50,13 @@ fn case(plan: Plan, servers: Servers, net: NetKind) -> Result<Case, Failure> {
     })
 }
 
-pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, Failure> {
-    let strangers = [
+pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError> {
+    let new_lab_options = [
         ("--server", args.server.is_some()),
         ("--net", args.net != NetKind::Auto),
     ];
-    let on = named::lab(context, &strangers)?;
-    let mut scenario = Chaos {
+    let on = target_lab::select(context, &new_lab_options)?;
+    let mut scenario = ChaosSpec {
         nodes: args.nodes,
         faults: args.faults.clone(),
         intensity: args.intensity,
@@ -65,18 +64,18 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, Failure
     }
     .scenario()?;
     let servers = match &on {
-        Some(guest) => {
-            guest.fit(&mut scenario);
-            guest.servers()
+        Some(existing) => {
+            existing.adapt_scenario(&mut scenario);
+            existing.servers()
         }
-        None => Servers::find(args.server.as_deref())?,
+        None => ServerSelection::find(args.server.as_deref())?,
     };
     let first = match args.seed {
         FirstSeed::Given(seed) => seed.0,
         FirstSeed::Random => Prng::new(now_us()).below(1 << 24),
     };
     let begun = Instant::now();
-    let how = how(Keep::OnFail);
+    let options = run_options(KeepPolicy::OnFail);
     let mut all = Summary {
         v: 1,
         ..Summary::default()
@@ -85,13 +84,13 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, Failure
         if number > 0 && begun.elapsed() >= args.for_ {
             break;
         }
-        let plan = Plan::of(&scenario, HexSeed(first.wrapping_add(number)))?;
+        let plan = Plan::from_scenario(&scenario, HexSeed(first.wrapping_add(number)))?;
         let mut cases = match &on {
-            Some(guest) => [guest.case(plan, STALL_LIMIT_US)?],
+            Some(existing) => [existing.case(plan, STALL_LIMIT_US)?],
             None => [case(plan, servers.clone(), args.net)?],
         };
-        place(&mut cases, &args.runs, true, false)?;
-        let round = carry_out(context, &cases, &how)?;
+        assign_run_dirs(&mut cases, &args.runs, true, false)?;
+        let round = run_cases(context, &cases, &options)?;
         all.cases.extend(round.cases);
         all.passed += round.passed;
         all.failed += round.failed;
@@ -102,23 +101,23 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, Failure
         }
     }
     all.ms = ms(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX));
-    report::summary(&context.out, &all, how.jobs);
-    Ok(exit(&all, &how))
+    report::summary(&context.out, &all, options.jobs);
+    Ok(exit_status(&all, &options))
 }
 
 /// Reads the record and the plan of a finished run.
-fn read(dir: &Path) -> Result<(RunRecord, Plan), Failure> {
-    let folder = Folder::open(dir)?;
+fn read_run(dir: &Path) -> Result<(RunRecord, Plan), LabError> {
+    let folder = RunDir::open(dir)?;
     let record = folder.record()?;
     if record.programs.iter().any(|ran| ran.step.is_empty()) {
         let cause = format!(
             "{} is a run of `zklab test`, which cannot be repeated without its command",
             dir.display()
         );
-        return Err(Failure::usage(cause).hint(record.repro));
+        return Err(LabError::usage(cause).hint(record.repro));
     }
     let scenario = Scenario::open(&folder.file("scenario.toml"))?;
-    let mut plan = Plan::of(&scenario, record.seed)?;
+    let mut plan = Plan::from_scenario(&scenario, record.seed)?;
     let original = Path::new(&record.file);
     plan.file.clone_from(&record.file);
     if let Some(stem) = original.file_stem() {
@@ -127,14 +126,14 @@ fn read(dir: &Path) -> Result<(RunRecord, Plan), Failure> {
     Ok((record, plan))
 }
 
-fn servers(record: &RunRecord, wanted: Option<&str>) -> Result<Servers, Failure> {
-    Servers::find(Some(wanted.unwrap_or(&record.server_word)))
+fn servers(record: &RunRecord, wanted: Option<&str>) -> Result<ServerSelection, LabError> {
+    ServerSelection::find(Some(wanted.unwrap_or(&record.server_word)))
 }
 
-pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, Failure> {
-    let (record, mut plan) = read(&args.run)?;
+pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabError> {
+    let (record, mut plan) = read_run(&args.run)?;
     if args.as_it_happened {
-        plan.steps = happened(&args.run)?;
+        plan.steps = recorded_steps(&args.run)?;
     }
     let servers = servers(&record, args.server.as_deref())?;
     let one = case(plan, servers, args.net)?;
@@ -144,21 +143,21 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, Failu
     }
     for (number, case) in cases.iter_mut().enumerate() {
         let mut single = [case.clone()];
-        place(&mut single, &args.runs, true, false)?;
+        assign_run_dirs(&mut single, &args.runs, true, false)?;
         let [placed] = single;
         *case = placed;
         if number > 0 {
             case.folder = case.folder.with_extension(format!("{}", number + 1));
         }
     }
-    let how = how(Keep::All);
-    let summary = carry_out(context, &cases, &how)?;
+    let options = run_options(KeepPolicy::All);
+    let summary = run_cases(context, &cases, &options)?;
     let same = summary
         .cases
         .iter()
         .filter(|case| case.verdict == record.verdict && case.rule == record.rule)
         .count();
-    report::summary(&context.out, &summary, how.jobs);
+    report::summary(&context.out, &summary, options.jobs);
     context.out.line(&format!(
         "same verdict as the original run ({}{}) in {same} of {} attempts",
         record.verdict,
@@ -168,11 +167,11 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, Failu
             .map_or_else(String::new, |rule| format!(", {rule}")),
         summary.cases.len(),
     ));
-    Ok(exit(&summary, &how))
+    Ok(exit_status(&summary, &options))
 }
 
 /// Returns the steps that a run actually executed, at their recorded times.
-fn happened(dir: &Path) -> Result<Vec<Step>, Failure> {
+fn recorded_steps(dir: &Path) -> Result<Vec<PlannedStep>, LabError> {
     let file = dir.join("schedule.ndjson");
     let cannot = || format!("cannot read {}", file.display());
     let text = std::fs::read_to_string(&file).doing(cannot)?;
@@ -184,10 +183,10 @@ fn happened(dir: &Path) -> Result<Vec<Step>, Failure> {
     let first = done.clone().map(|line| line.t_us).min().unwrap_or(0);
     Ok(done
         .enumerate()
-        .map(|(index, line)| Step {
+        .map(|(index, line)| PlannedStep {
             id: format!("{}@{}", line.step, index + 1),
             do_: line.resolved.clone(),
-            options: Options::default(),
+            options: StepOptions::default(),
             // Give the clients 200 ms before the first step.
             at_us: Some(line.t_us - first + 200_000),
             after: None,
@@ -197,10 +196,10 @@ fn happened(dir: &Path) -> Result<Vec<Step>, Failure> {
         .collect())
 }
 
-pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failure> {
-    let (record, plan) = read(&args.run)?;
+pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, LabError> {
+    let (record, plan) = read_run(&args.run)?;
     if matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive) {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "{} did not fail ({}), so there is nothing to minimize",
             args.run.display(),
             record.verdict
@@ -211,7 +210,7 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
     let progress = Progress::start(&context.out, "reproducing the failure");
     let mut number = 0_u32;
     let mut last_ops = record.load.ops;
-    let judged = Cell::new(0_u32);
+    let conclusive = Cell::new(0_u32);
     let mut fails_in = |plan: &Plan, tries: u32| -> Option<u32> {
         let mut failed = 0;
         for _ in 0..tries {
@@ -220,11 +219,11 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
             }
             number += 1;
             let folder = args.run.join(format!("shrink-{number}"));
-            let again = again(plan, &servers, &folder);
-            let is_judged = again.as_ref().is_some_and(|now| {
+            let again = rerun(plan, &servers, &folder);
+            let is_conclusive = again.as_ref().is_some_and(|now| {
                 !matches!(now.verdict, Verdict::Inconclusive | Verdict::Environment)
             });
-            judged.set(judged.get() + u32::from(is_judged));
+            conclusive.set(conclusive.get() + u32::from(is_conclusive));
             if let Some(now) =
                 again.filter(|now| now.verdict == record.verdict && now.rule == record.rule)
             {
@@ -239,7 +238,7 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
     };
     if fails_in(&plan, args.tries).unwrap_or(0) == 0 {
         drop(progress);
-        let cause = if judged.get() == 0 {
+        let cause = if conclusive.get() == 0 {
             format!(
                 "all {} attempts were inconclusive: the host is too busy or lacks a required \
                  feature",
@@ -248,17 +247,17 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
         } else {
             format!("the failure did not recur in {} attempts", args.tries)
         };
-        return Err(Failure::new(Exit::Inconclusive, cause)
+        return Err(LabError::new(Exit::Inconclusive, cause)
             .hint("raise --tries; `zklab replay` shows how often the case fails"));
     }
     let found = smaller::shrink(&plan, |plan| {
-        progress.say(&format!("{} steps, {} nodes", plan.steps.len(), plan.nodes));
+        progress.set_message(&format!("{} steps, {} nodes", plan.steps.len(), plan.nodes));
         fails_in(plan, args.tries).map(|failed| failed > 0)
     });
-    let sure = fails_in(&found.plan, 5);
+    let confirmations = fails_in(&found.plan, 5);
     drop(progress);
     let ops = (record.load.ops, last_ops);
-    let line = write_shrunk(context, &args.run, (&plan, &found), ops, sure)?;
+    let line = write_shrunk(context, &args.run, (&plan, &found), ops, confirmations)?;
     let took = Duration::from_secs(begun.elapsed().as_secs());
     context.out.line(&format!("{line}   ({took:?})"));
     Ok(Exit::Ok)
@@ -268,12 +267,12 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
 fn write_shrunk(
     context: &Context,
     run: &Path,
-    (plan, found): (&Plan, &smaller::Shrunk),
+    (plan, found): (&Plan, &smaller::ShrinkResult),
     ops: (u64, u64),
-    sure: Option<u32>,
-) -> Result<String, Failure> {
+    confirmations: Option<u32>,
+) -> Result<String, LabError> {
     let small = &found.plan;
-    let refails = sure.map_or_else(
+    let refails = confirmations.map_or_else(
         || "no time left to confirm the result".to_owned(),
         |n| format!("failed in {n} of 5 reruns"),
     );
@@ -286,23 +285,23 @@ fn write_shrunk(
         plan.nodes,
         small.nodes,
     );
-    let folder = Folder::open(run)?;
+    let folder = RunDir::open(run)?;
     folder.write("shrunk.toml", &format!("# {line}\n{}", small.to_toml()))?;
     let file = folder.file("shrunk.toml").display().to_string();
     context.out.json(&json!({
         "v": 1, "cmd": "shrink", "steps": [plan.steps.len(), small.steps.len()],
         "nodes": [plan.nodes, small.nodes], "ops": [ops.0, ops.1],
-        "refails": sure, "tried": found.tried, "file": file,
+        "refails": confirmations, "tried": found.tried, "file": file,
     }));
     Ok(format!("{line} → {file}"))
 }
 
 /// Runs a plan once and deletes its run directory. Returns `None` if the plan could not be run.
-fn again(plan: &Plan, servers: &Servers, folder: &Path) -> Option<RunRecord> {
+fn rerun(plan: &Plan, servers: &ServerSelection, dir: &Path) -> Option<RunRecord> {
     let mut case = case(plan.clone(), servers.clone(), NetKind::Auto).ok()?;
-    case.folder = folder.to_owned();
+    case.folder = dir.to_owned();
     let record = crate::scenario::run(&case).ok();
-    if let Ok(folder) = Folder::open(folder) {
+    if let Ok(folder) = RunDir::open(dir) {
         folder.remove();
     }
     record

@@ -6,15 +6,15 @@ use std::path::Path;
 
 use super::Context;
 use crate::check::logs;
-use crate::check::{Rule, judge};
+use crate::check::{Rule, check_history};
 use crate::cli::CheckArgs;
 use crate::clock::{ms, now_us};
-use crate::failure::{Exit, Failure, nearest};
+use crate::error::{Exit, LabError, closest_match};
 use crate::history::History;
-use crate::report::history as report;
+use crate::report::terminal::history as report;
 
-pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> {
-    let rules = chosen(&args.only)?;
+pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError> {
+    let rules = resolve_rules(&args.only)?;
     let mut clean = true;
     if let Some(path) = &args.history {
         let begun = now_us();
@@ -24,9 +24,9 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> 
                 "{} contains no operations, so there is nothing to check",
                 path.display()
             );
-            return Err(Failure::new(Exit::Inconclusive, cause));
+            return Err(LabError::new(Exit::Inconclusive, cause));
         }
-        let mut verdict = judge(&history, &rules);
+        let mut verdict = check_history(&history, &rules);
         if history.end.is_none() {
             verdict.notes.push(
                 "the history is incomplete (the workload was interrupted, or the final state \
@@ -37,12 +37,12 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> 
         let took = ms(now_us() - begun);
         if let Some(to) = &args.export {
             export(&history, to).map_err(|error| {
-                Failure::usage(format!("cannot write {}: {error}", to.display()))
+                LabError::usage(format!("cannot write {}: {error}", to.display()))
                     .hint("the file for --export must not exist yet")
             })?;
         }
         let name = path.display().to_string();
-        report::judged(&context.out, &name, history.ops.len(), took, &verdict);
+        report::print_verdict(&context.out, &name, history.ops.len(), took, &verdict);
         clean &= verdict.is_clean();
     }
     if !args.data.is_empty() {
@@ -57,7 +57,7 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> 
 
 fn export(history: &History, to: &Path) -> io::Result<()> {
     let mut file = BufWriter::new(File::create_new(to)?);
-    for call in history.calls() {
+    for call in history.register_ops() {
         serde_json::to_writer(&mut file, &call)?;
         file.write_all(b"\n")?;
     }
@@ -65,12 +65,12 @@ fn export(history: &History, to: &Path) -> io::Result<()> {
 }
 
 /// Resolves rule names; no names means all rules. A unique prefix of a name is enough.
-fn chosen(words: &[String]) -> Result<Vec<Rule>, Failure> {
-    if words.is_empty() {
+fn resolve_rules(prefixes: &[String]) -> Result<Vec<Rule>, LabError> {
+    if prefixes.is_empty() {
         return Ok(Rule::ALL.to_vec());
     }
     let mut rules = Vec::new();
-    for word in words {
+    for word in prefixes {
         let found = Rule::ALL
             .into_iter()
             .filter(|rule| rule.name().starts_with(word.as_str()));
@@ -78,10 +78,10 @@ fn chosen(words: &[String]) -> Result<Vec<Rule>, Failure> {
         let found: Vec<Rule> = exact.map_or_else(|| found.collect(), |rule| vec![rule]);
         let [rule] = found[..] else {
             let names = Rule::ALL.map(Rule::name);
-            let guess = nearest(word, names)
+            let guess = closest_match(word, names)
                 .map(|name| format!("; did you mean {name}?"))
                 .unwrap_or_default();
-            let failure = Failure::usage(format!("unknown rule {word:?}{guess}"));
+            let failure = LabError::usage(format!("unknown rule {word:?}{guess}"));
             return Err(failure.hint(format!("one of {}", names.join(" "))));
         };
         rules.push(rule);
@@ -94,9 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_found_by_the_beginning_of_their_name() {
-        let of =
-            |words: &[&str]| chosen(&words.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>());
+    fn rules_match_by_unique_prefix() {
+        let of = |words: &[&str]| {
+            resolve_rules(&words.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>())
+        };
         assert_eq!(
             of(&["zxid", "watch"]),
             Ok(vec![Rule::ZxidOrder, Rule::Watches])

@@ -8,29 +8,29 @@ use serde_json::json;
 use zkd::ids::Zxid;
 use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
 
-use super::{Context, prune};
+use super::{Context, delete_all};
 use crate::cli::{CliArgs, ClientCli, ClientCommand};
 use crate::ensemble::select;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::supervisor::protocol::{Info, Request};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Timeout for opening the session, and separately for the command.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, Failure> {
-    let mut words = args.words;
-    let node = if select::split(&words[..1]).all(select::is_node_word) {
-        Some(words.remove(0))
+pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError> {
+    let mut arguments = args.words;
+    let node = if select::split(&arguments[..1]).all(select::is_node_selector) {
+        Some(arguments.remove(0))
     } else {
         None
     };
-    let inner = match ClientCli::try_parse_from(&words) {
+    let inner = match ClientCli::try_parse_from(&arguments) {
         Ok(inner) => inner,
         Err(error) => error.exit(),
     };
     context.out.json |= inner.json;
-    let info: Info = context.ask(&Request::Info)?;
-    let chosen = context.nodes(&info, &node.into_iter().collect::<Vec<_>>())?;
+    let info: LabInfo = context.request(&Request::Info)?;
+    let chosen = context.select_nodes(&info, &node.into_iter().collect::<Vec<_>>())?;
     let addresses: Vec<&str> = chosen.iter().map(|node| node.addr.as_str()).collect();
     let cluster = addresses.join(",");
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -40,25 +40,25 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, Failure>
     runtime.block_on(async {
         let connector = Client::connector()
             .with_session_timeout(Duration::from_secs(10))
-            .with_connection_timeout(PATIENCE)
+            .with_connection_timeout(TIMEOUT)
             .with_fail_eagerly();
-        let client = match tokio::time::timeout(PATIENCE, connector.connect(&cluster)).await {
+        let client = match tokio::time::timeout(TIMEOUT, connector.connect(&cluster)).await {
             Ok(Ok(client)) => client,
-            Ok(Err(error)) => return Err(no_session(&info, &cluster, &error.to_string())),
-            Err(_) => return Err(no_session(&info, &cluster, "no response within 5 s")),
+            Ok(Err(error)) => return Err(no_session_error(&info, &cluster, &error.to_string())),
+            Err(_) => return Err(no_session_error(&info, &cluster, "no response within 5 s")),
         };
-        let done = tokio::time::timeout(PATIENCE, act(context, &client, inner.command)).await;
+        let done = tokio::time::timeout(TIMEOUT, execute(context, &client, inner.command)).await;
         match done {
             Ok(Ok(())) => Ok(Exit::Ok),
             Ok(Err(failure)) => Err(failure),
-            Err(_) => Err(no_session(&info, &cluster, "no response within 5 s")),
+            Err(_) => Err(no_session_error(&info, &cluster, "no response within 5 s")),
         }
     })
 }
 
-fn no_session(info: &Info, cluster: &str, why: &str) -> Failure {
+fn no_session_error(info: &LabInfo, cluster: &str, why: &str) -> LabError {
     let running = info.nodes.iter().filter(|node| node.running).count();
-    Failure::new(
+    LabError::new(
         Exit::Missed,
         format!(
             "no server of {cluster} accepts a session ({why}); {running} of {} nodes are running",
@@ -71,7 +71,11 @@ fn no_session(info: &Info, cluster: &str, why: &str) -> Failure {
     )
 }
 
-async fn act(context: &Context, client: &Client, command: ClientCommand) -> Result<(), Failure> {
+async fn execute(
+    context: &Context,
+    client: &Client,
+    command: ClientCommand,
+) -> Result<(), LabError> {
     match command {
         ClientCommand::Ls { path } => ls(context, client, &path).await,
         ClientCommand::Get { path } => get(context, client, &path).await,
@@ -84,9 +88,9 @@ async fn act(context: &Context, client: &Client, command: ClientCommand) -> Resu
             let stat = client
                 .set_data(&path, data.as_bytes(), version)
                 .await
-                .map_err(|error| refused(&path, &error))?;
+                .map_err(|error| request_error(&path, &error))?;
             let text = format!("{path} version {}, zxid {}", stat.version, Zxid(stat.mzxid));
-            done(context, "set", &path, Some(&stat), &text);
+            print_result(context, "set", &path, Some(&stat), &text);
             Ok(())
         }
         ClientCommand::Create {
@@ -108,14 +112,14 @@ async fn act(context: &Context, client: &Client, command: ClientCommand) -> Resu
             let (stat, sequence) = client
                 .create(&path, data.as_bytes(), &options)
                 .await
-                .map_err(|error| not_created(&path, &error))?;
+                .map_err(|error| create_error(&path, &error))?;
             let path = if sequential {
                 format!("{path}{sequence}")
             } else {
                 path
             };
             let text = format!("{path} created, zxid {}", Zxid(stat.czxid));
-            done(context, "create", &path, Some(&stat), &text);
+            print_result(context, "create", &path, Some(&stat), &text);
             Ok(())
         }
         ClientCommand::Delete {
@@ -132,28 +136,28 @@ async fn delete(
     path: &str,
     version: Option<i32>,
     recursive: bool,
-) -> Result<(), Failure> {
+) -> Result<(), LabError> {
     if recursive && (path == "/" || path == "/zookeeper") {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "{path} is reserved for the servers"
         )));
     }
     let deleted = if recursive {
-        prune::tree(client, path).await
+        delete_all::delete_tree(client, path).await
     } else {
         client.delete(path, version).await.map(|()| 1)
     };
-    let text = match deleted.map_err(|error| refused(path, &error))? {
+    let text = match deleted.map_err(|error| request_error(path, &error))? {
         1 => format!("{path} deleted"),
         count => format!("{path} deleted, {count} znodes"),
     };
-    done(context, "delete", path, None, &text);
+    print_result(context, "delete", path, None, &text);
     Ok(())
 }
 
-async fn ls(context: &Context, client: &Client, path: &str) -> Result<(), Failure> {
+async fn ls(context: &Context, client: &Client, path: &str) -> Result<(), LabError> {
     let names = client.list_children(path).await;
-    let mut names = names.map_err(|error| refused(path, &error))?;
+    let mut names = names.map_err(|error| request_error(path, &error))?;
     names.sort();
     let value = json!({ "v": 1, "cmd": "ls", "path": path, "children": names });
     context.out.json(&value);
@@ -163,9 +167,9 @@ async fn ls(context: &Context, client: &Client, path: &str) -> Result<(), Failur
     Ok(())
 }
 
-async fn get(context: &Context, client: &Client, path: &str) -> Result<(), Failure> {
+async fn get(context: &Context, client: &Client, path: &str) -> Result<(), LabError> {
     let got = client.get_data(path).await;
-    let (data, stat) = got.map_err(|error| refused(path, &error))?;
+    let (data, stat) = got.map_err(|error| request_error(path, &error))?;
     let text = String::from_utf8_lossy(&data);
     let stat = stat_json(&stat);
     let value = json!({ "v": 1, "cmd": "get", "path": path, "data": text, "stat": stat });
@@ -177,17 +181,17 @@ async fn get(context: &Context, client: &Client, path: &str) -> Result<(), Failu
     Ok(())
 }
 
-async fn stat(context: &Context, client: &Client, path: &str) -> Result<(), Failure> {
+async fn stat(context: &Context, client: &Client, path: &str) -> Result<(), LabError> {
     let found = client.check_stat(path).await;
-    let found = found.map_err(|error| refused(path, &error))?;
-    let stat = found.ok_or_else(|| refused(path, &Error::NoNode))?;
+    let found = found.map_err(|error| request_error(path, &error))?;
+    let stat = found.ok_or_else(|| request_error(path, &Error::NoNode))?;
     let value = json!({ "v": 1, "cmd": "stat", "path": path, "stat": stat_json(&stat) });
     context.out.json(&value);
     show_stat(context, &stat);
     Ok(())
 }
 
-fn done(context: &Context, cmd: &str, path: &str, stat: Option<&Stat>, text: &str) {
+fn print_result(context: &Context, cmd: &str, path: &str, stat: Option<&Stat>, text: &str) {
     let mut value = json!({ "v": 1, "cmd": cmd, "path": path });
     if let Some(stat) = stat {
         value["stat"] = stat_json(stat);
@@ -196,8 +200,8 @@ fn done(context: &Context, cmd: &str, path: &str, stat: Option<&Stat>, text: &st
     context.out.line(text);
 }
 
-fn refused(path: &str, error: &Error) -> Failure {
-    let missed = |text: &str| Failure::new(Exit::Missed, format!("{path} {text}"));
+fn request_error(path: &str, error: &Error) -> LabError {
+    let missed = |text: &str| LabError::new(Exit::Missed, format!("{path} {text}"));
     match error {
         Error::NoNode => missed("does not exist"),
         Error::NodeExists => missed("already exists"),
@@ -207,27 +211,27 @@ fn refused(path: &str, error: &Error) -> Failure {
             missed("has children").hint(format!("`zklab cli delete -r {path}` deletes them too"))
         }
         Error::NoAuth => missed("is protected by an ACL that denies this operation"),
-        Error::BadArguments(_) => Failure::usage(format!("{path}: {error}")),
+        Error::BadArguments(_) => LabError::usage(format!("{path}: {error}")),
         _ => missed(&format!("could not be accessed: {error}")),
     }
 }
 
 /// Converts the error of a `create`. Here `NoNode` means that the parent is missing.
-fn not_created(path: &str, error: &Error) -> Failure {
+fn create_error(path: &str, error: &Error) -> LabError {
     let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
     match error {
-        Error::NoNode => Failure::new(
+        Error::NoNode => LabError::new(
             Exit::Missed,
             format!("{path} cannot be created: {parent} does not exist"),
         )
         .hint(format!(
             "create the parent first: zklab cli create {parent}"
         )),
-        Error::NoChildrenForEphemerals => Failure::new(
+        Error::NoChildrenForEphemerals => LabError::new(
             Exit::Missed,
             format!("{path} cannot be created: {parent} is ephemeral"),
         ),
-        _ => refused(path, error),
+        _ => request_error(path, error),
     }
 }
 
@@ -272,12 +276,15 @@ mod tests {
 
     #[test]
     fn a_missing_parent_is_named() {
-        let failure = not_created("/a/b", &Error::NoNode);
+        let failure = create_error("/a/b", &Error::NoNode);
         assert_eq!(failure.cause, "/a/b cannot be created: /a does not exist");
         assert_eq!(
             failure.hint.unwrap(),
             "create the parent first: zklab cli create /a"
         );
-        assert_eq!(refused("/a", &Error::NoNode).cause, "/a does not exist");
+        assert_eq!(
+            request_error("/a", &Error::NoNode).cause,
+            "/a does not exist"
+        );
     }
 }

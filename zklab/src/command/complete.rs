@@ -15,22 +15,22 @@ use clap_complete::env::{CompleteEnv, Shells};
 
 use crate::cli;
 use crate::ensemble::select::ROLES;
-use crate::failure::{Context as _, Failure};
-use crate::report::Out;
+use crate::error::{ErrorContext as _, LabError};
+use crate::report::Printer;
 use crate::supervisor::client::Connection;
-use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{Info, Request};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Environment variable that the shell sets when it requests completions.
-const VARIABLE: &str = "ZKLAB_COMPLETE";
+const COMPLETE_ENV: &str = "ZKLAB_COMPLETE";
 
 /// Fault groups that `heal` accepts in addition to fault ids.
-const SORTS: [&str; 5] = ["all", "net", "proc", "disk", "clock"];
+const FAULT_GROUPS: [&str; 5] = ["all", "net", "proc", "disk", "clock"];
 
 /// Handles a completion request from a shell. Returns `None` if this invocation is not one.
-pub(super) fn answer() -> Option<ExitCode> {
-    let asked = CompleteEnv::with_factory(command).var(VARIABLE);
-    match asked.try_complete(std::env::args_os(), None) {
+pub(super) fn handle_request() -> Option<ExitCode> {
+    let completer = CompleteEnv::with_factory(command).var(COMPLETE_ENV);
+    match completer.try_complete(std::env::args_os(), None) {
         Ok(false) => None,
         Ok(true) => Some(ExitCode::SUCCESS),
         // The shell would not display an error message.
@@ -39,15 +39,15 @@ pub(super) fn answer() -> Option<ExitCode> {
 }
 
 /// Prints the script that registers the completions with `shell`.
-pub(super) fn script(out: &Out, shell: Shell) -> Result<(), Failure> {
+pub(super) fn script(out: &Printer, shell: Shell) -> Result<(), LabError> {
     let name = shell.to_string();
     let shells = Shells::builtins();
     let completer = shells
         .completer(&name)
-        .ok_or_else(|| Failure::usage(format!("completions are not supported for {name}")))?;
+        .ok_or_else(|| LabError::usage(format!("completions are not supported for {name}")))?;
     let mut text = Vec::new();
     completer
-        .write_registration(VARIABLE, "zklab", "zklab", &program(), &mut text)
+        .write_registration(COMPLETE_ENV, "zklab", "zklab", &program(), &mut text)
         .doing(|| format!("cannot write a script for {name}"))?;
     out.raw(&text);
     Ok(())
@@ -64,10 +64,10 @@ fn program() -> String {
 }
 
 fn command() -> Command {
-    completing(cli::command())
+    with_completers(cli::command())
 }
 
-fn completing(command: Command) -> Command {
+fn with_completers(command: Command) -> Command {
     let command = command.mut_args(|arg| {
         let names = arg.get_value_names().unwrap_or_default();
         let offer: fn() -> Vec<String> = match names.first().map(|name| name.as_str()) {
@@ -80,7 +80,7 @@ fn completing(command: Command) -> Command {
             candidates(typed, offer)
         }))
     });
-    command.mut_subcommands(completing)
+    command.mut_subcommands(with_completers)
 }
 
 /// Returns the completions for the last item of `typed`. Items are separated by `,`, `:` or `>`.
@@ -88,18 +88,18 @@ fn candidates(typed: &OsStr, offer: fn() -> Vec<String>) -> Vec<CompletionCandid
     let Some(typed) = typed.to_str() else {
         return Vec::new();
     };
-    let begin = typed.rfind([',', ':', '>']).map_or(0, |place| place + 1);
+    let begin = typed.rfind([',', ':', '>']).map_or(0, |index| index + 1);
     let (before, word) = typed.split_at(begin);
-    let is_there = |one: &str| before.split([',', ':', '>']).any(|known| known == one);
+    let is_listed = |one: &str| before.split([',', ':', '>']).any(|known| known == one);
     let fitting = offer().into_iter();
-    let fitting = fitting.filter(|one| one.starts_with(word) && !is_there(one));
+    let fitting = fitting.filter(|one| one.starts_with(word) && !is_listed(one));
     fitting
         .map(|one| CompletionCandidate::new(format!("{before}{one}")))
         .collect()
 }
 
 fn nodes() -> Vec<String> {
-    let Some(info) = ask::<Info>(&Request::Info) else {
+    let Some(info) = query_lab::<LabInfo>(&Request::Info) else {
         return Vec::new();
     };
     let nodes = info.nodes.iter().map(|node| node.id.to_string());
@@ -109,34 +109,34 @@ fn nodes() -> Vec<String> {
 }
 
 fn labs() -> Vec<String> {
-    let labs = Root::open().and_then(|root| root.labs());
+    let labs = RuntimeDir::open().and_then(|root| root.labs());
     labs.unwrap_or_default()
 }
 
 fn faults() -> Vec<String> {
-    let status: Option<crate::ensemble::status::Status> = ask(&Request::Status);
+    let status: Option<crate::ensemble::status::Status> = query_lab(&Request::Status);
     let ids = status.into_iter().flat_map(|status| status.faults);
     let ids = ids.map(|fault| fault.id);
-    ids.chain(SORTS.map(str::to_owned)).collect()
+    ids.chain(FAULT_GROUPS.map(str::to_owned)).collect()
 }
 
 /// Sends a request to the lab that the command line selects. Errors are ignored during completion.
-fn ask<T: serde::de::DeserializeOwned>(request: &Request) -> Option<T> {
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let lab = lab_of(&words).or_else(|| std::env::var("ZKLAB_LAB").ok());
+fn query_lab<T: serde::de::DeserializeOwned>(request: &Request) -> Option<T> {
+    let args: Vec<OsString> = std::env::args_os().collect();
+    let lab = lab_of(&args).or_else(|| std::env::var("ZKLAB_LAB").ok());
     let lab = lab.unwrap_or_else(|| "default".to_owned());
-    let mut connection = Connection::open(&Root::open().ok()?, &lab).ok()?;
+    let mut connection = Connection::open(&RuntimeDir::open().ok()?, &lab).ok()?;
     connection.call(request, |_| true).ok()?
 }
 
 /// Returns the value of `-L` or `--lab`.
-fn lab_of(words: &[OsString]) -> Option<String> {
-    let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
-    let place = words.iter().position(|word| {
+fn lab_of(args: &[OsString]) -> Option<String> {
+    let args: Vec<&str> = args.iter().filter_map(|word| word.to_str()).collect();
+    let index = args.iter().position(|word| {
         matches!(*word, "-L" | "--lab") || word.starts_with("--lab=") || word.starts_with("-L")
     })?;
-    match words[place] {
-        "-L" | "--lab" => words.get(place + 1).map(|word| (*word).to_owned()),
+    match args[index] {
+        "-L" | "--lab" => args.get(index + 1).map(|word| (*word).to_owned()),
         word => {
             let name = word.strip_prefix("--lab=").or(word.strip_prefix("-L"));
             name.map(str::to_owned)
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_goes_on_behind_its_last_comma() {
+    fn completes_last_item_of_list() {
         let offered = |typed: &str| -> Vec<String> {
             let found = candidates(OsStr::new(typed), three).into_iter();
             let words = found.map(|one| one.get_value().to_string_lossy().into_owned());
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lab_is_the_one_that_was_named() {
+    fn lab_option_is_found_in_every_form() {
         for (line, lab) in [
             ("zklab -L one kill n", Some("one")),
             ("zklab kill --lab=two n", Some("two")),

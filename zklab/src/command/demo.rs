@@ -3,7 +3,7 @@
 use std::process::{Command, ExitStatus};
 
 use super::Context;
-use crate::failure::{Context as _, Exit, Failure};
+use crate::error::{ErrorContext as _, Exit, LabError};
 
 /// Arguments and explanation of each step.
 const STEPS: [(&str, &str); 7] = [
@@ -30,25 +30,25 @@ const STEPS: [(&str, &str); 7] = [
     ("down", "The lab and its data are removed."),
 ];
 
-pub(super) fn run(context: &Context) -> Result<Exit, Failure> {
+pub(super) fn run(context: &Context) -> Result<Exit, LabError> {
     let lab = format!("demo-{}", std::process::id());
     context.out.line(&format!(
         "This demo uses a temporary lab, {lab}. Lines that start with $ are commands that you can \
          run yourself."
     ));
-    for (words, about) in STEPS {
+    for (args, about) in STEPS {
         context
             .out
-            .line(&format!("\n{about}\n$ zklab -L {lab} {words}"));
-        let ended = zklab(&lab, words)?;
-        if !ended.success() {
+            .line(&format!("\n{about}\n$ zklab -L {lab} {args}"));
+        let status = zklab(&lab, args)?;
+        if !status.success() {
             // Ignore errors: the lab may not exist, and the failed step has already printed its
             // own.
             let _ = Command::new(this_program()?)
                 .args(["-q", "-L", &lab, "down"])
                 .output();
-            let code = ended.code().unwrap_or(130);
-            return Ok(Exit::of(code).unwrap_or(Exit::Interrupted));
+            let code = status.code().unwrap_or(130);
+            return Ok(Exit::from_code(code).unwrap_or(Exit::Interrupted));
         }
     }
     context.out.line(
@@ -59,14 +59,14 @@ pub(super) fn run(context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Runs one step as a separate `zklab` process.
-fn zklab(lab: &str, words: &str) -> Result<ExitStatus, Failure> {
+fn zklab(lab: &str, args: &str) -> Result<ExitStatus, LabError> {
     Command::new(this_program()?)
         .args(["-L", lab])
-        .args(words.split_whitespace())
+        .args(args.split_whitespace())
         .status()
-        .doing(|| format!("cannot run zklab {words}"))
+        .doing(|| format!("cannot run zklab {args}"))
 }
 
-fn this_program() -> Result<std::path::PathBuf, Failure> {
+fn this_program() -> Result<std::path::PathBuf, LabError> {
     std::env::current_exe().doing(|| "cannot find the zklab executable".to_owned())
 }

@@ -9,47 +9,47 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::Context;
-use crate::check::trees::{Readers, Tree};
+use crate::check::trees::{TreeCopy, TreeReaders};
 use crate::cli::DigestArgs;
-use crate::ensemble::status::{State, Status};
+use crate::ensemble::status::{NodeState, Status};
+use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::event::HexZxid;
-use crate::failure::{Context as _, Exit, Failure};
 use crate::id::NodeId;
 use crate::supervisor::protocol::Request;
 
 /// Delay between two attempts.
-const BREATH: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for one response from a server.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Result of comparing the data trees at one zxid.
 #[derive(Debug)]
-struct Found {
+struct TreeComparison {
     zxid: HexZxid,
     /// The nodes, grouped by digest.
     nodes: BTreeMap<String, Vec<NodeId>>,
     /// The first path that differs, with a description of the difference.
-    first: Option<String>,
+    first_difference: Option<String>,
 }
 
-pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, Failure> {
+pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, LabError> {
     let deadline = Instant::now() + args.timeout;
     loop {
-        let status: Status = context.ask(&Request::Status)?;
+        let status: Status = context.request(&Request::Status)?;
         let serving = status
             .nodes
             .iter()
-            .filter(|node| node.state == State::Serving);
+            .filter(|node| node.state == NodeState::Serving);
         let count = serving.clone().count();
         if count == 0 {
-            return Err(Failure::new(Exit::Missed, "no node is serving")
+            return Err(LabError::new(Exit::Missed, "no node is serving")
                 .hint("`zklab status` shows the state of each node"));
         }
-        let all_tell = serving.clone().all(|node| node.digest.is_some());
-        let found = if args.diff || !all_tell {
-            read(&status)?
+        let all_have_digest = serving.clone().all(|node| node.digest.is_some());
+        let found = if args.diff || !all_have_digest {
+            read_and_compare(&status)?
         } else {
-            told(&status, args.at)?
+            compare_reported(&status, args.at)?
         };
         if let Some(found) = found {
             return Ok(show(context, &found));
@@ -64,30 +64,30 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, Failure>
                     "the nodes never reached the same zxid: a client is still writing".to_owned()
                 }
             };
-            return Err(Failure::new(Exit::Inconclusive, cause).hint(
+            return Err(LabError::new(Exit::Inconclusive, cause).hint(
                 "stop the writes or increase --timeout; digests can only be compared at the \
                     same zxid",
             ));
         }
-        sleep(BREATH);
+        sleep(POLL_INTERVAL);
     }
 }
 
 /// Compares the digests that the servers report. Returns `None` unless all are at the same zxid.
-fn told(status: &Status, at: Option<i64>) -> Result<Option<Found>, Failure> {
+fn compare_reported(status: &Status, at: Option<i64>) -> Result<Option<TreeComparison>, LabError> {
     let mut nodes: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut zxid = None;
     for node in &status.nodes {
         let Some(digest) = node
             .digest
             .as_ref()
-            .filter(|_| node.state == State::Serving)
+            .filter(|_| node.state == NodeState::Serving)
         else {
             continue;
         };
         if at.is_some_and(|at| digest.zxid.0 > at) {
             let (at, now) = (HexZxid(at.unwrap_or_default()), digest.zxid);
-            return Err(Failure::new(
+            return Err(LabError::new(
                 Exit::Inconclusive,
                 format!("{} is at {now}, which is past {at}", node.id),
             )
@@ -99,20 +99,20 @@ fn told(status: &Status, at: Option<i64>) -> Result<Option<Found>, Failure> {
         nodes.entry(digest.value.clone()).or_default().push(node.id);
     }
     let found = zxid.filter(|zxid| at.is_none_or(|at| zxid.0 == at));
-    Ok(found.map(|zxid| Found {
+    Ok(found.map(|zxid| TreeComparison {
         zxid,
         nodes,
-        first: None,
+        first_difference: None,
     }))
 }
 
 /// Reads and compares the trees through the client protocol. Returns `None` unless all are at the
 /// same zxid.
-fn read(status: &Status) -> Result<Option<Found>, Failure> {
+fn read_and_compare(status: &Status) -> Result<Option<TreeComparison>, LabError> {
     let nodes: Vec<(NodeId, SocketAddr)> = status
         .nodes
         .iter()
-        .filter(|node| node.state == State::Serving)
+        .filter(|node| node.state == NodeState::Serving)
         .filter_map(|node| Some((node.id, node.addr.parse().ok()?)))
         .collect();
     let addresses: Vec<SocketAddr> = nodes.iter().map(|(_, address)| *address).collect();
@@ -121,7 +121,7 @@ fn read(status: &Status) -> Result<Option<Found>, Failure> {
         .build()
         .doing(|| "cannot start clients".to_owned())?;
     let done = runtime.block_on(async {
-        let mut readers = Readers::open(&addresses, PATIENCE).await?;
+        let mut readers = TreeReaders::open(&addresses, RESPONSE_TIMEOUT).await?;
         let trees = readers.read().await;
         readers.close().await;
         trees
@@ -130,7 +130,7 @@ fn read(status: &Status) -> Result<Option<Found>, Failure> {
         Ok(trees) => trees,
         Err((index, error)) => {
             let id = nodes[index].0;
-            return Err(Failure::new(
+            return Err(LabError::new(
                 Exit::Missed,
                 format!("cannot read the data tree of {id}: {error}"),
             ));
@@ -141,55 +141,61 @@ fn read(status: &Status) -> Result<Option<Found>, Failure> {
     };
     if !trees
         .iter()
-        .all(|tree| tree.is_still() && tree.to == first.to)
+        .all(|tree| tree.is_consistent() && tree.to == first.to)
     {
         return Ok(None);
     }
     Ok(Some(compare(&nodes, &trees)))
 }
 
-fn compare(nodes: &[(NodeId, SocketAddr)], trees: &[Tree]) -> Found {
+fn compare(nodes: &[(NodeId, SocketAddr)], trees: &[TreeCopy]) -> TreeComparison {
     let mut by_digest: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut first = None;
     for (index, tree) in trees.iter().enumerate() {
         let digest = format!("{:016x}", tree.digest());
         by_digest.entry(digest).or_default().push(nodes[index].0);
-        if let (None, Some((path, what))) = (&first, trees[0].differs(tree)) {
+        if let (None, Some((path, what))) = (&first, trees[0].first_difference(tree)) {
             let (one, two) = (nodes[0].0, nodes[index].0);
             first = Some(match what {
                 crate::check::trees::Difference::OnlyFirst(owner) => {
-                    format!("{path} ({one} has it, {two} does not{})", owned(owner))
+                    format!(
+                        "{path} ({one} has it, {two} does not{})",
+                        owner_suffix(owner)
+                    )
                 }
                 crate::check::trees::Difference::OnlySecond(owner) => {
-                    format!("{path} ({two} has it, {one} does not{})", owned(owner))
+                    format!(
+                        "{path} ({two} has it, {one} does not{})",
+                        owner_suffix(owner)
+                    )
                 }
                 other => format!("{path} ({other} on {one} and {two})"),
             });
         }
     }
-    Found {
+    TreeComparison {
         zxid: HexZxid(trees[0].to.0),
         nodes: by_digest,
-        first,
+        first_difference: first,
     }
 }
 
-fn owned(owner: Option<String>) -> String {
+fn owner_suffix(owner: Option<String>) -> String {
     owner.map_or(String::new(), |session| {
         format!("; owner session {session}")
     })
 }
 
-fn show(context: &Context, found: &Found) -> Exit {
+fn show(context: &Context, found: &TreeComparison) -> Exit {
     let out = &context.out;
-    let equal = found.nodes.len() <= 1 && found.first.is_none();
+    let equal = found.nodes.len() <= 1 && found.first_difference.is_none();
     out.json(&json!({
         "v": 1,
         "cmd": "digest",
         "zxid": found.zxid,
         "equal": equal,
         "nodes": found.nodes,
-        "first_path": found.first,
+        "first_path": found.first_difference,
     }));
     let short = |digest: &str| {
         let digits = digest.trim_start_matches('0');
@@ -213,7 +219,7 @@ fn show(context: &Context, found: &Found) -> Exit {
         .iter()
         .map(|(digest, ids)| format!("{} {}", names(ids), short(digest)))
         .collect();
-    let first = match &found.first {
+    let first = match &found.first_difference {
         Some(first) => format!("; first path that differs: {first}"),
         None => "; `zklab digest --diff` shows where".to_owned(),
     };

@@ -9,14 +9,14 @@ use serde::Serialize;
 
 use super::Context;
 use crate::clock::now_us;
-use crate::disk::room;
-use crate::failure::{Exit, Failure};
+use crate::disk::free_space;
+use crate::error::{Exit, LabError};
 use crate::id::NodeId;
-use crate::net::{self, Emulated, Loopback, NetKind};
+use crate::net::{self, Loopback, NamespacedNetwork, NetKind};
 use crate::node::{ServerKind, kind};
 use crate::observe::stall::StallMeter;
-use crate::report::Out;
-use crate::supervisor::home::Root;
+use crate::report::Printer;
+use crate::supervisor::lab_dir::RuntimeDir;
 
 /// How long to watch the host for stalls.
 const STALL_PROBE: Duration = Duration::from_millis(300);
@@ -24,7 +24,7 @@ const STALL_PROBE: Duration = Duration::from_millis(300);
 const STALL_MAX_US: u64 = 50_000;
 
 /// Timeout for a loopback connection.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Result of one check.
 #[derive(Debug, Serialize)]
@@ -50,15 +50,15 @@ pub(super) fn run(context: &Context) -> Exit {
                 ServerKind::Apache(path) => path,
             }),
         ),
-        finding("loopback network", true, loopback()),
-        finding("tun network", false, namespaces(NetKind::Tun)),
-        finding("packet network", false, namespaces(NetKind::Packet)),
-        finding("disk faults", false, disks()),
-        finding("lab directory", true, lab_directory()),
-        finding("memory for data", false, memory()),
-        finding("processes", true, processes()),
-        finding("machine", false, stalls()),
-        finding("Apache ZooKeeper", false, apache()),
+        finding("loopback network", true, check_loopback()),
+        finding("tun network", false, check_namespaces(NetKind::Tun)),
+        finding("packet network", false, check_namespaces(NetKind::Packet)),
+        finding("disk faults", false, check_disk_faults()),
+        finding("lab directory", true, check_lab_directory()),
+        finding("memory for data", false, check_tmpfs()),
+        finding("processes", true, check_fd_limit()),
+        finding("machine", false, check_stalls()),
+        finding("Apache ZooKeeper", false, check_apache()),
     ];
     let exit = if findings.iter().any(|finding| finding.needed && !finding.ok) {
         Exit::Environment
@@ -77,7 +77,7 @@ pub(super) fn run(context: &Context) -> Exit {
     exit
 }
 
-fn finding(name: &'static str, needed: bool, found: Result<String, Failure>) -> Finding {
+fn finding(name: &'static str, needed: bool, found: Result<String, LabError>) -> Finding {
     let (ok, text, fix) = match found {
         Ok(text) => (true, text, None),
         Err(failure) => (false, failure.cause, failure.hint),
@@ -91,7 +91,7 @@ fn finding(name: &'static str, needed: bool, found: Result<String, Failure>) -> 
     }
 }
 
-fn show(out: &Out, finding: &Finding) {
+fn show(out: &Printer, finding: &Finding) {
     let mark = match (finding.ok, finding.needed) {
         (true, _) => out.paint.green("ok     "),
         (false, true) => out.paint.red("missing"),
@@ -103,78 +103,78 @@ fn show(out: &Out, finding: &Finding) {
     }
 }
 
-fn disks() -> Result<String, Failure> {
+fn check_disk_faults() -> Result<String, LabError> {
     crate::disk::check()?;
     Ok("fsync calls can be intercepted (`up --disk-faults`)".to_owned())
 }
 
-fn lab_directory() -> Result<String, Failure> {
-    let root = Root::open()?;
+fn check_lab_directory() -> Result<String, LabError> {
+    let root = RuntimeDir::open()?;
     let labs = root.labs()?.len();
     Ok(format!("{}, {labs} labs running", root.path().display()))
 }
 
-fn loopback() -> Result<String, Failure> {
+fn check_loopback() -> Result<String, LabError> {
     let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
     let net = Loopback::claim(&nodes)?;
     let address = std::net::Ipv4Addr::new(127, 0, net.number(), 1);
     let cannot = |error| {
-        Failure::environment(format!("cannot connect to {address}: {error}"))
+        LabError::environment(format!("cannot connect to {address}: {error}"))
             .hint("ip link set lo up")
     };
     let listener = TcpListener::bind((address, 0)).map_err(cannot)?;
-    let place = listener.local_addr().map_err(cannot)?;
-    TcpStream::connect_timeout(&place, CONNECT).map_err(cannot)?;
+    let local_addr = listener.local_addr().map_err(cannot)?;
+    TcpStream::connect_timeout(&local_addr, CONNECT_TIMEOUT).map_err(cannot)?;
     Ok(format!("addresses from 127.0.{}.1 are free", net.number()))
 }
 
 /// Creates and discards a two-node network of this kind. The process must still be single-threaded.
-fn namespaces(kind: NetKind) -> Result<String, Failure> {
+fn check_namespaces(kind: NetKind) -> Result<String, LabError> {
     net::enter_user_namespace()?;
     let begin = now_us();
-    Emulated::create(kind, &[NodeId(1), NodeId(2)], 0)?;
+    NamespacedNetwork::create(kind, &[NodeId(1), NodeId(2)], 0)?;
     let took = crate::clock::ms(now_us() - begin);
-    let way = if net::is_in_own_user_namespace() {
+    let privileges = if net::is_in_own_user_namespace() {
         "in a user namespace"
     } else {
         "as root"
     };
     Ok(format!(
-        "`zklab up --net {kind}` works {way}; created two nodes in {took} ms"
+        "`zklab up --net {kind}` works {privileges}; created two nodes in {took} ms"
     ))
 }
 
-fn memory() -> Result<String, Failure> {
+fn check_tmpfs() -> Result<String, LabError> {
     let shm = Path::new("/dev/shm");
     if shm.is_dir() {
-        let free = room::is_enough(shm)?;
+        let free = free_space::check_headroom(shm)?;
         return Ok(format!(
             "/dev/shm, {} MiB free; fsync is a no-op there, so use --data disk for realistic \
              timings",
             free >> 20
         ));
     }
-    Err(Failure::environment(
+    Err(LabError::environment(
         "/dev/shm does not exist; data is stored in /var/tmp",
     ))
 }
 
 /// Checks the hard open-file limit. Five servers need a few hundred descriptors.
-fn processes() -> Result<String, Failure> {
+fn check_fd_limit() -> Result<String, LabError> {
     use nix::sys::resource::{Resource, getrlimit};
-    let (_, soft) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {
-        Failure::environment(format!("cannot read the resource limits: {error}"))
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {
+        LabError::environment(format!("cannot read the resource limits: {error}"))
     })?;
-    if soft < 256 {
+    if hard < 256 {
         return Err(
-            Failure::environment(format!("only {soft} open files are allowed"))
+            LabError::environment(format!("only {hard} open files are allowed"))
                 .hint("ulimit -n 1024"),
         );
     }
-    Ok(format!("{soft} open files allowed"))
+    Ok(format!("{hard} open files allowed"))
 }
 
-fn stalls() -> Result<String, Failure> {
+fn check_stalls() -> Result<String, LabError> {
     let meter = StallMeter::start(Duration::MAX, |_, _| ());
     let begin = now_us();
     std::thread::sleep(STALL_PROBE);
@@ -186,18 +186,18 @@ fn stalls() -> Result<String, Failure> {
     );
     if longest > STALL_MAX_US {
         return Err(
-            Failure::environment(text).hint("timings will be unreliable because the host is busy")
+            LabError::environment(text).hint("timings will be unreliable because the host is busy")
         );
     }
     Ok(text)
 }
 
-fn apache() -> Result<String, Failure> {
+fn check_apache() -> Result<String, LabError> {
     if kind::apache_is_installed() {
         return Ok("Debian's package is installed: `zklab up --server apache`".to_owned());
     }
     Err(
-        Failure::environment("not installed (only needed for `--server apache`)")
+        LabError::environment("not installed (only needed for `--server apache`)")
             .hint("apt-get install zookeeper, or --server apache:DIR with an unpacked release"),
     )
 }

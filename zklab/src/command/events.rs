@@ -2,26 +2,28 @@
 
 use super::Context;
 use crate::cli::EventsArgs;
-use crate::event::{KINDS, LabEvent, LabEventKind, MessageFate, Source, WireNote};
-use crate::failure::{Exit, Failure, nearest};
-use crate::node::process::Ended;
-use crate::supervisor::client::{Connection, Early};
-use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{Info, Request};
+use crate::error::{Exit, LabError, closest_match};
+use crate::event::{
+    DeliveryStatus, EventSource, KINDS, LabEvent, LabEventKind, WireMessageDetails,
+};
+use crate::node::process::ExitReason;
+use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{LabInfo, Request};
 
-pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure> {
+pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError> {
     for kind in &args.kind {
         check_kind(kind)?;
     }
     let nodes: Vec<String> = if args.node.is_empty() {
         Vec::new()
     } else {
-        let info: Info = context.ask(&Request::Info)?;
-        let chosen = context.nodes(&info, &args.node)?;
+        let info: LabInfo = context.request(&Request::Info)?;
+        let chosen = context.select_nodes(&info, &args.node)?;
         chosen.iter().map(|node| node.id.to_string()).collect()
     };
     let now = crate::clock::now_us();
-    let mut connection = Connection::open(&Root::open()?, &context.lab)?;
+    let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     let request = Request::Events {
         follow: args.follow,
     };
@@ -30,23 +32,23 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
     let since = match args.since {
         None => 0,
         Some(since) => {
-            let status: crate::ensemble::status::Status = context.ask(&Request::Status)?;
-            let asked = crate::clock::now_us() - now;
+            let status: crate::ensemble::status::Status = context.request(&Request::Status)?;
+            let elapsed_us = crate::clock::now_us() - now;
             (status.up_ms * 1000)
-                .saturating_sub(asked)
+                .saturating_sub(elapsed_us)
                 .saturating_sub(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
         }
     };
     let wanted = |event: &LabEvent| {
         let kind = event.kind_name();
-        let of_wire = |word: &String| word == "wire" && event.src == Source::Wire;
+        let of_wire = |word: &String| word == "wire" && event.src == EventSource::Wire;
         // There are many wire messages, so they are shown only on request.
         let by_kind = if args.kind.is_empty() {
             !matches!(event.kind, LabEventKind::WireMessage(_))
         } else {
             args.kind
                 .iter()
-                .any(|word| is_of(&kind, word) || of_wire(word))
+                .any(|word| matches_kind(&kind, word) || of_wire(word))
         };
         let by_node = nodes.is_empty()
             || event
@@ -56,13 +58,13 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
     };
     let show = |event: &LabEvent| {
         context.out.json(event);
-        context.out.line(&line(context, event));
+        context.out.line(&format_line(context, event));
     };
     // The servers' feeds arrive concurrently. Without `--follow`, collect the events and sort them
     // by time.
     let mut past = Vec::new();
-    let told = connection.call::<u64>(&request, |early| {
-        if let Early::Event(event) = early
+    let result = connection.call::<u64>(&request, |early| {
+        if let InterimMessage::Event(event) = early
             && wanted(&event)
         {
             if args.follow {
@@ -75,37 +77,37 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
     });
     if args.follow {
         // The stream ends when the lab stops, which is not an error.
-        context.out.doing("the lab has stopped");
+        context.out.detail("the lab has stopped");
         return Ok(Exit::Ok);
     }
-    told?;
+    result?;
     past.sort_by_key(|event| event.t_us);
     past.iter().for_each(show);
     Ok(Exit::Ok)
 }
 
 /// Returns true if `filter` is `all`, this event kind, or the kind's group.
-fn is_of(kind: &str, word: &str) -> bool {
-    word == "all" || kind == word || kind.split('.').next() == Some(word)
+fn matches_kind(kind: &str, filter: &str) -> bool {
+    filter == "all" || kind == filter || kind.split('.').next() == Some(filter)
 }
 
-fn check_kind(word: &str) -> Result<(), Failure> {
+fn check_kind(filter: &str) -> Result<(), LabError> {
     let known = || KINDS.into_iter().chain(["all"]);
-    if known().any(|kind| is_of(kind, word)) {
+    if known().any(|kind| matches_kind(kind, filter)) {
         return Ok(());
     }
     let groups = known().map(|kind| kind.split('.').next().unwrap_or(kind));
-    let guess = nearest(word, known().chain(groups))
+    let guess = closest_match(filter, known().chain(groups))
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
     Err(
-        Failure::usage(format!("unknown event kind {word:?}{guess}"))
+        LabError::usage(format!("unknown event kind {filter:?}{guess}"))
             .hint(format!("kinds: {}", known().collect::<Vec<_>>().join(" "))),
     )
 }
 
 /// Formats an event as a line, such as `+4.118233 n3  election.started by n3 …`.
-fn line(context: &Context, event: &LabEvent) -> String {
+fn format_line(context: &Context, event: &LabEvent) -> String {
     let paint = context.out.paint;
     let node = event.node.map_or("–".to_owned(), |node| node.to_string());
     let kind = format!("{:<18}", event.kind_name());
@@ -126,13 +128,13 @@ fn line(context: &Context, event: &LabEvent) -> String {
         "+{}.{:06} {node:<3} {kind} {}",
         event.t_us / 1_000_000,
         event.t_us % 1_000_000,
-        text(&event.kind)
+        describe(&event.kind)
     );
     text.trim_end().to_owned()
 }
 
 /// Describes the start of an application, or the exit of an application or server.
-fn of_process(kind: &LabEventKind) -> String {
+fn describe_process(kind: &LabEventKind) -> String {
     use LabEventKind as K;
     let (app, code, signal, expected) = match kind {
         K::AppStarted { app, pid } => return format!("{app}, process {pid}"),
@@ -150,18 +152,18 @@ fn of_process(kind: &LabEventKind) -> String {
         _ => return String::new(),
     };
     let own = if expected { "" } else { ", unexpectedly" };
-    format!("{app}{}{own}", Ended { code, signal })
+    format!("{app}{}{own}", ExitReason { code, signal })
 }
 
 /// Formats the amount of data sent in a learner synchronization, as far as it is known.
-fn size(txns: Option<u64>, bytes: Option<u64>) -> String {
+fn format_size(txns: Option<u64>, bytes: Option<u64>) -> String {
     let txns = txns.map_or_else(String::new, |txns| format!(", {txns} txns"));
     let bytes = bytes.map_or_else(String::new, |bytes| format!(", {bytes} bytes"));
     format!("{txns}{bytes}")
 }
 
 /// Formats a wire message, such as `ACKEPOCH n2 → n4, epoch 3, zxid 0x200000001`.
-fn message(note: &WireNote) -> String {
+fn format_message(note: &WireMessageDetails) -> String {
     let mut text = format!("{} {} → {}", note.msg, note.from, note.to);
     if let (Some(vote), Some(round)) = (&note.vote, note.round) {
         text.push_str(&format!(" for {vote} in round {round}"));
@@ -176,15 +178,15 @@ fn message(note: &WireNote) -> String {
         text.push_str(&format!(", zxid {zxid}"));
     }
     match note.fate {
-        MessageFate::Delivered => {}
-        MessageFate::Held => text.push_str(": held"),
-        MessageFate::Dropped => text.push_str(": dropped"),
+        DeliveryStatus::Delivered => {}
+        DeliveryStatus::Held => text.push_str(": held"),
+        DeliveryStatus::Dropped => text.push_str(": dropped"),
     }
     text
 }
 
 /// Describes the fields of an event, without its kind.
-pub(super) fn text(kind: &LabEventKind) -> String {
+pub(super) fn describe(kind: &LabEventKind) -> String {
     use LabEventKind as K;
     match kind {
         K::NodeAdded { membership } => format!("{membership}, added to the lab"),
@@ -204,7 +206,7 @@ pub(super) fn text(kind: &LabEventKind) -> String {
         K::NodeServing { role, epoch, zxid } => format!("as {role}, epoch {epoch}, zxid {zxid}"),
         K::NodeNotServing { why } => why.clone(),
         K::NodeStopping { why, code } => format!("{why}, exit code {code}"),
-        K::NodeExited { .. } | K::AppStarted { .. } | K::AppEnded { .. } => of_process(kind),
+        K::NodeExited { .. } | K::AppStarted { .. } | K::AppEnded { .. } => describe_process(kind),
         K::ElectionStarted { reason } => reason.clone(),
         K::ElectionVote {
             round,
@@ -232,12 +234,12 @@ pub(super) fn text(kind: &LabEventKind) -> String {
             bytes,
             ..
         } => {
-            let size = size(*txns, *bytes);
+            let size = format_size(*txns, *bytes);
             let mode = format!("{mode:?}").to_uppercase();
             format!("{mode} to {to}, {from_zxid} → {to_zxid}{size}")
         }
         K::UpToDate { leader, epoch } => format!("by {leader}, epoch {epoch}"),
-        K::WireMessage(note) => message(note),
+        K::WireMessage(note) => format_message(note),
         K::FirstCommit { zxid } | K::WriteAcked { zxid } => format!("zxid {zxid}"),
         K::SteppedDown { role, why } => format!("no longer {role}: {why}"),
         K::EpochBumped { from, to } => format!("{from} → {to}"),

@@ -11,20 +11,20 @@ use nix::sched::{CloneFlags, setns};
 
 use super::Context;
 use crate::cli::ExecArgs;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::net::Door;
-use crate::supervisor::protocol::{Info, Request};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::net::NamespacePaths;
+use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Runs the program and exits with its exit code, or with 128 plus the signal number. Returns only
 /// if the program could not be started.
-pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, Failure> {
-    let door: Door = context.ask(&Request::Door {
+pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> {
+    let paths: NamespacePaths = context.request(&Request::Door {
         node: args.node.clone(),
     })?;
     // An inherited `ZK_HOSTS` may be unreachable from inside the namespace.
-    let info: Info = context.ask(&Request::Info)?;
+    let info: LabInfo = context.request(&Request::Info)?;
     let hosts: Vec<&str> = info.nodes.iter().map(|node| node.inside.as_str()).collect();
-    enter(&door)?;
+    enter_namespaces(&paths)?;
     let (program, arguments) = args.command.split_first().expect("clap requires a command");
     let cannot = || format!("cannot run {}", program.display());
     let status = Command::new(program)
@@ -40,28 +40,28 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, Failure> {
 }
 
 /// Runs the user's shell in a node's network namespace, like [`run`].
-pub(super) fn shell(context: &Context, node: String) -> Result<Exit, Failure> {
+pub(super) fn shell(context: &Context, node: String) -> Result<Exit, LabError> {
     let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
     let command = vec![shell];
     run(context, &ExecArgs { node, command })
 }
 
 /// Joins the node's namespaces, so that child processes start inside them.
-fn enter(door: &Door) -> Result<(), Failure> {
+fn enter_namespaces(paths: &NamespacePaths) -> Result<(), LabError> {
     let spaces = [
-        (door.user.as_ref(), CloneFlags::CLONE_NEWUSER),
-        (Some(&door.net), CloneFlags::CLONE_NEWNET),
-        (Some(&door.pid), CloneFlags::CLONE_NEWPID),
+        (paths.user.as_ref(), CloneFlags::CLONE_NEWUSER),
+        (Some(&paths.net), CloneFlags::CLONE_NEWNET),
+        (Some(&paths.pid), CloneFlags::CLONE_NEWPID),
     ];
     // Open all files first, because the paths are valid only outside the namespaces.
-    let mut doors = Vec::new();
+    let mut files = Vec::new();
     for (path, kind) in spaces {
         if let Some(path) = path {
             let space = File::open(path).doing(|| format!("cannot open {}", path.display()))?;
-            doors.push((space, kind));
+            files.push((space, kind));
         }
     }
-    for (space, kind) in doors {
+    for (space, kind) in files {
         setns(space, kind)
             .doing(|| "cannot enter the node's network namespace".to_owned())
             .map_err(|failure| failure.hint("run this as the user who started the lab"))?;

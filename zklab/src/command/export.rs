@@ -4,23 +4,24 @@ use serde_json::json;
 
 use super::Context;
 use crate::cli::ExportCommand;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, LabError};
 use crate::fault::amount::Choice;
+use crate::scenario::Plan;
 use crate::scenario::chaos_mesh::{self, Cluster, Export};
-use crate::scenario::{Plan, find};
+use crate::scenario::spec::discover;
 
 pub(super) fn run(
     context: &Context,
     ExportCommand::ChaosMesh(args): ExportCommand,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, LabError> {
     if let Some(leader) = args.leader.filter(|id| u64::from(id.0) > args.replicas) {
         let cause = format!("--leader {leader} is not one of the {} pods", args.replicas);
-        return Err(Failure::usage(cause).hint("set the number of pods with --replicas"));
+        return Err(LabError::usage(cause).hint("set the number of pods with --replicas"));
     }
-    let mut scenario = find::scenario(&args.file)?;
+    let mut scenario = discover::scenario(&args.file)?;
     scenario.lab.nodes = Choice::fixed(args.replicas);
     scenario.lab.observers = Choice::fixed(0);
-    let plan = Plan::of(&scenario, args.seed);
+    let plan = Plan::from_scenario(&scenario, args.seed);
     let plan = plan.map_err(|failure| failure.hint("set the number of pods with --replicas"))?;
     let cluster = Cluster {
         namespace: args.namespace,
@@ -39,10 +40,10 @@ pub(super) fn run(
         } else {
             "differs"
         };
-        out.aside(&format!("{what}: {}: {}", remark.step, remark.why));
+        out.stderr_line(&format!("{what}: {}: {}", remark.step, remark.why));
     }
     let nothing = || {
-        Failure::usage(format!(
+        LabError::usage(format!(
             "{} has no fault that Chaos Mesh can express",
             plan.file
         ))

@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, Signal};
 
-use crate::failure::{Context, Exit, Failure};
+use crate::error::{ErrorContext, Exit, LabError};
 
 /// Signals within this time of the first count as the same request.
-const ONE: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(500);
 
-static HAS_COME: AtomicBool = AtomicBool::new(false);
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// Makes the first SIGINT or SIGTERM only set a flag; a later one exits the process. Must be called
 /// before any other thread starts.
 ///
 /// # Errors
 /// Fails if the signal thread cannot be started.
-pub(super) fn listen() -> Result<(), Failure> {
+pub(super) fn install() -> Result<(), LabError> {
     static ONCE: Once = Once::new();
     let mut result = Ok(());
     ONCE.call_once(|| result = start());
     result
 }
 
-fn start() -> Result<(), Failure> {
+fn start() -> Result<(), LabError> {
     let cannot = || "cannot install the Ctrl-C handler".to_owned();
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
@@ -37,9 +37,9 @@ fn start() -> Result<(), Failure> {
         .spawn(move || {
             let mut first: Option<Instant> = None;
             while signals.wait().is_ok() {
-                HAS_COME.store(true, Ordering::Relaxed);
+                INTERRUPTED.store(true, Ordering::Relaxed);
                 // A signal often arrives twice: sent to the process and to its group.
-                if first.get_or_insert_with(Instant::now).elapsed() > ONE {
+                if first.get_or_insert_with(Instant::now).elapsed() > DEBOUNCE {
                     std::process::exit(Exit::Interrupted.code().into());
                 }
             }
@@ -49,6 +49,6 @@ fn start() -> Result<(), Failure> {
 }
 
 /// Returns true if SIGINT or SIGTERM has been received.
-pub(super) fn has_come() -> bool {
-    HAS_COME.load(Ordering::Relaxed)
+pub(super) fn is_requested() -> bool {
+    INTERRUPTED.load(Ordering::Relaxed)
 }

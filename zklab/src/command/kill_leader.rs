@@ -3,14 +3,15 @@
 use super::Context;
 use super::up::millis;
 use crate::cli::KillLeaderArgs;
-use crate::failure::{Exit, Failure};
-use crate::report::progress::Progress;
-use crate::report::{election, time};
-use crate::supervisor::client::{Connection, Early};
-use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{KillLeaderRequest, KillReport, News, Request};
+use crate::error::{Exit, LabError};
+use crate::report::format_ms;
+use crate::report::terminal::election;
+use crate::report::terminal::progress::Progress;
+use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{KillLeaderRequest, KillReport, ProgressMessage, Request};
 
-pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, Failure> {
+pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabError> {
     let out = &context.out;
     let at_once = (args.restart || args.times > 1).then_some(0);
     let request = Request::KillLeader(KillLeaderRequest {
@@ -21,18 +22,18 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, Fail
         budget_ms: args.budget.map(millis),
         timeout_ms: millis(args.timeout),
     });
-    let mut connection = Connection::open(&Root::open()?, &context.lab)?;
+    let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     let mut number = 0;
     let report: Option<KillReport> = {
         let progress = Progress::start(out, "waiting for a new leader");
-        connection.call(&request, |early| {
-            if let Early::News(News::Reelection(one)) = early {
+        connection.call(&request, |message| {
+            if let InterimMessage::News(ProgressMessage::Reelection(one)) = message {
                 number += 1;
                 if args.times == 1 {
                     progress.line(out, &election::waterfall(out, &one));
                 } else {
-                    progress.line(out, &election::one_line(out, number, &one));
-                    progress.say(&format!("{number} of {}", args.times));
+                    progress.line(out, &election::table_row(out, number, &one));
+                    progress.set_message(&format!("{number} of {}", args.times));
                 }
             }
             true
@@ -41,16 +42,16 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, Fail
     let Some(report) = report else {
         return Ok(Exit::Interrupted);
     };
-    election::killed(out, &report);
+    election::print_result(out, &report);
     if let Some(budget) = args.budget {
-        over(context, &report, budget.as_secs_f64() * 1e3);
+        print_over_budget(context, &report, budget.as_secs_f64() * 1e3);
     }
     Ok(report.exit)
 }
 
 /// Prints by how much the failover budget was exceeded, and whether a host stall makes that
 /// inconclusive.
-fn over(context: &Context, report: &KillReport, budget_ms: f64) {
+fn print_over_budget(context: &Context, report: &KillReport, budget_ms: f64) {
     let over = report
         .kills
         .iter()
@@ -63,14 +64,14 @@ fn over(context: &Context, report: &KillReport, budget_ms: f64) {
     let why = match report.exit {
         Exit::Inconclusive => format!(
             "; the host stalled for up to {} of that, so the result is inconclusive",
-            time(longest.host_stall_max_ms)
+            format_ms(longest.host_stall_max_ms)
         ),
         _ => String::new(),
     };
     context.out.line(&format!(
         "over --budget {}: {} without writes, in {} of {} kills{why}",
-        time(budget_ms),
-        time(longest.ms.no_writes),
+        format_ms(budget_ms),
+        format_ms(longest.ms.no_writes),
         over.len(),
         report.kills.len(),
     ));

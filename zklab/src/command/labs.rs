@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use super::Context;
 use crate::cli::{DownArgs, EnvArgs, StatusArgs};
-use crate::ensemble::status::{State, Status};
-use crate::failure::{Context as _, Exit, Failure};
-use crate::probe::client;
-use crate::report::ensemble;
-use crate::scenario::program::variables;
+use crate::ensemble::status::{NodeState, Status};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::probe::readiness;
+use crate::report::terminal::ensemble;
+use crate::scenario::runner::program::variables;
 use crate::supervisor::client::Connection;
-use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{DownReport, Info, Request};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{DownReport, LabInfo, Request};
 
 /// Timeout for opening a session in `status --check`.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, Failure> {
-    let root = Root::open()?;
+pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabError> {
+    let root = RuntimeDir::open()?;
     let labs = if args.all {
         root.labs()?
     } else {
@@ -46,8 +46,8 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, Failur
     Ok(Exit::Ok)
 }
 
-pub(super) fn ls(context: &Context) -> Result<Exit, Failure> {
-    let root = Root::open()?;
+pub(super) fn ls(context: &Context) -> Result<Exit, LabError> {
+    let root = RuntimeDir::open()?;
     let mut found: Vec<Status> = Vec::new();
     for lab in root.labs()? {
         // Skip a lab that does not respond because it is starting or stopping.
@@ -81,14 +81,14 @@ pub(super) fn ls(context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-pub(super) fn status(context: &Context, args: &StatusArgs) -> Result<Exit, Failure> {
+pub(super) fn status(context: &Context, args: &StatusArgs) -> Result<Exit, LabError> {
     loop {
-        let status: Status = context.ask(&Request::Status)?;
+        let status: Status = context.request(&Request::Status)?;
         if args.watch && context.out.paint.on {
             // Move the cursor to the top left corner and clear the screen.
             context.out.raw(b"\x1b[H\x1b[2J");
         }
-        let serves = args.check.then(|| takes_a_client(&status)).transpose()?;
+        let serves = args.check.then(|| accepts_session(&status)).transpose()?;
         ensemble::status(&context.out, &status, args.wide, serves);
         if !args.watch {
             return Ok(match serves {
@@ -101,22 +101,22 @@ pub(super) fn status(context: &Context, args: &StatusArgs) -> Result<Exit, Failu
 }
 
 /// Checks whether a quorum is serving by opening a session.
-fn takes_a_client(status: &Status) -> Result<bool, Failure> {
+fn accepts_session(status: &Status) -> Result<bool, LabError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .doing(|| "cannot start a client".to_owned())?;
     let mut nodes: Vec<_> = status.nodes.iter().collect();
     // Try the nodes that are most likely serving first.
-    nodes.sort_by_key(|node| (!node.leads(), node.state != State::Serving));
+    nodes.sort_by_key(|node| (!node.is_leader(), node.state != NodeState::Serving));
     let servers = nodes.into_iter().filter_map(|node| node.addr.parse().ok());
     let servers: Vec<SocketAddr> = servers.collect();
-    let served = runtime.block_on(client::first_to_serve(&servers, PATIENCE));
+    let served = runtime.block_on(readiness::first_to_serve(&servers, CHECK_TIMEOUT));
     Ok(served.is_some())
 }
 
-pub(super) fn env(context: &Context, args: &EnvArgs) -> Result<Exit, Failure> {
-    let info: Info = context.ask(&Request::Info)?;
+pub(super) fn env(context: &Context, args: &EnvArgs) -> Result<Exit, LabError> {
+    let info: LabInfo = context.request(&Request::Info)?;
     let mut value = serde_json::json!({
         "v": 1,
         "cmd": "env",

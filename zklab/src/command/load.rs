@@ -1,23 +1,23 @@
 //! `zklab load`: runs a workload against the ensemble and records its history.
 
-use super::{Context, prune};
+use super::{Context, delete_all};
 use crate::cli::LoadArgs;
 use crate::clock::now_us;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::load::{self, Mix, Plan, Reins};
-use crate::report::history as report;
-use crate::report::progress::Progress;
-use crate::supervisor::protocol::{Info, Request};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::load::{self, LoadConfig, LoadHandle, OpMix};
+use crate::report::terminal::history as report;
+use crate::report::terminal::progress::Progress;
+use crate::supervisor::protocol::{LabInfo, Request};
 
-pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, Failure> {
-    let mix = Mix::parse(&args.mix)?;
+pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabError> {
+    let mix = OpMix::parse(&args.mix)?;
     if let Some(name) = args.name {
         context.lab = name;
     }
-    let info: Info = context.ask(&Request::Info)?;
+    let info: LabInfo = context.request(&Request::Info)?;
     let addresses = info.addresses()?;
     let seed = args.seed.unwrap_or_else(now_us);
-    let plan = Plan {
+    let plan = LoadConfig {
         lab: info.lab,
         addresses,
         clients: args.clients,
@@ -29,7 +29,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, Failure
         history: args.history,
         seed,
     };
-    context.out.doing(&format!("seed {seed:#x}"));
+    context.out.detail(&format!("seed {seed:#x}"));
     let servers = plan.addresses.clone();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -37,11 +37,12 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, Failure
         .doing(|| "cannot start clients".to_owned())?;
     let (summary, left) = {
         let progress = Progress::start(&context.out, "running the workload");
-        let summary = runtime.block_on(load::run(&plan, &Reins::default()))?;
-        progress.say("deleting the workload's znodes");
+        let summary = runtime.block_on(load::run(&plan, &LoadHandle::default()))?;
+        progress.set_message("deleting the workload's znodes");
         // Without a final state no server is serving, so the znodes cannot be deleted.
         let keeps = args.keep || summary.end.is_none();
-        let left = keeps || !runtime.block_on(prune::below(&servers, &summary.root));
+        let left =
+            keeps || !runtime.block_on(delete_all::connect_and_delete(&servers, &summary.root));
         (summary, left)
     };
     report::load(

@@ -9,25 +9,25 @@ use std::time::Duration;
 use super::Context;
 use crate::cli::LogsArgs;
 use crate::ensemble::select;
-use crate::failure::{Exit, Failure};
-use crate::supervisor::protocol::{Info, Request};
+use crate::error::{Exit, LabError};
+use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval at which `--follow` checks for new lines.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Incremental reader of one log file.
 #[derive(Debug)]
-struct Log {
+struct LogReader {
     name: String,
     file: PathBuf,
-    read: u64,
+    offset: u64,
     /// Start of a line whose end has not been written yet.
     partial: String,
 }
 
-pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, Failure> {
-    let info: Info = context.ask(&Request::Info)?;
-    let mut logs = chosen(context, &info, &args.nodes)?;
+pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, LabError> {
+    let info: LabInfo = context.request(&Request::Info)?;
+    let mut logs = select_logs(context, &info, &args.nodes)?;
     let wanted = |line: &str| args.grep.as_ref().is_none_or(|text| line.contains(text));
     let mut lines: Vec<(String, Vec<String>)> = Vec::new();
     for log in &mut logs {
@@ -38,15 +38,15 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, Failure> {
         }
         lines.push((log.name.clone(), new));
     }
-    let alone = logs.len() == 1;
+    let is_single = logs.len() == 1;
     if args.merge {
         for (name, line) in merged(lines) {
-            show(context, &name, &line, alone);
+            show(context, &name, &line, is_single);
         }
     } else {
         for (name, lines) in &lines {
             for line in lines {
-                show(context, name, line, alone);
+                show(context, name, line, is_single);
             }
         }
     }
@@ -54,66 +54,70 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, Failure> {
         return Ok(Exit::Ok);
     }
     while logs.iter().any(|log| log.file.exists()) {
-        sleep(LOOK_AGAIN);
+        sleep(POLL_INTERVAL);
         for log in &mut logs {
             for line in log.new_lines().iter().filter(|line| wanted(line)) {
-                show(context, &log.name, line, alone);
+                show(context, &log.name, line, is_single);
             }
         }
     }
-    context.out.doing("the lab has stopped");
+    context.out.detail("the lab has stopped");
     Ok(Exit::Ok)
 }
 
 /// Returns readers for the logs of the selected servers and applications.
-fn chosen(context: &Context, info: &Info, words: &[String]) -> Result<Vec<Log>, Failure> {
+fn select_logs(
+    context: &Context,
+    info: &LabInfo,
+    selectors: &[String],
+) -> Result<Vec<LogReader>, LabError> {
     let app = |word: &String| info.apps.iter().find(|app| app.name == *word);
-    let (apps, others): (Vec<String>, Vec<String>) = select::split(words)
+    let (apps, others): (Vec<String>, Vec<String>) = select::split(selectors)
         .map(str::to_owned)
         .partition(|word| app(word).is_some());
-    let log = |name: String, file: &PathBuf| Log {
+    let log = |name: String, file: &PathBuf| LogReader {
         name,
         file: file.clone(),
-        read: 0,
+        offset: 0,
         partial: String::new(),
     };
     let apps = apps.iter().filter_map(app);
-    let mut logs: Vec<Log> = apps.map(|app| log(app.name.clone(), &app.log)).collect();
+    let mut logs: Vec<LogReader> = apps.map(|app| log(app.name.clone(), &app.log)).collect();
     // Without selectors, show the logs of all servers.
     if logs.is_empty() || !others.is_empty() {
-        let nodes = context.nodes(info, &others)?.into_iter();
+        let nodes = context.select_nodes(info, &others)?.into_iter();
         logs.extend(nodes.map(|node| log(node.id.to_string(), &node.log)));
     }
     Ok(logs)
 }
 
-fn show(context: &Context, name: &str, line: &str, alone: bool) {
+fn show(context: &Context, name: &str, line: &str, is_single: bool) {
     let out = &context.out;
     out.json(&serde_json::json!({ "v": 1, "node": name, "line": line }));
-    if alone {
+    if is_single {
         out.line(line);
     } else {
         out.line(&format!("{} {line}", out.paint.bold(&format!("{name:<3}"))));
     }
 }
 
-impl Log {
+impl LogReader {
     /// Returns the complete lines written since the last call. A missing file has none.
     fn new_lines(&mut self) -> Vec<String> {
         let mut bytes = Vec::new();
         if let Ok(mut file) = File::open(&self.file)
-            && file.seek(SeekFrom::Start(self.read)).is_ok()
+            && file.seek(SeekFrom::Start(self.offset)).is_ok()
             && let Ok(count) = file.read_to_end(&mut bytes)
         {
-            self.read += count as u64;
+            self.offset += count as u64;
         }
         self.partial.push_str(&String::from_utf8_lossy(&bytes));
         let Some(end) = self.partial.rfind('\n') else {
             return Vec::new();
         };
         let rest = self.partial.split_off(end + 1);
-        let whole = std::mem::replace(&mut self.partial, rest);
-        whole.lines().map(str::to_owned).collect()
+        let complete = std::mem::replace(&mut self.partial, rest);
+        complete.lines().map(str::to_owned).collect()
     }
 }
 
@@ -141,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn merged_lines_keep_what_belongs_together() {
+    fn merge_keeps_continuation_lines_together() {
         let lines = |text: &[&str]| text.iter().map(|line| (*line).to_owned()).collect();
         let merged = merged(vec![
             (

@@ -3,15 +3,15 @@
 use super::Context;
 use super::up::millis;
 use crate::cli::{AddArgs, RmArgs};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, LabError};
 use crate::node::{Membership, ServerKind};
-use crate::report::ensemble;
-use crate::report::progress::Progress;
-use crate::supervisor::client::{Connection, Early};
-use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{AddRequest, Fault, MemberReport, News, Request};
+use crate::report::terminal::ensemble;
+use crate::report::terminal::progress::Progress;
+use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{AddRequest, Fault, MemberReport, ProgressMessage, Request};
 
-pub(super) fn add(context: &Context, args: &AddArgs) -> Result<Exit, Failure> {
+pub(super) fn add(context: &Context, args: &AddArgs) -> Result<Exit, LabError> {
     let server = args.server.as_deref();
     let request = Fault::Add(AddRequest {
         membership: if args.observer {
@@ -24,27 +24,27 @@ pub(super) fn add(context: &Context, args: &AddArgs) -> Result<Exit, Failure> {
             .transpose()?,
         timeout_ms: millis(args.timeout),
     });
-    change(context, &Request::Fault(request))
+    change_membership(context, &Request::Fault(request))
 }
 
-pub(super) fn rm(context: &Context, args: RmArgs) -> Result<Exit, Failure> {
-    change(context, &Request::Fault(Fault::Rm { node: args.node }))
+pub(super) fn rm(context: &Context, args: RmArgs) -> Result<Exit, LabError> {
+    change_membership(context, &Request::Fault(Fault::Rm { node: args.node }))
 }
 
-fn change(context: &Context, request: &Request) -> Result<Exit, Failure> {
+fn change_membership(context: &Context, request: &Request) -> Result<Exit, LabError> {
     let out = &context.out;
-    let mut connection = Connection::open(&Root::open()?, &context.lab)?;
+    let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     let report: Option<MemberReport> = {
         let progress = Progress::start(out, "working");
-        connection.call(request, |early| {
-            match early {
-                Early::News(News::Act(act)) => {
-                    let text = format!("restarted {}", ensemble::act(out, &act));
+        connection.call(request, |message| {
+            match message {
+                InterimMessage::News(ProgressMessage::Act(act)) => {
+                    let text = format!("restarted {}", ensemble::format_action(out, &act));
                     progress.line(out, &text);
                 }
-                Early::News(News::Doing(text)) => {
-                    progress.say(&text);
-                    out.doing(&text);
+                InterimMessage::News(ProgressMessage::Doing(text)) => {
+                    progress.set_message(&text);
+                    out.detail(&text);
                 }
                 _ => {}
             }
@@ -54,6 +54,6 @@ fn change(context: &Context, request: &Request) -> Result<Exit, Failure> {
     let Some(report) = report else {
         return Ok(Exit::Interrupted);
     };
-    ensemble::changed(out, &report);
+    ensemble::membership_changed(out, &report);
     Ok(report.exit)
 }

@@ -6,6 +6,7 @@ mod bench;
 mod check;
 mod cli;
 mod complete;
+mod delete_all;
 mod demo;
 mod digest;
 mod doctor;
@@ -18,20 +19,19 @@ mod labs;
 mod load;
 mod logs;
 mod members;
-mod named;
+mod message;
 mod network;
 mod nodes;
 mod pcap;
-mod prune;
 mod queue;
 mod report;
 mod run;
 mod scenario;
+mod target_lab;
 mod test;
 mod up;
 mod wait;
 mod watch;
-mod wire;
 
 use std::process::ExitCode;
 
@@ -39,51 +39,55 @@ use clap::FromArgMatches;
 use clap::parser::ValueSource;
 use serde::de::DeserializeOwned;
 
-use crate::bench::floor;
+use crate::bench::baseline;
 use crate::cli::{Cli, Color, Command, command};
 use crate::clock::now_us;
 use crate::ensemble::select;
 use crate::ensemble::status::Status;
-use crate::failure::{Context as _, Exit, Failure};
+use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::id::NodeId;
-use crate::report::Out;
+use crate::report::Printer;
 use crate::supervisor::client::{Connection, SUPERVISE, TRY_NETWORK, try_network};
-use crate::supervisor::guard::{self, GUARD};
-use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{Fault, Info, InfoNode, Request};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{Fault, LabInfo, NodeInfo, Request};
+use crate::supervisor::reaper::{self, REAPER};
 
 /// Global options and output settings passed to every command.
 #[derive(Debug)]
 struct Context {
     /// Time at which the program started.
-    asked_us: u64,
+    started_us: u64,
     /// Name of the target lab.
     lab: String,
     /// Whether the lab was named on the command line, rather than by `ZKLAB_LAB` or by default.
-    is_named: bool,
+    is_lab_explicit: bool,
     /// Output for results and messages.
-    out: Out,
+    out: Printer,
 }
 
 impl Context {
     /// Sends a request to the lab's supervisor and returns its response.
-    fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Failure> {
-        ask(&self.lab, request)
+    fn request<T: DeserializeOwned>(&self, request: &Request) -> Result<T, LabError> {
+        call_supervisor(&self.lab, request)
     }
 
     /// Resolves node selectors; no selectors means all nodes. Queries the lab's status only if a
     /// selector is not a node name.
-    fn nodes<'a>(&self, info: &'a Info, words: &[String]) -> Result<Vec<&'a InfoNode>, Failure> {
+    fn select_nodes<'a>(
+        &self,
+        info: &'a LabInfo,
+        selectors: &[String],
+    ) -> Result<Vec<&'a NodeInfo>, LabError> {
         let ids: Vec<NodeId> = info.nodes.iter().map(|node| node.id).collect();
         let is_name = |word: &str| word.parse::<NodeId>().is_ok();
-        let chosen = if words.is_empty() {
+        let chosen = if selectors.is_empty() {
             ids
-        } else if select::split(words).all(is_name) {
-            let names = select::split(words);
-            let names = names.map(|word| select::among(&info.lab, &ids, word));
+        } else if select::split(selectors).all(is_name) {
+            let names = select::split(selectors);
+            let names = names.map(|word| select::find_node(&info.lab, &ids, word));
             names.collect::<Result<_, _>>()?
         } else {
-            select::nodes(&self.ask::<Status>(&Request::Status)?, words)?
+            select::nodes(&self.request::<Status>(&Request::Status)?, selectors)?
         };
         let nodes = info.nodes.iter();
         Ok(nodes.filter(|node| chosen.contains(&node.id)).collect())
@@ -91,24 +95,24 @@ impl Context {
 }
 
 /// Sends a request to the supervisor of `lab` and returns its response.
-fn ask<T: DeserializeOwned>(lab: &str, request: &Request) -> Result<T, Failure> {
-    Connection::open(&Root::open()?, lab)?
+fn call_supervisor<T: DeserializeOwned>(lab: &str, request: &Request) -> Result<T, LabError> {
+    Connection::open(&RuntimeDir::open()?, lab)?
         .call(request, |_| true)?
-        .ok_or_else(|| Failure::new(Exit::Interrupted, "interrupted"))
+        .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))
 }
 
 /// Runs the internal subcommand that the first argument names, if any. zklab starts its child
 /// processes this way.
-fn hidden() -> Option<ExitCode> {
-    let mut words = std::env::args_os().skip(1);
-    let (what, word) = (words.next()?, words.next().unwrap_or_default());
-    let word = word.to_string_lossy();
-    let done = match what.to_str()? {
+fn run_internal_command() -> Option<ExitCode> {
+    let mut args = std::env::args_os().skip(1);
+    let (name, arg) = (args.next()?, args.next().unwrap_or_default());
+    let arg = arg.to_string_lossy();
+    let done = match name.to_str()? {
         SUPERVISE => crate::supervisor::run(),
-        GUARD => guard::run(&word).doing(|| "the lab's cleanup process failed".to_owned()),
-        TRY_NETWORK => try_network(&word),
-        bench::PART => bench::part(),
-        floor::RELAY => floor::relay(&word).doing(|| "a relay process exited".to_owned()),
+        REAPER => reaper::run(&arg).doing(|| "the lab's cleanup process failed".to_owned()),
+        TRY_NETWORK => try_network(&arg),
+        bench::WORKER_COMMAND => bench::run_worker(),
+        baseline::RELAY => baseline::relay(&arg).doing(|| "a relay process exited".to_owned()),
         _ => return None,
     };
     Some(match done {
@@ -121,10 +125,10 @@ fn hidden() -> Option<ExitCode> {
 #[must_use]
 pub fn main() -> ExitCode {
     let asked_us = now_us();
-    if let Some(exit) = hidden() {
+    if let Some(exit) = run_internal_command() {
         return exit;
     }
-    if let Some(exit) = complete::answer() {
+    if let Some(exit) = complete::handle_request() {
         return exit;
     }
     let mut command = command();
@@ -143,7 +147,7 @@ pub fn main() -> ExitCode {
         Color::Always => Some(true),
         Color::Never => Some(false),
     };
-    let out = Out::new(
+    let out = Printer::new(
         cli.global.json,
         cli.global.quiet,
         cli.global.verbose,
@@ -151,24 +155,24 @@ pub fn main() -> ExitCode {
         color,
     );
     let mut context = Context {
-        asked_us,
+        started_us: asked_us,
         lab: cli.global.lab,
-        is_named,
+        is_lab_explicit: is_named,
         out,
     };
     let done = dispatch(&mut context, cli.command).and_then(|exit| match exit {
-        Exit::Ok => crate::report::is_written().map(|()| exit),
+        Exit::Ok => crate::report::check_written().map(|()| exit),
         // A failure exit code is more informative than a report of incomplete output.
         _ => Ok(exit),
     });
     let exit = done.unwrap_or_else(|failure| {
-        context.out.failure(&failure);
+        context.out.error(&failure);
         failure.exit
     });
     ExitCode::from(exit.code())
 }
 
-fn dispatch(context: &mut Context, command: Command) -> Result<Exit, Failure> {
+fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
     match command {
         Command::Up(args) => up::run(context, args),
         Command::Down(args) => labs::down(context, args),
@@ -176,8 +180,8 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, Failure> {
         Command::Status(args) => labs::status(context, &args),
         Command::Link { command } => network::link(context, command),
         Command::Partition(args) => network::partition(context, args),
-        Command::Drop(args) => wire::withhold(context, args, false),
-        Command::Hold(args) => wire::withhold(context, args, true),
+        Command::Drop(args) => message::withhold(context, args, false),
+        Command::Hold(args) => message::withhold(context, args, true),
         Command::Pcap(args) => pcap::run(context, args),
         Command::Heal(args) => network::heal(context, args),
         Command::Exec(args) => exec::run(context, &args),
@@ -193,10 +197,10 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, Failure> {
         Command::Disk(args) => nodes::disk(context, args),
         Command::Clock(args) => nodes::clock(context, args),
         Command::Start(args) => {
-            nodes::act(context, &Request::Fault(Fault::Start { nodes: args.nodes }))
+            nodes::execute(context, &Request::Fault(Fault::Start { nodes: args.nodes }))
         }
         Command::Stop(args) => nodes::stop(context, args),
-        Command::Resume(args) => nodes::act(
+        Command::Resume(args) => nodes::execute(
             context,
             &Request::Fault(Fault::Resume { nodes: args.nodes }),
         ),

@@ -3,19 +3,19 @@
 use super::Context;
 use super::up::millis;
 use crate::cli::{HealArgs, LinkCommand, LinkSetArgs, PartitionArgs};
-use crate::failure::{Exit, Failure};
-use crate::fault::{LinkChange, Profile, Trace};
-use crate::report::network;
+use crate::error::{Exit, LabError};
+use crate::fault::{LinkChange, LinkProfile, LinkTrace};
+use crate::report::terminal::network;
 use crate::supervisor::protocol::{
     Fault, FaultReport, HealReport, LinksReport, NetworkRequest, PartitionRequest, Request,
 };
 
-pub(super) fn link(context: &Context, command: LinkCommand) -> Result<Exit, Failure> {
+pub(super) fn link(context: &Context, command: LinkCommand) -> Result<Exit, LabError> {
     match command {
         LinkCommand::Set(args) => set(context, *args),
         LinkCommand::Show { links } => {
             let report: LinksReport =
-                context.ask(&Request::Fault(Fault::Network(NetworkRequest::LinkShow {
+                context.request(&Request::Fault(Fault::Network(NetworkRequest::LinkShow {
                     links,
                 })))?;
             network::links(&context.out, &report);
@@ -23,7 +23,7 @@ pub(super) fn link(context: &Context, command: LinkCommand) -> Result<Exit, Fail
         }
         LinkCommand::Reset { links } => {
             let report: FaultReport =
-                context.ask(&Request::Fault(Fault::Network(NetworkRequest::LinkReset {
+                context.request(&Request::Fault(Fault::Network(NetworkRequest::LinkReset {
                     links,
                 })))?;
             network::fault(&context.out, &report);
@@ -32,7 +32,7 @@ pub(super) fn link(context: &Context, command: LinkCommand) -> Result<Exit, Fail
     }
 }
 
-fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, Failure> {
+fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, LabError> {
     let us =
         |duration: std::time::Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     let change = LinkChange {
@@ -46,16 +46,16 @@ fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, Failure> {
         rate_bps: args.rate,
         queue_bytes: args.queue,
     };
-    let profile = args.profile.as_deref().map(Profile::open).transpose()?;
-    let trace = args.trace.as_deref().map(Trace::open).transpose()?;
+    let profile = args.profile.as_deref().map(LinkProfile::open).transpose()?;
+    let trace = args.trace.as_deref().map(LinkTrace::open).transpose()?;
     if change.is_empty() && profile.is_none() && trace.is_none() {
-        return Err(Failure::usage("no link setting was given").hint(
+        return Err(LabError::usage("no link setting was given").hint(
             "for example: zklab link set n1:n2 --delay 20ms --loss 1%; to cut links, use `zklab \
              partition`",
         ));
     }
     let report: FaultReport =
-        context.ask(&Request::Fault(Fault::Network(NetworkRequest::LinkSet {
+        context.request(&Request::Fault(Fault::Network(NetworkRequest::LinkSet {
             links: args.links,
             change,
             profile: profile.map(Box::new),
@@ -67,7 +67,7 @@ fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, Failure> {
     Ok(report.exit)
 }
 
-pub(super) fn partition(context: &Context, args: PartitionArgs) -> Result<Exit, Failure> {
+pub(super) fn partition(context: &Context, args: PartitionArgs) -> Result<Exit, LabError> {
     let request = NetworkRequest::Partition(PartitionRequest {
         words: args.kind,
         style: args.style,
@@ -76,18 +76,18 @@ pub(super) fn partition(context: &Context, args: PartitionArgs) -> Result<Exit, 
         for_ms: args.for_.map(millis),
         wait: args.wait,
     });
-    let report: FaultReport = context.ask(&Request::Fault(Fault::Network(request)))?;
+    let report: FaultReport = context.request(&Request::Fault(Fault::Network(request)))?;
     network::fault(&context.out, &report);
     Ok(report.exit)
 }
 
-pub(super) fn heal(context: &Context, args: HealArgs) -> Result<Exit, Failure> {
+pub(super) fn heal(context: &Context, args: HealArgs) -> Result<Exit, LabError> {
     let request = NetworkRequest::Heal {
         what: args.what,
         core: args.core,
         wait: args.wait,
     };
-    let report: HealReport = context.ask(&Request::Fault(Fault::Network(request)))?;
+    let report: HealReport = context.request(&Request::Fault(Fault::Network(request)))?;
     network::heal(&context.out, &report);
     Ok(report.exit)
 }

@@ -6,25 +6,27 @@ use nix::sys::signal::Signal;
 use super::Context;
 use super::up::millis;
 use crate::cli::{ClockArgs, DiskArgs, KillArgs, PauseArgs, RestartArgs, StopArgs};
-use crate::failure::{Exit, Failure, nearest};
+use crate::error::{Exit, LabError, closest_match};
 use crate::node::ServerKind;
-use crate::report::ensemble;
-use crate::report::progress::Progress;
-use crate::supervisor::client::{Connection, Early};
-use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{ActReport, ClockRequest, DiskRequest, Fault, News, Request};
+use crate::report::terminal::ensemble;
+use crate::report::terminal::progress::Progress;
+use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{
+    ActionReport, ClockRequest, DiskRequest, Fault, ProgressMessage, Request,
+};
 
 /// Sends the request to the supervisor and prints the result for each node.
-pub(super) fn act(context: &Context, request: &Request) -> Result<Exit, Failure> {
+pub(super) fn execute(context: &Context, request: &Request) -> Result<Exit, LabError> {
     let out = &context.out;
-    let mut connection = Connection::open(&Root::open()?, &context.lab)?;
-    let mut told = false;
-    let report: Option<ActReport> = {
+    let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
+    let mut has_printed = false;
+    let report: Option<ActionReport> = {
         let progress = Progress::start(out, "working");
-        connection.call(request, |early| {
-            if let Early::News(News::Act(act)) = early {
-                told = true;
-                progress.line(out, &ensemble::act(out, &act));
+        connection.call(request, |message| {
+            if let InterimMessage::News(ProgressMessage::Act(act)) = message {
+                has_printed = true;
+                progress.line(out, &ensemble::format_action(out, &act));
             }
             true
         })?
@@ -32,33 +34,33 @@ pub(super) fn act(context: &Context, request: &Request) -> Result<Exit, Failure>
     let Some(report) = report else {
         return Ok(Exit::Interrupted);
     };
-    ensemble::acted(out, &report, told);
+    ensemble::print_actions(out, &report, has_printed);
     Ok(report.exit)
 }
 
-pub(super) fn kill(context: &Context, args: KillArgs) -> Result<Exit, Failure> {
+pub(super) fn kill(context: &Context, args: KillArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Kill {
         nodes: args.nodes.nodes,
-        signal: ending_signal(&args.signal)? as i32,
+        signal: fatal_signal(&args.signal)? as i32,
         restart_after_ms: args.restart_after.map(millis),
         lose_unsynced: args.lose_unsynced,
         torn: args.torn,
         death: args.as_,
         wait: args.wait,
     });
-    act(context, &request)
+    execute(context, &request)
 }
 
-pub(super) fn stop(context: &Context, args: StopArgs) -> Result<Exit, Failure> {
+pub(super) fn stop(context: &Context, args: StopArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Stop {
         nodes: args.nodes.nodes,
         for_ms: args.for_.map(millis),
         wait: args.wait,
     });
-    act(context, &request)
+    execute(context, &request)
 }
 
-pub(super) fn disk(context: &Context, args: DiskArgs) -> Result<Exit, Failure> {
+pub(super) fn disk(context: &Context, args: DiskArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Disk(DiskRequest {
         nodes: args.nodes.nodes,
         slow_fsync_ms: args.slow_fsync.map_or(0, millis),
@@ -67,10 +69,10 @@ pub(super) fn disk(context: &Context, args: DiskArgs) -> Result<Exit, Failure> {
         bitflip: args.bitflip.and_then(|file| file.parse().ok()),
         for_ms: args.for_.map(millis),
     }));
-    act(context, &request)
+    execute(context, &request)
 }
 
-pub(super) fn clock(context: &Context, args: ClockArgs) -> Result<Exit, Failure> {
+pub(super) fn clock(context: &Context, args: ClockArgs) -> Result<Exit, LabError> {
     let rate = if args.freeze {
         0.0
     } else {
@@ -83,42 +85,42 @@ pub(super) fn clock(context: &Context, args: ClockArgs) -> Result<Exit, Failure>
         reset: args.reset,
         for_ms: args.for_.map(millis),
     }));
-    act(context, &request)
+    execute(context, &request)
 }
 
 /// Parses the name of a signal that terminates a process, with or without the `SIG` prefix.
-fn ending_signal(name: &str) -> Result<Signal, Failure> {
-    const ENDING: [&str; 7] = ["KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS"];
+fn fatal_signal(name: &str) -> Result<Signal, LabError> {
+    const FATAL: [&str; 7] = ["KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS"];
     let upper = name.to_uppercase();
     let bare = upper.strip_prefix("SIG").unwrap_or(&upper);
-    let signal = ENDING
+    let signal = FATAL
         .contains(&bare)
         .then(|| format!("SIG{bare}").parse().ok())
         .flatten();
     signal.ok_or_else(|| {
-        let guess = nearest(bare, ENDING)
+        let guess = closest_match(bare, FATAL)
             .map(|word| format!("; did you mean {word}?"))
             .unwrap_or_default();
-        Failure::usage(format!(
+        LabError::usage(format!(
             "{name:?} is not a signal that terminates a server{guess}"
         ))
         .hint(format!(
             "one of {}; to suspend a node, use `zklab pause`",
-            ENDING.join(" ")
+            FATAL.join(" ")
         ))
     })
 }
 
-pub(super) fn pause(context: &Context, args: PauseArgs) -> Result<Exit, Failure> {
+pub(super) fn pause(context: &Context, args: PauseArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Pause {
         nodes: args.nodes.nodes,
         for_ms: args.for_.map(millis),
         wait: args.wait,
     });
-    act(context, &request)
+    execute(context, &request)
 }
 
-pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, Failure> {
+pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, LabError> {
     let server = match args.server {
         None => None,
         Some(wanted) => Some(ServerKind::find(Some(&wanted))?),
@@ -129,7 +131,7 @@ pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, Fail
         hard: args.hard,
         server,
     });
-    act(context, &request)
+    execute(context, &request)
 }
 
 #[cfg(test)]
@@ -137,10 +139,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_signals_that_end_a_server_kill() {
-        assert_eq!(ending_signal("term"), Ok(Signal::SIGTERM));
-        assert_eq!(ending_signal("SIGKILL"), Ok(Signal::SIGKILL));
-        let failure = ending_signal("STOP").unwrap_err();
+    fn accepts_only_fatal_signals() {
+        assert_eq!(fatal_signal("term"), Ok(Signal::SIGTERM));
+        assert_eq!(fatal_signal("SIGKILL"), Ok(Signal::SIGKILL));
+        let failure = fatal_signal("STOP").unwrap_err();
         assert!(failure.hint.unwrap().contains("pause"));
     }
 }

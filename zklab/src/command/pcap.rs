@@ -10,27 +10,27 @@ use nix::sys::signal::{SigSet, Signal};
 use super::Context;
 use super::up::millis;
 use crate::cli::PcapArgs;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::report::network;
-use crate::supervisor::client::{Connection, Early};
-use crate::supervisor::home::Root;
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::report::terminal::network;
+use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{PcapReport, PcapRequest, Request};
 
-pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
+pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
     let is_stdout = args.output == Path::new("-");
     if is_stdout && context.out.json {
         return Err(
-            Failure::usage("cannot write both the packets and --json to stdout")
+            LabError::usage("cannot write both the packets and --json to stdout")
                 .hint("write the packets to a file with -o FILE"),
         );
     }
-    let mut connection = Connection::open(&Root::open()?, &context.lab)?;
+    let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     let cannot = || "cannot install the Ctrl-C handler".to_owned();
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);
     signals.thread_block().doing(cannot)?;
-    let end = connection.ender()?;
+    let end = connection.finish_handle()?;
     thread::Builder::new()
         .spawn(move || {
             // If waiting fails, the capture runs until its limit or until the lab stops.
@@ -48,17 +48,17 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
         for_ms: args.for_.map(millis),
         count: args.count,
     });
-    let mut target = Target {
+    let mut target = CaptureOutput {
         path: &args.output,
         // The file is created on the first write, so a rejected request does not overwrite it.
-        to: is_stdout.then(|| Box::new(io::stdout()) as Box<dyn Write>),
-        failed: None,
+        writer: is_stdout.then(|| Box::new(io::stdout()) as Box<dyn Write>),
+        error: None,
     };
-    let report: Option<PcapReport> = connection.call(&request, |early| match early {
-        Early::Bytes(bytes) => target.write(&bytes),
-        Early::News(_) | Early::Event(_) => true,
+    let report: Option<PcapReport> = connection.call(&request, |message| match message {
+        InterimMessage::Bytes(bytes) => target.write(&bytes),
+        InterimMessage::News(_) | InterimMessage::Event(_) => true,
     })?;
-    if let Some(error) = target.failed {
+    if let Some(error) = target.error {
         // The reader of stdout has closed the pipe, which is not an error.
         if is_stdout && error.kind() == ErrorKind::BrokenPipe {
             return Ok(Exit::Ok);
@@ -73,23 +73,23 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
 }
 
 /// Destination of the capture: stdout, or a file that is created on the first write.
-struct Target<'a> {
+struct CaptureOutput<'a> {
     path: &'a Path,
-    to: Option<Box<dyn Write>>,
-    failed: Option<io::Error>,
+    writer: Option<Box<dyn Write>>,
+    error: Option<io::Error>,
 }
 
-impl Target<'_> {
+impl CaptureOutput<'_> {
     /// Writes and flushes `bytes`. Returns false on failure and stores the error.
     fn write(&mut self, bytes: &[u8]) -> bool {
-        self.failed = self.try_to(bytes).err();
-        self.failed.is_none()
+        self.error = self.try_write(bytes).err();
+        self.error.is_none()
     }
 
-    fn try_to(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let to = match &mut self.to {
+    fn try_write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let to = match &mut self.writer {
             Some(to) => to,
-            None => self.to.insert(Box::new(File::create(self.path)?)),
+            None => self.writer.insert(Box::new(File::create(self.path)?)),
         };
         to.write_all(bytes)?;
         to.flush()

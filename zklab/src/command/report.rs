@@ -7,34 +7,35 @@ use serde_json::json;
 
 use super::Context;
 use crate::cli::ReportArgs;
-use crate::failure::{Context as _, Exit, Failure};
+use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::run::{
-    self, Case, Doubt, Folder, Gone, Index, Outcome, RunJson, cause, cause_of, compare, compared,
-    comparison, find, gone, junit, markdown, page, read_run, table, write_index_as,
+    self, CaseEntry, DiscardedRuns, InconclusiveMapping, RunData, RunIndex, RunJson, RunOutcome,
+    cause, cause_of, compare, comparison, comparison_markdown, discarded_runs, find, junit,
+    markdown, page, read_run, table, write_index_as,
 };
 
 /// Default file name of a comparison report.
 const COMPARISON: &str = "comparison.html";
 
-pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, Failure> {
+pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
     if !args.compare.is_empty() {
-        return side_by_side(context, args);
+        return compare_runs(context, args);
     }
-    let (mut dirs, mut lost) = (Vec::new(), Gone::default());
+    let (mut dirs, mut discarded) = (Vec::new(), DiscardedRuns::default());
     for path in &args.runs {
-        let gone = gone(path);
+        let gone = discarded_runs(path);
         match find(path) {
             Ok(found) => dirs.extend(found),
             // All cases passed, so no run directory was kept.
             Err(_) if !gone.runs.is_empty() => {}
             Err(failure) => return Err(failure),
         }
-        lost.runs.extend(gone.runs);
-        lost.interrupted |= gone.interrupted;
+        discarded.runs.extend(gone.runs);
+        discarded.interrupted |= gone.interrupted;
     }
     if args.md {
-        let folders: Result<Vec<Folder>, Failure> =
-            dirs.iter().map(|dir| Folder::read(dir)).collect();
+        let folders: Result<Vec<RunData>, LabError> =
+            dirs.iter().map(|dir| RunData::read(dir)).collect();
         let text = markdown(&folders?);
         context
             .out
@@ -42,21 +43,21 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, Failure>
         context.out.line(text.trim_end());
     }
     if let Some(name) = &args.junit {
-        write_junit(context, name, &dirs, &lost)?;
+        write_junit(context, name, &dirs, &discarded)?;
     }
     if args.html.is_some() || (!args.md && args.junit.is_none()) {
-        write_pages(context, args, &dirs, lost)?;
+        write_pages(context, args, &dirs, discarded)?;
     }
     Ok(Exit::Ok)
 }
 
 /// Builds the entry of a run for the HTML index or the JUnit report.
-fn case(run: RunJson, cause: Option<String>, report: Option<&Path>) -> Case {
-    Case {
+fn case(run: RunJson, cause: Option<String>, report: Option<&Path>) -> CaseEntry {
+    CaseEntry {
         run,
         report: report.map(|name| name.display().to_string()),
         cause,
-        doubt: Doubt::default(),
+        doubt: InconclusiveMapping::default(),
     }
 }
 
@@ -64,15 +65,15 @@ fn write_junit(
     context: &Context,
     name: &Path,
     dirs: &[PathBuf],
-    lost: &Gone,
-) -> Result<(), Failure> {
+    discarded: &DiscardedRuns,
+) -> Result<(), LabError> {
     let mut cases = Vec::new();
     for dir in dirs {
         let report = dir.join("report.html");
         let report = Some(report.as_path()).filter(|name| name.is_file());
         cases.push(case(read_run(dir)?, cause(dir), report));
     }
-    let lost = lost.runs.iter().cloned();
+    let lost = discarded.runs.iter().cloned();
     cases.extend(lost.map(|run| case(run, None, None)));
     run::write(name, &junit(&cases))?;
     let name = name.display().to_string();
@@ -84,7 +85,7 @@ fn write_junit(
 }
 
 /// Output paths of the HTML reports.
-struct Places {
+struct OutputPaths {
     /// File for the report of a single run.
     page: Option<PathBuf>,
     /// Directory for all reports.
@@ -93,7 +94,7 @@ struct Places {
     index: Option<PathBuf>,
 }
 
-impl Places {
+impl OutputPaths {
     fn of(args: &ReportArgs, is_single: bool) -> Self {
         let name = args.html.clone().flatten();
         let is_dir =
@@ -120,8 +121,8 @@ impl Places {
         let Some(dir) = &self.dir else {
             return self.page.clone().unwrap_or_else(|| run.join("report.html"));
         };
-        let whole = std::path::absolute(run).unwrap_or_else(|_| run.to_owned());
-        let name = whole.file_name().unwrap_or_default().to_string_lossy();
+        let absolute = std::path::absolute(run).unwrap_or_else(|_| run.to_owned());
+        let name = absolute.file_name().unwrap_or_default().to_string_lossy();
         // Runs from different invocations may have the same name.
         let names = (1..).map(|number| match number {
             1 => dir.join(format!("{name}.html")),
@@ -136,29 +137,29 @@ fn write_pages(
     context: &Context,
     args: &ReportArgs,
     dirs: &[PathBuf],
-    lost: Gone,
-) -> Result<(), Failure> {
-    let places = Places::of(args, dirs.len() == 1 && lost.runs.is_empty());
-    if let Some(dir) = &places.dir {
+    discarded: DiscardedRuns,
+) -> Result<(), LabError> {
+    let paths = OutputPaths::of(args, dirs.len() == 1 && discarded.runs.is_empty());
+    if let Some(dir) = &paths.dir {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
     let (mut cases, mut taken) = (Vec::new(), HashSet::new());
     for dir in dirs {
-        let name = places.page(dir, &mut taken);
-        let folder = Folder::read(dir)?;
+        let name = paths.page(dir, &mut taken);
+        let folder = RunData::read(dir)?;
         write_page(context, &folder, &name)?;
         let cause = cause_of(&folder);
         cases.push(case(folder.run, cause, Some(&name)));
     }
-    let Some(name) = places.index else {
+    let Some(name) = paths.index else {
         return Ok(());
     };
-    cases.extend(lost.runs.into_iter().map(|run| case(run, None, None)));
+    cases.extend(discarded.runs.into_iter().map(|run| case(run, None, None)));
     let count = cases.len();
-    let index = Index {
+    let index = RunIndex {
         cases,
-        interrupted: lost.interrupted,
-        ..Index::default()
+        interrupted: discarded.interrupted,
+        ..RunIndex::default()
     };
     write_index_as(&name, &index)?;
     let name = name.display().to_string();
@@ -169,22 +170,22 @@ fn write_pages(
     Ok(())
 }
 
-fn write_page(context: &Context, folder: &Folder, name: &Path) -> Result<(), Failure> {
+fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), LabError> {
     run::write(name, &page(folder))?;
     let (run, name) = (&folder.run, name.display().to_string());
     context.out.json(&json!({
-        "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.outcome.word(),
+        "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.outcome.as_str(),
         "rule": run.rule, "message": run.message, "html": name,
     }));
     let paint = context.out.paint;
     let title = run.title();
     let title = match run.outcome {
-        Outcome::Pass => paint.green(title),
-        Outcome::Bug | Outcome::Missed | Outcome::Died => paint.red(title),
+        RunOutcome::Pass => paint.green(title),
+        RunOutcome::Bug | RunOutcome::Missed | RunOutcome::Died => paint.red(title),
         _ => paint.yellow(title),
     };
     let why = match run.outcome {
-        Outcome::Pass => String::new(),
+        RunOutcome::Pass => String::new(),
         _ => format!(": {}", run.message),
     };
     context.out.line(&format!(
@@ -194,23 +195,23 @@ fn write_page(context: &Context, folder: &Folder, name: &Path) -> Result<(), Fai
     for note in &folder.notes {
         context
             .out
-            .doing(&format!("{}: {note}", folder.dir.display()));
+            .detail(&format!("{}: {note}", folder.dir.display()));
     }
     Ok(())
 }
 
-fn side_by_side(context: &Context, args: &ReportArgs) -> Result<Exit, Failure> {
+fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
     let mut folders = Vec::new();
     for path in &args.compare {
         let dirs = find(path)?;
         let [dir] = dirs.as_slice() else {
-            return Err(Failure::usage(format!(
+            return Err(LabError::usage(format!(
                 "{} contains {} runs; each argument of --compare must be a single run",
                 path.display(),
                 dirs.len()
             )));
         };
-        folders.push(Folder::read(dir)?);
+        folders.push(RunData::read(dir)?);
     }
     let html = args.html.clone();
     let html = html.map(|name| name.unwrap_or_else(|| PathBuf::from(COMPARISON)));
@@ -224,7 +225,7 @@ fn side_by_side(context: &Context, args: &ReportArgs) -> Result<Exit, Failure> {
         .out
         .json(&json!({"v": 1, "cmd": "report", "runs": titles, "compared": cells, "html": html}));
     if args.md {
-        context.out.line(compared(&folders).trim_end());
+        context.out.line(comparison_markdown(&folders).trim_end());
         return Ok(Exit::Ok);
     }
     context.out.line(&table(&folders));

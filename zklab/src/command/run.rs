@@ -10,57 +10,61 @@ use std::time::Duration;
 
 use zkd::prng::Prng;
 
-use super::queue::Queue;
-use super::{Context, interrupt, named};
-use crate::cli::run::{FirstSeed, InconclusiveAs, Keep, RunArgs};
+use super::queue::CaseQueue;
+use super::{Context, interrupt, target_lab};
+use crate::cli::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};
 use crate::clock::{ms, now_us};
-use crate::failure::{Context as _, Exit, Failure};
+use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::net::NetKind;
-use crate::report::cases as report;
-use crate::report::progress::Progress;
 use crate::report::run as page;
-use crate::scenario::record::Summary;
+use crate::report::terminal::cases as report;
+use crate::report::terminal::progress::Progress;
+use crate::scenario::artifacts::record::Summary;
+use crate::scenario::spec::discover;
 use crate::scenario::{
-    Case, Folder, Guest, HostMeter, Plan, RunRecord, Scenario, Servers, Verdict, find, stamp,
+    Case, ExistingLab, HostMonitor, Plan, RunDir, RunRecord, Scenario, ServerSelection, Verdict,
+    utc_timestamp,
 };
 use crate::supervisor::client::best_network;
 use crate::supervisor::protocol::HexSeed;
 
 /// Interval at which the runner checks for Ctrl-C.
-const LOOK: Duration = Duration::from_millis(100);
+const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options for running cases and keeping their results.
 #[derive(Debug)]
-pub(super) struct How {
+pub(super) struct RunOptions {
     pub(super) jobs: u8,
-    pub(super) keep: Keep,
+    pub(super) keep: KeepPolicy,
     pub(super) fail_fast: bool,
     pub(super) inconclusive_as: Option<InconclusiveAs>,
     /// Directory that receives the HTML report of every case.
     pub(super) html: Option<PathBuf>,
     /// Deadline on the monotonic clock. A case that is estimated to end later is not started.
-    pub(super) until_us: Option<u64>,
+    pub(super) deadline_us: Option<u64>,
 }
 
 /// A case that this host cannot run, with the reason.
-struct Unable {
+struct UnsupportedCase {
     record: RunRecord,
-    why: Failure,
+    why: LabError,
 }
 
-pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, Failure> {
-    let strangers = [
+pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
+    let new_lab_options = [
         ("--server", !args.server.is_empty()),
         ("--net", args.net != NetKind::Auto),
         ("--jobs", args.jobs > 1),
     ];
-    let on = named::lab(context, &strangers)?;
-    let mut scenarios = find::scenarios(&args.files, args.filter.as_deref())?;
-    if let Some(guest) = &on {
-        scenarios.iter_mut().for_each(|one| guest.fit(one));
+    let on = target_lab::select(context, &new_lab_options)?;
+    let mut scenarios = discover::scenarios(&args.files, args.filter.as_deref())?;
+    if let Some(existing) = &on {
+        scenarios
+            .iter_mut()
+            .for_each(|one| existing.adapt_scenario(one));
     }
     let servers = match &on {
-        Some(guest) => vec![guest.servers()],
+        Some(existing) => vec![existing.servers()],
         None => servers(&args.server)?,
     };
     let plans = plans(&scenarios, args)?;
@@ -70,38 +74,41 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, Failure> {
         }
         return Ok(Exit::Ok);
     }
-    let (mut cases, unable) = cases(&plans, &servers, on.as_ref(), args)?;
-    let is_single = cases.len() + unable.len() == 1;
-    let how = how(context, args, is_single || servers.len() > 1);
-    let mut told: Vec<page::Case> = unable.iter().map(|one| not_done(one, &how)).collect();
+    let (mut cases, skipped) = build_cases(&plans, &servers, on.as_ref(), args)?;
+    let is_single = cases.len() + skipped.len() == 1;
+    let options = run_options(context, args, is_single || servers.len() > 1);
+    let mut entries: Vec<page::CaseEntry> = skipped
+        .iter()
+        .map(|one| unsupported_entry(one, &options))
+        .collect();
     if cases.is_empty() {
-        return none_can_be_done(&unable, args, &told);
+        return fail_all_unsupported(&skipped, args, &entries);
     }
-    let home = place(&mut cases, &args.runs, is_single, servers.len() > 1)?;
-    if let Some(dir) = &how.html {
+    let home = assign_run_dirs(&mut cases, &args.runs, is_single, servers.len() > 1)?;
+    if let Some(dir) = &options.html {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
-    tell_unable(context, &unable);
-    let mut summary = carry_out_and(context, &cases, &how, |case| {
-        told.extend(as_told(case, &how));
+    print_unsupported(context, &skipped);
+    let mut summary = run_cases_with(context, &cases, &options, |case| {
+        entries.extend(report_entry(case, &options));
     })?;
-    count_unable(&mut summary, unable, &how);
+    count_unsupported(&mut summary, skipped, &options);
     if let Some(name) = &args.junit {
-        page::write(name, &page::junit(&told))?;
+        page::write(name, &page::junit(&entries))?;
     }
-    let pages = how.html.as_ref().unwrap_or(&home);
+    let pages = options.html.as_ref().unwrap_or(&home);
     let compared = if servers.len() > 1 {
-        side_by_side(context, &cases, pages)?
+        write_comparisons(context, &cases, pages)?
     } else {
         Vec::new()
     };
     if !is_single {
-        Folder::create(&home)?.json("summary.json", &summary)?;
+        RunDir::create(&home)?.write_json("summary.json", &summary)?;
     }
-    if !is_single || how.html.is_some() {
-        let index = page::Index {
-            planned: told.len().max(plans.len() * servers.len()),
-            cases: told,
+    if !is_single || options.html.is_some() {
+        let index = page::RunIndex {
+            planned: entries.len().max(plans.len() * servers.len()),
+            cases: entries,
             compared,
             interrupted: summary.interrupted,
         };
@@ -111,30 +118,32 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, Failure> {
     if std::fs::remove_dir(&home).is_err() {
         link_last(&args.runs, &home);
     }
-    report::summary(&context.out, &summary, how.jobs);
-    Ok(exit(&summary, &how))
+    report::summary(&context.out, &summary, options.jobs);
+    Ok(exit_status(&summary, &options))
 }
 
 /// Builds the run options. If `few` is true, all run directories are kept by default.
-fn how(context: &Context, args: &RunArgs, few: bool) -> How {
+fn run_options(context: &Context, args: &RunArgs, few: bool) -> RunOptions {
     let until = |most: Duration| {
         let most_us = u64::try_from(most.as_micros()).unwrap_or(u64::MAX);
-        context.asked_us.saturating_add(most_us)
+        context.started_us.saturating_add(most_us)
     };
-    How {
+    RunOptions {
         jobs: args.jobs,
-        keep: args
-            .keep
-            .unwrap_or(if few { Keep::All } else { Keep::OnFail }),
+        keep: args.keep.unwrap_or(if few {
+            KeepPolicy::All
+        } else {
+            KeepPolicy::OnFail
+        }),
         fail_fast: args.fail_fast,
         inconclusive_as: args.inconclusive_as,
         html: args.html.clone(),
-        until_us: args.for_at_most.map(until),
+        deadline_us: args.for_at_most.map(until),
     }
 }
 
 /// Writes the HTML index of all cases, and prints its path if it links to any report.
-fn write_index(context: &Context, dir: &Path, index: &page::Index) -> Result<(), Failure> {
+fn write_index(context: &Context, dir: &Path, index: &page::RunIndex) -> Result<(), LabError> {
     let name = page::write_index(dir, index)?;
     if !index.compared.is_empty() || index.cases.iter().any(|case| case.report.is_some()) {
         context
@@ -145,29 +154,32 @@ fn write_index(context: &Context, dir: &Path, index: &page::Index) -> Result<(),
 }
 
 /// Resolves the `--server` values. The default is zkd.
-fn servers(words: &[String]) -> Result<Vec<Servers>, Failure> {
-    if words.is_empty() {
-        return Ok(vec![Servers::find(None)?]);
+fn servers(names: &[String]) -> Result<Vec<ServerSelection>, LabError> {
+    if names.is_empty() {
+        return Ok(vec![ServerSelection::find(None)?]);
     }
-    words.iter().map(|word| Servers::find(Some(word))).collect()
+    names
+        .iter()
+        .map(|word| ServerSelection::find(Some(word)))
+        .collect()
 }
 
 /// Builds a case for every plan and server, or for the existing lab, and splits off those that this
 /// host cannot run. A scenario that contradicts itself is a usage error.
-fn cases(
+fn build_cases(
     plans: &[Plan],
-    servers: &[Servers],
-    on: Option<&Guest>,
+    servers: &[ServerSelection],
+    on: Option<&ExistingLab>,
     args: &RunArgs,
-) -> Result<(Vec<Case>, Vec<Unable>), Failure> {
-    let (mut cases, mut unable) = (Vec::new(), Vec::new());
+) -> Result<(Vec<Case>, Vec<UnsupportedCase>), LabError> {
+    let (mut cases, mut unsupported) = (Vec::new(), Vec::new());
     let stall_limit_us = u64::try_from(args.stall_limit.as_micros()).unwrap_or(u64::MAX);
     for plan in plans {
-        if let Some(guest) = on {
-            cases.push(guest.case(plan.clone(), stall_limit_us)?);
+        if let Some(existing) = on {
+            cases.push(existing.case(plan.clone(), stall_limit_us)?);
             continue;
         }
-        let net = able(args.net, plan);
+        let net = check_support(args.net, plan);
         for servers in servers {
             let case = Case {
                 plan: plan.clone(),
@@ -183,29 +195,33 @@ fn cases(
                 Err(why) if why.exit == Exit::Usage && args.net != NetKind::Loopback => {
                     return Err(nothing_was_started(&plan.file, why));
                 }
-                Err(why) => unable.push(Unable {
-                    record: case.not_done(&why.cause),
+                Err(why) => unsupported.push(UnsupportedCase {
+                    record: case.skipped_record(&why.cause),
                     why: why.clone(),
                 }),
             }
         }
     }
-    Ok((cases, unable))
+    Ok((cases, unsupported))
 }
 
 /// Prints each unsupported case, followed by one hint.
-fn tell_unable(context: &Context, unable: &[Unable]) {
-    for one in unable {
+fn print_unsupported(context: &Context, unsupported: &[UnsupportedCase]) {
+    for one in unsupported {
         report::case(&context.out, &one.record);
     }
-    if let Some(hint) = unable.first().and_then(|one| one.why.hint.as_ref()) {
+    if let Some(hint) = unsupported.first().and_then(|one| one.why.hint.as_ref()) {
         context.out.line(&format!("       {hint}"));
     }
 }
 
-fn count_unable(summary: &mut Summary, unable: Vec<Unable>, how: &How) {
-    for one in unable {
-        match how.inconclusive_as {
+fn count_unsupported(
+    summary: &mut Summary,
+    unsupported: Vec<UnsupportedCase>,
+    options: &RunOptions,
+) {
+    for one in unsupported {
+        match options.inconclusive_as {
             Some(InconclusiveAs::Fail) => summary.failed += 1,
             // A case that did not run never counts as passed.
             _ => summary.skipped += 1,
@@ -215,51 +231,51 @@ fn count_unable(summary: &mut Summary, unable: Vec<Unable>, how: &How) {
 }
 
 /// Builds the report entry of a case that could not run.
-fn not_done(one: &Unable, how: &How) -> page::Case {
+fn unsupported_entry(one: &UnsupportedCase, options: &RunOptions) -> page::CaseEntry {
     let record = serde_json::to_value(&one.record).unwrap_or_default();
-    page::Case {
-        run: page::RunJson::of(&record),
+    page::CaseEntry {
+        run: page::RunJson::from_json(&record),
         report: None,
         cause: None,
-        doubt: match how.inconclusive_as {
-            Some(InconclusiveAs::Fail) => page::Doubt::Failed,
-            _ => page::Doubt::Skipped,
+        doubt: match options.inconclusive_as {
+            Some(InconclusiveAs::Fail) => page::InconclusiveMapping::Failed,
+            _ => page::InconclusiveMapping::Skipped,
         },
     }
 }
 
 /// Fails because no case can run. Still writes the JUnit report if the cause is the host.
-fn none_can_be_done(
-    unable: &[Unable],
+fn fail_all_unsupported(
+    unsupported: &[UnsupportedCase],
     args: &RunArgs,
-    juniting: &[page::Case],
-) -> Result<Exit, Failure> {
-    let Some(Unable { record, why }) = unable.first() else {
+    entries: &[page::CaseEntry],
+) -> Result<Exit, LabError> {
+    let Some(UnsupportedCase { record, why }) = unsupported.first() else {
         return Ok(Exit::Ok);
     };
     if let Some(name) = args.junit.as_ref().filter(|_| why.exit != Exit::Usage) {
-        page::write(name, &page::junit(juniting))?;
+        page::write(name, &page::junit(entries))?;
     }
     Err(nothing_was_started(&record.file, why))
 }
 
 /// Builds the entry of a case for the JUnit report and the index, if its run directory exists.
-fn as_told(case: &Case, how: &How) -> Option<page::Case> {
+fn report_entry(case: &Case, options: &RunOptions) -> Option<page::CaseEntry> {
     let run = page::read_run(&case.folder).ok()?;
-    let has_passed = run.outcome == page::Outcome::Pass;
-    let report = match &how.html {
+    let has_passed = run.outcome == page::RunOutcome::Pass;
+    let report = match &options.html {
         Some(dir) => dir.join(page_name(&case.folder)),
         None => case.folder.join("report.html"),
     };
-    let stays = how.html.is_some() || how.keep.keeps(has_passed);
-    Some(page::Case {
+    let is_kept = options.html.is_some() || options.keep.keeps(has_passed);
+    Some(page::CaseEntry {
         run,
-        report: (stays && report.is_file()).then(|| report.display().to_string()),
+        report: (is_kept && report.is_file()).then(|| report.display().to_string()),
         cause: (!has_passed).then(|| page::cause(&case.folder)).flatten(),
-        doubt: match how.inconclusive_as {
-            None => page::Doubt::Skipped,
-            Some(InconclusiveAs::Pass) => page::Doubt::Passed,
-            Some(InconclusiveAs::Fail) => page::Doubt::Failed,
+        doubt: match options.inconclusive_as {
+            None => page::InconclusiveMapping::Skipped,
+            Some(InconclusiveAs::Pass) => page::InconclusiveMapping::Passed,
+            Some(InconclusiveAs::Fail) => page::InconclusiveMapping::Failed,
         },
     })
 }
@@ -271,7 +287,7 @@ fn page_name(folder: &Path) -> String {
 }
 
 /// Builds the plan for every scenario and seed.
-fn plans(scenarios: &[Scenario], args: &RunArgs) -> Result<Vec<Plan>, Failure> {
+fn plans(scenarios: &[Scenario], args: &RunArgs) -> Result<Vec<Plan>, LabError> {
     let first = match args.seed {
         FirstSeed::Given(seed) => seed.0,
         FirstSeed::Random => Prng::new(now_us()).below(1 << 24),
@@ -280,7 +296,7 @@ fn plans(scenarios: &[Scenario], args: &RunArgs) -> Result<Vec<Plan>, Failure> {
     for scenario in scenarios {
         let count = args.count.or(scenario.seeds).unwrap_or(1);
         for number in 0..count {
-            let plan = Plan::of(scenario, HexSeed(first.wrapping_add(number)))?;
+            let plan = Plan::from_scenario(scenario, HexSeed(first.wrapping_add(number)))?;
             plans.push(plan);
         }
     }
@@ -288,35 +304,35 @@ fn plans(scenarios: &[Scenario], args: &RunArgs) -> Result<Vec<Plan>, Failure> {
 }
 
 /// The best network type that this host supports, detected once.
-static BEST: OnceLock<NetKind> = OnceLock::new();
+static BEST_NETWORK: OnceLock<NetKind> = OnceLock::new();
 
 /// Returns the network type for a plan, or an error that names the scenario if this host cannot run
 /// it.
-pub(super) fn network(wanted: NetKind, plan: &Plan) -> Result<NetKind, Failure> {
-    able(wanted, plan).map_err(|why| nothing_was_started(&plan.file, &why))
+pub(super) fn network(wanted: NetKind, plan: &Plan) -> Result<NetKind, LabError> {
+    check_support(wanted, plan).map_err(|why| nothing_was_started(&plan.file, &why))
 }
 
-fn nothing_was_started(file: &str, why: &Failure) -> Failure {
-    Failure {
+fn nothing_was_started(file: &str, why: &LabError) -> LabError {
+    LabError {
         cause: format!("{file}: {}; nothing was started", why.cause),
         ..why.clone()
     }
 }
 
 /// Returns the network type for a plan, or an error that names what this host lacks.
-fn able(wanted: NetKind, plan: &Plan) -> Result<NetKind, Failure> {
+fn check_support(wanted: NetKind, plan: &Plan) -> Result<NetKind, LabError> {
     if let Some(step) = plan.needs_clocks() {
-        crate::wall::check().map_err(|failure| Failure {
+        crate::clock_skew::check().map_err(|failure| LabError {
             cause: format!("step {:?} ({}): {}", step.id, step.text(), failure.cause),
             ..failure
         })?;
     }
-    let wish = match wanted {
+    let requested = match wanted {
         NetKind::Auto => plan.net.parse().unwrap_or(NetKind::Auto),
         given => given,
     };
-    let kind = match wish {
-        NetKind::Auto => *BEST.get_or_init(best_network),
+    let kind = match requested {
+        NetKind::Auto => *BEST_NETWORK.get_or_init(best_network),
         given => given,
     };
     if kind != NetKind::Loopback {
@@ -328,27 +344,30 @@ fn able(wanted: NetKind, plan: &Plan) -> Result<NetKind, Failure> {
         (None, None) => return Ok(kind),
     };
     let cause = format!("{what} needs network namespaces, but the network type is loopback");
-    Err(if wish == NetKind::Loopback {
-        Failure::usage(cause).hint("omit --net loopback to use the best available network type")
+    Err(if requested == NetKind::Loopback {
+        LabError::usage(cause).hint("omit --net loopback to use the best available network type")
     } else {
-        Failure::environment(cause).hint("`zklab doctor` shows what this host lacks")
+        LabError::environment(cause).hint("`zklab doctor` shows what this host lacks")
     })
 }
 
 /// Assigns a run directory to every case. Creates and returns their parent, or the directory of a
 /// single case.
-pub(super) fn place(
+pub(super) fn assign_run_dirs(
     cases: &mut [Case],
     runs: &Path,
     is_single: bool,
     with_server: bool,
-) -> Result<PathBuf, Failure> {
-    let time = stamp().replace(':', "-").trim_end_matches('Z').to_owned();
+) -> Result<PathBuf, LabError> {
+    let time = utc_timestamp()
+        .replace(':', "-")
+        .trim_end_matches('Z')
+        .to_owned();
     let name = match cases {
         [one] if is_single => format!("{time}_{}", one.plan.seed),
         _ => time,
     };
-    let home = fresh(runs, &name);
+    let home = unused_path(runs, &name);
     let mut taken: Vec<PathBuf> = Vec::new();
     for case in cases {
         let server = if with_server {
@@ -371,7 +390,7 @@ pub(super) fn place(
 }
 
 /// Returns a path under `runs` that does not exist yet.
-fn fresh(runs: &Path, name: &str) -> PathBuf {
+fn unused_path(runs: &Path, name: &str) -> PathBuf {
     let mut path = runs.join(name);
     let mut number = 2;
     while path.exists() {
@@ -393,146 +412,155 @@ pub(super) fn link_last(runs: &Path, home: &Path) {
 
 /// Compares the runs of each plan on different servers. Writes the reports to `dir` and returns
 /// their titles and paths.
-fn side_by_side(
+fn write_comparisons(
     context: &Context,
     cases: &[Case],
     dir: &Path,
-) -> Result<Vec<(String, PathBuf)>, Failure> {
+) -> Result<Vec<(String, PathBuf)>, LabError> {
     let mut pages = Vec::new();
-    let mut told: Vec<&Plan> = Vec::new();
+    let mut compared: Vec<&Plan> = Vec::new();
     for case in cases {
-        if told.contains(&&case.plan) {
+        if compared.contains(&&case.plan) {
             continue;
         }
-        told.push(&case.plan);
+        compared.push(&case.plan);
         let alike = cases.iter().filter(|other| other.plan == case.plan);
-        let folders: Vec<page::Folder> = alike
-            .filter_map(|case| page::Folder::read(&case.folder).ok())
+        let folders: Vec<page::RunData> = alike
+            .filter_map(|case| page::RunData::read(&case.folder).ok())
             .collect();
         if folders.len() < 2 {
             continue;
         }
         let name = dir.join(format!("{}-{}.html", case.plan.stem, case.plan.seed));
         page::write(&name, &page::compare(&folders))?;
-        report::side_by_side(&context.out, &folders, &name);
+        report::comparison(&context.out, &folders, &name);
         pages.push((format!("{}/{}", case.plan.stem, case.plan.seed), name));
     }
     Ok(pages)
 }
 
 /// Writes the HTML report of a case, unless it passed and no report is wanted.
-fn write_page(record: &RunRecord, folder: &Path, how: &How) {
-    if record.verdict == Verdict::Pass && how.html.is_none() && how.keep != Keep::All {
+fn write_page(record: &RunRecord, folder: &Path, options: &RunOptions) {
+    if record.verdict == Verdict::Pass && options.html.is_none() && options.keep != KeepPolicy::All
+    {
         return;
     }
     // A failure to write the report must not lose the verdict.
     let Ok(name) = page::write_html(folder) else {
         return;
     };
-    if let Some(dir) = &how.html {
+    if let Some(dir) = &options.html {
         let _ = std::fs::copy(name, dir.join(page_name(folder)));
     }
 }
 
 /// Runs the cases, `jobs` at a time, and prints each result as it arrives.
-pub(super) fn carry_out(context: &Context, cases: &[Case], how: &How) -> Result<Summary, Failure> {
-    carry_out_and(context, cases, how, |_| ())
+pub(super) fn run_cases(
+    context: &Context,
+    cases: &[Case],
+    options: &RunOptions,
+) -> Result<Summary, LabError> {
+    run_cases_with(context, cases, options, |_| ())
 }
 
 /// Like [`run_cases`], but calls `inspect` for every case before its run directory may be deleted.
-fn carry_out_and(
+fn run_cases_with(
     context: &Context,
     cases: &[Case],
-    how: &How,
-    mut look: impl FnMut(&Case),
-) -> Result<Summary, Failure> {
+    options: &RunOptions,
+    mut inspect: impl FnMut(&Case),
+) -> Result<Summary, LabError> {
     let out = &context.out;
     let begun = now_us();
-    interrupt::listen()?;
+    interrupt::install()?;
     // Start monitoring the host now.
-    let _ = HostMeter::start();
+    let _ = HostMonitor::start();
     let progress = Progress::bar(out, cases.len() as u64);
-    let work = Arc::new(Work {
-        queue: Mutex::new(Queue::new(cases, how.until_us)),
-        enough: AtomicBool::new(false),
+    let work = Arc::new(SharedQueue {
+        queue: Mutex::new(CaseQueue::new(cases, options.deadline_us)),
+        stop: AtomicBool::new(false),
     });
-    let (tell, told) = mpsc::channel();
+    let (sender, results) = mpsc::channel();
     let mut summary = Summary {
         v: 1,
         ..Summary::default()
     };
-    for _ in 0..how.jobs {
-        let (work, tell, fail_fast) = (Arc::clone(&work), tell.clone(), how.fail_fast);
+    for _ in 0..options.jobs {
+        let (work, sender, fail_fast) = (Arc::clone(&work), sender.clone(), options.fail_fast);
         thread::Builder::new()
-            .spawn(move || work.carry_out(&tell, fail_fast))
+            .spawn(move || work.run_worker(&sender, fail_fast))
             .doing(|| "cannot start a thread".to_owned())?;
     }
-    drop(tell);
+    drop(sender);
     loop {
-        let (index, done) = match told.recv_timeout(LOOK) {
+        let (index, done) = match results.recv_timeout(INTERRUPT_POLL_INTERVAL) {
             Ok(one) => one,
             Err(RecvTimeoutError::Disconnected) => break,
             // Running labs stop when this process exits.
-            Err(RecvTimeoutError::Timeout) if interrupt::has_come() => {
+            Err(RecvTimeoutError::Timeout) if interrupt::is_requested() => {
                 summary.interrupted = true;
-                cases.iter().for_each(named::leave);
+                cases.iter().for_each(target_lab::abort);
                 break;
             }
             Err(RecvTimeoutError::Timeout) => continue,
         };
         let (case, record) = (&cases[index], done?);
-        named::clean(case);
-        let failed = count(&mut summary, record.verdict, how);
+        target_lab::clean(case);
+        let failed = count_verdict(&mut summary, record.verdict, options);
         progress.step(&format!(
             "{} passed, {} failed, {} skipped",
             summary.passed, summary.failed, summary.skipped
         ));
-        write_page(&record, &case.folder, how);
+        write_page(&record, &case.folder, options);
         progress.line_with(|| report::case(out, &record));
-        look(case);
-        keep(case, &record, how);
-        if failed && how.fail_fast {
-            work.enough.store(true, Ordering::Relaxed);
+        inspect(case);
+        apply_keep_policy(case, &record, options);
+        if failed && options.fail_fast {
+            work.stop.store(true, Ordering::Relaxed);
         }
         summary.cases.push(RunRecord {
             checks: Vec::new(),
             ..record
         });
     }
-    if how.until_us.is_some() && !summary.interrupted && !work.enough.load(Ordering::Relaxed) {
-        summary.left_out = work.queue().left();
+    if options.deadline_us.is_some() && !summary.interrupted && !work.stop.load(Ordering::Relaxed) {
+        summary.left_out = work.queue().remaining();
     }
     summary.ms = ms(now_us() - begun);
     Ok(summary)
 }
 
 /// State that the worker threads share.
-struct Work {
-    queue: Mutex<Queue>,
+struct SharedQueue {
+    queue: Mutex<CaseQueue>,
     /// When set, no more cases are started.
-    enough: AtomicBool,
+    stop: AtomicBool,
 }
 
-impl Work {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+impl SharedQueue {
+    fn queue(&self) -> MutexGuard<'_, CaseQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs cases from the queue and sends each result.
-    fn carry_out(&self, tell: &mpsc::Sender<(usize, Result<RunRecord, Failure>)>, fail_fast: bool) {
-        while !self.enough.load(Ordering::Relaxed) {
+    fn run_worker(
+        &self,
+        sender: &mpsc::Sender<(usize, Result<RunRecord, LabError>)>,
+        fail_fast: bool,
+    ) {
+        while !self.stop.load(Ordering::Relaxed) {
             let begun = now_us();
             let next = self.queue().next(begun);
             let Some((index, case)) = next else { break };
             let done = crate::scenario::run(&case);
-            self.queue().learn(&case.plan, now_us() - begun);
-            let is_enough = done.as_ref().is_ok_and(|record| {
+            self.queue().record_duration(&case.plan, now_us() - begun);
+            let has_failed = done.as_ref().is_ok_and(|record| {
                 !matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive)
             });
-            if fail_fast && is_enough {
-                self.enough.store(true, Ordering::Relaxed);
+            if fail_fast && has_failed {
+                self.stop.store(true, Ordering::Relaxed);
             }
-            if tell.send((index, done)).is_err() {
+            if sender.send((index, done)).is_err() {
                 break;
             }
         }
@@ -540,8 +568,8 @@ impl Work {
 }
 
 /// Adds a verdict to the summary. Returns true if it counts as failed.
-fn count(summary: &mut Summary, verdict: Verdict, how: &How) -> bool {
-    match (verdict, how.inconclusive_as) {
+fn count_verdict(summary: &mut Summary, verdict: Verdict, options: &RunOptions) -> bool {
+    match (verdict, options.inconclusive_as) {
         (Verdict::Pass, _) | (Verdict::Inconclusive, Some(InconclusiveAs::Pass)) => {
             summary.passed += 1;
             false
@@ -558,16 +586,16 @@ fn count(summary: &mut Summary, verdict: Verdict, how: &How) -> bool {
 }
 
 /// Deletes the run directory unless `--keep` retains it.
-fn keep(case: &Case, record: &RunRecord, how: &How) {
-    if !how.keep.keeps(record.verdict == Verdict::Pass)
-        && let Ok(folder) = Folder::open(&case.folder)
+fn apply_keep_policy(case: &Case, record: &RunRecord, options: &RunOptions) {
+    if !options.keep.keeps(record.verdict == Verdict::Pass)
+        && let Ok(folder) = RunDir::open(&case.folder)
     {
         folder.remove();
     }
 }
 
 /// Returns the exit status for the worst verdict of all cases.
-pub(super) fn exit(summary: &Summary, how: &How) -> Exit {
+pub(super) fn exit_status(summary: &Summary, options: &RunOptions) -> Exit {
     if summary.interrupted {
         return Exit::Interrupted;
     }
@@ -576,7 +604,7 @@ pub(super) fn exit(summary: &Summary, how: &How) -> Exit {
         .iter()
         .map(|case| case.verdict)
         .max_by_key(|v| v.rank());
-    match (worst, how.inconclusive_as) {
+    match (worst, options.inconclusive_as) {
         // The time budget allowed no case.
         (None, _) if summary.left_out > 0 => Exit::Inconclusive,
         (None, _) => Exit::Ok,

@@ -9,16 +9,16 @@ use tabled::settings::Style;
 
 use super::Context;
 use crate::cli::ScenarioCommand;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::scenario::find::{self, scenarios};
-use crate::scenario::schema::{TEMPLATE, schema};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::scenario::spec::discover::{self, scenarios};
+use crate::scenario::spec::schema::{TEMPLATE, schema};
 use crate::scenario::{Plan, Scenario};
 use crate::supervisor::protocol::HexSeed;
 
 /// Number of seeds for which `scenario check` builds a plan.
 const SEEDS: u64 = 100;
 
-pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, Failure> {
+pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, LabError> {
     match command {
         ScenarioCommand::New { file } => new(context, &file),
         ScenarioCommand::Check { files } => {
@@ -32,7 +32,7 @@ pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, F
             Ok(Exit::Ok)
         }
         ScenarioCommand::Show { file } => {
-            context.out.raw(find::text(&file)?.as_bytes());
+            context.out.raw(discover::text(&file)?.as_bytes());
             Ok(Exit::Ok)
         }
         ScenarioCommand::Schema => {
@@ -45,11 +45,11 @@ pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, F
     }
 }
 
-fn new(context: &Context, file: &Path) -> Result<Exit, Failure> {
+fn new(context: &Context, file: &Path) -> Result<Exit, LabError> {
     let name = file.display().to_string();
     let made = std::fs::File::create_new(file);
     let mut made = made.map_err(|error| {
-        Failure::usage(format!("cannot create {name}: {error}"))
+        LabError::usage(format!("cannot create {name}: {error}"))
             .hint("existing files are never overwritten")
     })?;
     made.write_all(TEMPLATE.as_bytes())
@@ -63,11 +63,11 @@ fn new(context: &Context, file: &Path) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-fn check(context: &Context, scenario: &Scenario) -> Result<(), Failure> {
+fn check(context: &Context, scenario: &Scenario) -> Result<(), LabError> {
     for seed in 0..SEEDS {
-        Plan::of(scenario, HexSeed(seed))?;
+        Plan::from_scenario(scenario, HexSeed(seed))?;
     }
-    let plan = Plan::of(scenario, HexSeed(1))?;
+    let plan = Plan::from_scenario(scenario, HexSeed(1))?;
     context.out.json(&json!({
         "v": 1, "cmd": "scenario check", "file": scenario.file, "name": scenario.name, "ok": true,
         "needs_links": scenario.needs_links(), "steps": plan.steps.len(),

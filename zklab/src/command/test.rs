@@ -5,18 +5,21 @@ use std::path::PathBuf;
 
 use zkd::prng::Prng;
 
-use super::run::{link_last, network, place};
-use super::{Context, named};
+use super::run::{assign_run_dirs, link_last, network};
+use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::FirstSeed;
 use crate::clock::now_us;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, LabError};
 use crate::fault::amount::{Choice, Unit};
 use crate::net::NetKind;
-use crate::report::beside as report;
 use crate::report::run as page;
-use crate::scenario::chaos::Chaos;
-use crate::scenario::{Case, Folder, Plan, Scenario, Servers, Subject, Verdict, find, typed};
+use crate::report::terminal::test as report;
+use crate::scenario::spec::chaos::ChaosSpec;
+use crate::scenario::spec::discover;
+use crate::scenario::{
+    Case, Plan, RunDir, Scenario, ServerSelection, UserCommand, Verdict, shell_join,
+};
 use crate::supervisor::protocol::HexSeed;
 
 /// Default number of voters.
@@ -29,36 +32,36 @@ const TICK_US: u64 = 500_000;
 /// A longer host stall, in microseconds, makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;
 
-pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, Failure> {
-    let strangers = [
+pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
+    let new_lab_options = [
         ("--nodes", args.nodes.is_some()),
         ("--server", args.server.is_some()),
         ("--net", args.net != NetKind::Auto),
     ];
-    let on = named::lab(context, &strangers)?;
+    let on = target_lab::select(context, &new_lab_options)?;
     let mut scenario = scenario(&args)?;
-    if let Some(guest) = &on {
-        guest.fit(&mut scenario);
+    if let Some(existing) = &on {
+        existing.adapt_scenario(&mut scenario);
     }
     let seed = match args.seed {
         FirstSeed::Given(seed) => seed,
         FirstSeed::Random => HexSeed(Prng::new(now_us()).below(1 << 24)),
     };
-    let plan = Plan::of(&scenario, seed)?;
+    let plan = Plan::from_scenario(&scenario, seed)?;
     // All rounds run on one lab, so fix its size to that of the first plan.
     scenario.lab.nodes = Choice::fixed(u64::from(plan.nodes));
     scenario.lab.observers = Choice::fixed(u64::from(plan.observers));
     let net = match &on {
-        Some(guest) => guest.allows(&plan).map(|()| guest.net)?,
+        Some(guest) => guest.check_support(&plan).map(|()| guest.net)?,
         None => network(args.net, &plan)?,
     };
     let servers = match &on {
         Some(guest) => guest.servers(),
-        None => Servers::find(args.server.as_deref())?,
+        None => ServerSelection::find(args.server.as_deref())?,
     };
     let had_runs = args.runs.exists();
-    let subject = Subject {
-        again: again(seed, args.command.len()),
+    let user_command = UserCommand {
+        again: repro_command(seed, args.command.len()),
         words: args.command,
         within: args.timeout,
         is_aside: context.out.json,
@@ -71,25 +74,25 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, Failure> {
         folder: PathBuf::new(),
         stall_limit_us: STALL_LIMIT_US,
         on,
-        subject: Some(subject),
+        subject: Some(user_command),
     }];
-    let home = place(&mut cases, &args.runs, true, false)?;
+    let home = assign_run_dirs(&mut cases, &args.runs, true, false)?;
     let [case] = cases;
-    report::begins(&context.out, &case);
+    report::print_start(&context.out, &case);
     let done = crate::scenario::run(&case);
-    named::clean(&case);
-    let stays = done
+    target_lab::clean(&case);
+    let is_kept = done
         .as_ref()
         .is_ok_and(|record| record.verdict != Verdict::Pass);
     if let Ok(record) = &done {
         // A failure to write the report must not lose the verdict.
-        let _ = stays.then(|| page::write_html(&home));
-        report::ended(&context.out, record, stays);
+        let _ = is_kept.then(|| page::write_html(&home));
+        report::print_result(&context.out, record, is_kept);
     }
-    if stays {
+    if is_kept {
         link_last(&args.runs, &home);
     } else {
-        Folder::create(&home)?.remove();
+        RunDir::create(&home)?.remove();
         if !had_runs {
             // This fails harmlessly if another process has written to the directory meanwhile.
             let _ = std::fs::remove_dir(&args.runs);
@@ -100,26 +103,29 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, Failure> {
 
 /// Returns the current command line with `--seed` set, to reproduce the run. `command` is the
 /// number of arguments that belong to the user's command.
-fn again(seed: HexSeed, command: usize) -> String {
-    let mut words: Vec<OsString> = std::env::args_os().collect();
-    words[0] = "zklab".into();
-    let mut own = words.len() - command;
-    if let Some(at) = words[..own].iter().position(|word| word == "--seed") {
-        words.drain(at..at + 2);
+fn repro_command(seed: HexSeed, command: usize) -> String {
+    let mut args: Vec<OsString> = std::env::args_os().collect();
+    args[0] = "zklab".into();
+    let mut own = args.len() - command;
+    if let Some(at) = args[..own].iter().position(|word| word == "--seed") {
+        args.drain(at..at + 2);
         own -= 2;
     }
-    let test = words[..own].iter().position(|word| word == "test");
-    let behind = test.map_or(own, |at| at + 1);
-    words.splice(behind..behind, ["--seed".into(), seed.to_string().into()]);
-    typed(&words)
+    let test = args[..own].iter().position(|word| word == "test");
+    let insert_at = test.map_or(own, |at| at + 1);
+    args.splice(
+        insert_at..insert_at,
+        ["--seed".into(), seed.to_string().into()],
+    );
+    shell_join(&args)
 }
 
 /// Returns the scenario that defines the faults.
-fn scenario(args: &TestArgs) -> Result<Scenario, Failure> {
+fn scenario(args: &TestArgs) -> Result<Scenario, LabError> {
     let mut scenario = if let Some(file) = &args.scenario {
-        find::scenario(file)?
+        discover::scenario(file)?
     } else if let Some(kinds) = &args.chaos {
-        let chaos = Chaos {
+        let chaos = ChaosSpec {
             nodes: NODES,
             faults: kinds
                 .split(',')
@@ -132,7 +138,7 @@ fn scenario(args: &TestArgs) -> Result<Scenario, Failure> {
         scenario.lab.tick = Choice::fixed(TICK_US);
         scenario
     } else {
-        Scenario::parse("test", &kills(args))?
+        Scenario::parse("test", &default_scenario(args))?
     };
     if let Some(nodes) = args.nodes {
         scenario.lab.nodes = Choice::fixed(u64::from(nodes));
@@ -148,7 +154,7 @@ fn scenario(args: &TestArgs) -> Result<Scenario, Failure> {
 
 /// Returns the default scenario as TOML: kill and restart the leader, or no faults with `--calm`. A
 /// light workload checks consistency.
-fn kills(args: &TestArgs) -> String {
+fn default_scenario(args: &TestArgs) -> String {
     let every_us = u64::try_from(args.every.as_micros()).unwrap_or(u64::MAX);
     let step = if args.calm {
         String::new()

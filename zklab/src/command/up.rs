@@ -10,40 +10,40 @@ use zkd::prng::Prng;
 use super::Context;
 use crate::cli::{UpArgs, data_dir};
 use crate::clock::now_us;
-use crate::disk::Watch;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::fault::Profile;
+use crate::disk::InterceptMode;
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::fault::LinkProfile;
 use crate::net::NetKind;
 use crate::node::{ServerKind, Settings};
-use crate::report::ensemble;
-use crate::report::progress::Progress;
-use crate::supervisor::client::{Connection, Early};
-use crate::supervisor::home::{DataPlace, Root};
-use crate::supervisor::origin::Origin;
-use crate::supervisor::protocol::{DownReport, News, Request, UpReport, UpRequest};
+use crate::report::terminal::ensemble;
+use crate::report::terminal::progress::Progress;
+use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::import::ImportSource;
+use crate::supervisor::lab_dir::{DataLocation, RuntimeDir};
+use crate::supervisor::protocol::{DownReport, ProgressMessage, Request, UpReport, UpRequest};
 
-pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, Failure> {
+pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabError> {
     if let Some(name) = args.name.take() {
         context.lab = name;
     }
     let out = &context.out;
-    Root::open()?.home(&context.lab)?;
+    RuntimeDir::open()?.lab_dir(&context.lab)?;
     let request = request(context, args)?;
     let (net, is_attached) = (request.net, request.lease);
     let request = Request::Up(request);
     let mut connection = Connection::launch(net)?;
     let report: Option<UpReport> = {
         let progress = Progress::start(out, "starting the servers");
-        connection.call(&request, |early| {
-            match early {
-                Early::News(News::Step(step)) => {
+        connection.call(&request, |message| {
+            match message {
+                InterimMessage::News(ProgressMessage::Step(step)) => {
                     progress.line(out, &ensemble::step(out, &step));
                 }
-                Early::News(News::Doing(text)) => {
-                    progress.say(&text);
-                    out.doing(&text);
+                InterimMessage::News(ProgressMessage::Doing(text)) => {
+                    progress.set_message(&text);
+                    out.detail(&text);
                 }
-                Early::News(_) | Early::Event(_) | Early::Bytes(_) => {}
+                InterimMessage::News(_) | InterimMessage::Event(_) | InterimMessage::Bytes(_) => {}
             }
             true
         })?
@@ -52,19 +52,19 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, Failu
         ensemble::up(out, &report);
     }
     if is_attached {
-        return stay(context);
+        return run_attached(context);
     }
     Ok(Exit::Ok)
 }
 
 /// Builds the request for the supervisor.
-fn request(context: &Context, args: UpArgs) -> Result<UpRequest, Failure> {
+fn request(context: &Context, args: UpArgs) -> Result<UpRequest, LabError> {
     let server = ServerKind::find(args.server.as_deref())?;
     let version_of = args
         .version_of
         .into_iter()
         .map(|(node, wanted)| Ok((node, ServerKind::find(Some(&wanted))?)))
-        .collect::<Result<Vec<_>, Failure>>()?;
+        .collect::<Result<Vec<_>, LabError>>()?;
     let all_zkd = server.has_feed() && version_of.iter().all(|(_, kind)| kind.has_feed());
     let timeout = args.timeout.unwrap_or(if all_zkd {
         Duration::from_secs(10)
@@ -76,27 +76,27 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, Failure> {
     } else {
         NetKind::Auto
     });
-    let profile = args.profile.as_deref().map(Profile::open).transpose()?;
+    let profile = args.profile.as_deref().map(LinkProfile::open).transpose()?;
     if profile.is_some() && net == NetKind::Loopback {
         return Err(
-            Failure::usage("link profiles are unavailable on a loopback network")
+            LabError::usage("link profiles are unavailable on a loopback network")
                 .hint("add --net auto to use network namespaces"),
         );
     }
-    let disks = watched(args.disk_faults, args.disk_writes);
+    let disks = intercept_mode(args.disk_faults, args.disk_writes);
     Ok(UpRequest {
         observers: args.observers,
         version_of,
         tick_ms: millis(args.tick).max(1),
         net,
-        data: data_place(args.data.as_deref()),
+        data: data_location(args.data.as_deref()),
         publish: args.publish,
         seed: args.seed.map_or_else(draw_seed, |seed| seed.0),
         timeout_ms: millis(timeout),
         disks,
         one_by_one: args.one_by_one,
         clocks: true,
-        asked_us: context.asked_us,
+        asked_us: context.started_us,
         no_wire: args.no_wire,
         // With a lease, the lab stops however this process exits.
         lease: args.attach,
@@ -107,25 +107,25 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, Failure> {
             jvm: args.jvm,
         },
         apps: args.app,
-        from: args.from.map(|dir| Origin {
-            dir: whole(dir),
-            logs: args.from_logs.map(whole),
+        from: args.from.map(|dir| ImportSource {
+            dir: absolute(dir),
+            logs: args.from_logs.map(absolute),
         }),
         ..UpRequest::new(context.lab.clone(), args.nodes, server)
     })
 }
 
 /// Makes a path absolute, because the supervisor has a different working directory.
-fn whole(path: PathBuf) -> PathBuf {
+fn absolute(path: PathBuf) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
 }
 
 /// Returns which disk calls the supervisor must intercept.
-fn watched(syncs: bool, writes: bool) -> Watch {
+fn intercept_mode(syncs: bool, writes: bool) -> InterceptMode {
     match (writes, syncs) {
-        (true, _) => Watch::Writes,
-        (false, true) => Watch::Syncs,
-        (false, false) => Watch::No,
+        (true, _) => InterceptMode::Writes,
+        (false, true) => InterceptMode::Syncs,
+        (false, false) => InterceptMode::No,
     }
 }
 
@@ -135,26 +135,26 @@ fn draw_seed() -> u64 {
 }
 
 /// Waits for Ctrl-C, then stops the lab.
-fn stay(context: &Context) -> Result<Exit, Failure> {
+fn run_attached(context: &Context) -> Result<Exit, LabError> {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);
     let cannot = || "cannot install the Ctrl-C handler".to_owned();
     signals.thread_block().doing(cannot)?;
     signals.wait().doing(cannot)?;
-    let report: DownReport = context.ask(&Request::Down { keep_data: false })?;
+    let report: DownReport = context.request(&Request::Down { keep_data: false })?;
     ensemble::down(&context.out, &report, false);
     Ok(Exit::Ok)
 }
 
 /// Parses `--data`. The default is tmpfs if `/dev/shm` exists, and the disk otherwise.
-pub(super) fn data_place(wanted: Option<&str>) -> DataPlace {
+pub(super) fn data_location(wanted: Option<&str>) -> DataLocation {
     match wanted {
-        Some("disk") => DataPlace::Disk,
-        Some("tmpfs") => DataPlace::Tmpfs,
-        Some(dir) => DataPlace::Dir(data_dir(dir)),
-        None if Path::new("/dev/shm").is_dir() => DataPlace::Tmpfs,
-        None => DataPlace::Disk,
+        Some("disk") => DataLocation::Disk,
+        Some("tmpfs") => DataLocation::Tmpfs,
+        Some(dir) => DataLocation::Dir(data_dir(dir)),
+        None if Path::new("/dev/shm").is_dir() => DataLocation::Tmpfs,
+        None => DataLocation::Disk,
     }
 }
 

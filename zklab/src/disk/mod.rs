@@ -7,11 +7,11 @@
 //! is transparent to the server and slows down nothing else. `durable_state` tracks what is
 //! durable, `interceptor` handles the calls, and `syscall` receives them.
 
-mod cut;
-mod flip;
-mod keeper;
-mod ledger;
-pub mod room;
+mod bit_flip;
+mod durable_state;
+pub mod free_space;
+mod interceptor;
+mod power_loss;
 
 use std::fmt;
 use std::fs;
@@ -26,22 +26,25 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use zkd::prng::Prng;
 
-pub use self::cut::CutReport;
-pub use self::flip::{Flip, Flipped};
-use self::ledger::Ledger;
-use crate::calls::seccomp::{self, Wanted};
-use crate::failure::Failure;
-use crate::wall::Waits;
+pub use self::bit_flip::{FlipTarget, FlippedBit};
+use self::durable_state::DurableState;
+pub use self::power_loss::PowerLossReport;
+use crate::clock_skew::TimedWaits;
+use crate::error::LabError;
+use crate::syscall::seccomp::{self, FilterOptions};
+
+#[doc(hidden)]
+pub use crate::compat::in_disk::*;
 
 /// Checks that this host supports disk faults.
 ///
 /// # Errors
 /// Fails if system calls cannot be intercepted.
-pub fn check() -> Result<(), Failure> {
-    let Err(error) = seccomp::attempt() else {
+pub fn check() -> Result<(), LabError> {
+    let Err(error) = seccomp::check_support() else {
         return Ok(());
     };
-    let failure = Failure::environment(format!(
+    let failure = LabError::environment(format!(
         "disk faults are unavailable because system calls cannot be intercepted: {error}"
     ));
     Err(match error.raw_os_error() {
@@ -59,7 +62,7 @@ pub fn check() -> Result<(), Failure> {
 /// Selects which disk operations of a server are intercepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Watch {
+pub enum InterceptMode {
     /// Nothing is intercepted.
     #[default]
     No,
@@ -71,7 +74,7 @@ pub enum Watch {
 
 /// Disk faults to inject into a node's fsyncs and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Orders {
+pub struct DiskFaultConfig {
     /// Delay added to each fsync.
     pub slow: Duration,
     /// Every n-th fsync fails with EIO. 0 disables this.
@@ -82,20 +85,20 @@ pub struct Orders {
 
 /// Fault-injecting disk of one node. Its state persists across restarts of the server process.
 pub struct NodeDisk {
-    watch: Watch,
-    inner: Mutex<Inner>,
-    keeper: Mutex<Option<JoinHandle<()>>>,
+    mode: InterceptMode,
+    inner: Mutex<DiskState>,
+    interceptor: Mutex<Option<JoinHandle<()>>>,
 }
 
-struct Inner {
-    ledger: Ledger,
-    orders: Orders,
+struct DiskState {
+    durable: DurableState,
+    faults: DiskFaultConfig,
     /// Number of fsyncs since the faults were last set.
-    count: u64,
+    fsync_count: u64,
     /// An fsync or write of the current process has failed, so the process may exit.
     failed: bool,
     /// Set if a call could not be tracked, which makes the durable state unknown.
-    blind: Option<String>,
+    tracking_error: Option<String>,
 }
 
 impl fmt::Debug for NodeDisk {
@@ -110,18 +113,18 @@ impl NodeDisk {
     ///
     /// # Errors
     /// Fails if the directory cannot be created or read.
-    pub fn new(root: &Path, watch: Watch) -> io::Result<Arc<Self>> {
+    pub fn new(root: &Path, mode: InterceptMode) -> io::Result<Arc<Self>> {
         fs::create_dir_all(root)?;
         Ok(Arc::new(Self {
-            watch,
-            inner: Mutex::new(Inner {
-                ledger: Ledger::new(root)?,
-                orders: Orders::default(),
-                count: 0,
+            mode,
+            inner: Mutex::new(DiskState {
+                durable: DurableState::new(root)?,
+                faults: DiskFaultConfig::default(),
+                fsync_count: 0,
                 failed: false,
-                blind: None,
+                tracking_error: None,
             }),
-            keeper: Mutex::new(None),
+            interceptor: Mutex::new(None),
         }))
     }
 
@@ -130,39 +133,46 @@ impl NodeDisk {
     ///
     /// # Errors
     /// Fails if no file descriptor or thread is available.
-    pub fn trap(self: &Arc<Self>, command: &mut Command, waits: &Arc<Waits>) -> io::Result<()> {
+    pub fn intercept(
+        self: &Arc<Self>,
+        command: &mut Command,
+        waits: &Arc<TimedWaits>,
+    ) -> io::Result<()> {
         self.join();
         let writes = {
             let mut inner = self.inner();
             inner.failed = false;
-            inner.ledger.settle()?;
+            inner.durable.apply_dsync_writes()?;
             // Intercept writes to notice when the server rewrites data that a failed fsync lost.
-            self.watch == Watch::Writes || inner.ledger.has_lost()
+            self.mode == InterceptMode::Writes || inner.durable.has_lost_data()
         };
-        let wanted = Wanted {
+        let options = FilterOptions {
             syncs: true,
             writes,
         };
-        let socket = seccomp::trap(command, wanted)?;
+        let socket = seccomp::intercept(command, options)?;
         let (disk, waits) = (Arc::clone(self), Arc::clone(waits));
         // Listen before the child exists: a child whose exec fails reports that with a write, which
         // is intercepted.
         let thread = std::thread::Builder::new()
             .name("disk".to_owned())
             .spawn(move || {
-                if let Ok(listener) = seccomp::listener(&socket) {
+                if let Ok(listener) = seccomp::receive_listener(&socket) {
                     drop(socket);
                     disk.serve(&listener, writes, &waits);
                 }
             })?;
-        *self.keeper.lock().expect("the interceptor lock is not poisoned") = Some(thread);
+        *self
+            .interceptor
+            .lock()
+            .expect("the interceptor lock is not poisoned") = Some(thread);
         Ok(())
     }
 
     /// Replaces the active disk faults.
-    pub fn order(&self, orders: Orders) {
+    pub fn set_faults(&self, faults: DiskFaultConfig) {
         let mut inner = self.inner();
-        (inner.orders, inner.count) = (orders, 0);
+        (inner.faults, inner.fsync_count) = (faults, 0);
     }
 
     /// Returns true if an fsync or write of the current process has failed, in which case the
@@ -176,39 +186,43 @@ impl NodeDisk {
     ///
     /// # Errors
     /// Fails if the files cannot be read.
-    pub fn take_stock(&self) -> io::Result<()> {
+    pub fn mark_all_durable(&self) -> io::Result<()> {
         self.join();
-        self.inner().ledger.take_stock()
+        self.inner().durable.mark_all_durable()
     }
 
     /// Simulates a power loss, which takes a few milliseconds. The server process must have exited.
     ///
     /// # Errors
     /// Fails if the files cannot be modified or the durable state is unknown.
-    pub fn cut(&self, torn: bool, seed: u64) -> Result<CutReport, Failure> {
+    pub fn cut_power(&self, torn: bool, seed: u64) -> Result<PowerLossReport, LabError> {
         self.join();
         let mut inner = self.inner();
-        if let Some(why) = &inner.blind {
-            return Err(Failure::environment(format!(
-                "cannot determine which data was fsynced: {why}"
+        if let Some(reason) = &inner.tracking_error {
+            return Err(LabError::environment(format!(
+                "cannot determine which data was fsynced: {reason}"
             )));
         }
         inner
-            .ledger
-            .cut(torn, &mut Prng::new(seed))
-            .map_err(|error| Failure::environment(format!("the power cut failed: {error}")))
+            .durable
+            .cut_power(torn, &mut Prng::new(seed))
+            .map_err(|error| LabError::environment(format!("the power cut failed: {error}")))
     }
 
     /// Waits for the interceptor thread to finish the fsyncs of a process that has exited.
     fn join(&self) {
-        let keeper = self.keeper.lock().expect("the interceptor lock is not poisoned").take();
-        if let Some(keeper) = keeper {
+        let thread = self
+            .interceptor
+            .lock()
+            .expect("the interceptor lock is not poisoned")
+            .take();
+        if let Some(thread) = thread {
             // If the thread panicked, it has already printed the reason.
-            let _ = keeper.join();
+            let _ = thread.join();
         }
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, DiskState> {
         self.inner
             .lock()
             .expect("the disk state lock is not poisoned")

@@ -13,17 +13,20 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Child;
 use tokio::time::Instant;
 
-use super::select::is_node_word;
-use super::{End, Ensemble};
+use super::select::is_node_selector;
+use super::{Ensemble, ProcessExit};
 use crate::clock::now_us;
-use crate::event::{LabEventKind, Source};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, LabError};
+use crate::event::{EventSource, LabEventKind};
 use crate::id::NodeId;
-use crate::net::matrix::{CLIENTS, GUESTS};
-use crate::node::process::{self, Ended, Handle};
+use crate::net::matrix::{FIRST_NON_NODE, HOST_CLIENTS};
+use crate::node::process::{self, ExitReason, ProcessHandle};
+
+#[doc(hidden)]
+pub use crate::compat::in_ensemble_apps::*;
 
 /// Selector for all clients that connect from the host, outside the lab.
-pub const CLIENTS_WORD: &str = "clients";
+pub const CLIENTS_SELECTOR: &str = "clients";
 /// Maximum number of applications, limited by the available addresses.
 const APPS_MAX: usize = 200;
 /// Maximum length of an application name, in bytes.
@@ -51,18 +54,18 @@ impl AppRequest {
             .split_once('=')
             .filter(|(_, command)| !command.trim().is_empty())
             .ok_or_else(|| format!("{text:?} is not of the form NAME=COMMAND"))?;
-        let is_good = name.len() <= NAME_MAX
+        let is_valid = name.len() <= NAME_MAX
             && name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-        if !is_good {
+        if !is_valid {
             return Err(format!(
                 "invalid application name {name:?}: use a letter followed by letters, digits, \
                  '-', '_' and '.'"
             ));
         }
-        if name == CLIENTS_WORD || is_node_word(name) {
+        if name == CLIENTS_SELECTOR || is_node_selector(name) {
             return Err(format!("{name:?} is a reserved name in a lab"));
         }
         Ok(Self {
@@ -77,18 +80,18 @@ impl AppRequest {
 ///
 /// # Errors
 /// Fails if two have the same name, or there are too many.
-pub fn check(apps: &[AppRequest]) -> Result<(), Failure> {
-    let is_twice = |(place, app): (usize, &AppRequest)| {
-        apps[..place].iter().any(|other| other.name == app.name)
+pub fn check(apps: &[AppRequest]) -> Result<(), LabError> {
+    let is_duplicate = |(index, app): (usize, &AppRequest)| {
+        apps[..index].iter().any(|other| other.name == app.name)
     };
-    if let Some((_, app)) = apps.iter().enumerate().find(|one| is_twice(*one)) {
-        return Err(Failure::usage(format!(
+    if let Some((_, app)) = apps.iter().enumerate().find(|one| is_duplicate(*one)) {
+        return Err(LabError::usage(format!(
             "duplicate application name {}",
             app.name
         )));
     }
     if apps.len() > APPS_MAX {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "a lab supports at most {APPS_MAX} applications"
         )));
     }
@@ -97,8 +100,8 @@ pub fn check(apps: &[AppRequest]) -> Result<(), Failure> {
 
 /// Returns the network slot of the application with this index.
 #[must_use]
-pub fn place(index: usize) -> usize {
-    GUESTS + 1 + index
+pub fn network_slot(index: usize) -> usize {
+    FIRST_NON_NODE + 1 + index
 }
 
 /// An application in a running lab, with its process state.
@@ -110,18 +113,18 @@ pub struct App {
     pub place: usize,
     /// Path of the file that receives the application's output.
     pub log: PathBuf,
-    state: Mutex<AppView>,
+    state: Mutex<AppState>,
 }
 
 /// Process state of an application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AppView {
+pub struct AppState {
     /// The application's process, if it is running.
-    pub process: Option<Handle>,
+    pub process: Option<ProcessHandle>,
     /// How the application's previous process exited.
-    pub end: Option<End>,
+    pub end: Option<ProcessExit>,
     /// Whether the lab has signalled the process to exit.
-    ending: bool,
+    is_stopping: bool,
 }
 
 /// Status of an application, as `zklab status` shows it.
@@ -148,7 +151,7 @@ impl App {
     pub(super) fn new(index: usize, request: AppRequest, log: PathBuf) -> Self {
         Self {
             request,
-            place: place(index),
+            place: network_slot(index),
             log,
             state: Mutex::default(),
         }
@@ -156,11 +159,11 @@ impl App {
 
     /// Returns a copy of the application's process state.
     #[must_use]
-    pub fn view(&self) -> AppView {
+    pub fn view(&self) -> AppState {
         *self.state()
     }
 
-    fn state(&self) -> MutexGuard<'_, AppView> {
+    fn state(&self) -> MutexGuard<'_, AppState> {
         self.state
             .lock()
             .expect("the application state mutex is not poisoned")
@@ -177,18 +180,18 @@ impl Ensemble {
     /// Returns the network slot of the application with this name, or of the host's clients for
     /// `clients`.
     #[must_use]
-    pub fn guest(&self, name: &str) -> Option<usize> {
-        let is_clients = name == CLIENTS_WORD && self.net.links().is_some();
+    pub fn client_slot(&self, name: &str) -> Option<usize> {
+        let is_clients = name == CLIENTS_SELECTOR && self.net.links().is_some();
         let app = self.app(name).map(|app| app.place);
-        app.or(is_clients.then_some(CLIENTS))
+        app.or(is_clients.then_some(HOST_CLIENTS))
     }
 
     /// Returns the name of the node, application or client group in this network slot.
     #[must_use]
-    pub fn name_at(&self, place: usize) -> String {
-        match place.checked_sub(GUESTS) {
-            None => NodeId::at(place).to_string(),
-            Some(0) => CLIENTS_WORD.to_owned(),
+    pub fn slot_name(&self, slot: usize) -> String {
+        match slot.checked_sub(FIRST_NON_NODE) {
+            None => NodeId::from_index(slot).to_string(),
+            Some(0) => CLIENTS_SELECTOR.to_owned(),
             Some(index) => self.apps[index - 1].request.name.clone(),
         }
     }
@@ -198,9 +201,9 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the name is unknown or the shell cannot be started.
-    pub fn start_app(self: &Arc<Self>, name: &str) -> Result<(), Failure> {
+    pub fn start_app(self: &Arc<Self>, name: &str) -> Result<(), LabError> {
         let Some(index) = self.apps.iter().position(|app| app.request.name == name) else {
-            return Err(Failure::usage(format!("unknown application {name:?}")));
+            return Err(LabError::usage(format!("unknown application {name:?}")));
         };
         let app = &self.apps[index];
         if app.view().process.is_some() {
@@ -215,7 +218,7 @@ impl Ensemble {
         ];
         let request = &app.request;
         let (child, handle) = process::spawn_app(
-            &process::Shell {
+            &process::ShellCommand {
                 command: &request.command,
                 dir: &request.dir,
                 log: &app.log,
@@ -225,9 +228,9 @@ impl Ensemble {
             app.place,
             &*self.net,
         )?;
-        *app.state() = AppView {
+        *app.state() = AppState {
             process: Some(handle),
-            ending: false,
+            is_stopping: false,
             ..app.view()
         };
         let kind = LabEventKind::AppStarted {
@@ -235,31 +238,31 @@ impl Ensemble {
             pid: handle.pid(),
         };
         self.journal
-            .push(handle.started_us, None, Source::Proc, kind);
-        tokio::spawn(Arc::clone(self).attend_app(index, handle, child));
+            .push(handle.started_us, None, EventSource::Proc, kind);
+        tokio::spawn(Arc::clone(self).monitor_app(index, handle, child));
         Ok(())
     }
 
     /// Waits for an application to exit, kills its remaining descendants and records the exit.
-    async fn attend_app(self: Arc<Self>, index: usize, handle: Handle, mut child: Child) {
+    async fn monitor_app(self: Arc<Self>, index: usize, handle: ProcessHandle, mut child: Child) {
         let status = child.wait().await;
-        if handle.is_left() {
+        if handle.is_group_alive() {
             // Ignore the error: the processes may have just exited.
             let _ = handle.signal(Signal::SIGKILL);
         }
         let at_us = now_us();
         let how = status.map_or(
-            Ended {
+            ExitReason {
                 code: None,
                 signal: None,
             },
-            Ended::from,
+            ExitReason::from,
         );
         let app = &self.apps[index];
         let expected = {
             let mut state = app.state();
-            let expected = state.ending;
-            state.end = Some(End {
+            let expected = state.is_stopping;
+            state.end = Some(ProcessExit {
                 how,
                 expected,
                 at_us,
@@ -273,21 +276,21 @@ impl Ensemble {
             signal: how.signal,
             expected,
         };
-        self.journal.push(at_us, None, Source::Proc, kind);
+        self.journal.push(at_us, None, EventSource::Proc, kind);
     }
 
     /// Sends a signal to an application and all its descendants.
     ///
     /// # Errors
     /// Fails if the application is not running.
-    pub fn signal_app(&self, app: &App, signal: Signal) -> Result<(), Failure> {
+    pub fn signal_app(&self, app: &App, signal: Signal) -> Result<(), LabError> {
         let mut state = app.state();
         let name = &app.request.name;
         let process = state.process.ok_or_else(|| {
-            Failure::usage(format!("{name} is not running"))
+            LabError::usage(format!("{name} is not running"))
                 .hint(format!("`zklab start {name}` starts it"))
         })?;
-        state.ending |= !matches!(signal, Signal::SIGSTOP | Signal::SIGCONT);
+        state.is_stopping |= !matches!(signal, Signal::SIGSTOP | Signal::SIGCONT);
         process.signal(signal)
     }
 
@@ -295,14 +298,14 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if it is still running after the timeout.
-    pub async fn app_gone(&self, app: &App, patience: Duration) -> Result<(), Failure> {
+    pub async fn wait_for_app_exit(&self, app: &App, timeout: Duration) -> Result<(), LabError> {
         let is_gone = |_: &Self| app.view().process.is_none();
-        if self.until(Instant::now() + patience, is_gone).await {
+        if self.wait_until(Instant::now() + timeout, is_gone).await {
             return Ok(());
         }
         let name = &app.request.name;
-        let text = format!("{name} did not exit within {} s", patience.as_secs());
-        Err(Failure::new(Exit::Missed, text).hint(format!("use `zklab kill {name}` to force it")))
+        let text = format!("{name} did not exit within {} s", timeout.as_secs());
+        Err(LabError::new(Exit::Missed, text).hint(format!("use `zklab kill {name}` to force it")))
     }
 
     /// Returns the current status of every application.
@@ -319,9 +322,9 @@ impl Ensemble {
             Some(process) if process.is_stopped() => "paused",
             Some(_) => "running",
         };
-        let is_on_it = |link: &String| link.split('>').any(|end| end == name);
-        let mut faults = self.standing();
-        faults.retain(|fault| fault.links.iter().any(is_on_it));
+        let touches_app = |link: &String| link.split('>').any(|end| end == name);
+        let mut faults = self.active_faults();
+        faults.retain(|fault| fault.links.iter().any(touches_app));
         let ended = view.end.filter(|_| view.process.is_none());
         AppStatus {
             name: name.clone(),
@@ -330,8 +333,11 @@ impl Ensemble {
             up_ms: view
                 .process
                 .map(|process| now_us().saturating_sub(process.started_us) / 1000),
-            pid: view.process.map(Handle::pid),
-            faults: faults.iter().map(super::faults::Fault::shown).collect(),
+            pid: view.process.map(ProcessHandle::pid),
+            faults: faults
+                .iter()
+                .map(super::faults::Fault::table_label)
+                .collect(),
             note: ended.map(|end| {
                 let seconds = now_us().saturating_sub(end.at_us) / 1_000_000;
                 format!("{} {seconds} s ago; `zklab logs {name}`", end.how)
@@ -345,13 +351,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_means_one_thing() {
+    fn rejects_invalid_reserved_and_duplicate_names() {
         let app = AppRequest::parse("web=FOO=1 python3 app.py ").unwrap();
         assert_eq!(
             (app.name.as_str(), app.command.as_str()),
             ("web", "FOO=1 python3 app.py")
         );
-        for wrong in [
+        for invalid in [
             "web",
             "web=",
             "=x",
@@ -363,7 +369,7 @@ mod tests {
             "1=x",
             "a/b=x",
         ] {
-            assert!(AppRequest::parse(wrong).is_err(), "{wrong}");
+            assert!(AppRequest::parse(invalid).is_err(), "{invalid}");
         }
         assert!(check(std::slice::from_ref(&app)).is_ok() && check(&[app.clone(), app]).is_err());
     }

@@ -9,17 +9,21 @@ use std::collections::BTreeSet;
 
 use zkd::ids::Zxid;
 
-use crate::event::{LabEventKind, Role, Source};
+use crate::event::{EventSource, LabEventKind, Role};
 
 /// Set of the epochs that have been reported.
 #[derive(Debug, Default)]
-pub(super) struct Epochs(BTreeSet<i64>);
+pub(super) struct EpochTracker(BTreeSet<i64>);
 
-impl Epochs {
+impl EpochTracker {
     /// Returns an `EpochBumped` event if `kind` shows an epoch that has not been reported yet.
-    pub(super) fn learn(&mut self, src: Source, kind: &LabEventKind) -> Option<LabEventKind> {
-        let to = proven(kind).filter(|epoch| *epoch > 0)?;
-        if src == Source::Probe && !self.believes(to, kind) {
+    pub(super) fn observe(
+        &mut self,
+        src: EventSource,
+        kind: &LabEventKind,
+    ) -> Option<LabEventKind> {
+        let to = established_epoch(kind).filter(|epoch| *epoch > 0)?;
+        if src == EventSource::Probe && !self.is_credible(to, kind) {
             return None;
         }
         let from = self.0.range(..to).next_back().copied().unwrap_or(0);
@@ -29,14 +33,14 @@ impl Epochs {
 
     /// Returns true if an epoch from a probe is current. A probe derives the epoch from the
     /// server's zxid, and until the first write a follower's zxid may predate this lab.
-    fn believes(&self, epoch: i64, kind: &LabEventKind) -> bool {
+    fn is_credible(&self, epoch: i64, kind: &LabEventKind) -> bool {
         let leads = matches!(kind, LabEventKind::NodeServing { role, .. } if role.leads());
         self.0.last().map_or(leads, |newest| epoch > *newest)
     }
 }
 
 /// Returns the epoch that the event shows to be established, if any.
-fn proven(kind: &LabEventKind) -> Option<i64> {
+fn established_epoch(kind: &LabEventKind) -> Option<i64> {
     match kind {
         // A standalone server has no epoch.
         LabEventKind::NodeServing {
@@ -63,15 +67,19 @@ mod tests {
         LabEventKind::NodeServing { role, epoch, zxid }
     }
 
-    fn told(epochs: &mut Epochs, src: Source, kind: &LabEventKind) -> Option<(i64, i64)> {
-        match epochs.learn(src, kind)? {
+    fn observe_bump(
+        epochs: &mut EpochTracker,
+        src: EventSource,
+        kind: &LabEventKind,
+    ) -> Option<(i64, i64)> {
+        match epochs.observe(src, kind)? {
             LabEventKind::EpochBumped { from, to } => Some((from, to)),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn an_epoch_is_told_once_whoever_proves_it_first() {
+    fn reports_each_epoch_once_from_any_source() {
         let elected = |epoch| LabEventKind::LeaderElected { epoch };
         let written = |zxid| LabEventKind::WriteAcked {
             zxid: HexZxid(zxid),
@@ -79,29 +87,42 @@ mod tests {
         let committed = |zxid| LabEventKind::FirstCommit {
             zxid: HexZxid(zxid),
         };
-        let mut epochs = Epochs::default();
-        let mut tell = |src, kind: &_| told(&mut epochs, src, kind);
+        let mut epochs = EpochTracker::default();
+        let mut observe = |src, kind: &_| observe_bump(&mut epochs, src, kind);
         // The leader of epoch 1 was killed before it reported that it is serving.
-        assert_eq!(tell(Source::Wire, &elected(1)), Some((0, 1)));
-        assert_eq!(tell(Source::Zkd, &serving(Role::Follower, 1)), None);
-        assert_eq!(tell(Source::Zkd, &serving(Role::Observer, 2)), Some((1, 2)));
-        assert_eq!(tell(Source::Wire, &committed(2 << 32 | 1)), None);
-        assert_eq!(tell(Source::Client, &written(5 << 32 | 9)), Some((2, 5)));
+        assert_eq!(observe(EventSource::Wire, &elected(1)), Some((0, 1)));
+        assert_eq!(observe(EventSource::Zkd, &serving(Role::Follower, 1)), None);
+        assert_eq!(
+            observe(EventSource::Zkd, &serving(Role::Observer, 2)),
+            Some((1, 2))
+        );
+        assert_eq!(observe(EventSource::Wire, &committed(2 << 32 | 1)), None);
+        assert_eq!(
+            observe(EventSource::Client, &written(5 << 32 | 9)),
+            Some((2, 5))
+        );
         // Evidence of an intermediate epoch arrives late.
-        assert_eq!(tell(Source::Zkd, &serving(Role::Leader, 3)), Some((2, 3)));
-        assert_eq!(tell(Source::Zkd, &elected(5)), None);
+        assert_eq!(
+            observe(EventSource::Zkd, &serving(Role::Leader, 3)),
+            Some((2, 3))
+        );
+        assert_eq!(observe(EventSource::Zkd, &elected(5)), None);
         let proposed = LabEventKind::EpochProposed { epoch: 6 };
-        assert_eq!(tell(Source::Zkd, &proposed), None);
-        assert_eq!(tell(Source::Zkd, &serving(Role::Standalone, 6)), None);
+        assert_eq!(observe(EventSource::Zkd, &proposed), None);
+        assert_eq!(
+            observe(EventSource::Zkd, &serving(Role::Standalone, 6)),
+            None
+        );
     }
 
     #[test]
-    fn the_zxid_of_a_follower_may_be_older_than_the_lab() {
-        let mut epochs = Epochs::default();
-        let mut tell = |role, epoch| told(&mut epochs, Source::Probe, &serving(role, epoch));
-        assert_eq!(tell(Role::Follower, 6), None);
-        assert_eq!(tell(Role::Leader, 7), Some((0, 7)));
-        assert_eq!(tell(Role::Follower, 6), None);
-        assert_eq!(tell(Role::Follower, 8), Some((7, 8)));
+    fn ignores_stale_epoch_of_probed_follower() {
+        let mut epochs = EpochTracker::default();
+        let mut observe =
+            |role, epoch| observe_bump(&mut epochs, EventSource::Probe, &serving(role, epoch));
+        assert_eq!(observe(Role::Follower, 6), None);
+        assert_eq!(observe(Role::Leader, 7), Some((0, 7)));
+        assert_eq!(observe(Role::Follower, 6), None);
+        assert_eq!(observe(Role::Follower, 8), Some((7, 8)));
     }
 }

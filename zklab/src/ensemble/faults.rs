@@ -6,7 +6,7 @@
 
 use super::Ensemble;
 use crate::clock::now_us;
-use crate::event::{FaultKind, FaultNote, LabEventKind, Source};
+use crate::event::{EventSource, FaultDetails, FaultKind, LabEventKind};
 use crate::id::NodeId;
 
 /// Description of a fault, whether planned, active or healed.
@@ -52,7 +52,7 @@ impl Fault {
 
     /// Formats the fault for a table column: `isolated (fault f1)`, `killed 41 s ago (fault k3)`.
     #[must_use]
-    pub fn shown(&self) -> String {
+    pub fn table_label(&self) -> String {
         let brief = &self.brief;
         if self.what.ends_processes() {
             let seconds = now_us().saturating_sub(self.at_us) / 1_000_000;
@@ -65,21 +65,21 @@ impl Fault {
 
 /// The active faults of a lab, and the counter for fault ids.
 #[derive(Debug, Default)]
-pub(super) struct Book {
+pub(super) struct FaultRegistry {
     count: u32,
-    standing: Vec<Fault>,
+    active: Vec<Fault>,
 }
 
 impl Ensemble {
     /// Creates a fault with a new id. The fault is not active yet.
     #[must_use]
-    pub fn new_fault(&self, what: FaultKind, fault: impl Into<String>) -> Fault {
-        let mut book = self.book();
-        book.count += 1;
+    pub fn new_fault(&self, kind: FaultKind, fault: impl Into<String>) -> Fault {
+        let mut registry = self.registry();
+        registry.count += 1;
         let fault = fault.into();
         Fault {
-            id: format!("{}{}", what.letter(), book.count),
-            what,
+            id: format!("{}{}", kind.letter(), registry.count),
+            what: kind,
             brief: fault.clone(),
             fault,
             nodes: Vec::new(),
@@ -91,65 +91,69 @@ impl Ensemble {
     /// Registers the fault as active on all its nodes and links since `at_us` (system clock).
     pub fn fault_on(&self, at_us: u64, mut fault: Fault) {
         fault.at_us = at_us;
-        self.tell_of(at_us, &fault, true);
-        self.book().standing.push(fault);
+        self.emit_fault_event(at_us, &fault, true);
+        self.registry().active.push(fault);
     }
 
     /// Records an instantaneous fault, as a start event and an end event with the same time.
-    pub fn fault_happened(&self, at_us: u64, fault: &Fault) {
-        self.tell_of(at_us, fault, true);
-        self.tell_of(at_us, fault, false);
+    pub fn record_instant_fault(&self, at_us: u64, fault: &Fault) {
+        self.emit_fault_event(at_us, fault, true);
+        self.emit_fault_event(at_us, fault, false);
     }
 
     /// Registers the fault as healed at `at_us` and returns it, or `None` if it was not active.
     pub fn fault_off(&self, at_us: u64, id: &str) -> Option<Fault> {
         let fault = {
-            let standing = &mut self.book().standing;
-            let place = standing.iter().position(|fault| fault.id == id)?;
-            standing.remove(place)
+            let active = &mut self.registry().active;
+            let index = active.iter().position(|fault| fault.id == id)?;
+            active.remove(index)
         };
-        self.tell_of(at_us, &fault, false);
+        self.emit_fault_event(at_us, &fault, false);
         Some(fault)
     }
 
     /// Restricts an active fault to `links`, and emits its `FaultOn` event again with the remaining
     /// links.
-    pub fn fault_shrunk(&self, at_us: u64, id: &str, links: Vec<String>) {
+    pub fn set_fault_links(&self, at_us: u64, id: &str, links: Vec<String>) {
         let fault = {
-            let mut book = self.book();
-            let Some(fault) = book.standing.iter_mut().find(|fault| fault.id == id) else {
+            let mut registry = self.registry();
+            let Some(fault) = registry.active.iter_mut().find(|fault| fault.id == id) else {
                 return;
             };
             fault.links = links;
             fault.clone()
         };
-        self.tell_of(at_us, &fault, true);
+        self.emit_fault_event(at_us, &fault, true);
     }
 
     /// Changes the description of an active fault, and emits its `FaultOn` event again.
-    pub fn fault_reworded(&self, at_us: u64, id: &str, words: &str) {
+    pub fn set_fault_description(&self, at_us: u64, id: &str, description: &str) {
         let fault = {
-            let mut book = self.book();
-            let Some(fault) = book.standing.iter_mut().find(|fault| fault.id == id) else {
+            let mut registry = self.registry();
+            let Some(fault) = registry.active.iter_mut().find(|fault| fault.id == id) else {
                 return;
             };
-            words.clone_into(&mut fault.fault);
+            description.clone_into(&mut fault.fault);
             fault.clone()
         };
-        self.tell_of(at_us, &fault, true);
+        self.emit_fault_event(at_us, &fault, true);
     }
 
     /// Returns the active faults, oldest first.
     #[must_use]
-    pub fn standing(&self) -> Vec<Fault> {
-        self.book().standing.clone()
+    pub fn active_faults(&self) -> Vec<Fault> {
+        self.registry().active.clone()
     }
 
     /// Returns the active faults of the selected kinds that affect only this node.
     #[must_use]
-    pub fn standing_on(&self, node: NodeId, is_meant: impl Fn(FaultKind) -> bool) -> Vec<Fault> {
-        let mut faults = self.standing();
-        faults.retain(|fault| fault.nodes == [node] && is_meant(fault.what));
+    pub fn active_faults_on(
+        &self,
+        node: NodeId,
+        is_selected: impl Fn(FaultKind) -> bool,
+    ) -> Vec<Fault> {
+        let mut faults = self.active_faults();
+        faults.retain(|fault| fault.nodes == [node] && is_selected(fault.what));
         faults
     }
 
@@ -159,15 +163,15 @@ impl Ensemble {
         &self,
         node: NodeId,
         at_us: u64,
-        is_meant: impl Fn(FaultKind) -> bool,
+        is_selected: impl Fn(FaultKind) -> bool,
     ) {
-        for fault in self.standing_on(node, is_meant) {
+        for fault in self.active_faults_on(node, is_selected) {
             self.fault_off(at_us, &fault.id);
         }
     }
 
-    fn tell_of(&self, at_us: u64, fault: &Fault, is_on: bool) {
-        let note = FaultNote {
+    fn emit_fault_event(&self, at_us: u64, fault: &Fault, is_on: bool) {
+        let note = FaultDetails {
             id: fault.id.clone(),
             fault: fault.fault.clone(),
             what: fault.what,
@@ -184,10 +188,10 @@ impl Ensemble {
         } else {
             LabEventKind::FaultOff(note)
         };
-        self.journal.push(at_us, node, Source::Fault, kind);
+        self.journal.push(at_us, node, EventSource::Fault, kind);
     }
 
-    fn book(&self) -> std::sync::MutexGuard<'_, Book> {
+    fn registry(&self) -> std::sync::MutexGuard<'_, FaultRegistry> {
         self.faults
             .lock()
             .expect("the fault registry mutex is not poisoned")

@@ -9,32 +9,33 @@ use crate::node::{NodeSpec, ServerKind};
 
 /// The nodes of a lab.
 #[derive(Debug)]
-pub(super) struct Members(Mutex<State>);
+pub(super) struct Members(Mutex<MemberList>);
 
 #[derive(Debug)]
-struct State {
+struct MemberList {
     /// The current nodes, sorted by id.
-    now: Arc<Vec<NodeSpec>>,
+    current: Arc<Vec<NodeSpec>>,
     /// Removed nodes, which operations still in flight may look up.
-    former: Vec<NodeSpec>,
+    removed: Vec<NodeSpec>,
     /// Whether all initial nodes ran a server that is known to support `reconfig`.
     can_reconfigure: bool,
 }
 
 impl Members {
     pub(super) fn new(nodes: Vec<NodeSpec>) -> Self {
-        let ours = ServerKind::find(None).ok();
+        let default_zkd = ServerKind::find(None).ok();
         let is_known = |node: &NodeSpec| {
-            matches!(node.server, ServerKind::Apache(_)) || Some(&node.server) == ours.as_ref()
+            matches!(node.server, ServerKind::Apache(_))
+                || Some(&node.server) == default_zkd.as_ref()
         };
-        Self(Mutex::new(State {
+        Self(Mutex::new(MemberList {
             can_reconfigure: nodes.iter().all(is_known),
-            now: Arc::new(nodes),
-            former: Vec::new(),
+            current: Arc::new(nodes),
+            removed: Vec::new(),
         }))
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut MemberList) -> T) -> T {
         work(
             &mut self
                 .0
@@ -48,7 +49,7 @@ impl Ensemble {
     /// Returns the current nodes, sorted by id.
     #[must_use]
     pub fn nodes(&self) -> Arc<Vec<NodeSpec>> {
-        self.members.with(|state| Arc::clone(&state.now))
+        self.members.with(|state| Arc::clone(&state.current))
     }
 
     /// Returns true if the lab changes membership with `reconfig`, which a custom server build may
@@ -56,7 +57,7 @@ impl Ensemble {
     #[must_use]
     pub fn is_dynamic(&self) -> bool {
         let settings = &self.spec.settings;
-        settings.leave_super_user()
+        settings.allows_lab_super_user()
             && settings
                 .reconfig_enabled()
                 .unwrap_or_else(|| self.members.with(|state| state.can_reconfigure))
@@ -70,13 +71,13 @@ impl Ensemble {
 
     /// Returns the network slots of the current nodes, sorted.
     #[must_use]
-    pub fn places(&self) -> Vec<usize> {
-        self.nodes().iter().map(|node| node.id.place()).collect()
+    pub fn slots(&self) -> Vec<usize> {
+        self.nodes().iter().map(|node| node.id.index()).collect()
     }
 
     /// Returns true if the node is currently part of the lab.
     #[must_use]
-    pub fn has(&self, id: NodeId) -> bool {
+    pub fn has_node(&self, id: NodeId) -> bool {
         self.nodes().iter().any(|node| node.id == id)
     }
 
@@ -87,7 +88,7 @@ impl Ensemble {
     #[must_use]
     pub fn node(&self, id: NodeId) -> NodeSpec {
         let found = self.members.with(|state| {
-            let mut all = state.now.iter().chain(state.former.iter().rev());
+            let mut all = state.current.iter().chain(state.removed.iter().rev());
             all.find(|node| node.id == id).cloned()
         });
         found.expect("node names are validated on input")
@@ -97,7 +98,7 @@ impl Ensemble {
     #[must_use]
     pub fn voters(&self) -> Vec<NodeId> {
         let nodes = self.nodes();
-        let voters = nodes.iter().filter(|node| node.votes());
+        let voters = nodes.iter().filter(|node| node.is_voter());
         voters.map(|node| node.id).collect()
     }
 
@@ -115,25 +116,25 @@ impl Ensemble {
     pub fn next_id(&self) -> Option<NodeId> {
         self.members.with(|state| {
             let ids = |nodes: &[NodeSpec]| nodes.iter().map(|node| node.id).collect::<Vec<_>>();
-            next_id(&ids(&state.now), &ids(&state.former))
+            next_id(&ids(&state.current), &ids(&state.removed))
         })
     }
 
     /// Adds a node to the lab without starting it.
-    pub fn join(&self, node: NodeSpec) {
+    pub fn add_node(&self, node: NodeSpec) {
         self.members.with(|state| {
-            let nodes = Arc::make_mut(&mut state.now);
+            let nodes = Arc::make_mut(&mut state.current);
             nodes.push(node);
             nodes.sort_by_key(|node| node.id);
         });
     }
 
     /// Removes a node from the lab. Its process must have exited.
-    pub fn leave(&self, id: NodeId) {
+    pub fn remove_node(&self, id: NodeId) {
         self.members.with(|state| {
-            let nodes = Arc::make_mut(&mut state.now);
+            let nodes = Arc::make_mut(&mut state.current);
             let gone = nodes.extract_if(.., |node| node.id == id);
-            state.former.extend(gone);
+            state.removed.extend(gone);
         });
         self.forget(id);
     }
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_comes_again_only_when_there_is_no_other() {
+    fn reuses_id_only_after_maximum_is_reached() {
         assert_eq!(next_id(&[], &[]), Some(NodeId(1)));
         assert_eq!(next_id(&[NodeId(1), NodeId(3)], &[]), Some(NodeId(4)));
         assert_eq!(next_id(&[NodeId(1)], &[NodeId(3)]), Some(NodeId(4)));

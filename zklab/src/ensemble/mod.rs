@@ -7,8 +7,8 @@
 
 pub mod apps;
 mod epochs;
+pub mod event_log;
 pub mod faults;
-pub mod journal;
 mod members;
 pub mod select;
 pub mod status;
@@ -25,35 +25,38 @@ use tokio::time::Instant;
 use zkd::event::FeedLine;
 
 use self::apps::{App, AppRequest};
-use self::epochs::Epochs;
-use self::faults::Book;
-use self::journal::Journal;
+use self::epochs::EpochTracker;
+use self::event_log::EventLog;
+use self::faults::FaultRegistry;
 use self::members::Members;
 use crate::clock::now_us;
-use crate::disk::{NodeDisk, Watch};
-use crate::event::{FaultKind, HexZxid, LabEventKind, Role, Source};
-use crate::failure::{Context, Exit, Failure};
+use crate::clock_skew::{self, Skew, TimedWaits};
+use crate::disk::{InterceptMode, NodeDisk};
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::net::Network;
-use crate::node::process::{self, Ended, Handle};
+use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::{NodeSpec, ServerKind, Settings, config};
 use crate::probe;
-use crate::probe::feed::Feed;
-use crate::wall::{self, Skew, Waits};
+use crate::probe::feed::FeedReader;
+
+#[doc(hidden)]
+pub use crate::compat::in_ensemble::*;
 
 /// Interval at which a server without an event feed is polled for its state.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Polling interval during a benchmark, while all nodes are serving. At the normal interval, three
 /// Apache servers spend half a CPU on the responses.
-const POLL_MEASURED: Duration = Duration::from_secs(5);
+const BENCH_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of one poll.
-const POLL_PATIENCE: Duration = Duration::from_millis(500);
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Grace period for the processes of a start script to exit after the script itself has exited.
-const REST_PATIENCE: Duration = Duration::from_secs(8);
+const DESCENDANT_EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval between checks for whether a start script's remaining processes have exited.
-const REST_LOOK: Duration = Duration::from_millis(5);
+const DESCENDANT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum time to wait for a process to exit after SIGKILL.
-const REAP_PATIENCE: Duration = Duration::from_secs(10);
+const REAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Requested configuration of a lab, apart from its node list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +72,7 @@ pub struct LabSpec {
     /// Which file system calls are intercepted. Simulating a power loss requires interception of
     /// fsync.
     #[serde(default)]
-    pub disks: Watch,
+    pub disks: InterceptMode,
     /// Whether the servers' waits with an absolute deadline follow a skewed wall clock.
     #[serde(default)]
     pub follows_clocks: bool,
@@ -89,9 +92,9 @@ pub struct LabSpec {
 
 /// The last state that a node reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
+pub struct ReportedState {
     /// The node's process, if it is running.
-    pub process: Option<Handle>,
+    pub process: Option<ProcessHandle>,
     /// The node's role, once it has reported one.
     pub state: Option<Role>,
     /// Whether the node is serving clients.
@@ -107,16 +110,16 @@ pub struct View {
     /// The version that the server reported at startup.
     pub version: Option<String>,
     /// How the node's previous process exited.
-    pub end: Option<End>,
+    pub end: Option<ProcessExit>,
     /// Whether the lab has signalled the process to exit, so that its exit is expected.
     pub ending: bool,
 }
 
 /// How and when a process exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct End {
+pub struct ProcessExit {
     /// The exit code or signal.
-    pub how: Ended,
+    pub how: ExitReason,
     /// Whether the lab caused the exit.
     pub expected: bool,
     /// Time of the exit, in microseconds on the system clock.
@@ -131,33 +134,33 @@ pub struct Ensemble {
     /// The network that connects the nodes.
     pub net: Box<dyn Network>,
     /// The log of all lab events.
-    pub journal: Journal,
+    pub journal: EventLog,
     /// When the lab was started, in microseconds on the system clock.
     pub start_us: u64,
     /// The user's applications that run in the lab.
     pub apps: Vec<App>,
     members: Members,
-    folded: Mutex<Folded>,
-    faults: Mutex<Book>,
+    observed: Mutex<ObservedState>,
+    faults: Mutex<FaultRegistry>,
     /// The disks whose system calls are intercepted, by node.
     disks: Mutex<BTreeMap<NodeId, Arc<NodeDisk>>>,
     /// Per-node tracking of waits with a wall-clock deadline. Used only with `follows_clocks`.
-    waits: Mutex<BTreeMap<NodeId, Arc<Waits>>>,
+    timed_waits: Mutex<BTreeMap<NodeId, Arc<TimedWaits>>>,
     /// The active wall-clock skews, by node.
-    clocks: Mutex<BTreeMap<NodeId, Skew>>,
+    clock_skews: Mutex<BTreeMap<NodeId, Skew>>,
 }
 
 /// The nodes' reported states and the facts derived from them.
 #[derive(Debug)]
-struct Folded {
+struct ObservedState {
     /// The last state of each node that has reported one.
-    views: BTreeMap<NodeId, View>,
+    views: BTreeMap<NodeId, ReportedState>,
     /// The epochs that were established.
-    epochs: Epochs,
+    epochs: EpochTracker,
     /// Whether a quorum of voters is serving. `None` until the first quorum forms.
     quorum: Option<bool>,
     /// Nodes that a restart has switched to a different server program than their spec names.
-    servers: BTreeMap<NodeId, ServerKind>,
+    server_overrides: BTreeMap<NodeId, ServerKind>,
 }
 
 impl Ensemble {
@@ -175,41 +178,41 @@ impl Ensemble {
                 .map(|(index, (app, log))| App::new(index, app, log))
                 .collect(),
             members: Members::new(nodes),
-            journal: Journal::new(&spec.name, start_us),
+            journal: EventLog::new(&spec.name, start_us),
             spec,
             net,
             start_us,
-            folded: Mutex::new(Folded {
+            observed: Mutex::new(ObservedState {
                 views: BTreeMap::new(),
-                epochs: Epochs::default(),
+                epochs: EpochTracker::default(),
                 quorum: None,
-                servers: BTreeMap::new(),
+                server_overrides: BTreeMap::new(),
             }),
             faults: Mutex::default(),
             disks: Mutex::default(),
-            waits: Mutex::default(),
-            clocks: Mutex::default(),
+            timed_waits: Mutex::default(),
+            clock_skews: Mutex::default(),
         })
     }
 
     /// Returns the reported states of all nodes, ordered by id.
     #[must_use]
-    pub fn views(&self) -> Vec<(NodeId, View)> {
-        let folded = self.folded();
-        let view = |id| folded.views.get(&id).cloned().unwrap_or_default();
+    pub fn views(&self) -> Vec<(NodeId, ReportedState)> {
+        let observed = self.observed();
+        let view = |id| observed.views.get(&id).cloned().unwrap_or_default();
         self.ids().into_iter().map(|id| (id, view(id))).collect()
     }
 
     /// Returns the last state that the node reported.
     #[must_use]
-    pub fn view(&self, id: NodeId) -> View {
+    pub fn view(&self, id: NodeId) -> ReportedState {
         self.with_view(id, |view| view.clone())
     }
 
     /// Returns the serving leader or standalone server. A partitioned or paused leader keeps its
     /// role for a while, so the one with the highest epoch is chosen.
     #[must_use]
-    pub fn serving_leader(&self) -> Option<(NodeId, View)> {
+    pub fn serving_leader(&self) -> Option<(NodeId, ReportedState)> {
         self.views()
             .into_iter()
             .filter(|(_, view)| view.serving && view.state.is_some_and(Role::leads))
@@ -217,13 +220,13 @@ impl Ensemble {
     }
 
     /// Waits until `condition` holds or `deadline` passes. Returns whether the condition holds.
-    pub async fn until(&self, deadline: Instant, condition: impl Fn(&Self) -> bool) -> bool {
-        let mut news = self.journal.subscribe();
+    pub async fn wait_until(&self, deadline: Instant, condition: impl Fn(&Self) -> bool) -> bool {
+        let mut changes = self.journal.subscribe();
         loop {
             if condition(self) {
                 return true;
             }
-            if tokio::time::timeout_at(deadline, news.changed())
+            if tokio::time::timeout_at(deadline, changes.changed())
                 .await
                 .is_err()
             {
@@ -236,9 +239,9 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if a file or directory cannot be written.
-    pub fn write_configuration(&self) -> Result<(), Failure> {
+    pub fn write_configuration(&self) -> Result<(), LabError> {
         self.nodes().iter().try_for_each(config::prepare)?;
-        self.describe()
+        self.write_zoo_cfgs()
     }
 
     /// Writes the current member list to every `zoo.cfg`. A dynamic configuration that a server has
@@ -246,18 +249,18 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if a file cannot be written.
-    pub fn describe(&self) -> Result<(), Failure> {
-        let shape = config::Shape {
+    pub fn write_zoo_cfgs(&self) -> Result<(), LabError> {
+        let common = config::CommonConfig {
             nodes: &self.nodes(),
             tick_ms: self.spec.tick_ms,
             net: &*self.net,
             settings: &self.spec.settings,
             is_dynamic: self.is_dynamic(),
         };
-        shape
+        common
             .nodes
             .iter()
-            .try_for_each(|node| config::write(node, shape))
+            .try_for_each(|node| config::write(node, common))
     }
 
     /// Starts a node's server unless it is already running. Must be called on the supervisor's main
@@ -265,51 +268,54 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the program cannot be started or the node has been removed.
-    pub fn start(self: &Arc<Self>, id: NodeId) -> Result<(), Failure> {
+    pub fn start(self: &Arc<Self>, id: NodeId) -> Result<(), LabError> {
         if self.view(id).process.is_some() {
             return Ok(());
         }
-        if !self.has(id) {
-            return Err(Failure::usage(format!(
+        if !self.has_node(id) {
+            return Err(LabError::usage(format!(
                 "{id} has been removed from the lab"
             )));
         }
         let mut node = self.node(id);
-        if let Some(server) = self.folded().servers.get(&id) {
+        if let Some(server) = self.observed().server_overrides.get(&id) {
             node.server = server.clone();
         }
         let disk = self.disk(id)?;
-        let waits = self.waits(id);
+        let waits = self.timed_waits(id);
         let settings = &self.spec.settings;
         let spawned = process::spawn(&node, &*self.net, disk.as_ref(), waits.as_ref(), settings)?;
         let handle = spawned.handle;
         self.with_view(id, |view| {
-            *view = View {
+            *view = ReportedState {
                 process: Some(handle),
                 end: view.end,
-                ..View::default()
+                ..ReportedState::default()
             };
         });
         let pid = handle.pid();
         self.record(
             handle.started_us,
             id,
-            Source::Proc,
+            EventSource::Proc,
             LabEventKind::NodeSpawned { pid },
         );
         self.end_faults_of(id, handle.started_us, FaultKind::ends_processes);
-        self.bend_clock_of(id, handle);
-        let feed = spawned.feed.map(Feed::new);
+        self.reapply_clock_skew(id, handle);
+        let feed = spawned.feed.map(FeedReader::new);
         if feed.is_none() {
             tokio::spawn(Arc::clone(self).poll(id, handle));
         }
-        tokio::spawn(Arc::clone(self).attend(id, handle, spawned.child, feed));
+        tokio::spawn(Arc::clone(self).monitor_server(id, handle, spawned.child, feed));
         Ok(())
     }
 
     /// Returns the node's tracker of wall-clock waits, or `None` if the lab does not track them.
-    fn waits(&self, id: NodeId) -> Option<Arc<Waits>> {
-        let mut waits = self.waits.lock().expect("the timed waits mutex is not poisoned");
+    fn timed_waits(&self, id: NodeId) -> Option<Arc<TimedWaits>> {
+        let mut waits = self
+            .timed_waits
+            .lock()
+            .expect("the timed waits mutex is not poisoned");
         let of_node = || Arc::clone(waits.entry(id).or_default());
         self.spec.follows_clocks.then(of_node)
     }
@@ -318,8 +324,8 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the data directory cannot be created or read.
-    pub fn disk(&self, id: NodeId) -> Result<Option<Arc<NodeDisk>>, Failure> {
-        if self.spec.disks == Watch::No {
+    pub fn disk(&self, id: NodeId) -> Result<Option<Arc<NodeDisk>>, LabError> {
+        if self.spec.disks == InterceptMode::No {
             return Ok(None);
         }
         let mut disks = self.disks.lock().expect("the disks mutex is not poisoned");
@@ -338,10 +344,10 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the process cannot be patched. Nothing has changed in that case.
-    pub fn set_wall_clock(&self, id: NodeId, skew: Option<Skew>) -> Result<(), Failure> {
-        let mut clocks = self.clocks();
+    pub fn set_wall_clock(&self, id: NodeId, skew: Option<Skew>) -> Result<(), LabError> {
+        let mut clocks = self.clock_skews();
         if let Some(process) = self.view(id).process {
-            match wall::set(process.pid(), skew) {
+            match clock_skew::set(process.pid(), skew) {
                 // The process has just exited.
                 Err(_) if self.view(id).process != Some(process) => {}
                 other => other?,
@@ -349,13 +355,13 @@ impl Ensemble {
             // Patching resumes a process that was running, and may have missed a pause that was
             // just injected. Stop the process again if a pause fault is active.
             if !self
-                .standing_on(id, |what| what == FaultKind::Pause)
+                .active_faults_on(id, |what| what == FaultKind::Pause)
                 .is_empty()
             {
                 process.signal(Signal::SIGSTOP)?;
             }
         }
-        if let Some(waits) = self.waits(id) {
+        if let Some(waits) = self.timed_waits(id) {
             waits.set(skew);
         }
         match skew {
@@ -366,10 +372,10 @@ impl Ensemble {
     }
 
     /// Applies the node's clock skew, if any, to a newly started process.
-    fn bend_clock_of(&self, id: NodeId, process: Handle) {
-        let mut clocks = self.clocks();
+    fn reapply_clock_skew(&self, id: NodeId, process: ProcessHandle) {
+        let mut clocks = self.clock_skews();
         let Some(skew) = clocks.get(&id) else { return };
-        if let Err(failure) = wall::set(process.pid(), Some(*skew)) {
+        if let Err(failure) = clock_skew::set(process.pid(), Some(*skew)) {
             tracing::error!(%id, %failure, "failed to reapply the clock fault");
             clocks.remove(&id);
             drop(clocks);
@@ -377,27 +383,29 @@ impl Ensemble {
         }
     }
 
-    fn clocks(&self) -> MutexGuard<'_, BTreeMap<NodeId, Skew>> {
-        self.clocks.lock().expect("the clock skews mutex is not poisoned")
+    fn clock_skews(&self) -> MutexGuard<'_, BTreeMap<NodeId, Skew>> {
+        self.clock_skews
+            .lock()
+            .expect("the clock skews mutex is not poisoned")
     }
 
     /// Sets the server program that the node runs from its next start on.
     pub fn set_server(&self, id: NodeId, server: ServerKind) {
-        self.folded().servers.insert(id, server);
+        self.observed().server_overrides.insert(id, server);
     }
 
     /// Sends a signal to a node's process. Returns the time of sending on the system clock.
     ///
     /// # Errors
     /// Fails if the node is down.
-    pub fn signal(&self, id: NodeId, signal: Signal) -> Result<u64, Failure> {
-        let ends = matches!(signal, Signal::SIGKILL | Signal::SIGTERM);
+    pub fn signal(&self, id: NodeId, signal: Signal) -> Result<u64, LabError> {
+        let terminates = matches!(signal, Signal::SIGKILL | Signal::SIGTERM);
         let handle = self.with_view(id, |view| {
-            view.ending |= ends;
+            view.ending |= terminates;
             view.process
         });
         let handle = handle.ok_or_else(|| {
-            Failure::usage(format!("{id} is down")).hint(format!("`zklab start {id}` starts it"))
+            LabError::usage(format!("{id} is down")).hint(format!("`zklab start {id}` starts it"))
         })?;
         let at_us = now_us();
         handle.signal(signal)?;
@@ -408,17 +416,17 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the process is still running after the timeout.
-    pub async fn gone(&self, id: NodeId, patience: Duration) -> Result<(), Failure> {
-        let deadline = Instant::now() + patience;
+    pub async fn wait_for_exit(&self, id: NodeId, timeout: Duration) -> Result<(), LabError> {
+        let deadline = Instant::now() + timeout;
         if self
-            .until(deadline, |lab| lab.view(id).process.is_none())
+            .wait_until(deadline, |lab| lab.view(id).process.is_none())
             .await
         {
             return Ok(());
         }
-        Err(Failure::new(
+        Err(LabError::new(
             Exit::Missed,
-            format!("{id} did not exit within {} s", patience.as_secs()),
+            format!("{id} did not exit within {} s", timeout.as_secs()),
         )
         .hint(format!("use `zklab kill {id}` to force it")))
     }
@@ -428,23 +436,23 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if a process survives SIGKILL.
-    pub async fn end_all(&self, gently: bool) -> Result<(), Failure> {
-        if gently {
+    pub async fn stop_all(&self, graceful: bool) -> Result<(), LabError> {
+        if graceful {
             self.signal_all(Signal::SIGTERM);
             // A paused process does not handle SIGTERM until it is resumed.
             self.signal_all(Signal::SIGCONT);
             let deadline = Instant::now() + Duration::from_secs(5);
-            self.until(deadline, Self::is_empty).await;
+            self.wait_until(deadline, Self::has_no_processes).await;
         }
         self.signal_all(Signal::SIGKILL);
         if self
-            .until(Instant::now() + REAP_PATIENCE, Self::is_empty)
+            .wait_until(Instant::now() + REAP_TIMEOUT, Self::has_no_processes)
             .await
         {
             return Ok(());
         }
         Err(
-            Failure::environment("a server process did not exit after SIGKILL")
+            LabError::environment("a server process did not exit after SIGKILL")
                 .hint("it is blocked in the kernel, probably on disk I/O"),
         )
     }
@@ -459,11 +467,11 @@ impl Ensemble {
         }
     }
 
-    fn is_empty(&self) -> bool {
+    fn has_no_processes(&self) -> bool {
         let mut apps = self.apps.iter();
         apps.all(|app| app.view().process.is_none())
             && self
-                .folded()
+                .observed()
                 .views
                 .values()
                 .all(|view| view.process.is_none())
@@ -471,39 +479,39 @@ impl Ensemble {
 
     /// Records a server's feed events until its process exits. All of them are recorded before the
     /// exit event.
-    async fn attend(
+    async fn monitor_server(
         self: Arc<Self>,
         id: NodeId,
-        handle: Handle,
+        handle: ProcessHandle,
         mut child: Child,
-        mut feed: Option<Feed>,
+        mut feed: Option<FeedReader>,
     ) {
         let status = loop {
             tokio::select! {
                 status = child.wait() => break status,
                 line = next_line(&mut feed) => match line {
-                    Some(line) => self.hear(id, line),
+                    Some(line) => self.record_feed_line(id, line),
                     None => feed = None,
                 },
             }
         };
-        self.end_rest(id, handle).await;
+        self.reap_descendants(id, handle).await;
         let at_us = now_us();
-        for line in feed.into_iter().flat_map(Feed::rest) {
-            self.hear(id, line);
+        for line in feed.into_iter().flat_map(FeedReader::drain) {
+            self.record_feed_line(id, line);
         }
         let how = status.map_or(
-            Ended {
+            ExitReason {
                 code: None,
                 signal: None,
             },
-            Ended::from,
+            ExitReason::from,
         );
-        let fails = self.disk(id).ok().flatten();
-        let must_end = fails.is_some_and(|disk| disk.has_failed());
-        let expected = must_end || self.with_view(id, |view| view.ending);
+        let disk = self.disk(id).ok().flatten();
+        let disk_failed = disk.is_some_and(|disk| disk.has_failed());
+        let expected = disk_failed || self.with_view(id, |view| view.ending);
         self.with_view(id, |view| {
-            view.end = Some(End {
+            view.end = Some(ProcessExit {
                 how,
                 expected,
                 at_us,
@@ -514,42 +522,42 @@ impl Ensemble {
             signal: how.signal,
             expected,
         };
-        self.record(at_us, id, Source::Proc, kind);
+        self.record(at_us, id, EventSource::Proc, kind);
         self.end_faults_of(id, at_us, |what| what == FaultKind::Pause);
     }
 
     /// Waits for the processes that outlive a start script, such as the server itself. They get a
     /// grace period if the lab asked the node to stop, and are then killed.
-    async fn end_rest(&self, id: NodeId, handle: Handle) {
-        let patience = if self.with_view(id, |view| view.ending) {
-            REST_PATIENCE
+    async fn reap_descendants(&self, id: NodeId, handle: ProcessHandle) {
+        let grace = if self.with_view(id, |view| view.ending) {
+            DESCENDANT_EXIT_TIMEOUT
         } else {
             Duration::ZERO
         };
-        let deadline = Instant::now() + patience;
-        while handle.is_left() {
+        let deadline = Instant::now() + grace;
+        while handle.is_group_alive() {
             if Instant::now() >= deadline {
                 // Ignore the error: the processes may have just exited.
                 let _ = handle.signal(Signal::SIGKILL);
             }
-            tokio::time::sleep(REST_LOOK).await;
+            tokio::time::sleep(DESCENDANT_POLL_INTERVAL).await;
         }
     }
 
-    fn hear(&self, id: NodeId, line: FeedLine) {
+    fn record_feed_line(&self, id: NodeId, line: FeedLine) {
         let kind = LabEventKind::of_server(line.event);
-        self.record(line.t_us, id, Source::Zkd, kind);
+        self.record(line.t_us, id, EventSource::Zkd, kind);
     }
 
     /// Polls a server that has no event feed, and records changes of its role as events.
-    async fn poll(self: Arc<Self>, id: NodeId, handle: Handle) {
+    async fn poll(self: Arc<Self>, id: NodeId, handle: ProcessHandle) {
         let mut last = None;
         while self.view(id).process == Some(handle) {
-            let ways = [self.net.way(id), self.net.way(id)];
-            let answer = probe::ask(ways, POLL_PATIENCE).await;
-            let role = answer.as_ref().map_or(Role::Looking, |answer| answer.role);
+            let dials = [self.net.way(id), self.net.way(id)];
+            let result = probe::query(dials, POLL_TIMEOUT).await;
+            let role = result.as_ref().map_or(Role::Looking, |answer| answer.role);
             if self.view(id).process == Some(handle) && last.replace(role) != Some(role) {
-                let kind = match &answer {
+                let kind = match &result {
                     Some(answer) if role != Role::Looking => LabEventKind::NodeServing {
                         role,
                         epoch: answer.epoch.unwrap_or(0),
@@ -559,19 +567,19 @@ impl Ensemble {
                         reason: "not serving".to_owned(),
                     },
                 };
-                self.record(now_us(), id, Source::Probe, kind);
+                self.record(now_us(), id, EventSource::Probe, kind);
             }
-            let asked = Instant::now();
-            tokio::time::sleep(POLL).await;
-            while self.is_left_alone() && asked.elapsed() < POLL_MEASURED {
-                tokio::time::sleep(POLL).await;
+            let polled_at = Instant::now();
+            tokio::time::sleep(POLL_INTERVAL).await;
+            while self.is_polling_reduced() && polled_at.elapsed() < BENCH_POLL_INTERVAL {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
 
     /// Returns true during a benchmark while all nodes are serving. A process exit is detected
     /// without polling and restores the normal interval.
-    fn is_left_alone(&self) -> bool {
+    fn is_polling_reduced(&self) -> bool {
         self.spec.is_measured && self.views().iter().all(|(_, view)| view.serving)
     }
 
@@ -579,69 +587,69 @@ impl Ensemble {
     ///
     /// Events from a node or its process update the node's reported state. Events from captured
     /// packets do not, because they may be stale.
-    pub fn record(&self, at_us: u64, id: NodeId, src: Source, kind: LabEventKind) {
+    pub fn record(&self, at_us: u64, id: NodeId, src: EventSource, kind: LabEventKind) {
         // Hold the lock until all events are appended, so that derived events stay in order.
-        let mut folded = self.folded();
-        let bumped = folded.epochs.learn(src, &kind);
-        let quorum = if src == Source::Wire {
+        let mut observed = self.observed();
+        let bumped = observed.epochs.observe(src, &kind);
+        let quorum = if src == EventSource::Wire {
             None
         } else {
-            fold(folded.views.entry(id).or_default(), at_us, &kind);
-            self.change_of_quorum(&mut folded)
+            apply_event(observed.views.entry(id).or_default(), at_us, &kind);
+            self.quorum_change(&mut observed)
         };
         self.journal.push(at_us, Some(id), src, kind);
         for kind in bumped.into_iter().chain(quorum) {
-            self.journal.push(at_us, None, Source::Lab, kind);
+            self.journal.push(at_us, None, EventSource::Lab, kind);
         }
     }
 
     /// Returns an event if the quorum has been gained or lost since the last call.
-    fn change_of_quorum(&self, folded: &mut Folded) -> Option<LabEventKind> {
+    fn quorum_change(&self, observed: &mut ObservedState) -> Option<LabEventKind> {
         let voters = self.voters();
-        let serves = |id: &&NodeId| folded.views.get(id).is_some_and(|view| view.serving);
+        let serves = |id: &&NodeId| observed.views.get(id).is_some_and(|view| view.serving);
         let have = voters.iter().filter(serves).count();
         let need = voters.len() / 2 + 1;
-        let is_there = have >= need;
-        if folded.quorum.unwrap_or(false) == is_there {
+        let has_quorum = have >= need;
+        if observed.quorum.unwrap_or(false) == has_quorum {
             return None;
         }
-        folded.quorum = Some(is_there);
-        Some(if is_there {
+        observed.quorum = Some(has_quorum);
+        Some(if has_quorum {
             LabEventKind::QuorumRegained { have, need }
         } else {
             LabEventKind::QuorumLost { have, need }
         })
     }
 
-    fn with_view<T>(&self, id: NodeId, change: impl FnOnce(&mut View) -> T) -> T {
-        change(self.folded().views.entry(id).or_default())
+    fn with_view<T>(&self, id: NodeId, change: impl FnOnce(&mut ReportedState) -> T) -> T {
+        change(self.observed().views.entry(id).or_default())
     }
 
     /// Discards the state of a removed node.
     fn forget(&self, id: NodeId) {
-        let mut folded = self.folded();
-        folded.views.remove(&id);
-        folded.servers.remove(&id);
-        let quorum = self.change_of_quorum(&mut folded);
-        drop(folded);
+        let mut observed = self.observed();
+        observed.views.remove(&id);
+        observed.server_overrides.remove(&id);
+        let quorum = self.quorum_change(&mut observed);
+        drop(observed);
         self.disks
             .lock()
             .expect("the disks mutex is not poisoned")
             .remove(&id);
         if let Some(kind) = quorum {
-            self.journal.push(now_us(), None, Source::Lab, kind);
+            self.journal.push(now_us(), None, EventSource::Lab, kind);
         }
     }
 
-    fn folded(&self) -> MutexGuard<'_, Folded> {
-        self.folded
+    fn observed(&self) -> MutexGuard<'_, ObservedState> {
+        self.observed
             .lock()
             .expect("the observed state mutex is not poisoned")
     }
 }
 
 /// Returns the next line of the event feed. Never completes if there is no feed.
-async fn next_line(feed: &mut Option<Feed>) -> Option<FeedLine> {
+async fn next_line(feed: &mut Option<FeedReader>) -> Option<FeedLine> {
     match feed {
         Some(feed) => feed.next().await,
         None => std::future::pending().await,
@@ -649,7 +657,7 @@ async fn next_line(feed: &mut Option<Feed>) -> Option<FeedLine> {
 }
 
 /// Updates a node's reported state from an event.
-fn fold(view: &mut View, at_us: u64, kind: &LabEventKind) {
+fn apply_event(view: &mut ReportedState, at_us: u64, kind: &LabEventKind) {
     match kind {
         LabEventKind::ElectionStarted { .. } => {
             view.state = Some(Role::Looking);
@@ -672,9 +680,9 @@ fn fold(view: &mut View, at_us: u64, kind: &LabEventKind) {
             view.serving = false;
         }
         LabEventKind::NodeExited { .. } => {
-            *view = View {
+            *view = ReportedState {
                 end: view.end,
-                ..View::default()
+                ..ReportedState::default()
             };
         }
         _ => {}
@@ -707,7 +715,7 @@ kill -9 $$
 "#;
 
     #[tokio::test]
-    async fn what_a_server_says_comes_before_its_end_and_nothing_after() {
+    async fn feed_events_precede_exit_event() {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("server");
         std::fs::write(&program, SERVER).unwrap();
@@ -718,7 +726,7 @@ kill -9 $$
             tick_ms: 200,
             data_dir: dir.path().to_owned(),
             keep_data: false,
-            disks: Watch::No,
+            disks: InterceptMode::No,
             no_links: None,
             follows_clocks: false,
             is_measured: true,
@@ -735,12 +743,15 @@ kill -9 $$
         let lab = Ensemble::new(spec, nodes, net, now_us());
         lab.write_configuration().unwrap();
         lab.start(n1).unwrap();
-        lab.gone(n1, REAP_PATIENCE).await.unwrap();
+        lab.wait_for_exit(n1, REAP_TIMEOUT).await.unwrap();
         std::fs::write(program.with_extension("go"), "").unwrap();
         let done = program.with_extension("done");
-        let deadline = Instant::now() + REAP_PATIENCE;
+        let deadline = Instant::now() + REAP_TIMEOUT;
         while !done.exists() {
-            assert!(Instant::now() < deadline, "the child did not finish in time");
+            assert!(
+                Instant::now() < deadline,
+                "the child did not finish in time"
+            );
             tokio::task::yield_now().await;
         }
         assert_eq!(std::fs::read_to_string(done).unwrap(), "closed\n");
@@ -763,13 +774,16 @@ kill -9 $$
         );
         assert!(!lab.view(n1).serving);
 
-        assert!(!lab.is_left_alone(), "a node that is down is polled at the normal interval");
+        assert!(
+            !lab.is_polling_reduced(),
+            "a node that is down is polled at the normal interval"
+        );
         let serving = LabEventKind::NodeServing {
             role: Role::Standalone,
             epoch: 5,
             zxid: HexZxid(0),
         };
-        lab.record(now_us(), n1, Source::Probe, serving);
-        assert!(lab.is_left_alone());
+        lab.record(now_us(), n1, EventSource::Probe, serving);
+        assert!(lab.is_polling_reduced());
     }
 }

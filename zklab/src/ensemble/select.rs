@@ -5,9 +5,12 @@
 
 use super::Ensemble;
 use super::status::{NodeStatus, Status};
+use crate::error::{Exit, LabError, closest_match};
 use crate::event::Role;
-use crate::failure::{Exit, Failure, nearest};
 use crate::id::{Membership, NodeId};
+
+#[doc(hidden)]
+pub use crate::compat::in_ensemble_select::*;
 
 /// The selectors that choose nodes by role.
 pub const ROLES: [&str; 9] = [
@@ -24,19 +27,21 @@ pub const ROLES: [&str; 9] = [
 
 /// Returns true if the text is a valid node selector for some lab.
 #[must_use]
-pub fn is_node_word(word: &str) -> bool {
-    ROLES.contains(&word) || word.parse::<NodeId>().is_ok() || indexed(word).is_some()
+pub fn is_node_selector(selector: &str) -> bool {
+    ROLES.contains(&selector)
+        || selector.parse::<NodeId>().is_ok()
+        || parse_indexed_role(selector).is_some()
 }
 
 /// Splits arguments at commas into single selectors: `n1,n2 leader` yields three.
-pub fn split(words: &[String]) -> impl Iterator<Item = &str> {
-    let words = words.iter().flat_map(|word| word.split(','));
+pub fn split(selectors: &[String]) -> impl Iterator<Item = &str> {
+    let words = selectors.iter().flat_map(|word| word.split(','));
     words.map(str::trim)
 }
 
 /// Parses an indexed role such as `follower[1]` (the second follower by id) or `observer[0]`.
-fn indexed(word: &str) -> Option<(Role, usize)> {
-    let (role, index) = word.strip_suffix(']')?.split_once('[')?;
+fn parse_indexed_role(selector: &str) -> Option<(Role, usize)> {
+    let (role, index) = selector.strip_suffix(']')?.split_once('[')?;
     let role = match role {
         "follower" | "followers" => Role::Follower,
         "observer" | "observers" => Role::Observer,
@@ -50,10 +55,10 @@ fn indexed(word: &str) -> Option<(Role, usize)> {
 /// # Errors
 /// Fails if a selector is unknown, or matches no node at present (such as `leader` during an
 /// election).
-pub fn nodes(now: &Status, words: &[String]) -> Result<Vec<NodeId>, Failure> {
+pub fn nodes(status: &Status, selectors: &[String]) -> Result<Vec<NodeId>, LabError> {
     let mut chosen = Vec::new();
-    for word in split(words) {
-        for id in one_word(now, word)? {
+    for word in split(selectors) {
+        for id in resolve_selector(status, word)? {
             if !chosen.contains(&id) {
                 chosen.push(id);
             }
@@ -62,19 +67,26 @@ pub fn nodes(now: &Status, words: &[String]) -> Result<Vec<NodeId>, Failure> {
     Ok(chosen)
 }
 
-fn one_word(now: &Status, word: &str) -> Result<Vec<NodeId>, Failure> {
+fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabError> {
     let with = |keep: &dyn Fn(&NodeStatus) -> bool| {
-        now.nodes.iter().filter(|n| keep(n)).map(|n| n.id).collect()
+        status
+            .nodes
+            .iter()
+            .filter(|n| keep(n))
+            .map(|n| n.id)
+            .collect()
     };
     let role_is = |role| move |node: &NodeStatus| node.role == Some(role);
     let running = |node: &NodeStatus| node.pid.is_some();
-    let leads = |node: &NodeStatus| now.leader == Some(node.id);
-    if let Some((role, index)) = indexed(word) {
-        let alike: Vec<NodeId> = with(&role_is(role));
-        let node = alike.get(index).copied();
-        return node.map(|id| vec![id]).ok_or_else(|| nobody(now, word));
+    let leads = |node: &NodeStatus| status.leader == Some(node.id);
+    if let Some((role, index)) = parse_indexed_role(selector) {
+        let with_role: Vec<NodeId> = with(&role_is(role));
+        let node = with_role.get(index).copied();
+        return node
+            .map(|id| vec![id])
+            .ok_or_else(|| no_match_error(status, selector));
     }
-    let chosen: Vec<NodeId> = match word {
+    let chosen: Vec<NodeId> = match selector {
         "all" => with(&|_| true),
         "leader" => with(&leads),
         "followers" => with(&role_is(Role::Follower)),
@@ -83,28 +95,28 @@ fn one_word(now: &Status, word: &str) -> Result<Vec<NodeId>, Failure> {
         "any" => with(&running).into_iter().take(1).collect(),
         "any-follower" => with(&role_is(Role::Follower)).into_iter().take(1).collect(),
         "minority" | "majority" => {
-            let followers_first: Vec<NodeId> = now
+            let followers_first: Vec<NodeId> = status
                 .nodes
                 .iter()
                 .filter(|n| n.membership == Membership::Voter && !leads(n))
-                .chain(now.nodes.iter().filter(|n| leads(n)))
+                .chain(status.nodes.iter().filter(|n| leads(n)))
                 .map(|n| n.id)
                 .collect();
             let voters = followers_first.len();
-            let count = if word == "minority" {
-                voters - now.need.min(voters)
+            let count = if selector == "minority" {
+                voters - status.need.min(voters)
             } else {
-                now.need
+                status.need
             };
             followers_first.into_iter().take(count).collect()
         }
         _ => {
-            let ids: Vec<NodeId> = now.nodes.iter().map(|node| node.id).collect();
-            return among(&now.lab, &ids, word).map(|id| vec![id]);
+            let ids: Vec<NodeId> = status.nodes.iter().map(|node| node.id).collect();
+            return find_node(&status.lab, &ids, selector).map(|id| vec![id]);
         }
     };
     if chosen.is_empty() {
-        return Err(nobody(now, word));
+        return Err(no_match_error(status, selector));
     }
     Ok(chosen)
 }
@@ -113,23 +125,23 @@ fn one_word(now: &Status, word: &str) -> Result<Vec<NodeId>, Failure> {
 ///
 /// # Errors
 /// Fails if there is no such node. The error suggests the closest name.
-pub fn named(lab: &Ensemble, word: &str) -> Result<NodeId, Failure> {
-    among(&lab.spec.name, &lab.ids(), word)
+pub fn node_by_name(lab: &Ensemble, name: &str) -> Result<NodeId, LabError> {
+    find_node(&lab.spec.name, &lab.ids(), name)
 }
 
 /// Returns the node with this name among `ids`, the nodes of the lab named `lab`.
 ///
 /// # Errors
 /// Fails if there is no such node. The error suggests the closest name.
-pub fn among(lab: &str, ids: &[NodeId], word: &str) -> Result<NodeId, Failure> {
-    let found = word.parse::<NodeId>().ok().filter(|id| ids.contains(id));
+pub fn find_node(lab: &str, ids: &[NodeId], name: &str) -> Result<NodeId, LabError> {
+    let found = name.parse::<NodeId>().ok().filter(|id| ids.contains(id));
     found.ok_or_else(|| {
         let names: Vec<String> = ids.iter().map(NodeId::to_string).collect();
         let known = names.iter().map(String::as_str).chain(ROLES);
-        let guess = nearest(word, known)
+        let guess = closest_match(name, known)
             .map(|word| format!("; did you mean {word}?"))
             .unwrap_or_default();
-        Failure::usage(format!("lab {lab} has no node {word:?}{guess}")).hint(format!(
+        LabError::usage(format!("lab {lab} has no node {name:?}{guess}")).hint(format!(
             "its nodes are {}; you can also use a role: {}",
             names.join(" "),
             ROLES.join(" ")
@@ -137,17 +149,20 @@ pub fn among(lab: &str, ids: &[NodeId], word: &str) -> Result<NodeId, Failure> {
     })
 }
 
-fn nobody(now: &Status, word: &str) -> Failure {
-    let states: Vec<String> = now
+fn no_match_error(status: &Status, selector: &str) -> LabError {
+    let states: Vec<String> = status
         .nodes
         .iter()
         .map(|node| format!("{} {}", node.id, node.state))
         .collect();
-    let failure = Failure::new(
+    let failure = LabError::new(
         Exit::Missed,
-        format!("no node currently matches {word:?}: {}", states.join(", ")),
+        format!(
+            "no node currently matches {selector:?}: {}",
+            states.join(", ")
+        ),
     );
-    match now.advice() {
+    match status.recovery_hint() {
         Some(advice) => failure.hint(advice),
         None => failure,
     }

@@ -9,20 +9,23 @@ use zkd::ids::Zxid;
 
 use super::apps::AppStatus;
 use super::faults::Fault;
-use super::{Ensemble, View};
+use super::{Ensemble, ReportedState};
 use crate::clock::now_us;
 use crate::event::{FaultKind, HexZxid, Role};
 use crate::id::NodeId;
 use crate::node::Membership;
-use crate::probe::{self, Answer, Digest};
+use crate::probe::{self, Digest, ProbeResult};
+
+#[doc(hidden)]
+pub use crate::compat::in_ensemble_status::*;
 
 /// Timeout for probing one node.
-const PATIENCE: Duration = Duration::from_millis(1000);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// State of a node, as found by a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub enum NodeState {
     /// The node is serving clients.
     Serving,
     /// The node is running but has no leader.
@@ -35,7 +38,7 @@ pub enum State {
     Down,
 }
 
-impl fmt::Display for State {
+impl fmt::Display for NodeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Serving => "serving",
@@ -53,7 +56,7 @@ pub struct NodeStatus {
     /// The node's id.
     pub id: NodeId,
     /// Whether the node is serving, LOOKING, unresponsive, paused or down.
-    pub state: State,
+    pub state: NodeState,
     /// The node's role, if it is serving.
     pub role: Option<Role>,
     /// Whether the node is a voter or an observer.
@@ -92,7 +95,7 @@ pub struct NodeStatus {
 impl NodeStatus {
     /// Returns true if the node is a leader or a standalone server.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.role.is_some_and(Role::leads)
     }
 }
@@ -100,7 +103,7 @@ impl NodeStatus {
 impl Status {
     /// Returns a hint with the commands that bring back down or paused nodes, if there are any.
     #[must_use]
-    pub fn advice(&self) -> Option<String> {
+    pub fn recovery_hint(&self) -> Option<String> {
         let in_state = |state| {
             let nodes = self.nodes.iter().filter(move |node| node.state == state);
             nodes
@@ -108,8 +111,8 @@ impl Status {
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        let down = in_state(State::Down);
-        let paused = in_state(State::Paused);
+        let down = in_state(NodeState::Down);
+        let paused = in_state(NodeState::Paused);
         let start = format!("`zklab start {down}` starts the nodes that are down");
         let resume = format!("`zklab resume {paused}` resumes the paused nodes");
         match (down.is_empty(), paused.is_empty()) {
@@ -205,22 +208,22 @@ impl From<&Fault> for FaultStatus {
 
 /// Probes all nodes concurrently and returns the ensemble's status.
 pub async fn probe(lab: &Ensemble) -> Status {
-    let mut asked = JoinSet::new();
+    let mut probes = JoinSet::new();
     for (index, (id, view)) in lab.views().into_iter().enumerate() {
-        let ways = [lab.net.way(id), lab.net.way(id)];
-        asked.spawn(async move {
+        let dials = [lab.net.way(id), lab.net.way(id)];
+        probes.spawn(async move {
             let stopped = view.process.is_some_and(|process| process.is_stopped());
             let answer = if view.process.is_some() && !stopped {
-                probe::ask(ways, PATIENCE).await
+                probe::query(dials, PROBE_TIMEOUT).await
             } else {
                 None
             };
             (index, id, view, stopped, answer)
         });
     }
-    let mut answers = asked.join_all().await;
-    answers.sort_by_key(|(index, ..)| *index);
-    let mut nodes: Vec<NodeStatus> = answers
+    let mut results = probes.join_all().await;
+    results.sort_by_key(|(index, ..)| *index);
+    let mut nodes: Vec<NodeStatus> = results
         .into_iter()
         .map(|(_, id, view, stopped, answer)| node_status(lab, id, &view, stopped, answer))
         .collect();
@@ -229,8 +232,8 @@ pub async fn probe(lab: &Ensemble) -> Status {
     let leader = nodes.iter().find(|node| Some(node.id) == leader);
     let have = nodes
         .iter()
-        .filter(|n| n.state == State::Serving && n.membership == Membership::Voter)
-        .filter(|n| !n.leads() || Some(n.id) == leader.map(|leader| leader.id))
+        .filter(|n| n.state == NodeState::Serving && n.membership == Membership::Voter)
+        .filter(|n| !n.is_leader() || Some(n.id) == leader.map(|leader| leader.id))
         .count();
     let need = lab.quorum_size();
     Status {
@@ -247,7 +250,7 @@ pub async fn probe(lab: &Ensemble) -> Status {
         epoch: leader.and_then(|node| node.epoch),
         digest: compare_digests(&nodes),
         up_ms: now_us().saturating_sub(lab.start_us) / 1000,
-        faults: lab.standing().iter().map(FaultStatus::from).collect(),
+        faults: lab.active_faults().iter().map(FaultStatus::from).collect(),
         apps: lab.app_statuses(),
         nodes,
     }
@@ -278,18 +281,18 @@ pub fn server_name(lab: &Ensemble, nodes: &[NodeStatus]) -> String {
 fn node_status(
     lab: &Ensemble,
     id: NodeId,
-    view: &View,
+    view: &ReportedState,
     stopped: bool,
-    answer: Option<Answer>,
+    answer: Option<ProbeResult>,
 ) -> NodeStatus {
     let state = match (&view.process, stopped, &answer) {
-        (None, ..) => State::Down,
-        (Some(_), true, _) => State::Paused,
-        (Some(_), false, None) => State::Silent,
-        (Some(_), false, Some(a)) if a.role == Role::Looking => State::Looking,
-        (Some(_), false, Some(_)) => State::Serving,
+        (None, ..) => NodeState::Down,
+        (Some(_), true, _) => NodeState::Paused,
+        (Some(_), false, None) => NodeState::Silent,
+        (Some(_), false, Some(a)) if a.role == Role::Looking => NodeState::Looking,
+        (Some(_), false, Some(_)) => NodeState::Serving,
     };
-    let answer = answer.unwrap_or(Answer {
+    let answer = answer.unwrap_or(ProbeResult {
         role: Role::Looking,
         zxid: None,
         epoch: None,
@@ -300,12 +303,12 @@ fn node_status(
         version: None,
         fsync_p99_ms: None,
     });
-    let mut faults = lab.standing();
+    let mut faults = lab.active_faults();
     faults.retain(|fault| fault.nodes.contains(&id));
     NodeStatus {
         id,
         state,
-        role: (state == State::Serving).then_some(answer.role),
+        role: (state == NodeState::Serving).then_some(answer.role),
         membership: lab.node(id).membership,
         epoch: answer.epoch,
         zxid: answer.zxid,
@@ -323,13 +326,13 @@ fn node_status(
         // its own version from the event feed.
         version: view.version.clone().or(answer.version),
         fsync_p99_ms: answer.fsync_p99_ms,
-        note: note(view, &faults),
-        faults: faults.iter().map(Fault::shown).collect(),
+        note: exit_note(view, &faults),
+        faults: faults.iter().map(Fault::table_label).collect(),
     }
 }
 
 /// Describes how and when a down node exited, unless an active fault already explains it.
-fn note(view: &View, faults: &[Fault]) -> Option<String> {
+fn exit_note(view: &ReportedState, faults: &[Fault]) -> Option<String> {
     if view.process.is_some() || faults.iter().any(|fault| fault.what.ends_processes()) {
         return None;
     }
@@ -350,11 +353,11 @@ fn note(view: &View, faults: &[Fault]) -> Option<String> {
 fn mark_leader(nodes: &mut [NodeStatus]) -> Option<NodeId> {
     let leader = nodes
         .iter()
-        .filter(|node| node.leads())
+        .filter(|node| node.is_leader())
         .max_by_key(|node| node.epoch)
         .map(|node| node.id);
     for node in nodes.iter_mut() {
-        if node.leads() && Some(node.id) != leader {
+        if node.is_leader() && Some(node.id) != leader {
             node.note = Some("stale leader of an old epoch".to_owned());
         }
     }
@@ -371,7 +374,7 @@ fn fill_lag(nodes: &mut [NodeStatus], leader: Option<NodeId>) {
     let Some(newest) = newest.map(|zxid| Zxid(zxid.0)) else {
         return;
     };
-    for node in nodes.iter_mut().filter(|node| !node.leads()) {
+    for node in nodes.iter_mut().filter(|node| !node.is_leader()) {
         node.lag = node
             .zxid
             .map(|zxid| Zxid(zxid.0))

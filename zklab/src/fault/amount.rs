@@ -20,7 +20,7 @@ pub enum Unit {
 }
 
 /// Probability 1, in parts per million.
-const WHOLE: f64 = 1e6;
+const PPM_SCALE: f64 = 1e6;
 
 impl Unit {
     /// Parses an amount in this unit, such as `5`, `250ms` or `1%`.
@@ -36,7 +36,9 @@ impl Unit {
             Self::Time if text == "0" => Ok(0),
             Self::Time => clock::duration(text)
                 .map(|length| u64::try_from(length.as_micros()).unwrap_or(u64::MAX)),
-            Self::Chance => change::chance(text).map(|chance| (chance * WHOLE).round() as u64),
+            Self::Chance => {
+                change::parse_probability(text).map(|chance| (chance * PPM_SCALE).round() as u64)
+            }
         }
     }
 
@@ -94,8 +96,8 @@ impl Choice {
         let (low, high) = (low.trim(), high.trim());
         // In "20..40ms", the unit applies to both bounds.
         let low = if low.ends_with(|last: char| last.is_ascii_digit()) && low != "0" {
-            let number_ends = high.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
-            format!("{low}{number_ends}")
+            let unit_suffix = high.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+            format!("{low}{unit_suffix}")
         } else {
             low.to_owned()
         };
@@ -151,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_come_back_as_they_were_written() {
+    fn amounts_round_trip() {
         for (unit, text, amount) in [
             (Unit::Time, "250ms", 250_000),
             (Unit::Time, "3s", 3_000_000),
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_says_its_unit_once_or_twice_and_goes_up() {
+    fn parses_ranges_and_rejects_reversed_bounds() {
         let between = |low, high| Ok(Choice::Between(low, high));
         assert_eq!(
             Choice::parse("500ms..1500ms", Unit::Time),
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_stay_inside_and_times_are_round() {
+    fn drawn_times_are_in_range_and_rounded() {
         let mut prng = Prng::new(3);
         let times = Choice::Between(500, 1_500_000);
         for _ in 0..1000 {

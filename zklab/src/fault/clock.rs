@@ -4,25 +4,28 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::acts::{Act, ActReport, choose, report};
-use super::step::{Deed, Needs, Options, Row, Wrong, checked_nodes, millis, no_value, split};
-use super::{Request, undo_later};
+use super::action::{ActionReport, NodeAction, report, select_nodes};
+use super::registry::{
+    FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, missing_value,
+    split_nodes_and_settings, validate_nodes,
+};
+use super::{Request, heal_later};
 use crate::clock::{ms, now_us};
+use crate::clock_skew::{self, RATE_MAX, Skew};
 use crate::ensemble::Ensemble;
+use crate::error::{ErrorContext, LabError};
 use crate::event::FaultKind;
-use crate::failure::{Context, Failure};
 use crate::id::NodeId;
-use crate::wall::{self, RATE_MAX, Skew};
 
 /// Entry of the clock fault in the fault table.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["clock"],
     how: &["jump", "rate", "freeze", "reset"],
     random: Some("clock"),
     sort: Some("clock"),
     chaos: r#"  { kind = "clock", do = ["jump +1h", "jump -1h", "jump -1h rate 1.2", "rate 10", "freeze"], weight = 1 },
 "#,
-    step: |words, options, count| step(&words[1..], options, count),
+    step: |words, options, count| parse_step(&words[1..], options, count),
 };
 
 /// Request to skew or restore the wall clocks of nodes.
@@ -54,25 +57,25 @@ fn as_fast_as_time() -> f64 {
 /// # Errors
 /// Fails if this host does not support clock faults, a node is unknown, a process cannot be
 /// patched, or the request specifies no change.
-pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActReport, Failure> {
-    wall::check()?;
-    let is_true = request.jump_us == 0 && (request.rate - 1.0).abs() < f64::EPSILON;
-    if is_true != request.reset {
-        return Err(Failure::usage("no clock fault was specified").hint(
+pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActionReport, LabError> {
+    clock_skew::check()?;
+    let has_no_skew = request.jump_us == 0 && (request.rate - 1.0).abs() < f64::EPSILON;
+    if has_no_skew != request.reset {
+        return Err(LabError::usage("no clock fault was specified").hint(
             "use --jump +1h, --jump -30s, --rate 1.05 or --freeze; use --reset alone to restore \
              the clock",
         ));
     }
     let skew = Skew::from_now(request.jump_us, request.rate)?;
-    let (nodes, _) = choose(lab, &request.nodes).await?;
-    let mut acts = Vec::new();
+    let (nodes, _) = select_nodes(lab, &request.nodes).await?;
+    let mut actions = Vec::new();
     let mut faults = Vec::new();
     for id in nodes {
-        let began_us = now_us();
-        clear_aside(lab, id).await?;
+        let start_us = now_us();
+        clear_in_background(lab, id).await?;
         let mut text = "wall clock restored".to_owned();
         if !request.reset {
-            set_aside(lab, id, Some(skew)).await?;
+            set_in_background(lab, id, Some(skew)).await?;
             text = format!("wall clock {skew}");
             let fault = lab.new_fault(FaultKind::Clock, format!("{text} on {id}"));
             let name = fault.id.clone();
@@ -84,27 +87,31 @@ pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActRep
             faults.push((id, name));
         }
         let process = lab.view(id).process;
-        acts.push(Act {
+        actions.push(NodeAction {
             id,
             text,
-            ms: process.map(|_| ms(now_us() - began_us)),
+            ms: process.map(|_| ms(now_us() - start_us)),
             leader: false,
             pid: process.map(|process| process.pid()),
         });
     }
-    undo_later(lab, request.for_ms, faults, clear);
-    Ok(report(lab, "clock", acts))
+    heal_later(lab, request.for_ms, faults, clear);
+    Ok(report(lab, "clock", actions))
 }
 
 /// Sets a node's clock on a blocking thread, because it has to wait for the process to stop.
-async fn set_aside(lab: &Arc<Ensemble>, id: NodeId, skew: Option<Skew>) -> Result<(), Failure> {
+async fn set_in_background(
+    lab: &Arc<Ensemble>,
+    id: NodeId,
+    skew: Option<Skew>,
+) -> Result<(), LabError> {
     let lab = Arc::clone(lab);
     let work = tokio::task::spawn_blocking(move || lab.set_wall_clock(id, skew));
     work.await
         .doing(|| "setting the clock was aborted".to_owned())?
 }
 
-async fn clear_aside(lab: &Arc<Ensemble>, id: NodeId) -> Result<(), Failure> {
+async fn clear_in_background(lab: &Arc<Ensemble>, id: NodeId) -> Result<(), LabError> {
     let lab = Arc::clone(lab);
     let work = tokio::task::spawn_blocking(move || clear(&lab, id));
     work.await
@@ -115,8 +122,8 @@ async fn clear_aside(lab: &Arc<Ensemble>, id: NodeId) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Fails if the process cannot be patched.
-pub(super) fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
-    let faults = lab.standing_on(id, |what| what == FaultKind::Clock);
+pub(super) fn clear(lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
+    let faults = lab.active_faults_on(id, |what| what == FaultKind::Clock);
     if faults.is_empty() {
         return Ok(());
     }
@@ -128,45 +135,51 @@ pub(super) fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
 }
 
 /// Parses a step such as `clock n2 jump +1h`, `clock leader rate 1.2` or `clock n2 freeze`.
-fn step(rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
+fn parse_step(
+    rest: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<ParsedStep, StepParseError> {
     const KEYS: [&str; 4] = ["jump", "rate", "freeze", "reset"];
     let hint = "clock n2 jump +1h, clock leader rate 1.2, clock n2 freeze";
-    let (nodes, mut settings) = split(rest, &KEYS, count);
+    let (nodes, mut settings) = split_nodes_and_settings(rest, &KEYS, node_count);
     let (mut jump_us, mut rate, mut reset) = (0, None, false);
     while let Some((key, after)) = settings.split_first() {
         settings = after.get(1..).unwrap_or_default();
         match (*key, after) {
             ("freeze", _) => (rate, settings) = (Some(0.0), after),
             ("reset", _) => (reset, settings) = (true, after),
-            ("jump", [text, ..]) => jump_us = wall::jump(text).map_err(Wrong::new)?,
+            ("jump", [text, ..]) => {
+                jump_us = clock_skew::parse_jump(text).map_err(StepParseError::new)?
+            }
             ("rate", [text, ..]) => {
                 let number = text
                     .parse()
                     .ok()
                     .filter(|rate| (0.0..=RATE_MAX).contains(rate));
                 rate = Some(number.ok_or_else(|| {
-                    Wrong::new(format!("{text:?} is not a rate between 0 and {RATE_MAX}"))
+                    StepParseError::new(format!("{text:?} is not a rate between 0 and {RATE_MAX}"))
                 })?);
             }
-            (key, []) if KEYS.contains(&key) => return Err(no_value(key)),
-            (other, _) => return Err(Wrong::unknown("clock fault", other, &KEYS)),
+            (key, []) if KEYS.contains(&key) => return Err(missing_value(key)),
+            (other, _) => return Err(StepParseError::unknown("clock fault", other, &KEYS)),
         }
     }
     if nodes.is_empty() || (jump_us != 0 || rate.is_some()) == reset {
         let cause = "a clock fault needs a node and either jump, rate or freeze, or reset alone";
-        return Err(Wrong::new(cause).hint(hint));
+        return Err(StepParseError::new(cause).hint(hint));
     }
-    Ok(Deed {
+    Ok(ParsedStep {
         request: Request::Clock(ClockRequest {
-            nodes: checked_nodes(nodes, count)?,
+            nodes: validate_nodes(nodes, node_count)?,
             jump_us,
             rate: rate.unwrap_or(1.0),
             reset,
             for_ms: options.for_us.map(millis),
         }),
-        needs: Needs {
+        needs: Requirements {
             clocks: true,
-            ..Needs::default()
+            ..Requirements::default()
         },
         lasts_us: options.for_us.unwrap_or(0),
     })

@@ -10,19 +10,22 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use zkd::prng::Prng;
 
-use super::acts::{Act, ActReport, choose, report};
+use super::action::{ActionReport, NodeAction, report, select_nodes};
 use super::amount::Unit;
-use super::step::{Deed, Needs, Options, Row, Wrong, checked_nodes, millis, no_value, split};
-use super::{Request, undo_later};
+use super::registry::{
+    FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, missing_value,
+    split_nodes_and_settings, validate_nodes,
+};
+use super::{Request, heal_later};
 use crate::clock::now_us;
-use crate::disk::{Flip, NodeDisk, Orders, Watch};
+use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk};
 use crate::ensemble::Ensemble;
+use crate::error::{ErrorContext, LabError};
 use crate::event::FaultKind;
-use crate::failure::{Context, Failure};
 use crate::id::NodeId;
 
 /// Entry of the disk fault in the fault table.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["disk"],
     how: &["slow-fsync", "fail-fsync", "full", "bitflip"],
     random: Some("disk"),
@@ -30,7 +33,7 @@ pub(super) const ROW: Row = Row {
     // Only slow fsyncs: a failed one stops the server, and nothing would restart it during the run.
     chaos: r#"  { kind = "disk", do = ["slow-fsync 20ms", "slow-fsync 80ms"], weight = 1 },
 "#,
-    step: |words, options, count| step(&words[1..], options, count),
+    step: |words, options, count| parse_step(&words[1..], options, count),
 };
 
 /// Request to inject a disk fault on nodes.
@@ -49,7 +52,7 @@ pub struct DiskRequest {
     pub full: bool,
     /// Flip one bit in a file of this type. The node must be down. This fault is instantaneous.
     #[serde(default)]
-    pub bitflip: Option<Flip>,
+    pub bitflip: Option<FlipTarget>,
     /// Heal the fault after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
@@ -69,66 +72,66 @@ impl PowerCut {
     ///
     /// # Errors
     /// Fails if the lab does not intercept fsync, or the signal is not SIGKILL.
-    pub fn check(&self, lab: &Ensemble, signal: Signal) -> Result<(), Failure> {
+    pub fn check(&self, lab: &Ensemble, signal: Signal) -> Result<(), LabError> {
         if signal != Signal::SIGKILL {
             return Err(
-                Failure::usage(format!("a power cut cannot be combined with {signal}"))
+                LabError::usage(format!("a power cut cannot be combined with {signal}"))
                     .hint("omit --signal"),
             );
         }
-        watches(lab, Watch::Syncs)
+        require_interception(lab, InterceptMode::Syncs)
     }
 
     /// Discards the data that the killed nodes had not fsynced, and adds the loss to `report`.
     ///
     /// # Errors
     /// Fails if their files cannot be modified.
-    pub async fn cut(&self, lab: &Ensemble, report: &mut ActReport) -> Result<(), Failure> {
+    pub async fn apply(&self, lab: &Ensemble, report: &mut ActionReport) -> Result<(), LabError> {
         let mut cuts = Vec::new();
         for act in report.nodes.iter().filter(|act| act.pid.is_none()) {
             let seed = self.seed ^ (u64::from(act.id.0) << 32) ^ lab.start_us ^ now_us();
             let (disk, torn) = (disk_of(lab, act.id)?, self.torn);
-            let cut = tokio::task::spawn_blocking(move || disk.cut(torn, seed));
+            let cut = tokio::task::spawn_blocking(move || disk.cut_power(torn, seed));
             cuts.push((act.id, cut));
         }
         for (id, cut) in cuts {
-            let taken = cut
+            let loss = cut
                 .await
                 .doing(|| "the power cut was aborted".to_owned())??;
-            let fault = lab.new_fault(FaultKind::Disk, format!("power cut of {id}: {taken}"));
-            lab.fault_happened(now_us(), &fault.on_nodes([id]));
+            let fault = lab.new_fault(FaultKind::Disk, format!("power cut of {id}: {loss}"));
+            lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
             if let Some(act) = report.nodes.iter_mut().find(|act| act.id == id) {
-                act.text = format!("{}, {taken}", act.text);
+                act.text = format!("{}, {loss}", act.text);
             }
         }
         Ok(())
     }
 }
 
-fn watches(lab: &Ensemble, what: Watch) -> Result<(), Failure> {
-    if lab.spec.disks >= what {
+fn require_interception(lab: &Ensemble, mode: InterceptMode) -> Result<(), LabError> {
+    if lab.spec.disks >= mode {
         return Ok(());
     }
-    let (verb, option) = match what {
-        Watch::Writes => ("write", "--disk-writes"),
+    let (verb, option) = match mode {
+        InterceptMode::Writes => ("write", "--disk-writes"),
         _ => ("fsync", "--disk-faults"),
     };
     let name = &lab.spec.name;
-    Err(Failure::usage(format!(
+    Err(LabError::usage(format!(
         "lab {name} does not intercept its servers' {verb} calls"
     ))
     .hint(format!("start the lab with `zklab up {option}`")))
 }
 
 /// Flips a bit in one file of each selected node. The nodes must be down.
-async fn turn_over(
+async fn flip_bits(
     lab: &Arc<Ensemble>,
-    words: &[String],
-    flip: Flip,
-) -> Result<ActReport, Failure> {
-    let (nodes, _) = choose(lab, words).await?;
+    selectors: &[String],
+    flip: FlipTarget,
+) -> Result<ActionReport, LabError> {
+    let (nodes, _) = select_nodes(lab, selectors).await?;
     if let Some(id) = nodes.iter().find(|id| lab.view(**id).process.is_some()) {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "{id} is running; a bit can be flipped only while the node is down"
         ))
         .hint(format!(
@@ -137,18 +140,18 @@ async fn turn_over(
     }
     let mut acts = Vec::new();
     for id in nodes {
-        let cannot = || format!("cannot change the files of {id}");
+        let context = || format!("cannot change the files of {id}");
         let seed = u64::from(id.0) << 32 ^ lab.start_us ^ now_us();
         let root = lab.node(id).data_dir();
-        let flipped = flip.one(&root, &mut Prng::new(seed)).doing(cannot)?;
+        let flipped = flip.flip_bit(&root, &mut Prng::new(seed)).doing(context)?;
         let flipped = flipped
-            .ok_or_else(|| Failure::usage(format!("{id} has no non-empty file of this type")))?;
+            .ok_or_else(|| LabError::usage(format!("{id} has no non-empty file of this type")))?;
         if let Some(disk) = lab.disk(id)? {
-            disk.take_stock().doing(cannot)?;
+            disk.mark_all_durable().doing(context)?;
         }
         let fault = lab.new_fault(FaultKind::Disk, format!("bit flip on {id}: {flipped}"));
-        lab.fault_happened(now_us(), &fault.on_nodes([id]));
-        acts.push(Act {
+        lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
+        acts.push(NodeAction {
             id,
             text: flipped.to_string(),
             ms: None,
@@ -159,9 +162,9 @@ async fn turn_over(
     Ok(report(lab, "disk", acts))
 }
 
-fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, Failure> {
+fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, LabError> {
     lab.disk(id)?
-        .ok_or_else(|| Failure::usage(format!("disk faults are not enabled for {id}")))
+        .ok_or_else(|| LabError::usage(format!("disk faults are not enabled for {id}")))
 }
 
 /// Injects a disk fault on the selected nodes.
@@ -169,41 +172,41 @@ fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, Failure> {
 /// # Errors
 /// Fails if the lab does not intercept the necessary calls, a node is unknown, or the request
 /// specifies no fault.
-pub async fn disk(lab: &Arc<Ensemble>, request: &DiskRequest) -> Result<ActReport, Failure> {
+pub async fn disk(lab: &Arc<Ensemble>, request: &DiskRequest) -> Result<ActionReport, LabError> {
     if let Some(flip) = request.bitflip {
-        return turn_over(lab, &request.nodes, flip).await;
+        return flip_bits(lab, &request.nodes, flip).await;
     }
-    let orders = Orders {
+    let config = DiskFaultConfig {
         slow: Duration::from_millis(request.slow_fsync_ms),
         fail_every: request.fail_every,
         full: request.full,
     };
-    if orders == Orders::default() {
-        return Err(Failure::usage("no disk fault was specified").hint(
+    if config == DiskFaultConfig::default() {
+        return Err(LabError::usage("no disk fault was specified").hint(
             "use --slow-fsync 50ms, --fail-fsync eio --every 25, --full, or --bitflip log; `zklab \
              heal disk` removes the fault",
         ));
     }
-    watches(
+    require_interception(
         lab,
         if request.full {
-            Watch::Writes
+            InterceptMode::Writes
         } else {
-            Watch::Syncs
+            InterceptMode::Syncs
         },
     )?;
-    let text = describe(orders);
-    let (nodes, _) = choose(lab, &request.nodes).await?;
+    let text = describe(config);
+    let (nodes, _) = select_nodes(lab, &request.nodes).await?;
     let mut acts = Vec::new();
     let mut ids = Vec::new();
     for id in nodes {
         let disk = disk_of(lab, id)?;
         clear(lab, id)?;
-        disk.order(orders);
+        disk.set_faults(config);
         let fault = lab.new_fault(FaultKind::Disk, format!("{text} on {id}"));
         let name = fault.id.clone();
         lab.fault_on(now_us(), fault.on_nodes([id]).brief(&text));
-        acts.push(Act {
+        acts.push(NodeAction {
             id,
             text: format!("{name} {text}"),
             ms: None,
@@ -212,19 +215,19 @@ pub async fn disk(lab: &Arc<Ensemble>, request: &DiskRequest) -> Result<ActRepor
         });
         ids.push((id, name));
     }
-    undo_later(lab, request.for_ms, ids, clear);
+    heal_later(lab, request.for_ms, ids, clear);
     Ok(report(lab, "disk", acts))
 }
 
-fn describe(orders: Orders) -> String {
+fn describe(config: DiskFaultConfig) -> String {
     let slow =
-        (!orders.slow.is_zero()).then(|| format!("slow-fsync {} ms", orders.slow.as_millis()));
-    let fails = match orders.fail_every {
+        (!config.slow.is_zero()).then(|| format!("slow-fsync {} ms", config.slow.as_millis()));
+    let fails = match config.fail_every {
         0 => None,
         1 => Some("every fsync fails".to_owned()),
         every => Some(format!("1 in {every} fsyncs fails")),
     };
-    let full = orders.full.then(|| "full".to_owned());
+    let full = config.full.then(|| "full".to_owned());
     let parts: Vec<String> = slow.into_iter().chain(fails).chain(full).collect();
     parts.join(", ")
 }
@@ -233,11 +236,11 @@ fn describe(orders: Orders) -> String {
 ///
 /// # Errors
 /// Fails if its data directory cannot be read.
-pub fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
+pub fn clear(lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
     if let Some(disk) = lab.disk(id)? {
-        disk.order(Orders::default());
+        disk.set_faults(DiskFaultConfig::default());
     }
-    for fault in lab.standing_on(id, |what| what == FaultKind::Disk) {
+    for fault in lab.active_faults_on(id, |what| what == FaultKind::Disk) {
         lab.fault_off(now_us(), &fault.id);
     }
     Ok(())
@@ -245,13 +248,17 @@ pub fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
 
 /// Parses a step such as `disk n2 slow-fsync 50ms`, `disk leader fail-fsync eio every 25`, `disk n3
 /// full` or `disk n3 bitflip log`.
-fn step(rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
+fn parse_step(
+    rest: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<ParsedStep, StepParseError> {
     const KEYS: [&str; 5] = ["slow-fsync", "fail-fsync", "every", "full", "bitflip"];
     let hint = "disk n2 slow-fsync 50ms, disk leader fail-fsync eio every 25, disk n3 full, disk n3 bitflip log";
-    let (nodes, mut settings) = split(rest, &KEYS, count);
+    let (nodes, mut settings) = split_nodes_and_settings(rest, &KEYS, node_count);
     let (mut slow_us, mut fails, mut every, mut full, mut bitflip) = (0, false, 1, false, None);
     while let Some((key, after)) = settings.split_first() {
-        let amount = |unit: Unit, text: &str| unit.parse(text).map_err(Wrong::new);
+        let amount = |unit: Unit, text: &str| unit.parse(text).map_err(StepParseError::new);
         settings = after.get(1..).unwrap_or_default();
         match (*key, after) {
             ("full", _) => {
@@ -260,43 +267,45 @@ fn step(rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
             }
             ("slow-fsync", [text, ..]) => slow_us = amount(Unit::Time, text)?,
             ("fail-fsync", ["eio", ..]) => fails = true,
-            ("fail-fsync", [other, ..]) => return Err(Wrong::unknown("error", other, &["eio"])),
+            ("fail-fsync", [other, ..]) => {
+                return Err(StepParseError::unknown("error", other, &["eio"]));
+            }
             ("every", [text, ..]) => every = amount(Unit::Count, text)?.max(1),
             ("bitflip", [text, ..]) => {
-                let known = Flip::WORDS;
+                let known = FlipTarget::NAMES;
                 let flip = text
                     .parse()
-                    .map_err(|()| Wrong::unknown("file", text, &known))?;
+                    .map_err(|()| StepParseError::unknown("file", text, &known))?;
                 bitflip = Some(flip);
             }
-            (key, []) if KEYS.contains(&key) => return Err(no_value(key)),
-            (other, _) => return Err(Wrong::unknown("disk fault", other, &KEYS)),
+            (key, []) if KEYS.contains(&key) => return Err(missing_value(key)),
+            (other, _) => return Err(StepParseError::unknown("disk fault", other, &KEYS)),
         }
     }
-    let lasts = slow_us > 0 || fails || full;
-    if nodes.is_empty() || lasts == bitflip.is_some() {
+    let is_lasting = slow_us > 0 || fails || full;
+    if nodes.is_empty() || is_lasting == bitflip.is_some() {
         let cause = "a disk fault needs a node and either slow-fsync, fail-fsync or full, or \
             bitflip alone";
-        return Err(Wrong::new(cause).hint(hint));
+        return Err(StepParseError::new(cause).hint(hint));
     }
     let request = Request::Disk(DiskRequest {
-        nodes: checked_nodes(nodes, count)?,
+        nodes: validate_nodes(nodes, node_count)?,
         slow_fsync_ms: millis(slow_us),
         fail_every: if fails { every } else { 0 },
         full,
         bitflip,
         for_ms: options.for_us.map(millis),
     });
-    let disks = match (full, lasts) {
-        (true, _) => Watch::Writes,
-        (false, true) => Watch::Syncs,
-        (false, false) => Watch::No,
+    let disks = match (full, is_lasting) {
+        (true, _) => InterceptMode::Writes,
+        (false, true) => InterceptMode::Syncs,
+        (false, false) => InterceptMode::No,
     };
-    Ok(Deed {
+    Ok(ParsedStep {
         request,
-        needs: Needs {
+        needs: Requirements {
             disks,
-            ..Needs::default()
+            ..Requirements::default()
         },
         lasts_us: options.for_us.unwrap_or(0),
     })

@@ -6,33 +6,38 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::links::partition::Pair;
-use super::links::words::Names;
-use super::network::{NetworkRequest, tell_healed};
-use super::step::{Deed, Needs, Row, TABLE, Wrong, checked_nodes};
+use super::links::partition::LinkEnds;
+use super::links::selector::SelectorResolver;
+use super::network::{NetworkRequest, record_healed};
+use super::registry::{
+    FaultDescriptor, ParsedStep, Requirements, StepParseError, TABLE, validate_nodes,
+};
 use super::{Faults, Request, clock, disk, message, network, process};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::Fault;
+use crate::error::{Exit, LabError, closest_match};
 use crate::event::FaultKind;
-use crate::failure::{Exit, Failure, nearest};
 use crate::id::NodeId;
 
+#[doc(hidden)]
+pub use crate::compat::in_fault_heal::*;
+
 /// Entry of `heal` in the fault table.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["heal"],
     how: &[],
     random: None,
     sort: None,
     chaos: "",
-    step: |words, _, count| step(&words[1..], count),
+    step: |words, _, count| parse_step(&words[1..], count),
 };
 
 /// Maximum time to wait for the first packet on a reopened link.
-const FIRST_PATIENCE: Duration = Duration::from_secs(1);
+const FIRST_PACKET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum time that `--wait` waits for every voter to serve again.
-const SERVE_PATIENCE: Duration = Duration::from_secs(60);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Report of the `heal` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -62,7 +67,7 @@ pub struct HealReport {
 
 /// Selection of the faults to heal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum HealScope {
     /// All faults.
     All,
     /// Network faults.
@@ -79,7 +84,7 @@ pub enum Scope {
     Core(Vec<usize>),
 }
 
-impl Scope {
+impl HealScope {
     fn includes(&self, fault: &Fault) -> bool {
         match self {
             Self::All => true,
@@ -89,7 +94,7 @@ impl Scope {
             Self::Clock => fault.what == FaultKind::Clock,
             Self::One(id) => fault.id == *id,
             Self::Core(nodes) => {
-                let is_inside = |id: &NodeId| nodes.contains(&id.place());
+                let is_inside = |id: &NodeId| nodes.contains(&id.index());
                 if matches!(fault.what, FaultKind::Drop | FaultKind::Hold) {
                     return fault.links.iter().any(|link| {
                         let mut ends = link.split('>').filter_map(|id| id.parse().ok());
@@ -108,51 +113,55 @@ impl Scope {
 /// Fails if the fault or a node is unknown.
 pub async fn heal(
     lab: &Arc<Faults>,
-    what: Option<&str>,
+    target: Option<&str>,
     core: &[String],
     wait: bool,
-) -> Result<HealReport, Failure> {
+) -> Result<HealReport, LabError> {
     let ensemble = &lab.ensemble;
     if !core.is_empty() {
-        let names = Names::of(ensemble, core).await;
+        let names = SelectorResolver::new(ensemble, core).await;
         let mut nodes = Vec::new();
         for word in core {
             nodes.extend(names.nodes(word)?);
         }
-        return scope(lab, &Scope::Core(nodes), wait).await;
+        return heal_scope(lab, &HealScope::Core(nodes), wait).await;
     }
-    let chosen = match what {
-        None | Some("all") => Scope::All,
+    let chosen = match target {
+        None | Some("all") => HealScope::All,
         Some("net") => {
             network::emulator(ensemble)?;
-            Scope::Net
+            HealScope::Net
         }
-        Some("proc") => Scope::Proc,
-        Some("disk") => Scope::Disk,
-        Some("clock") => Scope::Clock,
-        Some(id) if ensemble.standing().iter().any(|fault| fault.id == id) => {
-            Scope::One(id.to_owned())
+        Some("proc") => HealScope::Proc,
+        Some("disk") => HealScope::Disk,
+        Some("clock") => HealScope::Clock,
+        Some(id) if ensemble.active_faults().iter().any(|fault| fault.id == id) => {
+            HealScope::One(id.to_owned())
         }
         Some(id) => return Err(no_such_fault(ensemble, id)),
     };
-    scope(lab, &chosen, wait).await
+    heal_scope(lab, &chosen, wait).await
 }
 
-fn no_such_fault(lab: &Ensemble, id: &str) -> Failure {
-    let standing: Vec<String> = lab.standing().into_iter().map(|fault| fault.id).collect();
-    let known = standing
+fn no_such_fault(lab: &Ensemble, id: &str) -> LabError {
+    let active: Vec<String> = lab
+        .active_faults()
+        .into_iter()
+        .map(|fault| fault.id)
+        .collect();
+    let known = active
         .iter()
         .map(String::as_str)
         .chain(["all"])
         .chain(TABLE.iter().filter_map(|row| row.sort));
-    let guess = nearest(id, known)
+    let guess = closest_match(id, known)
         .filter(|_| id.len() > 2)
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
-    Failure::usage(format!("unknown fault {id:?}{guess}")).hint(if standing.is_empty() {
+    LabError::usage(format!("unknown fault {id:?}{guess}")).hint(if active.is_empty() {
         "this lab has no active faults".to_owned()
     } else {
-        format!("active faults: {}", standing.join(" "))
+        format!("active faults: {}", active.join(" "))
     })
 }
 
@@ -160,28 +169,32 @@ fn no_such_fault(lab: &Ensemble, id: &str) -> Failure {
 ///
 /// # Errors
 /// Fails if a node cannot be restarted.
-pub async fn scope(lab: &Arc<Faults>, scope: &Scope, wait: bool) -> Result<HealReport, Failure> {
+pub async fn heal_scope(
+    lab: &Arc<Faults>,
+    heal_scope: &HealScope,
+    wait: bool,
+) -> Result<HealReport, LabError> {
     let ensemble = &lab.ensemble;
     let begin = now_us();
     let chosen: Vec<Fault> = ensemble
-        .standing()
+        .active_faults()
         .into_iter()
-        .filter(|fault| scope.includes(fault))
+        .filter(|fault| heal_scope.includes(fault))
         .collect();
     // The links of a failed host are restored when its node is started.
     let is_of_network = |fault: &Fault, id: &str| fault.id == id && fault.what.is_of_network();
-    let healed = match scope {
-        Scope::Core(nodes) => {
-            let standing = ensemble.standing();
+    let healed = match heal_scope {
+        HealScope::Core(nodes) => {
+            let active = ensemble.active_faults();
             lab.board.heal_core(&*ensemble.net, nodes, |id| {
-                standing.iter().any(|fault| is_of_network(fault, id))
+                active.iter().any(|fault| is_of_network(fault, id))
             })
         }
         _ => lab.board.heal(&*ensemble.net, |id| {
             chosen.iter().any(|fault| is_of_network(fault, id))
         }),
     };
-    let (mut at_us, mut ids, opened) = tell_healed(ensemble, healed).await?;
+    let (mut at_us, mut ids, opened) = record_healed(ensemble, healed).await?;
     for fault in &chosen {
         if !ids.contains(&fault.id) {
             at_us = at_us.max(undo(lab, fault).await?);
@@ -202,7 +215,7 @@ pub async fn scope(lab: &Arc<Faults>, scope: &Scope, wait: bool) -> Result<HealR
         exit: Exit::Ok,
     };
     if wait {
-        if serves_again(ensemble, scope).await {
+        if wait_until_serving(ensemble, heal_scope).await {
             report.serving_ms = Some(ms(now_us().saturating_sub(at_us)));
         } else {
             report.exit = Exit::Missed;
@@ -214,7 +227,7 @@ pub async fn scope(lab: &Arc<Faults>, scope: &Scope, wait: bool) -> Result<HealR
 }
 
 /// Heals the effects of a fault other than link settings. Returns the time on the system clock.
-async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, Failure> {
+async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, LabError> {
     for id in &fault.nodes {
         match fault.what {
             FaultKind::Pause => process::set_paused(&lab.ensemble, *id, false)?,
@@ -226,15 +239,15 @@ async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, Failure> {
         }
     }
     if matches!(fault.what, FaultKind::Drop | FaultKind::Hold) {
-        return message::let_go(lab, fault).await;
+        return message::remove_rule(lab, fault).await;
     }
     Ok(now_us())
 }
 
 /// Waits until there is a leader and every running voter (or core node) serves in its epoch.
-async fn serves_again(lab: &Ensemble, scope: &Scope) -> bool {
+async fn wait_until_serving(lab: &Ensemble, scope: &HealScope) -> bool {
     let waited_for: Vec<NodeId> = match scope {
-        Scope::Core(nodes) => nodes.iter().map(|n| NodeId::at(*n)).collect(),
+        HealScope::Core(nodes) => nodes.iter().map(|n| NodeId::from_index(*n)).collect(),
         _ => lab.voters(),
     };
     let serves = |lab: &Ensemble| {
@@ -247,13 +260,13 @@ async fn serves_again(lab: &Ensemble, scope: &Scope) -> bool {
             })
         })
     };
-    lab.until(Instant::now() + SERVE_PATIENCE, serves).await
+    lab.wait_until(Instant::now() + SERVE_TIMEOUT, serves).await
 }
 
 /// Returns when the first packet crossed one of these links, or `None` on timeout.
-async fn first_delivery(lab: &Ensemble, opened: &[Pair]) -> Option<u64> {
+async fn first_delivery(lab: &Ensemble, opened: &[LinkEnds]) -> Option<u64> {
     let emulator = lab.net.links()?;
-    let deadline = Instant::now() + FIRST_PATIENCE;
+    let deadline = Instant::now() + FIRST_PACKET_TIMEOUT;
     while !opened.is_empty() && Instant::now() < deadline {
         let firsts = opened
             .iter()
@@ -266,25 +279,25 @@ async fn first_delivery(lab: &Ensemble, opened: &[Pair]) -> Option<u64> {
     None
 }
 
-fn step(words: &[&str], count: u8) -> Result<Deed, Wrong> {
+fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseError> {
     let (what, core) = match words {
         [] | ["all"] => (None, Vec::new()),
         ["core", nodes @ ..] if !nodes.is_empty() => {
             let split: Vec<&str> = nodes.iter().flat_map(|word| word.split(',')).collect();
-            (None, checked_nodes(&split, count)?)
+            (None, validate_nodes(&split, node_count)?)
         }
         [id] => (Some((*id).to_owned()), Vec::new()),
         _ => {
-            return Err(Wrong::new(
+            return Err(StepParseError::new(
                 "\"heal\" takes all, net, proc, disk, clock, a fault id, or core n1,n2,n3",
             ));
         }
     };
     let needs = match what.as_deref() {
-        Some("net") => Needs::links(),
-        _ => Needs::default(),
+        Some("net") => Requirements::links(),
+        _ => Requirements::default(),
     };
-    Ok(Deed {
+    Ok(ParsedStep {
         request: Request::Network(NetworkRequest::Heal {
             what,
             core,

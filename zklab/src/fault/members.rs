@@ -4,21 +4,24 @@
 use serde::{Deserialize, Serialize};
 
 use super::Request;
-use super::step::{Deed, Needs, Row, Wrong, checked_node};
+use super::registry::{FaultDescriptor, ParsedStep, Requirements, StepParseError, validate_node};
 use crate::node::{Membership, ServerKind};
 
+#[doc(hidden)]
+pub use crate::compat::in_fault_members::*;
+
 /// Entry of `add` and `rm` in the fault table.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["add", "rm"],
     how: &[],
     random: None,
     sort: None,
     chaos: "",
-    step: |words, _, count| step(words, count),
+    step: |words, _, count| parse_step(words, count),
 };
 
 /// Maximum time for a node added by a step to start serving, in milliseconds.
-const JOIN_MS: u64 = 30_000;
+const JOIN_TIMEOUT_MS: u64 = 30_000;
 
 /// Request to add a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -34,35 +37,37 @@ pub struct AddRequest {
 
 /// Returns true if the step adds a node, which later steps may then refer to.
 #[must_use]
-pub fn adds(words: &str) -> bool {
-    words.split_whitespace().next() == Some("add")
+pub fn is_add_step(action: &str) -> bool {
+    action.split_whitespace().next() == Some("add")
 }
 
-fn step(words: &[&str], count: u8) -> Result<Deed, Wrong> {
+fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseError> {
     let add = |membership| {
         Request::Add(AddRequest {
             membership,
             server: None,
-            timeout_ms: JOIN_MS,
+            timeout_ms: JOIN_TIMEOUT_MS,
         })
     };
     let request = match words {
         ["add"] => add(Membership::Voter),
         ["add", "observer"] => add(Membership::Observer),
         ["rm", node] => {
-            checked_node(node, count)?;
+            validate_node(node, node_count)?;
             Request::Rm {
                 node: (*node).to_owned(),
             }
         }
         _ => {
-            return Err(Wrong::new("a step can add or remove only one node")
-                .hint("add, add observer, rm n2, rm leader"));
+            return Err(
+                StepParseError::new("a step can add or remove only one node")
+                    .hint("add, add observer, rm n2, rm leader"),
+            );
         }
     };
-    Ok(Deed {
+    Ok(ParsedStep {
         request,
-        needs: Needs::default(),
+        needs: Requirements::default(),
         lasts_us: 0,
     })
 }

@@ -9,28 +9,33 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::heal::{self, HealReport, Scope};
-use super::links::words::{self, Names};
+use super::heal::{self, HealReport, HealScope};
+use super::links::selector::{self, SelectorResolver};
 use super::network::emulator;
-use super::step::{Deed, Needs, Options, Row, Wrong, checked_nodes, millis};
+use super::registry::{
+    FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, validate_nodes,
+};
 use super::{Faults, Request};
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::Fault;
-use crate::event::{FaultKind, HexZxid, MessageFate, WireNote};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, LabError};
+use crate::event::{DeliveryStatus, FaultKind, HexZxid, WireMessageDetails};
 use crate::id::NodeId;
+use crate::net::dissect::{MessageRule, MessageType, Observation};
 use crate::net::emulator::Emulator;
-use crate::net::wire::{Name, Rule, Sighting};
+
+#[doc(hidden)]
+pub use crate::compat::in_fault_message::*;
 
 /// Entry of `drop` and `hold` in the fault table.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["drop", "hold"],
     how: &[],
     random: None,
     sort: Some("net"),
     chaos: "",
-    step: |words, options, count| step(words[0], &words[1..], options, count),
+    step: |words, options, count| parse_step(words[0], &words[1..], options, count),
 };
 
 /// Maximum number of senders or receivers listed in a fault's description.
@@ -87,7 +92,7 @@ pub struct WithholdRequest {
 
 /// A message that was dropped or held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Catch {
+pub struct InterceptedMessage {
     /// Time of interception, in microseconds since the lab was started.
     pub t_us: u64,
     /// The sender.
@@ -122,7 +127,7 @@ pub struct WithholdReport {
     /// Time from the request until the fault took effect, in microseconds.
     pub effective_us: u64,
     /// The messages intercepted so far.
-    pub caught: Vec<Catch>,
+    pub caught: Vec<InterceptedMessage>,
     /// Result of the heal, if the command waited for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healed: Option<HealReport>,
@@ -130,7 +135,7 @@ pub struct WithholdReport {
     pub exit: Exit,
 }
 
-impl std::fmt::Display for Catch {
+impl std::fmt::Display for InterceptedMessage {
     /// Formats as `matched at +1.204 s (epoch 3, n2 → n4)`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         #[expect(
@@ -151,18 +156,18 @@ impl std::fmt::Display for Catch {
 
 /// The active `drop` and `hold` rules of a lab.
 #[derive(Debug, Default)]
-pub struct Rules {
-    rules: Mutex<Vec<Withheld>>,
+pub struct InterceptRules {
+    rules: Mutex<Vec<ActiveRule>>,
     last_rule: AtomicU32,
     /// Counts intercepted messages, to wake waiting commands.
-    news: watch::Sender<u64>,
+    match_count: watch::Sender<u64>,
 }
 
 /// Filter for messages between servers, with selectors resolved to network slots.
 #[derive(Clone, Debug)]
-pub struct Want {
+pub struct MessageFilter {
     /// The message type.
-    pub name: Name,
+    pub name: MessageType,
     /// Network slots of the senders.
     pub from: Vec<usize>,
     /// Network slots of the receivers.
@@ -173,16 +178,16 @@ pub struct Want {
 
 /// An active `drop` or `hold` rule, with the messages that it has intercepted.
 #[derive(Debug)]
-struct Withheld {
-    rule: u32,
-    fault: String,
-    text: String,
+struct ActiveRule {
+    rule_id: u32,
+    fault_id: String,
+    description: String,
     hold: bool,
-    caught: Vec<Catch>,
+    intercepted: Vec<InterceptedMessage>,
 }
 
-impl Rules {
-    fn rules(&self) -> MutexGuard<'_, Vec<Withheld>> {
+impl InterceptRules {
+    fn rules(&self) -> MutexGuard<'_, Vec<ActiveRule>> {
         self.rules
             .lock()
             .expect("the intercept rules mutex is not poisoned")
@@ -190,60 +195,73 @@ impl Rules {
 
     /// Returns whether a message was delivered, held or dropped, and the id of the matching rule.
     #[must_use]
-    pub fn fate(&self, seen: &Sighting) -> (MessageFate, Option<u32>) {
-        let rule = seen.caught_by.and_then(|rule| {
+    pub fn outcome(&self, observed: &Observation) -> (DeliveryStatus, Option<u32>) {
+        let rule = observed.caught_by.and_then(|rule| {
             let rules = self.rules();
-            let found = rules.iter().find(|withheld| withheld.rule == rule);
+            let found = rules.iter().find(|withheld| withheld.rule_id == rule);
             found.map(|withheld| (rule, withheld.hold))
         });
         match rule {
-            None => (MessageFate::Delivered, None),
-            Some((rule, true)) => (MessageFate::Held, Some(rule)),
-            Some((rule, false)) => (MessageFate::Dropped, Some(rule)),
+            None => (DeliveryStatus::Delivered, None),
+            Some((rule, true)) => (DeliveryStatus::Held, Some(rule)),
+            Some((rule, false)) => (DeliveryStatus::Dropped, Some(rule)),
         }
     }
 
-    fn caught(&self, rule: u32) -> Vec<Catch> {
+    fn intercepted_by(&self, rule: u32) -> Vec<InterceptedMessage> {
         let rules = self.rules();
-        let found = rules.iter().find(|withheld| withheld.rule == rule);
-        found.map_or_else(Vec::new, |withheld| withheld.caught.clone())
+        let found = rules.iter().find(|withheld| withheld.rule_id == rule);
+        found.map_or_else(Vec::new, |withheld| withheld.intercepted.clone())
     }
 }
 
 /// Records that a rule intercepted a message, and updates the fault's description.
-pub fn on_catch(lab: &Ensemble, rules: &Rules, rule: u32, seen: &Sighting, note: &WireNote) {
-    let told = {
+pub fn record_interception(
+    lab: &Ensemble,
+    rules: &InterceptRules,
+    rule: u32,
+    observed: &Observation,
+    note: &WireMessageDetails,
+) {
+    let update = {
         let mut all = rules.rules();
-        let Some(withheld) = all.iter_mut().find(|withheld| withheld.rule == rule) else {
+        let Some(withheld) = all.iter_mut().find(|withheld| withheld.rule_id == rule) else {
             return;
         };
-        let catch = Catch {
-            t_us: lab.journal.since_start(seen.at_us),
+        let catch = InterceptedMessage {
+            t_us: lab.journal.since_start(observed.at_us),
             from: note.from,
             to: note.to,
             zxid: note.zxid,
             epoch: note.epoch,
         };
-        withheld.caught.push(catch.clone());
-        (withheld.fault.clone(), withheld.text.clone(), catch)
+        withheld.intercepted.push(catch.clone());
+        (
+            withheld.fault_id.clone(),
+            withheld.description.clone(),
+            catch,
+        )
     };
-    let (fault, text, catch) = told;
-    lab.fault_reworded(seen.at_us, &fault, &format!("{text}: {catch}"));
-    rules.news.send_modify(|count| *count += 1);
+    let (fault, text, catch) = update;
+    lab.set_fault_description(observed.at_us, &fault, &format!("{text}: {catch}"));
+    rules.match_count.send_modify(|count| *count += 1);
 }
 
 /// Returns the network slots that the selectors match, or those of all nodes if there are none.
-fn places(names: &Names<'_>, words: &[String]) -> Result<Vec<usize>, Failure> {
-    let mut places = Vec::new();
-    if words.is_empty() {
+fn resolve_slots(
+    names: &SelectorResolver<'_>,
+    selectors: &[String],
+) -> Result<Vec<usize>, LabError> {
+    let mut slots = Vec::new();
+    if selectors.is_empty() {
         return names.nodes("all");
     }
-    for word in words {
-        places.extend(names.nodes(word)?);
+    for word in selectors {
+        slots.extend(names.nodes(word)?);
     }
-    places.sort_unstable();
-    places.dedup();
-    Ok(places)
+    slots.sort_unstable();
+    slots.dedup();
+    Ok(slots)
 }
 
 /// Validates a request and resolves it to a filter.
@@ -251,26 +269,32 @@ fn places(names: &Names<'_>, words: &[String]) -> Result<Vec<usize>, Failure> {
 /// # Errors
 /// Fails if the message type or a node is unknown, the only sender is the only receiver, or `nth`
 /// or `count` is 0.
-pub async fn want(lab: &Ensemble, asked: &MessageRequest) -> Result<Want, Failure> {
-    let name = asked.message.parse().map_err(Failure::usage)?;
-    let all: Vec<String> = [&asked.from[..], &asked.to[..]].concat();
-    let names = Names::of(lab, &all).await;
-    let (from, to) = (places(&names, &asked.from)?, places(&names, &asked.to)?);
+pub async fn resolve_filter(
+    lab: &Ensemble,
+    request: &MessageRequest,
+) -> Result<MessageFilter, LabError> {
+    let name = request.message.parse().map_err(LabError::usage)?;
+    let all: Vec<String> = [&request.from[..], &request.to[..]].concat();
+    let names = SelectorResolver::new(lab, &all).await;
+    let (from, to) = (
+        resolve_slots(&names, &request.from)?,
+        resolve_slots(&names, &request.to)?,
+    );
     if from == to && from.len() == 1 {
-        let node = NodeId::at(from[0]);
+        let node = NodeId::from_index(from[0]);
         return Err(
-            Failure::usage(format!("{node} does not send messages to itself"))
+            LabError::usage(format!("{node} does not send messages to itself"))
                 .hint("--from and --to must be different nodes"),
         );
     }
-    if asked.nth == 0 || asked.count == 0 {
-        return Err(Failure::usage("--nth and --count must be at least 1"));
+    if request.nth == 0 || request.count == 0 {
+        return Err(LabError::usage("--nth and --count must be at least 1"));
     }
-    Ok(Want {
+    Ok(MessageFilter {
         name,
         from,
         to,
-        zxid: asked.zxid.map(|zxid| zxid.0),
+        zxid: request.zxid.map(|zxid| zxid.0),
     })
 }
 
@@ -278,12 +302,12 @@ pub async fn want(lab: &Ensemble, asked: &MessageRequest) -> Result<Want, Failur
 ///
 /// # Errors
 /// Fails if the lab has no emulated links or was started with `--no-wire`.
-pub fn reader(lab: &Ensemble) -> Result<&Emulator, Failure> {
+pub fn decoding_emulator(lab: &Ensemble) -> Result<&Emulator, LabError> {
     let emulator = emulator(lab)?;
-    if emulator.listens() {
+    if emulator.has_dissector() {
         return Ok(emulator);
     }
-    Err(Failure::usage(format!(
+    Err(LabError::usage(format!(
         "lab {} was started with --no-wire, so messages between servers are not decoded",
         lab.spec.name
     ))
@@ -299,50 +323,50 @@ pub async fn withhold(
     lab: &Arc<Faults>,
     request: &WithholdRequest,
     armed: impl Fn(&str) + Send,
-) -> Result<WithholdReport, Failure> {
+) -> Result<WithholdReport, LabError> {
     let ensemble = &lab.ensemble;
-    let asked = &request.message;
-    let want = want(ensemble, asked).await?;
-    let emulator = reader(ensemble)?;
+    let selection = &request.message;
+    let filter = resolve_filter(ensemble, selection).await?;
+    let emulator = decoding_emulator(ensemble)?;
     let kind = if request.hold {
         FaultKind::Hold
     } else {
         FaultKind::Drop
     };
-    let text = text(request, &want);
-    let pairs = want
+    let text = describe(request, &filter);
+    let pairs = filter
         .from
         .iter()
-        .flat_map(|from| want.to.iter().map(|to| (*from, *to)));
+        .flat_map(|from| filter.to.iter().map(|to| (*from, *to)));
     let links: Vec<String> = pairs
         .filter(|(from, to)| from != to)
-        .map(words::name)
+        .map(selector::link_name)
         .collect();
-    let nodes = meant_nodes(asked, &want);
+    let nodes = affected_nodes(selection, &filter);
     let verb = if request.hold { "holds" } else { "drops" };
     let fault = ensemble
         .new_fault(kind, text.clone())
-        .brief(format!("{verb} {}", want.name))
+        .brief(format!("{verb} {}", filter.name))
         .on_nodes(nodes)
         .on_links(links.clone());
     let rule = lab.withheld.last_rule.fetch_add(1, Ordering::Relaxed) + 1;
-    lab.withheld.rules().push(Withheld {
-        rule,
-        fault: fault.id.clone(),
-        text: text.clone(),
+    lab.withheld.rules().push(ActiveRule {
+        rule_id: rule,
+        fault_id: fault.id.clone(),
+        description: text.clone(),
         hold: request.hold,
-        caught: Vec::new(),
+        intercepted: Vec::new(),
     });
     let begin = now_us();
     let armed_us = emulator
-        .withhold(Rule {
+        .withhold(MessageRule {
             id: rule,
-            name: want.name,
-            from: want.from,
-            to: want.to,
-            zxid: want.zxid,
-            nth: asked.nth,
-            count: asked.count,
+            name: filter.name,
+            from: filter.from,
+            to: filter.to,
+            zxid: filter.zxid,
+            nth: selection.nth,
+            count: selection.count,
             hold: request.hold,
         })
         .await?;
@@ -351,7 +375,7 @@ pub async fn withhold(
     armed(&id);
     let mut report = WithholdReport {
         v: 1,
-        cmd: kind_word(request.hold).to_owned(),
+        cmd: command_name(request.hold).to_owned(),
         lab: ensemble.spec.name.clone(),
         id: id.clone(),
         what: text,
@@ -362,36 +386,39 @@ pub async fn withhold(
         healed: None,
         exit: Exit::Ok,
     };
-    await_end(lab, request, rule, &mut report).await?;
+    schedule_heal_and_wait(lab, request, rule, &mut report).await?;
     Ok(report)
 }
 
 /// Returns the nodes for which the status lists the fault: the named senders, or else the named
 /// receivers.
-fn meant_nodes(asked: &MessageRequest, want: &Want) -> Vec<NodeId> {
-    let places = match (&asked.from[..], &asked.to[..]) {
+fn affected_nodes(request: &MessageRequest, filter: &MessageFilter) -> Vec<NodeId> {
+    let slots = match (&request.from[..], &request.to[..]) {
         ([], []) => return Vec::new(),
-        ([], _) => &want.to,
-        _ => &want.from,
+        ([], _) => &filter.to,
+        _ => &filter.from,
     };
-    places.iter().map(|place| NodeId::at(*place)).collect()
+    slots
+        .iter()
+        .map(|place| NodeId::from_index(*place))
+        .collect()
 }
 
 /// Schedules the heal if the fault has a duration, and waits if the request asks for it.
-async fn await_end(
+async fn schedule_heal_and_wait(
     lab: &Arc<Faults>,
     request: &WithholdRequest,
     rule: u32,
     report: &mut WithholdReport,
-) -> Result<(), Failure> {
+) -> Result<(), LabError> {
     let healer = request.for_ms.map(|for_ms| {
         let lab = Arc::clone(lab);
-        let scope = Scope::One(report.id.clone());
+        let scope = HealScope::One(report.id.clone());
         let wait = request.wait;
         tokio::spawn(async move {
             sleep(Duration::from_millis(for_ms)).await;
-            let caught = lab.withheld.caught(rule);
-            (caught, heal::scope(&lab, &scope, wait).await)
+            let caught = lab.withheld.intercepted_by(rule);
+            (caught, heal::heal_scope(&lab, &scope, wait).await)
         })
     });
     if !request.wait {
@@ -399,16 +426,16 @@ async fn await_end(
     }
     match healer {
         None => {
-            let mut news = lab.withheld.news.subscribe();
+            let mut matches = lab.withheld.match_count.subscribe();
             let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
             let enough = request.message.count as usize;
-            while lab.withheld.caught(rule).len() < enough {
-                if timeout_at(deadline, news.changed()).await.is_err() {
+            while lab.withheld.intercepted_by(rule).len() < enough {
+                if timeout_at(deadline, matches.changed()).await.is_err() {
                     report.exit = Exit::Missed;
                     break;
                 }
             }
-            report.caught = lab.withheld.caught(rule);
+            report.caught = lab.withheld.intercepted_by(rule);
         }
         Some(healer) => {
             // The task cannot panic, and is cancelled only when the supervisor exits.
@@ -426,49 +453,49 @@ async fn await_end(
     Ok(())
 }
 
-fn kind_word(hold: bool) -> &'static str {
+fn command_name(hold: bool) -> &'static str {
     if hold { "hold" } else { "drop" }
 }
 
 /// Describes the fault, such as `hold ACKEPOCH from n2 to n4, starting at match 3`.
-fn text(request: &WithholdRequest, want: &Want) -> String {
-    let asked = &request.message;
-    let mut text = format!("{} {}", kind_word(request.hold), want.name);
-    let side = |word: &str, typed: &[String], places: &[usize]| {
-        if typed.is_empty() {
+fn describe(request: &WithholdRequest, filter: &MessageFilter) -> String {
+    let selection = &request.message;
+    let mut text = format!("{} {}", command_name(request.hold), filter.name);
+    let side = |prefix: &str, selectors: &[String], slots: &[usize]| {
+        if selectors.is_empty() {
             return String::new();
         }
-        let names: Vec<String> = places
+        let names: Vec<String> = slots
             .iter()
             .take(NAMED_MAX)
-            .map(|place| NodeId::at(*place).to_string())
+            .map(|place| NodeId::from_index(*place).to_string())
             .collect();
-        let more = if places.len() > NAMED_MAX { " …" } else { "" };
-        format!(" {word} {}{more}", names.join(" "))
+        let more = if slots.len() > NAMED_MAX { " …" } else { "" };
+        format!(" {prefix} {}{more}", names.join(" "))
     };
-    text.push_str(&side("from", &asked.from, &want.from));
-    text.push_str(&side("to", &asked.to, &want.to));
-    if let Some(zxid) = asked.zxid {
+    text.push_str(&side("from", &selection.from, &filter.from));
+    text.push_str(&side("to", &selection.to, &filter.to));
+    if let Some(zxid) = selection.zxid {
         text.push_str(&format!(" with zxid {zxid}"));
     }
-    if asked.nth > 1 {
-        text.push_str(&format!(", starting at match {}", asked.nth));
+    if selection.nth > 1 {
+        text.push_str(&format!(", starting at match {}", selection.nth));
     }
-    if asked.count > 1 {
-        text.push_str(&format!(", {} messages", asked.count));
+    if selection.count > 1 {
+        text.push_str(&format!(", {} messages", selection.count));
     }
     text
 }
 
 /// Removes the fault's rule and releases held messages. Returns when this took effect.
-pub(super) async fn let_go(lab: &Faults, fault: &Fault) -> Result<u64, Failure> {
+pub(super) async fn remove_rule(lab: &Faults, fault: &Fault) -> Result<u64, LabError> {
     let rule = {
         let mut rules = lab.withheld.rules();
-        let place = rules.iter().position(|one| one.fault == fault.id);
-        place.map(|place| rules.remove(place).rule)
+        let index = rules.iter().position(|one| one.fault_id == fault.id);
+        index.map(|place| rules.remove(place).rule_id)
     };
     let at_us = match rule {
-        Some(rule) => emulator(&lab.ensemble)?.let_go(rule).await?,
+        Some(rule) => emulator(&lab.ensemble)?.remove_rule(rule).await?,
         None => now_us(),
     };
     lab.ensemble.fault_off(at_us, &fault.id);
@@ -479,23 +506,30 @@ pub(super) async fn let_go(lab: &Faults, fault: &Fault) -> Result<u64, Failure> 
 ///
 /// # Errors
 /// Fails if the type is unknown.
-pub fn name(word: &str) -> Result<String, Wrong> {
-    word.parse::<Name>()
+pub fn parse_message_type(word: &str) -> Result<String, StepParseError> {
+    word.parse::<MessageType>()
         .map(|name| name.to_string())
-        .map_err(Wrong::new)
+        .map_err(StepParseError::new)
 }
 
 /// Parses a step such as `drop PROPOSAL from leader to follower[0] nth 3`.
 ///
 /// # Errors
 /// Fails if the message type, a node or an option is invalid.
-fn step(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
+fn parse_step(
+    verb: &str,
+    rest: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<ParsedStep, StepParseError> {
     let Some((message, settings)) = rest.split_first() else {
-        return Err(Wrong::new(format!("{verb:?} needs a message type"))
-            .hint("drop PROPOSAL from leader to follower[0] nth 3"));
+        return Err(
+            StepParseError::new(format!("{verb:?} needs a message type"))
+                .hint("drop PROPOSAL from leader to follower[0] nth 3"),
+        );
     };
-    let mut asked = MessageRequest {
-        message: name(message)?,
+    let mut selection = MessageRequest {
+        message: parse_message_type(message)?,
         from: Vec::new(),
         to: Vec::new(),
         zxid: None,
@@ -504,37 +538,40 @@ fn step(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<Deed,
     };
     for pair in settings.chunks(2) {
         let [key, value] = pair else {
-            return Err(Wrong::new(format!("{:?} has no value", pair[0])));
+            return Err(StepParseError::new(format!("{:?} has no value", pair[0])));
         };
         let number = || {
             value
                 .parse::<u32>()
                 .ok()
                 .filter(|number| *number > 0)
-                .ok_or_else(|| Wrong::new(format!("{key} {value:?} is not a positive integer")))
+                .ok_or_else(|| {
+                    StepParseError::new(format!("{key} {value:?} is not a positive integer"))
+                })
         };
         match *key {
-            "from" => asked.from = checked_nodes(&[value], count)?,
-            "to" => asked.to = checked_nodes(&[value], count)?,
-            "nth" => asked.nth = number()?,
-            "count" => asked.count = number()?,
+            "from" => selection.from = validate_nodes(&[value], node_count)?,
+            "to" => selection.to = validate_nodes(&[value], node_count)?,
+            "nth" => selection.nth = number()?,
+            "count" => selection.count = number()?,
             "zxid" => {
                 let zxid = HexZxid::parse(value);
-                let no = || Wrong::new(format!("{value:?} is not a zxid such as 0x100000002"));
-                asked.zxid = Some(zxid.ok_or_else(no)?);
+                let invalid =
+                    || StepParseError::new(format!("{value:?} is not a zxid such as 0x100000002"));
+                selection.zxid = Some(zxid.ok_or_else(invalid)?);
             }
-            other => return Err(Wrong::unknown("message option", other, &KEYS)),
+            other => return Err(StepParseError::unknown("message option", other, &KEYS)),
         }
     }
-    Ok(Deed {
+    Ok(ParsedStep {
         request: Request::Withhold(WithholdRequest {
-            message: asked,
+            message: selection,
             hold: verb == "hold",
             for_ms: options.for_us.map(millis),
             wait: false,
             timeout_ms: 0,
         }),
-        needs: Needs::links(),
+        needs: Requirements::links(),
         lasts_us: options.for_us.unwrap_or(0),
     })
 }

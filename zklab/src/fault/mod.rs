@@ -1,10 +1,10 @@
 //! Fault injection and healing, with one file per kind of fault.
 //!
 //! Each file defines the fault's request (shared by commands and scenario steps), its step syntax,
-//! how it is injected and healed, and one [`step::FaultDescriptor`] for the table of all faults.
+//! how it is injected and healed, and one [`registry::FaultDescriptor`] for the table of all faults.
 //! `links` computes the state of each link from all active network faults.
 
-pub mod acts;
+pub mod action;
 pub mod amount;
 pub mod clock;
 pub mod disk;
@@ -15,7 +15,7 @@ pub mod message;
 pub mod network;
 pub mod partition;
 pub mod process;
-pub mod step;
+pub mod registry;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,16 +24,21 @@ use serde::{Deserialize, Serialize};
 
 use self::clock::ClockRequest;
 use self::disk::DiskRequest;
-pub use self::links::{Board, Clients, LinkChange, Profile, Style, Trace};
+pub use self::links::{
+    ClientScope, LinkChange, LinkFaultSet, LinkProfile, LinkTrace, PartitionStyle,
+};
 use self::members::AddRequest;
-use self::message::{Rules, WithholdRequest};
+use self::message::{InterceptRules, WithholdRequest};
 use self::network::NetworkRequest;
-use self::process::Death;
+use self::process::FailureMode;
 use crate::ensemble::Ensemble;
+use crate::error::LabError;
 use crate::event::FaultKind;
-use crate::failure::Failure;
 use crate::id::NodeId;
 use crate::node::ServerKind;
+
+#[doc(hidden)]
+pub use crate::compat::in_fault::*;
 
 /// An ensemble together with the state needed to inject and heal its faults.
 #[derive(Debug)]
@@ -41,9 +46,9 @@ pub struct Faults {
     /// The ensemble that the faults act on.
     pub ensemble: Arc<Ensemble>,
     /// The active link faults.
-    pub board: Board,
+    pub board: LinkFaultSet,
     /// The active rules that drop or hold messages.
-    pub withheld: Arc<Rules>,
+    pub withheld: Arc<InterceptRules>,
     /// Seed for the faults' random choices.
     pub seed: u64,
 }
@@ -54,12 +59,17 @@ impl Faults {
     ///
     /// # Errors
     /// Fails if the program cannot be started.
-    pub fn start(&self, id: NodeId) -> Result<(), Failure> {
-        let ended = self.ensemble.standing_on(id, FaultKind::ends_processes);
-        if ended.iter().any(|fault| self.board.has(&fault.id)) {
-            let is_over = |known: &str| ended.iter().any(|fault| fault.id == known);
+    pub fn start(&self, id: NodeId) -> Result<(), LabError> {
+        let exit_faults = self
+            .ensemble
+            .active_faults_on(id, FaultKind::ends_processes);
+        if exit_faults
+            .iter()
+            .any(|fault| self.board.contains(&fault.id))
+        {
+            let is_healed = |fault_id: &str| exit_faults.iter().any(|fault| fault.id == fault_id);
             // No need to wait: the links are restored before the server has started.
-            drop(self.board.heal(&*self.ensemble.net, is_over));
+            drop(self.board.heal(&*self.ensemble.net, is_healed));
         }
         self.ensemble.start(id)
     }
@@ -116,7 +126,7 @@ pub enum Request {
         torn: bool,
         /// Whether only the process fails, or its whole host.
         #[serde(default)]
-        death: Death,
+        death: FailureMode,
         /// Respond only when the nodes have restarted and are serving.
         #[serde(default)]
         wait: bool,
@@ -150,18 +160,18 @@ pub enum Request {
 
 /// Schedules `clear` to heal each fault after `after_ms`. Faults that have been healed or replaced
 /// by then are skipped.
-pub(super) fn undo_later(
+pub(super) fn heal_later(
     lab: &Arc<Ensemble>,
     after_ms: Option<u64>,
     faults: Vec<(NodeId, String)>,
-    clear: fn(&Ensemble, NodeId) -> Result<(), Failure>,
+    clear: fn(&Ensemble, NodeId) -> Result<(), LabError>,
 ) {
     let Some(after_ms) = after_ms else { return };
     let lab = Arc::clone(lab);
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(after_ms)).await;
         for (id, name) in faults {
-            if lab.standing().iter().any(|fault| fault.id == name)
+            if lab.active_faults().iter().any(|fault| fault.id == name)
                 && let Err(failure) = clear(&lab, id)
             {
                 tracing::error!(%id, %failure, fault = name, "failed to heal the fault");

@@ -8,35 +8,42 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::amount::Unit;
-use super::heal::{self, HealReport, Scope};
-use super::links::board::{Effect, Healed, Layer};
-use super::links::partition::{self, Pair};
-use super::links::words::{Names, names};
-use super::links::{Board, Clients, LinkChange, Profile, Style, Trace, change};
+use super::heal::{self, HealReport, HealScope};
+use super::links::active::{FaultLayer, HealOutcome, LinkEffect};
+use super::links::partition::{self, LinkEnds};
+use super::links::selector::{SelectorResolver, link_names};
+use super::links::{
+    ClientScope, LinkChange, LinkFaultSet, LinkProfile, LinkTrace, PartitionStyle, change,
+};
 use super::partition::PartitionRequest;
-use super::step::{Deed, Needs, Options, Row, Wrong, checked_node, millis};
+use super::registry::{
+    FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, validate_node,
+};
 use super::{Faults, Request};
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
-use crate::ensemble::apps::CLIENTS_WORD;
+use crate::ensemble::apps::CLIENTS_SELECTOR;
 use crate::ensemble::faults::Fault;
+use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
-use crate::failure::{Exit, Failure};
 use crate::id::NodeId;
-use crate::net::Gate;
-use crate::net::emulator::{Emulator, Traffic};
+use crate::net::ForwardState;
+use crate::net::emulator::{Emulator, LinkTraffic};
 use crate::net::link::LinkFaults;
-use crate::net::matrix::{CLIENTS, GUESTS, Matrix};
+use crate::net::matrix::{FIRST_NON_NODE, HOST_CLIENTS, LinkMatrix};
+
+#[doc(hidden)]
+pub use crate::compat::in_fault_network::*;
 
 /// Entry of `link` in the fault table.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["link"],
     how: &[],
     random: Some("link"),
     sort: Some("net"),
     chaos: r#"  { kind = "link", delay = "0..40ms", jitter = "0..10ms", loss = "0..5%", dup = "0..2%", reorder = "0..5%", weight = 2 },
 "#,
-    step: |words, options, count| step(&words[1..], options, count),
+    step: |words, options, count| parse_step(&words[1..], options, count),
 };
 
 /// Names of the link settings that a step accepts.
@@ -56,10 +63,10 @@ pub enum NetworkRequest {
         change: LinkChange,
         /// Profile that supplies the settings that `change` leaves unset.
         #[serde(default)]
-        profile: Option<Box<Profile>>,
+        profile: Option<Box<LinkProfile>>,
         /// Trace that varies, over time, the settings that `change` leaves unset.
         #[serde(default)]
-        trace: Option<Trace>,
+        trace: Option<LinkTrace>,
         /// Heal the fault after this many milliseconds.
         for_ms: Option<u64>,
         /// Respond only when the fault is healed and every running voter is serving.
@@ -137,12 +144,12 @@ pub struct LinkReport {
     pub faults: LinkFaults,
     /// The link's traffic counters.
     #[serde(flatten)]
-    pub traffic: Traffic,
+    pub traffic: LinkTraffic,
 }
 
 /// Duration of a fault, and whether the command waits for its end.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Span {
+pub struct FaultDuration {
     /// Heal the fault after this many milliseconds.
     pub for_ms: Option<u64>,
     /// Respond only when the fault is healed and every running voter is serving.
@@ -153,9 +160,9 @@ pub struct Span {
 ///
 /// # Errors
 /// Fails if the lab's network has no emulated links.
-pub fn emulator(lab: &Ensemble) -> Result<&Emulator, Failure> {
+pub fn emulator(lab: &Ensemble) -> Result<&Emulator, LabError> {
     lab.net.links().ok_or_else(|| {
-        Failure::usage(format!(
+        LabError::usage(format!(
             "network faults are unavailable in lab {}: its network type is {}",
             lab.spec.name,
             lab.net.kind()
@@ -169,28 +176,29 @@ pub fn emulator(lab: &Ensemble) -> Result<&Emulator, Failure> {
 
 /// Requested settings for a set of links.
 #[derive(Clone, Debug, Default)]
-pub struct Wish {
+pub struct LinkSpec {
     /// Explicit settings for all the links. They override the profile and the trace.
     pub change: LinkChange,
     /// Profile that supplies further settings per link.
-    pub profile: Option<Box<Profile>>,
+    pub profile: Option<Box<LinkProfile>>,
     /// Trace that supplies further settings over time.
-    pub trace: Option<Trace>,
+    pub trace: Option<LinkTrace>,
 }
 
-impl Wish {
+impl LinkSpec {
     fn brief(&self) -> String {
-        let own = Some(self.change.brief()).filter(|text| !text.is_empty());
+        let explicit = Some(self.change.brief()).filter(|text| !text.is_empty());
         let profile = self.profile.as_ref().map(|profile| profile.name.clone());
         let trace = self.trace.as_ref().map(|_| "trace".to_owned());
-        let words: Vec<String> = profile.into_iter().chain(trace).chain(own).collect();
-        words.join(" ")
+        let parts: Vec<String> = profile.into_iter().chain(trace).chain(explicit).collect();
+        parts.join(" ")
     }
 
-    fn of(&self, (from, to): Pair) -> LinkChange {
+    fn for_link(&self, (from, to): LinkEnds) -> LinkChange {
         let profile = self.profile.as_ref();
-        let others = profile.map_or_else(LinkChange::default, |known| known.change(from, to));
-        self.change.over(&others)
+        let from_profile =
+            profile.map_or_else(LinkChange::default, |known| known.link_settings(from, to));
+        self.change.with_defaults(&from_profile)
     }
 }
 
@@ -201,55 +209,62 @@ impl Wish {
 /// links.
 pub async fn set(
     lab: &Arc<Faults>,
-    words: &[String],
-    wish: Wish,
-    span: Span,
-) -> Result<FaultReport, Failure> {
+    selectors: &[String],
+    spec: LinkSpec,
+    duration: FaultDuration,
+) -> Result<FaultReport, LabError> {
     let ensemble = &lab.ensemble;
     emulator(ensemble)?;
-    let links = Names::of(ensemble, words).await.all_links(words)?;
-    let what = match (&wish.profile, &wish.trace) {
-        (None, None) => format!("link set {}", words.join(" ")),
-        _ => format!("link set {} ({})", words.join(" "), wish.brief()),
+    let links = SelectorResolver::new(ensemble, selectors)
+        .await
+        .all_links(selectors)?;
+    let what = match (&spec.profile, &spec.trace) {
+        (None, None) => format!("link set {}", selectors.join(" ")),
+        _ => format!("link set {} ({})", selectors.join(" "), spec.brief()),
     };
     let fault = ensemble
         .new_fault(FaultKind::Link, what)
-        .brief(wish.brief())
-        .on_nodes(ends(ensemble, &links))
-        .on_links(names(ensemble, &links));
-    let mut layer = Layer::new(fault.id.clone(), &links, Effect::Set(wish.change));
+        .brief(spec.brief())
+        .on_nodes(endpoint_nodes(ensemble, &links))
+        .on_links(link_names(ensemble, &links));
+    let mut layer = FaultLayer::new(fault.id.clone(), &links, LinkEffect::Set(spec.change));
     let matrix = emulator(ensemble)?.matrix();
     for (pair, effect) in &mut layer.links {
-        let change = wish.of(*pair);
+        let change = spec.for_link(*pair);
         let mut link = *matrix.link(pair.0, pair.1);
         change.apply(&mut link);
-        link.check().map_err(Failure::usage)?;
-        *effect = Effect::Set(change);
+        link.check().map_err(LabError::usage)?;
+        *effect = LinkEffect::Set(change);
     }
-    layer.is_passing = span.for_ms.is_some();
-    if let Some(trace) = wish.trace {
-        tokio::spawn(play(
+    layer.is_passing = duration.for_ms.is_some();
+    if let Some(trace) = spec.trace {
+        tokio::spawn(replay_trace(
             Arc::clone(lab),
             fault.id.clone(),
             trace,
             layer.links.clone(),
         ));
     }
-    put(lab, "link set", fault, layer, span).await
+    inject(lab, "link set", fault, layer, duration).await
 }
 
 /// Replays a trace on the links of fault `id` until it is healed. The settings in `base` take
 /// precedence over the trace. The fault is injected before this task first runs.
-async fn play(lab: Arc<Faults>, id: String, trace: Trace, own: Vec<(Pair, Effect)>) {
+async fn replay_trace(
+    lab: Arc<Faults>,
+    id: String,
+    trace: LinkTrace,
+    base: Vec<(LinkEnds, LinkEffect)>,
+) {
     let mut begin = Instant::now();
     loop {
-        for (ms, now) in &trace.steps {
+        for (ms, step) in &trace.steps {
             sleep_until(begin + Duration::from_millis(*ms)).await;
-            let altered = lab.board.alter(&*lab.ensemble.net, &id, |layer| {
+            let altered = lab.board.modify(&*lab.ensemble.net, &id, |layer| {
                 for (pair, effect) in &mut layer.links {
-                    let known = own.iter().find(|(other, _)| other == pair);
-                    if let Some((_, Effect::Set(change))) = known {
-                        *effect = Effect::Set(change.over(now));
+                    let known = base.iter().find(|(other, _)| other == pair);
+                    if let Some((_, LinkEffect::Set(change))) = known {
+                        *effect = LinkEffect::Set(change.with_defaults(step));
                     }
                 }
             });
@@ -266,17 +281,17 @@ async fn play(lab: Arc<Faults>, id: String, trace: Trace, own: Vec<(Pair, Effect
 }
 
 /// Injects a link fault, records it, and schedules its heal if it has a duration.
-pub(super) async fn put(
+pub(super) async fn inject(
     lab: &Arc<Faults>,
     cmd: &str,
     fault: Fault,
-    layer: Layer,
-    span: Span,
-) -> Result<FaultReport, Failure> {
+    layer: FaultLayer,
+    duration: FaultDuration,
+) -> Result<FaultReport, LabError> {
     let ensemble = &lab.ensemble;
     let begin = now_us();
-    let (replaced, in_force) = lab.board.put(&*ensemble.net, layer);
-    let at_us = in_force.await?;
+    let (replaced, applied_at) = lab.board.inject(&*ensemble.net, layer);
+    let at_us = applied_at.await?;
     for id in replaced {
         ensemble.fault_off(at_us, &id);
     }
@@ -285,15 +300,17 @@ pub(super) async fn put(
     report.id = Some(fault.id.clone());
     let id = fault.id.clone();
     ensemble.fault_on(at_us, fault);
-    if let Some(for_ms) = span.for_ms {
+    if let Some(for_ms) = duration.for_ms {
         let lab = Arc::clone(lab);
         let healer = tokio::spawn(async move {
             sleep(Duration::from_millis(for_ms)).await;
             // The fault may have been healed already.
-            lab.board.has(&id).then_some(())?;
-            heal::scope(&lab, &Scope::One(id), span.wait).await.ok()
+            lab.board.contains(&id).then_some(())?;
+            heal::heal_scope(&lab, &HealScope::One(id), duration.wait)
+                .await
+                .ok()
         });
-        if span.wait {
+        if duration.wait {
             // The task cannot panic, and is cancelled only when the supervisor exits.
             report.healed = healer.await.ok().flatten();
             report.exit = report
@@ -309,15 +326,17 @@ pub(super) async fn put(
 ///
 /// # Errors
 /// Fails if a selector matches no link, or the network has no emulated links.
-pub async fn reset(lab: &Faults, words: &[String]) -> Result<FaultReport, Failure> {
+pub async fn reset(lab: &Faults, selectors: &[String]) -> Result<FaultReport, LabError> {
     let ensemble = &lab.ensemble;
     emulator(ensemble)?;
-    let links = Names::of(ensemble, words).await.all_links(words)?;
+    let links = SelectorResolver::new(ensemble, selectors)
+        .await
+        .all_links(selectors)?;
     let begin = now_us();
     let healed = lab.board.reset(&*ensemble.net, &links);
-    let (at_us, _, _) = tell_healed(ensemble, healed).await?;
-    let what = format!("link reset {}", words.join(" "));
-    let mut report = fault_report(ensemble, "link reset", what, names(ensemble, &links));
+    let (at_us, _, _) = record_healed(ensemble, healed).await?;
+    let what = format!("link reset {}", selectors.join(" "));
+    let mut report = fault_report(ensemble, "link reset", what, link_names(ensemble, &links));
     report.effective_us = at_us.saturating_sub(begin);
     Ok(report)
 }
@@ -327,21 +346,21 @@ pub async fn reset(lab: &Faults, words: &[String]) -> Result<FaultReport, Failur
 ///
 /// # Errors
 /// Fails if the emulator has stopped.
-pub async fn tell_healed(
+pub async fn record_healed(
     lab: &Ensemble,
-    healed: Healed,
-) -> Result<(u64, Vec<String>, Vec<Pair>), Failure> {
+    healed: HealOutcome,
+) -> Result<(u64, Vec<String>, Vec<LinkEnds>), LabError> {
     let at_us = healed.in_force.await?;
     let mut ids = healed.gone;
     for id in &ids {
         lab.fault_off(at_us, id);
     }
     for (id, links) in healed.smaller {
-        lab.fault_shrunk(at_us, &id, names(lab, &links));
+        lab.set_fault_links(at_us, &id, link_names(lab, &links));
         ids.push(id);
     }
     // Only servers send packets regularly, so only their links are watched for the first one.
-    let between_servers = |(from, to): &Pair| (*from).max(*to) < GUESTS;
+    let between_servers = |(from, to): &LinkEnds| (*from).max(*to) < FIRST_NON_NODE;
     let opened = healed.opened.into_iter().filter(between_servers);
     Ok((at_us, ids, opened.collect()))
 }
@@ -350,25 +369,27 @@ pub async fn tell_healed(
 ///
 /// # Errors
 /// Fails if a selector matches no link, or the network has no emulated links.
-pub async fn show(lab: &Faults, words: &[String]) -> Result<LinksReport, Failure> {
+pub async fn show(lab: &Faults, selectors: &[String]) -> Result<LinksReport, LabError> {
     let ensemble = &lab.ensemble;
     let emulator = emulator(ensemble)?;
     let matrix = emulator.matrix();
-    let links = if words.is_empty() {
-        let places = ensemble.places();
+    let links = if selectors.is_empty() {
+        let slots = ensemble.slots();
         let apps: Vec<usize> = ensemble.apps.iter().map(|app| app.place).collect();
-        let mut links = partition::between_all(&places);
-        links.extend(partition::between(&apps, &places));
+        let mut links = partition::between_all(&slots);
+        links.extend(partition::between(&apps, &slots));
         links
     } else {
-        Names::of(ensemble, words).await.all_links(words)?
+        SelectorResolver::new(ensemble, selectors)
+            .await
+            .all_links(selectors)?
     };
     Ok(LinksReport {
         links: links
             .into_iter()
             .map(|(from, to)| LinkReport {
                 v: 1,
-                link: format!("{}>{}", ensemble.name_at(from), ensemble.name_at(to)),
+                link: format!("{}>{}", ensemble.slot_name(from), ensemble.slot_name(to)),
                 faults: *matrix.link(from, to),
                 traffic: emulator.traffic(from, to),
             })
@@ -377,16 +398,16 @@ pub async fn show(lab: &Faults, words: &[String]) -> Result<LinksReport, Failure
 }
 
 /// Returns the nodes at either end of these links, sorted by id.
-pub(super) fn ends(lab: &Ensemble, links: &[Pair]) -> Vec<NodeId> {
+pub(super) fn endpoint_nodes(lab: &Ensemble, links: &[LinkEnds]) -> Vec<NodeId> {
     let is_end = |node: usize| links.iter().any(|(a, b)| *a == node || *b == node);
     let nodes = lab.ids().into_iter();
-    nodes.filter(|id| is_end(id.place())).collect()
+    nodes.filter(|id| is_end(id.index())).collect()
 }
 
 fn fault_report(lab: &Ensemble, cmd: &str, what: String, links: Vec<String>) -> FaultReport {
     // The total counts the links among all nodes and any applications or clients that are named.
     let ends = links.iter().flat_map(|link| link.split('>'));
-    let others: BTreeSet<usize> = ends.filter_map(|name| lab.guest(name)).collect();
+    let others: BTreeSet<usize> = ends.filter_map(|name| lab.client_slot(name)).collect();
     let count = lab.ids().len() + others.len();
     FaultReport {
         v: 1,
@@ -407,86 +428,103 @@ fn fault_report(lab: &Ensemble, cmd: &str, what: String, links: Vec<String>) -> 
 ///
 /// # Errors
 /// Fails if a profile is given but the network has no emulated links.
-pub fn board(lab: &Ensemble, seed: u64, profile: Option<&Profile>) -> Result<Board, Failure> {
-    let links = lab.net.links().map(|links| Matrix::clone(&links.matrix()));
-    let mut base = links.unwrap_or_else(|| Matrix::clean(lab.ids().len()));
+pub fn new_link_fault_set(
+    lab: &Ensemble,
+    seed: u64,
+    profile: Option<&LinkProfile>,
+) -> Result<LinkFaultSet, LabError> {
+    let links = lab
+        .net
+        .links()
+        .map(|links| LinkMatrix::clone(&links.matrix()));
+    let mut base = links.unwrap_or_else(|| LinkMatrix::clean(lab.ids().len()));
     let Some(profile) = profile else {
         // Invert the seed to get a random stream that differs from those of the links.
-        return Ok(Board::new(base, !seed));
+        return Ok(LinkFaultSet::new(base, !seed));
     };
     profile.apply(&mut base, |_, _| true);
     let first = base.clone();
     // No need to wait: this takes effect before the servers start.
     drop(emulator(lab)?.change(move |matrix| *matrix = first));
-    Ok(Board::new(base, !seed))
+    Ok(LinkFaultSet::new(base, !seed))
 }
 
 /// Blocks all links of a node, including those to clients, to simulate a host failure.
 ///
 /// # Errors
 /// Fails if the emulator has stopped.
-pub(super) async fn cut_host(lab: &Faults, id: NodeId, fault: &mut Fault) -> Result<(), Failure> {
+pub(super) async fn isolate_host(
+    lab: &Faults,
+    id: NodeId,
+    fault: &mut Fault,
+) -> Result<(), LabError> {
     let ensemble = &lab.ensemble;
-    let mut others = ensemble.places();
+    let mut others = ensemble.slots();
     others.extend(ensemble.apps.iter().map(|app| app.place));
-    fault.links = names(ensemble, &partition::between(&[id.place()], &others));
-    others.push(CLIENTS);
-    let links = partition::between(&[id.place()], &others);
-    let effect = Effect::Block(Style::Drop, Clients::Include);
-    let mut layer = Layer::new(fault.id.clone(), &links, effect);
-    layer.clients = vec![(id, Gate::Gone)];
-    let (_, in_force) = lab.board.put(&*ensemble.net, layer);
-    in_force.await?;
+    fault.links = link_names(ensemble, &partition::between(&[id.index()], &others));
+    others.push(HOST_CLIENTS);
+    let links = partition::between(&[id.index()], &others);
+    let effect = LinkEffect::Block(PartitionStyle::Drop, ClientScope::Include);
+    let mut layer = FaultLayer::new(fault.id.clone(), &links, effect);
+    layer.clients = vec![(id, ForwardState::Gone)];
+    let (_, applied_at) = lab.board.inject(&*ensemble.net, layer);
+    applied_at.await?;
     Ok(())
 }
 
 /// Validates link selectors. Endpoints may also be applications or `clients`.
-pub(super) fn checked_links(
-    words: &[&str],
-    options: &Options,
-    count: u8,
-) -> Result<Vec<String>, Wrong> {
-    for word in words {
+pub(super) fn validate_links(
+    selectors: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<Vec<String>, StepParseError> {
+    for word in selectors {
         for end in word.split([':', '>', ',']).map(str::trim) {
-            if end != CLIENTS_WORD && !options.has_app(end) {
-                checked_node(end, count)?;
+            if end != CLIENTS_SELECTOR && !options.has_app(end) {
+                validate_node(end, node_count)?;
             }
         }
     }
-    Ok(words.iter().map(|word| (*word).to_owned()).collect())
+    Ok(selectors.iter().map(|word| (*word).to_owned()).collect())
 }
 
-fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
+fn parse_step(
+    words: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<ParsedStep, StepParseError> {
     let words = words.strip_prefix(&["set"]).unwrap_or(words);
     if let Some(links) = words.strip_prefix(&["reset"]) {
         let links = if links.is_empty() { &["all"] } else { links };
-        let links = checked_links(links, options, count)?;
-        return Ok(Deed {
+        let links = validate_links(links, options, node_count)?;
+        return Ok(ParsedStep {
             request: Request::Network(NetworkRequest::LinkReset { links }),
-            needs: Needs::links(),
+            needs: Requirements::links(),
             lasts_us: 0,
         });
     }
     let first = words.iter().position(|word| LINK_KEYS.contains(word));
     let (links, settings) = words.split_at(first.unwrap_or(words.len()));
-    let links = checked_links(links, options, count)?;
+    let links = validate_links(links, options, node_count)?;
     if links.is_empty() {
-        return Err(Wrong::new("\"link\" needs a link").hint("link n1:n2 delay 20ms loss 1%"));
+        return Err(
+            StepParseError::new("\"link\" needs a link").hint("link n1:n2 delay 20ms loss 1%")
+        );
     }
     let (profile, settings) = match settings {
         ["profile", name, rest @ ..] => {
-            let found = Profile::open(name).map_err(|failure| Wrong::new(failure.cause))?;
+            let found =
+                LinkProfile::open(name).map_err(|failure| StepParseError::new(failure.cause))?;
             (Some(Box::new(found)), rest)
         }
         settings => (None, settings),
     };
-    let change = link_change(settings)?;
+    let change = parse_link_change(settings)?;
     if change.is_empty() && profile.is_none() {
-        return Err(
-            Wrong::new("\"link\" needs at least one setting").hint("link n1:n2 delay 20ms loss 1%")
-        );
+        return Err(StepParseError::new("\"link\" needs at least one setting")
+            .hint("link n1:n2 delay 20ms loss 1%"));
     }
-    Ok(Deed {
+    Ok(ParsedStep {
         request: Request::Network(NetworkRequest::LinkSet {
             links,
             change,
@@ -495,35 +533,50 @@ fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
             for_ms: options.for_us.map(millis),
             wait: false,
         }),
-        needs: Needs::links(),
+        needs: Requirements::links(),
         lasts_us: options.for_us.unwrap_or(0),
     })
 }
 
 /// Parses link settings such as `delay 20ms loss 1%`.
-fn link_change(words: &[&str]) -> Result<LinkChange, Wrong> {
+fn parse_link_change(words: &[&str]) -> Result<LinkChange, StepParseError> {
     let mut change = LinkChange::default();
     for pair in words.chunks(2) {
         let [key, value] = pair else {
-            return Err(Wrong::new(format!("{:?} has no value", pair[0])));
+            return Err(StepParseError::new(format!("{:?} has no value", pair[0])));
         };
-        let time = || Unit::Time.parse(value).map(Some).map_err(Wrong::new);
-        let chance = || change::chance(value).map(Some).map_err(Wrong::new);
+        let time = || {
+            Unit::Time
+                .parse(value)
+                .map(Some)
+                .map_err(StepParseError::new)
+        };
+        let probability = || {
+            change::parse_probability(value)
+                .map(Some)
+                .map_err(StepParseError::new)
+        };
         match *key {
             "delay" => change.delay_us = time()?,
             "jitter" => change.jitter_us = time()?,
-            "loss" => change.loss = chance()?,
-            "dup" => change.duplicate = chance()?,
-            "reorder" => change.reorder = chance()?,
-            "corrupt" => change.corrupt = chance()?,
-            "burst" => change.burst = Some(change::burst(value).map_err(Wrong::new)?),
-            "rate" => change.rate_bps = Some(change::rate(value).map_err(Wrong::new)?),
-            "queue" => change.queue_bytes = Some(change::size(value).map_err(Wrong::new)?),
-            other => return Err(Wrong::unknown("link setting", other, &LINK_KEYS)),
+            "loss" => change.loss = probability()?,
+            "dup" => change.duplicate = probability()?,
+            "reorder" => change.reorder = probability()?,
+            "corrupt" => change.corrupt = probability()?,
+            "burst" => {
+                change.burst = Some(change::parse_burst(value).map_err(StepParseError::new)?)
+            }
+            "rate" => {
+                change.rate_bps = Some(change::parse_rate(value).map_err(StepParseError::new)?)
+            }
+            "queue" => {
+                change.queue_bytes = Some(change::parse_size(value).map_err(StepParseError::new)?)
+            }
+            other => return Err(StepParseError::unknown("link setting", other, &LINK_KEYS)),
         }
     }
     let mut link = LinkFaults::default();
     change.apply(&mut link);
-    link.check().map_err(Wrong::new)?;
+    link.check().map_err(StepParseError::new)?;
     Ok(change)
 }

@@ -8,22 +8,30 @@ use tokio::time::sleep;
 use zkd::prng::Prng;
 
 use super::amount::Unit;
-use super::links::board::{Effect, Layer};
-use super::links::partition::{self, KINDS, Pair};
-use super::links::words::Names;
-use super::links::words::names;
-use super::links::{Clients, Style};
-use super::network::{FaultReport, NetworkRequest, Span, checked_links, emulator, ends, put};
-use super::step::{Deed, Needs, Options, Row, Wrong, checked_all, millis};
+use super::links::active::{FaultLayer, LinkEffect};
+use super::links::partition::{self, KINDS, LinkEnds};
+use super::links::selector::SelectorResolver;
+use super::links::selector::link_names;
+use super::links::{ClientScope, PartitionStyle};
+use super::network::{
+    FaultDuration, FaultReport, NetworkRequest, emulator, endpoint_nodes, inject, validate_links,
+};
+use super::registry::{
+    FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis,
+    validate_nodes_or_apps,
+};
 use super::{Faults, Request};
 use crate::ensemble::Ensemble;
-use crate::event::{FaultKind, LabEventKind, Source};
-use crate::failure::{Failure, nearest};
+use crate::error::{LabError, closest_match};
+use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
-use crate::net::matrix::GUESTS;
+use crate::net::matrix::FIRST_NON_NODE;
+
+#[doc(hidden)]
+pub use crate::compat::in_fault_partition::*;
 
 /// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &[
         "partition",
         "majority",
@@ -43,7 +51,7 @@ pub(super) const ROW: Row = Row {
     chaos: r#"  { kind = "partition", do = ["halves", "isolate leader", "isolate", "bridge", "ring", "one-way", "majority", "minority"], style = ["drop", "jam"], weight = 4 },
 "#,
     step: |words, options, count| {
-        step(
+        parse_step(
             words.strip_prefix(&["partition"]).unwrap_or(words),
             options,
             count,
@@ -68,10 +76,10 @@ pub struct PartitionRequest {
     /// The partition kind and its arguments, such as `isolate leader`.
     pub words: Vec<String>,
     /// How packets on the affected links are treated.
-    pub style: Style,
+    pub style: PartitionStyle,
     /// Whether client traffic is affected too.
     #[serde(default)]
-    pub clients: Clients,
+    pub clients: ClientScope,
     /// For `flap`: mean time from one cut to the next, in milliseconds.
     #[serde(default)]
     pub period_ms: Option<u64>,
@@ -88,65 +96,65 @@ pub struct PartitionRequest {
 pub async fn partition(
     lab: &Arc<Faults>,
     request: &PartitionRequest,
-) -> Result<FaultReport, Failure> {
+) -> Result<FaultReport, LabError> {
     let ensemble = &lab.ensemble;
     emulator(ensemble)?;
-    let plan = plan(lab, &request.words, request.clients).await?;
+    let plan = resolve_partition(lab, &request.words, request.clients).await?;
     check_clients(request, &plan)?;
     let is_flap = plan.brief == FLAP;
     if request.period_ms.is_some() && !is_flap {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "a period applies only to flap, not to {:?}",
             request.words.join(" ")
         )));
     }
     let nodes: Vec<NodeId> = if plan.group.is_empty() {
-        ends(ensemble, &plan.links)
+        endpoint_nodes(ensemble, &plan.links)
     } else {
         plan.servers().collect()
     };
     let fault = ensemble
-        .new_fault(FaultKind::Partition, plan.what.clone())
+        .new_fault(FaultKind::Partition, plan.description.clone())
         .brief(plan.brief)
         .on_nodes(nodes)
-        .on_links(names(ensemble, &plan.links));
-    let effect = Effect::Block(request.style, request.clients);
-    let mut layer = Layer::new(fault.id.clone(), &plan.links, effect);
-    if request.clients == Clients::Include {
+        .on_links(link_names(ensemble, &plan.links));
+    let effect = LinkEffect::Block(request.style, request.clients);
+    let mut layer = FaultLayer::new(fault.id.clone(), &plan.links, effect);
+    if request.clients == ClientScope::Include {
         layer.clients = plan
             .servers()
-            .map(|id| (id, request.style.gate()))
+            .map(|id| (id, request.style.forward_state()))
             .collect();
     }
     if is_flap {
         let period_ms = request.period_ms.unwrap_or(FLAP_PERIOD_MS);
-        let chances = lab.board.draw(Prng::fork);
-        tokio::spawn(flap(Arc::clone(lab), fault.id.clone(), period_ms, chances));
+        let prng = lab.board.with_prng(Prng::fork);
+        tokio::spawn(flap(Arc::clone(lab), fault.id.clone(), period_ms, prng));
     }
-    let span = Span {
+    let duration = FaultDuration {
         for_ms: request.for_ms,
         wait: request.wait,
     };
-    let mut report = put(lab, "partition", fault, layer, span).await?;
-    report.done = request.style.done().to_owned();
+    let mut report = inject(lab, "partition", fault, layer, duration).await?;
+    report.done = request.style.past_tense().to_owned();
     Ok(report)
 }
 
 /// Rejects a `--clients` option that the partition's kind or style does not support.
-fn check_clients(request: &PartitionRequest, plan: &Plan) -> Result<(), Failure> {
-    let word = match request.clients {
-        Clients::Between => return Ok(()),
-        Clients::Include => "include",
-        Clients::Exclude => "exclude",
+fn check_clients(request: &PartitionRequest, plan: &PartitionPlan) -> Result<(), LabError> {
+    let option = match request.clients {
+        ClientScope::Between => return Ok(()),
+        ClientScope::Include => "include",
+        ClientScope::Exclude => "exclude",
     };
-    if request.style == Style::Slow {
-        return Err(Failure::usage(format!(
-            "--clients {word} cannot be combined with --style slow"
+    if request.style == PartitionStyle::Slow {
+        return Err(LabError::usage(format!(
+            "--clients {option} cannot be combined with --style slow"
         ))
         .hint("use the style drop, jam or reset"));
     }
-    if request.clients == Clients::Include && plan.group.is_empty() {
-        return Err(Failure::usage(format!(
+    if request.clients == ClientScope::Include && plan.group.is_empty() {
+        return Err(LabError::usage(format!(
             "--clients include needs a partition that isolates nodes, which {:?} does not",
             request.words.join(" ")
         ))
@@ -156,67 +164,72 @@ fn check_clients(request: &PartitionRequest, plan: &Plan) -> Result<(), Failure>
 }
 
 /// Toggles a partition at random intervals until it is healed.
-async fn flap(lab: Arc<Faults>, id: String, period_ms: u64, mut chances: Prng) {
+async fn flap(lab: Arc<Faults>, id: String, period_ms: u64, mut prng: Prng) {
     let mut is_on = true;
     loop {
         sleep(Duration::from_millis(partition::flap_ms(
-            period_ms,
-            &mut chances,
+            period_ms, &mut prng,
         )))
         .await;
         is_on = !is_on;
         let net = &*lab.ensemble.net;
-        let Some(in_force) = lab.board.alter(net, &id, |layer| layer.is_on = is_on) else {
+        let Some(applied_at) = lab.board.modify(net, &id, |layer| layer.is_on = is_on) else {
             return;
         };
-        let Ok(at_us) = in_force.await else {
+        let Ok(at_us) = applied_at.await else {
             return;
         };
         let kind = LabEventKind::FaultFlipped {
             id: id.clone(),
             on: is_on,
         };
-        lab.ensemble.journal.push(at_us, None, Source::Fault, kind);
+        lab.ensemble
+            .journal
+            .push(at_us, None, EventSource::Fault, kind);
     }
 }
 
 /// A partition whose nodes and links have been resolved, before it is injected.
 #[derive(Debug)]
-struct Plan {
+struct PartitionPlan {
     /// Human-readable description, with the chosen nodes.
-    what: String,
+    description: String,
     /// Short label for the affected nodes, such as `isolated`.
     brief: &'static str,
     /// Network slots of the isolated side; empty if the partition has no two sides.
     group: Vec<usize>,
     /// The links to block.
-    links: Vec<Pair>,
+    links: Vec<LinkEnds>,
 }
 
-impl Plan {
+impl PartitionPlan {
     /// Returns the servers on the isolated side.
     fn servers(&self) -> impl Iterator<Item = NodeId> {
-        let places = self.group.iter().filter(|place| **place < GUESTS);
-        places.map(|place| NodeId::at(*place))
+        let places = self.group.iter().filter(|place| **place < FIRST_NON_NODE);
+        places.map(|place| NodeId::from_index(*place))
     }
 }
 
 /// Resolves a partition kind and its arguments to a description, an isolated group and links.
-async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, Failure> {
+async fn resolve_partition(
+    lab: &Faults,
+    words: &[String],
+    clients: ClientScope,
+) -> Result<PartitionPlan, LabError> {
     let ensemble = &lab.ensemble;
     let kind = words.first().map_or("", String::as_str);
-    let places = ensemble.places();
-    let count = places.len();
-    let asked: Vec<String> = match kind {
+    let slots = ensemble.slots();
+    let count = slots.len();
+    let selectors: Vec<String> = match kind {
         "isolate" | "one-way" | "cut" | FLAP => words[1..].to_vec(),
         "majority" => vec!["minority".to_owned()],
         "minority" | "leader" => vec!["leader".to_owned()],
         _ => Vec::new(),
     };
-    let names = Names::of(ensemble, &asked).await;
+    let names = SelectorResolver::new(ensemble, &selectors).await;
     let what = words.join(" ");
-    let without_sides = |brief, links| Plan {
-        what: what.clone(),
+    let without_sides = |brief, links| PartitionPlan {
+        description: what.clone(),
         brief,
         group: Vec::new(),
         links,
@@ -224,19 +237,19 @@ async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, 
     let (brief, group) = match (kind, &words[1.min(words.len())..]) {
         ("halves", []) => (
             "cut off",
-            lab.board.draw(|chances| {
-                let half = partition::half(count, chances);
-                half.into_iter().map(|n| places[n]).collect()
+            lab.board.with_prng(|prng| {
+                let half = partition::half(count, prng);
+                half.into_iter().map(|n| slots[n]).collect()
             }),
         ),
         ("bridge", []) => {
-            let links = lab.board.draw(|chances| partition::bridge(count, chances));
-            let links = partition::among(&places, links);
+            let links = lab.board.with_prng(|prng| partition::bridge(count, prng));
+            let links = partition::map_to_slots(&slots, links);
             return Ok(without_sides("bridge", links));
         }
         ("ring", []) => {
-            let links = lab.board.draw(|chances| partition::ring(count, chances));
-            let links = partition::among(&places, links);
+            let links = lab.board.with_prng(|prng| partition::ring(count, prng));
+            let links = partition::map_to_slots(&slots, links);
             return Ok(without_sides("ring", links));
         }
         ("one-way", [link]) if link.contains('>') => {
@@ -250,7 +263,7 @@ async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, 
         // The leader stays with the majority.
         ("majority", []) => ("cut off", names.nodes("minority")?),
         // The leader is isolated with the largest group that is not a quorum.
-        ("minority", []) => ("cut off", with_the_leader(ensemble, &names)?),
+        ("minority", []) => ("cut off", minority_with_leader(ensemble, &names)?),
         ("leader", []) => ("isolated", names.nodes("leader")?),
         ("isolate", [first, more @ ..]) => {
             let mut group = names.nodes(first)?;
@@ -261,10 +274,10 @@ async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, 
         }
         _ => return Err(unknown_kind(words)),
     };
-    let links = partition::between(&group, &others(ensemble, &group, clients));
-    let sides: Vec<String> = group.iter().map(|n| ensemble.name_at(*n)).collect();
-    Ok(Plan {
-        what: format!("{what} ({})", sides.join(" ")),
+    let links = partition::between(&group, &other_side(ensemble, &group, clients));
+    let sides: Vec<String> = group.iter().map(|n| ensemble.slot_name(*n)).collect();
+    Ok(PartitionPlan {
+        description: format!("{what} ({})", sides.join(" ")),
         brief,
         group,
         links,
@@ -273,9 +286,9 @@ async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, 
 
 /// Returns the other side of the partition: the remaining servers, and the applications if clients
 /// are included.
-fn others(lab: &Ensemble, group: &[usize], clients: Clients) -> Vec<usize> {
-    let mut others = partition::rest(&lab.places(), group);
-    if clients == Clients::Include {
+fn other_side(lab: &Ensemble, group: &[usize], clients: ClientScope) -> Vec<usize> {
+    let mut others = partition::complement(&lab.slots(), group);
+    if clients == ClientScope::Include {
         let apps = lab.apps.iter().map(|app| app.place);
         others.extend(apps.filter(|place| !group.contains(place)));
     }
@@ -283,9 +296,12 @@ fn others(lab: &Ensemble, group: &[usize], clients: Clients) -> Vec<usize> {
 }
 
 /// Returns a minority of the voters that includes the leader.
-fn with_the_leader(lab: &Ensemble, names: &Names<'_>) -> Result<Vec<usize>, Failure> {
+fn minority_with_leader(
+    lab: &Ensemble,
+    names: &SelectorResolver<'_>,
+) -> Result<Vec<usize>, LabError> {
     let mut group = names.nodes("leader")?;
-    let voters = lab.voters().into_iter().map(NodeId::place);
+    let voters = lab.voters().into_iter().map(NodeId::index);
     let others: Vec<usize> = voters.filter(|n| !group.contains(n)).collect();
     let total = others.len() + group.len();
     let minority = total - lab.quorum_size();
@@ -293,14 +309,14 @@ fn with_the_leader(lab: &Ensemble, names: &Names<'_>) -> Result<Vec<usize>, Fail
     Ok(group)
 }
 
-fn unknown_kind(words: &[String]) -> Failure {
+fn unknown_kind(words: &[String]) -> LabError {
     let kind = words.first().map_or("", String::as_str);
     let all = KINDS.iter().copied().chain(["one-way", "cut", FLAP]);
-    let guess = nearest(kind, all)
+    let guess = closest_match(kind, all)
         .filter(|word| *word != kind)
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
-    Failure::usage(format!("unknown partition {:?}{guess}", words.join(" ")))
+    LabError::usage(format!("unknown partition {:?}{guess}", words.join(" ")))
         .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, or flap NODE|A:B")
 }
 
@@ -308,78 +324,90 @@ fn unknown_kind(words: &[String]) -> Failure {
 ///
 /// # Errors
 /// Fails if the style is unknown.
-pub fn style(word: &str) -> Result<Style, String> {
+pub fn parse_style(word: &str) -> Result<PartitionStyle, String> {
     match word {
-        "drop" => Ok(Style::Drop),
-        "jam" => Ok(Style::Jam),
-        "slow" => Ok(Style::Slow),
-        "reset" => Ok(Style::Reset),
+        "drop" => Ok(PartitionStyle::Drop),
+        "jam" => Ok(PartitionStyle::Jam),
+        "slow" => Ok(PartitionStyle::Slow),
+        "reset" => Ok(PartitionStyle::Reset),
         _ => Err(format!("expected drop, jam, slow or reset, got {word:?}")),
     }
 }
 
-fn wanted_style(options: &Options) -> Result<Style, Wrong> {
+fn style_option(options: &StepOptions) -> Result<PartitionStyle, StepParseError> {
     options
         .style
         .as_deref()
-        .map_or(Ok(Style::Drop), style)
-        .map_err(Wrong::new)
+        .map_or(Ok(PartitionStyle::Drop), parse_style)
+        .map_err(StepParseError::new)
 }
 
-fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
+fn parse_step(
+    words: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<ParsedStep, StepParseError> {
     let (words, clients) = match words {
-        [words @ .., "clients", "include"] => (words, Clients::Include),
-        [words @ .., "clients", "exclude"] => (words, Clients::Exclude),
+        [words @ .., "clients", "include"] => (words, ClientScope::Include),
+        [words @ .., "clients", "exclude"] => (words, ClientScope::Exclude),
         [.., "clients", word] => {
             let known = ["include", "exclude"];
-            return Err(Wrong::unknown("value for clients", word, &known));
+            return Err(StepParseError::unknown("value for clients", word, &known));
         }
-        words => (words, Clients::Between),
+        words => (words, ClientScope::Between),
     };
     let (words, period_ms) = match words {
         [words @ .., "period", time] if words.first() == Some(&"flap") => {
-            let us = Unit::Time.parse(time).map_err(Wrong::new)?;
+            let us = Unit::Time.parse(time).map_err(StepParseError::new)?;
             (words, Some(millis(us)))
         }
         words => (words, None),
     };
     let Some((kind, rest)) = words.split_first() else {
-        return Err(Wrong::new("\"partition\" needs a kind").hint(
+        return Err(StepParseError::new("\"partition\" needs a kind").hint(
             "majority, minority, halves, isolate NODE, leader, bridge, ring, one-way A>B, flap NODE",
         ));
     };
     match (*kind, rest) {
-        ("isolate", [_, ..]) => drop(checked_all(rest, options, count)?),
-        ("one-way", [link]) if link.contains('>') => drop(checked_links(rest, options, count)?),
-        ("cut", [link]) if link.contains(':') => drop(checked_links(rest, options, count)?),
-        ("flap", [link]) => drop(checked_links(&[*link], options, count)?),
-        ("flap", _) => {
-            return Err(Wrong::new("\"flap\" needs a node or a link").hint("flap n1 period 1s"));
+        ("isolate", [_, ..]) => drop(validate_nodes_or_apps(rest, options, node_count)?),
+        ("one-way", [link]) if link.contains('>') => {
+            drop(validate_links(rest, options, node_count)?)
         }
-        ("isolate", []) => return Err(Wrong::new("\"isolate\" needs a node")),
+        ("cut", [link]) if link.contains(':') => drop(validate_links(rest, options, node_count)?),
+        ("flap", [link]) => drop(validate_links(&[*link], options, node_count)?),
+        ("flap", _) => {
+            return Err(
+                StepParseError::new("\"flap\" needs a node or a link").hint("flap n1 period 1s")
+            );
+        }
+        ("isolate", []) => return Err(StepParseError::new("\"isolate\" needs a node")),
         ("cut", _) => {
-            return Err(Wrong::new("\"cut\" needs a link").hint("cut n1:n2"));
+            return Err(StepParseError::new("\"cut\" needs a link").hint("cut n1:n2"));
         }
         ("one-way", _) => {
-            return Err(Wrong::new("\"one-way\" needs a direction").hint("one-way leader>n2"));
+            return Err(
+                StepParseError::new("\"one-way\" needs a direction").hint("one-way leader>n2")
+            );
         }
         ("majority" | "minority" | "halves" | "leader" | "bridge" | "ring", []) => {}
         ("majority" | "minority" | "halves" | "leader" | "bridge" | "ring", [word, ..]) => {
-            return Err(Wrong::new(format!("{kind:?} does not accept {word:?}")));
+            return Err(StepParseError::new(format!(
+                "{kind:?} does not accept {word:?}"
+            )));
         }
-        _ => return Err(Wrong::unknown("partition", kind, &PARTITIONS)),
+        _ => return Err(StepParseError::unknown("partition", kind, &PARTITIONS)),
     }
     let request = PartitionRequest {
         words: words.iter().map(|word| (*word).to_owned()).collect(),
-        style: wanted_style(options)?,
+        style: style_option(options)?,
         clients,
         period_ms,
         for_ms: options.for_us.map(millis),
         wait: false,
     };
-    Ok(Deed {
+    Ok(ParsedStep {
         request: Request::Network(NetworkRequest::Partition(request)),
-        needs: Needs::links(),
+        needs: Requirements::links(),
         lasts_us: options.for_us.unwrap_or(0),
     })
 }

@@ -8,43 +8,51 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::acts::{Act, ActReport, act, choose, led, report, running};
+use super::action::{
+    ActionReport, NodeAction, node_action, report, running_voters, select_nodes, was_leader,
+};
 use super::disk::PowerCut;
-use super::network::{self, Span};
-use super::step::{Deed, Needs, Options, Row, Wrong, checked_all, millis, taken};
+use super::network::{self, FaultDuration};
+use super::registry::{
+    FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, take_flag,
+    validate_nodes_or_apps,
+};
 use super::{Faults, Request};
 use crate::clock::{ms, now_us};
-use crate::disk::Watch;
+use crate::disk::InterceptMode;
 use crate::ensemble::Ensemble;
 use crate::ensemble::status::{self, NodeStatus, Status};
+use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
-use crate::failure::{Exit, Failure};
 use crate::id::NodeId;
 
+#[doc(hidden)]
+pub use crate::compat::in_fault_process::*;
+
 /// Entry of the process faults in the fault table.
-pub(super) const ROW: Row = Row {
+pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["kill", "stop", "start", "restart", "pause", "resume"],
     how: &["as", "rolling", "hard", "lose-unsynced", "torn"],
     random: Some("process"),
     sort: Some("proc"),
     chaos: r#"  { kind = "process", do = ["kill", "pause"], weight = 3, max_down = "minority" },
 "#,
-    step: |words, options, count| on_nodes(words[0], &words[1..], options, count),
+    step: |words, options, count| parse_step(words[0], &words[1..], options, count),
 };
 
 /// Maximum time for a killed process to exit.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time for a server to shut down gracefully.
-pub const STOP_PATIENCE: Duration = Duration::from_secs(10);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time for a server to start serving.
-pub const SERVE_PATIENCE: Duration = Duration::from_secs(30);
+pub const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether a kill simulates the failure of a process or of its host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Death {
+pub enum FailureMode {
     /// Only the process is killed. The kernel closes its connections, so peers notice at once.
     #[default]
     Process,
@@ -52,7 +60,7 @@ pub enum Death {
     Host,
 }
 
-impl fmt::Display for Death {
+impl fmt::Display for FailureMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Process => "process",
@@ -63,9 +71,9 @@ impl fmt::Display for Death {
 
 /// Options for killing nodes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Way<'a> {
+pub struct KillOptions<'a> {
     /// Whether the process or the whole host fails.
-    pub death: Death,
+    pub death: FailureMode,
     /// If set, a power loss is simulated too.
     pub power: Option<&'a PowerCut>,
 }
@@ -74,10 +82,22 @@ pub struct Way<'a> {
 ///
 /// # Errors
 /// Fails if a node does not exit in time.
-pub async fn stop(lab: &Arc<Faults>, words: &[String], span: Span) -> Result<ActReport, Failure> {
-    let (nodes, now) = choose(&lab.ensemble, words).await?;
-    let report = end(lab, "stop", &nodes, &now, Signal::SIGTERM, Death::Process).await?;
-    start_later(lab, nodes, span, report).await
+pub async fn stop(
+    lab: &Arc<Faults>,
+    selectors: &[String],
+    duration: FaultDuration,
+) -> Result<ActionReport, LabError> {
+    let (nodes, now) = select_nodes(&lab.ensemble, selectors).await?;
+    let report = terminate_nodes(
+        lab,
+        "stop",
+        &nodes,
+        &now,
+        Signal::SIGTERM,
+        FailureMode::Process,
+    )
+    .await?;
+    start_later(lab, nodes, duration, report).await
 }
 
 /// Terminates nodes with a signal, and restarts them later if the fault has a duration.
@@ -86,40 +106,44 @@ pub async fn stop(lab: &Arc<Faults>, words: &[String], span: Span) -> Result<Act
 /// Fails if the signal is unknown, a node does not exit, or the lab does not support the options.
 pub async fn kill(
     lab: &Arc<Faults>,
-    words: &[String],
+    selectors: &[String],
     signal: i32,
-    way: Way<'_>,
-    span: Span,
-) -> Result<ActReport, Failure> {
-    let signal =
-        Signal::try_from(signal).map_err(|_| Failure::usage(format!("unknown signal {signal}")))?;
-    check_death(&lab.ensemble, signal, way.death)?;
-    let (nodes, now) = choose(&lab.ensemble, words).await?;
-    if let Some(power) = way.power {
+    options: KillOptions<'_>,
+    duration: FaultDuration,
+) -> Result<ActionReport, LabError> {
+    let signal = Signal::try_from(signal)
+        .map_err(|_| LabError::usage(format!("unknown signal {signal}")))?;
+    check_failure_mode(&lab.ensemble, signal, options.death)?;
+    let (nodes, now) = select_nodes(&lab.ensemble, selectors).await?;
+    if let Some(power) = options.power {
         power.check(&lab.ensemble, signal)?;
     }
-    let mut report = end(lab, "kill", &nodes, &now, signal, way.death).await?;
-    if let Some(power) = way.power {
-        power.cut(&lab.ensemble, &mut report).await?;
+    let mut report = terminate_nodes(lab, "kill", &nodes, &now, signal, options.death).await?;
+    if let Some(power) = options.power {
+        power.apply(&lab.ensemble, &mut report).await?;
     }
-    start_later(lab, nodes, span, report).await
+    start_later(lab, nodes, duration, report).await
 }
 
 /// Checks that the lab and the signal support the failure mode.
 ///
 /// # Errors
 /// Fails for a host failure without SIGKILL or without emulated links.
-pub fn check_death(lab: &Ensemble, signal: Signal, death: Death) -> Result<(), Failure> {
-    if death == Death::Process {
+pub fn check_failure_mode(
+    lab: &Ensemble,
+    signal: Signal,
+    mode: FailureMode,
+) -> Result<(), LabError> {
+    if mode == FailureMode::Process {
         return Ok(());
     }
     if signal != Signal::SIGKILL {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "--as host works only with KILL, not with {signal}"
         )));
     }
     if lab.net.links().is_none() {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "lab {} cannot simulate a host failure: its network type is {}, which has no links to \
              cut",
             lab.spec.name,
@@ -135,10 +159,10 @@ pub fn check_death(lab: &Ensemble, signal: Signal, death: Death) -> Result<(), F
 async fn start_later(
     lab: &Arc<Faults>,
     nodes: Vec<NodeId>,
-    span: Span,
-    mut report: ActReport,
-) -> Result<ActReport, Failure> {
-    let Some(after_ms) = span.for_ms else {
+    duration: FaultDuration,
+    mut report: ActionReport,
+) -> Result<ActionReport, LabError> {
+    let Some(after_ms) = duration.for_ms else {
         return Ok(report);
     };
     let starter = {
@@ -152,13 +176,13 @@ async fn start_later(
             }
         })
     };
-    if span.wait {
+    if duration.wait {
         // The task cannot panic, and is cancelled only when the supervisor exits.
         let _ = starter.await;
-        let deadline = Instant::now() + SERVE_PATIENCE;
+        let deadline = Instant::now() + SERVE_TIMEOUT;
         if !lab
             .ensemble
-            .until(deadline, |lab| are_back(lab, &nodes))
+            .wait_until(deadline, |lab| have_rejoined(lab, &nodes))
             .await
         {
             report.exit = Exit::Missed;
@@ -171,22 +195,22 @@ async fn start_later(
                 .process
                 .map(|process| process.pid());
         }
-        let (have, need) = (running(&lab.ensemble), lab.ensemble.quorum_size());
+        let (have, need) = (running_voters(&lab.ensemble), lab.ensemble.quorum_size());
         report.have = have;
         report.quorum = have >= need;
     }
     Ok(report)
 }
 
-async fn end(
-    whole: &Faults,
+async fn terminate_nodes(
+    faults: &Faults,
     cmd: &str,
     nodes: &[NodeId],
-    now: &Status,
+    status: &Status,
     signal: Signal,
-    death: Death,
-) -> Result<ActReport, Failure> {
-    let lab = &*whole.ensemble;
+    mode: FailureMode,
+) -> Result<ActionReport, LabError> {
+    let lab = &*faults.ensemble;
     let begin = now_us();
     let mut down = Vec::new();
     for id in nodes {
@@ -194,34 +218,46 @@ async fn end(
             down.push(*id);
             continue;
         }
-        end_with(whole, *id, signal, death).await?;
-        if is_paused(now, *id) && signal != Signal::SIGKILL {
+        terminate(faults, *id, signal, mode).await?;
+        if is_paused(status, *id) && signal != Signal::SIGKILL {
             // A paused process does not handle the signal until it is resumed.
             lab.signal(*id, Signal::SIGCONT)?;
         }
     }
-    let patience = if signal == Signal::SIGKILL {
-        KILL_PATIENCE
+    let timeout = if signal == Signal::SIGKILL {
+        KILL_TIMEOUT
     } else {
-        STOP_PATIENCE
+        STOP_TIMEOUT
     };
-    let mut acts = Vec::new();
+    let mut actions = Vec::new();
     for id in nodes {
         if down.contains(id) {
-            acts.push(act(lab, *id, "is already down".to_owned(), None, false));
+            actions.push(node_action(
+                lab,
+                *id,
+                "is already down".to_owned(),
+                None,
+                false,
+            ));
             continue;
         }
-        lab.gone(*id, patience).await?;
-        let how = lab.view(*id).end.map(|end| end.how.to_string());
-        let cut = match death {
-            Death::Process => "",
-            Death::Host => "links cut, ",
+        lab.wait_for_exit(*id, timeout).await?;
+        let exit_status = lab.view(*id).end.map(|end| end.how.to_string());
+        let cut = match mode {
+            FailureMode::Process => "",
+            FailureMode::Host => "links cut, ",
         };
-        let text = format!("{cut}exited ({})", how.unwrap_or_default());
+        let text = format!("{cut}exited ({})", exit_status.unwrap_or_default());
         let took = ms(now_us() - begin);
-        acts.push(act(lab, *id, text, Some(took), led(now, *id)));
+        actions.push(node_action(
+            lab,
+            *id,
+            text,
+            Some(took),
+            was_leader(status, *id),
+        ));
     }
-    Ok(report(lab, cmd, acts))
+    Ok(report(lab, cmd, actions))
 }
 
 /// Sends a terminating signal to a node and records the fault. For a host failure, cuts the node's
@@ -229,15 +265,15 @@ async fn end(
 ///
 /// # Errors
 /// Fails if the node is down, or its links cannot be cut.
-pub async fn end_with(
+pub async fn terminate(
     lab: &Faults,
     id: NodeId,
     signal: Signal,
-    death: Death,
-) -> Result<u64, Failure> {
+    mode: FailureMode,
+) -> Result<u64, LabError> {
     let ensemble = &lab.ensemble;
-    let (what, text, brief) = match (signal, death) {
-        (_, Death::Host) => (
+    let (kind, text, brief) = match (signal, mode) {
+        (_, FailureMode::Host) => (
             FaultKind::Kill,
             format!("host failure of {id}"),
             "host down",
@@ -245,15 +281,15 @@ pub async fn end_with(
         (Signal::SIGTERM, _) => (FaultKind::Stop, format!("{signal} to {id}"), "stopped"),
         _ => (FaultKind::Kill, format!("{signal} to {id}"), "killed"),
     };
-    let mut fault = ensemble.new_fault(what, text).on_nodes([id]).brief(brief);
-    if death == Death::Host {
-        network::cut_host(lab, id, &mut fault).await?;
+    let mut fault = ensemble.new_fault(kind, text).on_nodes([id]).brief(brief);
+    if mode == FailureMode::Host {
+        network::isolate_host(lab, id, &mut fault).await?;
         // Pause the process so that it cannot react, then destroy its sockets so that they send
         // nothing after the links are healed.
-        let forgotten = ensemble
+        let discarded = ensemble
             .signal(id, Signal::SIGSTOP)
             .map(|_| ensemble.net.forget(id));
-        if let Ok(Err(error)) = forgotten {
+        if let Ok(Err(error)) = discarded {
             tracing::warn!(%id, %error, "failed to discard the connections of the failed host");
         }
     }
@@ -270,9 +306,9 @@ pub async fn end_with(
     Ok(at_us)
 }
 
-fn is_paused(now: &Status, id: NodeId) -> bool {
-    let paused = |node: &&NodeStatus| node.id == id && node.state == status::State::Paused;
-    now.nodes.iter().any(|node| paused(&node))
+fn is_paused(status: &Status, id: NodeId) -> bool {
+    let paused = |node: &&NodeStatus| node.id == id && node.state == status::NodeState::Paused;
+    status.nodes.iter().any(|node| paused(&node))
 }
 
 /// Pauses nodes with SIGSTOP, and resumes them after `for_ms` if it is given.
@@ -281,22 +317,22 @@ fn is_paused(now: &Status, id: NodeId) -> bool {
 /// Fails if a node is down.
 pub async fn pause(
     lab: &Arc<Ensemble>,
-    words: &[String],
+    selectors: &[String],
     for_ms: Option<u64>,
     wait: bool,
-) -> Result<ActReport, Failure> {
-    let (nodes, now) = choose(lab, words).await?;
+) -> Result<ActionReport, LabError> {
+    let (nodes, now) = select_nodes(lab, selectors).await?;
     for id in &nodes {
         set_paused(lab, *id, true)?;
     }
-    let mut acts: Vec<Act> = Vec::new();
+    let mut acts: Vec<NodeAction> = Vec::new();
     for id in &nodes {
         let text = match for_ms {
             Some(for_ms) if for_ms % 1000 == 0 => format!("paused for {} s", for_ms / 1000),
             Some(for_ms) => format!("paused for {for_ms} ms"),
             None => "paused".to_owned(),
         };
-        acts.push(act(lab, *id, text, None, led(&now, *id)));
+        acts.push(node_action(lab, *id, text, None, was_leader(&now, *id)));
     }
     let mut report = report(lab, "pause", acts);
     if let Some(for_ms) = for_ms {
@@ -304,8 +340,11 @@ pub async fn pause(
         if wait {
             // The task cannot panic, and is cancelled only when the supervisor exits.
             let _ = resumer.await;
-            let deadline = Instant::now() + SERVE_PATIENCE;
-            if !lab.until(deadline, |lab| are_back(lab, &nodes)).await {
+            let deadline = Instant::now() + SERVE_TIMEOUT;
+            if !lab
+                .wait_until(deadline, |lab| have_rejoined(lab, &nodes))
+                .await
+            {
                 report.exit = Exit::Missed;
             }
             for act in &mut report.nodes {
@@ -318,7 +357,7 @@ pub async fn pause(
 
 /// Returns true if all the nodes serve in the current leader's epoch. A resumed node may still
 /// report an old epoch.
-fn are_back(lab: &Ensemble, nodes: &[NodeId]) -> bool {
+fn have_rejoined(lab: &Ensemble, nodes: &[NodeId]) -> bool {
     let epoch = lab.serving_leader().map_or(0, |(_, view)| view.epoch);
     nodes.iter().all(|id| {
         let view = lab.view(*id);
@@ -334,19 +373,19 @@ async fn resume_later(lab: Arc<Ensemble>, nodes: Vec<NodeId>, after_ms: u64) {
     }
 }
 
-pub(super) fn set_paused(lab: &Ensemble, id: NodeId, paused: bool) -> Result<(), Failure> {
+pub(super) fn set_paused(lab: &Ensemble, id: NodeId, paused: bool) -> Result<(), LabError> {
     let signal = if paused {
         Signal::SIGSTOP
     } else {
         Signal::SIGCONT
     };
     let at_us = lab.signal(id, signal)?;
-    let standing = lab.standing_on(id, |what| what == FaultKind::Pause);
+    let active = lab.active_faults_on(id, |what| what == FaultKind::Pause);
     if !paused {
-        for fault in standing {
+        for fault in active {
             lab.fault_off(at_us, &fault.id);
         }
-    } else if standing.is_empty() {
+    } else if active.is_empty() {
         let fault = lab.new_fault(FaultKind::Pause, format!("pause {id}"));
         lab.fault_on(at_us, fault.on_nodes([id]).brief("paused"));
     }
@@ -357,8 +396,8 @@ pub(super) fn set_paused(lab: &Ensemble, id: NodeId, paused: bool) -> Result<(),
 ///
 /// # Errors
 /// Fails if a node is down.
-pub async fn resume(lab: &Arc<Ensemble>, words: &[String]) -> Result<ActReport, Failure> {
-    let (nodes, now) = choose(lab, words).await?;
+pub async fn resume(lab: &Arc<Ensemble>, selectors: &[String]) -> Result<ActionReport, LabError> {
+    let (nodes, now) = select_nodes(lab, selectors).await?;
     let mut acts = Vec::new();
     for id in &nodes {
         set_paused(lab, *id, false)?;
@@ -367,36 +406,43 @@ pub async fn resume(lab: &Arc<Ensemble>, words: &[String]) -> Result<ActReport, 
         } else {
             "was not paused"
         };
-        acts.push(act(lab, *id, text.to_owned(), None, false));
+        acts.push(node_action(lab, *id, text.to_owned(), None, false));
     }
     Ok(report(lab, "resume", acts))
 }
 
-fn on_nodes(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
+fn parse_step(
+    verb: &str,
+    rest: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<ParsedStep, StepParseError> {
     let mut rest = rest.to_vec();
     let is_restart = verb == "restart";
-    let rolling = is_restart && taken(&mut rest, "rolling");
-    let hard = is_restart && taken(&mut rest, "hard");
+    let rolling = is_restart && take_flag(&mut rest, "rolling");
+    let hard = is_restart && take_flag(&mut rest, "hard");
     let (lose_unsynced, torn) = if verb == "kill" {
-        power_cut(&mut rest)?
+        take_power_cut_flags(&mut rest)?
     } else {
         (false, false)
     };
-    let mut as_ = options.as_.as_deref();
-    if let [.., "as", way] = rest[..] {
+    let mut mode = options.as_.as_deref();
+    if let [.., "as", value] = rest[..] {
         if verb != "kill" {
-            return Err(Wrong::new(format!("{verb:?} does not accept \"as\"")));
+            return Err(StepParseError::new(format!(
+                "{verb:?} does not accept \"as\""
+            )));
         }
-        as_ = Some(way);
+        mode = Some(value);
         rest.truncate(rest.len() - 2);
     }
     if rest.is_empty() {
-        return Err(Wrong::new(format!("{verb:?} needs a node"))
+        return Err(StepParseError::new(format!("{verb:?} needs a node"))
             .hint("n1, n2 … or a role: leader, followers, minority, all"));
     }
-    let nodes = checked_all(&rest, options, count)?;
+    let nodes = validate_nodes_or_apps(&rest, options, node_count)?;
     let request = match verb {
-        "kill" => killing(nodes, as_, options, (lose_unsynced, torn))?,
+        "kill" => kill_request(nodes, mode, options, (lose_unsynced, torn))?,
         "stop" => Request::Stop {
             nodes,
             for_ms: options.for_us.map(millis),
@@ -416,32 +462,32 @@ fn on_nodes(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<D
             server: None,
         },
     };
-    let lasts = options.for_us.or(options.restart_after_us).unwrap_or(0);
+    let duration_us = options.for_us.or(options.restart_after_us).unwrap_or(0);
     let cuts_links = matches!(
         request,
         Request::Kill {
-            death: Death::Host,
+            death: FailureMode::Host,
             ..
         }
     );
-    let needs = Needs {
+    let needs = Requirements {
         links: cuts_links,
         disks: if lose_unsynced {
-            Watch::Syncs
+            InterceptMode::Syncs
         } else {
-            Watch::No
+            InterceptMode::No
         },
         clocks: false,
     };
-    Ok(Deed {
+    Ok(ParsedStep {
         request,
         needs,
-        lasts_us: lasts,
+        lasts_us: duration_us,
     })
 }
 
 /// Removes trailing `lose-unsynced` and `torn` keywords, and returns whether each was present.
-fn power_cut(words: &mut Vec<&str>) -> Result<(bool, bool), Wrong> {
+fn take_power_cut_flags(words: &mut Vec<&str>) -> Result<(bool, bool), StepParseError> {
     let (mut lose_unsynced, mut torn) = (false, false);
     while let Some(word @ ("lose-unsynced" | "torn")) = words.last().copied() {
         lose_unsynced |= word == "lose-unsynced";
@@ -449,23 +495,23 @@ fn power_cut(words: &mut Vec<&str>) -> Result<(bool, bool), Wrong> {
         words.pop();
     }
     if torn && !lose_unsynced {
-        return Err(Wrong::new("\"torn\" requires \"lose-unsynced\""));
+        return Err(StepParseError::new("\"torn\" requires \"lose-unsynced\""));
     }
     Ok((lose_unsynced, torn))
 }
 
-fn killing(
+fn kill_request(
     nodes: Vec<String>,
-    as_: Option<&str>,
-    options: &Options,
+    mode: Option<&str>,
+    options: &StepOptions,
     (lose_unsynced, torn): (bool, bool),
-) -> Result<Request, Wrong> {
-    let death = match as_ {
-        None | Some("process") => Death::Process,
-        Some("host") => Death::Host,
-        Some(way) => {
+) -> Result<Request, StepParseError> {
+    let death = match mode {
+        None | Some("process") => FailureMode::Process,
+        Some("host") => FailureMode::Host,
+        Some(value) => {
             let known = ["process", "host"];
-            return Err(Wrong::unknown("value for as", way, &known));
+            return Err(StepParseError::unknown("value for as", value, &known));
         }
     };
     Ok(Request::Kill {

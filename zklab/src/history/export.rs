@@ -9,11 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{History, Kind, Op, Outcome, PathId, SessionIndex};
+use super::{History, Op, OpKind, Outcome, PathId, SessionIndex};
+
+#[doc(hidden)]
+pub use crate::compat::in_history_export::*;
 
 /// Exported operation on one znode, with its call and return times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Call<'h> {
+pub struct RegisterOp<'h> {
     id: u32,
     client: u32,
     key: &'h str,
@@ -29,7 +32,7 @@ pub struct Call<'h> {
 
 /// State of a session during the export.
 #[derive(Clone, Default)]
-struct Session {
+struct SessionProgress {
     /// Send time of the last write or `sync` request. Later reads are at least this fresh.
     fresh_since: u64,
     /// Latest time at which the session was certainly alive.
@@ -41,85 +44,92 @@ struct Session {
 impl History {
     /// Returns all operations on single znodes, followed by reads of the final state.
     #[must_use]
-    pub fn calls(&self) -> Vec<Call<'_>> {
+    pub fn register_ops(&self) -> Vec<RegisterOp<'_>> {
         let mut ops: Vec<&Op> = self.ops.iter().collect();
         ops.sort_by_key(|op| (op.t0, op.id));
-        let made: BTreeMap<_, _> = self
+        let created: BTreeMap<_, _> = self
             .finals
             .iter()
             .map(|last| (last.value, last.path))
             .collect();
-        let mut sessions: BTreeMap<SessionIndex, Session> = BTreeMap::new();
+        let mut sessions: BTreeMap<SessionIndex, SessionProgress> = BTreeMap::new();
         let mut calls = Vec::new();
         for op in ops {
             let session = sessions.entry(op.session).or_default();
             let path = match op.sequential {
-                true => op.made.or(made.get(&op.id).copied()),
+                true => op.made.or(created.get(&op.id).copied()),
                 false => op.path,
             };
-            calls.extend(self.calls_of(op, path, session.fresh_since));
-            session.see(op, path);
+            calls.extend(self.export_op(op, path, session.fresh_since));
+            session.record(op, path);
         }
         for (owner, session) in sessions {
-            calls.extend(session.ephemerals.iter().map(|path| Call {
+            calls.extend(session.ephemerals.iter().map(|path| RegisterOp {
                 key: self.path_text(*path),
                 f: "expire",
                 call: session.alive_at,
                 r#return: session.closed_at,
                 result: "unknown",
                 owner: Some(owner.0),
-                ..Call::default()
+                ..RegisterOp::default()
             }));
         }
         if self.end.is_some() {
-            calls.extend(self.end_state(&calls));
+            calls.extend(self.final_reads(&calls));
         }
         // Omit the root, which was created before the history starts.
         calls.retain(|call| call.key != self.root);
         calls
     }
 
-    fn calls_of(&self, op: &Op, path: Option<PathId>, fresh_since: u64) -> Vec<Call<'_>> {
+    fn export_op(&self, op: &Op, path: Option<PathId>, fresh_since: u64) -> Vec<RegisterOp<'_>> {
         let result = match op.outcome {
             Outcome::Ok => "ok",
             Outcome::Unknown if op.kind.is_write() => "unknown",
             // The history does not record which part of a failed multi was rejected.
-            _ if op.kind == Kind::Multi => return Vec::new(),
-            Outcome::Failed(-101) if op.kind != Kind::Create => "no-node",
+            _ if op.kind == OpKind::Multi => return Vec::new(),
+            Outcome::Failed(-101) if op.kind != OpKind::Create => "no-node",
             Outcome::Failed(-103) => "bad-version",
             Outcome::Failed(-110) => "exists",
             _ => return Vec::new(),
         };
-        let is_told = |number: &i32| *number != -1;
-        let one = |kind: Kind, path, expected, version| Call {
+        let is_present = |number: &i32| *number != -1;
+        let export = |kind: OpKind, path, expected, version| RegisterOp {
             id: op.id,
             client: op.client,
             key: self.path_text(path),
-            f: if kind.is_read() { "read" } else { kind.word() },
+            f: if kind.is_read() {
+                "read"
+            } else {
+                kind.as_str()
+            },
             call: if kind.is_read() { fresh_since } else { op.t0 },
-            r#return: op.is_answered().then_some(op.t1),
+            r#return: op.has_response().then_some(op.t1),
             result,
-            value: matches!(kind, Kind::Get | Kind::Set | Kind::Create).then_some(op.value),
-            expected: Some(expected).filter(is_told),
-            version: Some(version).filter(is_told),
+            value: matches!(kind, OpKind::Get | OpKind::Set | OpKind::Create).then_some(op.value),
+            expected: Some(expected).filter(is_present),
+            version: Some(version).filter(is_present),
             owner: op.ephemeral.then_some(op.session.0),
         };
         match (op.kind, path) {
-            (Kind::Multi, _) => {
+            (OpKind::Multi, _) => {
                 let parts = self.parts_of(op).iter();
                 parts
-                    .map(|part| one(part.kind, part.path, part.expected, part.version))
+                    .map(|part| export(part.kind, part.path, part.expected, part.version))
                     .collect()
             }
-            (Kind::Get | Kind::Exists | Kind::Set | Kind::Create | Kind::Delete, Some(path)) => {
-                vec![one(op.kind, path, op.expected, op.version)]
+            (
+                OpKind::Get | OpKind::Exists | OpKind::Set | OpKind::Create | OpKind::Delete,
+                Some(path),
+            ) => {
+                vec![export(op.kind, path, op.expected, op.version)]
             }
             _ => Vec::new(),
         }
     }
 
     /// Returns one read of the final state per znode, timed after all other operations.
-    fn end_state<'h>(&'h self, calls: &[Call<'h>]) -> Vec<Call<'h>> {
+    fn final_reads<'h>(&'h self, calls: &[RegisterOp<'h>]) -> Vec<RegisterOp<'h>> {
         let times = calls.iter().map(|call| call.r#return.unwrap_or(call.call));
         let end = times.max().unwrap_or(0).saturating_add(1);
         let mut znodes: BTreeMap<_, _> = calls.iter().map(|call| (call.key, None)).collect();
@@ -128,7 +138,7 @@ impl History {
                 .iter()
                 .map(|last| (self.path_text(last.path), Some(last))),
         );
-        let reads = znodes.into_iter().map(|(key, last)| Call {
+        let reads = znodes.into_iter().map(|(key, last)| RegisterOp {
             key,
             f: "read",
             call: end,
@@ -136,21 +146,21 @@ impl History {
             result: last.map_or("no-node", |_| "ok"),
             value: last.map(|last| last.value),
             version: last.map(|last| last.version),
-            ..Call::default()
+            ..RegisterOp::default()
         });
         reads.collect()
     }
 }
 
-impl Session {
-    fn see(&mut self, op: &Op, path: Option<PathId>) {
+impl SessionProgress {
+    fn record(&mut self, op: &Op, path: Option<PathId>) {
         if op.ephemeral && !matches!(op.outcome, Outcome::Failed(_)) {
             self.ephemerals.extend(path);
         }
         match op.kind {
             _ if op.outcome != Outcome::Ok && !op.is_ordered_failure() => {}
-            Kind::Close => self.closed_at = Some(op.t1),
-            Kind::Sync => self.fresh_since = op.t0,
+            OpKind::Close => self.closed_at = Some(op.t1),
+            OpKind::Sync => self.fresh_since = op.t0,
             kind if kind.is_write() => (self.fresh_since, self.alive_at) = (op.t0, op.t0),
             _ => {}
         }
@@ -162,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_are_called_with_the_last_write_and_ephemerals_may_go() {
+    fn reads_start_at_last_write_and_ephemerals_may_expire() {
         let text = r#"{"k":"history","v":1}
 {"k":"op","id":1,"s":"0x1","op":"create","path":"/e","eph":true,"val":1,"t0":10,"t1":20,"out":"ok"}
 {"k":"op","id":2,"s":"0x1","op":"get","path":"/e","val":1,"t0":30,"t1":40,"out":"ok"}
@@ -172,8 +182,8 @@ mod tests {
 {"k":"end","z":"0x9","at":90}
 "#;
         let history = History::read(text.as_bytes(), "test").unwrap();
-        let calls = history.calls();
-        let told: Vec<_> = calls
+        let calls = history.register_ops();
+        let actual: Vec<_> = calls
             .iter()
             .map(|c| (c.f, c.call, c.r#return, c.result))
             .collect();
@@ -185,6 +195,6 @@ mod tests {
             ("expire", 10, None, "unknown"),
             ("read", 71, Some(71), "no-node"),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(actual, expected);
     }
 }

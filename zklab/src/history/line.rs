@@ -4,23 +4,23 @@ use std::fmt::Write;
 
 use zkd::ids::{SessionId, Zxid};
 
-use super::quick;
-use super::text::{Fields, Malformed, Value, objects};
-use super::{Happened, Kind, Outcome};
+use super::fast_parser;
+use super::json_parser::{FieldParser, JsonValue, ParseError, parse_objects};
+use super::{OpKind, Outcome, WatchEventType};
 
 /// Line of a history file, other than the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Line<'a> {
+pub enum HistoryLine<'a> {
     /// An operation and its outcome.
     Op(OpLine<'a>),
     /// A watch event.
     Event(EventLine<'a>),
     /// A session connected to a server.
-    Open(MarkLine<'a>),
+    Open(SessionLine<'a>),
     /// A session's connection closed.
-    Lost(MarkLine<'a>),
+    Lost(SessionLine<'a>),
     /// The client learned that its session has expired.
-    Expired(MarkLine<'a>),
+    Expired(SessionLine<'a>),
     /// A znode of the final state.
     Final(FinalLine<'a>),
     /// Marks the final state as complete.
@@ -41,7 +41,7 @@ pub struct OpLine<'a> {
     pub session: SessionId,
     pub conn: u32,
     pub xid: i32,
-    pub kind: Kind,
+    pub kind: OpKind,
     pub outcome: Outcome,
     pub watch: bool,
     pub ephemeral: bool,
@@ -68,7 +68,7 @@ pub struct OpLine<'a> {
 impl OpLine<'_> {
     /// Creates an operation of the given type with all other fields unset.
     #[must_use]
-    pub fn new(kind: Kind) -> Self {
+    pub fn new(kind: OpKind) -> Self {
         Self {
             id: 0,
             client: 0,
@@ -105,7 +105,7 @@ impl OpLine<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "documented at OpPart")]
 pub struct PartLine<'a> {
-    pub kind: Kind,
+    pub kind: OpKind,
     pub path: &'a str,
     pub expected: i32,
     pub version: i32,
@@ -120,14 +120,14 @@ pub struct EventLine<'a> {
     pub conn: u32,
     pub pos: u32,
     pub at: u64,
-    pub what: Happened,
+    pub what: WatchEventType,
     pub path: &'a str,
     pub zxid: Zxid,
 }
 
 /// Connect, disconnect or expiry of a session in a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MarkLine<'a> {
+pub struct SessionLine<'a> {
     /// Number of the client.
     pub client: u32,
     /// Id of the client's session.
@@ -153,12 +153,12 @@ pub struct FinalLine<'a> {
     pub zxid: Zxid,
 }
 
-impl Happened {
+impl WatchEventType {
     const ALL: [Self; 4] = [Self::Created, Self::Deleted, Self::Changed, Self::Children];
 
     /// Returns the name used in the history file.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Created => "created",
             Self::Deleted => "deleted",
@@ -169,18 +169,18 @@ impl Happened {
 
     /// Converts the event type's code in the client protocol.
     #[must_use]
-    pub fn of_code(code: i32) -> Option<Self> {
+    pub fn from_code(code: i32) -> Option<Self> {
         let index = usize::try_from(code.checked_sub(1)?).ok()?;
         Self::ALL.get(index).copied()
     }
 }
 
 /// Writes the fields of one object.
-struct Object<'o> {
+struct ObjectWriter<'o> {
     out: &'o mut String,
 }
 
-impl<'o> Object<'o> {
+impl<'o> ObjectWriter<'o> {
     fn new(out: &'o mut String, kind: &str) -> Self {
         let _ = write!(out, "{{\"k\":\"{kind}\"");
         Self { out }
@@ -210,19 +210,19 @@ impl<'o> Object<'o> {
     }
 }
 
-impl<'a> Line<'a> {
+impl<'a> HistoryLine<'a> {
     /// Appends the encoded line, including its newline, to `out`.
     pub fn encode(&self, out: &mut String) {
         match self {
             Self::Op(op) => op.encode(out),
             Self::Event(event) => {
-                let mut object = Object::new(out, "event");
+                let mut object = ObjectWriter::new(out, "event");
                 object.number("c", event.client);
                 object.hex("s", event.session.0);
                 object.number("conn", event.conn);
                 object.number("pos", event.pos);
                 object.number("at", event.at);
-                object.text("ev", event.what.word());
+                object.text("ev", event.what.as_str());
                 object.text("path", event.path);
                 object.zxid("z", event.zxid);
                 object.end();
@@ -231,7 +231,7 @@ impl<'a> Line<'a> {
             Self::Lost(mark) => mark.encode(out, "lost"),
             Self::Expired(mark) => mark.encode(out, "expired"),
             Self::Final(line) => {
-                let mut object = Object::new(out, "final");
+                let mut object = ObjectWriter::new(out, "final");
                 object.text("path", line.path);
                 object.number("val", line.value);
                 object.number("ver", line.version);
@@ -244,7 +244,7 @@ impl<'a> Line<'a> {
                 object.end();
             }
             Self::End { zxid, at } => {
-                let mut object = Object::new(out, "end");
+                let mut object = ObjectWriter::new(out, "end");
                 object.zxid("z", *zxid);
                 object.number("at", at);
                 object.end();
@@ -256,36 +256,40 @@ impl<'a> Line<'a> {
     ///
     /// # Errors
     /// Fails if the line is malformed.
-    pub fn decode(line: &'a [u8]) -> Result<Option<Self>, Malformed> {
-        match quick::op(line) {
+    pub fn decode(line: &'a [u8]) -> Result<Option<Self>, ParseError> {
+        match fast_parser::parse_op(line) {
             Some((op, [])) => Ok(Some(Self::Op(op))),
-            _ => Self::decode_slowly(line),
+            _ => Self::decode_general(line),
         }
     }
 
     /// Parses the first line like [`Self::decode`], and also returns the remaining bytes.
-    pub(super) fn decode_first(lines: &'a [u8]) -> (Result<Option<Self>, Malformed>, &'a [u8]) {
-        if let Some((op, rest)) = quick::op(lines) {
+    pub(super) fn decode_first(lines: &'a [u8]) -> (Result<Option<Self>, ParseError>, &'a [u8]) {
+        if let Some((op, rest)) = fast_parser::parse_op(lines) {
             return (Ok(Some(Self::Op(op))), rest);
         }
         let end = lines.iter().position(|byte| *byte == b'\n');
         let (line, rest) = lines.split_at(end.map_or(lines.len(), |end| end + 1));
-        (Self::decode_slowly(line), rest)
+        (Self::decode_general(line), rest)
     }
 
     /// Parses a line with the general parser, which accepts fields in any order.
-    pub(super) fn decode_slowly(line: &'a [u8]) -> Result<Option<Self>, Malformed> {
-        let mut fields = Fields::of(line)?;
+    pub(super) fn decode_general(line: &'a [u8]) -> Result<Option<Self>, ParseError> {
+        let mut fields = FieldParser::new(line)?;
         let kind = match fields.next()? {
             Some(("k", kind)) => kind.text()?,
-            _ => return Err(Malformed::new("the line does not start with the key \"k\"")),
+            _ => {
+                return Err(ParseError::new(
+                    "the line does not start with the key \"k\"",
+                ));
+            }
         };
         Ok(Some(match kind {
             "op" => Self::Op(OpLine::decode(fields)?),
             "event" => Self::Event(EventLine::decode(fields)?),
-            "open" => Self::Open(MarkLine::decode(fields)?),
-            "lost" => Self::Lost(MarkLine::decode(fields)?),
-            "expired" => Self::Expired(MarkLine::decode(fields)?),
+            "open" => Self::Open(SessionLine::decode(fields)?),
+            "lost" => Self::Lost(SessionLine::decode(fields)?),
+            "expired" => Self::Expired(SessionLine::decode(fields)?),
             "final" => Self::Final(FinalLine::decode(fields)?),
             "end" => {
                 let (mut zxid, mut at) = (Zxid::ZERO, 0);
@@ -305,24 +309,24 @@ impl<'a> Line<'a> {
 
 impl<'a> OpLine<'a> {
     fn encode(&self, out: &mut String) {
-        let mut object = Object::new(out, "op");
+        let mut object = ObjectWriter::new(out, "op");
         object.number("id", self.id);
         object.number("c", self.client);
         object.hex("s", self.session.0);
         object.number("conn", self.conn);
         object.number("xid", self.xid);
-        object.text("op", self.kind.word());
+        object.text("op", self.kind.as_str());
         for (key, path) in [("path", self.path), ("made", self.made)] {
             if let Some(path) = path {
                 object.text(key, path);
             }
         }
-        for (key, said) in [
+        for (key, is_set) in [
             ("watch", self.watch),
             ("eph", self.ephemeral),
             ("seq", self.sequential),
         ] {
-            if said {
+            if is_set {
                 object.number(key, true);
             }
         }
@@ -363,15 +367,15 @@ impl<'a> OpLine<'a> {
         object.end();
     }
 
-    fn encode_parts(&self, object: &mut Object<'_>) {
+    fn encode_parts(&self, object: &mut ObjectWriter<'_>) {
         if self.parts.is_empty() {
             return;
         }
         object.out.push_str(",\"parts\":[");
         for (index, part) in self.parts.iter().enumerate() {
             let comma = if index > 0 { "," } else { "" };
-            let (word, path) = (part.kind.word(), part.path);
-            let _ = write!(object.out, "{comma}{{\"op\":\"{word}\",\"path\":\"{path}\"");
+            let (name, path) = (part.kind.as_str(), part.path);
+            let _ = write!(object.out, "{comma}{{\"op\":\"{name}\",\"path\":\"{path}\"");
             if part.expected != -1 {
                 object.number("exp", part.expected);
             }
@@ -383,8 +387,8 @@ impl<'a> OpLine<'a> {
         object.out.push(']');
     }
 
-    fn decode(mut fields: Fields<'a>) -> Result<Self, Malformed> {
-        let mut op = Self::new(Kind::Sync);
+    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
+        let mut op = Self::new(OpKind::Sync);
         let (mut outcome, mut code) = ("", 0);
         while let Some((key, value)) = fields.next()? {
             match key {
@@ -393,12 +397,12 @@ impl<'a> OpLine<'a> {
                 "s" => op.session = SessionId(value.hex()?),
                 "conn" => op.conn = value.number()?,
                 "xid" => op.xid = value.number()?,
-                "op" => op.kind = kind(value)?,
+                "op" => op.kind = parse_kind(value)?,
                 "path" => op.path = Some(value.text()?),
                 "made" => op.made = Some(value.text()?),
-                "watch" => op.watch = value.truth()?,
-                "eph" => op.ephemeral = value.truth()?,
-                "seq" => op.sequential = value.truth()?,
+                "watch" => op.watch = value.boolean()?,
+                "eph" => op.ephemeral = value.boolean()?,
+                "seq" => op.sequential = value.boolean()?,
                 "exp" => op.expected = value.number()?,
                 "val" => op.value = value.number()?,
                 "t0" => op.t0 = value.number()?,
@@ -414,7 +418,7 @@ impl<'a> OpLine<'a> {
                 "rel" => op.rel = Zxid(value.hex()?),
                 "kids" => op.kids = Some(value.text()?),
                 "owner" => op.owner = SessionId(value.hex()?),
-                "parts" => op.parts = PartLine::all(value)?,
+                "parts" => op.parts = PartLine::decode_all(value)?,
                 _ => {}
             }
         }
@@ -422,12 +426,12 @@ impl<'a> OpLine<'a> {
             "ok" => Outcome::Ok,
             "failed" => Outcome::Failed(code),
             "unknown" => Outcome::Unknown,
-            other => return Err(Malformed::new(format!("unknown outcome {other:?}"))),
+            other => return Err(ParseError::new(format!("unknown outcome {other:?}"))),
         };
         if needs_path(op.kind) && op.path.is_none() {
-            return Err(Malformed::new(format!(
+            return Err(ParseError::new(format!(
                 "a {} without a path",
-                op.kind.word()
+                op.kind.as_str()
             )));
         }
         Ok(op)
@@ -435,32 +439,35 @@ impl<'a> OpLine<'a> {
 }
 
 /// Returns true if an operation of this kind must have a path.
-pub(super) fn needs_path(kind: Kind) -> bool {
-    !matches!(kind, Kind::Multi | Kind::Sync | Kind::Close | Kind::Rewatch)
+pub(super) fn needs_path(kind: OpKind) -> bool {
+    !matches!(
+        kind,
+        OpKind::Multi | OpKind::Sync | OpKind::Close | OpKind::Rewatch
+    )
 }
 
-fn kind(value: Value<'_>) -> Result<Kind, Malformed> {
+fn parse_kind(value: JsonValue<'_>) -> Result<OpKind, ParseError> {
     let word = value.text()?;
-    Kind::of_word(word).ok_or_else(|| Malformed::new(format!("unknown operation {word:?}")))
+    OpKind::from_name(word).ok_or_else(|| ParseError::new(format!("unknown operation {word:?}")))
 }
 
 impl<'a> PartLine<'a> {
-    fn all(value: Value<'a>) -> Result<Vec<Self>, Malformed> {
-        let Value::Nested(array) = value else {
-            return Err(Malformed::new("parts is not an array"));
+    fn decode_all(value: JsonValue<'a>) -> Result<Vec<Self>, ParseError> {
+        let JsonValue::Nested(array) = value else {
+            return Err(ParseError::new("parts is not an array"));
         };
-        objects(array)?
+        parse_objects(array)?
             .into_iter()
             .map(|mut fields| {
                 let mut part = Self {
-                    kind: Kind::Check,
+                    kind: OpKind::Check,
                     path: "",
                     expected: -1,
                     version: -1,
                 };
                 while let Some((key, value)) = fields.next()? {
                     match key {
-                        "op" => part.kind = kind(value)?,
+                        "op" => part.kind = parse_kind(value)?,
                         "path" => part.path = value.text()?,
                         "exp" => part.expected = value.number()?,
                         "ver" => part.version = value.number()?,
@@ -474,14 +481,14 @@ impl<'a> PartLine<'a> {
 }
 
 impl<'a> EventLine<'a> {
-    fn decode(mut fields: Fields<'a>) -> Result<Self, Malformed> {
+    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
         let mut event = Self {
             client: 0,
             session: SessionId::NONE,
             conn: 0,
             pos: 0,
             at: 0,
-            what: Happened::Changed,
+            what: WatchEventType::Changed,
             path: "",
             zxid: Zxid::NONE,
         };
@@ -496,10 +503,10 @@ impl<'a> EventLine<'a> {
                 "z" => event.zxid = Zxid(value.hex()?),
                 "ev" => {
                     let word = value.text()?;
-                    event.what = Happened::ALL
+                    event.what = WatchEventType::ALL
                         .into_iter()
-                        .find(|what| what.word() == word)
-                        .ok_or_else(|| Malformed::new(format!("unknown event {word:?}")))?;
+                        .find(|what| what.as_str() == word)
+                        .ok_or_else(|| ParseError::new(format!("unknown event {word:?}")))?;
                 }
                 _ => {}
             }
@@ -508,9 +515,9 @@ impl<'a> EventLine<'a> {
     }
 }
 
-impl<'a> MarkLine<'a> {
+impl<'a> SessionLine<'a> {
     fn encode(&self, out: &mut String, kind: &str) {
-        let mut object = Object::new(out, kind);
+        let mut object = ObjectWriter::new(out, kind);
         object.number("c", self.client);
         object.hex("s", self.session.0);
         if self.conn != 0 {
@@ -523,7 +530,7 @@ impl<'a> MarkLine<'a> {
         object.end();
     }
 
-    fn decode(mut fields: Fields<'a>) -> Result<Self, Malformed> {
+    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
         let mut mark = Self {
             client: 0,
             session: SessionId::NONE,
@@ -546,7 +553,7 @@ impl<'a> MarkLine<'a> {
 }
 
 impl<'a> FinalLine<'a> {
-    fn decode(mut fields: Fields<'a>) -> Result<Self, Malformed> {
+    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
         let mut line = Self {
             path: "",
             value: 0,
@@ -577,8 +584,8 @@ mod tests {
     use super::*;
 
     /// Returns operation lines that together use every field.
-    fn ops() -> [Line<'static>; 4] {
-        let mut op = OpLine::new(Kind::Multi);
+    fn ops() -> [HistoryLine<'static>; 4] {
+        let mut op = OpLine::new(OpKind::Multi);
         op.id = 7;
         op.session = SessionId(-3);
         op.outcome = Outcome::Failed(-101);
@@ -586,41 +593,41 @@ mod tests {
         op.zxid = Zxid(0x1_0000_0002);
         op.parts = vec![
             PartLine {
-                kind: Kind::Set,
+                kind: OpKind::Set,
                 path: "/a",
                 expected: -1,
                 version: 4,
             },
             PartLine {
-                kind: Kind::Check,
+                kind: OpKind::Check,
                 path: "/b",
                 expected: 3,
                 version: -1,
             },
         ];
-        let mut create = OpLine::new(Kind::Create);
+        let mut create = OpLine::new(OpKind::Create);
         create.id = 8;
         (create.path, create.made) = (Some("/s/q-"), Some("/s/q-0000000003"));
         (create.sequential, create.ephemeral, create.watch) = (true, true, true);
         create.value = 8;
-        let mut children = OpLine::new(Kind::Children);
+        let mut children = OpLine::new(OpKind::Children);
         children.id = 9;
         (children.path, children.kids) = (Some("/n"), Some("0,3"));
         children.pzxid = Zxid(7);
-        let mut again = OpLine::new(Kind::Rewatch);
-        (again.id, again.rel) = (10, Zxid(6));
-        again.parts = vec![PartLine {
-            kind: Kind::Recursive,
+        let mut set_watches = OpLine::new(OpKind::Rewatch);
+        (set_watches.id, set_watches.rel) = (10, Zxid(6));
+        set_watches.parts = vec![PartLine {
+            kind: OpKind::Recursive,
             path: "/e",
             expected: -1,
             version: -1,
         }];
-        [op, create, children, again].map(Line::Op)
+        [op, create, children, set_watches].map(HistoryLine::Op)
     }
 
     #[test]
-    fn every_line_is_json_and_comes_back() {
-        let mark = MarkLine {
+    fn every_line_is_valid_json_and_round_trips() {
+        let mark = SessionLine {
             client: 1,
             session: SessionId(5),
             conn: 2,
@@ -633,7 +640,7 @@ mod tests {
             conn: 2,
             pos: 9,
             at: 80,
-            what: Happened::Deleted,
+            what: WatchEventType::Deleted,
             path: "/a",
             zxid: Zxid::NONE,
         };
@@ -647,12 +654,12 @@ mod tests {
             zxid: Zxid(9),
         };
         let others = [
-            Line::Open(mark.clone()),
-            Line::Lost(mark.clone()),
-            Line::Expired(mark),
-            Line::Event(event),
-            Line::Final(last),
-            Line::End {
+            HistoryLine::Open(mark.clone()),
+            HistoryLine::Lost(mark.clone()),
+            HistoryLine::Expired(mark),
+            HistoryLine::Event(event),
+            HistoryLine::Final(last),
+            HistoryLine::End {
                 zxid: Zxid(9),
                 at: 3,
             },
@@ -662,28 +669,31 @@ mod tests {
             line.encode(&mut text);
             assert!(text.ends_with('\n'));
             serde_json::from_str::<serde_json::Value>(&text).unwrap();
-            assert_eq!(Line::decode(text.as_bytes()).unwrap(), Some(line));
+            assert_eq!(HistoryLine::decode(text.as_bytes()).unwrap(), Some(line));
         }
     }
 
     #[test]
-    fn later_kinds_and_fields_are_passed_over() {
-        assert_eq!(Line::decode(br#"{"k":"weather","of":"today"}"#), Ok(None));
+    fn unknown_kinds_and_fields_are_ignored() {
+        assert_eq!(
+            HistoryLine::decode(br#"{"k":"weather","of":"today"}"#),
+            Ok(None)
+        );
         let text = br#"{"k":"end","z":"0x5","at":1,"mood":{"good":[1,2]}}"#;
         assert_eq!(
-            Line::decode(text),
-            Ok(Some(Line::End {
+            HistoryLine::decode(text),
+            Ok(Some(HistoryLine::End {
                 zxid: Zxid(5),
                 at: 1
             }))
         );
-        for wrong in [
+        for invalid in [
             &br#"{"k":"op","op":"get","out":"ok"}"#[..],
             br#"{"k":"op","op":"fly","path":"/","out":"ok"}"#,
             br#"{"k":"op","op":"get","path":"/","out":"maybe"}"#,
             br#"{"op":"get"}"#,
         ] {
-            assert!(Line::decode(wrong).is_err());
+            assert!(HistoryLine::decode(invalid).is_err());
         }
     }
 }

@@ -49,20 +49,23 @@
 //!
 //! Strings contain no escapes. Unknown fields and line kinds are ignored.
 
-mod blocks;
 pub mod export;
+mod fast_parser;
+mod json_parser;
 mod line;
-mod quick;
-mod text;
+mod parallel_read;
 
 use std::io::BufRead;
 
 use hashbrown::HashMap;
 use zkd::ids::{SessionId, Zxid};
 
-pub use self::line::{EventLine, FinalLine, Line, MarkLine, OpLine, PartLine};
-pub use self::text::Malformed;
-use crate::failure::{Exit, Failure};
+pub use self::json_parser::ParseError;
+pub use self::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
+use crate::error::{Exit, LabError};
+
+#[doc(hidden)]
+pub use crate::compat::in_history::*;
 
 /// Index of a path in [`History::paths`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,14 +82,14 @@ pub struct OpIndex(pub u32);
 impl OpIndex {
     /// Returns the index as a `usize`.
     #[must_use]
-    pub fn at(self) -> usize {
+    pub fn get(self) -> usize {
         self.0 as usize
     }
 }
 
 /// Type of a client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum OpKind {
     /// Reads a znode's data and `Stat` (`getData`).
     Get,
     /// Reads a znode's `Stat` (`exists`).
@@ -115,7 +118,7 @@ pub enum Kind {
     Rewatch,
 }
 
-impl Kind {
+impl OpKind {
     /// All operation types.
     pub const ALL: [Self; 13] = [
         Self::Get,
@@ -135,7 +138,7 @@ impl Kind {
 
     /// Returns the name used in the history file.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Get => "get",
             Self::Exists => "exists",
@@ -154,8 +157,8 @@ impl Kind {
     }
 
     /// Parses a name from the history file.
-    pub(super) fn of_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.word() == word)
+    pub(super) fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
     }
 
     /// Returns true if the operation is a transaction and so gets its own zxid.
@@ -199,7 +202,7 @@ pub struct Op {
     /// The client's request id.
     pub xid: i32,
     /// Type of the operation.
-    pub kind: Kind,
+    pub kind: OpKind,
     /// Whether the operation succeeded, failed or got no response.
     pub outcome: Outcome,
     /// True if the request sets a watch.
@@ -265,17 +268,17 @@ impl Op {
 
     /// Returns true if a response arrived.
     #[must_use]
-    pub fn is_answered(&self) -> bool {
+    pub fn has_response(&self) -> bool {
         self.outcome != Outcome::Unknown
     }
 }
 
 /// Entry of an operation: one operation of a multi, a listed child, or a re-registered watch.
 #[derive(Clone, Copy, Debug)]
-pub struct Part {
+pub struct OpPart {
     /// For a multi, the operation's type; for a child, `Exists`; for a watch, the type of operation
     /// that set it.
-    pub kind: Kind,
+    pub kind: OpKind,
     /// Path of the znode.
     pub path: PathId,
     /// Expected version, or -1 for any.
@@ -286,7 +289,7 @@ pub struct Part {
 
 /// Type of a watch event (Apache ZooKeeper's `EventType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Happened {
+pub enum WatchEventType {
     /// The znode was created.
     Created,
     /// The znode was deleted.
@@ -299,7 +302,7 @@ pub enum Happened {
 
 /// Watch event that a client received.
 #[derive(Clone, Copy, Debug)]
-pub struct Event {
+pub struct WatchEvent {
     /// Number of the client that received the event.
     pub client: u32,
     /// Session that received the event.
@@ -311,7 +314,7 @@ pub struct Event {
     /// Time at which the event was read, in microseconds.
     pub at: u64,
     /// Type of the event.
-    pub what: Happened,
+    pub what: WatchEventType,
     /// Path of the affected znode.
     pub path: PathId,
     /// Zxid of the change, or -1 if the server sent none (as Apache ZooKeeper before 3.9).
@@ -320,7 +323,7 @@ pub struct Event {
 
 /// Znode in the final state, which is read after the workload has ended.
 #[derive(Clone, Copy, Debug)]
-pub struct Final {
+pub struct FinalZnode {
     /// Path of the znode.
     pub path: PathId,
     /// Id of the operation that wrote the znode's data.
@@ -357,11 +360,11 @@ pub struct History {
     /// All operations, in the order of the file.
     pub ops: Vec<Op>,
     /// Multi operations, listed children and re-registered watches; see [`Self::parts_of`].
-    pub parts: Vec<Part>,
+    pub parts: Vec<OpPart>,
     /// All watch events, in the order of the file.
-    pub events: Vec<Event>,
+    pub events: Vec<WatchEvent>,
     /// Znodes of the final state.
-    pub finals: Vec<Final>,
+    pub finals: Vec<FinalZnode>,
     /// Zxid of the final state, if that was read completely.
     pub end: Option<Zxid>,
     path_ids: HashMap<Box<str>, PathId>,
@@ -373,22 +376,22 @@ impl History {
     ///
     /// # Errors
     /// Fails if the input is unreadable, is not a history, or has a malformed line.
-    pub fn read(mut from: impl BufRead, name: &str) -> Result<Self, Failure> {
+    pub fn read(mut from: impl BufRead, name: &str) -> Result<Self, LabError> {
         let mut history = Self::default();
-        blocks::read(&mut from, name, &mut history)?;
+        parallel_read::read(&mut from, name, &mut history)?;
         Ok(history)
     }
 
-    fn take_header(&mut self, line: &[u8]) -> Result<(), Malformed> {
+    fn parse_header(&mut self, line: &[u8]) -> Result<(), ParseError> {
         let header: serde_json::Value =
-            serde_json::from_slice(line).map_err(|_| Malformed::new("not JSON"))?;
+            serde_json::from_slice(line).map_err(|_| ParseError::new("not JSON"))?;
         if header["k"] != "history" {
-            return Err(Malformed::new(
+            return Err(ParseError::new(
                 "not a history file: its first line has no \"k\":\"history\"",
             ));
         }
         if header["v"] != 1 {
-            return Err(Malformed::new("unsupported history version"));
+            return Err(ParseError::new("unsupported history version"));
         }
         let text = |key: &str| header[key].as_str().unwrap_or_default().to_owned();
         self.start_us = header["start_us"].as_u64().unwrap_or_default();
@@ -403,53 +406,53 @@ impl History {
     ///
     /// # Errors
     /// Fails if an operation's id is 0.
-    pub fn push(&mut self, line: &Line<'_>) -> Result<(), Malformed> {
+    pub fn push(&mut self, line: &HistoryLine<'_>) -> Result<(), ParseError> {
         match line {
-            Line::Op(op) => return self.push_op(op),
-            Line::Event(event) => {
-                let event = Event {
+            HistoryLine::Op(op) => return self.push_op(op),
+            HistoryLine::Event(event) => {
+                let event = WatchEvent {
                     client: event.client,
-                    session: self.session(event.session),
+                    session: self.intern_session(event.session),
                     conn: event.conn,
                     pos: event.pos,
                     at: event.at,
                     what: event.what,
-                    path: self.path(event.path),
+                    path: self.intern_path(event.path),
                     zxid: event.zxid,
                 };
                 self.events.push(event);
             }
-            Line::Open(_) | Line::Lost(_) => {}
-            Line::Expired(mark) => {
-                let session = self.session(mark.session);
+            HistoryLine::Open(_) | HistoryLine::Lost(_) => {}
+            HistoryLine::Expired(mark) => {
+                let session = self.intern_session(mark.session);
                 self.expired.push((session, mark.at));
             }
-            Line::Final(line) => {
-                let found = Final {
-                    path: self.path(line.path),
+            HistoryLine::Final(line) => {
+                let found = FinalZnode {
+                    path: self.intern_path(line.path),
                     value: line.value,
                     version: line.version,
                     czxid: line.czxid,
                     mzxid: line.mzxid,
-                    owner: self.owner(line.owner),
+                    owner: self.intern_owner(line.owner),
                     zxid: line.zxid,
                 };
                 self.finals.push(found);
             }
-            Line::End { zxid, .. } => self.end = Some(*zxid),
+            HistoryLine::End { zxid, .. } => self.end = Some(*zxid),
         }
         Ok(())
     }
 
-    fn push_op(&mut self, op: &OpLine<'_>) -> Result<(), Malformed> {
+    fn push_op(&mut self, op: &OpLine<'_>) -> Result<(), ParseError> {
         if op.id == 0 {
-            return Err(Malformed::new("an operation has no id"));
+            return Err(ParseError::new("an operation has no id"));
         }
-        let parts = u32::try_from(self.parts.len()).map_err(|_| Malformed::new("too long"))?;
+        let parts = u32::try_from(self.parts.len()).map_err(|_| ParseError::new("too long"))?;
         for part in &op.parts {
-            let part = Part {
+            let part = OpPart {
                 kind: part.kind,
-                path: self.path(part.path),
+                path: self.intern_path(part.path),
                 expected: part.expected,
                 version: part.version,
             };
@@ -457,10 +460,10 @@ impl History {
         }
         let mut part_count = op.parts.len();
         if let (Some(dir), Some(kids)) = (op.path, op.kids) {
-            for kid in kids.split(',').filter(|kid| !kid.is_empty()) {
-                let part = Part {
-                    kind: Kind::Exists,
-                    path: self.path(&format!("{dir}/{kid}")),
+            for child in kids.split(',').filter(|child| !child.is_empty()) {
+                let part = OpPart {
+                    kind: OpKind::Exists,
+                    path: self.intern_path(&format!("{dir}/{child}")),
                     expected: -1,
                     version: -1,
                 };
@@ -471,7 +474,7 @@ impl History {
         let op = Op {
             id: op.id,
             client: op.client,
-            session: self.session(op.session),
+            session: self.intern_session(op.session),
             conn: op.conn,
             xid: op.xid,
             kind: op.kind,
@@ -483,8 +486,8 @@ impl History {
             t1: op.t1,
             pos: op.pos,
             zxid: op.zxid,
-            path: op.path.map(|path| self.path(path)),
-            made: op.made.map(|path| self.path(path)),
+            path: op.path.map(|path| self.intern_path(path)),
+            made: op.made.map(|path| self.intern_path(path)),
             expected: op.expected,
             version: op.version,
             value: op.value,
@@ -492,9 +495,9 @@ impl History {
             mzxid: op.mzxid,
             pzxid: op.pzxid,
             rel: op.rel,
-            owner: self.owner(op.owner),
+            owner: self.intern_owner(op.owner),
             parts,
-            part_count: u32::try_from(part_count).map_err(|_| Malformed::new("too long"))?,
+            part_count: u32::try_from(part_count).map_err(|_| ParseError::new("too long"))?,
         };
         self.ops.push(op);
         Ok(())
@@ -503,18 +506,25 @@ impl History {
     /// Appends a history parsed from the following lines, and clears it.
     ///
     /// Paths and sessions get the same indexes as if the lines had been added one by one.
-    fn append(&mut self, piece: &mut Self) -> Result<(), Malformed> {
-        let offset = u32::try_from(self.parts.len()).map_err(|_| Malformed::new("too long"))?;
-        let count = u32::try_from(piece.parts.len()).map_err(|_| Malformed::new("too long"))?;
+    fn append(&mut self, other: &mut Self) -> Result<(), ParseError> {
+        let offset = u32::try_from(self.parts.len()).map_err(|_| ParseError::new("too long"))?;
+        let count = u32::try_from(other.parts.len()).map_err(|_| ParseError::new("too long"))?;
         if offset.checked_add(count).is_none() {
-            return Err(Malformed::new("too long"));
+            return Err(ParseError::new("too long"));
         }
-        let paths: Vec<PathId> = piece.paths.iter().map(|path| self.path(path)).collect();
-        let sessions: Vec<SessionIndex> =
-            piece.sessions.iter().map(|id| self.session(*id)).collect();
+        let paths: Vec<PathId> = other
+            .paths
+            .iter()
+            .map(|path| self.intern_path(path))
+            .collect();
+        let sessions: Vec<SessionIndex> = other
+            .sessions
+            .iter()
+            .map(|id| self.intern_session(*id))
+            .collect();
         let path = |local: PathId| paths[local.0 as usize];
         let session = |local: SessionIndex| sessions[local.0 as usize];
-        self.ops.extend(piece.ops.iter().map(|op| Op {
+        self.ops.extend(other.ops.iter().map(|op| Op {
             session: session(op.session),
             path: op.path.map(path),
             made: op.made.map(path),
@@ -522,25 +532,27 @@ impl History {
             parts: op.parts + offset,
             ..*op
         }));
-        self.parts.extend(piece.parts.iter().map(|part| Part {
+        self.parts.extend(other.parts.iter().map(|part| OpPart {
             path: path(part.path),
             ..*part
         }));
-        self.events.extend(piece.events.iter().map(|event| Event {
-            session: session(event.session),
-            path: path(event.path),
-            ..*event
-        }));
-        self.finals.extend(piece.finals.iter().map(|last| Final {
-            path: path(last.path),
-            owner: last.owner.map(session),
-            ..*last
-        }));
-        let expired = piece.expired.iter();
+        self.events
+            .extend(other.events.iter().map(|event| WatchEvent {
+                session: session(event.session),
+                path: path(event.path),
+                ..*event
+            }));
+        self.finals
+            .extend(other.finals.iter().map(|last| FinalZnode {
+                path: path(last.path),
+                owner: last.owner.map(session),
+                ..*last
+            }));
+        let expired = other.expired.iter();
         self.expired
             .extend(expired.map(|(local, at)| (session(*local), *at)));
-        self.end = piece.end.or(self.end);
-        piece.clear();
+        self.end = other.end.or(self.end);
+        other.clear();
         Ok(())
     }
 
@@ -558,28 +570,28 @@ impl History {
         self.end = None;
     }
 
-    fn path(&mut self, path: &str) -> PathId {
-        if let Some(known) = self.path_ids.get(path) {
+    fn intern_path(&mut self, intern_path: &str) -> PathId {
+        if let Some(known) = self.path_ids.get(intern_path) {
             return *known;
         }
         let id =
             PathId(u32::try_from(self.paths.len()).expect("a history has fewer than 2^32 paths"));
-        self.paths.push(path.into());
-        self.path_ids.insert(path.into(), id);
+        self.paths.push(intern_path.into());
+        self.path_ids.insert(intern_path.into(), id);
         id
     }
 
-    fn session(&mut self, session: SessionId) -> SessionIndex {
+    fn intern_session(&mut self, intern_session: SessionId) -> SessionIndex {
         let next = self.sessions.len();
         let sessions = &mut self.sessions;
-        *self.session_ids.entry(session).or_insert_with(|| {
-            sessions.push(session);
+        *self.session_ids.entry(intern_session).or_insert_with(|| {
+            sessions.push(intern_session);
             SessionIndex(u32::try_from(next).expect("a history has fewer than 2^32 sessions"))
         })
     }
 
-    fn owner(&mut self, owner: SessionId) -> Option<SessionIndex> {
-        (owner != SessionId::NONE).then(|| self.session(owner))
+    fn intern_owner(&mut self, intern_owner: SessionId) -> Option<SessionIndex> {
+        (intern_owner != SessionId::NONE).then(|| self.intern_session(intern_owner))
     }
 
     /// Returns the path that an id stands for.
@@ -596,7 +608,7 @@ impl History {
 
     /// Returns the operations of a multi, the listed children, or the re-registered watches.
     #[must_use]
-    pub fn parts_of(&self, op: &Op) -> &[Part] {
+    pub fn parts_of(&self, op: &Op) -> &[OpPart] {
         &self.parts[op.parts as usize..][..op.part_count as usize]
     }
 
@@ -604,7 +616,7 @@ impl History {
     ///
     /// # Errors
     /// Fails if the file cannot be opened, or as [`Self::read`] does.
-    pub fn open(path: &std::path::Path) -> Result<Self, Failure> {
+    pub fn open(path: &std::path::Path) -> Result<Self, LabError> {
         let file_name = if path.is_dir() {
             path.join("history.ndjson")
         } else {
@@ -612,7 +624,7 @@ impl History {
         };
         let name = file_name.display().to_string();
         let file = std::fs::File::open(&file_name).map_err(|error| {
-            Failure::new(Exit::Usage, format!("cannot open {name}: {error}"))
+            LabError::new(Exit::Usage, format!("cannot open {name}: {error}"))
                 .hint("`zklab load --history FILE` writes one")
         })?;
         Self::read(std::io::BufReader::with_capacity(1 << 20, file), &name)

@@ -2,11 +2,11 @@
 
 use zkd::prng::Prng;
 
-use crate::failure::{Failure, nearest};
+use crate::error::{LabError, closest_match};
 
 /// Kind of operation in a workload's mix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum WorkloadOp {
     /// Sets a register if it still has the version last seen (compare-and-set).
     Cas,
     /// Sets a znode unconditionally.
@@ -31,33 +31,33 @@ pub enum Work {
     Move,
 }
 
-const WORDS: [(&str, Work); 11] = [
-    ("cas", Work::Cas),
-    ("set", Work::Set),
-    ("get", Work::Get),
-    ("watch", Work::Watch),
-    ("create", Work::Create),
-    ("delete", Work::Delete),
-    ("seq", Work::Seq),
-    ("ephemeral", Work::Ephemeral),
-    ("multi", Work::Multi),
-    ("sync", Work::Sync),
-    ("move", Work::Move),
+const OP_NAMES: [(&str, WorkloadOp); 11] = [
+    ("cas", WorkloadOp::Cas),
+    ("set", WorkloadOp::Set),
+    ("get", WorkloadOp::Get),
+    ("watch", WorkloadOp::Watch),
+    ("create", WorkloadOp::Create),
+    ("delete", WorkloadOp::Delete),
+    ("seq", WorkloadOp::Seq),
+    ("ephemeral", WorkloadOp::Ephemeral),
+    ("multi", WorkloadOp::Multi),
+    ("sync", WorkloadOp::Sync),
+    ("move", WorkloadOp::Move),
 ];
 
 /// Weighted mix of the operations in a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mix {
-    parts: Vec<(Work, u64)>,
-    sum: u64,
+pub struct OpMix {
+    weights: Vec<(WorkloadOp, u64)>,
+    total_weight: u64,
 }
 
-impl Mix {
+impl OpMix {
     /// Parses a mix such as `cas=3,set,watch=1`. The default weight is 1.
     ///
     /// # Errors
     /// Fails if a name or weight is invalid, or all weights are 0.
-    pub fn parse(text: &str) -> Result<Self, Failure> {
+    pub fn parse(text: &str) -> Result<Self, LabError> {
         let mut parts = Vec::new();
         for part in text
             .split(',')
@@ -67,41 +67,44 @@ impl Mix {
             let (word, weight) = part.split_once('=').unwrap_or((part, "1"));
             let weight: u32 = weight
                 .parse()
-                .map_err(|_| Failure::usage(format!("invalid weight {weight:?} for {word:?}")))?;
-            let found = WORDS.iter().find(|(known, _)| *known == word);
+                .map_err(|_| LabError::usage(format!("invalid weight {weight:?} for {word:?}")))?;
+            let found = OP_NAMES.iter().find(|(known, _)| *known == word);
             let Some((_, work)) = found else {
-                let known = WORDS.map(|(known, _)| known);
-                let guess = nearest(word, known)
+                let known = OP_NAMES.map(|(known, _)| known);
+                let guess = closest_match(word, known)
                     .map(|known| format!("; did you mean {known}?"))
                     .unwrap_or_default();
-                let failure = Failure::usage(format!("unknown operation {word:?}{guess}"));
+                let failure = LabError::usage(format!("unknown operation {word:?}{guess}"));
                 return Err(failure.hint(format!("valid operations: {}", known.join(" "))));
             };
             parts.push((*work, u64::from(weight)));
         }
         let sum = parts.iter().map(|(_, weight)| weight).sum();
         if sum == 0 {
-            return Err(Failure::usage(format!("the mix {text:?} is empty")));
+            return Err(LabError::usage(format!("the mix {text:?} is empty")));
         }
-        Ok(Self { parts, sum })
+        Ok(Self {
+            weights: parts,
+            total_weight: sum,
+        })
     }
 
     /// Returns the names of all operations that a mix can contain.
     #[must_use]
-    pub fn words() -> [&'static str; 11] {
-        WORDS.map(|(word, _)| word)
+    pub fn op_names() -> [&'static str; 11] {
+        OP_NAMES.map(|(word, _)| word)
     }
 
     /// Picks a random operation, with a probability proportional to its weight.
-    pub fn pick(&self, prng: &mut Prng) -> Work {
-        let mut at = prng.below(self.sum);
-        for (work, weight) in &self.parts {
+    pub fn pick(&self, prng: &mut Prng) -> WorkloadOp {
+        let mut at = prng.below(self.total_weight);
+        for (work, weight) in &self.weights {
             if at < *weight {
                 return *work;
             }
             at -= weight;
         }
-        self.parts[0].0
+        self.weights[0].0
     }
 }
 
@@ -110,21 +113,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn weights_are_kept_and_slips_are_named() {
-        let mix = Mix::parse("set=3, get").unwrap();
+    fn respects_weights_and_suggests_names() {
+        let mix = OpMix::parse("set=3, get").unwrap();
         let mut prng = Prng::new(1);
         let sets = (0..4000)
-            .filter(|_| mix.pick(&mut prng) == Work::Set)
+            .filter(|_| mix.pick(&mut prng) == WorkloadOp::Set)
             .count();
         assert!((2800..3200).contains(&sets), "{sets}");
         assert!(
-            Mix::parse("sett")
+            OpMix::parse("sett")
                 .unwrap_err()
                 .cause
                 .contains("did you mean set")
         );
-        for wrong in ["", "set=0", "set=x", "set=-1"] {
-            assert!(Mix::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["", "set=0", "set=x", "set=-1"] {
+            assert!(OpMix::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

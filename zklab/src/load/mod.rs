@@ -1,17 +1,17 @@
 //! Workload: clients with real sessions that send a mix of requests and record them in a history.
 //! `writers` provides the continuous writers that measure downtime.
 
-mod ask;
-mod chooser;
 mod client;
-mod foreign;
-mod link;
+mod client_kind;
+mod connection;
+mod generator;
+mod handle;
 mod mix;
 mod recorder;
-mod reins;
-pub mod steady;
-mod via;
+mod request;
+mod third_party_client;
 mod watches;
+pub mod writers;
 
 use std::fs::File;
 use std::io::Write;
@@ -22,33 +22,36 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use zkd::client::Ticket;
+use zkd::client::SessionState;
 use zkd::ids::Zxid;
 use zkd::jute::{DecodeError, Reader, Record, Writer};
 use zkd::prng::Prng;
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{DataResponse, OptPathRequest, PathWatchRequest};
 
-use self::ask::Ask;
-use self::chooser::{Chooser, PAIRS, REGISTERS};
-use self::client::Client;
-use self::foreign::Foreign;
-pub use self::mix::{Mix, Work};
-use self::recorder::{Counts, Recorder};
-pub use self::reins::Reins;
-pub use self::via::Via;
+use self::client::BuiltinClient;
+pub use self::client_kind::ClientKind;
+use self::generator::{OpGenerator, PAIRS, REGISTERS};
+pub use self::handle::LoadHandle;
+pub use self::mix::{OpMix, WorkloadOp};
+use self::recorder::{OpStats, Recorder};
+use self::request::LoadRequest;
+use self::third_party_client::ThirdPartyClient;
 use crate::clock::{ms, now_us};
-use crate::failure::{Context, Exit, Failure};
-use crate::history::{FinalLine, Kind, Line};
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::history::{FinalLine, HistoryLine, OpKind};
+
+#[doc(hidden)]
+pub use crate::compat::in_load::*;
 
 /// Maximum time to wait for the ensemble during setup and while reading the final state.
-const PATIENCE: Duration = Duration::from_secs(15);
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Path prefix of the workload's root znode, which is created as a sequential znode.
-const ROOT: &str = "/load-";
+const ROOT_PREFIX: &str = "/load-";
 
 /// Configuration of a workload.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct LoadConfig {
     /// Name of the lab, which is recorded in the history.
     pub lab: String,
     /// The servers' client addresses.
@@ -56,11 +59,11 @@ pub struct Plan {
     /// Number of clients.
     pub clients: u32,
     /// Client implementation to use.
-    pub via: Via,
+    pub via: ClientKind,
     /// Operations per second, summed over all clients.
     pub rate: u32,
     /// Relative frequency of each kind of operation.
-    pub mix: Mix,
+    pub mix: OpMix,
     /// Duration of the workload.
     pub for_: Duration,
     /// Session timeout that the clients request.
@@ -73,7 +76,7 @@ pub struct Plan {
 
 /// Statistics of a finished workload.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Summary {
+pub struct LoadSummary {
     /// Number of clients.
     pub clients: u32,
     /// Number of clients that used the zookeeper-client crate.
@@ -102,83 +105,83 @@ pub struct Summary {
 ///
 /// # Errors
 /// Fails if no server accepts a session or the history cannot be written.
-pub async fn run(plan: &Plan, reins: &Reins) -> Result<Summary, Failure> {
-    let cannot = || format!("cannot write {}", plan.history.display());
-    let mut file = File::create(&plan.history).doing(cannot)?;
+pub async fn run(plan: &LoadConfig, handle: &LoadHandle) -> Result<LoadSummary, LabError> {
+    let write_error = || format!("cannot write {}", plan.history.display());
+    let mut file = File::create(&plan.history).doing(write_error)?;
     let mut prng = Prng::new(plan.seed);
-    let begun = Instant::now();
+    let started = Instant::now();
     let start_us = now_us();
-    let root = make_root(plan, &mut prng).await?;
-    let foreign = plan.via.foreign(plan.clients);
+    let root = create_root(plan, &mut prng).await?;
+    let third_party = plan.via.third_party_count(plan.clients);
     let header = serde_json::json!({
         "k": "history", "v": 1, "lab": plan.lab, "seed": format!("{:#x}", plan.seed), "start_us": start_us,
-        "root": root, "clients": plan.clients, "own": plan.clients - foreign, "rate": plan.rate,
+        "root": root, "clients": plan.clients, "own": plan.clients - third_party, "rate": plan.rate,
         "servers": plan.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
-    writeln!(file, "{header}").doing(cannot)?;
-    let recorder = Arc::new(Recorder::new(file, reins.clone()));
-    let make = |number: u32, prng: &mut Prng| {
-        Client::new(
+    writeln!(file, "{header}").doing(write_error)?;
+    let recorder = Arc::new(Recorder::new(file, handle.clone()));
+    let new_client = |number: u32, prng: &mut Prng| {
+        BuiltinClient::new(
             number,
             plan.addresses.clone(),
             plan.session_timeout,
             Arc::clone(&recorder),
-            Chooser::new(prng.fork(), root.clone()).with_lasting_watches(number),
+            OpGenerator::new(prng.fork(), root.clone()).with_persistent_watches(number),
         )
     };
-    let mut first = make(0, &mut prng);
-    prepare(&mut first, &root, begun + PATIENCE).await?;
+    let mut first = new_client(0, &mut prng);
+    prepare(&mut first, &root, started + READY_TIMEOUT).await?;
     // Close the setup session, because nothing would keep it alive during the workload.
-    close(&mut first, Instant::now() + PATIENCE).await;
-    recorder.begin(now_us());
-    reins.begin(plan.for_);
-    let every = Duration::from_secs_f64(f64::from(plan.clients) / f64::from(plan.rate.max(1)));
+    close(&mut first, Instant::now() + READY_TIMEOUT).await;
+    recorder.start_counting(now_us());
+    handle.start(plan.for_);
+    let interval = Duration::from_secs_f64(f64::from(plan.clients) / f64::from(plan.rate.max(1)));
     let mut clients = JoinSet::new();
     for number in 1..=plan.clients {
-        let (mix, reins) = (plan.mix.clone(), reins.clone());
-        if number <= plan.clients - foreign {
-            let client = make(number, &mut prng);
-            clients.spawn(client.work(mix, every, reins, PATIENCE));
+        let (mix, handle) = (plan.mix.clone(), handle.clone());
+        if number <= plan.clients - third_party {
+            let client = new_client(number, &mut prng);
+            clients.spawn(client.run(mix, interval, handle, READY_TIMEOUT));
         } else {
-            let client = Foreign::new(
+            let client = ThirdPartyClient::new(
                 number,
                 &plan.addresses,
                 plan.session_timeout,
                 Arc::clone(&recorder),
-                Chooser::new(prng.fork(), root.clone()),
+                OpGenerator::new(prng.fork(), root.clone()),
             );
-            clients.spawn(client.work(mix, every, reins, PATIENCE));
+            clients.spawn(client.run(mix, interval, handle, READY_TIMEOUT));
         }
     }
     let _ = clients.join_all().await;
     let mut counts = recorder.take_counts();
-    let since = u64::try_from(reins.until().elapsed().as_micros()).unwrap_or(0);
+    let since = u64::try_from(handle.deadline().elapsed().as_micros()).unwrap_or(0);
     counts.end(now_us().saturating_sub(since));
     // Use a new client that has seen no zxid, because a server that has lost its data rejects
     // clients that are ahead of it.
-    let mut last = make(0, &mut prng);
-    let end = finish(&mut last, &recorder, &root).await;
-    if let Some(why) = recorder.flush().or(counts.error.clone()) {
-        return Err(Failure::environment(format!("{}: {why}", cannot())));
+    let mut last = new_client(0, &mut prng);
+    let end = record_final_state(&mut last, &recorder, &root).await;
+    if let Some(error) = recorder.flush().or(counts.error.clone()) {
+        return Err(LabError::environment(format!("{}: {error}", write_error())));
     }
-    let mut summary = summary(counts, root, end);
-    (summary.clients, summary.foreign) = (plan.clients, foreign);
+    let mut summary = summarize(counts, root, end);
+    (summary.clients, summary.foreign) = (plan.clients, third_party);
     Ok(summary)
 }
 
-fn summary(mut counts: Counts, root: String, end: Option<Zxid>) -> Summary {
+fn summarize(mut counts: OpStats, root: String, end: Option<Zxid>) -> LoadSummary {
     counts.latencies_us.sort_unstable();
     let quantile = |percent: usize| {
         let last = counts.latencies_us.len().saturating_sub(1);
         let at = counts.latencies_us.get(last * percent / 100);
         ms(at.map_or(0, |us| u64::from(*us)))
     };
-    Summary {
+    LoadSummary {
         clients: 0,
         foreign: 0,
         ok: counts.ok,
         failed: counts.failed,
-        refused: counts.refused,
+        refused: counts.conflicts,
         unknown: counts.unknown,
         p50_ms: quantile(50),
         p99_ms: quantile(99),
@@ -188,55 +191,57 @@ fn summary(mut counts: Counts, root: String, end: Option<Zxid>) -> Summary {
     }
 }
 
-fn nobody() -> Failure {
-    Failure::new(Exit::Missed, "no server accepts a session")
+fn no_server_error() -> LabError {
+    LabError::new(Exit::Missed, "no server accepts a session")
         .hint("`zklab status` shows whether there is a quorum")
 }
 
 /// Creates the workload's root znode. It is sequential, so that each workload has its own.
-async fn make_root(plan: &Plan, prng: &mut Prng) -> Result<String, Failure> {
-    let deadline = Instant::now() + PATIENCE;
-    let mut ask = Ask::new(Kind::Create, ROOT);
-    ask.sequential = true;
+async fn create_root(plan: &LoadConfig, prng: &mut Prng) -> Result<String, LabError> {
+    let deadline = Instant::now() + READY_TIMEOUT;
+    let mut request = LoadRequest::new(OpKind::Create, ROOT_PREFIX);
+    request.sequential = true;
     while Instant::now() < deadline {
         let address = *prng.pick(&plan.addresses);
-        let mut nobodys = Ticket::default();
-        let opened = link::Link::open(
+        let mut new_session = SessionState::default();
+        let opened = connection::Connection::open(
             address,
-            &mut nobodys,
+            &mut new_session,
             plan.session_timeout,
             Duration::from_secs(2),
         );
-        let Ok(mut link) = opened.await else {
+        let Ok(mut conn) = opened.await else {
             sleep(Duration::from_millis(20)).await;
             continue;
         };
-        let sent = link
-            .send(zkd::ids::Xid(1), ask.op(), |out| ask.encode(0, out))
+        let sent = conn
+            .send(zkd::ids::Xid(1), request.opcode(), |out| {
+                request.encode(0, out)
+            })
             .await;
-        let answer = tokio::time::timeout(Duration::from_secs(2), link.frames.recv()).await;
-        let (Ok(()), Ok(Some((_, bytes)))) = (sent, answer) else {
+        let response = tokio::time::timeout(Duration::from_secs(2), conn.frames.recv()).await;
+        let (Ok(()), Ok(Some((_, bytes)))) = (sent, response) else {
             continue;
         };
         let mut reader = Reader::new(&bytes);
         let header = zkd::record::proto::ReplyHeader::decode(&mut reader);
-        let _ = link
+        let _ = conn
             .send(zkd::ids::Xid(2), OpCode::CloseSession, |_| ())
             .await;
         // Wait for the session to close before dropping the connection.
-        let _ = tokio::time::timeout(Duration::from_secs(1), link.frames.recv()).await;
+        let _ = tokio::time::timeout(Duration::from_secs(1), conn.frames.recv()).await;
         if header.is_ok_and(|header| header.err == 0)
-            && let Ok(told) = ask.told(&mut reader)
-            && let Some(made) = told.made
+            && let Ok(body) = request.decode_response(&mut reader)
+            && let Some(made) = body.created_path
         {
             return Ok(made);
         }
     }
-    Err(nobody())
+    Err(no_server_error())
 }
 
 /// Creates the parent znodes, the registers and the pairs.
-async fn prepare(client: &mut Client, root: &str, until: Instant) -> Result<(), Failure> {
+async fn prepare(client: &mut BuiltinClient, root: &str, until: Instant) -> Result<(), LabError> {
     let dirs = ["r", "n", "s", "e", "m"].map(|dir| format!("{root}/{dir}"));
     let registers = (0..REGISTERS).map(|number| format!("{root}/r/{number}"));
     let pairs =
@@ -244,12 +249,12 @@ async fn prepare(client: &mut Client, root: &str, until: Instant) -> Result<(), 
     for path in dirs.into_iter().chain(registers).chain(pairs) {
         // Retrying is safe: if the first attempt succeeded, the retry fails with `NodeExists`.
         while client
-            .one(Ask::new(Kind::Create, &path), until)
+            .call(LoadRequest::new(OpKind::Create, &path), until)
             .await
             .is_none()
         {
             if Instant::now() >= until {
-                return Err(nobody());
+                return Err(no_server_error());
             }
         }
     }
@@ -257,20 +262,20 @@ async fn prepare(client: &mut Client, root: &str, until: Instant) -> Result<(), 
 }
 
 /// Closes a client's session.
-async fn close(client: &mut Client, until: Instant) {
-    let nothing = |_: &mut Writer<'_>| ();
+async fn close(client: &mut BuiltinClient, until: Instant) {
+    let empty_body = |_: &mut Writer<'_>| ();
     // If the request is lost, the session expires instead.
     let _ = client
-        .quietly(OpCode::CloseSession, nothing, |_| Ok(()), until)
+        .call_unrecorded(OpCode::CloseSession, empty_body, |_| Ok(()), until)
         .await;
-    client.leave();
+    client.disconnect();
 }
 
 /// Waits until all ephemerals are deleted, for at most three session timeouts plus 5 s.
-async fn wait_for_ephemerals(client: &mut Client, root: &str) -> Option<()> {
-    let patience = Instant::now() + client.granted() * 3 + Duration::from_secs(5);
-    while Instant::now() < patience {
-        let (_, left) = children(client, &format!("{root}/e"), patience).await?;
+async fn wait_for_ephemerals(client: &mut BuiltinClient, root: &str) -> Option<()> {
+    let deadline = Instant::now() + client.negotiated_timeout() * 3 + Duration::from_secs(5);
+    while Instant::now() < deadline {
+        let (_, left) = list_children(client, &format!("{root}/e"), deadline).await?;
         if left.is_empty() {
             break;
         }
@@ -280,17 +285,21 @@ async fn wait_for_ephemerals(client: &mut Client, root: &str) -> Option<()> {
 }
 
 /// Waits for the ephemerals to be deleted, then records the final state and returns its zxid.
-async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<Zxid> {
-    let until = Instant::now() + PATIENCE;
+async fn record_final_state(
+    client: &mut BuiltinClient,
+    recorder: &Recorder,
+    root: &str,
+) -> Option<Zxid> {
+    let until = Instant::now() + READY_TIMEOUT;
     let sync = OptPathRequest {
         path: Some(root.to_owned()),
     };
     let (mut end, ()) = client
-        .quietly(OpCode::Sync, |out| sync.encode(out), |_| Ok(()), until)
+        .call_unrecorded(OpCode::Sync, |out| sync.encode(out), |_| Ok(()), until)
         .await?
         .ok()?;
     wait_for_ephemerals(client, root).await?;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + READY_TIMEOUT;
     let mut paths = vec![root.to_owned()];
     while let Some(path) = paths.pop() {
         let get = PathWatchRequest {
@@ -298,7 +307,7 @@ async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<
             watch: false,
         };
         let found = client
-            .quietly(
+            .call_unrecorded(
                 OpCode::GetData,
                 |out| get.encode(out),
                 DataResponse::decode,
@@ -310,14 +319,14 @@ async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<
             continue;
         };
         end = end.max(zxid);
-        let (owner, czxid, mzxid) = ask::owner(&found.stat);
+        let (owner, czxid, mzxid) = request::owner_and_zxids(&found.stat);
         // No operation in the history wrote the root's data.
-        recorder.write(&Line::Final(FinalLine {
+        recorder.write(&HistoryLine::Final(FinalLine {
             path: &path,
             value: if path == root {
                 0
             } else {
-                ask::value(found.data.as_deref())
+                request::decode_value(found.data.as_deref())
             },
             version: found.stat.version,
             czxid,
@@ -326,12 +335,12 @@ async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<
             zxid,
         }));
         if found.stat.num_children > 0 {
-            let (zxid, names) = children(client, &path, until).await?;
+            let (zxid, names) = list_children(client, &path, until).await?;
             end = end.max(zxid);
             paths.extend(names.into_iter().map(|name| format!("{path}/{name}")));
         }
     }
-    recorder.write(&Line::End {
+    recorder.write(&HistoryLine::End {
         zxid: end,
         at: now_us(),
     });
@@ -340,7 +349,11 @@ async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<
 }
 
 /// Lists a znode's children. The list is empty if the znode no longer exists.
-async fn children(client: &mut Client, path: &str, until: Instant) -> Option<(Zxid, Vec<String>)> {
+async fn list_children(
+    client: &mut BuiltinClient,
+    path: &str,
+    until: Instant,
+) -> Option<(Zxid, Vec<String>)> {
     let request = PathWatchRequest {
         path: path.to_owned(),
         watch: false,
@@ -350,7 +363,7 @@ async fn children(client: &mut Client, path: &str, until: Instant) -> Option<(Zx
         (0..count).map(|_| from.string("child")).collect()
     };
     let found = client
-        .quietly(OpCode::GetChildren, |out| request.encode(out), read, until)
+        .call_unrecorded(OpCode::GetChildren, |out| request.encode(out), read, until)
         .await?;
     Some(found.unwrap_or_default())
 }

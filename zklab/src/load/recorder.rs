@@ -8,16 +8,16 @@ use std::sync::Mutex;
 
 use zkd::error::ErrorCode;
 
-use super::reins::Reins;
-use crate::history::{Kind, Line, OpLine, Outcome};
+use super::handle::LoadHandle;
+use crate::history::{HistoryLine, OpKind, OpLine, Outcome};
 
 /// Statistics of the recorded operations.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct OpStats {
     pub(super) ok: u64,
     pub(super) failed: u64,
     /// Number of `failed` operations that were expected conflicts with other clients.
-    pub(super) refused: u64,
+    pub(super) conflicts: u64,
     pub(super) unknown: u64,
     /// Latency of every operation that got a response.
     pub(super) latencies_us: Vec<u32>,
@@ -32,31 +32,31 @@ pub(super) struct Counts {
 }
 
 #[derive(Debug)]
-struct State {
+struct RecorderState {
     file: BufWriter<File>,
     text: String,
-    counts: Counts,
+    counts: OpStats,
 }
 
 /// History writer that all clients share.
 #[derive(Debug)]
 pub(super) struct Recorder {
     next_id: AtomicU32,
-    reins: Reins,
-    state: Mutex<State>,
+    handle: LoadHandle,
+    state: Mutex<RecorderState>,
 }
 
 impl Recorder {
     /// Creates a recorder that appends to `file`, whose header is already written, and reports
     /// progress to `handle`.
-    pub(super) fn new(file: File, reins: Reins) -> Self {
+    pub(super) fn new(file: File, handle: LoadHandle) -> Self {
         Self {
             next_id: AtomicU32::new(1),
-            reins,
-            state: Mutex::new(State {
+            handle,
+            state: Mutex::new(RecorderState {
                 file: BufWriter::with_capacity(1 << 16, file),
                 text: String::new(),
-                counts: Counts::default(),
+                counts: OpStats::default(),
             }),
         }
     }
@@ -65,60 +65,62 @@ impl Recorder {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(super) fn write(&self, line: &Line<'_>) {
-        self.with(|state| state.append(line));
+    pub(super) fn write(&self, line: &HistoryLine<'_>) {
+        self.with_state(|state| state.append(line));
     }
 
-    pub(super) fn op(&self, op: &OpLine<'_>) {
-        if op.outcome == Outcome::Ok && op.kind.is_write() {
-            self.reins.written();
+    pub(super) fn record_op(&self, record_op: &OpLine<'_>) {
+        if record_op.outcome == Outcome::Ok && record_op.kind.is_write() {
+            self.handle.record_write();
         }
-        self.with(|state| {
-            state.counts.add(op);
-            state.append(&Line::Op(op.clone()));
+        self.with_state(|state| {
+            state.counts.add(record_op);
+            state.append(&HistoryLine::Op(record_op.clone()));
         });
     }
 
     /// Resets the statistics, so that setup operations do not count.
-    pub(super) fn begin(&self, now_us: u64) {
-        self.with(|state| {
-            state.counts = Counts {
+    pub(super) fn start_counting(&self, now_us: u64) {
+        self.with_state(|state| {
+            state.counts = OpStats {
                 last_write_us: now_us,
-                ..Counts::default()
+                ..OpStats::default()
             };
         });
     }
 
     /// Returns the statistics and resets them.
-    pub(super) fn take_counts(&self) -> Counts {
-        let mut counts = Counts::default();
-        self.with(|state| counts = std::mem::take(&mut state.counts));
+    pub(super) fn take_counts(&self) -> OpStats {
+        let mut counts = OpStats::default();
+        self.with_state(|state| counts = std::mem::take(&mut state.counts));
         counts
     }
 
     /// Flushes the history file. Returns the error if this or an earlier write failed.
     pub(super) fn flush(&self) -> Option<String> {
         let mut error = None;
-        self.with(|state| {
-            if let Err(why) = state.file.flush() {
-                state.counts.error = Some(why.to_string());
+        self.with_state(|state| {
+            if let Err(cause) = state.file.flush() {
+                state.counts.error = Some(cause.to_string());
             }
             error = state.counts.error.take();
         });
         error
     }
 
-    fn with(&self, act: impl FnOnce(&mut State)) {
+    fn with_state(&self, action: impl FnOnce(&mut RecorderState)) {
         // Ignore poisoning: a client's panic leaves the state usable for the others.
-        act(&mut self
-            .state
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner));
+        action(
+            &mut self
+                .state
+                .lock()
+                .unwrap_or_else(std::sync::PoisonError::into_inner),
+        );
     }
 }
 
-impl State {
-    fn append(&mut self, line: &Line<'_>) {
+impl RecorderState {
+    fn append(&mut self, line: &HistoryLine<'_>) {
         self.text.clear();
         line.encode(&mut self.text);
         if let Err(error) = self.file.write_all(self.text.as_bytes()) {
@@ -127,7 +129,7 @@ impl State {
     }
 }
 
-impl Counts {
+impl OpStats {
     /// Marks the end of the workload. A write gap that lasts until `at_us` counts too.
     pub(super) fn end(&mut self, at_us: u64) {
         if self.has_written {
@@ -141,16 +143,16 @@ impl Counts {
             Outcome::Ok => self.ok += 1,
             Outcome::Failed(code) => {
                 self.failed += 1;
-                self.refused += u64::from(is_late(code));
+                self.conflicts += u64::from(is_conflict(code));
             }
             Outcome::Unknown => self.unknown += 1,
         }
         if op.outcome != Outcome::Unknown {
-            let took = op.t1.saturating_sub(op.t0);
+            let latency = op.t1.saturating_sub(op.t0);
             self.latencies_us
-                .push(u32::try_from(took).unwrap_or(u32::MAX));
+                .push(u32::try_from(latency).unwrap_or(u32::MAX));
         }
-        self.has_written |= op.kind.is_write() && op.kind != Kind::Close;
+        self.has_written |= op.kind.is_write() && op.kind != OpKind::Close;
         if op.outcome == Outcome::Ok && op.kind.is_write() {
             let gap = op.t1.saturating_sub(self.last_write_us);
             self.longest_gap_us = self.longest_gap_us.max(gap);
@@ -160,10 +162,10 @@ impl Counts {
 }
 
 /// Returns true for errors that are expected when several clients use the same znodes.
-fn is_late(code: i32) -> bool {
+fn is_conflict(code: i32) -> bool {
     use ErrorCode::{BadVersion, NoNode, NodeExists, NotEmpty};
-    let late = [BadVersion, NoNode, NodeExists, NotEmpty];
-    late.iter().any(|error| error.code() == code)
+    let conflicts = [BadVersion, NoNode, NodeExists, NotEmpty];
+    conflicts.iter().any(|error| error.code() == code)
 }
 
 #[cfg(test)]
@@ -171,26 +173,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn to_come_too_late_is_no_failure_of_the_server() {
-        let mut counts = Counts::default();
+    fn conflicts_are_counted_separately() {
+        let mut counts = OpStats::default();
         for error in [ErrorCode::BadVersion, ErrorCode::SessionMoved] {
-            let mut op = OpLine::new(Kind::Set);
+            let mut op = OpLine::new(OpKind::Set);
             op.outcome = Outcome::Failed(error.code());
             counts.add(&op);
         }
-        assert_eq!((counts.failed, counts.refused), (2, 1));
+        assert_eq!((counts.failed, counts.conflicts), (2, 1));
     }
 
     #[test]
-    fn a_pause_that_is_still_open_at_the_end_counts() {
+    fn write_gap_at_end_is_counted() {
         let write = |outcome, t1| {
-            let mut op = OpLine::new(Kind::Set);
+            let mut op = OpLine::new(OpKind::Set);
             (op.outcome, op.t1) = (outcome, t1);
             op
         };
-        let mut counts = Counts {
+        let mut counts = OpStats {
             last_write_us: 100,
-            ..Counts::default()
+            ..OpStats::default()
         };
         counts.end(900);
         assert_eq!(counts.longest_gap_us, 0, "no write was attempted");

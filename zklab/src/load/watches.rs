@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use zkd::ids::Zxid;
 
-use super::ask::{Ask, AskPart};
-use crate::history::{Happened, Kind};
+use super::request::{LoadRequest, RequestPart};
+use crate::history::{OpKind, WatchEventType};
 
 /// Active watches of one client, by kind and path.
 #[derive(Debug, Default)]
-pub(super) struct Watches {
-    left: BTreeSet<(Left, String)>,
+pub(super) struct ActiveWatches {
+    active: BTreeSet<(WatchKind, String)>,
 }
 
 /// Kind of watch, as `setWatches` distinguishes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Left {
+enum WatchKind {
     Data,
     Exist,
     Child,
@@ -23,62 +23,64 @@ enum Left {
     Recursive,
 }
 
-impl Left {
-    fn kind(self) -> Kind {
+impl WatchKind {
+    fn op_kind(self) -> OpKind {
         match self {
-            Self::Data => Kind::Get,
-            Self::Exist => Kind::Exists,
-            Self::Child => Kind::Children,
-            Self::Persistent => Kind::Persistent,
-            Self::Recursive => Kind::Recursive,
+            Self::Data => OpKind::Get,
+            Self::Exist => OpKind::Exists,
+            Self::Child => OpKind::Children,
+            Self::Persistent => OpKind::Persistent,
+            Self::Recursive => OpKind::Recursive,
         }
     }
 }
 
-impl Watches {
+impl ActiveWatches {
     /// Records the watch that a completed request set, if any. `found` is true if the znode
     /// existed.
-    pub(super) fn answered(&mut self, ask: &Ask, found: bool) {
-        let left = match (ask.kind, found) {
-            (Kind::Get | Kind::Exists, true) if ask.watch => Left::Data,
-            (Kind::Exists, false) if ask.watch => Left::Exist,
-            (Kind::Children, true) if ask.watch => Left::Child,
-            (Kind::Persistent, true) => Left::Persistent,
-            (Kind::Recursive, true) => Left::Recursive,
+    pub(super) fn on_response(&mut self, request: &LoadRequest, found: bool) {
+        let kind = match (request.kind, found) {
+            (OpKind::Get | OpKind::Exists, true) if request.watch => WatchKind::Data,
+            (OpKind::Exists, false) if request.watch => WatchKind::Exist,
+            (OpKind::Children, true) if request.watch => WatchKind::Child,
+            (OpKind::Persistent, true) => WatchKind::Persistent,
+            (OpKind::Recursive, true) => WatchKind::Recursive,
             _ => return,
         };
-        self.left.insert((left, ask.path.clone()));
+        self.active.insert((kind, request.path.clone()));
     }
 
     /// Removes the one-shot watches that an event consumed.
-    pub(super) fn fired(&mut self, what: Happened, path: &str) {
-        let gone: &[Left] = match what {
-            Happened::Created | Happened::Changed => &[Left::Data, Left::Exist],
-            Happened::Children => &[Left::Child],
-            Happened::Deleted => &[Left::Data, Left::Exist, Left::Child],
+    pub(super) fn on_event(&mut self, event_type: WatchEventType, path: &str) {
+        let consumed: &[WatchKind] = match event_type {
+            WatchEventType::Created | WatchEventType::Changed => {
+                &[WatchKind::Data, WatchKind::Exist]
+            }
+            WatchEventType::Children => &[WatchKind::Child],
+            WatchEventType::Deleted => &[WatchKind::Data, WatchKind::Exist, WatchKind::Child],
         };
-        for left in gone {
-            self.left.remove(&(*left, path.to_owned()));
+        for kind in consumed {
+            self.active.remove(&(*kind, path.to_owned()));
         }
     }
 
     /// Removes all watches, because the session has ended.
     pub(super) fn clear(&mut self) {
-        self.left.clear();
+        self.active.clear();
     }
 
     /// Returns the `setWatches` request that re-registers the watches, or `None` if there are none.
-    pub(super) fn again(&self, seen: Zxid) -> Option<Ask> {
-        let parts = self.left.iter().map(|(left, path)| AskPart {
-            kind: left.kind(),
+    pub(super) fn set_watches_request(&self, last_zxid: Zxid) -> Option<LoadRequest> {
+        let parts = self.active.iter().map(|(left, path)| RequestPart {
+            kind: left.op_kind(),
             path: path.clone(),
             expected: -1,
             version: -1,
         });
-        let mut ask = Ask::new(Kind::Rewatch, "");
-        ask.parts = parts.collect();
-        ask.rel = seen;
-        (!ask.parts.is_empty()).then_some(ask)
+        let mut request = LoadRequest::new(OpKind::Rewatch, "");
+        request.parts = parts.collect();
+        request.relative_zxid = last_zxid;
+        (!request.parts.is_empty()).then_some(request)
     }
 }
 
@@ -86,45 +88,45 @@ impl Watches {
 mod tests {
     use super::*;
 
-    fn left(watches: &Watches) -> Vec<(Kind, String)> {
-        let again = watches.again(Zxid(5));
-        let parts = again.into_iter().flat_map(|ask| ask.parts);
+    fn registered(watches: &ActiveWatches) -> Vec<(OpKind, String)> {
+        let request = watches.set_watches_request(Zxid(5));
+        let parts = request.into_iter().flat_map(|ask| ask.parts);
         parts.map(|part| (part.kind, part.path)).collect()
     }
 
     #[test]
-    fn what_fired_is_gone_and_what_stays_is_left_again() {
-        let mut watches = Watches::default();
-        let asked = |kind, path: &str| {
-            let mut ask = Ask::new(kind, path);
-            ask.watch = true;
-            ask
+    fn only_unfired_and_persistent_watches_are_re_registered() {
+        let mut watches = ActiveWatches::default();
+        let watching = |kind, path: &str| {
+            let mut request = LoadRequest::new(kind, path);
+            request.watch = true;
+            request
         };
-        watches.answered(&asked(Kind::Get, "/a"), true);
-        watches.answered(&asked(Kind::Get, "/b"), false);
-        watches.answered(&asked(Kind::Exists, "/b"), false);
-        watches.answered(&asked(Kind::Children, "/c"), true);
-        watches.answered(&asked(Kind::Recursive, "/c"), true);
-        watches.answered(&Ask::new(Kind::Get, "/d"), true);
+        watches.on_response(&watching(OpKind::Get, "/a"), true);
+        watches.on_response(&watching(OpKind::Get, "/b"), false);
+        watches.on_response(&watching(OpKind::Exists, "/b"), false);
+        watches.on_response(&watching(OpKind::Children, "/c"), true);
+        watches.on_response(&watching(OpKind::Recursive, "/c"), true);
+        watches.on_response(&LoadRequest::new(OpKind::Get, "/d"), true);
         let all = [
-            (Kind::Get, "/a"),
-            (Kind::Exists, "/b"),
-            (Kind::Children, "/c"),
-            (Kind::Recursive, "/c"),
+            (OpKind::Get, "/a"),
+            (OpKind::Exists, "/b"),
+            (OpKind::Children, "/c"),
+            (OpKind::Recursive, "/c"),
         ];
-        let owned = |some: &[(Kind, &str)]| -> Vec<(Kind, String)> {
+        let owned = |some: &[(OpKind, &str)]| -> Vec<(OpKind, String)> {
             some.iter()
                 .map(|(kind, path)| (*kind, (*path).to_owned()))
                 .collect()
         };
-        assert_eq!(left(&watches), owned(&all));
-        watches.fired(Happened::Changed, "/a");
-        watches.fired(Happened::Created, "/b");
-        watches.fired(Happened::Changed, "/c");
-        assert_eq!(left(&watches), owned(&all[2..]));
-        watches.fired(Happened::Deleted, "/c");
-        assert_eq!(left(&watches), owned(&all[3..]));
+        assert_eq!(registered(&watches), owned(&all));
+        watches.on_event(WatchEventType::Changed, "/a");
+        watches.on_event(WatchEventType::Created, "/b");
+        watches.on_event(WatchEventType::Changed, "/c");
+        assert_eq!(registered(&watches), owned(&all[2..]));
+        watches.on_event(WatchEventType::Deleted, "/c");
+        assert_eq!(registered(&watches), owned(&all[3..]));
         watches.clear();
-        assert!(watches.again(Zxid(5)).is_none());
+        assert!(watches.set_watches_request(Zxid(5)).is_none());
     }
 }

@@ -9,8 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::checksum::VIRTIO_HEADER;
-use super::matrix::GUESTS;
+use super::matrix::FIRST_NON_NODE;
 use crate::clock::now_us;
+
+#[doc(hidden)]
+pub use crate::compat::in_net_capture::*;
 
 /// Maximum number of bytes in a capture queue.
 pub const QUEUE_BYTES_MAX: usize = 16 << 20;
@@ -19,7 +22,7 @@ pub const QUEUE_PACKETS_MAX: usize = 1 << 16;
 
 /// What the emulator did with a captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Passed {
+pub enum Disposition {
     /// The packet was delivered.
     Delivered,
     /// The emulator built and delivered the packet: a TCP reset, or a packet truncated before a
@@ -35,7 +38,7 @@ pub enum Passed {
 
 /// Metadata of a captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Packet {
+pub struct CapturedPacket {
     /// Capture time on the monotonic clock.
     pub at_us: u64,
     /// Endpoint index of the sender.
@@ -43,21 +46,21 @@ pub struct Packet {
     /// Endpoint index of the receiver.
     pub to: usize,
     /// What the emulator did with the packet.
-    pub passed: Passed,
+    pub passed: Disposition,
     /// Length of the frame, including its virtio header.
     pub(super) length: usize,
 }
 
 /// Captured packets in order, with counts of those that were omitted.
 #[derive(Debug, Default)]
-pub struct Batch {
+pub struct CaptureBatch {
     pub(super) bytes: Vec<u8>,
-    pub(super) packets: Vec<Packet>,
+    pub(super) packets: Vec<CapturedPacket>,
     /// Number of packets omitted because the queue was full, per link.
     pub left_out: BTreeMap<(usize, usize), u64>,
 }
 
-impl Batch {
+impl CaptureBatch {
     /// Returns true if no packet was captured or omitted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -71,7 +74,7 @@ impl Batch {
     }
 
     /// Appends a copy of a packet. Returns false if the batch is full.
-    fn push(&mut self, packet: Packet, frame: &[u8]) -> bool {
+    fn push(&mut self, packet: CapturedPacket, frame: &[u8]) -> bool {
         let is_full = self.bytes.len() + frame.len() > QUEUE_BYTES_MAX
             || self.packets.len() >= QUEUE_PACKETS_MAX;
         if is_full {
@@ -84,11 +87,11 @@ impl Batch {
     }
 
     /// Iterates over the packets and their frames. Each frame starts with a virtio header.
-    pub(super) fn frames(&mut self) -> impl Iterator<Item = (Packet, &mut [u8])> {
+    pub(super) fn frames(&mut self) -> impl Iterator<Item = (CapturedPacket, &mut [u8])> {
         let mut rest = self.bytes.as_mut_slice();
         self.packets.iter().map(move |packet| {
-            let (frame, behind) = std::mem::take(&mut rest).split_at_mut(packet.length);
-            rest = behind;
+            let (frame, remaining) = std::mem::take(&mut rest).split_at_mut(packet.length);
+            rest = remaining;
             (*packet, frame)
         })
     }
@@ -101,13 +104,13 @@ impl Batch {
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    queue: Mutex<Batch>,
+struct CaptureQueue {
+    queue: Mutex<CaptureBatch>,
     filled: Notify,
 }
 
-impl Shared {
-    fn queue(&self) -> MutexGuard<'_, Batch> {
+impl CaptureQueue {
+    fn queue(&self) -> MutexGuard<'_, CaptureBatch> {
         self.queue
             .lock()
             .expect("the capture queue lock is not poisoned")
@@ -116,51 +119,51 @@ impl Shared {
 
 /// Sending end of a capture, owned by the emulator thread.
 #[derive(Debug)]
-pub(super) struct Capture {
-    shared: Arc<Shared>,
+pub(super) struct CaptureSender {
+    shared: Arc<CaptureQueue>,
     /// Endpoints whose links are captured. Empty means all links between nodes.
-    places: Vec<usize>,
+    endpoints: Vec<usize>,
 }
 
 /// Receiving end of a capture. Dropping it ends the capture.
 #[derive(Debug)]
-pub struct Captured {
-    shared: Arc<Shared>,
+pub struct CaptureReceiver {
+    shared: Arc<CaptureQueue>,
 }
 
 /// Creates a capture of the links from and to these endpoints, or of all links between nodes if the
 /// list is empty.
-pub(super) fn start(places: Vec<usize>) -> (Capture, Captured) {
-    let shared = Arc::new(Shared::default());
-    let captured = Captured {
+pub(super) fn start(endpoints: Vec<usize>) -> (CaptureSender, CaptureReceiver) {
+    let shared = Arc::new(CaptureQueue::default());
+    let receiver = CaptureReceiver {
         shared: Arc::clone(&shared),
     };
-    (Capture { shared, places }, captured)
+    (CaptureSender { shared, endpoints }, receiver)
 }
 
-impl Capture {
+impl CaptureSender {
     /// Returns true if the receiver has been dropped.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         Arc::strong_count(&self.shared) == 1
     }
 
     /// Queues a copy of a packet if its link is being captured.
-    pub(super) fn see(&self, from: usize, to: usize, passed: Passed, frame: &[u8]) {
+    pub(super) fn record(&self, from: usize, to: usize, disposition: Disposition, frame: &[u8]) {
         // Applications and clients produce much traffic, so their links are captured only if named
         // explicitly.
-        let is_named = |place| self.places.contains(&place);
-        let is_meant = match from.max(to) {
-            GUESTS.. => is_named(from.max(to)),
-            _ => self.places.is_empty() || is_named(from) || is_named(to),
+        let is_named = |endpoint| self.endpoints.contains(&endpoint);
+        let is_captured = match from.max(to) {
+            FIRST_NON_NODE.. => is_named(from.max(to)),
+            _ => self.endpoints.is_empty() || is_named(from) || is_named(to),
         };
-        if !is_meant || frame.len() <= VIRTIO_HEADER {
+        if !is_captured || frame.len() <= VIRTIO_HEADER {
             return;
         }
-        let packet = Packet {
+        let packet = CapturedPacket {
             at_us: now_us(),
             from,
             to,
-            passed,
+            passed: disposition,
             length: frame.len(),
         };
         let mut queue = self.shared.queue();
@@ -173,9 +176,9 @@ impl Capture {
     }
 }
 
-impl Captured {
+impl CaptureReceiver {
     /// Waits until the queue has something for [`Self::take`].
-    pub async fn filled(&self) {
+    pub async fn wait_for_packets(&self) {
         loop {
             let filled = self.shared.filled.notified();
             if !self.shared.queue().is_empty() {
@@ -186,7 +189,7 @@ impl Captured {
     }
 
     /// Replaces the contents of `batch` with the queued packets, reusing its buffers.
-    pub fn take(&self, batch: &mut Batch) {
+    pub fn take(&self, batch: &mut CaptureBatch) {
         batch.clear();
         std::mem::swap(&mut *self.shared.queue(), batch);
     }
@@ -197,46 +200,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_queue_counts_by_link_what_it_leaves_out() {
+    fn full_queue_counts_omitted_packets_per_link() {
         let (capture, captured) = start(Vec::new());
         let frame = vec![7; 4 << 20];
         for _ in 0..6 {
-            capture.see(0, 1, Passed::Delivered, &frame);
+            capture.record(0, 1, Disposition::Delivered, &frame);
         }
-        capture.see(1, 0, Passed::Lost, &frame);
-        capture.see(1, 0, Passed::Lost, &[1; 11]);
-        let mut batch = Batch::default();
+        capture.record(1, 0, Disposition::Lost, &frame);
+        capture.record(1, 0, Disposition::Lost, &[1; 11]);
+        let mut batch = CaptureBatch::default();
         captured.take(&mut batch);
         assert_eq!(batch.len(), 4, "the queue is full at 16 MiB");
         assert_eq!(batch.left_out[&(0, 1)], 2);
         assert_eq!(batch.left_out[&(1, 0)], 2);
-        capture.see(1, 0, Passed::Lost, &[1; 11]);
+        capture.record(1, 0, Disposition::Lost, &[1; 11]);
         captured.take(&mut batch);
         let read: Vec<_> = batch.frames().map(|(packet, _)| packet.passed).collect();
-        assert_eq!(read, [Passed::Lost]);
+        assert_eq!(read, [Disposition::Lost]);
         assert!(batch.left_out.is_empty());
     }
 
     #[tokio::test]
-    async fn only_links_of_the_places_meant_are_seen_and_the_reader_is_woken() {
+    async fn captures_only_selected_links_and_wakes_receiver() {
         let (capture, captured) = start(vec![2]);
-        capture.see(0, 1, Passed::Delivered, &[1; 20]);
-        let mut batch = Batch::default();
+        capture.record(0, 1, Disposition::Delivered, &[1; 20]);
+        let mut batch = CaptureBatch::default();
         captured.take(&mut batch);
         assert!(batch.is_empty());
         let seen = tokio::spawn(async move {
-            captured.filled().await;
+            captured.wait_for_packets().await;
             captured.take(&mut batch);
             batch
         });
         tokio::task::yield_now().await;
-        capture.see(0, 2, Passed::Delivered, &[2; 20]);
+        capture.record(0, 2, Disposition::Delivered, &[2; 20]);
         let mut batch = seen.await.unwrap();
         let frames: Vec<_> = batch
             .frames()
             .map(|(p, f)| (p.from, p.to, f.len()))
             .collect();
         assert_eq!(frames, [(0, 2, 20)]);
-        assert!(capture.is_over(), "the receiver was dropped");
+        assert!(capture.is_closed(), "the receiver was dropped");
     }
 }

@@ -19,14 +19,14 @@ pub(super) fn complete(frame: &mut [u8]) -> bool {
         return false;
     }
     let (header, packet) = frame.split_at_mut(VIRTIO_HEADER);
-    let is_large = header[1] != 0;
-    if is_large {
+    let is_gso = header[1] != 0;
+    if is_gso {
         return false;
     }
     if header[0] & NEEDS_CHECKSUM != 0 {
         let start = usize::from(u16::from_ne_bytes([header[6], header[7]]));
-        let place = start + usize::from(u16::from_ne_bytes([header[8], header[9]]));
-        if place + 2 > packet.len() {
+        let field = start + usize::from(u16::from_ne_bytes([header[8], header[9]]));
+        if field + 2 > packet.len() {
             return false;
         }
         // The sender has already stored the pseudo-header sum in the checksum field.
@@ -35,7 +35,7 @@ pub(super) fn complete(frame: &mut [u8]) -> bool {
             0 => 0xffff,
             sum => sum,
         };
-        packet[place..place + 2].copy_from_slice(&sum.to_be_bytes());
+        packet[field..field + 2].copy_from_slice(&sum.to_be_bytes());
     }
     header.fill(0);
     true
@@ -49,7 +49,8 @@ pub(super) fn flip_bit(frame: &mut [u8], bit: u64) {
     if packet.is_empty() {
         return;
     }
-    let bit = usize::try_from(bit % (packet.len() as u64 * 8)).expect("the bit index is within the packet");
+    let bit = usize::try_from(bit % (packet.len() as u64 * 8))
+        .expect("the bit index is within the packet");
     packet[bit / 8] ^= 1 << (bit % 8);
 }
 
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_completed_packet_sums_to_all_ones_and_any_flipped_bit_shows() {
+    fn completed_checksum_is_valid_and_detects_bit_flips() {
         let mut frame = frame(&[0x12, 0x34, 0, 0, 0xff, 0xff, 0xab]);
         assert!(complete(&mut frame));
         assert_eq!(frame[0], 0);
@@ -99,14 +100,17 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_completed_is_left_alone() {
+    fn gso_and_malformed_frames_are_left_unchanged() {
         let mut large = frame(&[1, 2, 3, 4]);
         large[1] = 1;
         let before = large.clone();
         assert!(!complete(&mut large));
         assert_eq!(large, before);
         let mut short = frame(&[1, 2, 3]);
-        assert!(!complete(&mut short), "the checksum field would be out of bounds");
+        assert!(
+            !complete(&mut short),
+            "the checksum field would be out of bounds"
+        );
         assert!(!complete(&mut [0; 4]));
         flip_bit(&mut [0; VIRTIO_HEADER], 5);
     }

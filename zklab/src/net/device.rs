@@ -17,7 +17,7 @@ use super::system;
 const ETHERNET_HEADER: usize = 14;
 /// Offsets of the virtio header fields that are relative to the start of the packet: `hdr_len` and
 /// `csum_start`.
-const COUNTED: [usize; 2] = [2, 6];
+const OFFSET_FIELDS: [usize; 2] = [2, 6];
 /// Flag in the virtio header that marks the checksum as not yet computed.
 const NEEDS_CHECKSUM: u8 = 1;
 
@@ -49,9 +49,9 @@ impl PacketSocket {
         socket: OwnedFd,
         control: OwnedFd,
         interface: &'static str,
-        hardware: [u8; 6],
+        mac: [u8; 6],
     ) -> Self {
-        let [a, b, c, d, e, f] = hardware;
+        let [a, b, c, d, e, f] = mac;
         Self {
             socket: File::from(socket),
             control,
@@ -67,7 +67,9 @@ impl PacketSocket {
         let mut parts = [IoSliceMut::new(&mut head), IoSliceMut::new(packet)];
         let count = (&self.socket).read_vectored(&mut parts)?;
         virtio.copy_from_slice(&head[..VIRTIO_HEADER]);
-        shift(virtio, |place| place.saturating_sub(ETHERNET_HEADER as u16));
+        adjust_offsets(virtio, |offset| {
+            offset.saturating_sub(ETHERNET_HEADER as u16)
+        });
         Ok(count.saturating_sub(ETHERNET_HEADER))
     }
 
@@ -75,8 +77,8 @@ impl PacketSocket {
         let (virtio, packet) = frame.split_at(VIRTIO_HEADER);
         let mut head = [0; VIRTIO_HEADER + ETHERNET_HEADER];
         head[..VIRTIO_HEADER].copy_from_slice(virtio);
-        shift(&mut head[..VIRTIO_HEADER], |place| {
-            place.saturating_add(ETHERNET_HEADER as u16)
+        adjust_offsets(&mut head[..VIRTIO_HEADER], |offset| {
+            offset.saturating_add(ETHERNET_HEADER as u16)
         });
         head[VIRTIO_HEADER..].copy_from_slice(&self.ethernet);
         let parts = [IoSlice::new(&head), IoSlice::new(packet)];
@@ -85,12 +87,12 @@ impl PacketSocket {
 }
 
 /// Adjusts the packet-relative offsets in a virtio header, if they are in use.
-fn shift(virtio: &mut [u8], moved: impl Fn(u16) -> u16) {
+fn adjust_offsets(virtio: &mut [u8], adjust: impl Fn(u16) -> u16) {
     let is_used = virtio[0] & NEEDS_CHECKSUM != 0 || virtio[1] != 0;
-    for at in COUNTED {
+    for at in OFFSET_FIELDS {
         if is_used {
-            let place = u16::from_ne_bytes([virtio[at], virtio[at + 1]]);
-            virtio[at..at + 2].copy_from_slice(&moved(place).to_ne_bytes());
+            let offset = u16::from_ne_bytes([virtio[at], virtio[at + 1]]);
+            virtio[at..at + 2].copy_from_slice(&adjust(offset).to_ne_bytes());
         }
     }
 }
@@ -114,11 +116,11 @@ impl Device {
 
     /// Enables or disables TCP segmentation offload. If enabled, the node's kernel may send
     /// unsegmented super-packets.
-    pub(super) fn set_offload(&self, large: bool) -> io::Result<()> {
+    pub(super) fn set_offload(&self, enabled: bool) -> io::Result<()> {
         match self {
-            Self::Tun(device) => system::set_tun_offload(device, large),
+            Self::Tun(device) => system::set_tun_offload(device, enabled),
             Self::Packet(socket) => {
-                system::set_segmentation_offload(&socket.control, socket.interface, large)
+                system::set_segmentation_offload(&socket.control, socket.interface, enabled)
             }
         }
     }
@@ -138,12 +140,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_move_with_the_ethernet_header_and_only_where_they_count() {
+    fn adjusts_offsets_only_when_in_use() {
         let mut virtio = [NEEDS_CHECKSUM, 1, 54, 0, 0, 0, 34, 0, 16, 0];
-        shift(&mut virtio, |place| place - 14);
+        adjust_offsets(&mut virtio, |offset| offset - 14);
         assert_eq!(virtio, [NEEDS_CHECKSUM, 1, 40, 0, 0, 0, 20, 0, 16, 0]);
         let mut plain = [0; VIRTIO_HEADER];
-        shift(&mut plain, |place| place + 14);
+        adjust_offsets(&mut plain, |offset| offset + 14);
         assert_eq!(plain, [0; VIRTIO_HEADER]);
     }
 }

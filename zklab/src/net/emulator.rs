@@ -15,16 +15,19 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::capture::{self, Capture, Captured};
+use super::capture::{self, CaptureReceiver, CaptureSender};
 use super::device::Device;
+use super::dissect::{DecoderThread, MessageRule, Observation, Tap};
 use super::forwarder::Forwarder;
-use super::matrix::Matrix;
-use super::wire::{Listening, Rule, Sighting, Tap};
-use crate::failure::{Context, Failure};
+use super::matrix::LinkMatrix;
+use crate::error::{ErrorContext, LabError};
+
+#[doc(hidden)]
+pub use crate::compat::in_net_emulator::*;
 
 /// Packet counters of one link since the lab started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traffic {
+pub struct LinkTraffic {
     /// Number of packets delivered.
     pub sent: u64,
     /// Number of packets dropped by any fault.
@@ -37,7 +40,7 @@ pub struct Traffic {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Counter {
+pub(super) struct LinkCounters {
     pub(super) sent: AtomicU64,
     pub(super) dropped: AtomicU64,
     pub(super) held: AtomicU64,
@@ -46,52 +49,52 @@ pub(super) struct Counter {
 
 /// State shared between the emulator thread and its [`Emulator`] handle.
 #[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) order: Mutex<Orders>,
-    pub(super) has_order: AtomicBool,
+pub(super) struct SharedState {
+    pub(super) commands: Mutex<Commands>,
+    pub(super) has_commands: AtomicBool,
     pub(super) wake: EventFd,
     /// Indexed by link number. Grows when endpoints are added.
-    pub(super) counters: Mutex<Vec<Arc<Counter>>>,
+    pub(super) counters: Mutex<Vec<Arc<LinkCounters>>>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Orders {
+pub(super) struct Commands {
     /// New link matrix to apply.
-    pub(super) matrix: Option<Arc<Matrix>>,
+    pub(super) matrix: Option<Arc<LinkMatrix>>,
     /// Channels that receive the time at which the commands took effect.
     pub(super) waiting: Vec<oneshot::Sender<u64>>,
     /// New tap, which observes all delivered packets from then on.
     pub(super) tap: Option<Tap>,
     /// Drop and hold rules to add or remove.
-    pub(super) rules: Vec<RuleOrder>,
+    pub(super) rules: Vec<RuleCommand>,
     /// New packet captures.
-    pub(super) captures: Vec<Capture>,
+    pub(super) captures: Vec<CaptureSender>,
     /// Endpoints to add or remove. These are applied before the matrix.
-    pub(super) nodes: Vec<NodeOrder>,
+    pub(super) nodes: Vec<EndpointCommand>,
     pub(super) stop: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum RuleOrder {
-    Arm(Rule),
-    Disarm(u32),
+pub(super) enum RuleCommand {
+    Add(MessageRule),
+    Remove(u32),
 }
 
 /// Command to add or remove an endpoint.
 #[derive(Debug)]
-pub(super) enum NodeOrder {
+pub(super) enum EndpointCommand {
     /// Adds an endpoint.
     Join {
-        place: usize,
+        endpoint: usize,
         device: Device,
         address: Ipv4Addr,
-        counters: Vec<Arc<Counter>>,
+        counters: Vec<Arc<LinkCounters>>,
     },
     /// Removes the endpoint with this index.
     Leave(usize),
 }
 
-impl Counter {
+impl LinkCounters {
     fn reset(&self) {
         for count in [&self.sent, &self.dropped, &self.held, &self.first_us] {
             count.store(0, Ordering::Relaxed);
@@ -99,21 +102,21 @@ impl Counter {
     }
 }
 
-impl Shared {
-    fn counters(&self) -> MutexGuard<'_, Vec<Arc<Counter>>> {
+impl SharedState {
+    fn counters(&self) -> MutexGuard<'_, Vec<Arc<LinkCounters>>> {
         self.counters
             .lock()
             .expect("the counters lock is not poisoned")
     }
 
-    pub(super) fn order(&self) -> MutexGuard<'_, Orders> {
-        self.order
+    pub(super) fn commands(&self) -> MutexGuard<'_, Commands> {
+        self.commands
             .lock()
             .expect("the commands lock is not poisoned")
     }
 
     fn wake(&self) {
-        self.has_order.store(true, Ordering::Release);
+        self.has_commands.store(true, Ordering::Release);
         // The write fails only if the eventfd counter is full, in which case the thread wakes
         // anyway.
         let _ = self.wake.write(1);
@@ -122,12 +125,12 @@ impl Shared {
 
 /// Handle to the thread that emulates the links of a lab.
 pub struct Emulator {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     /// Most recently requested link matrix.
-    matrix: Mutex<Arc<Matrix>>,
+    matrix: Mutex<Arc<LinkMatrix>>,
     thread: Option<JoinHandle<()>>,
     /// Thread that decodes the traffic between servers.
-    listening: Mutex<Option<Listening>>,
+    dissector: Mutex<Option<DecoderThread>>,
 }
 
 impl fmt::Debug for Emulator {
@@ -147,31 +150,31 @@ impl Emulator {
         devices: Vec<Device>,
         nodes: &[Ipv4Addr],
         seed: u64,
-    ) -> Result<Self, Failure> {
-        let cannot = || "cannot start the emulator".to_owned();
+    ) -> Result<Self, LabError> {
+        let context = || "cannot start the emulator".to_owned();
         let count = devices.len();
         let flags = EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK;
-        let shared = Arc::new(Shared {
-            order: Mutex::default(),
-            has_order: AtomicBool::new(false),
-            wake: EventFd::from_value_and_flags(0, flags).doing(cannot)?,
+        let shared = Arc::new(SharedState {
+            commands: Mutex::default(),
+            has_commands: AtomicBool::new(false),
+            wake: EventFd::from_value_and_flags(0, flags).doing(context)?,
             counters: Mutex::new(new_counters(count * count)),
         });
-        let matrix = Arc::new(Matrix::clean(count));
+        let matrix = Arc::new(LinkMatrix::clean(count));
         let mut forwarder = Forwarder::new(seed, Arc::clone(&matrix), Arc::clone(&shared));
         let counters = shared.counters().clone();
-        for (place, (device, address)) in devices.into_iter().zip(nodes).enumerate() {
-            forwarder.join(place, device, *address, counters.clone());
+        for (endpoint, (device, address)) in devices.into_iter().zip(nodes).enumerate() {
+            forwarder.join(endpoint, device, *address, counters.clone());
         }
         let thread = std::thread::Builder::new()
             .name("emulator".to_owned())
             .spawn(move || forwarder.run())
-            .doing(cannot)?;
+            .doing(context)?;
         Ok(Self {
             shared,
             matrix: Mutex::new(matrix),
             thread: Some(thread),
-            listening: Mutex::default(),
+            dissector: Mutex::default(),
         })
     }
 
@@ -183,14 +186,17 @@ impl Emulator {
     ///
     /// # Panics
     /// Panics if the lock is poisoned.
-    pub fn listen(&self, sink: impl FnMut(&[Sighting]) + Send + 'static) -> Result<(), Failure> {
-        let (tap, listening) =
+    pub fn start_dissector(
+        &self,
+        sink: impl FnMut(&[Observation]) + Send + 'static,
+    ) -> Result<(), LabError> {
+        let (tap, dissector) =
             Tap::start(sink).doing(|| "cannot start the packet decoder".to_owned())?;
         *self
-            .listening
+            .dissector
             .lock()
-            .expect("the dissector lock is not poisoned") = Some(listening);
-        self.shared.order().tap = Some(tap);
+            .expect("the dissector lock is not poisoned") = Some(dissector);
+        self.shared.commands().tap = Some(tap);
         self.shared.wake();
         Ok(())
     }
@@ -201,8 +207,8 @@ impl Emulator {
     /// # Panics
     /// Panics if the lock is poisoned.
     #[must_use]
-    pub fn listens(&self) -> bool {
-        self.listening
+    pub fn has_dissector(&self) -> bool {
+        self.dissector
             .lock()
             .expect("the dissector lock is not poisoned")
             .is_some()
@@ -210,56 +216,56 @@ impl Emulator {
 
     /// Adds a rule that withholds a message and everything after it in that direction of its
     /// connection. The returned channel yields the monotonic time at which the rule took effect.
-    pub fn withhold(&self, rule: Rule) -> oneshot::Receiver<u64> {
-        self.order_rule(RuleOrder::Arm(rule))
+    pub fn withhold(&self, rule: MessageRule) -> oneshot::Receiver<u64> {
+        self.send_rule_command(RuleCommand::Add(rule))
     }
 
     /// Removes a rule. Held messages are delivered, and connections with a dropped message are
     /// reset.
-    pub fn let_go(&self, rule: u32) -> oneshot::Receiver<u64> {
-        self.order_rule(RuleOrder::Disarm(rule))
+    pub fn remove_rule(&self, rule: u32) -> oneshot::Receiver<u64> {
+        self.send_rule_command(RuleCommand::Remove(rule))
     }
 
-    fn order_rule(&self, rule: RuleOrder) -> oneshot::Receiver<u64> {
-        let (tell, told) = oneshot::channel();
-        let mut order = self.shared.order();
-        order.rules.push(rule);
-        order.waiting.push(tell);
-        drop(order);
+    fn send_rule_command(&self, rule: RuleCommand) -> oneshot::Receiver<u64> {
+        let (sender, receiver) = oneshot::channel();
+        let mut commands = self.shared.commands();
+        commands.rules.push(rule);
+        commands.waiting.push(sender);
+        drop(commands);
         self.shared.wake();
-        told
+        receiver
     }
 
     /// Starts capturing the packets on the links from and to these endpoints, or on all links
     /// between nodes if the list is empty.
-    pub fn capture(&self, places: Vec<usize>) -> Captured {
-        let (capture, captured) = capture::start(places);
-        self.shared.order().captures.push(capture);
+    pub fn capture(&self, endpoints: Vec<usize>) -> CaptureReceiver {
+        let (sender, receiver) = capture::start(endpoints);
+        self.shared.commands().captures.push(sender);
         self.shared.wake();
-        captured
+        receiver
     }
 
     /// Adds an endpoint at an unused index and resets the counters of its links.
     pub(super) fn join(
         &self,
-        place: usize,
+        endpoint: usize,
         device: Device,
         address: Ipv4Addr,
     ) -> oneshot::Receiver<u64> {
         self.change_with(|matrix| {
-            matrix.join(place);
+            matrix.join(endpoint);
             let mut counters = self.shared.counters();
             let count = matrix.link_count();
             let more = new_counters(count.saturating_sub(counters.len()));
             counters.extend(more);
             for (number, counter) in counters.iter().enumerate().take(count) {
                 let (from, to) = matrix.ends(number);
-                if from == place || to == place {
+                if from == endpoint || to == endpoint {
                     counter.reset();
                 }
             }
-            Some(NodeOrder::Join {
-                place,
+            Some(EndpointCommand::Join {
+                endpoint,
                 device,
                 address,
                 counters: counters.clone(),
@@ -268,8 +274,8 @@ impl Emulator {
     }
 
     /// Removes an endpoint and discards the packets in flight on its links.
-    pub(super) fn leave(&self, place: usize) -> oneshot::Receiver<u64> {
-        self.change_with(|_| Some(NodeOrder::Leave(place)))
+    pub(super) fn leave(&self, endpoint: usize) -> oneshot::Receiver<u64> {
+        self.change_with(|_| Some(EndpointCommand::Leave(endpoint)))
     }
 
     /// Returns the most recently requested link matrix.
@@ -277,7 +283,7 @@ impl Emulator {
     /// # Panics
     /// Panics if the lock is poisoned.
     #[must_use]
-    pub fn matrix(&self) -> Arc<Matrix> {
+    pub fn matrix(&self) -> Arc<LinkMatrix> {
         Arc::clone(&self.locked_matrix())
     }
 
@@ -286,7 +292,7 @@ impl Emulator {
     ///
     /// # Panics
     /// Panics if `change` panics.
-    pub fn change(&self, change: impl FnOnce(&mut Matrix)) -> oneshot::Receiver<u64> {
+    pub fn change(&self, change: impl FnOnce(&mut LinkMatrix)) -> oneshot::Receiver<u64> {
         self.change_with(|matrix| {
             change(matrix);
             None
@@ -296,29 +302,29 @@ impl Emulator {
     /// Like [`Self::change`], but can add or remove an endpoint in the same step.
     fn change_with(
         &self,
-        change: impl FnOnce(&mut Matrix) -> Option<NodeOrder>,
+        change: impl FnOnce(&mut LinkMatrix) -> Option<EndpointCommand>,
     ) -> oneshot::Receiver<u64> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let mut current = self.locked_matrix();
-        let mut matrix = Matrix::clone(&current);
+        let mut matrix = LinkMatrix::clone(&current);
         let node = change(&mut matrix);
         *current = Arc::new(matrix);
-        let mut order = self.shared.order();
-        order.matrix = Some(Arc::clone(&current));
-        order.nodes.extend(node);
-        order.waiting.push(tell);
-        drop(order);
+        let mut commands = self.shared.commands();
+        commands.matrix = Some(Arc::clone(&current));
+        commands.nodes.extend(node);
+        commands.waiting.push(sender);
+        drop(commands);
         drop(current);
         self.shared.wake();
-        told
+        receiver
     }
 
     /// Returns the packet counters of a link.
     #[must_use]
-    pub fn traffic(&self, from: usize, to: usize) -> Traffic {
-        let number = self.matrix().number(from, to);
+    pub fn traffic(&self, from: usize, to: usize) -> LinkTraffic {
+        let number = self.matrix().link_number(from, to);
         let counter = Arc::clone(&self.shared.counters()[number]);
-        Traffic {
+        LinkTraffic {
             sent: counter.sent.load(Ordering::Relaxed),
             dropped: counter.dropped.load(Ordering::Relaxed),
             held: counter.held.load(Ordering::Relaxed),
@@ -326,16 +332,14 @@ impl Emulator {
         }
     }
 
-    fn locked_matrix(&self) -> MutexGuard<'_, Arc<Matrix>> {
-        self.matrix
-            .lock()
-            .expect("the matrix lock is not poisoned")
+    fn locked_matrix(&self) -> MutexGuard<'_, Arc<LinkMatrix>> {
+        self.matrix.lock().expect("the matrix lock is not poisoned")
     }
 }
 
 impl Drop for Emulator {
     fn drop(&mut self) {
-        self.shared.order().stop = true;
+        self.shared.commands().stop = true;
         self.shared.wake();
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, it has already stopped.
@@ -344,12 +348,12 @@ impl Drop for Emulator {
     }
 }
 
-fn new_counters(count: usize) -> Vec<Arc<Counter>> {
+fn new_counters(count: usize) -> Vec<Arc<LinkCounters>> {
     (0..count).map(|_| Arc::default()).collect()
 }
 
 /// Converts the error from awaiting a change after the emulator has stopped.
-impl From<oneshot::error::RecvError> for Failure {
+impl From<oneshot::error::RecvError> for LabError {
     fn from(_: oneshot::error::RecvError) -> Self {
         Self::environment(format!(
             "the emulator has stopped: {}",

@@ -85,7 +85,7 @@ impl LinkFaults {
     /// Returns the faults that apply to a packet, depending on whether it is quorum or election
     /// traffic.
     #[must_use]
-    pub(super) fn seen_by(mut self, is_between_servers: bool) -> Self {
+    pub(super) fn effective(mut self, is_between_servers: bool) -> Self {
         self.cut |= self.cut_servers && is_between_servers;
         self.jam |= self.jam_servers && is_between_servers;
         self
@@ -97,16 +97,16 @@ impl LinkFaults {
     /// Fails if the loss rate is too high for bursts of the given mean length.
     pub fn check(&self) -> Result<(), String> {
         // At least one packet is delivered between two bursts.
-        let most = self.burst / (self.burst + 1.0);
-        if self.burst <= 1.0 || self.loss >= 1.0 || self.loss <= most {
+        let max_loss = self.burst / (self.burst + 1.0);
+        if self.burst <= 1.0 || self.loss >= 1.0 || self.loss <= max_loss {
             return Ok(());
         }
-        let percent = |chance: f64| (chance * 100.0).round();
+        let percent = |fraction: f64| (fraction * 100.0).round();
         Err(format!(
             "with bursts of {} packets, loss can be at most {} %; a loss of {} % needs bursts of \
              at least {} packets",
             self.burst,
-            percent(most),
+            percent(max_loss),
             percent(self.loss),
             // Round up, with a tolerance for floating-point error.
             (self.loss / (1.0 - self.loss) - 1e-6).ceil(),
@@ -116,30 +116,30 @@ impl LinkFaults {
     /// Returns true if a fault acts on individual packets, so the sender must not use segmentation
     /// offload.
     #[must_use]
-    pub fn needs_real_packets(&self) -> bool {
-        let chances = self.loss + self.duplicate + self.reorder + self.corrupt;
-        chances > 0.0 || self.rate_bps > 0 || self.jitter_us > 0
+    pub fn needs_segmentation(&self) -> bool {
+        let probabilities = self.loss + self.duplicate + self.reorder + self.corrupt;
+        probabilities > 0.0 || self.rate_bps > 0 || self.jitter_us > 0
     }
 }
 
 /// What the emulator must do with a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum PacketAction {
     /// Drop the packet.
-    Lost,
+    Drop,
     /// Hold the packet until the jam is healed.
-    Held,
+    Hold,
     /// Deliver the packet.
-    Arrives(Arrival),
+    Deliver(Delivery),
 }
 
 /// Time and manner of a packet's delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Arrival {
+pub(super) struct Delivery {
     /// Delivery time in nanoseconds, never before the packet entered the link.
     pub(super) at_ns: u64,
     /// Deliver the packet twice.
-    pub(super) twice: bool,
+    pub(super) duplicate: bool,
     /// Index of a bit to flip before delivery.
     pub(super) flip: Option<u64>,
 }
@@ -147,11 +147,11 @@ pub(super) struct Arrival {
 /// The state of one link.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
-    chances: Prng,
+    prng: Prng,
     /// True during a burst of losses.
-    losing: bool,
+    in_burst: bool,
     /// Time at which the last queued byte will have been transmitted.
-    free_ns: u64,
+    busy_until_ns: u64,
     /// Latest delivery time of any packet that was not reordered. Later such packets are not
     /// delivered before it.
     last_ns: u64,
@@ -164,7 +164,7 @@ pub(super) struct Link {
 /// predecessor and the median delay is unaffected.
 #[derive(Clone, Debug)]
 struct Jitter {
-    chances: Prng,
+    prng: Prng,
     /// Previous random value, as (time in nanoseconds, value).
     from: (u64, f64),
     /// Next random value, as (time in nanoseconds, value).
@@ -173,7 +173,7 @@ struct Jitter {
 
 impl Jitter {
     /// Returns the current extra delay as a fraction of the jitter, from -1 to 1.
-    fn at(&mut self, now_ns: u64, jitter_ns: u64) -> f64 {
+    fn sample(&mut self, now_ns: u64, jitter_ns: u64) -> f64 {
         // A full swing is 2 × jitter and takes 4 × jitter, which limits the slope to 1/2.
         let step_ns = (4 * jitter_ns).max(1);
         if now_ns >= self.to.0.saturating_add(step_ns) || now_ns < self.from.0 {
@@ -184,12 +184,12 @@ impl Jitter {
             self.from = self.to;
             self.to = (self.from.0 + step_ns, self.draw());
         }
-        let passed = (now_ns - self.from.0) as f64 / (self.to.0 - self.from.0) as f64;
-        self.from.1 + (self.to.1 - self.from.1) * passed
+        let progress = (now_ns - self.from.0) as f64 / (self.to.0 - self.from.0) as f64;
+        self.from.1 + (self.to.1 - self.from.1) * progress
     }
 
     fn draw(&mut self) -> f64 {
-        self.chances.below(1 << 32) as f64 / (1_u64 << 31) as f64 - 1.0
+        self.prng.below(1 << 32) as f64 / (1_u64 << 31) as f64 - 1.0
     }
 }
 
@@ -198,12 +198,12 @@ impl Link {
     pub(super) fn new(seed: u64, number: u64) -> Self {
         let mut seeds = Prng::new(seed ^ number.wrapping_mul(0xD6E8_FEB8_6659_FD93));
         Self {
-            chances: seeds.fork(),
-            losing: false,
-            free_ns: 0,
+            prng: seeds.fork(),
+            in_burst: false,
+            busy_until_ns: 0,
             last_ns: 0,
             jitter: Jitter {
-                chances: seeds.fork(),
+                prng: seeds.fork(),
                 from: (0, 0.0),
                 to: (0, 0.0),
             },
@@ -212,57 +212,59 @@ impl Link {
 
     /// Resets the state after the faults have changed, so that earlier packets do not delay new
     /// ones.
-    pub(super) fn forget(&mut self) {
-        self.losing = false;
-        self.free_ns = 0;
+    pub(super) fn reset(&mut self) {
+        self.in_burst = false;
+        self.busy_until_ns = 0;
         self.last_ns = 0;
         (self.jitter.from, self.jitter.to) = ((0, 0.0), (0, 0.0));
     }
 
     /// Decides what happens to a packet of `bytes` bytes that enters the link at `now_ns`.
-    pub(super) fn admit(&mut self, faults: &LinkFaults, now_ns: u64, bytes: usize) -> Fate {
+    pub(super) fn admit(&mut self, faults: &LinkFaults, now_ns: u64, bytes: usize) -> PacketAction {
         if faults.cut {
-            return Fate::Lost;
+            return PacketAction::Drop;
         }
         if faults.jam {
-            return Fate::Held;
+            return PacketAction::Hold;
         }
-        if self.loses(faults) {
-            return Fate::Lost;
+        if self.draw_loss(faults) {
+            return PacketAction::Drop;
         }
-        let flip = self
-            .happens(faults.corrupt)
-            .then(|| self.chances.next_u64());
-        let twice = self.happens(faults.duplicate);
-        let is_late = self.happens(faults.reorder);
+        let flip = self.draw_bool(faults.corrupt).then(|| self.prng.next_u64());
+        let duplicate = self.draw_bool(faults.duplicate);
+        let is_reordered = self.draw_bool(faults.reorder);
         let Some(sent_ns) = self.transmit(faults, now_ns, bytes) else {
-            return Fate::Lost;
+            return PacketAction::Drop;
         };
         let mut at_ns = sent_ns + self.delay_ns(faults, sent_ns);
-        if is_late {
+        if is_reordered {
             at_ns += REORDER_NS.max(faults.delay_us * 500);
         } else {
             at_ns = at_ns.max(self.last_ns);
             self.last_ns = at_ns;
         }
-        Fate::Arrives(Arrival { at_ns, twice, flip })
+        PacketAction::Deliver(Delivery {
+            at_ns,
+            duplicate,
+            flip,
+        })
     }
 
     /// Decides whether to drop a packet, using the Gilbert model: a good state without losses and a
     /// bad state that drops everything. The transition probabilities follow from the mean loss rate
     /// and burst length.
-    fn loses(&mut self, faults: &LinkFaults) -> bool {
+    fn draw_loss(&mut self, faults: &LinkFaults) -> bool {
         if faults.loss <= 0.0 {
             return false;
         }
         if faults.burst <= 1.0 || faults.loss >= 1.0 {
-            return self.happens(faults.loss);
+            return self.draw_bool(faults.loss);
         }
         let leave = 1.0 / faults.burst;
         let enter = (leave * faults.loss / (1.0 - faults.loss)).min(1.0);
-        let changes = self.happens(if self.losing { leave } else { enter });
-        self.losing ^= changes;
-        self.losing
+        let changes = self.draw_bool(if self.in_burst { leave } else { enter });
+        self.in_burst ^= changes;
+        self.in_burst
     }
 
     /// Returns the time at which the packet's last bit is transmitted, or `None` if the queue is
@@ -274,13 +276,13 @@ impl Link {
         let bits_to_ns = |bits: u128| {
             u64::try_from(bits * 1_000_000_000 / u128::from(faults.rate_bps)).unwrap_or(u64::MAX)
         };
-        let begin = self.free_ns.max(now_ns);
+        let begin = self.busy_until_ns.max(now_ns);
         let waiting_ns = begin - now_ns;
         if waiting_ns > bits_to_ns(u128::from(faults.queue_bytes) * 8) {
             return None;
         }
-        self.free_ns = begin.saturating_add(bits_to_ns(bytes as u128 * 8));
-        Some(self.free_ns)
+        self.busy_until_ns = begin.saturating_add(bits_to_ns(bytes as u128 * 8));
+        Some(self.busy_until_ns)
     }
 
     fn delay_ns(&mut self, faults: &LinkFaults, now_ns: u64) -> u64 {
@@ -289,18 +291,18 @@ impl Link {
             return delay_ns;
         }
         let jitter_ns = faults.jitter_us * 1000;
-        let varies = self.jitter.at(now_ns, jitter_ns) * jitter_ns as f64;
-        delay_ns.saturating_add_signed(varies as i64)
+        let deviation = self.jitter.sample(now_ns, jitter_ns) * jitter_ns as f64;
+        delay_ns.saturating_add_signed(deviation as i64)
     }
 
     /// Returns true with the given probability. Consumes no random number if that is 0.
-    fn happens(&mut self, chance: f64) -> bool {
-        if chance <= 0.0 {
+    fn draw_bool(&mut self, probability: f64) -> bool {
+        if probability <= 0.0 {
             return false;
         }
         // An `f64` represents 53 bits exactly.
-        let drawn = self.chances.below(1 << 53);
-        (drawn as f64) < chance * (1_u64 << 53) as f64
+        let drawn = self.prng.below(1 << 53);
+        (drawn as f64) < probability * (1_u64 << 53) as f64
     }
 }
 
@@ -310,52 +312,58 @@ mod tests {
 
     const PACKETS: u64 = 20_000;
 
-    fn arrival(fate: Fate) -> Option<Arrival> {
-        match fate {
-            Fate::Arrives(arrival) => Some(arrival),
-            Fate::Lost | Fate::Held => None,
+    fn delivery(action: PacketAction) -> Option<Delivery> {
+        match action {
+            PacketAction::Deliver(arrival) => Some(arrival),
+            PacketAction::Drop | PacketAction::Hold => None,
         }
     }
 
     /// Asserts that `count` is within 4 standard deviations of a binomial mean. That fails for 1
     /// seed in 16,000, and the seeds are fixed.
-    fn assert_near(count: u64, of: u64, chance: f64) {
-        let mean = of as f64 * chance;
-        let bound = 4.0 * (mean * (1.0 - chance)).sqrt() + 1.0;
+    fn assert_near(count: u64, trials: u64, probability: f64) {
+        let mean = trials as f64 * probability;
+        let bound = 4.0 * (mean * (1.0 - probability)).sqrt() + 1.0;
         let count = count as f64;
-        assert!((count - mean).abs() < bound, "{count} of {of} at {chance}");
+        assert!(
+            (count - mean).abs() < bound,
+            "{count} of {trials} at {probability}"
+        );
     }
 
     #[test]
-    fn a_clean_link_passes_everything_at_once() {
+    fn clean_link_delivers_immediately() {
         let mut link = Link::new(1, 2);
         let clean = LinkFaults::default();
-        assert!(clean.is_clean() && !clean.needs_real_packets());
+        assert!(clean.is_clean() && !clean.needs_segmentation());
         for now_ns in 0..100 {
-            let expected = Arrival {
+            let expected = Delivery {
                 at_ns: now_ns,
-                twice: false,
+                duplicate: false,
                 flip: None,
             };
-            assert_eq!(link.admit(&clean, now_ns, 1500), Fate::Arrives(expected));
+            assert_eq!(
+                link.admit(&clean, now_ns, 1500),
+                PacketAction::Deliver(expected)
+            );
         }
     }
 
     #[test]
-    fn cut_goes_before_jam_and_jam_before_everything_else() {
+    fn cut_overrides_jam_and_jam_overrides_loss() {
         let mut link = Link::new(1, 2);
         let mut faults = LinkFaults {
             jam: true,
             loss: 1.0,
             ..LinkFaults::default()
         };
-        assert_eq!(link.admit(&faults, 0, 1), Fate::Held);
+        assert_eq!(link.admit(&faults, 0, 1), PacketAction::Hold);
         faults.cut = true;
-        assert_eq!(link.admit(&faults, 0, 1), Fate::Lost);
+        assert_eq!(link.admit(&faults, 0, 1), PacketAction::Drop);
     }
 
     #[test]
-    fn chances_are_as_asked_and_bursts_as_long() {
+    fn probabilities_and_burst_lengths_match_settings() {
         for burst in [0.0, 1.0, 5.0] {
             let mut link = Link::new(7, 3);
             let faults = LinkFaults {
@@ -364,7 +372,7 @@ mod tests {
                 ..LinkFaults::default()
             };
             let lost: Vec<bool> = (0..PACKETS)
-                .map(|_| link.admit(&faults, 0, 100) == Fate::Lost)
+                .map(|_| link.admit(&faults, 0, 100) == PacketAction::Drop)
                 .collect();
             let count = lost.iter().filter(|lost| **lost).count() as u64;
             let bursts = lost.windows(2).filter(|pair| !pair[0] && pair[1]).count();
@@ -383,17 +391,21 @@ mod tests {
             corrupt: 0.05,
             ..LinkFaults::default()
         };
-        let all: Vec<Arrival> = (0..PACKETS)
-            .filter_map(|_| arrival(link.admit(&faults, 0, 100)))
+        let all: Vec<Delivery> = (0..PACKETS)
+            .filter_map(|_| delivery(link.admit(&faults, 0, 100)))
             .collect();
         assert_eq!(all.len() as u64, PACKETS);
-        assert_near(all.iter().filter(|a| a.twice).count() as u64, PACKETS, 0.02);
+        assert_near(
+            all.iter().filter(|a| a.duplicate).count() as u64,
+            PACKETS,
+            0.02,
+        );
         let flipped = all.iter().filter(|a| a.flip.is_some()).count();
         assert_near(flipped as u64, PACKETS, 0.05);
     }
 
     #[test]
-    fn jitter_keeps_the_order_and_its_bounds() {
+    fn jitter_preserves_order_and_stays_in_bounds() {
         let mut link = Link::new(5, 1);
         let faults = LinkFaults {
             delay_us: 20_000,
@@ -403,7 +415,7 @@ mod tests {
         let mut last = 0;
         for packet in 0..1000 {
             let now_ns = packet * 20_000_000;
-            let at_ns = arrival(link.admit(&faults, now_ns, 100)).unwrap().at_ns;
+            let at_ns = delivery(link.admit(&faults, now_ns, 100)).unwrap().at_ns;
             assert!((15_000_000..=25_000_000).contains(&(at_ns - now_ns)));
             assert!(at_ns >= last);
             last = at_ns;
@@ -411,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_leaves_the_middle_where_it_is_however_close_packets_come() {
+    fn jitter_preserves_median_delay_at_any_packet_rate() {
         for apart_ns in [1_000, 200_000, 100_000_000] {
             let mut link = Link::new(5, 1);
             let faults = LinkFaults {
@@ -421,24 +433,24 @@ mod tests {
             };
             let count = 400_000_000_000 / apart_ns.max(2_000_000);
             let apart = |packet: u64| packet * 2_000_000_u64.max(apart_ns) + packet % 2 * apart_ns;
-            let mut late: Vec<u64> = (0..count)
+            let mut delays: Vec<u64> = (0..count)
                 .map(|packet| {
                     let now_ns = apart(packet);
-                    arrival(link.admit(&faults, now_ns, 100)).unwrap().at_ns - now_ns
+                    delivery(link.admit(&faults, now_ns, 100)).unwrap().at_ns - now_ns
                 })
                 .collect();
-            late.sort_unstable();
-            let middle = late[late.len() / 2];
+            delays.sort_unstable();
+            let median = delays[delays.len() / 2];
             assert!(
-                (19_000_000..21_000_000).contains(&middle),
-                "{apart_ns}: {middle}"
+                (19_000_000..21_000_000).contains(&median),
+                "{apart_ns}: {median}"
             );
-            assert!(late[0] < 12_000_000 && late[late.len() - 1] > 28_000_000);
+            assert!(delays[0] < 12_000_000 && delays[delays.len() - 1] > 28_000_000);
         }
     }
 
     #[test]
-    fn losses_that_cannot_come_in_such_bursts_are_refused() {
+    fn rejects_loss_rate_too_high_for_burst_length() {
         let link = |loss, burst| LinkFaults {
             loss,
             burst,
@@ -455,21 +467,21 @@ mod tests {
     }
 
     #[test]
-    fn a_reordered_packet_is_overtaken() {
+    fn reordered_packets_are_delayed() {
         let mut link = Link::new(5, 1);
         let faults = LinkFaults {
             reorder: 0.1,
             ..LinkFaults::default()
         };
         let times: Vec<u64> = (0..PACKETS)
-            .map(|now| arrival(link.admit(&faults, now, 100)).unwrap().at_ns)
+            .map(|now| delivery(link.admit(&faults, now, 100)).unwrap().at_ns)
             .collect();
         let late = (0..).zip(&times).filter(|(now, at)| *now < **at).count();
         assert_near(late as u64, PACKETS, 0.1);
     }
 
     #[test]
-    fn a_rate_spaces_packets_and_a_full_queue_loses_them() {
+    fn rate_limit_spaces_packets_and_drops_on_full_queue() {
         let mut link = Link::new(5, 1);
         let faults = LinkFaults {
             rate_bps: 8_000_000,
@@ -478,18 +490,18 @@ mod tests {
         };
         // Each byte takes 1 µs. 11 packets fit: 10 in the queue and 1 in transmission.
         let times: Vec<Option<u64>> = (0..15)
-            .map(|_| arrival(link.admit(&faults, 0, 1000)).map(|a| a.at_ns))
+            .map(|_| delivery(link.admit(&faults, 0, 1000)).map(|a| a.at_ns))
             .collect();
         for (number, at_ns) in (1..=11).zip(&times) {
             assert_eq!(*at_ns, Some(number * 1_000_000));
         }
         assert!(times[11..].iter().all(Option::is_none));
-        let later = arrival(link.admit(&faults, 20_000_000, 1000)).unwrap();
+        let later = delivery(link.admit(&faults, 20_000_000, 1000)).unwrap();
         assert_eq!(later.at_ns, 21_000_000);
     }
 
     #[test]
-    fn a_seed_fixes_the_choices_of_each_link() {
+    fn seed_and_link_number_determine_choices() {
         let faults = LinkFaults {
             loss: 0.3,
             corrupt: 0.2,

@@ -13,7 +13,7 @@ use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener};
 use tokio::process::{Child, Command};
 
 use super::{CLIENT_PORT, ELECTION_PORT, NetKind, Network, QUORUM_PORT};
-use crate::failure::Failure;
+use crate::error::LabError;
 use crate::id::NodeId;
 
 /// Network that uses the loopback addresses 127.0.N.1 and up.
@@ -30,24 +30,24 @@ impl Loopback {
     ///
     /// # Errors
     /// Fails if no number is available, and names the first address that is in use.
-    pub fn claim(nodes: &[NodeId]) -> Result<Self, Failure> {
-        let mut obstacle = None;
+    pub fn claim(nodes: &[NodeId]) -> Result<Self, LabError> {
+        let mut conflict = None;
         for number in 1..=254 {
             let Some(claim) = claim_name(&format!("zklab-net-127.0.{number}"))? else {
                 continue;
             };
-            match taken(number, nodes) {
+            match find_address_in_use(number, nodes) {
                 None => {
                     return Ok(Self {
                         number,
                         _claim: claim,
                     });
                 }
-                Some(found) => obstacle = obstacle.or(Some(found)),
+                Some(found) => conflict = conflict.or(Some(found)),
             }
         }
-        Err(match obstacle {
-            Some((address, error)) => Failure::environment(format!(
+        Err(match conflict {
+            Some((address, error)) => LabError::environment(format!(
                 "no loopback network is free: {address}: {error}"
             ))
             .hint(format!(
@@ -55,7 +55,7 @@ impl Loopback {
                  run the lab in its own network namespace",
                 address.port()
             )),
-            None => Failure::environment("all 254 loopback networks are in use by labs")
+            None => LabError::environment("all 254 loopback networks are in use by labs")
                 .hint("stop some with `zklab down`; `zklab ls` lists them"),
         })
     }
@@ -68,19 +68,19 @@ impl Loopback {
 }
 
 /// Reserves a name by binding an abstract Unix socket. Returns `None` if another lab holds it.
-pub(super) fn claim_name(name: &str) -> Result<Option<UnixListener>, Failure> {
+pub(super) fn claim_name(name: &str) -> Result<Option<UnixListener>, LabError> {
     let bound = UnixAddr::from_abstract_name(name).and_then(|a| UnixListener::bind_addr(&a));
     match bound {
         Ok(claim) => Ok(Some(claim)),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Ok(None),
-        Err(error) => Err(Failure::environment(format!(
+        Err(error) => Err(LabError::environment(format!(
             "cannot reserve a loopback network: {error}"
         ))),
     }
 }
 
 /// Returns the first address of these nodes that cannot be bound, with the error.
-fn taken(number: u8, nodes: &[NodeId]) -> Option<(SocketAddr, io::Error)> {
+fn find_address_in_use(number: u8, nodes: &[NodeId]) -> Option<(SocketAddr, io::Error)> {
     nodes
         .iter()
         .flat_map(|node| {
@@ -107,14 +107,14 @@ impl Network for Loopback {
         SocketAddr::new(address(self.number, node), CLIENT_PORT)
     }
 
-    fn spawn(&self, _place: usize, mut command: Command) -> io::Result<Child> {
+    fn spawn(&self, _endpoint: usize, mut command: Command) -> io::Result<Child> {
         command.spawn()
     }
 
-    fn join(&self, node: NodeId) -> Result<(), Failure> {
-        match taken(self.number, &[node]) {
+    fn join(&self, node: NodeId) -> Result<(), LabError> {
+        match find_address_in_use(self.number, &[node]) {
             None => Ok(()),
-            Some((address, error)) => Err(Failure::environment(format!(
+            Some((address, error)) => Err(LabError::environment(format!(
                 "cannot use {address} for {node}: {error}"
             ))
             .hint("stop the process that listens there; nothing was changed")),
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_joins_only_where_its_ports_are_free() {
+    fn join_fails_if_port_is_in_use() {
         let net = Loopback::claim(&[NodeId(1)]).unwrap();
         net.join(NodeId(2)).unwrap();
         let _other = TcpListener::bind((net.address(NodeId(2)), ELECTION_PORT)).unwrap();

@@ -6,54 +6,57 @@
 use super::link::LinkFaults;
 use crate::id::NodeId;
 
+#[doc(hidden)]
+pub use crate::compat::in_net_matrix::*;
+
 /// First endpoint index after those of the nodes. Endpoints from here on are clients and
 /// applications.
-pub const GUESTS: usize = NodeId::MAX as usize;
+pub const FIRST_NON_NODE: usize = NodeId::MAX as usize;
 /// Endpoint index that all clients on the host share.
-pub const CLIENTS: usize = GUESTS;
+pub const HOST_CLIENTS: usize = FIRST_NON_NODE;
 
 /// Faults of all directed links between the endpoints of a lab.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Matrix {
+pub struct LinkMatrix {
     /// Endpoints in the order in which they were added, which determines the link numbers.
-    places: Vec<usize>,
+    endpoints: Vec<usize>,
     /// For each endpoint index, its position in `endpoints`.
-    seats: Vec<Option<usize>>,
+    positions: Vec<Option<usize>>,
     /// Indexed by link number.
     links: Vec<LinkFaults>,
 }
 
-impl Matrix {
+impl LinkMatrix {
     /// Creates a matrix with fault-free links between the first `count` nodes.
     #[must_use]
     pub fn clean(count: usize) -> Self {
         let mut matrix = Self {
-            places: Vec::new(),
-            seats: Vec::new(),
+            endpoints: Vec::new(),
+            positions: Vec::new(),
             links: Vec::new(),
         };
-        (0..count).for_each(|place| matrix.join(place));
+        (0..count).for_each(|endpoint| matrix.join(endpoint));
         matrix
     }
 
     /// Adds an endpoint with fault-free links, unless it is already present.
-    pub fn join(&mut self, place: usize) {
-        if self.has(place) {
+    pub fn join(&mut self, endpoint: usize) {
+        if self.has(endpoint) {
             return;
         }
-        if self.seats.len() <= place {
-            self.seats.resize(place + 1, None);
+        if self.positions.len() <= endpoint {
+            self.positions.resize(endpoint + 1, None);
         }
-        self.seats[place] = Some(self.places.len());
-        self.places.push(place);
-        let count = self.places.len();
+        self.positions[endpoint] = Some(self.endpoints.len());
+        self.endpoints.push(endpoint);
+        let count = self.endpoints.len();
         self.links.resize(count * count, LinkFaults::default());
     }
 
     /// Returns true if this endpoint has ever been added.
     #[must_use]
-    pub fn has(&self, place: usize) -> bool {
-        self.seats.get(place).is_some_and(Option::is_some)
+    pub fn has(&self, endpoint: usize) -> bool {
+        self.positions.get(endpoint).is_some_and(Option::is_some)
     }
 
     /// Returns the number of links, including those from an endpoint to itself.
@@ -68,9 +71,9 @@ impl Matrix {
     /// # Panics
     /// Panics if either endpoint has not been added.
     #[must_use]
-    pub fn number(&self, from: usize, to: usize) -> usize {
-        let seat = |place: usize| self.seats.get(place).copied().flatten();
-        let (from, to) = (seat(from), seat(to));
+    pub fn link_number(&self, from: usize, to: usize) -> usize {
+        let position = |endpoint: usize| self.positions.get(endpoint).copied().flatten();
+        let (from, to) = (position(from), position(to));
         let (from, to) = from
             .zip(to)
             .expect("both endpoints of a link have been added");
@@ -92,27 +95,27 @@ impl Matrix {
             to if to <= newer => (newer, to),
             from => (from - newer - 1, newer),
         };
-        (self.places[from], self.places[to])
+        (self.endpoints[from], self.endpoints[to])
     }
 
     /// Returns the faults of a link.
     #[must_use]
     pub fn link(&self, from: usize, to: usize) -> &LinkFaults {
-        &self.links[self.number(from, to)]
+        &self.links[self.link_number(from, to)]
     }
 
     /// Returns the faults of a link for modification.
     pub fn link_mut(&mut self, from: usize, to: usize) -> &mut LinkFaults {
-        let number = self.number(from, to);
+        let number = self.link_number(from, to);
         &mut self.links[number]
     }
 
     /// Iterates over all ordered pairs of distinct endpoints, sorted by index.
     pub fn pairs(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
-        let mut places = self.places.clone();
-        places.sort_unstable();
-        let others = places.clone();
-        places
+        let mut endpoints = self.endpoints.clone();
+        endpoints.sort_unstable();
+        let others = endpoints.clone();
+        endpoints
             .into_iter()
             .flat_map(move |from| others.clone().into_iter().map(move |to| (from, to)))
             .filter(|(from, to)| from != to)
@@ -121,9 +124,9 @@ impl Matrix {
     /// Returns true if a fault on an outgoing link requires this endpoint to disable segmentation
     /// offload.
     #[must_use]
-    pub fn needs_real_packets(&self, from: usize) -> bool {
-        let mut others = self.places.iter();
-        others.any(|to| self.link(from, *to).needs_real_packets())
+    pub fn needs_segmentation(&self, from: usize) -> bool {
+        let mut others = self.endpoints.iter();
+        others.any(|to| self.link(from, *to).needs_segmentation())
     }
 }
 
@@ -132,25 +135,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_link_has_its_number_and_keeps_it() {
-        let mut matrix = Matrix::clean(3);
-        let mut numbers: Vec<usize> = (0..9).map(|n| matrix.number(n / 3, n % 3)).collect();
+    fn link_numbers_are_unique_and_stable() {
+        let mut matrix = LinkMatrix::clean(3);
+        let mut numbers: Vec<usize> = (0..9).map(|n| matrix.link_number(n / 3, n % 3)).collect();
         matrix.link_mut(2, 0).cut = true;
-        for place in [4, CLIENTS, 3] {
-            matrix.join(place);
+        for endpoint in [4, HOST_CLIENTS, 3] {
+            matrix.join(endpoint);
         }
-        for (number, place) in numbers.iter().zip(0..) {
-            assert_eq!(*number, matrix.number(place / 3, place % 3));
-            assert_eq!(matrix.ends(*number), (place / 3, place % 3));
+        for (number, index) in numbers.iter().zip(0..) {
+            assert_eq!(*number, matrix.link_number(index / 3, index % 3));
+            assert_eq!(matrix.ends(*number), (index / 3, index % 3));
         }
-        assert!(matrix.link(2, 0).cut && matrix.link(4, CLIENTS).is_clean());
+        assert!(matrix.link(2, 0).cut && matrix.link(4, HOST_CLIENTS).is_clean());
         let pairs: Vec<_> = matrix.pairs().collect();
         assert_eq!(
             (pairs.len(), pairs[0], pairs[29]),
-            (30, (0, 1), (CLIENTS, 4))
+            (30, (0, 1), (HOST_CLIENTS, 4))
         );
-        numbers = pairs.iter().map(|(a, b)| matrix.number(*a, *b)).collect();
-        numbers.extend([0, 1, 2, 3, 4, CLIENTS].map(|place| matrix.number(place, place)));
+        numbers = pairs
+            .iter()
+            .map(|(a, b)| matrix.link_number(*a, *b))
+            .collect();
+        numbers.extend(
+            [0, 1, 2, 3, 4, HOST_CLIENTS].map(|endpoint| matrix.link_number(endpoint, endpoint)),
+        );
         numbers.sort_unstable();
         assert_eq!(numbers, (0..36).collect::<Vec<_>>());
         matrix.join(4);
@@ -158,16 +166,16 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_on_one_directed_link_and_on_its_sender() {
-        let mut matrix = Matrix::clean(3);
+    fn fault_affects_one_direction_and_its_sender() {
+        let mut matrix = LinkMatrix::clean(3);
         assert_eq!(matrix.pairs().count(), 6);
         matrix.link_mut(1, 2).loss = 0.5;
         matrix.link_mut(0, 2).cut = true;
         assert!(matrix.link(2, 1).is_clean());
         assert!(!matrix.link(1, 2).is_clean());
-        assert!(matrix.needs_real_packets(1));
+        assert!(matrix.needs_segmentation(1));
         assert!(
-            !matrix.needs_real_packets(2) && !matrix.needs_real_packets(0),
+            !matrix.needs_segmentation(2) && !matrix.needs_segmentation(0),
             "a cut does not act on individual packets"
         );
     }

@@ -10,20 +10,20 @@
 pub mod capture;
 mod checksum;
 mod device;
-mod emulated;
+pub mod dissect;
 pub mod emulator;
-mod flows;
 mod forwarder;
 pub mod link;
 mod loopback;
 pub mod matrix;
 mod namespace;
+mod namespaced;
 pub mod pcapng;
-mod publish;
+mod port_forward;
 mod rtnetlink;
-mod sockets;
+mod socket_destroy;
 mod system;
-pub mod wire;
+mod tcp_state;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -33,13 +33,16 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 
-pub use self::emulated::{Door, Emulated};
 use self::emulator::Emulator;
 pub use self::loopback::Loopback;
 pub use self::namespace::{enter_user_namespace, is_in_own_user_namespace, needs_user_namespace};
-pub use self::publish::Gate;
-use crate::failure::{Failure, nearest};
+pub use self::namespaced::{NamespacePaths, NamespacedNetwork};
+pub use self::port_forward::ForwardState;
+use crate::error::{LabError, closest_match};
 use crate::id::NodeId;
+
+#[doc(hidden)]
+pub use crate::compat::in_net::*;
 
 /// Port on which servers accept clients.
 pub const CLIENT_PORT: u16 = 2181;
@@ -84,14 +87,14 @@ impl NetKind {
 impl FromStr for NetKind {
     type Err = String;
 
-    fn from_str(word: &str) -> Result<Self, String> {
+    fn from_str(name: &str) -> Result<Self, String> {
         let all = [Self::Auto, Self::Tun, Self::Packet, Self::Loopback];
-        let found = all.into_iter().find(|kind| kind.to_string() == word);
+        let found = all.into_iter().find(|kind| kind.to_string() == name);
         found.ok_or_else(|| {
-            let guess = nearest(word, ["auto", "tun", "packet", "loopback"])
+            let guess = closest_match(name, ["auto", "tun", "packet", "loopback"])
                 .map(|near| format!("; did you mean {near}?"))
                 .unwrap_or_default();
-            format!("unknown network type {word:?} (expected auto, tun, packet or loopback){guess}")
+            format!("unknown network type {name:?} (expected auto, tun, packet or loopback){guess}")
         })
     }
 }
@@ -127,8 +130,8 @@ pub trait Network: Send + Sync {
     ///
     /// # Errors
     /// Fails if the socket cannot be created.
-    fn way(&self, node: NodeId) -> io::Result<Way> {
-        Ok(Way {
+    fn way(&self, node: NodeId) -> io::Result<PendingDial> {
+        Ok(PendingDial {
             socket: TcpSocket::new_v4()?,
             to: self.client(node),
         })
@@ -138,7 +141,7 @@ pub trait Network: Send + Sync {
     ///
     /// # Errors
     /// Fails if the network cannot be entered or the process cannot be started.
-    fn spawn(&self, place: usize, command: Command) -> io::Result<Child>;
+    fn spawn(&self, endpoint: usize, command: Command) -> io::Result<Child>;
 
     /// Returns true if the kernel kills all processes of this network when the supervisor exits.
     fn ends_processes(&self) -> bool {
@@ -154,7 +157,7 @@ pub trait Network: Send + Sync {
     ///
     /// # Errors
     /// Fails, without changing anything, if the node's address or namespace cannot be set up.
-    fn join(&self, node: NodeId) -> Result<(), Failure>;
+    fn join(&self, node: NodeId) -> Result<(), LabError>;
 
     /// Removes a node and releases its resources. Its processes must have exited.
     fn leave(&self, node: NodeId);
@@ -164,17 +167,17 @@ pub trait Network: Send + Sync {
     ///
     /// # Errors
     /// Fails if the endpoint's namespace cannot be created.
-    fn admit(&self, _place: usize) -> Result<(), Failure> {
+    fn admit(&self, _endpoint: usize) -> Result<(), LabError> {
         Ok(())
     }
 
     /// Returns the address of an endpoint that is not a server, if it has its own.
-    fn guest(&self, _place: usize) -> Option<Ipv4Addr> {
+    fn guest(&self, _endpoint: usize) -> Option<Ipv4Addr> {
         None
     }
 
     /// Sets how connections from the host to `node` are forwarded, on backends that forward ports.
-    fn set_gate(&self, _node: NodeId, _gate: Gate) {}
+    fn set_gate(&self, _node: NodeId, _gate: ForwardState) {}
 
     /// Destroys the TCP connections of `node`, as a host failure would. Does nothing on a backend
     /// without namespaces.
@@ -186,14 +189,14 @@ pub trait Network: Send + Sync {
     }
 
     /// Returns the paths of an endpoint's namespaces, if it has any.
-    fn door(&self, _place: usize) -> Option<Door> {
+    fn door(&self, _endpoint: usize) -> Option<NamespacePaths> {
         None
     }
 }
 
 /// Unconnected socket together with the server address to connect it to.
 #[derive(Debug)]
-pub struct Way {
+pub struct PendingDial {
     /// The socket, created in the appropriate network namespace.
     pub socket: TcpSocket,
     /// Address of the server.

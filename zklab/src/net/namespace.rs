@@ -26,9 +26,9 @@ use nix::unistd::{Pid, getgid, getuid, pipe2};
 
 use super::NetKind;
 use super::device::{Device, PacketSocket};
-use super::rtnetlink::{End, Routing};
+use super::rtnetlink::{RouteSocket, VethEnd};
 use super::system;
-use crate::failure::{Context, Failure};
+use crate::error::{ErrorContext, LabError};
 
 /// Name of each node's network interface.
 pub(super) const INTERFACE: &str = "zk0";
@@ -38,11 +38,11 @@ const FIRST_INDEX: i32 = 2;
 const QUEUE_PACKETS: i32 = 4000;
 /// MAC address of every node's interface. All nodes share it, so that no ARP is needed and
 /// forwarded frames are accepted unchanged.
-const HARDWARE: [u8; 6] = [0x02, 0x7a, 0x6b, 0, 0, 1];
+const MAC_ADDRESS: [u8; 6] = [0x02, 0x7a, 0x6b, 0, 0, 1];
 /// Requested receive buffer size of a packet socket, enough for dozens of the largest segments.
 const RECEIVE_BYTES: usize = 8 << 20;
 /// CAP_NET_ADMIN and CAP_SYS_ADMIN, as bits of `CapEff`.
-const ADMIN: u64 = 1 << 12 | 1 << 21;
+const ADMIN_CAPS: u64 = 1 << 12 | 1 << 21;
 
 /// Gives this process the capabilities to create namespaces. Must be called while the process has
 /// only one thread.
@@ -52,33 +52,33 @@ const ADMIN: u64 = 1 << 12 | 1 << 21;
 ///
 /// # Errors
 /// Fails if user namespaces are disabled, with a hint on how to enable them.
-pub fn enter_user_namespace() -> Result<(), Failure> {
+pub fn enter_user_namespace() -> Result<(), LabError> {
     if !needs_user_namespace() {
         return Ok(());
     }
     let (uid, gid) = (getuid(), getgid());
     unshare(CloneFlags::CLONE_NEWUSER)
         .doing(|| "user namespaces are disabled on this host".to_owned())
-        .map_err(|failure| failure.hint(opening_user_namespaces()))?;
+        .map_err(|failure| failure.hint(user_namespace_hint()))?;
     let map =
         |file: &str, text: String| fs::write(file, text).doing(|| format!("cannot write {file}"));
     // Before Linux 3.19, this file does not exist and is not needed.
     let _ = fs::write("/proc/self/setgroups", "deny");
     map("/proc/self/uid_map", format!("{uid} {uid} 1"))
-        .map_err(|failure| failure.hint(opening_user_namespaces()))?;
+        .map_err(|failure| failure.hint(user_namespace_hint()))?;
     map("/proc/self/gid_map", format!("{gid} {gid} 1"))?;
-    IN_OWN.store(true, Ordering::Relaxed);
+    IN_OWN_USER_NAMESPACE.store(true, Ordering::Relaxed);
     Ok(())
 }
 
 /// Returns true if [`enter_user_namespace`] has created a user namespace.
 #[must_use]
 pub fn is_in_own_user_namespace() -> bool {
-    IN_OWN.load(Ordering::Relaxed)
+    IN_OWN_USER_NAMESPACE.load(Ordering::Relaxed)
 }
 
 /// Global, because a process never leaves its user namespace.
-static IN_OWN: AtomicBool = AtomicBool::new(false);
+static IN_OWN_USER_NAMESPACE: AtomicBool = AtomicBool::new(false);
 
 /// Returns true if this process lacks the capabilities to create network and PID namespaces.
 #[must_use]
@@ -88,21 +88,21 @@ pub fn needs_user_namespace() -> bool {
         .lines()
         .find_map(|line| line.strip_prefix("CapEff:"))
         .and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
-    effective.is_none_or(|bits| bits & ADMIN != ADMIN)
+    effective.is_none_or(|bits| bits & ADMIN_CAPS != ADMIN_CAPS)
 }
 
 /// Returns a hint on how to enable unprivileged user namespaces on this host.
-fn opening_user_namespaces() -> String {
-    let is =
+fn user_namespace_hint() -> String {
+    let has_value =
         |file: &str, value: &str| fs::read_to_string(file).is_ok_and(|text| text.trim() == value);
-    if is(
+    if has_value(
         "/proc/sys/kernel/apparmor_restrict_unprivileged_userns",
         "1",
     ) {
         "sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0".to_owned()
-    } else if is("/proc/sys/kernel/unprivileged_userns_clone", "0") {
+    } else if has_value("/proc/sys/kernel/unprivileged_userns_clone", "0") {
         "sudo sysctl kernel.unprivileged_userns_clone=1".to_owned()
-    } else if is("/proc/sys/user/max_user_namespaces", "0") {
+    } else if has_value("/proc/sys/user/max_user_namespaces", "0") {
         "sudo sysctl user.max_user_namespaces=10000".to_owned()
     } else if nix::unistd::geteuid().is_root() {
         "use `--net loopback`; in a container, root needs the capabilities SYS_ADMIN and \
@@ -116,33 +116,33 @@ fn opening_user_namespaces() -> String {
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Owns the namespaces of a lab and runs jobs inside them.
-pub(super) struct Keeper {
+pub(super) struct NamespaceWorker {
     jobs: mpsc::Sender<Job>,
     /// Network namespace of each endpoint. `None` for an unused index.
-    spaces: Mutex<Vec<Option<OwnedFd>>>,
+    namespaces: Mutex<Vec<Option<OwnedFd>>>,
     /// The hub namespace, which holds one end of every veth pair, and its next interface index.
     hub: Option<(OwnedFd, AtomicI32)>,
-    first_process: Pid,
+    init_pid: Pid,
     /// Write end of the pipe that keeps the init process alive.
-    _life: OwnedFd,
+    _init_pipe: OwnedFd,
 }
 
-impl fmt::Debug for Keeper {
+impl fmt::Debug for NamespaceWorker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} namespaces", self.spaces().len())
+        write!(f, "{} namespaces", self.namespaces().len())
     }
 }
 
 /// Resources that the worker thread creates at startup.
-struct Made {
-    spaces: Vec<OwnedFd>,
+struct NamespaceSet {
+    namespaces: Vec<OwnedFd>,
     devices: Vec<Device>,
     hub: Option<OwnedFd>,
-    first_process: Pid,
-    life: OwnedFd,
+    init_pid: Pid,
+    init_pipe: OwnedFd,
 }
 
-impl Keeper {
+impl NamespaceWorker {
     /// Starts the worker and creates a network namespace with a device for each address.
     ///
     /// # Errors
@@ -150,60 +150,60 @@ impl Keeper {
     pub(super) fn start(
         kind: NetKind,
         addresses: Vec<Ipv4Addr>,
-    ) -> Result<(Self, Vec<Device>), Failure> {
+    ) -> Result<(Self, Vec<Device>), LabError> {
         let (jobs, work) = mpsc::channel::<Job>();
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         std::thread::Builder::new()
             .name("namespaces".to_owned())
             .spawn(move || {
-                let made = make(kind, &addresses);
-                let is_made = made.is_ok();
-                if tell.send(made).is_ok() && is_made {
+                let created = create_namespaces(kind, &addresses);
+                let is_ok = created.is_ok();
+                if sender.send(created).is_ok() && is_ok {
                     work.into_iter().for_each(|job| job());
                 }
             })
             .doing(|| "cannot start a thread".to_owned())?;
-        let made = told
+        let created = receiver
             .recv()
             .doing(|| "the namespace thread panicked".to_owned())??;
-        let next = FIRST_INDEX + i32::try_from(made.spaces.len()).unwrap_or(i32::MAX);
-        let keeper = Self {
+        let next = FIRST_INDEX + i32::try_from(created.namespaces.len()).unwrap_or(i32::MAX);
+        let worker = Self {
             jobs,
-            hub: made.hub.map(|hub| (hub, AtomicI32::new(next))),
-            spaces: Mutex::new(made.spaces.into_iter().map(Some).collect()),
-            first_process: made.first_process,
-            _life: made.life,
+            hub: created.hub.map(|hub| (hub, AtomicI32::new(next))),
+            namespaces: Mutex::new(created.namespaces.into_iter().map(Some).collect()),
+            init_pid: created.init_pid,
+            _init_pipe: created.init_pipe,
         };
-        Ok((keeper, made.devices))
+        Ok((worker, created.devices))
     }
 
     /// Runs `work` inside the network namespace of endpoint `index` and waits for the result.
     ///
     /// # Errors
     /// Fails if the namespace cannot be entered or `work` fails.
-    pub(super) fn within<T: Send + 'static>(
+    pub(super) fn run_in<T: Send + 'static>(
         &self,
         index: usize,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let space = self
-            .space(index)
+        let netns = self
+            .netns_fd(index)
             .ok_or_else(|| io::Error::other("the node has been removed"))?;
         // The descriptor stays valid: `self` outlives this call, and `leave` closes it only after
         // earlier jobs have run.
-        self.work(move || enter(space).and_then(|()| work()))?
+        self.work(move || enter(netns).and_then(|()| work()))?
     }
 
     /// Runs `work` on the worker thread and waits for the result.
     fn work<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-        let (tell, told) = mpsc::sync_channel(1);
+        let (sender, receiver) = mpsc::sync_channel(1);
         let job = move || {
             // The receiver is gone if the caller panicked.
-            let _ = tell.send(work());
+            let _ = sender.send(work());
         };
         let gone = || io::Error::other("the namespace thread has exited");
         self.jobs.send(Box::new(job)).map_err(|_| gone())?;
-        told.recv().map_err(|_| gone())
+        receiver.recv().map_err(|_| gone())
     }
 
     /// Creates a network namespace for a new endpoint and returns the emulator's end of its
@@ -211,142 +211,142 @@ impl Keeper {
     ///
     /// # Errors
     /// Fails if the namespace or the device cannot be created.
-    pub(super) fn join(&self, place: usize, address: Ipv4Addr) -> Result<Device, Failure> {
+    pub(super) fn join(&self, endpoint: usize, address: Ipv4Addr) -> Result<Device, LabError> {
         let hub = self.hub.as_ref().map(|(hub, next)| {
             let index = next.fetch_add(1, Ordering::Relaxed);
             (hub.as_raw_fd(), index)
         });
-        let (space, device) = self
-            .work(move || one_more(hub, address))
+        let (netns, device) = self
+            .work(move || add_netns(hub, address))
             .doing(|| "cannot create a network namespace".to_owned())??;
-        let mut spaces = self.spaces();
-        if spaces.len() <= place {
-            spaces.resize_with(place + 1, || None);
+        let mut namespaces = self.namespaces();
+        if namespaces.len() <= endpoint {
+            namespaces.resize_with(endpoint + 1, || None);
         }
-        spaces[place] = Some(space);
+        namespaces[endpoint] = Some(netns);
         Ok(device)
     }
 
     /// Releases an endpoint's namespace. The kernel removes it with its last process and socket.
-    pub(super) fn leave(&self, place: usize) {
-        let space = self.spaces()[place].take();
+    pub(super) fn leave(&self, endpoint: usize) {
+        let netns = self.namespaces()[endpoint].take();
         // Close it on the worker thread, so that no queued job sees the descriptor number reused.
-        drop(self.work(move || drop(space)));
+        drop(self.work(move || drop(netns)));
     }
 
-    fn spaces(&self) -> MutexGuard<'_, Vec<Option<OwnedFd>>> {
-        self.spaces
+    fn namespaces(&self) -> MutexGuard<'_, Vec<Option<OwnedFd>>> {
+        self.namespaces
             .lock()
             .expect("the namespaces lock is not poisoned")
     }
 
     /// Returns the descriptor of an endpoint's network namespace, or `None` if the endpoint was
     /// removed.
-    pub(super) fn space(&self, place: usize) -> Option<RawFd> {
-        let spaces = self.spaces();
-        let space = spaces.get(place)?.as_ref()?;
-        Some(space.as_raw_fd())
+    pub(super) fn netns_fd(&self, endpoint: usize) -> Option<RawFd> {
+        let namespaces = self.namespaces();
+        let netns = namespaces.get(endpoint)?.as_ref()?;
+        Some(netns.as_raw_fd())
     }
 
     /// Returns the pid of the PID namespace's init process, as seen from this process.
-    pub(super) fn first_process(&self) -> Pid {
-        self.first_process
+    pub(super) fn init_pid(&self) -> Pid {
+        self.init_pid
     }
 }
 
-impl Drop for Keeper {
+impl Drop for NamespaceWorker {
     fn drop(&mut self) {
         // The init process exits when `_init_pipe` closes, which kills the rest of its namespace.
         // Do not block here: init may wait for children that only the caller can reap.
-        let _ = waitpid(self.first_process, Some(WaitPidFlag::WNOHANG));
+        let _ = waitpid(self.init_pid, Some(WaitPidFlag::WNOHANG));
     }
 }
 
-fn make(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Made, Failure> {
-    let cannot = || "cannot create network namespaces".to_owned();
-    unshare(CloneFlags::CLONE_NEWPID).doing(cannot)?;
-    let (end, life) = pipe2(OFlag::O_CLOEXEC).doing(cannot)?;
-    let first_process = {
+fn create_namespaces(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<NamespaceSet, LabError> {
+    let context = || "cannot create network namespaces".to_owned();
+    unshare(CloneFlags::CLONE_NEWPID).doing(context)?;
+    let (read_end, init_pipe) = pipe2(OFlag::O_CLOEXEC).doing(context)?;
+    let init_pid = {
         // The child closes everything but the read end. If it kept the write end, it would never
         // see end of file.
-        system::fork_first_process(&end).doing(cannot)?
+        system::fork_init(&read_end).doing(context)?
     };
-    drop(end);
-    match spaces(kind, addresses) {
-        Ok((spaces, devices, hub)) => Ok(Made {
-            spaces,
+    drop(read_end);
+    match create_net_namespaces(kind, addresses) {
+        Ok((namespaces, devices, hub)) => Ok(NamespaceSet {
+            namespaces,
             devices,
             hub,
-            first_process,
-            life,
+            init_pid,
+            init_pipe,
         }),
         Err(failure) => {
-            drop(life);
+            drop(init_pipe);
             // The init process exits at once, because its pipe is now closed.
-            let _ = waitpid(first_process, None);
+            let _ = waitpid(init_pid, None);
             Err(failure)
         }
     }
 }
 
 /// Moves the calling thread into the network namespace that a descriptor refers to.
-fn enter(space: RawFd) -> io::Result<()> {
-    let space = File::open(format!("/proc/self/fd/{space}"))?;
-    Ok(setns(space, CloneFlags::CLONE_NEWNET)?)
+fn enter(netns: RawFd) -> io::Result<()> {
+    let netns = File::open(format!("/proc/self/fd/{netns}"))?;
+    Ok(setns(netns, CloneFlags::CLONE_NEWNET)?)
 }
 
 /// Opens the network namespace of the calling thread.
-fn own_space() -> io::Result<OwnedFd> {
+fn current_netns() -> io::Result<OwnedFd> {
     File::open("/proc/thread-self/ns/net").map(OwnedFd::from)
 }
 
 /// Creates one network namespace with this address. For the packet backend, `hub` is the hub
 /// namespace and its next interface index.
-fn one_more(hub: Option<(RawFd, i32)>, address: Ipv4Addr) -> Result<(OwnedFd, Device), Failure> {
-    let cannot = || "cannot create a network namespace".to_owned();
+fn add_netns(hub: Option<(RawFd, i32)>, address: Ipv4Addr) -> Result<(OwnedFd, Device), LabError> {
+    let context = || "cannot create a network namespace".to_owned();
     let mut hub = match hub {
         Some((hub, index)) => {
-            enter(hub).doing(cannot)?;
+            enter(hub).doing(context)?;
             Some(Hub::open(1, index)?)
         }
         None => None,
     };
-    unshare(CloneFlags::CLONE_NEWNET).doing(cannot)?;
-    let space = own_space().doing(cannot)?;
-    let device = furnish(address, &space, hub.as_mut())?;
-    Ok((space, device))
+    unshare(CloneFlags::CLONE_NEWNET).doing(context)?;
+    let netns = current_netns().doing(context)?;
+    let device = set_up_interfaces(address, &netns, hub.as_mut())?;
+    Ok((netns, device))
 }
 
-type Spaces = (Vec<OwnedFd>, Vec<Device>, Option<OwnedFd>);
+type NetNamespaces = (Vec<OwnedFd>, Vec<Device>, Option<OwnedFd>);
 
 /// Creates a network namespace and a device for each address, and the hub namespace for the packet
 /// backend.
-fn spaces(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Spaces, Failure> {
-    let cannot = || "cannot create network namespaces".to_owned();
+fn create_net_namespaces(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<NetNamespaces, LabError> {
+    let context = || "cannot create network namespaces".to_owned();
     let mut hub = match kind {
         NetKind::Packet => {
-            unshare(CloneFlags::CLONE_NEWNET).doing(cannot)?;
-            let space = own_space().doing(cannot)?;
-            Some((Hub::open(addresses.len(), FIRST_INDEX)?, space))
+            unshare(CloneFlags::CLONE_NEWNET).doing(context)?;
+            let netns = current_netns().doing(context)?;
+            Some((Hub::open(addresses.len(), FIRST_INDEX)?, netns))
         }
         _ => None,
     };
-    let mut spaces = Vec::new();
+    let mut namespaces = Vec::new();
     let mut devices = Vec::new();
     for address in addresses {
-        unshare(CloneFlags::CLONE_NEWNET).doing(cannot)?;
-        let space = own_space().doing(cannot)?;
+        unshare(CloneFlags::CLONE_NEWNET).doing(context)?;
+        let netns = current_netns().doing(context)?;
         let open = hub.as_mut().map(|(hub, _)| hub);
-        devices.push(furnish(*address, &space, open)?);
-        spaces.push(space);
+        devices.push(set_up_interfaces(*address, &netns, open)?);
+        namespaces.push(netns);
     }
-    Ok((spaces, devices, hub.map(|(_, space)| space)))
+    Ok((namespaces, devices, hub.map(|(_, netns)| netns)))
 }
 
 /// Sockets in the hub namespace, which holds one end of every veth pair. Used only while pairs are
 /// created.
 struct Hub {
-    routing: Routing,
+    routing: RouteSocket,
     /// Packet sockets that are not bound yet.
     sockets: Vec<OwnedFd>,
     /// Interface index for the next veth pair.
@@ -356,8 +356,8 @@ struct Hub {
 impl Hub {
     /// Opens `count` packet sockets. The calling thread must be in the hub namespace, and `index`
     /// is its next interface index.
-    fn open(count: usize, index: i32) -> Result<Self, Failure> {
-        let cannot = || "cannot open packet sockets".to_owned();
+    fn open(count: usize, index: i32) -> Result<Self, LabError> {
+        let context = || "cannot open packet sockets".to_owned();
         let sockets = (0..count).map(|_| {
             let socket = system::open_packet_socket()?;
             // Only the host's root may exceed the system-wide limit.
@@ -366,31 +366,34 @@ impl Hub {
             Ok(socket)
         });
         Ok(Self {
-            routing: Routing::open().doing(cannot)?,
-            sockets: sockets.collect::<io::Result<_>>().doing(cannot)?,
+            routing: RouteSocket::open().doing(context)?,
+            sockets: sockets.collect::<io::Result<_>>().doing(context)?,
             index,
         })
     }
 
     /// Creates a veth pair from the hub into `netns` and returns the packet socket on the hub's
     /// end.
-    fn connect(&mut self, space: &OwnedFd) -> io::Result<OwnedFd> {
-        let near = End {
+    fn connect(&mut self, netns: &OwnedFd) -> io::Result<OwnedFd> {
+        let near = VethEnd {
             name: &format!("v{}", self.index),
             index: self.index,
-            hardware: None,
+            mac: None,
             flags: nix::libc::IFF_UP,
-            space: None,
+            netns: None,
         };
-        let far = End {
+        let far = VethEnd {
             name: INTERFACE,
             index: 0,
-            hardware: Some(HARDWARE),
+            mac: Some(MAC_ADDRESS),
             flags: 0,
-            space: Some(space),
+            netns: Some(netns),
         };
-        self.routing.make_veth(near, far)?;
-        let socket = self.sockets.pop().expect("one socket was opened for each node");
+        self.routing.create_veth(near, far)?;
+        let socket = self
+            .sockets
+            .pop()
+            .expect("one socket was opened for each node");
         system::bind_packet_socket(&socket, self.index)?;
         self.index += 1;
         Ok(socket)
@@ -398,34 +401,40 @@ impl Hub {
 }
 
 /// Configures the interfaces in the calling thread's network namespace.
-fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<Device, Failure> {
-    let cannot = || format!("cannot set up the interface of {address}");
-    let control = control_socket().doing(cannot)?;
-    system::set_up(&control, "lo").doing(cannot)?;
-    system::narrow_loopback(&control).doing(cannot)?;
+fn set_up_interfaces(
+    address: Ipv4Addr,
+    netns: &OwnedFd,
+    hub: Option<&mut Hub>,
+) -> Result<Device, LabError> {
+    let context = || format!("cannot set up the interface of {address}");
+    let control = control_socket().doing(context)?;
+    system::bring_up(&control, "lo").doing(context)?;
+    system::narrow_loopback(&control).doing(context)?;
     let device = match hub {
         Some(hub) => {
             let socket = hub
-                .connect(space)
+                .connect(netns)
                 .doing(|| "cannot create a veth pair".to_owned())?;
-            let mut routing = Routing::open().doing(cannot)?;
-            routing.route_localnet(INTERFACE).doing(cannot)?;
-            system::set_address(&control, INTERFACE, address).doing(cannot)?;
-            system::set_up_without_arp(&control, INTERFACE).doing(cannot)?;
-            hub.routing.settle(hub.index - 1).doing(cannot)?;
-            Device::Packet(PacketSocket::new(socket, control, INTERFACE, HARDWARE))
+            let mut routing = RouteSocket::open().doing(context)?;
+            routing.route_localnet(INTERFACE).doing(context)?;
+            system::set_address(&control, INTERFACE, address).doing(context)?;
+            system::bring_up_without_arp(&control, INTERFACE).doing(context)?;
+            hub.routing
+                .refresh_link_state(hub.index - 1)
+                .doing(context)?;
+            Device::Packet(PacketSocket::new(socket, control, INTERFACE, MAC_ADDRESS))
         }
         None => {
             let device = system::open_tun(INTERFACE)
                 .doing(|| "cannot create a TUN device".to_owned())
-                .map_err(|failure| failure.hint(opening_tun()))?;
-            system::set_tun_offload(&device, true).doing(cannot)?;
-            let mut routing = Routing::open().doing(cannot)?;
-            routing.route_localnet(INTERFACE).doing(cannot)?;
-            system::set_address(&control, INTERFACE, address).doing(cannot)?;
+                .map_err(|failure| failure.hint(tun_hint()))?;
+            system::set_tun_offload(&device, true).doing(context)?;
+            let mut routing = RouteSocket::open().doing(context)?;
+            routing.route_localnet(INTERFACE).doing(context)?;
+            system::set_address(&control, INTERFACE, address).doing(context)?;
             // Only the host's root may set this. Otherwise the kernel's default of 500 applies.
             let _ = system::set_queue_length(&control, INTERFACE, QUEUE_PACKETS);
-            system::set_up(&control, INTERFACE).doing(cannot)?;
+            system::bring_up(&control, INTERFACE).doing(context)?;
             Device::Tun(device)
         }
     };
@@ -439,7 +448,7 @@ fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<
 }
 
 /// Returns a hint on how to let this user create TUN devices.
-fn opening_tun() -> String {
+fn tun_hint() -> String {
     if fs::exists("/dev/net/tun").unwrap_or(false) {
         "sudo chmod 666 /dev/net/tun, or use `--net packet`".to_owned()
     } else {

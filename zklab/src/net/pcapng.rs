@@ -5,27 +5,30 @@
 
 use std::collections::BTreeMap;
 
-use super::capture::{Batch, Packet, Passed};
+use super::capture::{CaptureBatch, CapturedPacket, Disposition};
 use super::checksum::{self, VIRTIO_HEADER};
+
+#[doc(hidden)]
+pub use crate::compat::in_net_pcapng::*;
 
 /// Link type for raw IPv4. The more common `LINKTYPE_RAW` (101) has a different value inside
 /// libpcap, which then rejects a second interface as having a different type (tcpdump 4.99 with
 /// libpcap 1.10).
 const LINKTYPE_IPV4: u16 = 228;
 /// Block types.
-const SECTION: u32 = 0x0a0d_0d0a;
-const INTERFACE: u32 = 1;
-const STATISTICS: u32 = 5;
-const PACKET: u32 = 6;
+const SECTION_BLOCK: u32 = 0x0a0d_0d0a;
+const INTERFACE_BLOCK: u32 = 1;
+const STATISTICS_BLOCK: u32 = 5;
+const PACKET_BLOCK: u32 = 6;
 /// Byte-order magic number.
 const MAGIC: u32 = 0x1a2b_3c4d;
 /// Option codes: `opt_comment`, `shb_userappl`, `if_name` and `isb_ifdrop`.
-const COMMENT: u16 = 1;
-const PROGRAM: u16 = 4;
-const NAME: u16 = 2;
-const DROPPED: u16 = 5;
+const OPT_COMMENT: u16 = 1;
+const OPT_PROGRAM: u16 = 4;
+const OPT_NAME: u16 = 2;
+const OPT_DROPPED: u16 = 5;
 
-impl Passed {
+impl Disposition {
     /// Returns the pcapng comment for a packet that was not delivered normally.
     fn comment(self) -> Option<&'static str> {
         match self {
@@ -40,9 +43,9 @@ impl Passed {
 
 /// Encoder for one pcapng file.
 #[derive(Debug)]
-pub struct Writer {
+pub struct PcapngWriter {
     /// Offset from the monotonic clock to Unix time, in microseconds.
-    since_1970_us: u64,
+    unix_offset_us: u64,
     /// Interface id of each link, assigned on first use.
     interfaces: BTreeMap<(usize, usize), u32>,
     /// Names of the endpoints that are not nodes.
@@ -55,23 +58,23 @@ pub struct Writer {
     pub left_out: BTreeMap<(usize, usize), u64>,
 }
 
-impl Writer {
+impl PcapngWriter {
     /// Starts a file by writing its section header with `comment`. `unix_offset_us` is the offset
     /// from the monotonic clock to Unix time.
-    pub fn begin(since_1970_us: u64, comment: &str, out: &mut Vec<u8>) -> Self {
+    pub fn begin(unix_offset_us: u64, comment: &str, out: &mut Vec<u8>) -> Self {
         let mut body = Vec::new();
         body.extend(MAGIC.to_le_bytes());
         body.extend(1_u16.to_le_bytes());
         body.extend(0_u16.to_le_bytes());
         // The length of the section is not known yet.
         body.extend(u64::MAX.to_le_bytes());
-        option(&mut body, COMMENT, comment.as_bytes());
+        write_option(&mut body, OPT_COMMENT, comment.as_bytes());
         let program = concat!("zklab ", env!("CARGO_PKG_VERSION"));
-        option(&mut body, PROGRAM, program.as_bytes());
-        option(&mut body, 0, &[]);
-        block(out, SECTION, &body);
+        write_option(&mut body, OPT_PROGRAM, program.as_bytes());
+        write_option(&mut body, 0, &[]);
+        write_block(out, SECTION_BLOCK, &body);
         Self {
-            since_1970_us,
+            unix_offset_us,
             interfaces: BTreeMap::new(),
             guests: BTreeMap::new(),
             packets: 0,
@@ -81,7 +84,7 @@ impl Writer {
     }
 
     /// Writes the packets of a batch, until the file has `limit` packets.
-    pub fn write(&mut self, batch: &mut Batch, limit: u64, out: &mut Vec<u8>) {
+    pub fn write(&mut self, batch: &mut CaptureBatch, limit: u64, out: &mut Vec<u8>) {
         for (link, count) in &batch.left_out {
             *self.left_out.entry(*link).or_default() += count;
         }
@@ -91,27 +94,27 @@ impl Writer {
             }
             // This does nothing for a GSO super-packet, which has no checksums yet.
             let _ = checksum::complete(frame);
-            self.packet(packet, &frame[VIRTIO_HEADER..], out);
+            self.write_packet(packet, &frame[VIRTIO_HEADER..], out);
         }
     }
 
-    fn packet(&mut self, packet: Packet, bytes: &[u8], out: &mut Vec<u8>) {
-        let interface = self.interface((packet.from, packet.to), out);
-        let at_us = packet.at_us + self.since_1970_us;
+    fn write_packet(&mut self, write_packet: CapturedPacket, bytes: &[u8], out: &mut Vec<u8>) {
+        let interface = self.interface((write_packet.from, write_packet.to), out);
+        let at_us = write_packet.at_us + self.unix_offset_us;
         let length = u32::try_from(bytes.len()).expect("a frame has 66 KiB at most");
         let mut body = Vec::with_capacity(bytes.len() + 64);
         body.extend(interface.to_le_bytes());
-        body.extend(halves(at_us));
+        body.extend(encode_timestamp(at_us));
         body.extend(length.to_le_bytes());
         body.extend(length.to_le_bytes());
         body.extend(bytes);
         pad(&mut body);
-        if let Some(comment) = packet.passed.comment() {
-            option(&mut body, COMMENT, comment.as_bytes());
-            option(&mut body, 0, &[]);
+        if let Some(comment) = write_packet.passed.comment() {
+            write_option(&mut body, OPT_COMMENT, comment.as_bytes());
+            write_option(&mut body, 0, &[]);
             self.marked += 1;
         }
-        block(out, PACKET, &body);
+        write_block(out, PACKET_BLOCK, &body);
         self.packets += 1;
     }
 
@@ -127,14 +130,14 @@ impl Writer {
         body.extend(0_u16.to_le_bytes());
         // A snap length of 0 means that packets are never truncated.
         body.extend(0_u32.to_le_bytes());
-        let name = |place: usize| match self.guests.get(&place) {
+        let name = |endpoint: usize| match self.guests.get(&endpoint) {
             Some(name) => name.clone(),
-            None => format!("n{}", place + 1),
+            None => format!("n{}", endpoint + 1),
         };
         let name = format!("{}>{}", name(link.0), name(link.1));
-        option(&mut body, NAME, name.as_bytes());
-        option(&mut body, 0, &[]);
-        block(out, INTERFACE, &body);
+        write_option(&mut body, OPT_NAME, name.as_bytes());
+        write_option(&mut body, 0, &[]);
+        write_block(out, INTERFACE_BLOCK, &body);
         number
     }
 
@@ -144,17 +147,17 @@ impl Writer {
         for (link, count) in std::mem::take(&mut self.left_out) {
             let mut body = Vec::new();
             body.extend(self.interface(link, out).to_le_bytes());
-            body.extend(halves(at_us + self.since_1970_us));
-            option(&mut body, DROPPED, &count.to_le_bytes());
-            option(&mut body, 0, &[]);
-            block(out, STATISTICS, &body);
+            body.extend(encode_timestamp(at_us + self.unix_offset_us));
+            write_option(&mut body, OPT_DROPPED, &count.to_le_bytes());
+            write_option(&mut body, 0, &[]);
+            write_block(out, STATISTICS_BLOCK, &body);
             self.left_out.insert(link, count);
         }
     }
 }
 
 /// Encodes a pcapng timestamp: the upper 32 bits, then the lower 32 bits.
-fn halves(us: u64) -> [u8; 8] {
+fn encode_timestamp(us: u64) -> [u8; 8] {
     let mut bytes = [0; 8];
     let little = us.to_le_bytes();
     bytes[..4].copy_from_slice(&little[4..]);
@@ -162,7 +165,7 @@ fn halves(us: u64) -> [u8; 8] {
     bytes
 }
 
-fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
+fn write_option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
     let length = u16::try_from(value.len()).expect("option values are shorter than 64 KiB");
     body.extend(code.to_le_bytes());
     body.extend(length.to_le_bytes());
@@ -174,7 +177,7 @@ fn pad(body: &mut Vec<u8>) {
     body.resize(body.len().next_multiple_of(4), 0);
 }
 
-fn block(out: &mut Vec<u8>, kind: u32, body: &[u8]) {
+fn write_block(out: &mut Vec<u8>, kind: u32, body: &[u8]) {
     let length = u32::try_from(body.len() + 12).expect("a block holds one packet");
     out.extend(kind.to_le_bytes());
     out.extend(length.to_le_bytes());
@@ -204,13 +207,13 @@ mod tests {
         [&[0; VIRTIO_HEADER][..], packet].concat()
     }
 
-    fn batch(frames: &[(usize, usize, Passed, Vec<u8>)]) -> Batch {
-        let (emulators, captured) = capture::start(Vec::new());
+    fn batch(frames: &[(usize, usize, Disposition, Vec<u8>)]) -> CaptureBatch {
+        let (sender, receiver) = capture::start(Vec::new());
         for (from, to, passed, frame) in frames {
-            emulators.see(*from, *to, *passed, frame);
+            sender.record(*from, *to, *passed, frame);
         }
-        let mut batch = Batch::default();
-        captured.take(&mut batch);
+        let mut batch = CaptureBatch::default();
+        receiver.take(&mut batch);
         for (number, packet) in batch.packets.iter_mut().enumerate() {
             packet.at_us = 0x1_0000_0000 + number as u64;
         }
@@ -218,14 +221,14 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_the_draft() {
+    fn output_matches_pcapng_format() {
         let mut file = Vec::new();
-        let mut writer = Writer::begin(1, "lab x", &mut file);
+        let mut writer = PcapngWriter::begin(1, "lab x", &mut file);
         let begin = file.len();
         let mut packets = batch(&[
-            (0, 1, Passed::Delivered, frame(&[0x45, 1, 2, 3, 4])),
-            (1, 0, Passed::Withheld, frame(&[0x45, 9, 9, 9])),
-            (0, 1, Passed::Delivered, frame(&[0x45, 5])),
+            (0, 1, Disposition::Delivered, frame(&[0x45, 1, 2, 3, 4])),
+            (1, 0, Disposition::Withheld, frame(&[0x45, 9, 9, 9])),
+            (0, 1, Disposition::Delivered, frame(&[0x45, 5])),
         ]);
         packets.left_out.insert((0, 2), 3);
         writer.write(&mut packets, u64::MAX, &mut file);
@@ -257,16 +260,16 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_ends_it_and_checksums_left_to_the_receiver_are_filled_in() {
+    fn stops_at_limit_and_completes_offloaded_checksums() {
         let mut packet = frame(&[0x45, 0, 0, 0, 0x12, 0x34, 0, 0]);
         // Mark a pending checksum at offset 6 that covers the bytes from offset 4 on.
         packet[0] = 1;
         packet[6] = 4;
         packet[8] = 2;
         let mut file = Vec::new();
-        let mut writer = Writer::begin(0, "", &mut file);
+        let mut writer = PcapngWriter::begin(0, "", &mut file);
         let begin = file.len();
-        let one = (0, 1, Passed::Delivered, packet);
+        let one = (0, 1, Disposition::Delivered, packet);
         let mut packets = batch(&[one.clone(), one.clone(), one]);
         writer.write(&mut packets, 2, &mut file);
         let blocks = dump(&file[begin..]);

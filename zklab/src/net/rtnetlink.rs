@@ -17,31 +17,31 @@ const VETH_INFO_PEER: u16 = 1;
 const INET_CONF: u16 = 1;
 const ROUTE_LOCALNET: u16 = 26;
 /// Size of `struct nlmsghdr`.
-const HEADER: usize = 16;
+const HEADER_BYTES: usize = 16;
 
 /// One end of a veth pair.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct End<'a> {
+pub(super) struct VethEnd<'a> {
     /// Interface name.
     pub(super) name: &'a str,
     /// Interface index, or 0 to let the kernel choose.
     pub(super) index: i32,
     /// MAC address, or `None` to let the kernel choose.
-    pub(super) hardware: Option<[u8; 6]>,
+    pub(super) mac: Option<[u8; 6]>,
     /// Initial `IFF_*` flags.
     pub(super) flags: i32,
     /// Network namespace in which to create the interface, or `None` for that of the socket.
-    pub(super) space: Option<&'a OwnedFd>,
+    pub(super) netns: Option<&'a OwnedFd>,
 }
 
 /// rtnetlink socket for the network namespace in which it was opened.
 #[derive(Debug)]
-pub(super) struct Routing {
+pub(super) struct RouteSocket {
     socket: OwnedFd,
     seq: u32,
 }
 
-impl Routing {
+impl RouteSocket {
     /// Opens a socket in the network namespace of the calling thread.
     ///
     /// # Errors
@@ -60,10 +60,10 @@ impl Routing {
     ///
     /// # Errors
     /// Fails if the kernel rejects the request.
-    pub(super) fn make_veth(&mut self, near: End<'_>, far: End<'_>) -> io::Result<()> {
+    pub(super) fn create_veth(&mut self, near: VethEnd<'_>, far: VethEnd<'_>) -> io::Result<()> {
         self.seq += 1;
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
-        self.ask(&veth_message(self.seq, flags, near, far))
+        self.request(&veth_message(self.seq, flags, near, far))
     }
 
     /// Enables `route_localnet`, which allows addresses in 127.0.0.0/8 on an interface. This uses
@@ -73,7 +73,7 @@ impl Routing {
     /// Fails if the kernel rejects the request.
     pub(super) fn route_localnet(&mut self, interface: &str) -> io::Result<()> {
         self.seq += 1;
-        self.ask(&localnet_message(self.seq, interface))
+        self.request(&localnet_message(self.seq, interface))
     }
 
     /// Forces the kernel to process a pending link state change of an interface.
@@ -84,7 +84,7 @@ impl Routing {
     ///
     /// # Errors
     /// Fails if the kernel rejects the request.
-    pub(super) fn settle(&mut self, index: i32) -> io::Result<()> {
+    pub(super) fn refresh_link_state(&mut self, index: i32) -> io::Result<()> {
         self.seq += 1;
         let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16;
         // An nlmsghdr and an ifinfomsg.
@@ -94,25 +94,25 @@ impl Routing {
         message[6..8].copy_from_slice(&flags.to_ne_bytes());
         message[8..12].copy_from_slice(&self.seq.to_ne_bytes());
         message[20..24].copy_from_slice(&index.to_ne_bytes());
-        self.ask(&message)
+        self.request(&message)
     }
 
-    fn ask(&self, message: &[u8]) -> io::Result<()> {
+    fn request(&self, message: &[u8]) -> io::Result<()> {
         sendto(
             self.socket.as_raw_fd(),
             message,
             &NetlinkAddr::new(0, 0),
             MsgFlags::empty(),
         )?;
-        self.acknowledged()
+        self.wait_for_ack()
     }
 
     /// Waits for the kernel's acknowledgement of the last message.
-    fn acknowledged(&self) -> io::Result<()> {
-        let mut answer = [0; 4096];
+    fn wait_for_ack(&self) -> io::Result<()> {
+        let mut reply = [0; 4096];
         loop {
-            let count = recv(self.socket.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-            if let Some(result) = verdict(&answer[..count], self.seq) {
+            let count = recv(self.socket.as_raw_fd(), &mut reply, MsgFlags::empty())?;
+            if let Some(result) = parse_ack(&reply[..count], self.seq) {
                 return result;
             }
         }
@@ -120,57 +120,57 @@ impl Routing {
 }
 
 /// Returns the result of message `seq`, or `None` if `reply` is not its acknowledgement.
-fn verdict(answer: &[u8], seq: u32) -> Option<io::Result<()>> {
-    let word = |at: usize| Some(u32::from_ne_bytes(*answer.get(at..at + 4)?.first_chunk()?));
-    let kind = u16::from_ne_bytes(*answer.get(4..6)?.first_chunk()?);
-    if i32::from(kind) != libc::NLMSG_ERROR || word(8)? != seq {
+fn parse_ack(reply: &[u8], seq: u32) -> Option<io::Result<()>> {
+    let u32_at = |at: usize| Some(u32::from_ne_bytes(*reply.get(at..at + 4)?.first_chunk()?));
+    let kind = u16::from_ne_bytes(*reply.get(4..6)?.first_chunk()?);
+    if i32::from(kind) != libc::NLMSG_ERROR || u32_at(8)? != seq {
         return None;
     }
     // A negative error number; zero is success.
-    Some(match word(HEADER)?.cast_signed() {
+    Some(match u32_at(HEADER_BYTES)?.cast_signed() {
         0 => Ok(()),
         error => Err(io::Error::from_raw_os_error(-error)),
     })
 }
 
-fn veth_message(seq: u32, flags: i32, near: End<'_>, far: End<'_>) -> Vec<u8> {
-    let mut message = vec![0; HEADER];
-    interface(&mut message, near);
-    nested(&mut message, libc::IFLA_LINKINFO, |info| {
-        attribute(info, libc::IFLA_INFO_KIND, b"veth");
-        nested(info, libc::IFLA_INFO_DATA, |data| {
-            nested(data, VETH_INFO_PEER, |peer| interface(peer, far));
+fn veth_message(seq: u32, flags: i32, near: VethEnd<'_>, far: VethEnd<'_>) -> Vec<u8> {
+    let mut message = vec![0; HEADER_BYTES];
+    write_interface(&mut message, near);
+    write_nested(&mut message, libc::IFLA_LINKINFO, |info| {
+        write_attribute(info, libc::IFLA_INFO_KIND, b"veth");
+        write_nested(info, libc::IFLA_INFO_DATA, |data| {
+            write_nested(data, VETH_INFO_PEER, |peer| write_interface(peer, far));
         });
     });
-    head(&mut message, libc::RTM_NEWLINK, flags, seq);
+    write_header(&mut message, libc::RTM_NEWLINK, flags, seq);
     message
 }
 
 fn localnet_message(seq: u32, name: &str) -> Vec<u8> {
-    let mut message = vec![0; HEADER];
-    let end = End {
+    let mut message = vec![0; HEADER_BYTES];
+    let end = VethEnd {
         name,
         index: 0,
-        hardware: None,
+        mac: None,
         flags: 0,
-        space: None,
+        netns: None,
     };
-    interface(&mut message, end);
-    nested(&mut message, libc::IFLA_AF_SPEC, |families| {
+    write_interface(&mut message, end);
+    write_nested(&mut message, libc::IFLA_AF_SPEC, |families| {
         let inet = u16::try_from(libc::AF_INET).expect("address families are small");
-        nested(families, inet, |family| {
-            nested(family, INET_CONF, |settings| {
-                attribute(settings, ROUTE_LOCALNET, &1_u32.to_ne_bytes());
+        write_nested(families, inet, |family| {
+            write_nested(family, INET_CONF, |settings| {
+                write_attribute(settings, ROUTE_LOCALNET, &1_u32.to_ne_bytes());
             });
         });
     });
     let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK;
-    head(&mut message, libc::RTM_SETLINK, flags, seq);
+    write_header(&mut message, libc::RTM_SETLINK, flags, seq);
     message
 }
 
 /// Fills in the netlink header of a complete message.
-fn head(message: &mut [u8], kind: u16, flags: i32, seq: u32) {
+fn write_header(message: &mut [u8], kind: u16, flags: i32, seq: u32) {
     let length = u32::try_from(message.len()).expect("a message of a few hundred bytes");
     let flags = u16::try_from(flags).expect("flags of 16 bits");
     message[0..4].copy_from_slice(&length.to_ne_bytes());
@@ -180,7 +180,7 @@ fn head(message: &mut [u8], kind: u16, flags: i32, seq: u32) {
 }
 
 /// Appends a `struct ifinfomsg` and the attributes of one interface.
-fn interface(message: &mut Vec<u8>, end: End<'_>) {
+fn write_interface(message: &mut Vec<u8>, end: VethEnd<'_>) {
     // Family, padding and type are left to the kernel.
     message.extend([0; 4]);
     message.extend(end.index.to_ne_bytes());
@@ -188,20 +188,20 @@ fn interface(message: &mut Vec<u8>, end: End<'_>) {
     // Change mask: apply every given flag.
     message.extend(end.flags.to_ne_bytes());
     let name = [end.name.as_bytes(), &[0]].concat();
-    attribute(message, libc::IFLA_IFNAME, &name);
-    if let Some(hardware) = end.hardware {
-        attribute(message, libc::IFLA_ADDRESS, &hardware);
+    write_attribute(message, libc::IFLA_IFNAME, &name);
+    if let Some(mac) = end.mac {
+        write_attribute(message, libc::IFLA_ADDRESS, &mac);
     }
-    if let Some(space) = end.space {
-        attribute(
+    if let Some(netns) = end.netns {
+        write_attribute(
             message,
             libc::IFLA_NET_NS_FD,
-            &space.as_raw_fd().to_ne_bytes(),
+            &netns.as_raw_fd().to_ne_bytes(),
         );
     }
 }
 
-fn attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
+fn write_attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
     let length = u16::try_from(4 + value.len()).expect("values are short");
     message.extend(length.to_ne_bytes());
     message.extend(kind.to_ne_bytes());
@@ -209,10 +209,10 @@ fn attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
     message.resize(message.len().next_multiple_of(4), 0);
 }
 
-fn nested(message: &mut Vec<u8>, kind: u16, fill: impl FnOnce(&mut Vec<u8>)) {
+fn write_nested(message: &mut Vec<u8>, kind: u16, fill: impl FnOnce(&mut Vec<u8>)) {
     let mut value = Vec::new();
     fill(&mut value);
-    attribute(message, kind, &value);
+    write_attribute(message, kind, &value);
 }
 
 #[cfg(test)]
@@ -220,20 +220,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_counts_its_bytes_and_pads_them() {
-        let near = End {
+    fn message_has_correct_length_and_padding() {
+        let near = VethEnd {
             name: "v1",
             index: 101,
-            hardware: None,
+            mac: None,
             flags: libc::IFF_UP,
-            space: None,
+            netns: None,
         };
-        let far = End {
+        let far = VethEnd {
             name: "zk0",
             index: 0,
-            hardware: Some([2, 0, 0, 0, 0, 1]),
+            mac: Some([2, 0, 0, 0, 0, 1]),
             flags: libc::IFF_UP | libc::IFF_NOARP,
-            space: None,
+            netns: None,
         };
         let message = veth_message(7, libc::NLM_F_REQUEST, near, far);
         assert_eq!(message.len() % 4, 0);
@@ -250,15 +250,15 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_another_message_is_passed_over() {
-        let mut answer = vec![0; 36];
-        answer[4..6].copy_from_slice(&u16::try_from(libc::NLMSG_ERROR).unwrap().to_ne_bytes());
-        answer[8..12].copy_from_slice(&7_u32.to_ne_bytes());
-        assert!(verdict(&answer, 8).is_none());
-        assert!(verdict(&answer, 7).unwrap().is_ok());
-        answer[16..20].copy_from_slice(&(-libc::EPERM).to_ne_bytes());
-        let error = verdict(&answer, 7).unwrap().unwrap_err();
+    fn ack_for_other_message_is_ignored() {
+        let mut reply = vec![0; 36];
+        reply[4..6].copy_from_slice(&u16::try_from(libc::NLMSG_ERROR).unwrap().to_ne_bytes());
+        reply[8..12].copy_from_slice(&7_u32.to_ne_bytes());
+        assert!(parse_ack(&reply, 8).is_none());
+        assert!(parse_ack(&reply, 7).unwrap().is_ok());
+        reply[16..20].copy_from_slice(&(-libc::EPERM).to_ne_bytes());
+        let error = parse_ack(&reply, 7).unwrap().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
-        assert!(verdict(&answer[..10], 7).is_none());
+        assert!(parse_ack(&reply[..10], 7).is_none());
     }
 }

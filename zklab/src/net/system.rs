@@ -63,8 +63,8 @@ impl InterfaceRequest {
     fn send(&mut self, fd: impl AsFd, request: libc::Ioctl) -> io::Result<()> {
         // SAFETY: `self` is a live `struct ifreq` (40 bytes, checked below), which every request of
         // this module takes. The kernel accesses nothing beyond it and keeps no reference.
-        let done = unsafe { libc::ioctl(fd.as_fd().as_raw_fd(), request, &raw mut *self) };
-        nix::errno::Errno::result(done)
+        let result = unsafe { libc::ioctl(fd.as_fd().as_raw_fd(), request, &raw mut *self) };
+        nix::errno::Errno::result(result)
             .map(drop)
             .map_err(Into::into)
     }
@@ -89,17 +89,17 @@ pub(super) fn open_tun(name: &str) -> io::Result<OwnedFd> {
 ///
 /// # Errors
 /// Fails if the kernel does not support the flags.
-pub(super) fn set_tun_offload(device: &OwnedFd, large: bool) -> io::Result<()> {
+pub(super) fn set_tun_offload(device: &OwnedFd, tso: bool) -> io::Result<()> {
     let checksum = libc::TUN_F_CSUM;
-    let flags = if large {
+    let flags = if tso {
         checksum | libc::TUN_F_TSO4 | libc::TUN_F_TSO6
     } else {
         checksum
     };
     let flags = libc::c_ulong::from(flags);
     // SAFETY: TUNSETOFFLOAD takes its flags by value; no memory is involved.
-    let done = unsafe { libc::ioctl(device.as_raw_fd(), libc::TUNSETOFFLOAD, flags) };
-    nix::errno::Errno::result(done)
+    let result = unsafe { libc::ioctl(device.as_raw_fd(), libc::TUNSETOFFLOAD, flags) };
+    nix::errno::Errno::result(result)
         .map(drop)
         .map_err(Into::into)
 }
@@ -138,7 +138,7 @@ pub(super) fn set_queue_length(control: &OwnedFd, name: &str, packets: i32) -> i
 ///
 /// # Errors
 /// Fails if the ioctl fails.
-pub(super) fn set_up(control: &OwnedFd, name: &str) -> io::Result<()> {
+pub(super) fn bring_up(control: &OwnedFd, name: &str) -> io::Result<()> {
     InterfaceRequest::flags(name, libc::IFF_UP | libc::IFF_RUNNING)
         .send(control, libc::SIOCSIFFLAGS)
 }
@@ -147,7 +147,7 @@ pub(super) fn set_up(control: &OwnedFd, name: &str) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the ioctl fails.
-pub(super) fn set_up_without_arp(control: &OwnedFd, name: &str) -> io::Result<()> {
+pub(super) fn bring_up_without_arp(control: &OwnedFd, name: &str) -> io::Result<()> {
     let flags = libc::IFF_UP | libc::IFF_RUNNING | libc::IFF_NOARP;
     InterfaceRequest::flags(name, flags).send(control, libc::SIOCSIFFLAGS)
 }
@@ -159,14 +159,14 @@ pub(super) fn set_up_without_arp(control: &OwnedFd, name: &str) -> io::Result<()
 pub(super) fn set_segmentation_offload(
     control: &OwnedFd,
     name: &str,
-    large: bool,
+    enabled: bool,
 ) -> io::Result<()> {
     const ETHTOOL_STSO: u32 = 0x1f;
     // `struct ethtool_value`: the command and its argument.
-    let mut value = [ETHTOOL_STSO, u32::from(large)];
-    let place = (&raw mut value).expose_provenance().to_ne_bytes();
+    let mut value = [ETHTOOL_STSO, u32::from(enabled)];
+    let pointer = (&raw mut value).expose_provenance().to_ne_bytes();
     let mut request = InterfaceRequest::new(name);
-    request.value[..place.len()].copy_from_slice(&place);
+    request.value[..pointer.len()].copy_from_slice(&pointer);
     // The safety argument of `send` also covers `value`: it outlives the call, and this command
     // reads nothing else.
     request.send(control, libc::SIOCETHTOOL)
@@ -180,18 +180,18 @@ pub(super) fn set_segmentation_offload(
 pub(super) fn open_packet_socket() -> io::Result<OwnedFd> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(AddressFamily::Packet, SockType::Raw, flags, None)?;
-    let yes: libc::c_int = 1;
+    let enable: libc::c_int = 1;
     // SAFETY: the option takes an `int`, which lives until the call returns; its size is given.
-    let done = unsafe {
+    let result = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
             libc::SOL_PACKET,
             PACKET_VNET_HDR,
-            (&raw const yes).cast(),
-            size_of_val(&yes) as libc::socklen_t,
+            (&raw const enable).cast(),
+            size_of_val(&enable) as libc::socklen_t,
         )
     };
-    nix::errno::Errno::result(done)?;
+    nix::errno::Errno::result(result)?;
     Ok(socket)
 }
 
@@ -216,14 +216,14 @@ pub(super) fn bind_packet_socket(socket: &OwnedFd, index: i32) -> io::Result<()>
     };
     // SAFETY: `address` is a fully initialized `struct sockaddr_ll` of the given size, and the
     // kernel copies it.
-    let done = unsafe {
+    let result = unsafe {
         libc::bind(
             socket.as_raw_fd(),
             (&raw const address).cast(),
             size_of_val(&address) as libc::socklen_t,
         )
     };
-    nix::errno::Errno::result(done)
+    nix::errno::Errno::result(result)
         .map(drop)
         .map_err(Into::into)
 }
@@ -236,23 +236,23 @@ pub(super) fn bind_packet_socket(socket: &OwnedFd, index: i32) -> io::Result<()>
 ///
 /// # Errors
 /// Fails if the fork fails.
-pub(super) fn fork_first_process(life: &OwnedFd) -> io::Result<Pid> {
-    let life = life.as_raw_fd();
+pub(super) fn fork_init(pipe: &OwnedFd) -> io::Result<Pid> {
+    let pipe = pipe.as_raw_fd();
     // SAFETY: the child of a multi-threaded process may only make system calls. `run_init` does
     // nothing else: it does not allocate, takes no lock and never returns.
     match unsafe { fork() }? {
         ForkResult::Parent { child } => Ok(child),
-        ForkResult::Child => first_process(life),
+        ForkResult::Child => run_init(pipe),
     }
 }
 
-fn first_process(life: libc::c_int) -> ! {
+fn run_init(pipe: libc::c_int) -> ! {
     // SAFETY: only system calls with integers and live local buffers. Closing all descriptors is
     // sound because this process uses only `pipe`, which is first moved to descriptor 0.
     unsafe {
         // Reap orphaned processes of the namespace automatically.
         libc::signal(libc::SIGCHLD, libc::SIG_IGN);
-        libc::dup2(life, 0);
+        libc::dup2(pipe, 0);
         libc::close_range(1, libc::c_uint::MAX, 0);
         libc::prctl(libc::PR_SET_NAME, c"zklab-init".as_ptr());
         let mut byte = 0_u8;

@@ -5,19 +5,22 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::{Membership, NodeSpec, Settings};
-use crate::failure::{Context, Failure};
+use crate::error::{ErrorContext, LabError};
 use crate::net::{ELECTION_PORT, Network, QUORUM_PORT};
+
+#[doc(hidden)]
+pub use crate::compat::in_node_config::*;
 
 /// `user:password` of the super user in a lab that supports `reconfig`.
 pub const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
 
 /// Name of the copy of `zoo.cfg` that a server may rewrite.
-const LIVE: &str = "zoo.cfg.live";
+const LIVE_CONFIG: &str = "zoo.cfg.live";
 
 /// Configuration shared by all nodes of a lab.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape<'a> {
+pub struct CommonConfig<'a> {
     /// All nodes of the lab.
     pub nodes: &'a [NodeSpec],
     /// The servers' `tickTime`, in milliseconds.
@@ -38,10 +41,10 @@ impl std::fmt::Debug for dyn Network + '_ {
 
 /// Renders the `zoo.cfg` of `node`.
 #[must_use]
-pub fn zoo_cfg(node: &NodeSpec, shape: Shape<'_>) -> String {
-    let mut lines = lines(node, shape);
-    let address = shape.net.address(node.id).to_string();
-    shape.settings.apply(&mut lines, &address);
+pub fn zoo_cfg(node: &NodeSpec, common: CommonConfig<'_>) -> String {
+    let mut lines = base_entries(node, common);
+    let address = common.net.address(node.id).to_string();
+    common.settings.apply(&mut lines, &address);
     let mut text = String::new();
     for (key, value) in lines {
         writeln!(text, "{key}={value}").expect("writing to a String cannot fail");
@@ -50,13 +53,13 @@ pub fn zoo_cfg(node: &NodeSpec, shape: Shape<'_>) -> String {
 }
 
 /// Returns the `zoo.cfg` entries that the lab sets, before the user's settings are applied.
-fn lines(node: &NodeSpec, shape: Shape<'_>) -> Vec<(String, String)> {
+fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, String)> {
     let mut lines = Vec::new();
-    let client_port = shape.net.client_port();
+    let client_port = common.net.client_port();
     let mut line = |key: &str, value: &dyn std::fmt::Display| {
         lines.push((key.to_owned(), value.to_string()));
     };
-    line("tickTime", &shape.tick_ms);
+    line("tickTime", &common.tick_ms);
     line("initLimit", &10);
     line("syncLimit", &5);
     line("dataDir", &node.data_dir().display());
@@ -64,23 +67,23 @@ fn lines(node: &NodeSpec, shape: Shape<'_>) -> Vec<(String, String)> {
     line("4lw.commands.whitelist", &"*");
     line("admin.enableServer", &false);
     line("autopurge.purgeInterval", &1);
-    if shape.nodes.len() == 1 {
+    if common.nodes.len() == 1 {
         line("clientPort", &client_port);
-        line("clientPortAddress", &shape.net.address(node.id));
+        line("clientPortAddress", &common.net.address(node.id));
         return lines;
     }
     line("standaloneEnabled", &false);
-    if shape.is_dynamic {
+    if common.is_dynamic {
         line("reconfigEnabled", &true);
         line("DigestAuthenticationProvider.superDigest", &SUPER_DIGEST);
     }
     if node.membership == Membership::Observer {
         line("peerType", &"observer");
     }
-    for other in shape.nodes {
+    for other in common.nodes {
         line(
             &format!("server.{}", other.id.sid()),
-            &server_line(other, shape.net),
+            &server_line(other, common.net),
         );
     }
     lines
@@ -102,7 +105,7 @@ pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
 ///
 /// # Errors
 /// Fails if a file or directory cannot be created or removed.
-pub fn prepare(node: &NodeSpec) -> Result<(), Failure> {
+pub fn prepare(node: &NodeSpec) -> Result<(), LabError> {
     let data = node.data_dir();
     fs::create_dir_all(&data).doing(|| format!("cannot create {}", data.display()))?;
     let myid = data.join("myid");
@@ -116,7 +119,7 @@ pub fn prepare(node: &NodeSpec) -> Result<(), Failure> {
         .flatten()
     {
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with("zoo.cfg.dynamic.") || name.starts_with(LIVE) {
+        if name.starts_with("zoo.cfg.dynamic.") || name.starts_with(LIVE_CONFIG) {
             fs::remove_file(entry.path())
                 .doing(|| format!("cannot remove {}", entry.path().display()))?;
         }
@@ -132,16 +135,16 @@ pub fn prepare(node: &NodeSpec) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Fails if the copy cannot be written.
-pub fn for_start(node: &NodeSpec) -> Result<PathBuf, Failure> {
-    let (config, live) = (node.config_file(), node.dir.join(LIVE));
+pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
+    let (config, live) = (node.config_file(), node.dir.join(LIVE_CONFIG));
     // If the file is unreadable, let the server report the error.
     let text = fs::read_to_string(&config).unwrap_or_default();
     let mut lines: Vec<&str> = text.lines().collect();
     if !lines.contains(&"reconfigEnabled=true") {
         return Ok(config);
     }
-    let left = fs::read_to_string(&live).unwrap_or_default();
-    if let Some(kept) = left
+    let previous = fs::read_to_string(&live).unwrap_or_default();
+    if let Some(dynamic_file_line) = previous
         .lines()
         .find(|line| line.starts_with("dynamicConfigFile="))
     {
@@ -153,7 +156,7 @@ pub fn for_start(node: &NodeSpec) -> Result<PathBuf, Failure> {
             "dynamicConfigFile",
         ];
         lines.retain(|line| !moved.iter().any(|key| line.starts_with(key)));
-        lines.push(kept);
+        lines.push(dynamic_file_line);
     }
     fs::write(&live, lines.join("\n") + "\n")
         .doing(|| format!("cannot write {}", live.display()))?;
@@ -164,9 +167,9 @@ pub fn for_start(node: &NodeSpec) -> Result<PathBuf, Failure> {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write(node: &NodeSpec, shape: Shape<'_>) -> Result<(), Failure> {
+pub fn write(node: &NodeSpec, common: CommonConfig<'_>) -> Result<(), LabError> {
     let config = node.config_file();
-    fs::write(&config, zoo_cfg(node, shape)).doing(|| format!("cannot write {}", config.display()))
+    fs::write(&config, zoo_cfg(node, common)).doing(|| format!("cannot write {}", config.display()))
 }
 
 #[cfg(test)]
@@ -186,10 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn an_observer_is_told_that_it_is_one() {
+    fn observer_config_sets_peer_type() {
         let nodes = [spec(1, Membership::Voter), spec(2, Membership::Observer)];
         let net = Loopback::claim(&[]).unwrap();
-        let shape = Shape {
+        let common = CommonConfig {
             is_dynamic: false,
             nodes: &nodes,
             tick_ms: 2000,
@@ -198,26 +201,26 @@ mod tests {
         };
         let one = net.address(NodeId(1));
         let two = net.address(NodeId(2));
-        let text = zoo_cfg(&nodes[1], shape);
+        let text = zoo_cfg(&nodes[1], common);
         assert!(text.contains("peerType=observer\n"));
         assert!(text.contains(&format!(
             "server.1={one}:2888:3888:participant;{one}:2181\nserver.2={two}:2888:3888:observer;{two}:2181\n"
         )));
-        assert!(!zoo_cfg(&nodes[0], shape).contains("peerType"));
+        assert!(!zoo_cfg(&nodes[0], common).contains("peerType"));
     }
 
     #[test]
-    fn one_node_alone_is_standalone() {
+    fn single_node_is_standalone() {
         let nodes = [spec(1, Membership::Voter)];
         let net = Loopback::claim(&[]).unwrap();
-        let shape = Shape {
+        let common = CommonConfig {
             is_dynamic: false,
             nodes: &nodes,
             tick_ms: 500,
             net: &net,
             settings: &Settings::default(),
         };
-        let text = zoo_cfg(&nodes[0], shape);
+        let text = zoo_cfg(&nodes[0], common);
         assert!(text.contains("tickTime=500\n") && text.contains("clientPort=2181\n"));
         assert!(!text.contains("server."));
     }

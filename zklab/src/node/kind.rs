@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::Settings;
-use crate::failure::Failure;
+use crate::error::LabError;
 
 /// A server program.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,13 +40,13 @@ impl ServerKind {
     ///
     /// # Errors
     /// Fails if the server is not found. The hint explains how to install it.
-    pub fn find(wanted: Option<&str>) -> Result<Self, Failure> {
+    pub fn find(wanted: Option<&str>) -> Result<Self, LabError> {
         match wanted {
             None => find_zkd(),
             Some("apache") => find_apache(Path::new(DEBIAN_JARS)),
             Some(text) => match text.strip_prefix("apache:") {
                 Some(dir) => find_apache(Path::new(dir)),
-                None => given_zkd(Path::new(text)),
+                None => zkd_at(Path::new(text)),
             },
         }
     }
@@ -93,10 +93,10 @@ impl ServerKind {
                 ];
                 let flags = settings.jvm_flags();
                 let flags = flags.as_deref().unwrap_or(LAB_JVMFLAGS);
-                let own = settings.jvm.iter().flat_map(|text| text.split_whitespace());
+                let extra = settings.jvm.iter().flat_map(|text| text.split_whitespace());
                 let mut arguments: Vec<OsString> = flags
                     .split_whitespace()
-                    .chain(own)
+                    .chain(extra)
                     .chain(arguments)
                     .map(OsString::from)
                     .collect();
@@ -107,30 +107,30 @@ impl ServerKind {
     }
 }
 
-fn given_zkd(path: &Path) -> Result<ServerKind, Failure> {
+fn zkd_at(path: &Path) -> Result<ServerKind, LabError> {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     if path.is_file() {
         return Ok(ServerKind::Zkd(path));
     }
     Err(
-        Failure::environment(format!("server binary {} not found", path.display()))
+        LabError::environment(format!("server binary {} not found", path.display()))
             .hint("--server takes the path of a zkd binary, `apache`, or `apache:DIR`"),
     )
 }
 
-fn find_zkd() -> Result<ServerKind, Failure> {
-    let beside = std::env::current_exe()
+fn find_zkd() -> Result<ServerKind, LabError> {
+    let sibling = std::env::current_exe()
         .ok()
         .and_then(|me| Some(me.parent()?.join("zkd")));
-    if let Some(path) = beside.as_ref().filter(|path| path.is_file()) {
+    if let Some(path) = sibling.as_ref().filter(|path| path.is_file()) {
         return Ok(ServerKind::Zkd(path.clone()));
     }
     if let Some(path) = on_path("zkd") {
         return Ok(ServerKind::Zkd(path));
     }
-    let looked = beside.map_or_else(String::new, |path| format!("{} and ", path.display()));
-    Err(Failure::environment(format!(
-        "zkd was not found (looked for {looked}`zkd` on the PATH)"
+    let searched = sibling.map_or_else(String::new, |path| format!("{} and ", path.display()));
+    Err(LabError::environment(format!(
+        "zkd was not found (looked for {searched}`zkd` on the PATH)"
     ))
     .hint("put zkd next to zklab or on the PATH, or specify it with --server PATH"))
 }
@@ -146,9 +146,9 @@ pub fn on_path(program: &str) -> Option<PathBuf> {
 
 /// Finds Apache ZooKeeper in `dir`: either an unpacked release (`lib/*.jar`, and possibly a jar at
 /// the top level) or a Debian-style directory of jars.
-fn find_apache(dir: &Path) -> Result<ServerKind, Failure> {
+fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
     let failure = |what: String| {
-        Failure::environment(what).hint(
+        LabError::environment(what).hint(
             "install Debian's package `zookeeper`, or unpack an Apache release and use --server apache:DIR",
         )
     };
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_program_says_how_to_get_one() {
+    fn missing_server_error_has_install_hint() {
         let failure = ServerKind::find(Some("/no/such/zkd")).unwrap_err();
         assert_eq!(failure.exit.code(), 5);
         assert!(failure.cause.contains("/no/such/zkd"), "{failure}");
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn zkd_is_told_where_its_feed_goes() {
+    fn zkd_command_passes_feed_descriptor() {
         let kind = ServerKind::Zkd("/opt/zkd".into());
         let (program, arguments) =
             kind.command(Path::new("/lab/n1/zoo.cfg"), Some(7), &Settings::default());

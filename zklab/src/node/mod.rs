@@ -1,7 +1,7 @@
 //! A single node: its server program, its configuration and its process.
 
 pub mod config;
-pub mod kin;
+pub mod descendants;
 pub mod kind;
 pub mod process;
 pub mod settings;
@@ -14,6 +14,9 @@ pub use self::kind::{SERVER_JVMFLAGS, ServerKind};
 pub use self::settings::Settings;
 pub use crate::id::Membership;
 use crate::id::NodeId;
+
+#[doc(hidden)]
+pub use crate::compat::in_node::*;
 
 /// Specification of one node of a lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +52,7 @@ impl NodeSpec {
 
     /// Returns true if the node is a voter.
     #[must_use]
-    pub fn votes(&self) -> bool {
+    pub fn is_voter(&self) -> bool {
         self.membership == Membership::Voter
     }
 }

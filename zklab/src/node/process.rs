@@ -18,35 +18,38 @@ use nix::unistd::{Pid, getppid};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
-use super::{NodeSpec, Settings, config, kin};
+use super::{NodeSpec, Settings, config, descendants};
 use crate::clock::now_us;
+use crate::clock_skew::TimedWaits;
 use crate::disk::NodeDisk;
-use crate::failure::{Context, Failure};
-use crate::limits;
+use crate::error::{ErrorContext, LabError};
 use crate::net::Network;
-use crate::wall::Waits;
+use crate::rlimit;
+
+#[doc(hidden)]
+pub use crate::compat::in_node_process::*;
 
 /// A newly started server process.
 #[derive(Debug)]
-pub struct Spawned {
+pub struct SpawnedServer {
     /// Used to wait for the process.
     pub child: Child,
     /// Used to signal the process.
-    pub handle: Handle,
+    pub handle: ProcessHandle,
     /// Read end of the event feed, if the server writes one.
     pub feed: Option<pipe::Receiver>,
 }
 
 /// Handle of a running process. It is valid until the process has been reaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Handle {
+pub struct ProcessHandle {
     pid: Pid,
     /// When the process was started, in microseconds on the system clock.
     pub started_us: u64,
 }
 
-impl Handle {
-    fn of(child: &Child, started_us: u64) -> Self {
+impl ProcessHandle {
+    fn from_child(child: &Child, started_us: u64) -> Self {
         let pid = child
             .id()
             .expect("a child that was not waited for has an id");
@@ -64,15 +67,15 @@ impl Handle {
     ///
     /// # Errors
     /// Fails if `killpg` fails.
-    pub fn signal(self, signal: Signal) -> Result<(), Failure> {
+    pub fn signal(self, signal: Signal) -> Result<(), LabError> {
         killpg(self.pid, signal).doing(|| format!("cannot send {signal} to process {}", self.pid))
     }
 
     /// Returns true if the process group still has a running member. Used after the process itself
     /// has exited.
     #[must_use]
-    pub fn is_left(self) -> bool {
-        kin::is_left(self.pid)
+    pub fn is_group_alive(self) -> bool {
+        descendants::is_group_alive(self.pid)
     }
 
     /// Returns true if `/proc` shows the process as stopped by a signal.
@@ -99,14 +102,14 @@ impl Handle {
 
 /// Exit code or terminating signal of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct ExitReason {
     /// The exit code, if the process exited normally.
     pub code: Option<i32>,
     /// The signal that terminated the process, if any.
     pub signal: Option<i32>,
 }
 
-impl From<ExitStatus> for Ended {
+impl From<ExitStatus> for ExitReason {
     fn from(status: ExitStatus) -> Self {
         Self {
             code: status.code(),
@@ -115,7 +118,7 @@ impl From<ExitStatus> for Ended {
     }
 }
 
-impl std::fmt::Display for Ended {
+impl std::fmt::Display for ExitReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.code, self.signal) {
             (Some(code), _) => write!(f, "exit code {code}"),
@@ -137,10 +140,10 @@ pub fn spawn(
     node: &NodeSpec,
     net: &dyn Network,
     disk: Option<&Arc<NodeDisk>>,
-    waits: Option<&Arc<Waits>>,
+    waits: Option<&Arc<TimedWaits>>,
     settings: &Settings,
-) -> Result<Spawned, Failure> {
-    let (feed, theirs) = if node.server.has_feed() {
+) -> Result<SpawnedServer, LabError> {
+    let (feed, feed_writer) = if node.server.has_feed() {
         let (read, write) =
             nix::unistd::pipe2(OFlag::O_CLOEXEC).doing(|| "cannot create a pipe".to_owned())?;
         let feed = pipe::Receiver::from_owned_fd(read).doing(|| "cannot use a pipe".to_owned())?;
@@ -149,8 +152,8 @@ pub fn spawn(
         (None, None)
     };
     let (program, arguments) = node.server.command(
-        &config::for_start(node)?,
-        theirs.as_ref().map(AsRawFd::as_raw_fd),
+        &config::startup_file(node)?,
+        feed_writer.as_ref().map(AsRawFd::as_raw_fd),
         settings,
     );
     let mut command = Command::new(&program);
@@ -159,25 +162,25 @@ pub fn spawn(
         .envs(settings.env.iter().map(|(name, value)| (name, value)))
         .current_dir(&node.dir);
     let lab = node.dir.parent().unwrap_or(&node.dir);
-    fit_in(&mut command, &node.log_file(), lab)?;
-    prepare(&mut command, theirs, !net.ends_processes());
-    let watching = || format!("cannot enable disk faults for {}", node.id);
+    attach_to_lab(&mut command, &node.log_file(), lab)?;
+    set_pre_exec(&mut command, feed_writer, !net.ends_processes());
+    let context = || format!("cannot enable disk faults for {}", node.id);
     match (disk, waits) {
         (Some(disk), waits) => {
             let waits = waits.map(Arc::clone).unwrap_or_default();
-            disk.trap(&mut command, &waits).doing(watching)?;
+            disk.intercept(&mut command, &waits).doing(context)?;
         }
         (None, Some(waits)) => waits
-            .trap(&mut command)
+            .intercept(&mut command)
             .doing(|| format!("cannot enable clock faults for {}", node.id))?,
         (None, None) => {}
     }
     let started_us = now_us();
     let child = net
-        .spawn(node.id.place(), command)
+        .spawn(node.id.index(), command)
         .doing(|| format!("cannot start {}", program.display()))?;
-    Ok(Spawned {
-        handle: Handle::of(&child, started_us),
+    Ok(SpawnedServer {
+        handle: ProcessHandle::from_child(&child, started_us),
         child,
         feed,
     })
@@ -185,7 +188,7 @@ pub fn spawn(
 
 /// A shell command to run as an application.
 #[derive(Clone, Copy, Debug)]
-pub struct Shell<'a> {
+pub struct ShellCommand<'a> {
     /// The command line for `/bin/sh -c`.
     pub command: &'a str,
     /// The working directory.
@@ -201,34 +204,34 @@ pub struct Shell<'a> {
 /// # Errors
 /// Fails if the shell cannot be started or the log file cannot be opened.
 pub fn spawn_app(
-    shell: &Shell<'_>,
+    shell: &ShellCommand<'_>,
     environment: &[(&str, String)],
-    place: usize,
+    slot: usize,
     net: &dyn Network,
-) -> Result<(Child, Handle), Failure> {
+) -> Result<(Child, ProcessHandle), LabError> {
     let mut command = Command::new("/bin/sh");
     command
         .arg("-c")
         .arg(shell.command)
         .envs(environment.iter().map(|(name, value)| (name, value)))
         .current_dir(shell.dir);
-    fit_in(&mut command, shell.log, shell.lab)?;
-    prepare(&mut command, None, !net.ends_processes());
+    attach_to_lab(&mut command, shell.log, shell.lab)?;
+    set_pre_exec(&mut command, None, !net.ends_processes());
     let started_us = now_us();
-    let child = net.spawn(place, command).doing(|| {
+    let child = net.spawn(slot, command).doing(|| {
         format!(
             "cannot start {:?} in {}",
             shell.command,
             shell.dir.display()
         )
     })?;
-    let handle = Handle::of(&child, started_us);
+    let handle = ProcessHandle::from_child(&child, started_us);
     Ok((child, handle))
 }
 
 /// Gives the command its own process group and the marker of the lab whose data directory is `lab`,
 /// and appends its output to `log_file`.
-fn fit_in(command: &mut Command, log_file: &Path, lab: &Path) -> Result<(), Failure> {
+fn attach_to_lab(command: &mut Command, log_file: &Path, lab: &Path) -> Result<(), LabError> {
     let log = File::options()
         .create(true)
         .append(true)
@@ -237,9 +240,9 @@ fn fit_in(command: &mut Command, log_file: &Path, lab: &Path) -> Result<(), Fail
     let errors = log
         .try_clone()
         .doing(|| "cannot duplicate the log file descriptor".to_owned())?;
-    let (mark, word) = kin::mark(std::process::id(), lab);
+    let (marker, value) = descendants::marker(std::process::id(), lab);
     command
-        .env(mark, word)
+        .env(marker, value)
         .process_group(0)
         .stdin(Stdio::null())
         .stdout(Stdio::from(log))
@@ -249,15 +252,12 @@ fn fit_in(command: &mut Command, log_file: &Path, lab: &Path) -> Result<(), Fail
 
 /// Lets the child inherit the write end of its event feed and restores its open-file limit. If
 /// `die_with_parent` is set, the child is killed when this process exits.
-#[expect(
-    unsafe_code,
-    reason = "pre_exec runs code between fork and exec"
-)]
-fn prepare(command: &mut Command, feed: Option<OwnedFd>, bind: bool) {
+#[expect(unsafe_code, reason = "pre_exec runs code between fork and exec")]
+fn set_pre_exec(command: &mut Command, feed: Option<OwnedFd>, die_with_parent: bool) {
     let parent = nix::unistd::getpid();
-    let open_files = limits::before();
+    let open_files = rlimit::original();
     let prepare = move || -> io::Result<()> {
-        if bind {
+        if die_with_parent {
             nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
             // If the parent exited before the call above, the signal would never be sent.
             if getppid() != parent {
@@ -267,7 +267,7 @@ fn prepare(command: &mut Command, feed: Option<OwnedFd>, bind: bool) {
         if let Some(fd) = &feed {
             nix::fcntl::fcntl(fd, FcntlArg::F_SETFD(FdFlag::empty()))?;
         }
-        limits::give_back(open_files)
+        rlimit::restore(open_files)
     };
     // SAFETY: the closure makes four system calls (prctl, getppid, fcntl, prlimit) and neither
     // allocates nor takes a lock, so it may run in the child of a fork.

@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 use zkd::config::Config;
 
 use super::SERVER_JVMFLAGS;
-use crate::failure::Failure;
+use crate::error::LabError;
+
+#[doc(hidden)]
+pub use crate::compat::in_node_settings::*;
 
 /// Settings for every server of a lab, in the order in which they were given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,11 +26,12 @@ pub struct Settings {
     pub jvm: Vec<String>,
 }
 
-const LIST: &str = "use --nodes, --observers, `zklab add` or `zklab rm` to change the server list";
-const ADDRESS: &str = "each server has its own address and a fixed port; see `zklab env`";
+const MEMBER_LIST_HINT: &str =
+    "use --nodes, --observers, `zklab add` or `zklab rm` to change the server list";
+const ADDRESS_HINT: &str = "each server has its own address and a fixed port; see `zklab env`";
 
 /// Keys that zklab manages, each with a hint on what to use instead.
-const OWN: [(&str, &str); 8] = [
+const MANAGED_KEYS: [(&str, &str); 8] = [
     (
         "tickTime",
         "use --tick, because zklab derives its timeouts from it",
@@ -41,17 +45,17 @@ const OWN: [(&str, &str); 8] = [
         "dataLogDir",
         "disk faults need the transaction logs next to the snapshots; use --data for the location",
     ),
-    ("clientPort", ADDRESS),
-    ("clientPortAddress", ADDRESS),
-    ("peerType", LIST),
-    ("standaloneEnabled", LIST),
-    ("dynamicConfigFile", LIST),
+    ("clientPort", ADDRESS_HINT),
+    ("clientPortAddress", ADDRESS_HINT),
+    ("peerType", MEMBER_LIST_HINT),
+    ("standaloneEnabled", MEMBER_LIST_HINT),
+    ("dynamicConfigFile", MEMBER_LIST_HINT),
 ];
 /// Prefixes of the keys that make up the member list.
-const OF_LIST: [&str; 3] = ["server.", "group.", "weight."];
+const MEMBER_LIST_PREFIXES: [&str; 3] = ["server.", "group.", "weight."];
 
 /// Keys that open a port, each with the key of its bind address, which defaults to all addresses.
-const LISTENING: [(&str, &str); 4] = [
+const LISTENER_KEYS: [(&str, &str); 4] = [
     ("admin.enableServer", "admin.serverAddress"),
     ("metricsProvider.className", "metricsProvider.httpHost"),
     ("metricsProvider.httpPort", "metricsProvider.httpHost"),
@@ -62,7 +66,7 @@ const LISTENING: [(&str, &str); 4] = [
 ///
 /// # Errors
 /// Fails if the text has another form, or zklab manages the key.
-pub fn setting(text: &str) -> Result<(String, String), String> {
+pub fn parse_setting(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
         .map(|(key, value)| (key.trim(), value.trim()))
@@ -74,9 +78,14 @@ pub fn setting(text: &str) -> Result<(String, String), String> {
         ));
     }
     let bare = key.strip_prefix("zookeeper.").unwrap_or(key);
-    let own = OWN.iter().find(|(own, _)| *own == bare);
-    let of_list = OF_LIST.iter().any(|prefix| bare.starts_with(prefix));
-    match own.map(|(_, why)| *why).or(of_list.then_some(LIST)) {
+    let managed = MANAGED_KEYS.iter().find(|(managed, _)| *managed == bare);
+    let is_member_key = MEMBER_LIST_PREFIXES
+        .iter()
+        .any(|prefix| bare.starts_with(prefix));
+    match managed
+        .map(|(_, why)| *why)
+        .or(is_member_key.then_some(MEMBER_LIST_HINT))
+    {
         Some(why) => Err(format!("{key} is managed by zklab: {why}")),
         None => Ok((key.to_owned(), value.to_owned())),
     }
@@ -86,7 +95,7 @@ pub fn setting(text: &str) -> Result<(String, String), String> {
 ///
 /// # Errors
 /// Fails if the text has another form.
-pub fn variable(text: &str) -> Result<(String, String), String> {
+pub fn parse_variable(text: &str) -> Result<(String, String), String> {
     text.split_once('=')
         .filter(|(name, value)| {
             !name.trim().is_empty() && !name.contains('\0') && !value.contains('\0')
@@ -100,17 +109,17 @@ impl Settings {
     ///
     /// # Errors
     /// Fails if a server would not start with these entries.
-    pub fn judge(&self) -> Result<Vec<String>, Failure> {
+    pub fn validate(&self) -> Result<Vec<String>, LabError> {
         // Start with the mandatory keys. Only warnings about later lines are returned.
         let mut text = "tickTime=2000\ndataDir=/data\nclientPort=2181\n".to_owned();
-        let known = text.lines().count();
+        let base_lines = text.lines().count();
         for (key, value) in &self.config {
             text.push_str(&format!("{key}={value}\n"));
         }
         match Config::parse(&text, "zoo.cfg") {
             Ok((_, warnings)) => Ok(warnings
                 .into_iter()
-                .filter(|warning| warning.place.line.is_some_and(|line| line > known))
+                .filter(|warning| warning.place.line.is_some_and(|line| line > base_lines))
                 .map(|warning| warning.what)
                 .collect()),
             Err(error) => {
@@ -119,7 +128,7 @@ impl Settings {
                     let value = problem.value.as_ref().map(|value| format!("={value}"));
                     format!("{key}{}: {}", value.unwrap_or_default(), problem.what)
                 });
-                Err(Failure::usage(problems.collect::<Vec<_>>().join("; "))
+                Err(LabError::usage(problems.collect::<Vec<_>>().join("; "))
                     .hint("zkd rejects this --set value; nothing was changed"))
             }
         }
@@ -138,10 +147,10 @@ impl Settings {
     /// Returns true if no setting configures `DigestAuthenticationProvider`, so that the lab can
     /// set its own super user.
     #[must_use]
-    pub fn leave_super_user(&self) -> bool {
+    pub fn allows_lab_super_user(&self) -> bool {
         let keys = self.config.iter().map(|(key, _)| key.clone());
-        let mut said = keys.chain(self.jvm.clone()).chain(self.jvm_flags());
-        !said.any(|text| text.contains("DigestAuthenticationProvider"))
+        let mut texts = keys.chain(self.jvm.clone()).chain(self.jvm_flags());
+        !texts.any(|text| text.contains("DigestAuthenticationProvider"))
     }
 
     /// Merges the settings into a node's `zoo.cfg` entries, replacing existing values.
@@ -151,9 +160,9 @@ impl Settings {
                 Some((_, old)) => value.clone_into(old),
                 None => lines.push((key.to_owned(), value.to_owned())),
             };
-        for (opens, at) in LISTENING {
-            if self.config.iter().any(|(key, _)| key == opens) {
-                put(at, address);
+        for (port_key, address_key) in LISTENER_KEYS {
+            if self.config.iter().any(|(key, _)| key == port_key) {
+                put(address_key, address);
             }
         }
         for (key, value) in &self.config {
@@ -163,12 +172,13 @@ impl Settings {
 
     /// Returns [`SERVER_JVMFLAGS`] from these settings, or else from this process's environment.
     pub(super) fn jvm_flags(&self) -> Option<String> {
-        let own = self
+        let explicit = self
             .env
             .iter()
             .rev()
             .find(|(name, _)| name == SERVER_JVMFLAGS);
-        own.map(|(_, value)| value.clone())
+        explicit
+            .map(|(_, value)| value.clone())
             .or_else(|| std::env::var(SERVER_JVMFLAGS).ok())
     }
 }
@@ -178,41 +188,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_the_labs_own_is_refused_with_the_way_there() {
-        for (text, way) in [
+    fn managed_keys_are_rejected_with_hint() {
+        for (text, hint) in [
             ("tickTime=500", "--tick"),
             ("dataDir=/x", "--data"),
             ("zookeeper.clientPort=1", "zklab env"),
             ("server.4=host:1:2", "zklab add"),
             ("weight.1=2", "--nodes"),
         ] {
-            let why = setting(text).unwrap_err();
-            assert!(why.contains(way), "{why}");
+            let why = parse_setting(text).unwrap_err();
+            assert!(why.contains(hint), "{why}");
         }
         for wrong in ["", "=1", "snapCount", "a b=1", "a=1\nserver.1=x", "a=1\\"] {
-            assert!(setting(wrong).is_err(), "{wrong:?}");
+            assert!(parse_setting(wrong).is_err(), "{wrong:?}");
         }
         let pair = |key: &str, value: &str| Ok((key.to_owned(), value.to_owned()));
-        assert_eq!(setting("superDigest=a:b="), pair("superDigest", "a:b="));
-        assert_eq!(variable("A= x "), pair("A", " x "));
-        assert!(variable("A").is_err() && variable("=x").is_err());
+        assert_eq!(
+            parse_setting("superDigest=a:b="),
+            pair("superDigest", "a:b=")
+        );
+        assert_eq!(parse_variable("A= x "), pair("A", " x "));
+        assert!(parse_variable("A").is_err() && parse_variable("=x").is_err());
     }
 
     #[test]
-    fn zkd_is_asked_before_anything_is_made() {
+    fn settings_are_validated_by_zkd_parser() {
         let of = |key: &str, value: &str| Settings {
             config: vec![(key.to_owned(), value.to_owned())],
             ..Settings::default()
         };
-        assert_eq!(of("snapCount", "1000").judge(), Ok(Vec::new()));
-        let failure = of("initLimit", "many").judge().unwrap_err();
+        assert_eq!(of("snapCount", "1000").validate(), Ok(Vec::new()));
+        let failure = of("initLimit", "many").validate().unwrap_err();
         assert!(failure.cause.starts_with("initLimit=many: "), "{failure}");
-        let told = of("snapCuont", "1000").judge().unwrap();
-        assert!(told[0].contains("snapCount"), "{told:?}");
+        let warnings = of("snapCuont", "1000").validate().unwrap();
+        assert!(warnings[0].contains("snapCount"), "{warnings:?}");
     }
 
     #[test]
-    fn a_port_that_is_opened_is_opened_at_the_nodes_address() {
+    fn opened_port_binds_to_node_address() {
         let settings = Settings {
             config: vec![
                 ("admin.enableServer".to_owned(), "true".to_owned()),

@@ -1,7 +1,10 @@
 //! External observation of an ensemble: elections reconstructed from packets and split into phases,
 //! the messages about each transaction, and host stalls.
 
-pub mod flow;
+pub mod elections;
 pub mod stall;
+pub mod txn_trace;
 pub mod waterfall;
-pub mod wire;
+
+#[doc(hidden)]
+pub use crate::compat::in_observe::*;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::clock::now_us;
 
 /// Duration of each sleep of the meter's thread.
-const NAP: Duration = Duration::from_millis(2);
+const SLEEP_INTERVAL: Duration = Duration::from_millis(2);
 /// Shorter delays are normal wake-up latency and are ignored.
 const STALL_MIN_US: u64 = 300;
 /// Maximum number of stored stalls. The oldest are evicted first.
@@ -43,18 +43,16 @@ impl StallMeter {
         thread::Builder::new()
             .name("stall-meter".to_owned())
             .spawn(move || {
-                let nap_us = u64::try_from(NAP.as_micros()).unwrap_or(u64::MAX);
+                let sleep_us = u64::try_from(SLEEP_INTERVAL.as_micros()).unwrap_or(u64::MAX);
                 loop {
                     let before = now_us();
-                    thread::sleep(NAP);
+                    thread::sleep(SLEEP_INTERVAL);
                     let end_us = now_us();
-                    let length_us = end_us.saturating_sub(before + nap_us);
+                    let length_us = end_us.saturating_sub(before + sleep_us);
                     if length_us < STALL_MIN_US {
                         continue;
                     }
-                    let mut stalls = stalls
-                        .lock()
-                        .expect("the stalls lock is not poisoned");
+                    let mut stalls = stalls.lock().expect("the stalls lock is not poisoned");
                     if stalls.len() == STALLS_MAX {
                         stalls.pop_front();
                     }
@@ -100,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_stalls_of_the_time_in_question_count() {
+    fn only_stalls_overlapping_interval_count() {
         let meter = StallMeter::default();
         meter.stalls.lock().unwrap().extend([
             Stall {

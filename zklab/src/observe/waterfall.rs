@@ -10,9 +10,12 @@ use zkd::event::SyncMode;
 use zkd::ids::Zxid;
 
 use crate::clock::ms;
-use crate::event::{HexZxid, LabEvent, LabEventKind, Role, Source};
+use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
-use crate::load::steady::{Ack, Felt, Tally};
+use crate::load::writers::{AckedWrite, ClientImpact, WriterStats};
+
+#[doc(hidden)]
+pub use crate::compat::in_observe_waterfall::*;
 
 /// Durations of the phases of a re-election, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,7 +38,7 @@ pub struct Phases {
 
 /// Human-readable details of each phase.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Notes {
+pub struct PhaseNotes {
     /// Which node detected the failure first, and how.
     pub detect: String,
     /// Number of rounds and votes, and the winner.
@@ -75,7 +78,7 @@ pub struct Reelection {
     /// Source of the events behind `ms`: `wire`, or `zkd` for the servers' event feeds. `None` if
     /// neither had enough events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ms_from: Option<Source>,
+    pub ms_from: Option<EventSource>,
     /// Durations according to the servers' event feeds, if they have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed_ms: Option<Phases>,
@@ -86,14 +89,14 @@ pub struct Reelection {
     /// Zxid of the first acknowledged write in the new epoch.
     pub first_write_zxid: HexZxid,
     /// Counters of the continuous writers.
-    pub clients: Tally,
+    pub clients: WriterStats,
     /// Effect of the failure on the clients.
     #[serde(default)]
-    pub felt: Felt,
+    pub felt: ClientImpact,
     /// Longest host stall during the re-election.
     pub host_stall_max_ms: f64,
     /// Human-readable details of each phase.
-    pub notes: Notes,
+    pub notes: PhaseNotes,
     /// Explanation of each skipped epoch, if the epoch increased by more than 1.
     pub failed_attempts: Vec<String>,
     /// `pass`, or the expectation that was missed.
@@ -102,7 +105,7 @@ pub struct Reelection {
 
 /// Facts about a leader kill that are known without reading the events.
 #[derive(Clone, Debug)]
-pub struct Kill {
+pub struct LeaderKill {
     /// The old leader.
     pub victim: NodeId,
     /// Epoch of the old leader.
@@ -110,7 +113,7 @@ pub struct Kill {
     /// Time of the kill, on the time base of lab events.
     pub t_us: u64,
     /// The first write acknowledged in a new epoch.
-    pub ack: Ack,
+    pub ack: AckedWrite,
     /// Time of that acknowledgement, on the time base of lab events.
     pub ack_t_us: u64,
     /// The new leader.
@@ -119,13 +122,13 @@ pub struct Kill {
 
 /// Computes the phases and their notes from the events after the kill.
 #[must_use]
-pub fn read(kill: &Kill, events: &[LabEvent]) -> PhasesTold {
-    let story = Story::new(kill, events);
+pub fn analyze(kill: &LeaderKill, events: &[LabEvent]) -> PhaseAnalysis {
+    let found = Milestones::new(kill, events);
     let mut ends = [
-        story.looking.first().map(|(t, ..)| *t),
-        story.elected.as_ref().map(|(t, _)| *t),
-        story.epoch_acked,
-        story.established,
+        found.looking.first().map(|(t, ..)| *t),
+        found.elected.as_ref().map(|(t, _)| *t),
+        found.epoch_acked,
+        found.established,
     ];
     // Events of different processes can arrive out of order, so force the times to be monotonic.
     let mut last = kill.t_us;
@@ -139,15 +142,15 @@ pub fn read(kill: &Kill, events: &[LabEvent]) -> PhasesTold {
         ..Phases::default()
     };
     if let [Some(detect), Some(elect), Some(epoch), Some(sync)] = ends {
-        phases = sum_up(kill, [detect, elect, epoch, sync]);
+        phases = phases_from_ends(kill, [detect, elect, epoch, sync]);
     }
-    let rounds = story.rounds.len().max(1) as u64;
-    let votes = story.elected.as_ref().map_or(0, |(_, votes)| *votes);
-    (phases, story.notes(kill, rounds, votes), rounds, votes)
+    let rounds = found.rounds.len().max(1) as u64;
+    let votes = found.elected.as_ref().map_or(0, |(_, votes)| *votes);
+    (phases, found.notes(kill, rounds, votes), rounds, votes)
 }
 
 /// Computes the phases from their end times, rounded to 0.1 ms.
-fn sum_up(kill: &Kill, ends: [u64; 4]) -> Phases {
+fn phases_from_ends(kill: &LeaderKill, ends: [u64; 4]) -> Phases {
     // Round the end times, not the durations, so that the durations add up to the rounded total.
     let tenth = |t: u64| t.saturating_sub(kill.t_us).div_ceil(50) / 2;
     let points = [
@@ -172,7 +175,7 @@ fn sum_up(kill: &Kill, ends: [u64; 4]) -> Phases {
 
 /// Milestones of a re-election, extracted from the events.
 #[derive(Debug, Default)]
-struct Story {
+struct Milestones {
     /// Time, node and reason for each node that started an election.
     looking: Vec<(u64, NodeId, String)>,
     /// Rounds in which votes were cast.
@@ -190,15 +193,15 @@ struct Story {
     synced: Vec<(String, String)>,
 }
 
-impl Story {
-    fn new(kill: &Kill, events: &[LabEvent]) -> Self {
-        let mut story = Self::default();
+impl Milestones {
+    fn new(kill: &LeaderKill, events: &[LabEvent]) -> Self {
+        let mut milestones = Self::default();
         let new_epoch = Zxid(kill.ack.zxid.0).epoch().0;
         for event in events.iter().filter(|event| event.t_us >= kill.t_us) {
             let Some(node) = event.node.filter(|node| *node != kill.victim) else {
                 continue;
             };
-            story.on_event(
+            milestones.on_event(
                 event.t_us,
                 node,
                 node == kill.new_leader,
@@ -206,11 +209,18 @@ impl Story {
                 &event.kind,
             );
         }
-        story.looking.sort_by_key(|(t, ..)| *t);
-        story
+        milestones.looking.sort_by_key(|(t, ..)| *t);
+        milestones
     }
 
-    fn on_event(&mut self, t: u64, node: NodeId, wins: bool, new_epoch: i64, kind: &LabEventKind) {
+    fn on_event(
+        &mut self,
+        t: u64,
+        node: NodeId,
+        is_winner: bool,
+        new_epoch: i64,
+        kind: &LabEventKind,
+    ) {
         match kind {
             LabEventKind::ElectionStarted { reason }
                 if !self.looking.iter().any(|(_, other, _)| *other == node) =>
@@ -221,20 +231,22 @@ impl Story {
                 round, zxid, vote, ..
             } => {
                 self.rounds.insert(*round);
-                if wins && *vote == node.to_string() {
+                if is_winner && *vote == node.to_string() {
                     self.winning_zxid = Some(*zxid);
                 }
             }
-            LabEventKind::ElectionEnded { votes, .. } if wins && self.epoch_acked.is_none() => {
+            LabEventKind::ElectionEnded { votes, .. }
+                if is_winner && self.epoch_acked.is_none() =>
+            {
                 self.elected = Some((t, *votes));
             }
-            LabEventKind::EpochProposed { epoch } if *epoch == new_epoch && !wins => {
+            LabEventKind::EpochProposed { epoch } if *epoch == new_epoch && !is_winner => {
                 self.accepted_by.push(node);
             }
-            LabEventKind::EpochAcked { epoch } if *epoch == new_epoch && wins => {
+            LabEventKind::EpochAcked { epoch } if *epoch == new_epoch && is_winner => {
                 self.epoch_acked.get_or_insert(t);
             }
-            LabEventKind::LeaderElected { epoch } if *epoch == new_epoch && wins => {
+            LabEventKind::LeaderElected { epoch } if *epoch == new_epoch && is_winner => {
                 self.established.get_or_insert(t);
             }
             LabEventKind::Sync {
@@ -245,16 +257,16 @@ impl Story {
                 txns,
                 bytes,
                 ..
-            } if wins => {
+            } if is_winner => {
                 let size = txns.map(|txns| (txns, *bytes));
-                let how = how_synced(*mode, from_zxid == to_zxid, size);
-                self.synced.push((how, to.clone()));
+                let summary = describe_sync(*mode, from_zxid == to_zxid, size);
+                self.synced.push((summary, to.clone()));
             }
             _ => {}
         }
     }
 
-    fn notes(&self, kill: &Kill, rounds: u64, votes: u64) -> Notes {
+    fn notes(&self, kill: &LeaderKill, rounds: u64, votes: u64) -> PhaseNotes {
         let new_epoch = Zxid(kill.ack.zxid.0).epoch().0;
         let zxid = self
             .winning_zxid
@@ -264,7 +276,7 @@ impl Story {
             let s = if count == 1 { "" } else { "s" };
             format!("{count} {word}{s}")
         };
-        Notes {
+        PhaseNotes {
             detect: self.note_detect(),
             elect: format!(
                 "{}, {}, {} wins{zxid}",
@@ -275,7 +287,7 @@ impl Story {
             epoch: format!(
                 "{} → {new_epoch}, ACKEPOCH from {}",
                 kill.old_epoch,
-                join(&self.accepted_by)
+                join_names(&self.accepted_by)
             ),
             sync: self.note_sync(),
             serve: format!(
@@ -298,16 +310,16 @@ impl Story {
     }
 
     fn note_sync(&self) -> String {
-        let mut hows: Vec<&str> = Vec::new();
-        for (how, _) in &self.synced {
-            if !hows.contains(&how.as_str()) {
-                hows.push(how);
+        let mut summaries: Vec<&str> = Vec::new();
+        for (summary, _) in &self.synced {
+            if !summaries.contains(&summary.as_str()) {
+                summaries.push(summary);
             }
         }
-        let parts = hows.into_iter().map(|how| {
-            let of_this = self.synced.iter().filter(|(other, _)| other == how);
-            let learners: Vec<&str> = of_this.map(|(_, to)| to.as_str()).collect();
-            format!("{how} to {}", join(&learners))
+        let parts = summaries.into_iter().map(|summary| {
+            let matching = self.synced.iter().filter(|(other, _)| other == summary);
+            let learners: Vec<&str> = matching.map(|(_, to)| to.as_str()).collect();
+            format!("{summary} to {}", join_names(&learners))
         });
         parts.collect::<Vec<_>>().join(", ")
     }
@@ -315,36 +327,36 @@ impl Story {
 
 /// Describes a learner synchronization. `size` holds the transactions and bytes, if they were
 /// counted.
-fn how_synced(mode: SyncMode, lacks_nothing: bool, size: Option<(u64, Option<u64>)>) -> String {
-    let word = format!("{mode:?}").to_uppercase();
+fn describe_sync(mode: SyncMode, is_up_to_date: bool, size: Option<(u64, Option<u64>)>) -> String {
+    let name = format!("{mode:?}").to_uppercase();
     match size {
-        None if lacks_nothing => format!("empty {word}"),
-        None => word,
-        Some((_, Some(bytes))) => format!("{word} {} kB", bytes.div_ceil(1000)),
-        Some((1, None)) => format!("{word} 1 txn"),
-        Some((txns, None)) => format!("{word} {txns} txns"),
+        None if is_up_to_date => format!("empty {name}"),
+        None => name,
+        Some((_, Some(bytes))) => format!("{name} {} kB", bytes.div_ceil(1000)),
+        Some((1, None)) => format!("{name} 1 txn"),
+        Some((txns, None)) => format!("{name} {txns} txns"),
     }
 }
 
 /// Phase durations, their notes, the number of rounds and the number of votes.
-pub type PhasesTold = (Phases, Notes, u64, u64);
+pub type PhaseAnalysis = (Phases, PhaseNotes, u64, u64);
 /// Analysis from each source of events: the dissector, and the servers' event feeds.
-pub type BySide = [(Source, PhasesTold); 2];
+pub type AnalysisBySource = [(EventSource, PhaseAnalysis); 2];
 
 /// Analyzes the dissector's events and the events of the servers' feeds separately.
 #[must_use]
-pub fn read_both(kill: &Kill, events: &[LabEvent]) -> BySide {
-    [Source::Wire, Source::Zkd].map(|side| {
-        let is_wire = side == Source::Wire;
-        let of_side = |event: &&LabEvent| (event.src == Source::Wire) == is_wire;
-        let events: Vec<LabEvent> = events.iter().filter(of_side).cloned().collect();
-        (side, read(kill, &events))
+pub fn analyze_by_source(kill: &LeaderKill, events: &[LabEvent]) -> AnalysisBySource {
+    [EventSource::Wire, EventSource::Zkd].map(|source| {
+        let is_wire = source == EventSource::Wire;
+        let is_from_source = |event: &&LabEvent| (event.src == EventSource::Wire) == is_wire;
+        let events: Vec<LabEvent> = events.iter().filter(is_from_source).cloned().collect();
+        (source, analyze(kill, &events))
     })
 }
 
 /// Returns the node that a quorum acknowledged as the leader of this epoch.
 #[must_use]
-pub fn elected(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
+pub fn leader_of_epoch(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
     events.iter().find_map(|event| match event.kind {
         LabEventKind::LeaderElected { epoch: of } if of == epoch => event.node,
         _ => None,
@@ -354,13 +366,17 @@ pub fn elected(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
 /// Joins up to 7 names with spaces and counts the rest. An empty list yields "itself", for a leader
 /// that is its own quorum.
 #[must_use]
-pub fn join<T: std::fmt::Display>(nodes: &[T]) -> String {
-    const SHOWN: usize = 7;
-    let names: Vec<String> = nodes.iter().take(SHOWN).map(ToString::to_string).collect();
+pub fn join_names<T: std::fmt::Display>(nodes: &[T]) -> String {
+    const SHOWN_MAX: usize = 7;
+    let names: Vec<String> = nodes
+        .iter()
+        .take(SHOWN_MAX)
+        .map(ToString::to_string)
+        .collect();
     match nodes.len() {
         0 => "itself".to_owned(),
-        1..=SHOWN => names.join(" "),
-        count => format!("{} and {} more", names.join(" "), count - SHOWN),
+        1..=SHOWN_MAX => names.join(" "),
+        count => format!("{} and {} more", names.join(" "), count - SHOWN_MAX),
     }
 }
 
@@ -408,7 +424,7 @@ pub fn last_leader(events: &[LabEvent]) -> Option<(NodeId, i64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Source;
+    use crate::event::EventSource;
 
     fn event(t_us: u64, node: u8, kind: LabEventKind) -> LabEvent {
         LabEvent {
@@ -417,17 +433,17 @@ mod tests {
             t_us,
             lab: "x".to_owned(),
             node: Some(NodeId(node)),
-            src: Source::Zkd,
+            src: EventSource::Zkd,
             kind,
         }
     }
 
-    fn kill() -> Kill {
-        Kill {
+    fn kill() -> LeaderKill {
+        LeaderKill {
             victim: NodeId(3),
             old_epoch: 1,
             t_us: 10_000,
-            ack: Ack {
+            ack: AckedWrite {
                 at_us: 0,
                 zxid: HexZxid(0x2_0000_0001),
                 node: NodeId(1),
@@ -437,7 +453,7 @@ mod tests {
         }
     }
 
-    fn story() -> Vec<LabEvent> {
+    fn election_events() -> Vec<LabEvent> {
         let started = |reason: &str| LabEventKind::ElectionStarted {
             reason: reason.to_owned(),
         };
@@ -473,7 +489,7 @@ mod tests {
 
     #[test]
     fn phases_add_up_to_the_total() {
-        let (phases, notes, rounds, votes) = read(&kill(), &story());
+        let (phases, notes, rounds, votes) = analyze(&kill(), &election_events());
         let parts = [phases.detect, phases.elect, phases.epoch, phases.sync];
         let sum: f64 = parts.into_iter().flatten().sum();
         assert!((sum - phases.no_leader.unwrap()).abs() < 1e-9);
@@ -489,13 +505,13 @@ mod tests {
     }
 
     #[test]
-    fn the_wire_and_the_feed_are_read_each_for_itself() {
-        let mut events = story();
+    fn wire_and_feed_events_are_analyzed_separately() {
+        let mut events = election_events();
         for event in &mut events {
-            event.src = Source::Wire;
+            event.src = EventSource::Wire;
             event.t_us += 300;
         }
-        events.extend(story());
+        events.extend(election_events());
         events.push(event(
             23_000,
             2,
@@ -509,36 +525,36 @@ mod tests {
                 took_us: Some(9),
             },
         ));
-        events.last_mut().unwrap().src = Source::Wire;
-        let [(wire, by_wire), (feed, by_feed)] = read_both(&kill(), &events);
-        assert_eq!((wire, feed), (Source::Wire, Source::Zkd));
+        events.last_mut().unwrap().src = EventSource::Wire;
+        let [(wire, by_wire), (feed, by_feed)] = analyze_by_source(&kill(), &events);
+        assert_eq!((wire, feed), (EventSource::Wire, EventSource::Zkd));
         assert_eq!(by_wire.0.detect, Some(2.4));
         assert_eq!(by_feed.0.detect, Some(2.1));
         assert_eq!(by_wire.1.sync, "DIFF 3 txns to n1");
         assert_eq!(by_feed.1.sync, "");
-        assert_eq!(elected(2, &events), Some(NodeId(2)));
-        assert_eq!(elected(3, &events), None);
-        assert_eq!(how_synced(SyncMode::Diff, true, None), "empty DIFF");
+        assert_eq!(leader_of_epoch(2, &events), Some(NodeId(2)));
+        assert_eq!(leader_of_epoch(3, &events), None);
+        assert_eq!(describe_sync(SyncMode::Diff, true, None), "empty DIFF");
         assert_eq!(
-            how_synced(SyncMode::Snap, false, Some((0, Some(1_201)))),
+            describe_sync(SyncMode::Snap, false, Some((0, Some(1_201)))),
             "SNAP 2 kB"
         );
         assert_eq!(
-            how_synced(SyncMode::Trunc, false, Some((1, None))),
+            describe_sync(SyncMode::Trunc, false, Some((1, None))),
             "TRUNC 1 txn"
         );
     }
 
     #[test]
-    fn without_a_feed_there_is_only_the_total() {
-        let (phases, ..) = read(&kill(), &[]);
+    fn only_total_is_reported_without_events() {
+        let (phases, ..) = analyze(&kill(), &[]);
         assert_eq!(phases.detect, None);
         assert!((phases.no_writes - 22.3).abs() < 1e-9);
     }
 
     #[test]
-    fn every_epoch_that_was_jumped_over_is_explained() {
-        let mut events = story();
+    fn every_skipped_epoch_is_explained() {
+        let mut events = election_events();
         events.push(event(20_000, 2, LabEventKind::EpochProposed { epoch: 2 }));
         events.push(event(
             21_000,

@@ -6,17 +6,20 @@ use std::io::{ErrorKind, Read};
 use tokio::net::unix::pipe;
 use zkd::event::FeedLine;
 
+#[doc(hidden)]
+pub use crate::compat::in_probe_feed::*;
+
 /// Maximum length of a line, in bytes. Longer lines are discarded.
 const LINE_MAX: usize = 1 << 16;
 
 /// Reader of one server's event feed.
 #[derive(Debug)]
-pub struct Feed {
+pub struct FeedReader {
     pipe: pipe::Receiver,
     lines: LineBuffer,
 }
 
-impl Feed {
+impl FeedReader {
     /// Creates a reader for the pipe.
     #[must_use]
     pub fn new(pipe: pipe::Receiver) -> Self {
@@ -29,15 +32,15 @@ impl Feed {
     /// Returns the next event, or `None` once the server has closed the feed. Unknown lines, such
     /// as those of a newer server, are skipped. This method is cancel safe.
     pub async fn next(&mut self) -> Option<FeedLine> {
-        let mut piece = [0; 4096];
+        let mut chunk = [0; 4096];
         loop {
             if let Some(line) = self.lines.next() {
                 return Some(line);
             }
             self.pipe.readable().await.ok()?;
-            match self.pipe.try_read(&mut piece) {
+            match self.pipe.try_read(&mut chunk) {
                 Ok(0) => return None,
-                Ok(count) => self.lines.push(&piece[..count]),
+                Ok(count) => self.lines.push(&chunk[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(_) => return None,
             }
@@ -49,14 +52,14 @@ impl Feed {
     /// Does not wait for end of file: all the events are already in the pipe, and other processes
     /// may keep its write end open.
     #[must_use]
-    pub fn rest(self) -> Vec<FeedLine> {
+    pub fn drain(self) -> Vec<FeedLine> {
         let mut lines = self.lines;
         // Read the descriptor directly, because tokio may not have noticed yet that it is readable.
         if let Ok(pipe) = self.pipe.into_nonblocking_fd() {
             let mut pipe = File::from(pipe);
-            let mut piece = [0; 4096];
-            while let Ok(count @ 1..) = pipe.read(&mut piece) {
-                lines.push(&piece[..count]);
+            let mut chunk = [0; 4096];
+            while let Ok(count @ 1..) = pipe.read(&mut chunk) {
+                lines.push(&chunk[..count]);
             }
         }
         lines.collect()
@@ -68,18 +71,18 @@ impl Feed {
 struct LineBuffer {
     bytes: Vec<u8>,
     /// Number of leading bytes that have been consumed.
-    taken: usize,
+    consumed: usize,
 }
 
 impl LineBuffer {
-    fn push(&mut self, piece: &[u8]) {
-        self.bytes.drain(..self.taken);
-        self.taken = 0;
+    fn push(&mut self, chunk: &[u8]) {
+        self.bytes.drain(..self.consumed);
+        self.consumed = 0;
         if self.bytes.len() > LINE_MAX {
             tracing::warn!("unterminated line in the event feed");
             self.bytes.clear();
         }
-        self.bytes.extend_from_slice(piece);
+        self.bytes.extend_from_slice(chunk);
     }
 }
 
@@ -88,10 +91,10 @@ impl Iterator for LineBuffer {
 
     fn next(&mut self) -> Option<FeedLine> {
         loop {
-            let rest = &self.bytes[self.taken..];
+            let rest = &self.bytes[self.consumed..];
             let length = rest.iter().position(|byte| *byte == b'\n')?;
             let line = &rest[..length];
-            self.taken += length + 1;
+            self.consumed += length + 1;
             match serde_json::from_slice(line) {
                 Ok(line) => return Some(line),
                 Err(error) => {
@@ -109,9 +112,9 @@ mod tests {
 
     use super::*;
 
-    fn pipe() -> (Feed, File) {
+    fn pipe() -> (FeedReader, File) {
         let (read, write) = nix::unistd::pipe().unwrap();
-        let feed = Feed::new(pipe::Receiver::from_owned_fd(read).unwrap());
+        let feed = FeedReader::new(pipe::Receiver::from_owned_fd(read).unwrap());
         (feed, File::from(write))
     }
 
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_come_whole_and_what_is_not_understood_is_passed_over() {
+    async fn joins_split_lines_and_skips_invalid_ones() {
         let (mut feed, mut server) = pipe();
         let (first, second) = (line(1), line(2));
         let (head, tail) = second.split_at(20);
@@ -131,24 +134,24 @@ mod tests {
             server.write_all(tail.as_bytes()).unwrap();
             drop(server);
         };
-        let (told, ()) = tokio::join!(feed.next(), end);
-        assert_eq!(told.unwrap().t_us, 2);
+        let (event, ()) = tokio::join!(feed.next(), end);
+        assert_eq!(event.unwrap().t_us, 2);
         assert_eq!(feed.next().await, None);
     }
 
     #[tokio::test]
-    async fn the_rest_is_there_at_once_whoever_else_has_the_pipe() {
+    async fn drain_does_not_wait_for_other_writers() {
         let (mut feed, mut server) = pipe();
         write!(server, "{}{}", line(1), line(2)).unwrap();
         assert_eq!(feed.next().await.unwrap().t_us, 1);
         write!(server, "{}{}", line(3), &line(4)[..9]).unwrap();
-        let rest: Vec<u64> = feed.rest().into_iter().map(|line| line.t_us).collect();
+        let rest: Vec<u64> = feed.drain().into_iter().map(|line| line.t_us).collect();
         assert_eq!(rest, [2, 3]);
         assert!(server.write_all(b"x").is_err(), "the read end is closed");
     }
 
     #[test]
-    fn a_line_without_end_is_forgotten() {
+    fn overlong_line_is_discarded() {
         let mut lines = LineBuffer::default();
         for _ in 0..=LINE_MAX / 1000 + 1 {
             lines.push(&[b'x'; 1000]);

@@ -2,10 +2,10 @@
 //!
 //! Nothing is cached, so results always show the node's current state.
 
-pub mod client;
 pub mod feed;
+pub mod four_letter;
+pub mod readiness;
 pub mod session;
-pub mod words;
 
 use std::io;
 use std::time::Duration;
@@ -13,11 +13,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::event::{HexZxid, Role};
-use crate::net::Way;
+use crate::net::PendingDial;
+
+#[doc(hidden)]
+pub use crate::compat::in_probe::*;
 
 /// State that a server reports through `mntr` and `srvr`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct ProbeResult {
     /// The server's role; `Looking` while it is not serving.
     pub role: Role,
     /// The last processed zxid, if the server is serving.
@@ -49,15 +52,20 @@ pub struct Digest {
 
 /// Queries a server with `mntr` and, if necessary, with `srvr` on the second connection. Returns
 /// `None` if it does not respond in time.
-pub async fn ask([way, again]: [io::Result<Way>; 2], patience: Duration) -> Option<Answer> {
-    let monitor = words::ask(way.ok()?, "mntr", patience).await.ok()?;
+pub async fn query(
+    [mntr_dial, srvr_dial]: [io::Result<PendingDial>; 2],
+    timeout: Duration,
+) -> Option<ProbeResult> {
+    let monitor = four_letter::send(mntr_dial.ok()?, "mntr", timeout)
+        .await
+        .ok()?;
     // zkd's `mntr` output is complete. Apache's lacks the zxid.
     let server = if monitor.contains("zk_last_zxid") {
         String::new()
     } else {
-        words::ask(again.ok()?, "srvr", patience)
+        four_letter::send(srvr_dial.ok()?, "srvr", timeout)
             .await
             .unwrap_or_default()
     };
-    Some(words::answer(&monitor, &server))
+    Some(four_letter::parse_status(&monitor, &server))
 }

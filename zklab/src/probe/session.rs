@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use zkd::client::{Ticket, request};
+use zkd::client::{SessionState, request};
 use zkd::error::ErrorCode;
 use zkd::ids::{Xid, Zxid};
 use zkd::jute::{DecodeError, Reader, Record, Writer};
@@ -22,6 +22,9 @@ use zkd::record::proto::{
     ChildrenStatResponse, ConnectResponse, CreateRequest, DataResponse, OptPathRequest,
     PathWatchRequest, ReconfigRequest, ReplyHeader, SetDataRequest,
 };
+
+#[doc(hidden)]
+pub use crate::compat::in_probe_session::*;
 
 /// Maximum size of a response frame, in bytes. Larger frames are rejected as invalid.
 const FRAME_MAX: usize = 4 << 20;
@@ -72,9 +75,9 @@ impl From<DecodeError> for SessionError {
 #[derive(Debug)]
 pub struct Session {
     stream: TcpStream,
-    ticket: Ticket,
+    state: SessionState,
     next_xid: i32,
-    patience: Duration,
+    request_timeout: Duration,
 }
 
 /// Connects and performs the session handshake. Returns the connection and the server's response.
@@ -82,25 +85,25 @@ pub struct Session {
 /// # Errors
 /// Returns [`SessionError::Expired`] if the session does not exist, and [`SessionError::Silent`] if
 /// the handshake takes longer than `time_limit`.
-pub async fn greet(
+pub async fn handshake(
     address: SocketAddr,
-    ticket: &mut Ticket,
-    wanted: Duration,
-    patience: Duration,
+    state: &mut SessionState,
+    session_timeout: Duration,
+    time_limit: Duration,
 ) -> Result<(TcpStream, ConnectResponse), SessionError> {
-    let wanted_ms = i32::try_from(wanted.as_millis()).unwrap_or(i32::MAX);
-    let greeting = async {
+    let timeout_ms = i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX);
+    let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        stream.write_all(&ticket.hello(wanted_ms)).await?;
-        let answer = read_frame(&mut stream).await?;
-        let answer = ConnectResponse::decode(&mut Reader::new(&answer))?;
-        if !ticket.accept(&answer) {
+        stream.write_all(&state.connect_frame(timeout_ms)).await?;
+        let frame = read_frame(&mut stream).await?;
+        let response = ConnectResponse::decode(&mut Reader::new(&frame))?;
+        if !state.accept(&response) {
             return Err(SessionError::Expired);
         }
-        Ok((stream, answer))
+        Ok((stream, response))
     };
-    timeout(patience, greeting)
+    timeout(time_limit, exchange)
         .await
         .unwrap_or(Err(SessionError::Silent))
 }
@@ -114,23 +117,23 @@ impl Session {
     pub async fn open(
         address: SocketAddr,
         session_timeout: Duration,
-        again: Option<&Ticket>,
-        patience: Duration,
+        resume: Option<&SessionState>,
+        request_timeout: Duration,
     ) -> Result<Self, SessionError> {
-        let mut ticket = again.cloned().unwrap_or_default();
-        let (stream, _) = greet(address, &mut ticket, session_timeout, patience).await?;
+        let mut state = resume.cloned().unwrap_or_default();
+        let (stream, _) = handshake(address, &mut state, session_timeout, request_timeout).await?;
         Ok(Self {
             stream,
-            ticket,
+            state,
             next_xid: 1,
-            patience,
+            request_timeout,
         })
     }
 
     /// Returns the state needed to resume this session on another connection.
     #[must_use]
-    pub fn ticket(&self) -> Ticket {
-        self.ticket.clone()
+    pub fn session_state(&self) -> SessionState {
+        self.state.clone()
     }
 
     /// Creates an ephemeral znode with the ACL `world:anyone`. Returns the zxid of the create.
@@ -193,7 +196,10 @@ impl Session {
     ///
     /// # Errors
     /// Fails on a server error, a timeout or a lost connection.
-    pub async fn look(&mut self, path: &str) -> Result<(Zxid, DataResponse), SessionError> {
+    pub async fn get_with_zxid(
+        &mut self,
+        path: &str,
+    ) -> Result<(Zxid, DataResponse), SessionError> {
         let request = PathWatchRequest {
             path: path.to_owned(),
             watch: false,
@@ -216,8 +222,8 @@ impl Session {
         let (zxid, body) = self
             .call(OpCode::GetChildren2, |out| request.encode(out))
             .await?;
-        let answer = ChildrenStatResponse::decode(&mut Reader::new(&body))?;
-        Ok((zxid, answer.children))
+        let response = ChildrenStatResponse::decode(&mut Reader::new(&body))?;
+        Ok((zxid, response.children))
     }
 
     /// Sends a `sync` request, which completes when the server has caught up with the leader.
@@ -268,17 +274,17 @@ impl Session {
         let xid = Xid(self.next_xid);
         self.next_xid += 1;
         let request = request(xid, op, body);
-        let talk = async {
+        let exchange = async {
             self.stream.write_all(&request).await?;
             loop {
-                let answer = read_frame(&mut self.stream).await?;
-                let mut reader = Reader::new(&answer);
+                let frame = read_frame(&mut self.stream).await?;
+                let mut reader = Reader::new(&frame);
                 let header = ReplyHeader::decode(&mut reader)?;
                 if header.xid != xid {
                     continue;
                 }
                 if header.zxid > Zxid::ZERO {
-                    self.ticket.last_zxid = header.zxid;
+                    self.state.last_zxid = header.zxid;
                 }
                 return match header.err {
                     0 => Ok((header.zxid, reader.rest().to_vec())),
@@ -287,7 +293,7 @@ impl Session {
                 };
             }
         };
-        timeout(self.patience, talk)
+        timeout(self.request_timeout, exchange)
             .await
             .unwrap_or(Err(SessionError::Silent))
     }

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_is_ever_markup() {
+    fn text_and_attributes_are_escaped() {
         let mut page = Markup::default();
         page.element(
             "p",

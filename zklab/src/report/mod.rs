@@ -1,18 +1,11 @@
 //! Output for users and scripts. Results go to stdout and progress to stderr; escape codes are used
 //! only on a terminal.
 
-pub mod apps;
 pub mod bench;
-pub mod beside;
-pub mod cases;
-pub mod election;
-pub mod ensemble;
-pub mod history;
 mod markup;
-pub mod network;
-pub mod paint;
-pub mod progress;
+pub(crate) mod page;
 pub mod run;
+pub mod terminal;
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -20,12 +13,15 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use nix::libc;
 use serde::Serialize;
 
-use self::paint::Paint;
-use crate::failure::Failure;
+use self::terminal::color::Colorizer;
+use crate::error::LabError;
+
+#[doc(hidden)]
+pub use crate::compat::in_report::*;
 
 /// Writer of results and messages in the format that the global options select.
 #[derive(Clone, Debug)]
-pub struct Out {
+pub struct Printer {
     /// Print JSON instead of text.
     pub json: bool,
     /// Print only errors.
@@ -35,7 +31,7 @@ pub struct Out {
     /// Show progress on stderr.
     pub progress: bool,
     /// Color setting for stdout.
-    pub paint: Paint,
+    pub paint: Colorizer,
     /// Maximum line width in columns.
     pub width: usize,
 }
@@ -44,14 +40,14 @@ pub struct Out {
 const WIDTH: usize = 80;
 
 /// The `errno` of the last failed write to stdout, or 0 if there was none.
-static LOST: AtomicI32 = AtomicI32::new(0);
+static WRITE_ERRNO: AtomicI32 = AtomicI32::new(0);
 
 /// Records a failed write to stdout. A closed pipe is not an error.
-fn note(written: io::Result<()>) {
-    if let Err(error) = written
+fn record_write_error(result: io::Result<()>) {
+    if let Err(error) = result
         && error.kind() != io::ErrorKind::BrokenPipe
     {
-        LOST.store(error.raw_os_error().unwrap_or(libc::EIO), Ordering::Relaxed);
+        WRITE_ERRNO.store(error.raw_os_error().unwrap_or(libc::EIO), Ordering::Relaxed);
     }
 }
 
@@ -59,17 +55,17 @@ fn note(written: io::Result<()>) {
 ///
 /// # Errors
 /// Fails with the error of the last failed write.
-pub fn is_written() -> Result<(), Failure> {
-    match LOST.load(Ordering::Relaxed) {
+pub fn check_written() -> Result<(), LabError> {
+    match WRITE_ERRNO.load(Ordering::Relaxed) {
         0 => Ok(()),
-        number => Err(Failure::environment(format!(
+        number => Err(LabError::environment(format!(
             "cannot write the output: {}",
             io::Error::from_raw_os_error(number)
         ))),
     }
 }
 
-impl Out {
+impl Printer {
     /// Creates a printer from the global options. If `color` is `None`, color is used on a
     /// terminal.
     #[must_use]
@@ -80,8 +76,9 @@ impl Out {
         progress: bool,
         color: Option<bool>,
     ) -> Self {
-        let color = color.unwrap_or_else(|| io::stdout().is_terminal() && paint::is_wanted());
-        let can_draw = io::stderr().is_terminal() && !paint::is_dumb();
+        let color = color
+            .unwrap_or_else(|| io::stdout().is_terminal() && terminal::color::is_color_allowed());
+        let can_draw = io::stderr().is_terminal() && !terminal::color::is_dumb();
         let terminal = terminal_size::terminal_size_of(io::stdout());
         let width = terminal.map_or(WIDTH, |(width, _)| usize::from(width.0));
         Self {
@@ -89,14 +86,14 @@ impl Out {
             quiet,
             verbose,
             progress: progress && !json && !quiet && can_draw,
-            paint: Paint { on: color && !json },
+            paint: Colorizer { on: color && !json },
             width: width.max(WIDTH),
         }
     }
 
     /// Wraps `text` to the line width, and indents continuation lines by `indent` spaces.
     #[must_use]
-    pub fn folded(&self, text: &str, indent: usize) -> String {
+    pub fn wrap(&self, text: &str, indent: usize) -> String {
         let indent = " ".repeat(indent);
         let options = textwrap::Options::new(self.width)
             .subsequent_indent(&indent)
@@ -109,14 +106,14 @@ impl Out {
     pub fn line(&self, text: &str) {
         if !self.json && !self.quiet {
             // A closed pipe is ignored.
-            note(writeln!(io::stdout().lock(), "{text}"));
+            record_write_error(writeln!(io::stdout().lock(), "{text}"));
         }
     }
 
     /// Writes bytes to stdout unchanged, except in quiet mode.
     pub fn raw(&self, bytes: &[u8]) {
         if !self.quiet {
-            note(io::stdout().lock().write_all(bytes));
+            record_write_error(io::stdout().lock().write_all(bytes));
         }
     }
 
@@ -125,12 +122,12 @@ impl Out {
         if self.json
             && let Ok(text) = serde_json::to_string(value)
         {
-            note(writeln!(io::stdout().lock(), "{text}"));
+            record_write_error(writeln!(io::stdout().lock(), "{text}"));
         }
     }
 
     /// Prints a progress detail to stderr, in verbose mode only.
-    pub fn doing(&self, text: &str) {
+    pub fn detail(&self, text: &str) {
         if self.verbose && !self.quiet {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
@@ -138,7 +135,7 @@ impl Out {
 
     /// Prints a line to stderr, except in JSON or quiet mode. For use when stdout carries other
     /// data.
-    pub fn aside(&self, text: &str) {
+    pub fn stderr_line(&self, text: &str) {
         if !self.json && !self.quiet {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
@@ -146,26 +143,26 @@ impl Out {
 
     /// Returns the color setting for stderr.
     #[must_use]
-    pub fn paint_aside(&self) -> Paint {
-        Paint {
+    pub fn stderr_paint(&self) -> Colorizer {
+        Colorizer {
             on: io::stderr().is_terminal() && self.paint.on,
         }
     }
 
     /// Prints an error and its hint to stderr, and in JSON mode also to stdout.
-    pub fn failure(&self, failure: &Failure) {
+    pub fn error(&self, error: &LabError) {
         let mut stderr = io::stderr().lock();
-        let paint = self.paint_aside();
-        let _ = writeln!(stderr, "{} {}", paint.red("error:"), failure.cause);
-        if let Some(hint) = &failure.hint {
+        let paint = self.stderr_paint();
+        let _ = writeln!(stderr, "{} {}", paint.red("error:"), error.cause);
+        if let Some(hint) = &error.hint {
             let _ = writeln!(stderr, "{}  {hint}", paint.bold("hint:"));
         }
         if self.json {
             let value = serde_json::json!({
                 "v": 1,
-                "error": failure.cause,
-                "hint": failure.hint,
-                "exit": failure.exit.code(),
+                "error": error.cause,
+                "hint": error.hint,
+                "exit": error.exit.code(),
             });
             let _ = writeln!(io::stdout().lock(), "{value}");
         }
@@ -174,7 +171,7 @@ impl Out {
 
 /// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
 #[must_use]
-pub fn time(ms: f64) -> String {
+pub fn format_ms(ms: f64) -> String {
     if ms < 10.0 {
         format!("{ms:.1} ms")
     } else if ms < 10_000.0 {
@@ -186,7 +183,7 @@ pub fn time(ms: f64) -> String {
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
-pub fn bytes(count: u64) -> String {
+pub fn format_bytes(count: u64) -> String {
     let (unit, name) = match count {
         0..1_000 => return format!("{count} B"),
         1_000..1_000_000 => (1e3, "kB"),
@@ -198,7 +195,7 @@ pub fn bytes(count: u64) -> String {
 
 /// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.
 #[must_use]
-pub fn age(ms: u64) -> String {
+pub fn format_uptime(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {
         0..60 => format!("{seconds}s"),
@@ -208,7 +205,7 @@ pub fn age(ms: u64) -> String {
 }
 
 /// Capitalizes the first letter, unless the text starts with a name such as `n3`.
-fn capital(text: &str) -> String {
+pub(crate) fn capitalize(text: &str) -> String {
     let mut rest = text.chars();
     match rest.next() {
         Some(first) if !rest.clone().next().is_some_and(|c| c.is_ascii_digit()) => {
@@ -223,16 +220,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_lines_go_on_below_where_they_began() {
-        let mut out = Out::new(false, false, false, false, Some(true));
+    fn wrapped_lines_are_indented() {
+        let mut out = Printer::new(false, false, false, false, Some(true));
         out.width = 20;
         let text = format!("  n1  {} two-three four", out.paint.red("one"));
-        let folded = out.folded(&text, 6);
+        let folded = out.wrap(&text, 6);
         assert_eq!(folded, "  n1  \u{1b}[31mone\u{1b}[0m two-three\n      four");
     }
 
     #[test]
-    fn sentences_begin_with_a_capital_letter_and_names_do_not() {
+    fn capitalizes_words_but_not_node_names() {
         for (text, as_sentence) in [
             ("client 3", "Client 3"),
             ("a znode", "A znode"),
@@ -240,7 +237,7 @@ mod tests {
             ("/a is old", "/a is old"),
             ("", ""),
         ] {
-            assert_eq!(capital(text), as_sentence);
+            assert_eq!(capitalize(text), as_sentence);
         }
     }
 }

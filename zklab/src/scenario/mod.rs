@@ -10,46 +10,24 @@
 //! history, the data trees or the transaction logs. Anything that depends on timing is an
 //! expectation, and an expectation missed during a host stall makes the case inconclusive.
 
-mod case;
-pub mod chaos;
+pub mod artifacts;
 pub mod chaos_mesh;
-pub mod condition;
-mod differences;
-mod evidence;
-pub mod expect;
-pub mod file;
-mod finale;
-pub mod find;
-pub mod folder;
-mod guest;
-pub mod host;
-mod judge;
-mod lab;
-mod message;
-mod own;
 pub mod plan;
-pub mod program;
-pub mod record;
-mod render;
-pub mod schema;
-pub mod shipped;
-mod shortage;
-pub mod shrink;
-mod stage;
-mod subject;
-mod swarm;
-mod text;
-mod tree;
-mod utc;
+pub mod runner;
+pub mod spec;
+mod verdict;
 
-pub use self::case::{Case, Servers, run};
-pub use self::expect::Expected;
-pub use self::file::Scenario;
-pub use self::folder::Folder;
-pub use self::guest::Guest;
-pub use self::host::HostMeter;
-pub use self::judge::rank;
+pub use self::artifacts::RunDir;
+pub use self::artifacts::record::{CheckResult, LoadRecord, RunRecord, Verdict};
+pub use self::artifacts::timestamp::utc_timestamp;
 pub use self::plan::Plan;
-pub use self::record::{Check, LoadRecord, RunRecord, Verdict};
-pub use self::subject::{Subject, typed};
-pub use self::utc::stamp;
+pub use self::runner::existing_lab::ExistingLab;
+pub use self::runner::host_monitor::HostMonitor;
+pub use self::runner::user_command::{UserCommand, shell_join};
+pub use self::runner::{Case, ServerSelection, run};
+pub use self::spec::Scenario;
+pub use self::spec::expect::ExpectationResult;
+pub use self::verdict::rank;
+
+#[doc(hidden)]
+pub use crate::compat::in_scenario::*;

@@ -3,21 +3,28 @@
 //! The same file and seed give an identical plan on every host. Each part of a scenario has its own
 //! random generator, so a change in one part does not affect the choices of the others.
 
+pub(crate) mod random_faults;
+pub mod shrink;
+pub(crate) mod to_toml;
+
 use zkd::prng::Prng;
 
-use super::condition::{After, Condition};
-use super::expect::{Checks, Expect};
-use super::file::{Demand, Healing, Scenario, StepModel};
-use super::own::Own;
-use super::swarm;
-use super::{program, render};
-use crate::disk::Watch;
-use crate::failure::Failure;
+use super::runner::program;
+use super::spec::condition::{AfterTrigger, Condition};
+use super::spec::expect::{EnabledChecks, Expectations};
+use super::spec::setup::LabSetup;
+use super::spec::{FinalCondition, FinalHeal, Scenario, StepModel};
+use crate::disk::InterceptMode;
+use crate::error::LabError;
 use crate::fault::amount::Unit;
-use crate::fault::members::adds;
-use crate::fault::step::{self as words, Deed, Needs, Options};
-use crate::load::Via;
+use crate::fault::members::is_add_step;
+use crate::fault::registry as words;
+use crate::fault::registry::{ParsedStep, Requirements, StepOptions};
+use crate::load::ClientKind;
 use crate::supervisor::protocol::HexSeed;
+
+#[doc(hidden)]
+pub use crate::compat::in_scenario_plan::*;
 
 /// A scenario with all random choices resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,11 +52,11 @@ pub struct Plan {
     /// Name or path of the link profile.
     pub profile: Option<String>,
     /// Additional server settings and applications.
-    pub own: Own,
+    pub own: LabSetup,
     /// Number of workload clients.
     pub clients: u32,
     /// The client implementation that the workload uses.
-    pub via: Via,
+    pub via: ClientKind,
     /// Operations per second, summed over all clients.
     pub rate: u32,
     /// The workload's operations and their weights.
@@ -57,26 +64,26 @@ pub struct Plan {
     /// The session timeout in microseconds.
     pub session_timeout_us: u64,
     /// The explicit steps, followed by the random faults.
-    pub steps: Vec<Step>,
+    pub steps: Vec<PlannedStep>,
     /// The faults to heal at the start of the convergence phase.
-    pub heal: Healing,
+    pub heal: FinalHeal,
     /// The conditions and actions of the convergence phase, in order.
-    pub then: Vec<Demand>,
+    pub then: Vec<FinalCondition>,
     /// The expectations.
-    pub expect: Expect,
+    pub expect: Expectations,
     /// The enabled checks.
-    pub check: Checks,
+    pub check: EnabledChecks,
 }
 
 /// A step of a plan, with all random choices resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct PlannedStep {
     /// The step's id.
     pub id: String,
     /// The action, such as `kill leader`.
     pub do_: String,
     /// The options of the action.
-    pub options: Options,
+    pub options: StepOptions,
     /// Earliest start time, in microseconds.
     pub at_us: Option<u64>,
     /// The step or event to wait for.
@@ -96,25 +103,25 @@ pub enum Anchor {
     Event(String, u64),
 }
 
-impl Step {
+impl PlannedStep {
     /// Returns the shell command, if this is an `exec` step.
     #[must_use]
     pub fn program(&self) -> Option<&str> {
-        program::of(&self.do_)
+        program::exec_command(&self.do_)
     }
 
     /// Parses the step's action. Returns `None` for an `exec` step.
     ///
     /// # Errors
     /// Fails if the action names a node that a lab of this size does not have.
-    pub fn deed(&self, nodes: u8) -> Result<Option<Deed>, Failure> {
+    pub fn parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
         if self.program().is_some() {
             return Ok(None);
         }
-        let deed = words::parse(&self.do_, &self.options, nodes);
-        deed.map(Some).map_err(|wrong| Failure {
+        let parsed = words::parse(&self.do_, &self.options, nodes);
+        parsed.map(Some).map_err(|wrong| LabError {
             hint: wrong.hint,
-            ..Failure::usage(format!("step {:?}: {}", self.id, wrong.cause))
+            ..LabError::usage(format!("step {:?}: {}", self.id, wrong.cause))
         })
     }
 
@@ -141,12 +148,12 @@ impl Plan {
     ///
     /// # Errors
     /// Fails if a step names a node that does not exist with this seed's lab size.
-    pub fn of(scenario: &Scenario, seed: HexSeed) -> Result<Self, Failure> {
+    pub fn from_scenario(scenario: &Scenario, seed: HexSeed) -> Result<Self, LabError> {
         let mut root = Prng::new(seed.0);
         let [mut lab, mut load, mut steps, mut faults, mut end] = [(); 5].map(|()| root.fork());
-        let small = |amount: u64| u8::try_from(amount).unwrap_or(u8::MAX);
-        let whole = |amount: u64| u32::try_from(amount).unwrap_or(u32::MAX);
-        let nodes = small(scenario.lab.nodes.draw(&mut lab));
+        let to_u8 = |amount: u64| u8::try_from(amount).unwrap_or(u8::MAX);
+        let to_u32 = |amount: u64| u32::try_from(amount).unwrap_or(u32::MAX);
+        let nodes = to_u8(scenario.lab.nodes.draw(&mut lab));
         let mut plan = Self {
             name: scenario.name.clone(),
             stem: scenario.stem.clone(),
@@ -154,7 +161,7 @@ impl Plan {
             seed,
             duration_us: scenario.duration.draw_time(&mut lab),
             nodes,
-            observers: small(scenario.lab.observers.draw(&mut lab)),
+            observers: to_u8(scenario.lab.observers.draw(&mut lab)),
             tick_us: scenario.lab.tick.draw_time(&mut lab),
             net: scenario.lab.net.clone(),
             data: lab.pick(&scenario.lab.data).clone(),
@@ -164,8 +171,8 @@ impl Plan {
                 Some(lab.pick(&scenario.lab.profile).clone())
             },
             own: scenario.lab.own.clone(),
-            clients: whole(scenario.load.clients.draw(&mut load)),
-            rate: whole(scenario.load.rate.draw(&mut load)),
+            clients: to_u32(scenario.load.clients.draw(&mut load)),
+            rate: to_u32(scenario.load.rate.draw(&mut load)),
             via: if let [only] = scenario.load.via[..] {
                 only
             } else {
@@ -180,67 +187,68 @@ impl Plan {
             check: scenario.check.clone(),
         };
         if !scenario.faults.is_empty() {
-            let random = swarm::draw(scenario, &plan, &mut faults);
+            let random = random_faults::draw(scenario, &plan, &mut faults);
             plan.steps.extend(random);
         }
-        if plan.heal == Healing::RandomCore {
-            plan.heal = Healing::Core(core(nodes, &mut end));
+        if plan.heal == FinalHeal::RandomCore {
+            plan.heal = FinalHeal::Core(random_quorum(nodes, &mut end));
         }
         for step in &plan.steps {
-            step.deed(plan.last_node()).map_err(|failure| Failure {
-                cause: format!(
-                    "{}: with seed {seed} the lab has {} nodes, and {}",
-                    plan.file,
-                    plan.total(),
-                    failure.cause
-                ),
-                ..failure
-            })?;
+            step.parse_action(plan.last_node())
+                .map_err(|failure| LabError {
+                    cause: format!(
+                        "{}: with seed {seed} the lab has {} nodes, and {}",
+                        plan.file,
+                        plan.total_nodes(),
+                        failure.cause
+                    ),
+                    ..failure
+                })?;
         }
         Ok(plan)
     }
 
     /// Returns the number of voters and observers.
     #[must_use]
-    pub fn total(&self) -> u8 {
+    pub fn total_nodes(&self) -> u8 {
         self.nodes.saturating_add(self.observers)
     }
 
     /// Returns the highest node id that can occur, including nodes that steps add.
     #[must_use]
     pub fn last_node(&self) -> u8 {
-        self.steps.iter().fold(self.total(), |last, step| {
-            last.saturating_add(adds(&step.do_).into())
+        self.steps.iter().fold(self.total_nodes(), |last, step| {
+            last.saturating_add(is_add_step(&step.do_).into())
         })
     }
 
     /// Renders the plan as a scenario file without random choices.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        render::toml(self)
+        to_toml::render_plan(self)
     }
 
     /// Returns the first step that requires emulated links.
     #[must_use]
-    pub fn needs_links(&self) -> Option<&Step> {
-        let cut = self.deeds().find(|(_, deed)| deed.needs.links);
+    pub fn needs_links(&self) -> Option<&PlannedStep> {
+        let cut = self.parsed_steps().find(|(_, deed)| deed.needs.links);
         cut.map(|(step, _)| step)
     }
 
     /// Returns the disk interception that the steps require.
     #[must_use]
-    pub fn watched(&self) -> Watch {
-        let deeds = self.deeds().map(|(_, deed)| deed.needs.disks);
+    pub fn intercept_mode(&self) -> InterceptMode {
+        let deeds = self.parsed_steps().map(|(_, deed)| deed.needs.disks);
         deeds.max().unwrap_or_default()
     }
 
     /// Returns a step that requires the highest level of disk interception, if any step requires
     /// one.
     #[must_use]
-    pub fn needs_disks(&self) -> Option<&Step> {
+    pub fn needs_disks(&self) -> Option<&PlannedStep> {
         let watching = self
-            .deeds()
-            .filter(|(_, deed)| deed.needs.disks != Watch::No);
+            .parsed_steps()
+            .filter(|(_, deed)| deed.needs.disks != InterceptMode::No);
         watching
             .max_by_key(|(_, deed)| deed.needs.disks)
             .map(|(step, _)| step)
@@ -248,24 +256,24 @@ impl Plan {
 
     /// Returns the first step that skews a clock.
     #[must_use]
-    pub fn needs_clocks(&self) -> Option<&Step> {
-        let wrong = self.deeds().find(|(_, deed)| deed.needs.clocks);
-        wrong.map(|(step, _)| step)
+    pub fn needs_clocks(&self) -> Option<&PlannedStep> {
+        let found = self.parsed_steps().find(|(_, deed)| deed.needs.clocks);
+        found.map(|(step, _)| step)
     }
 
     /// Returns true if the steps may leave faults that need healing. A user program can inject any
     /// fault.
     #[must_use]
     pub fn leaves_faults(&self) -> bool {
-        let mut deeds = self.deeds();
-        deeds.any(|(_, Deed { needs, .. })| needs != Needs::default())
+        let mut deeds = self.parsed_steps();
+        deeds.any(|(_, ParsedStep { needs, .. })| needs != Requirements::default())
             || self.steps.iter().any(|step| step.program().is_some())
     }
 
     /// Returns each fault step with its parsed action.
-    fn deeds(&self) -> impl Iterator<Item = (&Step, Deed)> {
+    fn parsed_steps(&self) -> impl Iterator<Item = (&PlannedStep, ParsedStep)> {
         let steps = self.steps.iter();
-        steps.filter_map(|step| Some((step, step.deed(self.last_node()).ok()??)))
+        steps.filter_map(|step| Some((step, step.parse_action(self.last_node()).ok()??)))
     }
 
     /// Returns the workload's seed, which is independent of the run's other random streams.
@@ -276,20 +284,20 @@ impl Plan {
 }
 
 /// Draws a random quorum of the voters, sorted by id.
-fn core(nodes: u8, prng: &mut Prng) -> Vec<String> {
-    let mut left: Vec<u8> = (1..=nodes).collect();
+fn random_quorum(nodes: u8, prng: &mut Prng) -> Vec<String> {
+    let mut remaining: Vec<u8> = (1..=nodes).collect();
     let mut core = Vec::new();
     for _ in 0..nodes / 2 + 1 {
-        let place = prng.below(left.len() as u64);
-        core.push(left.remove(usize::try_from(place).expect("below a length")));
+        let index = prng.below(remaining.len() as u64);
+        core.push(remaining.remove(usize::try_from(index).expect("below a length")));
     }
     core.sort_unstable();
     core.iter().map(|number| format!("n{number}")).collect()
 }
 
 /// Expands repetitions into separate steps and resolves every choice.
-fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<Step> {
-    let mut steps: Vec<Step> = Vec::new();
+fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<PlannedStep> {
+    let mut steps: Vec<PlannedStep> = Vec::new();
     // The id of a repeated step refers to its last repetition.
     let mut last_of: Vec<(String, String)> = Vec::new();
     let times: Vec<u64> = models.iter().map(|model| model.repeat.draw(prng)).collect();
@@ -306,7 +314,7 @@ fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<Step> {
     };
     for (model, count) in models.iter().zip(times) {
         for number in 1..=count {
-            let mut step = one(model, prng);
+            let mut step = draw_step(model, prng);
             let before = steps.last().map(|step| step.id.clone());
             if count > 1 {
                 step.id = format!("{}.{number}", model.id);
@@ -318,10 +326,10 @@ fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<Step> {
                 step.after = before.map(|id| Anchor::Step(id, every));
             } else {
                 step.after = match &model.after {
-                    Some(After::Step { id, later }) => {
+                    Some(AfterTrigger::Step { id, later }) => {
                         Some(Anchor::Step(last(id), later.draw_time(prng)))
                     }
-                    Some(After::Event { kind, later }) => {
+                    Some(AfterTrigger::Event { kind, later }) => {
                         Some(Anchor::Event(kind.clone(), later.draw_time(prng)))
                     }
                     // A step without a trigger follows the previous step.
@@ -337,20 +345,20 @@ fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<Step> {
     steps
 }
 
-fn one(model: &StepModel, prng: &mut Prng) -> Step {
-    let word = |words: &[String], prng: &mut Prng| {
+fn draw_step(model: &StepModel, prng: &mut Prng) -> PlannedStep {
+    let pick = |words: &[String], prng: &mut Prng| {
         if words.is_empty() {
             None
         } else {
             Some(prng.pick(words).clone())
         }
     };
-    Step {
+    PlannedStep {
         id: model.id.clone(),
         do_: prng.pick(&model.do_).clone(),
-        options: Options {
-            as_: word(&model.as_, prng),
-            style: word(&model.style, prng),
+        options: StepOptions {
+            as_: pick(&model.as_, prng),
+            style: pick(&model.style, prng),
             for_us: model.for_.as_ref().map(|time| time.draw_time(prng)),
             restart_after_us: model.restart_after.as_ref().map(|t| t.draw_time(prng)),
             within_us: model.within.as_ref().map(|time| time.draw_time(prng)),
@@ -381,16 +389,21 @@ final = { heal = "random core quorum", then = ["core serves within 2s", "heal al
 "#;
 
     #[test]
-    fn a_seed_is_a_plan_and_the_plan_is_a_scenario_of_its_own() {
+    fn plan_is_deterministic_and_round_trips() {
         let scenario = Scenario::parse("x/swarm.toml", SWARM).unwrap();
         let mut different = std::collections::BTreeSet::new();
         for seed in 0..200 {
-            let plan = Plan::of(&scenario, HexSeed(seed)).unwrap();
+            let plan = Plan::from_scenario(&scenario, HexSeed(seed)).unwrap();
             let text = plan.to_toml();
-            assert_eq!(text, Plan::of(&scenario, HexSeed(seed)).unwrap().to_toml());
+            assert_eq!(
+                text,
+                Plan::from_scenario(&scenario, HexSeed(seed))
+                    .unwrap()
+                    .to_toml()
+            );
             let again = Scenario::parse("x/swarm.toml", &text)
                 .unwrap_or_else(|failure| panic!("{failure}\n{text}"));
-            let mut again = Plan::of(&again, HexSeed(seed + 1)).unwrap();
+            let mut again = Plan::from_scenario(&again, HexSeed(seed + 1)).unwrap();
             again.seed = HexSeed(seed);
             assert_eq!(again, plan, "{text}");
             different.insert(text);
@@ -402,7 +415,7 @@ final = { heal = "random core quorum", then = ["core serves within 2s", "heal al
     fn random_faults_never_take_a_quorum_of_processes_down() {
         let scenario = Scenario::parse("swarm.toml", SWARM).unwrap();
         for seed in 0..300 {
-            let plan = Plan::of(&scenario, HexSeed(seed)).unwrap();
+            let plan = Plan::from_scenario(&scenario, HexSeed(seed)).unwrap();
             let windows: Vec<(u64, u64)> = plan
                 .steps
                 .iter()
@@ -422,7 +435,7 @@ final = { heal = "random core quorum", then = ["core serves within 2s", "heal al
     }
 
     #[test]
-    fn repeats_are_written_out_and_names_mean_the_last() {
+    fn repeats_are_expanded_and_id_refers_to_last() {
         let text = r#"
 name = "x"
 lab = { nodes = 3 }
@@ -432,7 +445,8 @@ step = [
   { do = "heal" },
 ]
 "#;
-        let plan = Plan::of(&Scenario::parse("x.toml", text).unwrap(), HexSeed(1)).unwrap();
+        let plan =
+            Plan::from_scenario(&Scenario::parse("x.toml", text).unwrap(), HexSeed(1)).unwrap();
         let ids: Vec<&str> = plan.steps.iter().map(|step| step.id.as_str()).collect();
         assert_eq!(ids, ["kill.1", "kill.2", "kill.3", "s2", "s3"]);
         assert_eq!(plan.steps[0].after, None);
@@ -446,13 +460,17 @@ step = [
     }
 
     #[test]
-    fn a_program_keeps_its_words_whatever_they_are() {
+    fn exec_command_is_kept_verbatim() {
         let text = "name = \"x\"\nstep = [{ exec = \"grep 'a  b' for 1s\", within = \"2s\" }]\n";
-        let plan = Plan::of(&Scenario::parse("x.toml", text).unwrap(), HexSeed(1)).unwrap();
+        let plan =
+            Plan::from_scenario(&Scenario::parse("x.toml", text).unwrap(), HexSeed(1)).unwrap();
         assert_eq!(plan.steps[0].program(), Some("grep 'a  b' for 1s"));
         assert_eq!(plan.steps[0].options.within_us, Some(2_000_000));
         assert!(plan.needs_links().is_none() && plan.leaves_faults());
         let again = Scenario::parse("x.toml", &plan.to_toml()).unwrap();
-        assert_eq!(Plan::of(&again, HexSeed(1)).unwrap().steps, plan.steps);
+        assert_eq!(
+            Plan::from_scenario(&again, HexSeed(1)).unwrap().steps,
+            plan.steps
+        );
     }
 }

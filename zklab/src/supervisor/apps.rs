@@ -7,27 +7,30 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use super::Lab;
-use super::protocol::{ActReport, AppAct, Fault};
+use super::protocol::{ActionReport, AppAction, Fault};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::apps::App;
-use crate::failure::Failure;
-use crate::fault::acts;
-use crate::fault::process::{Death, STOP_PATIENCE};
+use crate::error::LabError;
+use crate::fault::action;
+use crate::fault::process::{FailureMode, STOP_TIMEOUT};
 
 /// Operation on an application.
 #[derive(Clone, Copy, Debug)]
-enum Deed {
+enum AppOperation {
     Start,
     /// Terminate with this signal, and optionally restart after this many milliseconds.
-    End(Signal, Option<u64>),
+    Terminate(Signal, Option<u64>),
     /// Pause, and optionally resume after this many milliseconds.
     Pause(Option<u64>),
     Resume,
 }
 
 /// Handles a request that names applications. Returns `None` if it names none.
-pub(super) async fn answer(lab: &Arc<Lab>, request: &Fault) -> Option<Result<ActReport, Failure>> {
+pub(super) async fn handle(
+    lab: &Arc<Lab>,
+    request: &Fault,
+) -> Option<Result<ActionReport, LabError>> {
     let (Fault::Start { nodes }
     | Fault::Resume { nodes }
     | Fault::Stop { nodes, .. }
@@ -37,75 +40,82 @@ pub(super) async fn answer(lab: &Arc<Lab>, request: &Fault) -> Option<Result<Act
     else {
         return None;
     };
-    let words: Vec<&str> = nodes
+    let names: Vec<&str> = nodes
         .iter()
         .flat_map(|word| word.split(','))
         .map(str::trim)
         .collect();
     let ensemble = &lab.ensemble;
-    if !words.iter().any(|word| ensemble.app(word).is_some()) {
+    if !names.iter().any(|word| ensemble.app(word).is_some()) {
         return None;
     }
-    Some(act(ensemble, request, &words).await)
+    Some(apply_to_apps(ensemble, request, &names).await)
 }
 
-async fn act(lab: &Arc<Ensemble>, request: &Fault, words: &[&str]) -> Result<ActReport, Failure> {
+async fn apply_to_apps(
+    lab: &Arc<Ensemble>,
+    request: &Fault,
+    names: &[&str],
+) -> Result<ActionReport, LabError> {
     let mut apps = Vec::new();
-    for word in words {
+    for word in names {
         apps.push(lab.app(word).ok_or_else(|| {
-            Failure::usage(format!(
+            LabError::usage(format!(
                 "cannot mix applications and servers in one command: {word} is not an application"
             ))
             .hint("use one command for the applications and another for the servers")
         })?);
     }
-    let (cmd, deed, wait) = deed(request)?;
-    let mut done = Vec::new();
+    let (cmd, operation, wait) = operation_for(request)?;
+    let mut actions = Vec::new();
     for app in apps {
         let begin_us = now_us();
-        let text = carry_out(lab, app, deed, wait).await?;
-        done.push(AppAct {
+        let text = apply(lab, app, operation, wait).await?;
+        actions.push(AppAction {
             name: app.request.name.clone(),
             text,
             ms: ms(now_us() - begin_us),
             pid: app.view().process.map(|process| process.pid()),
         });
     }
-    let mut report = acts::report(lab, cmd, Vec::new());
-    report.apps = done;
+    let mut report = action::report(lab, cmd, Vec::new());
+    report.apps = actions;
     Ok(report)
 }
 
-fn deed(request: &Fault) -> Result<(&'static str, Deed, bool), Failure> {
-    let of_servers = |what: &str| {
+fn operation_for(request: &Fault) -> Result<(&'static str, AppOperation, bool), LabError> {
+    let servers_only = |what: &str| {
         let text = format!("{what} applies only to servers, not to applications");
-        Err(Failure::usage(text))
+        Err(LabError::usage(text))
     };
     match request {
-        Fault::Start { .. } => Ok(("start", Deed::Start, false)),
-        Fault::Resume { .. } => Ok(("resume", Deed::Resume, false)),
-        Fault::Stop { for_ms, wait, .. } => {
-            Ok(("stop", Deed::End(Signal::SIGTERM, *for_ms), *wait))
-        }
-        Fault::Pause { for_ms, wait, .. } => Ok(("pause", Deed::Pause(*for_ms), *wait)),
+        Fault::Start { .. } => Ok(("start", AppOperation::Start, false)),
+        Fault::Resume { .. } => Ok(("resume", AppOperation::Resume, false)),
+        Fault::Stop { for_ms, wait, .. } => Ok((
+            "stop",
+            AppOperation::Terminate(Signal::SIGTERM, *for_ms),
+            *wait,
+        )),
+        Fault::Pause { for_ms, wait, .. } => Ok(("pause", AppOperation::Pause(*for_ms), *wait)),
         Fault::Restart {
             server: Some(_), ..
-        } => of_servers("--server"),
+        } => servers_only("--server"),
         Fault::Restart { hard, .. } => {
             let signal = if *hard {
                 Signal::SIGKILL
             } else {
                 Signal::SIGTERM
             };
-            Ok(("restart", Deed::End(signal, Some(0)), true))
+            Ok(("restart", AppOperation::Terminate(signal, Some(0)), true))
         }
         Fault::Kill {
             lose_unsynced: true,
             ..
-        } => of_servers("--lose-unsynced"),
+        } => servers_only("--lose-unsynced"),
         Fault::Kill {
-            death: Death::Host, ..
-        } => of_servers("--as host"),
+            death: FailureMode::Host,
+            ..
+        } => servers_only("--as host"),
         Fault::Kill {
             signal,
             restart_after_ms,
@@ -113,21 +123,25 @@ fn deed(request: &Fault) -> Result<(&'static str, Deed, bool), Failure> {
             ..
         } => {
             let signal = Signal::try_from(*signal).unwrap_or(Signal::SIGKILL);
-            Ok(("kill", Deed::End(signal, *restart_after_ms), *wait))
+            Ok((
+                "kill",
+                AppOperation::Terminate(signal, *restart_after_ms),
+                *wait,
+            ))
         }
-        _ => of_servers("this command"),
+        _ => servers_only("this command"),
     }
 }
 
-async fn carry_out(
+async fn apply(
     lab: &Arc<Ensemble>,
     app: &App,
-    deed: Deed,
+    operation: AppOperation,
     wait: bool,
-) -> Result<String, Failure> {
+) -> Result<String, LabError> {
     let name = &app.request.name;
-    let again = match deed {
-        Deed::Start => {
+    let follow_up = match operation {
+        AppOperation::Start => {
             let runs = app.view().process.is_some();
             lab.start_app(name)?;
             return Ok(if runs {
@@ -137,37 +151,37 @@ async fn carry_out(
             }
             .to_owned());
         }
-        Deed::Resume => {
+        AppOperation::Resume => {
             lab.signal_app(app, Signal::SIGCONT)?;
             return Ok("resumed".to_owned());
         }
-        Deed::Pause(for_ms) => {
+        AppOperation::Pause(for_ms) => {
             lab.signal_app(app, Signal::SIGSTOP)?;
             for_ms.map(|ms| (ms, false))
         }
         // Restarting an application that has exited just starts it.
-        Deed::End(_, Some(0)) if app.view().process.is_none() => Some((0, true)),
-        Deed::End(signal, after_ms) => {
+        AppOperation::Terminate(_, Some(0)) if app.view().process.is_none() => Some((0, true)),
+        AppOperation::Terminate(signal, after_ms) => {
             lab.signal_app(app, signal)?;
             if signal != Signal::SIGKILL {
                 // A paused process does not handle the signal until it is resumed.
                 lab.signal_app(app, Signal::SIGCONT)?;
             }
-            lab.app_gone(app, STOP_PATIENCE).await?;
+            lab.wait_for_app_exit(app, STOP_TIMEOUT).await?;
             after_ms.map(|ms| (ms, true))
         }
     };
-    let how = match (deed, app.view().end) {
-        (Deed::Pause(_), _) | (_, None) => "paused".to_owned(),
+    let status = match (operation, app.view().end) {
+        (AppOperation::Pause(_), _) | (_, None) => "paused".to_owned(),
         (_, Some(end)) => format!("exited ({})", end.how),
     };
-    let Some((after_ms, ended)) = again else {
-        return Ok(how);
+    let Some((after_ms, has_exited)) = follow_up else {
+        return Ok(status);
     };
     let (lab, name) = (Arc::clone(lab), name.clone());
     let later = tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(after_ms)).await;
-        if ended {
+        if has_exited {
             return lab.start_app(&name);
         }
         // Ignore the error: the application may have exited in the meantime.
@@ -178,12 +192,12 @@ async fn carry_out(
         Ok(())
     });
     if !wait {
-        return Ok(format!("{how} for {after_ms} ms"));
+        return Ok(format!("{status} for {after_ms} ms"));
     }
     // The task cannot panic, and is cancelled only when the supervisor exits.
     later.await.unwrap_or(Ok(()))?;
     Ok(format!(
-        "{how}, {}",
-        if ended { "restarted" } else { "resumed" }
+        "{status}, {}",
+        if has_exited { "restarted" } else { "resumed" }
     ))
 }

@@ -11,14 +11,17 @@ use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 
-use super::guard::{GUARD, LastOnes};
-use super::home::Root;
-use super::protocol::{Frame, News, Request};
+use super::lab_dir::RuntimeDir;
+use super::protocol::{Frame, ProgressMessage, Request};
+use super::reaper::{LabProcesses, REAPER};
+use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::LabEvent;
-use crate::failure::{Context, Exit, Failure};
 use crate::id::NodeId;
-use crate::net::{self, Emulated, NetKind};
+use crate::net::{self, NamespacedNetwork, NetKind};
 use crate::node::SERVER_JVMFLAGS;
+
+#[doc(hidden)]
+pub use crate::compat::in_supervisor_client::*;
 
 /// Hidden subcommand that runs the supervisor.
 pub const SUPERVISE: &str = "__supervise";
@@ -50,11 +53,11 @@ pub fn best_network() -> NetKind {
 ///
 /// # Errors
 /// Fails if the host does not permit it. The hint explains how to enable it.
-pub fn try_network(kind: &str) -> Result<(), Failure> {
-    let kind: NetKind = kind.parse().map_err(Failure::usage)?;
+pub fn try_network(kind: &str) -> Result<(), LabError> {
+    let kind: NetKind = kind.parse().map_err(LabError::usage)?;
     net::enter_user_namespace()?;
     if kind.has_namespaces() {
-        drop(Emulated::create(kind, &[NodeId(1)], 0)?);
+        drop(NamespacedNetwork::create(kind, &[NodeId(1)], 0)?);
     }
     Ok(())
 }
@@ -67,9 +70,9 @@ pub struct Connection {
 
 /// Message that the supervisor sends before its final response.
 #[derive(Clone, Debug)]
-pub enum Early {
+pub enum InterimMessage {
     /// A progress message.
-    News(News),
+    News(ProgressMessage),
     /// A lab event.
     Event(LabEvent),
     /// A chunk of a streamed file.
@@ -81,8 +84,8 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if there is no such lab.
-    pub fn open(root: &Root, lab: &str) -> Result<Self, Failure> {
-        match UnixStream::connect(root.home(lab)?.socket()) {
+    pub fn open(root: &RuntimeDir, lab: &str) -> Result<Self, LabError> {
+        match UnixStream::connect(root.lab_dir(lab)?.socket()) {
             Ok(stream) => Ok(Self {
                 reader: BufReader::new(stream),
             }),
@@ -98,7 +101,7 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the process cannot be started.
-    pub fn launch(net: NetKind) -> Result<Self, Failure> {
+    pub fn launch(net: NetKind) -> Result<Self, LabError> {
         Self::launch_with(net, &[])
     }
 
@@ -107,29 +110,29 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the process cannot be started.
-    pub fn launch_to_measure(net: NetKind) -> Result<Self, Failure> {
+    pub fn launch_for_benchmark(net: NetKind) -> Result<Self, LabError> {
         match std::env::var_os(SERVER_JVMFLAGS) {
             Some(_) => Self::launch(net),
             None => Self::launch_with(net, &[(SERVER_JVMFLAGS, "-Xmx1g")]),
         }
     }
 
-    fn launch_with(net: NetKind, environment: &[(&str, &str)]) -> Result<Self, Failure> {
-        let cannot = || "cannot start the supervisor".to_owned();
-        let (ours, theirs) = UnixStream::pair().doing(cannot)?;
-        let program = std::env::current_exe().doing(cannot)?;
-        let mut guard = Command::new(program)
-            .arg(GUARD)
+    fn launch_with(net: NetKind, environment: &[(&str, &str)]) -> Result<Self, LabError> {
+        let context = || "cannot start the supervisor".to_owned();
+        let (ours, theirs) = UnixStream::pair().doing(context)?;
+        let program = std::env::current_exe().doing(context)?;
+        let mut reaper = Command::new(program)
+            .arg(REAPER)
             .arg(net.to_string())
             .envs(environment.iter().copied())
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .doing(cannot)?;
+            .doing(context)?;
         // Reap the child, so that a process that creates many labs does not accumulate zombies.
-        let bury = std::thread::Builder::new().spawn(move || guard.wait());
-        bury.doing(cannot)?;
+        let waiter = std::thread::Builder::new().spawn(move || reaper.wait());
+        waiter.doing(context)?;
         Ok(Self {
             reader: BufReader::new(ours),
         })
@@ -143,26 +146,26 @@ impl Connection {
     pub fn call<T: DeserializeOwned>(
         &mut self,
         request: &Request,
-        mut early: impl FnMut(Early) -> bool,
-    ) -> Result<Option<T>, Failure> {
+        mut on_interim: impl FnMut(InterimMessage) -> bool,
+    ) -> Result<Option<T>, LabError> {
         let mut line =
             serde_json::to_vec(request).doing(|| "cannot encode the request".to_owned())?;
         line.push(b'\n');
         // If the supervisor has exited, the read below reports it.
         let _ = self.reader.get_mut().write_all(&line);
         loop {
-            let early_one = match self.frame()? {
+            let interim = match self.read_frame()? {
                 Frame::Done(value) => {
                     return serde_json::from_value(value)
                         .map(Some)
                         .doing(|| "invalid response from the supervisor".to_owned());
                 }
                 Frame::Failed(failure) => return Err(failure),
-                Frame::News(news) => Early::News(news),
-                Frame::Event(event) => Early::Event(event),
-                Frame::Bytes(count) => Early::Bytes(self.bytes(count)?),
+                Frame::News(news) => InterimMessage::News(news),
+                Frame::Event(event) => InterimMessage::Event(event),
+                Frame::Bytes(count) => InterimMessage::Bytes(self.read_bytes(count)?),
             };
-            if !early(early_one) {
+            if !on_interim(interim) {
                 return Ok(None);
             }
         }
@@ -173,13 +176,13 @@ impl Connection {
         let peer = getsockopt(self.reader.get_ref(), PeerCredentials);
         // If this process launched the supervisor, it created the socket pair and is its own peer.
         let peer = peer.map(|peer| Pid::from_raw(peer.pid()));
-        let last = peer
+        let processes = peer
             .ok()
             .filter(|peer| *peer != Pid::this())
-            .map(LastOnes::of);
+            .map(LabProcesses::open);
         let mut rest = String::new();
         while matches!(self.reader.read_line(&mut rest), Ok(count) if count > 0) {}
-        if let Some(last) = last {
+        if let Some(last) = processes {
             last.wait();
         }
     }
@@ -189,7 +192,7 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if no file descriptor is available.
-    pub fn ender(&self) -> Result<impl FnOnce() + Send + use<>, Failure> {
+    pub fn finish_handle(&self) -> Result<impl FnOnce() + Send + use<>, LabError> {
         let stream = self
             .reader
             .get_ref()
@@ -201,7 +204,7 @@ impl Connection {
         })
     }
 
-    fn bytes(&mut self, count: usize) -> Result<Vec<u8>, Failure> {
+    fn read_bytes(&mut self, count: usize) -> Result<Vec<u8>, LabError> {
         let mut bytes = vec![0; count];
         self.reader
             .read_exact(&mut bytes)
@@ -209,11 +212,11 @@ impl Connection {
         Ok(bytes)
     }
 
-    fn frame(&mut self) -> Result<Frame, Failure> {
+    fn read_frame(&mut self) -> Result<Frame, LabError> {
         let mut line = String::new();
         let count = self.reader.read_line(&mut line).unwrap_or(0);
         if count == 0 {
-            return Err(Failure::new(
+            return Err(LabError::new(
                 Exit::Environment,
                 "the lab's supervisor exited unexpectedly, which also stopped its servers",
             )

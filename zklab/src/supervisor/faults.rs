@@ -2,36 +2,37 @@
 
 use std::sync::Arc;
 
-use super::protocol::{Fault, NetworkRequest, News};
-use super::{Lab, Talk, apps, lifecycle, members};
+use super::protocol::{Fault, NetworkRequest, ProgressMessage};
+use super::{CommandConnection, Lab, apps, lifecycle, members};
 use crate::fault::disk::PowerCut;
-use crate::fault::network::{Span, Wish};
-use crate::fault::process::Way;
+use crate::fault::network::{FaultDuration, LinkSpec};
+use crate::fault::process::KillOptions;
 use crate::fault::{clock, disk, heal, message, network, partition, process};
 
 /// Executes a fault request and sends the response.
-pub(super) async fn answer(lab: &Arc<Lab>, request: Fault, talk: Talk) {
-    let news = talk.news();
+pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
+    let progress = connection.progress();
     let faults = &lab.faults;
     let ensemble = &lab.ensemble;
-    if let Some(done) = apps::answer(lab, &request).await {
-        return talk.finish(done).await;
+    if let Some(done) = apps::handle(lab, &request).await {
+        return connection.finish(done).await;
     }
     match request {
-        Fault::Network(request) => on_network(lab, request, talk).await,
+        Fault::Network(request) => on_network(lab, request, connection).await,
         Fault::Withhold(request) => {
-            let armed = |id: &str| news.tell(News::Doing(format!("{id} armed")));
+            let armed = |id: &str| progress.send(ProgressMessage::Doing(format!("{id} armed")));
             let work = message::withhold(faults, &request, armed);
-            talk.finish_unless_gone(work).await;
+            connection.finish_or_cancel(work).await;
         }
-        Fault::Start { nodes } => talk.finish(lifecycle::start(lab, &nodes).await).await,
+        Fault::Start { nodes } => connection.finish(lifecycle::start(lab, &nodes).await).await,
         Fault::Stop {
             nodes,
             for_ms,
             wait,
         } => {
-            let span = Span { for_ms, wait };
-            talk.finish_unless_gone(process::stop(faults, &nodes, span))
+            let duration = FaultDuration { for_ms, wait };
+            connection
+                .finish_or_cancel(process::stop(faults, &nodes, duration))
                 .await;
         }
         Fault::Restart {
@@ -40,33 +41,54 @@ pub(super) async fn answer(lab: &Arc<Lab>, request: Fault, talk: Talk) {
             hard,
             server,
         } => {
-            let how = lifecycle::Restart {
+            let options = lifecycle::RestartOptions {
                 rolling,
                 hard,
                 server,
             };
-            let work = lifecycle::restart(lab, &nodes, &how, &news);
-            talk.finish_unless_gone(work).await;
+            let work = lifecycle::restart(lab, &nodes, &options, &progress);
+            connection.finish_or_cancel(work).await;
         }
-        Fault::Kill { .. } => kill(lab, request, talk).await,
+        Fault::Kill { .. } => kill(lab, request, connection).await,
         Fault::Pause {
             nodes,
             for_ms,
             wait,
         } => {
-            talk.finish(process::pause(ensemble, &nodes, for_ms, wait).await)
+            connection
+                .finish(process::pause(ensemble, &nodes, for_ms, wait).await)
                 .await;
         }
         // These run to completion even if the command disconnects, to avoid a half-applied change.
-        Fault::Add(request) => talk.finish(members::add(lab, &request, &news).await).await,
-        Fault::Rm { node } => talk.finish(members::rm(lab, &node, &news).await).await,
-        Fault::Resume { nodes } => talk.finish(process::resume(ensemble, &nodes).await).await,
-        Fault::Disk(request) => talk.finish(disk::disk(ensemble, &request).await).await,
-        Fault::Clock(request) => talk.finish(clock::clock(ensemble, &request).await).await,
+        Fault::Add(request) => {
+            connection
+                .finish(members::add(lab, &request, &progress).await)
+                .await
+        }
+        Fault::Rm { node } => {
+            connection
+                .finish(members::rm(lab, &node, &progress).await)
+                .await
+        }
+        Fault::Resume { nodes } => {
+            connection
+                .finish(process::resume(ensemble, &nodes).await)
+                .await
+        }
+        Fault::Disk(request) => {
+            connection
+                .finish(disk::disk(ensemble, &request).await)
+                .await
+        }
+        Fault::Clock(request) => {
+            connection
+                .finish(clock::clock(ensemble, &request).await)
+                .await
+        }
     }
 }
 
-async fn kill(lab: &Arc<Lab>, request: Fault, talk: Talk) {
+async fn kill(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
     let faults = &lab.faults;
     let Fault::Kill {
         nodes,
@@ -84,19 +106,19 @@ async fn kill(lab: &Arc<Lab>, request: Fault, talk: Talk) {
         torn,
         seed: faults.seed,
     });
-    let way = Way {
+    let options = KillOptions {
         death,
         power: power.as_ref(),
     };
-    let span = Span {
+    let duration = FaultDuration {
         for_ms: restart_after_ms,
         wait,
     };
-    let work = process::kill(faults, &nodes, signal, way, span);
-    talk.finish_unless_gone(work).await;
+    let work = process::kill(faults, &nodes, signal, options, duration);
+    connection.finish_or_cancel(work).await;
 }
 
-async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, talk: Talk) {
+async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, connection: CommandConnection) {
     let faults = &lab.faults;
     match request {
         NetworkRequest::LinkSet {
@@ -107,27 +129,32 @@ async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, talk: Talk) {
             for_ms,
             wait,
         } => {
-            let span = Span { for_ms, wait };
-            let wish = Wish {
+            let duration = FaultDuration { for_ms, wait };
+            let spec = LinkSpec {
                 change,
                 profile,
                 trace,
             };
-            talk.finish_unless_gone(network::set(faults, &links, wish, span))
+            connection
+                .finish_or_cancel(network::set(faults, &links, spec, duration))
                 .await;
         }
         NetworkRequest::LinkReset { links } => {
-            talk.finish(network::reset(faults, &links).await).await;
+            connection
+                .finish(network::reset(faults, &links).await)
+                .await;
         }
         NetworkRequest::LinkShow { links } => {
-            talk.finish(network::show(faults, &links).await).await;
+            connection.finish(network::show(faults, &links).await).await;
         }
         NetworkRequest::Partition(request) => {
-            talk.finish_unless_gone(partition::partition(faults, &request))
+            connection
+                .finish_or_cancel(partition::partition(faults, &request))
                 .await;
         }
         NetworkRequest::Heal { what, core, wait } => {
-            talk.finish_unless_gone(heal::heal(faults, what.as_deref(), &core, wait))
+            connection
+                .finish_or_cancel(heal::heal(faults, what.as_deref(), &core, wait))
                 .await;
         }
     }

@@ -7,25 +7,25 @@ use nix::sys::signal::Signal;
 use tokio::time::Instant;
 use zkd::ids::Zxid;
 
-use super::protocol::{KillLeaderRequest, KillReport, News};
-use super::{Lab, NewsSink};
+use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
+use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
 use crate::ensemble::{Ensemble, status};
-use crate::event::{LabEvent, LabEventKind, Source};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, LabError};
+use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::process;
 use crate::id::NodeId;
-use crate::load::steady::Clients;
-use crate::observe::waterfall::{self, Kill, Phases, PhasesTold, Reelection};
+use crate::load::writers::Writers;
+use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
 
 /// Maximum time to wait for the clients' first acknowledged write, before any kill.
-const WARM_UP: Duration = Duration::from_secs(5);
+const WARMUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for all clients to recover after the first one has.
-const ALL_BACK: Duration = Duration::from_secs(5);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for a restarted server to serve.
-const RESTART_PATIENCE: Duration = Duration::from_secs(30);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time to wait for the last events of an election to arrive.
-const FEED_PATIENCE: Duration = Duration::from_millis(300);
+const FEED_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Kills the leader the requested number of times.
 ///
@@ -34,15 +34,18 @@ const FEED_PATIENCE: Duration = Duration::from_millis(300);
 pub async fn run(
     lab: &Lab,
     request: &KillLeaderRequest,
-    news: &NewsSink,
-) -> Result<KillReport, Failure> {
+    progress: &ProgressSink,
+) -> Result<KillReport, LabError> {
     let ensemble = &lab.ensemble;
-    process::check_death(ensemble, Signal::SIGKILL, request.death)?;
+    process::check_failure_mode(ensemble, Signal::SIGKILL, request.death)?;
     leader_to_kill(ensemble).await?;
-    let seq = ensemble.journal.tip();
-    let clients = Clients::start(ensemble);
-    if !clients.warm(Instant::now() + WARM_UP).await {
-        return Err(Failure::new(
+    let seq = ensemble.journal.last_seq();
+    let clients = Writers::start(ensemble);
+    if !clients
+        .wait_for_first_acks(Instant::now() + WARMUP_TIMEOUT)
+        .await
+    {
+        return Err(LabError::new(
             Exit::Missed,
             "the ensemble is not accepting writes, so failover cannot be measured; nothing was \
              killed",
@@ -54,9 +57,9 @@ pub async fn run(
         if number > 0 {
             tokio::time::sleep(Duration::from_millis(request.every_ms)).await;
         }
-        let one = kill_once(lab, request, &clients).await?;
-        news.tell(News::Reelection(Box::new(one.clone())));
-        kills.push(one);
+        let reelection = kill_once(lab, request, &clients).await?;
+        progress.send(ProgressMessage::Reelection(Box::new(reelection.clone())));
+        kills.push(reelection);
     }
     let read_on = ensemble
         .views()
@@ -65,8 +68,8 @@ pub async fn run(
         .map(|(id, _)| id)
         .collect();
     let (tally, findings) = clients.finish().await;
-    let died = died_on_their_own(ensemble, seq);
-    let exit = judge(&kills, &findings, &died);
+    let died = unexpected_exits(ensemble, seq);
+    let exit = exit_status(&kills, &findings, &died);
     let verdict = match exit {
         Exit::Ok => "pass",
         Exit::Bug => "bug",
@@ -89,7 +92,7 @@ pub async fn run(
 }
 
 /// Returns the exit status of the most severe result, in the documented order of precedence.
-fn judge(kills: &[Reelection], findings: &[String], died: &[NodeId]) -> Exit {
+fn exit_status(kills: &[Reelection], findings: &[String], died: &[NodeId]) -> Exit {
     let verdict_is = |word: &str| kills.iter().any(|kill| kill.verdict == word);
     if !findings.is_empty() {
         Exit::Bug
@@ -105,7 +108,7 @@ fn judge(kills: &[Reelection], findings: &[String], died: &[NodeId]) -> Exit {
 }
 
 /// Returns the nodes that exited unexpectedly after the event `seq`.
-fn died_on_their_own(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
+fn unexpected_exits(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
     let events = ensemble.journal.after(seq).into_iter();
     events
         .filter(|event| {
@@ -123,75 +126,77 @@ fn died_on_their_own(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
 
 /// Probes for the leader and returns it with its epoch, provided that the other voters can elect a
 /// new one.
-async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), Failure> {
-    let now = status::probe(ensemble).await;
-    let Some(leader) = now.leader else {
-        return Err(Failure::new(
+async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), LabError> {
+    let status = status::probe(ensemble).await;
+    let Some(leader) = status.leader else {
+        return Err(LabError::new(
             Exit::Missed,
             format!(
                 "there is no leader to kill: {} of {} voters are serving, {} are needed",
-                now.have, now.voters, now.need
+                status.have, status.voters, status.need
             ),
         )
         .hint(
-            now.advice()
+            status
+                .recovery_hint()
                 .unwrap_or_else(|| "`zklab events` shows what happened".to_owned()),
         ));
     };
-    if now.have - 1 < now.need {
-        return Err(Failure::new(
+    if status.have - 1 < status.need {
+        return Err(LabError::new(
             Exit::Missed,
             format!(
                 "without {leader}, only {} of {} voters would be serving and {} are needed to \
                  elect a leader; nothing was killed",
-                now.have - 1,
-                now.voters,
-                now.need
+                status.have - 1,
+                status.voters,
+                status.need
             ),
         )
         .hint(
-            now.advice()
+            status
+                .recovery_hint()
                 .map_or_else(String::new, |advice| advice + "; ")
                 + &format!("use `zklab kill {leader}` to kill it anyway"),
         ));
     }
     let view = ensemble.view(leader);
-    Ok((leader, now.epoch.unwrap_or(0).max(view.epoch)))
+    Ok((leader, status.epoch.unwrap_or(0).max(view.epoch)))
 }
 
 async fn kill_once(
     lab: &Lab,
     request: &KillLeaderRequest,
-    clients: &Clients,
-) -> Result<Reelection, Failure> {
+    clients: &Writers,
+) -> Result<Reelection, LabError> {
     let ensemble = &lab.ensemble;
     let (victim, old_epoch) = leader_to_kill(ensemble).await?;
-    clients.spread(Instant::now() + ALL_BACK).await;
-    let tally = clients.tally();
-    let seq = ensemble.journal.tip();
+    clients.spread(Instant::now() + RECONNECT_TIMEOUT).await;
+    let tally = clients.stats();
+    let seq = ensemble.journal.last_seq();
     let at = wall_clock();
-    let killed_us = process::end_with(&lab.faults, victim, Signal::SIGKILL, request.death).await?;
-    let patience = Duration::from_millis(request.timeout_ms);
+    let killed_us = process::terminate(&lab.faults, victim, Signal::SIGKILL, request.death).await?;
+    let timeout = Duration::from_millis(request.timeout_ms);
     let ack = clients
-        .first_ack_above(old_epoch, Instant::now() + patience)
+        .first_ack_above(old_epoch, Instant::now() + timeout)
         .await
-        .ok_or_else(|| nothing_happened(victim, patience))?;
+        .ok_or_else(|| no_write_error(victim, timeout))?;
     let new_epoch = Zxid(ack.zxid.0).epoch().0;
     // The client's acknowledgement can arrive before the last lines of the event feeds.
     ensemble
-        .until(Instant::now() + FEED_PATIENCE, |lab| {
+        .wait_until(Instant::now() + FEED_TIMEOUT, |lab| {
             lab.serving_leader()
                 .is_some_and(|(_, view)| view.epoch == new_epoch)
         })
         .await;
     clients
-        .all_above(old_epoch, Instant::now() + ALL_BACK)
+        .wait_for_all_above(old_epoch, Instant::now() + RECONNECT_TIMEOUT)
         .await;
     let events = ensemble.journal.after(seq);
-    let new_leader = waterfall::elected(new_epoch, &events)
+    let new_leader = waterfall::leader_of_epoch(new_epoch, &events)
         .or_else(|| waterfall::last_leader(&events).map(|(node, _)| node))
         .unwrap_or(ack.node);
-    let kill = Kill {
+    let kill = LeaderKill {
         victim,
         old_epoch,
         t_us: ensemble.journal.since_start(killed_us),
@@ -199,8 +204,8 @@ async fn kill_once(
         ack_t_us: ensemble.journal.since_start(ack.at_us),
         new_leader,
     };
-    let (ms_from, feed_ms, told) = tell_phases(&kill, &events);
-    let (phases, notes, rounds, votes) = told;
+    let (ms_from, feed_ms, details) = select_phases(&kill, &events);
+    let (phases, notes, rounds, votes) = details;
     let stall_us = lab.stall.max_us(killed_us, ack.at_us);
     let reelection = Reelection {
         v: 1,
@@ -218,8 +223,8 @@ async fn kill_once(
         rounds,
         votes,
         first_write_zxid: ack.zxid,
-        clients: clients.tally().since(&tally),
-        felt: clients.felt(victim),
+        clients: clients.stats().since(&tally),
+        felt: clients.impact(victim),
         host_stall_max_ms: ms(stall_us),
         notes,
         failed_attempts: waterfall::failed_attempts(old_epoch, new_epoch, &events),
@@ -235,11 +240,14 @@ async fn kill_once(
 
 /// Returns the source of the phase timings, the timings from the event feeds alone, and the chosen
 /// timings. Captured packets take precedence over the feeds.
-fn tell_phases(kill: &Kill, events: &[LabEvent]) -> (Option<Source>, Option<Phases>, PhasesTold) {
-    let [wire, feed] = waterfall::read_both(kill, events);
-    let is_whole = |(_, told): &(Source, PhasesTold)| told.0.detect.is_some();
-    let feed_ms = is_whole(&feed).then_some(feed.1.0);
-    match (is_whole(&wire), is_whole(&feed)) {
+fn select_phases(
+    kill: &LeaderKill,
+    events: &[LabEvent],
+) -> (Option<EventSource>, Option<Phases>, PhaseAnalysis) {
+    let [wire, feed] = waterfall::analyze_by_source(kill, events);
+    let is_complete = |(_, details): &(EventSource, PhaseAnalysis)| details.0.detect.is_some();
+    let feed_ms = is_complete(&feed).then_some(feed.1.0);
+    match (is_complete(&wire), is_complete(&feed)) {
         (true, _) => (Some(wire.0), feed_ms, wire.1),
         (false, true) => (Some(feed.0), feed_ms, feed.1),
         (false, false) => (None, None, feed.1),
@@ -259,32 +267,32 @@ fn verdict(budget_ms: Option<u64>, pause_us: u64, stall_us: u64) -> &'static str
     }
 }
 
-fn nothing_happened(victim: NodeId, patience: Duration) -> Failure {
-    Failure::new(
+fn no_write_error(victim: NodeId, timeout: Duration) -> LabError {
+    LabError::new(
         Exit::Missed,
         format!(
             "no write was acknowledged within {} s after {victim} was killed",
-            patience.as_secs_f64()
+            timeout.as_secs_f64()
         ),
     )
     .hint("see `zklab status` and `zklab events`")
 }
 
-async fn restart(lab: &Lab, node: NodeId) -> Result<(), Failure> {
+async fn restart(lab: &Lab, node: NodeId) -> Result<(), LabError> {
     let ensemble = &lab.ensemble;
-    ensemble.gone(node, RESTART_PATIENCE).await?;
+    ensemble.wait_for_exit(node, RESTART_TIMEOUT).await?;
     lab.start(node)?;
-    let deadline = Instant::now() + RESTART_PATIENCE;
-    let back = ensemble
-        .until(deadline, |lab| {
+    let deadline = Instant::now() + RESTART_TIMEOUT;
+    let settled = ensemble
+        .wait_until(deadline, |lab| {
             let view = lab.view(node);
             view.serving || view.process.is_none()
         })
         .await;
-    if back && ensemble.view(node).serving {
+    if settled && ensemble.view(node).serving {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(LabError::new(
         Exit::Missed,
         format!("{node} was restarted but is not serving"),
     )
@@ -311,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stall_of_the_machine_is_no_fault_of_the_server() {
+    fn host_stall_makes_overrun_inconclusive() {
         assert_eq!(verdict(None, 9_000_000, 0), "pass");
         assert_eq!(verdict(Some(100), 90_000, 80_000), "pass");
         assert_eq!(verdict(Some(100), 190_000, 95_000), "inconclusive");

@@ -5,23 +5,26 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
-use super::protocol::{Act, ActReport, News};
-use super::{Lab, NewsSink};
+use super::protocol::{ActionReport, NodeAction, ProgressMessage};
+use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::status::Status;
+use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
-use crate::failure::{Exit, Failure};
-use crate::fault::acts::{act, choose, led, report, running};
-use crate::fault::process::{SERVE_PATIENCE, STOP_PATIENCE};
+use crate::fault::action::{node_action, report, running_voters, select_nodes, was_leader};
+use crate::fault::process::{SERVE_TIMEOUT, STOP_TIMEOUT};
 use crate::id::NodeId;
-use crate::load::steady::Clients;
-use crate::net::Door;
+use crate::load::writers::Writers;
+use crate::net::NamespacePaths;
 use crate::node::ServerKind;
+
+#[doc(hidden)]
+pub use crate::compat::in_supervisor_lifecycle::*;
 
 /// Options for restarting nodes.
 #[derive(Clone, Debug)]
-pub struct Restart {
+pub struct RestartOptions {
     /// Restart one node at a time, the leader last.
     pub rolling: bool,
     /// Stop the nodes with SIGKILL.
@@ -34,20 +37,20 @@ pub struct Restart {
 ///
 /// # Errors
 /// Fails if the selector matches none or several, or the lab has no namespaces.
-pub async fn door(lab: &Ensemble, word: &str) -> Result<Door, Failure> {
-    let place = if let Some(guest) = lab.guest(word) {
-        guest
+pub async fn namespace_paths(lab: &Ensemble, selector: &str) -> Result<NamespacePaths, LabError> {
+    let slot = if let Some(client) = lab.client_slot(selector) {
+        client
     } else {
-        let (nodes, _) = choose(lab, &[word.to_owned()]).await?;
+        let (nodes, _) = select_nodes(lab, &[selector.to_owned()]).await?;
         let [node] = nodes[..] else {
-            return Err(Failure::usage(format!(
-                "{word:?} selects more than one node"
+            return Err(LabError::usage(format!(
+                "{selector:?} selects more than one node"
             )));
         };
-        node.place()
+        node.index()
     };
-    lab.net.door(place).ok_or_else(|| {
-        Failure::usage(format!(
+    lab.net.door(slot).ok_or_else(|| {
+        LabError::usage(format!(
             "the nodes of lab {} have no network namespaces ({} network)",
             lab.spec.name,
             lab.net.kind()
@@ -60,33 +63,33 @@ pub async fn door(lab: &Ensemble, word: &str) -> Result<Door, Failure> {
 ///
 /// # Errors
 /// Fails if a node cannot be started.
-pub async fn start(whole: &Lab, words: &[String]) -> Result<ActReport, Failure> {
-    let lab = &*whole.ensemble;
-    let (nodes, _) = choose(lab, words).await?;
+pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, LabError> {
+    let lab = &*owner.ensemble;
+    let (nodes, _) = select_nodes(lab, selectors).await?;
     let begin = now_us();
-    let already: Vec<NodeId> = nodes
+    let already_running: Vec<NodeId> = nodes
         .iter()
         .copied()
         .filter(|id| lab.view(*id).process.is_some())
         .collect();
     for id in &nodes {
-        whole.start(*id)?;
+        owner.start(*id)?;
     }
     let fresh: Vec<NodeId> = nodes
         .iter()
         .copied()
-        .filter(|id| !already.contains(id))
+        .filter(|id| !already_running.contains(id))
         .collect();
-    settle(lab, &fresh).await;
+    await_startup(lab, &fresh).await;
     let mut exit = Exit::Ok;
     let acts = nodes
         .iter()
         .map(|id| {
-            if already.contains(id) {
-                return act(lab, *id, "is already running".to_owned(), None, false);
+            if already_running.contains(id) {
+                return node_action(lab, *id, "is already running".to_owned(), None, false);
             }
-            let (act, good) = started(lab, *id, begin);
-            if !good {
+            let (act, is_serving) = startup_result(lab, *id, begin);
+            if !is_serving {
                 exit = Exit::Missed;
             }
             act
@@ -99,14 +102,14 @@ pub async fn start(whole: &Lab, words: &[String]) -> Result<ActReport, Failure> 
 
 /// Waits until each of these nodes serves or has exited. Without a running quorum, waits only
 /// briefly.
-async fn settle(lab: &Ensemble, nodes: &[NodeId]) {
-    let patience = if running(lab) >= lab.quorum_size() {
-        SERVE_PATIENCE
+async fn await_startup(lab: &Ensemble, nodes: &[NodeId]) {
+    let timeout = if running_voters(lab) >= lab.quorum_size() {
+        SERVE_TIMEOUT
     } else {
         // No node can serve without a quorum, so only wait for immediate failures.
         Duration::from_millis(200)
     };
-    lab.until(Instant::now() + patience, |lab| {
+    lab.wait_until(Instant::now() + timeout, |lab| {
         nodes.iter().all(|id| {
             let view = lab.view(*id);
             view.serving || view.process.is_none()
@@ -116,21 +119,21 @@ async fn settle(lab: &Ensemble, nodes: &[NodeId]) {
 }
 
 /// Returns the result for a node that was started at `begin`, and whether it is serving.
-fn started(lab: &Ensemble, id: NodeId, begin: u64) -> (Act, bool) {
+fn startup_result(lab: &Ensemble, id: NodeId, begin: u64) -> (NodeAction, bool) {
     let view = lab.view(id);
     let took = ms(view.serving_us.saturating_sub(begin));
     if view.serving {
         let role = view.state.map(|role| role.to_string()).unwrap_or_default();
         (
-            act(lab, id, format!("serving, {role}"), Some(took), false),
+            node_action(lab, id, format!("serving, {role}"), Some(took), false),
             true,
         )
     } else if let (None, Some(end)) = (view.process, view.end) {
         let text = format!("failed to start ({}); see `zklab logs {id}`", end.how);
-        (act(lab, id, text, None, false), false)
+        (node_action(lab, id, text, None, false), false)
     } else {
         (
-            act(lab, id, "started, looking".to_owned(), None, false),
+            node_action(lab, id, "started, looking".to_owned(), None, false),
             false,
         )
     }
@@ -142,63 +145,67 @@ fn started(lab: &Ensemble, id: NodeId, begin: u64) -> (Act, bool) {
 /// Fails if a node does not exit or cannot be started. A rolling restart also fails at the first
 /// node that does not serve again, and leaves the rest untouched.
 pub async fn restart(
-    whole: &Lab,
-    words: &[String],
-    how: &Restart,
-    news: &NewsSink,
-) -> Result<ActReport, Failure> {
-    let lab = &whole.ensemble;
-    let (mut nodes, now) = choose(lab, words).await?;
-    if let Some(server) = &how.server {
+    owner: &Lab,
+    selectors: &[String],
+    options: &RestartOptions,
+    progress: &ProgressSink,
+) -> Result<ActionReport, LabError> {
+    let lab = &owner.ensemble;
+    let (mut nodes, status) = select_nodes(lab, selectors).await?;
+    if let Some(server) = &options.server {
         for id in &nodes {
             lab.set_server(*id, server.clone());
         }
     }
-    if !how.rolling {
+    if !options.rolling {
         let begin = now_us();
         for id in &nodes {
-            end_one(lab, *id, how.hard).await?;
+            stop_node(lab, *id, options.hard).await?;
         }
         for id in &nodes {
-            whole.start(*id)?;
+            owner.start(*id)?;
         }
-        settle(lab, &nodes).await;
-        let (acts, good): (Vec<Act>, Vec<bool>) =
-            nodes.iter().map(|id| started(lab, *id, begin)).unzip();
+        await_startup(lab, &nodes).await;
+        let (acts, serving): (Vec<NodeAction>, Vec<bool>) = nodes
+            .iter()
+            .map(|id| startup_result(lab, *id, begin))
+            .unzip();
         let mut report = report(lab, "restart", acts);
-        if report.quorum && good.contains(&false) {
+        if report.quorum && serving.contains(&false) {
             report.exit = Exit::Missed;
         }
         return Ok(report);
     }
-    nodes.sort_by_key(|id| led(&now, *id));
-    roll(whole, &nodes, &now, how, news).await
+    nodes.sort_by_key(|id| was_leader(&status, *id));
+    rolling_restart(owner, &nodes, &status, options, progress).await
 }
 
-async fn roll(
-    whole: &Lab,
+async fn rolling_restart(
+    owner: &Lab,
     nodes: &[NodeId],
-    now: &Status,
-    how: &Restart,
-    news: &NewsSink,
-) -> Result<ActReport, Failure> {
-    let lab = &whole.ensemble;
-    if !now.quorum {
-        return Err(Failure::new(
+    status: &Status,
+    options: &RestartOptions,
+    progress: &ProgressSink,
+) -> Result<ActionReport, LabError> {
+    let lab = &owner.ensemble;
+    if !status.quorum {
+        return Err(LabError::new(
             Exit::Missed,
             "a rolling restart needs a serving quorum, and there is none; nothing was changed",
         )
         .hint("`zklab restart all` restarts all nodes at once"));
     }
-    let clients = Clients::start(lab);
-    clients.warm(Instant::now() + Duration::from_secs(5)).await;
-    let acts = roll_each(whole, nodes, now.leader, how.hard, news).await?;
+    let clients = Writers::start(lab);
+    clients
+        .wait_for_first_acks(Instant::now() + Duration::from_secs(5))
+        .await;
+    let acts = restart_each(owner, nodes, status.leader, options.hard, progress).await?;
     let paused = clients.longest_pause_us();
     let (_, findings) = clients.finish().await;
     let mut report = report(lab, "restart", acts);
     report.writes_paused_ms = Some(ms(paused));
     if !findings.is_empty() {
-        return Err(Failure::new(Exit::Bug, findings.join("; ")));
+        return Err(LabError::new(Exit::Bug, findings.join("; ")));
     }
     Ok(report)
 }
@@ -207,41 +214,41 @@ async fn roll(
 ///
 /// # Errors
 /// Fails if a node does not serve again. The remaining nodes are not restarted.
-pub(super) async fn roll_each(
-    whole: &Lab,
+pub(super) async fn restart_each(
+    owner: &Lab,
     nodes: &[NodeId],
     leader: Option<NodeId>,
     hard: bool,
-    news: &NewsSink,
-) -> Result<Vec<Act>, Failure> {
-    let lab = &whole.ensemble;
+    progress: &ProgressSink,
+) -> Result<Vec<NodeAction>, LabError> {
+    let lab = &owner.ensemble;
     let mut acts = Vec::new();
     for id in nodes {
         let begin = now_us();
-        end_one(lab, *id, hard).await?;
-        whole.start(*id)?;
-        settle(lab, &[*id]).await;
-        let (mut one, good) = started(lab, *id, begin);
-        if !good {
-            return Err(Failure::new(
+        stop_node(lab, *id, hard).await?;
+        owner.start(*id)?;
+        await_startup(lab, &[*id]).await;
+        let (mut action, is_serving) = startup_result(lab, *id, begin);
+        if !is_serving {
+            return Err(LabError::new(
                 Exit::Missed,
                 format!("{id} did not resume serving, so the remaining nodes were not restarted"),
             )
             .hint(format!("see `zklab logs {id}`")));
         }
-        one.leader = leader == Some(*id);
+        action.leader = leader == Some(*id);
         // Stop the next node only when there is a leader again and this node is serving.
-        lab.until(Instant::now() + SERVE_PATIENCE, |lab| {
+        lab.wait_until(Instant::now() + SERVE_TIMEOUT, |lab| {
             lab.serving_leader().is_some() && lab.view(*id).serving
         })
         .await;
-        news.tell(News::Act(one.clone()));
-        acts.push(one);
+        progress.send(ProgressMessage::Act(action.clone()));
+        acts.push(action);
     }
     Ok(acts)
 }
 
-async fn end_one(lab: &Ensemble, id: NodeId, hard: bool) -> Result<(), Failure> {
+async fn stop_node(lab: &Ensemble, id: NodeId, hard: bool) -> Result<(), LabError> {
     if lab.view(id).process.is_none() {
         return Ok(());
     }
@@ -253,5 +260,5 @@ async fn end_one(lab: &Ensemble, id: NodeId, hard: bool) -> Result<(), Failure> 
     let at_us = lab.signal(id, signal)?;
     let fault = lab.new_fault(FaultKind::Restart, format!("restart {id} ({signal})"));
     lab.fault_on(at_us, fault.on_nodes([id]).brief("restarting"));
-    lab.gone(id, STOP_PATIENCE).await
+    lab.wait_for_exit(id, STOP_TIMEOUT).await
 }

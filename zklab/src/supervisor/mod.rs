@@ -10,17 +10,17 @@
 mod apps;
 pub mod client;
 mod faults;
-pub mod guard;
-pub mod home;
+pub mod import;
 pub mod kill_leader;
-mod last_words;
+pub mod lab_dir;
 pub mod lifecycle;
 mod members;
-pub mod origin;
+pub mod packet_events;
 pub mod pcap;
 pub mod protocol;
+pub mod reaper;
+mod startup_logs;
 pub mod up;
-pub mod wire;
 
 use std::fs::{self, File};
 use std::os::fd::AsFd;
@@ -37,18 +37,23 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
-use self::home::{Belongings, Held, Home, Root};
-use self::protocol::{DownReport, Frame, Info, InfoApp, InfoNode, News, Request, UpRequest};
-use self::wire::Wire;
+use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
+use self::packet_events::PacketEvents;
+use self::protocol::{
+    AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpRequest,
+};
 use crate::clock::{ms, now_us};
 use crate::ensemble::{Ensemble, status};
-use crate::event::{LabEventKind, Source};
-use crate::failure::{Context, Exit, Failure};
-use crate::fault::{Faults, Profile, network};
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::event::{EventSource, LabEventKind};
+use crate::fault::{Faults, LinkProfile, network};
 use crate::id::NodeId;
 use crate::net::{self, NetKind};
-use crate::node::kin;
+use crate::node::descendants;
 use crate::observe::stall::StallMeter;
+
+#[doc(hidden)]
+pub use crate::compat::in_supervisor::*;
 
 /// Shortest host stall that is recorded as an event.
 const STALL_EVENT_MIN: Duration = Duration::from_millis(20);
@@ -63,17 +68,17 @@ pub struct Lab {
     /// The active faults.
     pub faults: Arc<Faults>,
     /// Observer of the messages between servers.
-    pub wire: Arc<Wire>,
+    pub wire: Arc<PacketEvents>,
     /// The link profile, which supplies the base settings of all links.
-    profile: Option<Profile>,
+    profile: Option<LinkProfile>,
     /// Serializes the adding and removing of nodes.
-    members: tokio::sync::Mutex<()>,
-    root: Root,
-    home: Home,
+    membership_lock: tokio::sync::Mutex<()>,
+    root: RuntimeDir,
+    dir: LabDir,
     /// Lock that marks the lab as owned by this process.
-    _held: Held,
+    _lock: LabLock,
     /// Makes the supervisor exit, after a request has stopped the lab.
-    end: mpsc::Sender<()>,
+    shutdown: mpsc::Sender<()>,
 }
 
 /// Entry point of the supervisor process. Standard input is the connection to the command that
@@ -81,40 +86,40 @@ pub struct Lab {
 ///
 /// # Errors
 /// Fails if the process cannot be set up. Later errors are sent to the command instead.
-pub fn run() -> Result<(), Failure> {
+pub fn run() -> Result<(), LabError> {
     // This process outlives the shell, so it must not keep the shell's lock files and pipes open.
     close_inherited();
-    crate::limits::raise_open_files();
-    let cannot = || "cannot start the supervisor".to_owned();
+    crate::rlimit::raise_open_files();
+    let context = || "cannot start the supervisor".to_owned();
     // The launcher may have blocked signals. The servers would inherit that mask and never receive
     // SIGTERM.
-    SigSet::all().thread_unblock().doing(cannot)?;
-    nix::unistd::setsid().doing(cannot)?;
-    std::env::set_current_dir("/").doing(cannot)?;
+    SigSet::all().thread_unblock().doing(context)?;
+    nix::unistd::setsid().doing(context)?;
+    std::env::set_current_dir("/").doing(context)?;
     // Entering a user namespace requires a single thread, so do it before the runtime starts. An
     // error is reported to the command later.
-    let prepared = prepare();
+    let prepared = acquire_privileges();
     let stdin = std::io::stdin()
         .as_fd()
         .try_clone_to_owned()
-        .doing(cannot)?;
+        .doing(context)?;
     let stream = std::os::unix::net::UnixStream::from(stdin);
-    stream.set_nonblocking(true).doing(cannot)?;
+    stream.set_nonblocking(true).doing(context)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .doing(cannot)?;
+        .doing(context)?;
     runtime.block_on(async {
-        let stream = UnixStream::from_std(stream).doing(cannot)?;
+        let stream = UnixStream::from_std(stream).doing(context)?;
         serve(stream, prepared).await
     })
 }
 
 /// Enters a user namespace if the network kind named in the arguments needs its privileges.
-fn prepare() -> Result<(), Failure> {
-    let word = std::env::args().nth(2).unwrap_or_default();
-    let wish = NetKind::from_str(&word).unwrap_or(NetKind::Loopback);
-    match wish {
+fn acquire_privileges() -> Result<(), LabError> {
+    let argument = std::env::args().nth(2).unwrap_or_default();
+    let kind = NetKind::from_str(&argument).unwrap_or(NetKind::Loopback);
+    match kind {
         NetKind::Loopback => Ok(()),
         NetKind::Tun | NetKind::Packet => net::enter_user_namespace(),
         NetKind::Auto => {
@@ -141,54 +146,54 @@ fn close_inherited() {
 }
 
 /// Starts the lab for the first connection, and then serves further commands until the lab stops.
-async fn serve(stream: UnixStream, prepared: Result<(), Failure>) -> Result<(), Failure> {
-    let mut talk = Talk::new(stream);
-    let Some(Request::Up(request)) = talk.request().await else {
+async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(), LabError> {
+    let mut connection = CommandConnection::new(stream);
+    let Some(Request::Up(request)) = connection.read_request().await else {
         return Ok(());
     };
-    let (end, mut ended) = mpsc::channel(1);
-    let lab = match prepared.and_then(|()| Lab::found(&request, end)) {
+    let (shutdown, mut shutdown_requests) = mpsc::channel(1);
+    let lab = match prepared.and_then(|()| Lab::create(&request, shutdown)) {
         Ok(lab) => Arc::new(lab),
         Err(failure) => {
             // Listing the labs removes the root directory if it is empty.
-            let _ = Root::open().and_then(|root| root.labs());
-            talk.finish(Err::<(), _>(failure)).await;
+            let _ = RuntimeDir::open().and_then(|root| root.labs());
+            connection.finish(Err::<(), _>(failure)).await;
             return Ok(());
         }
     };
-    let made = {
-        let news = talk.news();
+    let started = {
+        let progress = connection.progress();
         tokio::select! {
-            made = up::run(&lab, &request, news) => Some(made),
-            () = talk.hung_up() => None,
+            made = up::run(&lab, &request, progress) => Some(made),
+            () = connection.closed() => None,
         }
     };
-    let (listener, mut lease) = match made {
+    let (listener, mut lease) = match started {
         Some(Ok(report)) => match lab.listen() {
             Ok(listener) => {
-                let reader = talk.finish_and_keep(Ok(report)).await;
+                let reader = connection.finish_and_keep(Ok(report)).await;
                 (listener, request.lease.then_some(reader))
             }
-            Err(failure) => return give_up(&lab, talk, failure).await,
+            Err(failure) => return abort_startup(&lab, connection, failure).await,
         },
-        Some(Err(failure)) => return give_up(&lab, talk, failure).await,
+        Some(Err(failure)) => return abort_startup(&lab, connection, failure).await,
         None => {
-            let failure = Failure::new(Exit::Interrupted, "interrupted");
-            return give_up(&lab, talk, failure).await;
+            let failure = LabError::new(Exit::Interrupted, "interrupted");
+            return abort_startup(&lab, connection, failure).await;
         }
     };
-    let cannot = || "cannot install signal handlers".to_owned();
-    let mut terminate = signal(SignalKind::terminate()).doing(cannot)?;
-    let mut interrupt = signal(SignalKind::interrupt()).doing(cannot)?;
+    let context = || "cannot install signal handlers".to_owned();
+    let mut terminate = signal(SignalKind::terminate()).doing(context)?;
+    let mut interrupt = signal(SignalKind::interrupt()).doing(context)?;
     loop {
         tokio::select! {
             accepted = listener.accept() => {
                 if let Ok((stream, _)) = accepted {
-                    tokio::spawn(answer(Arc::clone(&lab), Talk::new(stream)));
+                    tokio::spawn(handle_connection(Arc::clone(&lab), CommandConnection::new(stream)));
                 }
             }
-            _ = ended.recv() => return Ok(()),
-            () = ended_lease(&mut lease) => return lab.down(false).await.map(drop),
+            _ = shutdown_requests.recv() => return Ok(()),
+            () = lease_closed(&mut lease) => return lab.down(false).await.map(drop),
             _ = terminate.recv() => return lab.down(false).await.map(drop),
             _ = interrupt.recv() => return lab.down(false).await.map(drop),
         }
@@ -196,7 +201,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), Failure>) -> Result<(), 
 }
 
 /// Waits until the lease connection closes. Never completes for a lab without a lease.
-async fn ended_lease(lease: &mut Option<BufReader<OwnedReadHalf>>) {
+async fn lease_closed(lease: &mut Option<BufReader<OwnedReadHalf>>) {
     let Some(reader) = lease else {
         return std::future::pending().await;
     };
@@ -204,83 +209,98 @@ async fn ended_lease(lease: &mut Option<BufReader<OwnedReadHalf>>) {
     while matches!(reader.read(&mut rest).await, Ok(count) if count > 0) {}
 }
 
-async fn give_up(lab: &Lab, talk: Talk, mut failure: Failure) -> Result<(), Failure> {
+async fn abort_startup(
+    lab: &Lab,
+    connection: CommandConnection,
+    mut failure: LabError,
+) -> Result<(), LabError> {
     if failure.exit != Exit::Interrupted
-        && let Some(place) = last_words::keep(lab)
+        && let Some(logs_dir) = startup_logs::keep(lab)
     {
         let kept = format!(
             "the server logs were kept: {}/n*/server.log",
-            place.display()
+            logs_dir.display()
         );
         failure.hint = Some(match failure.hint {
             Some(hint) => format!("{hint}; {kept}"),
             None => kept,
         });
     }
-    let ended = lab.down(false).await.map(drop);
-    talk.finish(Err::<(), _>(failure)).await;
-    ended
+    let stopped = lab.down(false).await.map(drop);
+    connection.finish(Err::<(), _>(failure)).await;
+    stopped
 }
 
 /// Handles the request on one connection.
-async fn answer(lab: Arc<Lab>, mut talk: Talk) {
-    let Some(request) = talk.request().await else {
+async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
+    let Some(request) = connection.read_request().await else {
         return;
     };
     tracing::info!(?request, "received request");
-    let news = talk.news();
+    let progress = connection.progress();
     let ensemble = &lab.ensemble;
     match request {
         Request::Up(_) => {
-            talk.finish(Err::<(), _>(Failure::usage("the lab is already running")))
+            connection
+                .finish(Err::<(), _>(LabError::usage("the lab is already running")))
                 .await;
         }
-        Request::Status => talk.finish(Ok(status::probe(ensemble).await)).await,
-        Request::Info => talk.finish(Ok(lab.info())).await,
-        Request::Fault(request) => faults::answer(&lab, request, talk).await,
-        Request::Watch(request) => wire::watch(&lab, request, talk).await,
-        Request::Flow(request) => talk.finish(Ok(wire::flow(&lab, &request).await)).await,
-        Request::Door { node } => talk.finish(lifecycle::door(ensemble, &node).await).await,
-        Request::KillLeader(request) => {
-            let work = kill_leader::run(&lab, &request, &news);
-            talk.finish_unless_gone(work).await;
+        Request::Status => connection.finish(Ok(status::probe(ensemble).await)).await,
+        Request::Info => connection.finish(Ok(lab.info())).await,
+        Request::Fault(request) => faults::handle(&lab, request, connection).await,
+        Request::Watch(request) => packet_events::watch(&lab, request, connection).await,
+        Request::Flow(request) => {
+            connection
+                .finish(Ok(packet_events::flow(&lab, &request).await))
+                .await
         }
-        Request::Pcap(request) => pcap::answer(&lab, request, talk).await,
-        Request::Events { follow } => talk.tell_events(ensemble, follow).await,
+        Request::Door { node } => {
+            connection
+                .finish(lifecycle::namespace_paths(ensemble, &node).await)
+                .await
+        }
+        Request::KillLeader(request) => {
+            let work = kill_leader::run(&lab, &request, &progress);
+            connection.finish_or_cancel(work).await;
+        }
+        Request::Pcap(request) => pcap::handle(&lab, request, connection).await,
+        Request::Events { follow } => connection.stream_events(ensemble, follow).await,
         Request::Down { keep_data } => {
             let report = lab.down(keep_data).await;
-            talk.finish(report).await;
+            connection.finish(report).await;
             // Ignore the error: the process is already exiting.
-            let _ = lab.end.send(()).await;
+            let _ = lab.shutdown.send(()).await;
         }
     }
 }
 
 impl Lab {
     /// Acquires the lab's resources: its network, its lab directory and its data directory.
-    fn found(request: &UpRequest, end: mpsc::Sender<()>) -> Result<Self, Failure> {
-        let root = Root::open()?;
+    fn create(request: &UpRequest, shutdown: mpsc::Sender<()>) -> Result<Self, LabError> {
+        let root = RuntimeDir::open()?;
         let begin = now_us();
-        let (mut spec, nodes, net) = up::design(request, &root)?;
-        let made_us = now_us();
-        let belongings = Belongings {
+        let (mut spec, nodes, net) = up::build_parts(request, &root)?;
+        let net_ready_us = now_us();
+        let cleanup = CleanupList {
             data_dir: spec.data_dir.clone(),
             nodes: nodes.iter().map(|node| node.id).collect(),
             keep_data: spec.keep_data,
             supervisor: std::process::id(),
         };
-        let (home, held) = root.claim(&spec.name, &belongings)?;
-        log_to(&home)?;
+        let (dir, lock) = root.claim(&spec.name, &cleanup)?;
+        log_to(&dir)?;
         for (app, log) in &mut spec.apps {
-            *log = home.app_log(&app.name);
+            *log = dir.app_log(&app.name);
         }
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
         if ensemble.net.kind().has_namespaces() {
             let kind = LabEventKind::NetReady {
                 net: ensemble.net.kind().to_string(),
-                took_us: made_us - begin,
+                took_us: net_ready_us - begin,
             };
-            ensemble.journal.push(made_us, None, Source::Lab, kind);
+            ensemble
+                .journal
+                .push(net_ready_us, None, EventSource::Lab, kind);
         }
         let stall = {
             let ensemble = Arc::clone(&ensemble);
@@ -288,15 +308,19 @@ impl Lab {
                 let kind = LabEventKind::HostStall {
                     ms: length_us / 1000,
                 };
-                ensemble.journal.push(end_us, None, Source::Host, kind);
+                ensemble.journal.push(end_us, None, EventSource::Host, kind);
             })
         };
-        let wire = Arc::new(Wire::default());
+        let wire = Arc::new(PacketEvents::default());
         if !request.no_wire {
-            wire::listen(&ensemble, &wire)?;
+            packet_events::listen(&ensemble, &wire)?;
         }
         let faults = Arc::new(Faults {
-            board: network::board(&ensemble, request.seed, request.profile.as_deref())?,
+            board: network::new_link_fault_set(
+                &ensemble,
+                request.seed,
+                request.profile.as_deref(),
+            )?,
             withheld: Arc::clone(&wire.rules),
             seed: request.seed,
             ensemble: Arc::clone(&ensemble),
@@ -305,13 +329,13 @@ impl Lab {
             faults,
             wire,
             profile: request.profile.as_deref().cloned(),
-            members: tokio::sync::Mutex::default(),
+            membership_lock: tokio::sync::Mutex::default(),
             ensemble,
             stall,
             root,
-            home,
-            _held: held,
-            end,
+            dir,
+            _lock: lock,
+            shutdown,
         })
     }
 
@@ -319,29 +343,29 @@ impl Lab {
     ///
     /// # Errors
     /// Fails if the program cannot be started.
-    pub fn start(&self, id: NodeId) -> Result<(), Failure> {
+    pub fn start(&self, id: NodeId) -> Result<(), LabError> {
         self.faults.start(id)
     }
 
-    fn listen(&self) -> Result<UnixListener, Failure> {
-        let socket = self.home.socket();
-        let cannot = || format!("cannot listen on {}", socket.display());
-        let listener = UnixListener::bind(&socket).doing(cannot)?;
-        fs::set_permissions(&socket, fs::Permissions::from_mode(0o600)).doing(cannot)?;
+    fn listen(&self) -> Result<UnixListener, LabError> {
+        let socket = self.dir.socket();
+        let context = || format!("cannot listen on {}", socket.display());
+        let listener = UnixListener::bind(&socket).doing(context)?;
+        fs::set_permissions(&socket, fs::Permissions::from_mode(0o600)).doing(context)?;
         Ok(listener)
     }
 
     /// Stops the servers and removes the lab's files, except for data that is to be kept.
-    async fn down(&self, keep_data: bool) -> Result<DownReport, Failure> {
+    async fn down(&self, keep_data: bool) -> Result<DownReport, LabError> {
         let begin = now_us();
         let spec = &self.ensemble.spec;
         let keep = keep_data || spec.keep_data;
-        self.ensemble.end_all(keep).await?;
-        kin::end(std::process::id(), &spec.data_dir);
+        self.ensemble.stop_all(keep).await?;
+        descendants::kill_all(std::process::id(), &spec.data_dir);
         let nodes = self.ensemble.ids();
         let count = nodes.len();
-        self.note(nodes, keep)?;
-        self.root.remove(&self.home)?;
+        self.save_cleanup_list(nodes, keep)?;
+        self.root.remove(&self.dir)?;
         Ok(DownReport {
             v: 1,
             cmd: "down".to_owned(),
@@ -353,8 +377,8 @@ impl Lab {
     }
 
     /// Saves the list of what has to be removed with the lab.
-    fn note(&self, nodes: Vec<NodeId>, keep_data: bool) -> Result<(), Failure> {
-        self.home.note(&Belongings {
+    fn save_cleanup_list(&self, nodes: Vec<NodeId>, keep_data: bool) -> Result<(), LabError> {
+        self.dir.save_cleanup_list(&CleanupList {
             data_dir: self.ensemble.spec.data_dir.clone(),
             nodes,
             keep_data,
@@ -362,10 +386,10 @@ impl Lab {
         })
     }
 
-    fn info(&self) -> Info {
+    fn info(&self) -> LabInfo {
         let ensemble = &self.ensemble;
         let leader = ensemble.serving_leader().map(|(id, _)| id);
-        Info {
+        LabInfo {
             v: 1,
             lab: ensemble.spec.name.clone(),
             supervisor_pid: std::process::id(),
@@ -375,7 +399,7 @@ impl Lab {
             apps: ensemble
                 .apps
                 .iter()
-                .map(|app| InfoApp {
+                .map(|app| AppInfo {
                     name: app.request.name.clone(),
                     addr: ensemble
                         .net
@@ -388,7 +412,7 @@ impl Lab {
             nodes: ensemble
                 .nodes()
                 .iter()
-                .map(|node| InfoNode {
+                .map(|node| NodeInfo {
                     id: node.id,
                     addr: ensemble.net.client(node.id).to_string(),
                     inside: format!(
@@ -408,8 +432,8 @@ impl Lab {
 }
 
 /// Directs the supervisor's log to a file in the lab directory, because it has no terminal.
-fn log_to(home: &Home) -> Result<(), Failure> {
-    let file = home.log_file();
+fn log_to(dir: &LabDir) -> Result<(), LabError> {
+    let file = dir.log_file();
     let file = File::create(&file).doing(|| format!("cannot write {}", file.display()))?;
     // Cannot fail by being set twice: a supervisor creates only one lab.
     let _ = tracing_subscriber::fmt()
@@ -421,7 +445,7 @@ fn log_to(home: &Home) -> Result<(), Failure> {
 
 /// The supervisor's end of a connection from a command.
 #[derive(Debug)]
-struct Talk {
+struct CommandConnection {
     reader: BufReader<OwnedReadHalf>,
     /// Queue of a separate writer task, so that progress messages never block on a slow terminal.
     frames: mpsc::UnboundedSender<Outgoing>,
@@ -432,17 +456,17 @@ struct Talk {
 /// Sender of progress messages to a command. Messages are dropped once the command has
 /// disconnected.
 #[derive(Clone, Debug)]
-pub struct NewsSink(mpsc::UnboundedSender<Outgoing>);
+pub struct ProgressSink(mpsc::UnboundedSender<Outgoing>);
 
-impl NewsSink {
+impl ProgressSink {
     /// Sends a progress message ahead of the final response.
-    pub fn tell(&self, news: News) {
+    pub fn send(&self, message: ProgressMessage) {
         // Ignore the error: the command may have disconnected.
-        let _ = self.0.send(Frame::News(news).into());
+        let _ = self.0.send(Frame::News(message).into());
     }
 }
 
-impl Talk {
+impl CommandConnection {
     fn new(stream: UnixStream) -> Self {
         let (reader, writer) = stream.into_split();
         let (frames, outgoing) = mpsc::unbounded_channel();
@@ -455,12 +479,12 @@ impl Talk {
         }
     }
 
-    fn news(&self) -> NewsSink {
-        NewsSink(self.frames.clone())
+    fn progress(&self) -> ProgressSink {
+        ProgressSink(self.frames.clone())
     }
 
     /// Reads the request. Returns `None` at end of file, or after responding to an invalid request.
-    async fn request(&mut self) -> Option<Request> {
+    async fn read_request(&mut self) -> Option<Request> {
         let mut line = String::new();
         let count = self.reader.read_line(&mut line).await.unwrap_or(0);
         if count == 0 {
@@ -469,7 +493,7 @@ impl Talk {
         match serde_json::from_str(&line) {
             Ok(request) => Some(request),
             Err(error) => {
-                let failure = Failure::usage(format!("invalid request: {error}")).hint(
+                let failure = LabError::usage(format!("invalid request: {error}")).hint(
                     "the lab may have been started by another version of zklab; stop it \
                         with `zklab down`",
                 );
@@ -480,13 +504,13 @@ impl Talk {
     }
 
     /// Waits until the command closes its end of the connection.
-    async fn hung_up(&mut self) {
+    async fn closed(&mut self) {
         let mut rest = [0; 64];
         while matches!(self.reader.read(&mut rest).await, Ok(count) if count > 0) {}
     }
 
     /// Sends the final response and waits up to 1 s for it to be written.
-    async fn finish<T: Serialize>(self, result: Result<T, Failure>) {
+    async fn finish<T: Serialize>(self, result: Result<T, LabError>) {
         drop(self.finish_and_keep(result).await);
     }
 
@@ -494,7 +518,7 @@ impl Talk {
     /// disconnect.
     async fn finish_and_keep<T: Serialize>(
         self,
-        result: Result<T, Failure>,
+        result: Result<T, LabError>,
     ) -> BufReader<OwnedReadHalf> {
         let frame = match result.and_then(|value| {
             serde_json::to_value(value).doing(|| "cannot write the result".to_owned())
@@ -516,44 +540,44 @@ impl Talk {
 
     /// Runs `work` and sends its result like [`Self::finish`], but cancels it if the command
     /// disconnects.
-    async fn finish_unless_gone<T: Serialize>(
+    async fn finish_or_cancel<T: Serialize>(
         mut self,
-        work: impl Future<Output = Result<T, Failure>>,
+        work: impl Future<Output = Result<T, LabError>>,
     ) {
         let done = tokio::select! {
             done = work => done,
-            () = self.hung_up() => return,
+            () = self.closed() => return,
         };
         self.finish(done).await;
     }
 
     /// Sends raw bytes and waits until they are written. Returns the emptied buffer, or `None` if
     /// the command has disconnected.
-    async fn bytes(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
-        let (tell, told) = oneshot::channel();
-        self.frames.send(Outgoing::Bytes(bytes, tell)).ok()?;
-        let mut buffer = told.await.ok()?;
+    async fn send_bytes(&self, send_bytes: Vec<u8>) -> Option<Vec<u8>> {
+        let (sender, written) = oneshot::channel();
+        self.frames.send(Outgoing::Bytes(send_bytes, sender)).ok()?;
+        let mut buffer = written.await.ok()?;
         buffer.clear();
         Some(buffer)
     }
 
-    async fn tell_events(mut self, ensemble: &Ensemble, follow: bool) {
-        let mut news = ensemble.journal.subscribe();
-        let mut seen = 0;
+    async fn stream_events(mut self, ensemble: &Ensemble, follow: bool) {
+        let mut changes = ensemble.journal.subscribe();
+        let mut last_seq = 0;
         loop {
-            news.mark_unchanged();
-            for event in ensemble.journal.after(seen) {
-                seen = event.seq;
+            changes.mark_unchanged();
+            for event in ensemble.journal.after(last_seq) {
+                last_seq = event.seq;
                 if self.frames.send(Frame::Event(event).into()).is_err() {
                     return;
                 }
             }
             if !follow {
-                return self.finish(Ok(seen)).await;
+                return self.finish(Ok(last_seq)).await;
             }
             tokio::select! {
-                changed = news.changed() => if changed.is_err() { return },
-                () = self.hung_up() => return,
+                changed = changes.changed() => if changed.is_err() { return },
+                () = self.closed() => return,
             }
         }
     }
@@ -585,7 +609,7 @@ async fn write_frames(
     while let Some(outgoing) = frames.recv().await {
         let (frame, bytes) = match outgoing {
             Outgoing::Frame(frame) => (*frame, None),
-            Outgoing::Bytes(bytes, told) => (Frame::Bytes(bytes.len()), Some((bytes, told))),
+            Outgoing::Bytes(bytes, written) => (Frame::Bytes(bytes.len()), Some((bytes, written))),
             Outgoing::End => break,
         };
         let Ok(mut line) = serde_json::to_vec(&frame) else {
@@ -595,12 +619,12 @@ async fn write_frames(
         if writer.write_all(&line).await.is_err() {
             break;
         }
-        if let Some((bytes, told)) = bytes {
+        if let Some((bytes, written)) = bytes {
             if writer.write_all(&bytes).await.is_err() {
                 break;
             }
             // Ignore the error: the sending task may have been cancelled.
-            let _ = told.send(bytes);
+            let _ = written.send(bytes);
         }
     }
     // Ignore the error: no task may be waiting for the flush.

@@ -10,53 +10,57 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::protocol::{PcapReport, PcapRequest};
-use super::{Lab, Talk};
+use super::{CommandConnection, Lab};
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
-use crate::failure::{Exit, Failure};
-use crate::fault::links::words::Names;
-use crate::net::capture::{Batch, Captured};
-use crate::net::matrix::CLIENTS;
-use crate::net::pcapng::Writer;
+use crate::error::{Exit, LabError};
+use crate::fault::links::selector::SelectorResolver;
+use crate::net::capture::{CaptureBatch, CaptureReceiver};
+use crate::net::matrix::HOST_CLIENTS;
+use crate::net::pcapng::PcapngWriter;
 
 /// Time for which packets are batched before they are sent.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// Maximum time to wait for the client to accept the last chunk.
-const LAST_PATIENCE: Duration = Duration::from_secs(5);
+const FINAL_SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Streams the capture in chunks, and then sends a report on its contents.
-pub(super) async fn answer(lab: &Arc<Lab>, request: PcapRequest, mut talk: Talk) {
-    let captured = match begin(&lab.ensemble, &request).await {
+pub(super) async fn handle(
+    lab: &Arc<Lab>,
+    request: PcapRequest,
+    mut connection: CommandConnection,
+) {
+    let captured = match start_capture(&lab.ensemble, &request).await {
         Ok(captured) => captured,
-        Err(failure) => return talk.finish(Err::<PcapReport, _>(failure)).await,
+        Err(failure) => return connection.finish(Err::<PcapReport, _>(failure)).await,
     };
     let begin_us = now_us();
-    let mut file = File::begin(&lab.ensemble, request.count.unwrap_or(u64::MAX));
+    let mut file = PcapStream::new(&lab.ensemble, request.count.unwrap_or(u64::MAX));
     let deadline = request
         .for_ms
         .and_then(|for_ms| Instant::now().checked_add(Duration::from_millis(for_ms)));
     loop {
-        if !file.send(&talk).await {
+        if !file.send(&connection).await {
             return;
         }
         if file.is_full() {
             break;
         }
         tokio::select! {
-            () = captured.filled() => sleep(GATHER).await,
+            () = captured.wait_for_packets() => sleep(BATCH_DELAY).await,
             () = until(deadline) => break,
-            () = talk.hung_up() => break,
+            () = connection.closed() => break,
         }
-        file.take(&captured);
+        file.append(&captured);
     }
-    file.take(&captured);
+    file.append(&captured);
     drop(captured);
     file.writer.end(now_us(), &mut file.buffer);
     // Give up on a client that keeps the connection open but has stopped reading.
-    let sent = timeout(LAST_PATIENCE, file.send(&talk)).await;
+    let sent = timeout(FINAL_SEND_TIMEOUT, file.send(&connection)).await;
     if sent.is_ok_and(|sent| sent) {
         let report = file.report(&lab.ensemble, begin_us);
-        talk.finish(Ok(report)).await;
+        connection.finish(Ok(report)).await;
     }
 }
 
@@ -71,9 +75,9 @@ async fn until(deadline: Option<Instant>) {
 ///
 /// # Errors
 /// Fails if a selector matches no node, or the lab has no emulated links.
-async fn begin(lab: &Ensemble, request: &PcapRequest) -> Result<Captured, Failure> {
+async fn start_capture(lab: &Ensemble, request: &PcapRequest) -> Result<CaptureReceiver, LabError> {
     let emulator = lab.net.links().ok_or_else(|| {
-        Failure::usage(format!(
+        LabError::usage(format!(
             "cannot capture packets in lab {}: its network type is {}, so they do not pass \
              through the emulator",
             lab.spec.name,
@@ -81,27 +85,27 @@ async fn begin(lab: &Ensemble, request: &PcapRequest) -> Result<Captured, Failur
         ))
         .hint("start the lab with `zklab up --net auto`, or use `tcpdump -i lo`")
     })?;
-    let names = Names::of(lab, &request.nodes).await;
-    let mut places = Vec::new();
+    let names = SelectorResolver::new(lab, &request.nodes).await;
+    let mut slots = Vec::new();
     for word in &request.nodes {
-        places.extend(names.nodes(word)?);
+        slots.extend(names.nodes(word)?);
     }
-    Ok(emulator.capture(places))
+    Ok(emulator.capture(slots))
 }
 
 /// A pcapng file that is being streamed.
 #[derive(Debug)]
-struct File {
-    writer: Writer,
+struct PcapStream {
+    writer: PcapngWriter,
     limit: u64,
     /// Encoded bytes that have not been sent yet.
     buffer: Vec<u8>,
-    batch: Batch,
+    batch: CaptureBatch,
     bytes: u64,
 }
 
-impl File {
-    fn begin(lab: &Ensemble, limit: u64) -> Self {
+impl PcapStream {
+    fn new(lab: &Ensemble, limit: u64) -> Self {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
         let since_1970_us = since_1970.map_or(0, |since| {
             u64::try_from(since.as_micros())
@@ -114,20 +118,20 @@ impl File {
             lab.start_us + since_1970_us
         );
         let mut buffer = Vec::new();
-        let mut writer = Writer::begin(since_1970_us, &comment, &mut buffer);
+        let mut writer = PcapngWriter::begin(since_1970_us, &comment, &mut buffer);
         let apps = lab.apps.iter().map(|app| app.place);
-        let guests = apps.chain([CLIENTS]);
-        writer.guests = guests.map(|place| (place, lab.name_at(place))).collect();
+        let guests = apps.chain([HOST_CLIENTS]);
+        writer.guests = guests.map(|place| (place, lab.slot_name(place))).collect();
         Self {
             writer,
             limit,
             buffer,
-            batch: Batch::default(),
+            batch: CaptureBatch::default(),
             bytes: 0,
         }
     }
 
-    fn take(&mut self, captured: &Captured) {
+    fn append(&mut self, captured: &CaptureReceiver) {
         captured.take(&mut self.batch);
         self.writer
             .write(&mut self.batch, self.limit, &mut self.buffer);
@@ -138,12 +142,15 @@ impl File {
     }
 
     /// Sends the buffered bytes. Returns false if the client has disconnected.
-    async fn send(&mut self, talk: &Talk) -> bool {
+    async fn send(&mut self, connection: &CommandConnection) -> bool {
         if self.buffer.is_empty() {
             return true;
         }
         self.bytes += self.buffer.len() as u64;
-        match talk.bytes(std::mem::take(&mut self.buffer)).await {
+        match connection
+            .send_bytes(std::mem::take(&mut self.buffer))
+            .await
+        {
             Some(buffer) => {
                 self.buffer = buffer;
                 true

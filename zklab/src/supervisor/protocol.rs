@@ -21,50 +21,55 @@ use serde_json::Value;
 
 use crate::clock::now_us;
 
-use crate::disk::Watch;
+use crate::disk::InterceptMode;
 
 use crate::ensemble::apps::{AppRequest, AppStatus};
 
 use crate::event::{LabEvent, Role};
 
-use crate::failure::{Context, Exit, Failure};
+use crate::error::{ErrorContext, Exit, LabError};
 
-use crate::fault::Profile;
+use crate::fault::LinkProfile;
 
 use crate::id::NodeId;
 
-use crate::load::steady::Tally;
+use crate::load::writers::WriterStats;
 
 use crate::net::NetKind;
 
 use crate::node::{Membership, ServerKind, Settings};
 
-use crate::observe::flow::{FlowMark, FlowNote, FlowScope};
+use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 
 use crate::observe::waterfall::Reelection;
 
-use crate::supervisor::home::DataPlace;
+use crate::supervisor::lab_dir::DataLocation;
 
-use crate::supervisor::origin::Origin;
+use crate::supervisor::import::ImportSource;
 
 pub use crate::fault::Request as Fault;
-pub use crate::fault::acts::{Act, ActReport, AppAct};
+pub use crate::fault::action::{ActionReport, AppAction, NodeAction};
 pub use crate::fault::clock::ClockRequest;
 pub use crate::fault::disk::DiskRequest;
 pub use crate::fault::heal::HealReport;
-pub use crate::fault::message::{Catch, MessageRequest, WithholdReport, WithholdRequest};
+pub use crate::fault::message::{
+    InterceptedMessage, MessageRequest, WithholdReport, WithholdRequest,
+};
 pub use crate::fault::network::{FaultReport, LinkReport, LinksReport, NetworkRequest};
 pub use crate::fault::partition::PartitionRequest;
-pub use crate::fault::process::Death;
+pub use crate::fault::process::FailureMode;
 
 use crate::event::HexZxid;
 
-pub use self::members::{MemberReport, Synced};
+pub use self::members::{MemberReport, SyncDetails};
 pub use crate::fault::members::AddRequest;
 
 pub use self::pcap::{PcapReport, PcapRequest};
 
 pub use self::seed::HexSeed;
+
+#[doc(hidden)]
+pub use crate::compat::in_supervisor_protocol::*;
 
 /// Request from a command to the supervisor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -123,7 +128,7 @@ pub struct UpRequest {
     /// The kind of network.
     pub net: NetKind,
     /// Where to store the data.
-    pub data: DataPlace,
+    pub data: DataLocation,
     /// First port on 127.0.0.1 to forward to the nodes. `None` picks free ports.
     #[serde(default)]
     pub publish: Option<u16>,
@@ -134,7 +139,7 @@ pub struct UpRequest {
     pub timeout_ms: u64,
     /// Which file system calls to intercept, for power loss, failing fsync and full disks.
     #[serde(default)]
-    pub disks: Watch,
+    pub disks: InterceptMode,
     /// Whether the servers' waits with an absolute deadline follow a skewed clock.
     #[serde(default)]
     pub clocks: bool,
@@ -153,13 +158,13 @@ pub struct UpRequest {
     pub no_wire: bool,
     /// Link profile with the base settings of all links.
     #[serde(default)]
-    pub profile: Option<Box<Profile>>,
+    pub profile: Option<Box<LinkProfile>>,
     /// Additional server settings from the user.
     #[serde(default)]
     pub settings: Settings,
     /// Start the servers with a copy of this data.
     #[serde(default)]
-    pub from: Option<Origin>,
+    pub from: Option<ImportSource>,
     /// Applications to run in the lab.
     #[serde(default)]
     pub apps: Vec<AppRequest>,
@@ -178,7 +183,7 @@ impl UpRequest {
             version_of: Vec::new(),
             tick_ms: 2000,
             net: NetKind::Loopback,
-            data: DataPlace::Tmpfs,
+            data: DataLocation::Tmpfs,
             publish: None,
             seed: 0,
             timeout_ms: 10_000,
@@ -188,7 +193,7 @@ impl UpRequest {
             lease: false,
             is_measured: false,
             no_wire: false,
-            disks: Watch::No,
+            disks: InterceptMode::No,
             profile: None,
             settings: Settings::default(),
             from: None,
@@ -211,11 +216,11 @@ pub struct FlowRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowReport {
     /// The period that the trace covers completely. `None` if the lab does not decode packets.
-    pub scope: Option<FlowScope>,
+    pub scope: Option<TraceCoverage>,
     /// The servers' progress at the requested times.
-    pub marks: Vec<FlowMark>,
+    pub marks: Vec<ServerProgress>,
     /// The messages about the writes, sorted by time.
-    pub messages: Vec<FlowNote>,
+    pub messages: Vec<TxnMessage>,
 }
 
 /// Options of the `kill-leader` command.
@@ -229,7 +234,7 @@ pub struct KillLeaderRequest {
     pub restart_after_ms: Option<u64>,
     /// Whether only the process fails, or its whole host.
     #[serde(default)]
-    pub death: Death,
+    pub death: FailureMode,
     /// Longest acceptable write pause, in milliseconds.
     pub budget_ms: Option<u64>,
     /// Fail if no write is acknowledged within this many milliseconds of a kill.
@@ -241,7 +246,7 @@ pub struct KillLeaderRequest {
 #[serde(rename_all = "snake_case")]
 pub enum Frame {
     /// A progress message.
-    News(News),
+    News(ProgressMessage),
     /// A lab event.
     Event(LabEvent),
     /// Announces this many raw bytes after the end of the line.
@@ -249,26 +254,26 @@ pub enum Frame {
     /// The request succeeded with this result.
     Done(Value),
     /// The request failed.
-    Failed(Failure),
+    Failed(LabError),
 }
 
 /// Progress or a partial result that a command can show immediately.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum News {
+pub enum ProgressMessage {
     /// Description of the current activity.
     Doing(String),
     /// `up --one-by-one`: the state of all nodes after one more server was started.
-    Step(Step),
+    Step(StartupStep),
     /// `kill-leader`: the measurements of one failover.
     Reelection(Box<Reelection>),
     /// `restart --rolling`: one node has been restarted.
-    Act(Act),
+    Act(NodeAction),
 }
 
 /// State of the ensemble after one server was started by `up --one-by-one`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
+pub struct StartupStep {
     /// The server that was started.
     pub node: NodeId,
     /// The running servers, with their states and votes.
@@ -336,13 +341,13 @@ pub struct UpReport {
     pub first_write_zxid: HexZxid,
     /// The steps of `--one-by-one`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub steps: Vec<Step>,
+    pub steps: Vec<StartupStep>,
     /// Status of each application in the lab.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppStatus>,
     /// The data that was imported with `--from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from: Option<Beginning>,
+    pub from: Option<ImportedData>,
     /// Warnings about the server settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub doubts: Vec<String>,
@@ -352,7 +357,7 @@ pub struct UpReport {
 
 /// Description of the data that was imported into a lab.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Beginning {
+pub struct ImportedData {
     /// Source directory of the snapshots.
     pub dir: PathBuf,
     /// Source directory of the transaction logs, if it is a different one.
@@ -393,7 +398,7 @@ pub struct KillReport {
     /// The measurements of each failover.
     pub kills: Vec<Reelection>,
     /// Client statistics over all kills.
-    pub clients: Tally,
+    pub clients: WriterStats,
     /// Nodes on which the clients' znodes were read at the end.
     pub read_on: Vec<NodeId>,
     /// Consistency violations that the clients found; empty if there were none.
@@ -408,7 +413,7 @@ pub struct KillReport {
 
 /// Addresses, file paths and capabilities of a lab.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Info {
+pub struct LabInfo {
     /// Version of this format, 1.
     pub v: u32,
     /// Name of the lab.
@@ -420,23 +425,23 @@ pub struct Info {
     pub start_us: u64,
     /// Which file system calls the lab intercepts.
     #[serde(default)]
-    pub disks: Watch,
+    pub disks: InterceptMode,
     /// Whether the servers' waits with an absolute deadline follow a skewed clock.
     #[serde(default)]
     pub clocks: bool,
     /// The lab's nodes.
-    pub nodes: Vec<InfoNode>,
+    pub nodes: Vec<NodeInfo>,
     /// The lab's applications.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub apps: Vec<InfoApp>,
+    pub apps: Vec<AppInfo>,
 }
 
-impl Info {
+impl LabInfo {
     /// Returns the client address of each node.
     ///
     /// # Errors
     /// Fails if the supervisor reported an invalid address.
-    pub fn addresses(&self) -> Result<Vec<SocketAddr>, Failure> {
+    pub fn addresses(&self) -> Result<Vec<SocketAddr>, LabError> {
         let addresses = self.nodes.iter().map(|node| node.addr.parse());
         addresses
             .collect::<Result<_, _>>()
@@ -446,7 +451,7 @@ impl Info {
 
 /// Addresses, state and file paths of one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct InfoNode {
+pub struct NodeInfo {
     /// The node's id.
     pub id: NodeId,
     /// The address to which clients on the host connect.
@@ -468,7 +473,7 @@ pub struct InfoNode {
 
 /// Address, state and log path of one application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InfoApp {
+pub struct AppInfo {
     /// Name of the application.
     pub name: String,
     /// The application's IP address, if it has its own.

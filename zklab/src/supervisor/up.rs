@@ -14,59 +14,64 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use zkd::ids::Zxid;
 
-use super::home::{DataPlace, Root};
-use super::origin;
-use super::protocol::{Beginning, HexSeed, News, Step, StepNode, UpNode, UpReport, UpRequest};
-use super::{Lab, NewsSink};
-use crate::calls::seccomp;
+use super::import;
+use super::lab_dir::{DataLocation, RuntimeDir};
+use super::protocol::{
+    HexSeed, ImportedData, ProgressMessage, StartupStep, StepNode, UpNode, UpReport, UpRequest,
+};
+use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
-use crate::disk::{Watch, room as memory};
+use crate::disk::{InterceptMode, free_space as memory};
 use crate::ensemble::apps::AppRequest;
 use crate::ensemble::{Ensemble, LabSpec, apps};
-use crate::event::{HexZxid, LabEvent, LabEventKind, Role, Source};
-use crate::failure::{Context, Exit, Failure};
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
-use crate::net::{self, Emulated, Loopback, NetKind, Network};
+use crate::net::{self, Loopback, NamespacedNetwork, NetKind, Network};
 use crate::node::{Membership, NodeSpec, ServerKind, tail};
 use crate::probe::session::{Session, SessionError};
+use crate::syscall::seccomp;
+
+#[doc(hidden)]
+pub use crate::compat::in_supervisor_up::*;
 
 /// Path of the znode that the first write creates.
 const READY_PATH: &str = "/zklab-ready";
 /// Timeout of the first write, once a leader is serving.
-const WRITE_PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time to wait for an application to exit at once, as a shell does for an unknown command.
-const APP_LOOK: Duration = Duration::from_millis(50);
+const APP_STARTUP_WAIT: Duration = Duration::from_millis(50);
 
 /// The parts of a new lab: its spec, its nodes and its network.
-pub type Design = (LabSpec, Vec<NodeSpec>, Box<dyn Network>);
+pub type LabParts = (LabSpec, Vec<NodeSpec>, Box<dyn Network>);
 
 /// Validates the request, and creates the lab's spec, node list and network.
 ///
 /// # Errors
 /// Fails if the request is invalid, or the network or the data directory is unavailable.
-pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
+pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, LabError> {
     let total = usize::from(request.nodes) + usize::from(request.observers);
     if request.nodes == 0 || total > usize::from(NodeId::MAX) {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "cannot start {} voters and {} observers: a lab has between 1 and {} nodes",
             request.nodes,
             request.observers,
             NodeId::MAX
         )));
     }
-    if let Some((stranger, _)) = request
+    if let Some((unknown, _)) = request
         .version_of
         .iter()
         .find(|(node, _)| usize::from(node.0) > total)
     {
-        return Err(Failure::usage(format!(
-            "--version-of names {stranger}, but the nodes are n1 to n{total}"
+        return Err(LabError::usage(format!(
+            "--version-of names {unknown}, but the nodes are n1 to n{total}"
         )));
     }
-    check_wishes(request)?;
+    check_request(request)?;
     let data_dir = root.data_dir(&request.data, &request.name)?;
-    if matches!(request.data, DataPlace::Tmpfs) {
+    if matches!(request.data, DataLocation::Tmpfs) {
         memory::check(&data_dir, request.nodes + request.observers)?;
     }
     let nodes: Vec<NodeSpec> = (1..=request.nodes + request.observers)
@@ -85,27 +90,27 @@ pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
         .iter()
         .find(|node| request.from.is_some() && node.data_dir().exists())
     {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "{} already contains data, which --from would replace; nothing was changed",
             old.data_dir().display()
         ))
         .hint("omit --from to use the existing data, or choose another --data"));
     }
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
-    let (net, no_links) = network(request, &ids)?;
+    let (net, no_links) = create_network(request, &ids)?;
     for index in 0..request.apps.len() {
-        net.admit(apps::place(index))?;
+        net.admit(apps::network_slot(index))?;
     }
     let spec = LabSpec {
         name: request.name.clone(),
         tick_ms: request.tick_ms,
         data_dir,
-        keep_data: matches!(request.data, DataPlace::Dir(_)),
+        keep_data: matches!(request.data, DataLocation::Dir(_)),
         disks: request.disks,
         no_links,
         // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
         is_measured: request.is_measured,
-        follows_clocks: request.clocks && seccomp::attempt().is_ok(),
+        follows_clocks: request.clocks && seccomp::check_support().is_ok(),
         settings: request.settings.clone(),
         // The log paths are filled in once the lab directory exists.
         apps: request
@@ -118,14 +123,14 @@ pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
 }
 
 /// Rejects invalid or unsupported options before anything is created.
-fn check_wishes(request: &UpRequest) -> Result<(), Failure> {
-    if request.disks != Watch::No {
+fn check_request(request: &UpRequest) -> Result<(), LabError> {
+    if request.disks != InterceptMode::No {
         crate::disk::check()?;
     }
     check_settings(request)?;
     apps::check(&request.apps)?;
-    if let DataPlace::Dir(dir) = &request.data {
-        origin::refuse_servers_own(dir)?;
+    if let DataLocation::Dir(dir) = &request.data {
+        import::reject_server_data_dir(dir)?;
     }
     match &request.from {
         Some(from) => from.find().map(drop),
@@ -134,26 +139,26 @@ fn check_wishes(request: &UpRequest) -> Result<(), Failure> {
 }
 
 /// Rejects settings that a server would reject, or that apply to no server of this lab.
-fn check_settings(request: &UpRequest) -> Result<(), Failure> {
+fn check_settings(request: &UpRequest) -> Result<(), LabError> {
     let settings = &request.settings;
-    let own = request.version_of.iter().map(|(_, server)| server);
-    let is_any_java = own
+    let overrides = request.version_of.iter().map(|(_, server)| server);
+    let is_any_java = overrides
         .chain([&request.server])
         .any(|server| !server.has_feed());
     if !settings.jvm.is_empty() && !is_any_java {
         return Err(
-            Failure::usage("--jvm was given, but no server in this lab runs on a JVM")
+            LabError::usage("--jvm was given, but no server in this lab runs on a JVM")
                 .hint("use --server apache or --version-of n3=apache"),
         );
     }
-    doubts(request).map(drop)
+    setting_warnings(request).map(drop)
 }
 
 /// Validates the settings and returns zkd's warnings. Returns none if the lab's default server is
 /// not zkd.
-fn doubts(request: &UpRequest) -> Result<Vec<String>, Failure> {
+fn setting_warnings(request: &UpRequest) -> Result<Vec<String>, LabError> {
     if request.server.has_feed() {
-        request.settings.judge()
+        request.settings.validate()
     } else {
         Ok(Vec::new())
     }
@@ -161,52 +166,58 @@ fn doubts(request: &UpRequest) -> Result<Vec<String>, Failure> {
 
 /// Creates the best available network of the requested kind. After a fallback to loopback, also
 /// returns the reason.
-fn network(
+fn create_network(
     request: &UpRequest,
     nodes: &[NodeId],
-) -> Result<(Box<dyn Network>, Option<String>), Failure> {
-    let mut refused = None;
+) -> Result<(Box<dyn Network>, Option<String>), LabError> {
+    let mut first_error = None;
     for kind in request.net.choices() {
         if *kind == NetKind::Loopback {
-            let why = refused.map(|failure: Failure| failure.cause);
+            let why = first_error.map(|failure: LabError| failure.cause);
             return Ok((Box::new(Loopback::claim(nodes)?), why));
         }
-        match Emulated::create(*kind, nodes, request.seed) {
+        match NamespacedNetwork::create(*kind, nodes, request.seed) {
             Ok(mut net) => {
-                net.publish(request.publish)?;
+                net.forward_ports(request.publish)?;
                 return Ok((Box::new(net), None));
             }
-            Err(failure) => refused = refused.or(Some(failure)),
+            Err(failure) => first_error = first_error.or(Some(failure)),
         }
     }
-    Err(refused.unwrap_or_else(|| Failure::usage("no network type was specified")))
+    Err(first_error.unwrap_or_else(|| LabError::usage("no network type was specified")))
 }
 
 fn server_of(request: &UpRequest, id: NodeId) -> ServerKind {
-    let own = request
+    let overridden = request
         .version_of
         .iter()
         .rev()
         .find(|(node, _)| *node == id);
-    own.map_or(&request.server, |(_, server)| server).clone()
+    overridden
+        .map_or(&request.server, |(_, server)| server)
+        .clone()
 }
 
 /// Starts all servers and waits until they serve.
 ///
 /// # Errors
 /// Fails if a server exits or no quorum forms in time.
-pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpReport, Failure> {
+pub async fn run(
+    lab: &Lab,
+    request: &UpRequest,
+    progress: ProgressSink,
+) -> Result<UpReport, LabError> {
     let ensemble = &lab.ensemble;
     let dir = &ensemble.spec.data_dir;
     fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
-    let from = begin_with(ensemble, request, &news).await?;
+    let from = import_data(ensemble, request, &progress).await?;
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
     ensemble.write_configuration()?;
     let mut steps = Vec::new();
     if request.one_by_one {
         for id in ensemble.ids() {
-            let step = one_step(ensemble, id, deadline).await?;
-            news.tell(News::Step(step.clone()));
+            let step = start_next(ensemble, id, deadline).await?;
+            progress.send(ProgressMessage::Step(step.clone()));
             steps.push(step);
         }
     } else {
@@ -214,12 +225,12 @@ pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpRep
             ensemble.start(id)?;
         }
     }
-    news.tell(News::Doing("electing a leader".to_owned()));
+    progress.send(ProgressMessage::Doing("electing a leader".to_owned()));
     wait(ensemble, deadline, "no leader was elected", |lab| {
         lab.serving_leader().is_some()
     })
     .await?;
-    news.tell(News::Doing("first write".to_owned()));
+    progress.send(ProgressMessage::Doing("first write".to_owned()));
     let first_write: JoinHandle<Result<_, SessionError>> =
         tokio::spawn(first_write(Arc::clone(ensemble)));
     wait(ensemble, deadline, "not every node is serving", |lab| {
@@ -230,7 +241,7 @@ pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpRep
         .await
         .doing(|| "the first write was not attempted".to_owned())?
         .map_err(|error| {
-            Failure::new(Exit::Missed, format!("the first write failed: {error}"))
+            LabError::new(Exit::Missed, format!("the first write failed: {error}"))
                 .hint("check the server logs; run again with --data disk to keep them on disk")
         })?;
     start_apps(ensemble, &request.apps).await?;
@@ -241,35 +252,40 @@ pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpRep
         report.phases.insert(1, ("data".to_owned(), from.ms));
     }
     report.from = from;
-    report.doubts = doubts(request)?;
+    report.doubts = setting_warnings(request)?;
     Ok(report)
 }
 
 /// Starts the applications, and waits briefly to detect one that exits at once.
-async fn start_apps(ensemble: &Arc<Ensemble>, apps: &[AppRequest]) -> Result<(), Failure> {
+async fn start_apps(ensemble: &Arc<Ensemble>, apps: &[AppRequest]) -> Result<(), LabError> {
     if apps.is_empty() {
         return Ok(());
     }
     for app in apps {
         ensemble.start_app(&app.name)?;
     }
-    let ended = |lab: &Ensemble| lab.apps.iter().any(|app| app.view().end.is_some());
-    ensemble.until(Instant::now() + APP_LOOK, ended).await;
+    let any_exited = |lab: &Ensemble| lab.apps.iter().any(|app| app.view().end.is_some());
+    ensemble
+        .wait_until(Instant::now() + APP_STARTUP_WAIT, any_exited)
+        .await;
     Ok(())
 }
 
 /// Copies the `--from` data into every server's data directory.
-async fn begin_with(
+async fn import_data(
     ensemble: &Ensemble,
     request: &UpRequest,
-    news: &NewsSink,
-) -> Result<Option<Beginning>, Failure> {
+    progress: &ProgressSink,
+) -> Result<Option<ImportedData>, LabError> {
     let Some(from) = request.from.clone() else {
         return Ok(None);
     };
-    news.tell(News::Doing(format!("copying {}", from.dir.display())));
+    progress.send(ProgressMessage::Doing(format!(
+        "copying {}",
+        from.dir.display()
+    )));
     let dirs: Vec<PathBuf> = ensemble.nodes().iter().map(NodeSpec::data_dir).collect();
-    let copied = tokio::task::spawn_blocking(move || from.find()?.bring(&dirs));
+    let copied = tokio::task::spawn_blocking(move || from.find()?.copy_to(&dirs));
     copied
         .await
         .doing(|| "copying the data failed".to_owned())?
@@ -282,15 +298,15 @@ async fn wait(
     deadline: Instant,
     missing: &str,
     condition: impl Fn(&Ensemble) -> bool,
-) -> Result<(), Failure> {
+) -> Result<(), LabError> {
     let died = |lab: &Ensemble| lab.views().into_iter().find(|(_, view)| view.end.is_some());
     let settled = ensemble
-        .until(deadline, |lab| condition(lab) || died(lab).is_some())
+        .wait_until(deadline, |lab| condition(lab) || died(lab).is_some())
         .await;
     if let Some((id, view)) = died(ensemble) {
         let how = view.end.map(|end| end.how.to_string()).unwrap_or_default();
         let log = tail(&ensemble.node(id).log_file(), 5).join("\n  ");
-        return Err(Failure::new(
+        return Err(LabError::new(
             Exit::NodeDied,
             format!("{id} exited while the lab was starting ({how}); its last log lines:\n  {log}"),
         ));
@@ -308,7 +324,7 @@ async fn wait(
             format!("{id} {state}")
         })
         .collect();
-    Err(Failure::environment(format!(
+    Err(LabError::environment(format!(
         "timed out because {missing}: {}",
         states.join(", ")
     ))
@@ -322,30 +338,30 @@ async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionErro
         .serving_leader()
         .map_or(NodeId(1), |(leader, _)| leader);
     let address = ensemble.net.client(leader);
-    let mut session = Session::open(address, WRITE_PATIENCE, None, WRITE_PATIENCE).await?;
+    let mut session = Session::open(address, WRITE_TIMEOUT, None, WRITE_TIMEOUT).await?;
     let zxid = session.create_ephemeral(READY_PATH, b"").await?;
     let acked_us = now_us();
     let kind = LabEventKind::WriteAcked {
         zxid: HexZxid(zxid.0),
     };
-    ensemble.record(acked_us, leader, Source::Client, kind);
+    ensemble.record(acked_us, leader, EventSource::Client, kind);
     session.close().await?;
     Ok((zxid, acked_us))
 }
 
 /// Starts one server and waits until the running servers have reached a stable state.
-async fn one_step(
+async fn start_next(
     ensemble: &Arc<Ensemble>,
     node: NodeId,
     deadline: Instant,
-) -> Result<Step, Failure> {
+) -> Result<StartupStep, LabError> {
     let begin = now_us();
     ensemble.start(node)?;
     wait(
         ensemble,
         deadline,
         &format!("{node} did not reach a stable state"),
-        at_rest,
+        is_stable,
     )
     .await?;
     let running = ensemble
@@ -359,7 +375,7 @@ async fn one_step(
         })
         .collect();
     let leader = ensemble.serving_leader();
-    Ok(Step {
+    Ok(StartupStep {
         node,
         running,
         epoch: leader.as_ref().map(|(_, view)| view.epoch),
@@ -371,7 +387,7 @@ async fn one_step(
 
 /// Returns true if all running nodes serve or, without a running quorum, all are LOOKING and vote
 /// for the same candidate.
-fn at_rest(lab: &Ensemble) -> bool {
+fn is_stable(lab: &Ensemble) -> bool {
     let running: Vec<_> = lab
         .views()
         .into_iter()
@@ -379,7 +395,7 @@ fn at_rest(lab: &Ensemble) -> bool {
         .collect();
     let voters = running
         .iter()
-        .filter(|(id, _)| lab.node(*id).votes())
+        .filter(|(id, _)| lab.node(*id).is_voter())
         .count();
     if voters >= lab.quorum_size() {
         return running.iter().all(|(_, view)| view.serving);
@@ -398,13 +414,13 @@ fn at_rest(lab: &Ensemble) -> bool {
 fn report(
     lab: &Lab,
     request: &UpRequest,
-    steps: Vec<Step>,
+    steps: Vec<StartupStep>,
     zxid: Zxid,
     acked_us: u64,
-) -> Result<UpReport, Failure> {
+) -> Result<UpReport, LabError> {
     let ensemble = &lab.ensemble;
     let (leader, view) = ensemble.serving_leader().ok_or_else(|| {
-        Failure::new(
+        LabError::new(
             Exit::Missed,
             "the leader was lost right after it was elected",
         )
@@ -423,9 +439,9 @@ fn report(
         no_links: ensemble.spec.no_links.clone(),
         seed: HexSeed(request.seed),
         data: match &request.data {
-            DataPlace::Tmpfs => "tmpfs".to_owned(),
-            DataPlace::Disk => "disk".to_owned(),
-            DataPlace::Dir(dir) => dir.display().to_string(),
+            DataLocation::Tmpfs => "tmpfs".to_owned(),
+            DataLocation::Disk => "disk".to_owned(),
+            DataLocation::Dir(dir) => dir.display().to_string(),
         },
         data_dir: ensemble.spec.data_dir.clone(),
         serving_ms: ms(total),
@@ -481,12 +497,12 @@ fn phases(
     let mut looking = BTreeSet::new();
     let mut ends = [None; 5];
     // The network is created during the supervisor phase, and is reported as a phase of its own.
-    let mut made_us = 0;
-    for event in events.iter().filter(|event| event.src != Source::Wire) {
+    let mut network_us = 0;
+    for event in events.iter().filter(|event| event.src != EventSource::Wire) {
         let at_leader = event.node == Some(leader);
         let end = match &event.kind {
             LabEventKind::NetReady { took_us, .. } => {
-                made_us = *took_us;
+                network_us = *took_us;
                 continue;
             }
             LabEventKind::NodeSpawned { .. } => &mut ends[0],
@@ -529,10 +545,10 @@ fn phases(
         })
         .collect();
     if let Some(("supervisor", length)) = phases.first_mut()
-        && made_us > 0
+        && network_us > 0
     {
-        *length = length.saturating_sub(made_us);
-        phases.insert(1, ("namespaces", made_us));
+        *length = length.saturating_sub(network_us);
+        phases.insert(1, ("namespaces", network_us));
     }
     phases
 }

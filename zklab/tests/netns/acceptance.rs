@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::lab::{Lab, lines, processes_in, space_of};
+use super::lab::{Lab, json_lines, netns_of, processes_in};
 use super::*;
 
 /// Number of pings per measurement.
@@ -31,7 +31,7 @@ pub(super) fn ping(to: &str, count: u32) -> ExitCode {
         .set_read_timeout(Some(Duration::from_millis(2)))
         .unwrap();
     let mut sent = Vec::new();
-    let mut back = BTreeSet::new();
+    let mut received = BTreeSet::new();
     let mut fastest = Duration::MAX;
     let mut last = Instant::now();
     while last.elapsed() < SILENCE {
@@ -46,27 +46,27 @@ pub(super) fn ping(to: &str, count: u32) -> ExitCode {
         if let Ok(4) = socket.recv(&mut packet) {
             let number = u32::from_be_bytes(packet);
             fastest = fastest.min(sent[number as usize].elapsed());
-            back.insert(number);
+            received.insert(number);
         }
     }
     println!(
         "{{\"lost\":{},\"fastest_us\":{}}}",
-        count as usize - back.len(),
+        count as usize - received.len(),
         fastest.as_micros()
     );
     ExitCode::SUCCESS
 }
 
-pub(super) fn links_and_partitions_do_what_was_asked() {
-    links_and_partitions(&Lab::new());
+pub(super) fn link_faults_and_partitions_are_accurate() {
+    check_links_and_partitions(&Lab::new());
     // If only root may open `/dev/net/tun`, `--net auto` falls back to packet sockets.
-    links_and_partitions(&Lab::of_an_ordinary_user());
+    check_links_and_partitions(&Lab::unprivileged());
 }
 
-fn links_and_partitions(lab: &Lab) {
+fn check_links_and_partitions(lab: &Lab) {
     let open_to_all = std::fs::metadata("/dev/net/tun")
         .is_ok_and(|tun| std::os::unix::fs::PermissionsExt::mode(&tun.permissions()) & 0o006 == 6);
-    let up = if lab.is_of_an_ordinary_user() && kind() == NetKind::Tun {
+    let up = if lab.drops_privileges() && kind() == NetKind::Tun {
         let up = lab.json("up --nodes 5 --tick 200ms --net auto");
         assert_eq!(up["net"], if open_to_all { "tun" } else { "packet" });
         assert_eq!(up["rootless"], true);
@@ -74,44 +74,48 @@ fn links_and_partitions(lab: &Lab) {
     } else {
         lab.up("--nodes 5 --tick 200ms")
     };
-    link(lab);
-    partition(lab, &up);
+    check_delay_and_loss(lab);
+    check_leader_isolation(lab, &up);
     lab.json("down");
     lab.assert_empty();
 }
 
-fn link(lab: &Lab) {
+fn check_delay_and_loss(lab: &Lab) {
     lab.json("link set n1:n2 --delay 20ms --loss 1%");
     let mut echo = lab
-        .inside("n2", &["--echo"])
+        .self_exec_in("n2", &["--echo"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut word = [0; 5];
-    echo.stdout.as_mut().unwrap().read_exact(&mut word).unwrap();
+    let mut ready = [0; 5];
+    echo.stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut ready)
+        .unwrap();
     let inside = lab.json("env")["nodes"][1]["inside"].clone();
     let (address, _) = inside.as_str().unwrap().split_once(':').unwrap();
     let pings = lab
-        .inside("n1", &["--ping", address, &PINGS.to_string()])
+        .self_exec_in("n1", &["--ping", address, &PINGS.to_string()])
         .output()
         .unwrap();
-    let found: Value = serde_json::from_slice(&pings.stdout)
+    let result: Value = serde_json::from_slice(&pings.stdout)
         .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&pings.stderr)));
     // The round trip includes the delay twice.
-    let fastest_us = found["fastest_us"].as_u64().unwrap();
-    assert!((40_000..41_000).contains(&fastest_us), "{found}");
-    let chance = 1.0 - 0.99 * 0.99;
-    let mean = f64::from(PINGS) * chance;
-    let lost = found["lost"].as_f64().unwrap();
+    let fastest_us = result["fastest_us"].as_u64().unwrap();
+    assert!((40_000..41_000).contains(&fastest_us), "{result}");
+    let loss_rate = 1.0 - 0.99 * 0.99;
+    let mean = f64::from(PINGS) * loss_rate;
+    let lost = result["lost"].as_f64().unwrap();
     // A correct link exceeds this bound in one of 1,000,000 runs.
-    let bound = 4.9 * (mean * (1.0 - chance)).sqrt();
-    assert!((lost - mean).abs() <= bound, "{found}: {mean} ± {bound}");
+    let bound = 4.9 * (mean * (1.0 - loss_rate)).sqrt();
+    assert!((lost - mean).abs() <= bound, "{result}: {mean} ± {bound}");
     lab.json("link reset");
     echo.kill().unwrap();
     echo.wait().unwrap();
 }
 
-fn partition(lab: &Lab, up: &Value) {
+fn check_leader_isolation(lab: &Lab, up: &Value) {
     let old = up["leader"].as_str().unwrap();
     let load = lab
         .command("--json load --for 4s --rate 300 --clients 5 --history history.ndjson")
@@ -122,21 +126,21 @@ fn partition(lab: &Lab, up: &Value) {
     assert_eq!(healed["healed"]["serving"], 5, "{healed}");
     let load = load.wait_with_output().unwrap();
     assert!(load.status.success(), "{load:?}");
-    let told = lines(&lab.run("--json events"));
-    let of = |kind: &'static str| told.iter().filter(move |event| event["kind"] == kind);
+    let events = json_lines(&lab.run("--json events"));
+    let of_kind = |kind: &'static str| events.iter().filter(move |event| event["kind"] == kind);
     assert!(
-        of("node.stepped_down").any(|event| event["node"] == old),
+        of_kind("node.stepped_down").any(|event| event["node"] == old),
         "{old} did not step down"
     );
     let first = up["epoch"].as_i64().unwrap();
-    let elected = of("leader.elected").find(|event| event["epoch"].as_i64().unwrap() > first);
+    let elected = of_kind("leader.elected").find(|event| event["epoch"].as_i64().unwrap() > first);
     let elected = elected.unwrap_or_else(|| panic!("no new leader was elected"));
     assert_ne!(elected["node"], old);
     // No node may have lost an acknowledged write.
     let check = lab.run("check history.ndjson");
     let text = String::from_utf8_lossy(&check.stdout);
     assert!(check.status.success(), "{text}");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let digest = &lab.json("status")["digest"];
         assert_ne!(digest["equal"], false, "{digest}");
@@ -151,13 +155,13 @@ fn partition(lab: &Lab, up: &Value) {
 }
 
 /// Returns the ids of all processes that belong to the lab, identified by their environment.
-fn of_the_lab(lab: &Lab) -> Vec<String> {
+fn lab_pids(lab: &Lab) -> Vec<String> {
     let variable = format!("ZKLAB_RUNTIME_DIR={}", lab.root().display());
     let is_ours = |pid: &str| {
         std::fs::read(format!("/proc/{pid}/environ"))
             .unwrap_or_default()
             .split(|byte| *byte == 0)
-            .any(|word| word == variable.as_bytes())
+            .any(|entry| entry == variable.as_bytes())
     };
     std::fs::read_dir("/proc")
         .unwrap()
@@ -174,7 +178,7 @@ fn is_supervisor(pid: &str) -> bool {
         std::fs::read(format!("/proc/{pid}/cmdline"))
             .unwrap_or_default()
             .split(|byte| *byte == 0)
-            .any(|word| word == b"__supervise")
+            .any(|arg| arg == b"__supervise")
     };
     supervises(pid) && parent_of(pid).is_some_and(|parent| !supervises(&parent))
 }
@@ -197,7 +201,7 @@ fn sockets() -> BTreeSet<String> {
         .collect()
 }
 
-fn mounts() -> usize {
+fn mount_count() -> usize {
     std::fs::read_to_string("/proc/self/mounts")
         .unwrap()
         .lines()
@@ -206,45 +210,50 @@ fn mounts() -> usize {
 
 pub(super) fn kill_9_at_random_moments_leaves_nothing() {
     kill_at_random_moments(&Lab::new(), kind(), 20);
-    kill_at_random_moments(&Lab::of_an_ordinary_user(), NetKind::Auto, 5);
+    kill_at_random_moments(&Lab::unprivileged(), NetKind::Auto, 5);
 }
 
 fn kill_at_random_moments(lab: &Lab, net: NetKind, rounds: u32) {
-    let words = format!("up --nodes 3 --net {net}");
+    let args = format!("up --nodes 3 --net {net}");
     // Every round uses this data directory.
-    let data = PathBuf::from(lab.json(&words)["data_dir"].as_str().unwrap());
+    let data = PathBuf::from(lab.json(&args)["data_dir"].as_str().unwrap());
     lab.json("down");
-    let mut chances = Prng::new(0x8f21c0);
-    let mounts_before = mounts();
+    let mut prng = Prng::new(0x8f21c0);
+    let mounts_before = mount_count();
     for round in 0..rounds {
         let mut up = lab
-            .command(&words)
+            .command(&args)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
         // About 50 % of the kills happen while the lab is starting.
-        let moment = Duration::from_micros(chances.below(200_000));
+        let moment = Duration::from_micros(prng.below(200_000));
         let begin = Instant::now();
-        let mut spaces = BTreeSet::new();
+        let mut namespaces = BTreeSet::new();
         let supervisor = loop {
-            let processes = of_the_lab(lab);
-            spaces.extend(processes.iter().filter_map(|pid| space_of(pid)));
+            let processes = lab_pids(lab);
+            namespaces.extend(processes.iter().filter_map(|pid| netns_of(pid)));
             let supervisor = processes.into_iter().find(|pid| is_supervisor(pid));
             if let Some(pid) = supervisor.filter(|_| begin.elapsed() >= moment) {
                 break pid;
             }
-            assert!(begin.elapsed() < PATIENCE, "round {round}: no supervisor");
+            assert!(
+                begin.elapsed() < WAIT_TIMEOUT,
+                "round {round}: no supervisor"
+            );
         };
-        let own = space_of("self").unwrap();
-        spaces.remove(&own);
+        let own = netns_of("self").unwrap();
+        namespaces.remove(&own);
         let supervisor = Pid::from_raw(supervisor.parse().unwrap());
         kill(supervisor, Signal::SIGKILL).unwrap();
         up.wait().unwrap();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         // The reaper exits last, after it has finished the cleanup.
-        while !of_the_lab(lab).is_empty()
-            || spaces.iter().any(|space| !processes_in(space).is_empty())
+        while !lab_pids(lab).is_empty()
+            || namespaces
+                .iter()
+                .any(|space| !processes_in(space).is_empty())
         {
             assert!(
                 Instant::now() < deadline,
@@ -260,6 +269,6 @@ fn kill_at_random_moments(lab: &Lab, net: NetKind, rounds: u32) {
             .filter(|name| name.contains(&root))
             .collect();
         assert!(left.is_empty(), "round {round}: {left:?}");
-        assert_eq!(mounts(), mounts_before, "round {round}");
+        assert_eq!(mount_count(), mounts_before, "round {round}");
     }
 }

@@ -1,14 +1,14 @@
 //! Tests the links of endpoints that are not servers: applications inside the lab, and the outside
 //! clients as a group.
 
-use super::lab::{Lab, lines};
+use super::lab::{Lab, json_lines};
 use super::*;
 
-pub(super) fn an_application_has_links_of_its_own() {
+pub(super) fn application_has_its_own_links() {
     let lab = Lab::new();
     let mut command = lab.command(&format!("--json up --nodes 3 --net {} --app", kind()));
     let up = command
-        .arg(format!("web=exec {} --echo", lab.me().display()))
+        .arg(format!("web=exec {} --echo", lab.test_binary().display()))
         .output()
         .unwrap();
     assert!(
@@ -23,13 +23,19 @@ pub(super) fn an_application_has_links_of_its_own() {
     assert!(addr.starts_with("127.76."), "{addr}");
     let ping = |node: &str| -> Value {
         // Until the application listens, pings fail with `ECONNREFUSED`.
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let output = lab.inside(node, &["--ping", &addr, "20"]).output().unwrap();
+            let output = lab
+                .self_exec_in(node, &["--ping", &addr, "20"])
+                .output()
+                .unwrap();
             if output.status.success() {
                 return serde_json::from_slice(&output.stdout).unwrap();
             }
-            assert!(Instant::now() < deadline, "the application never started listening");
+            assert!(
+                Instant::now() < deadline,
+                "the application never started listening"
+            );
         }
     };
     assert_eq!(ping("n1")["lost"], 0);
@@ -56,8 +62,12 @@ pub(super) fn an_application_has_links_of_its_own() {
     assert_eq!(ping("n2")["lost"], 20);
     lab.json("heal");
     assert_eq!(ping("n2")["lost"], 0);
-    let shown = lines(&lab.run("--json link show"));
-    assert_eq!(shown.len(), 12, "the application's links must be listed too");
+    let shown = json_lines(&lab.run("--json link show"));
+    assert_eq!(
+        shown.len(),
+        12,
+        "the application's links must be listed too"
+    );
     // A server that is added later also gets a link to the application.
     lab.json("add --observer");
     assert_eq!(ping("n4")["lost"], 0);
@@ -65,10 +75,10 @@ pub(super) fn an_application_has_links_of_its_own() {
     lab.assert_empty();
 }
 
-pub(super) fn clients_outside_can_be_far_from_a_node() {
+pub(super) fn outside_clients_can_be_delayed_and_partitioned() {
     let lab = Lab::new();
     let up = lab.up("--nodes 3");
-    let ask = |node: usize| {
+    let time_ruok = |node: usize| {
         let addr = up["nodes"][node]["addr"].as_str().unwrap();
         let mut stream = TcpStream::connect(addr).unwrap();
         stream.set_read_timeout(Some(SILENCE)).unwrap();
@@ -76,12 +86,12 @@ pub(super) fn clients_outside_can_be_far_from_a_node() {
         stream.write_all(b"ruok").unwrap();
         stream.read_exact(&mut [0; 4]).map(|()| begin.elapsed())
     };
-    ask(0).unwrap();
+    time_ruok(0).unwrap();
     lab.json("link set clients:n1 --delay 50ms");
-    assert!(ask(0).unwrap() >= Duration::from_millis(100));
+    assert!(time_ruok(0).unwrap() >= Duration::from_millis(100));
     lab.json("partition cut clients:n1");
-    assert!(ask(0).is_err());
-    ask(1).unwrap();
+    assert!(time_ruok(0).is_err());
+    time_ruok(1).unwrap();
     // The lab's own probes bypass the faults on the client links.
     let status = lab.json("status");
     assert_eq!(
@@ -89,6 +99,6 @@ pub(super) fn clients_outside_can_be_far_from_a_node() {
         (&"serving".into(), &3.into())
     );
     lab.json("heal");
-    ask(0).unwrap();
-    lab.refused("link set clinets:n1 --delay 1ms", "no node \"clinets\"");
+    time_ruok(0).unwrap();
+    lab.assert_rejected("link set clinets:n1 --delay 1ms", "no node \"clinets\"");
 }

@@ -8,14 +8,14 @@ use nix::unistd::getuid;
 use super::*;
 
 /// User and group id of the unprivileged account that exists on every Linux host.
-const NOBODY: u32 = 65534;
+const UNPRIVILEGED_UID: u32 = 65534;
 
 pub(super) struct Lab {
     pub(super) dir: tempfile::TempDir,
     /// Path of the zklab binary. zkd is in the same directory.
     program: PathBuf,
     /// Path of this test binary.
-    me: PathBuf,
+    test_binary: PathBuf,
     user: Option<u32>,
 }
 
@@ -27,14 +27,14 @@ impl Lab {
         Self {
             dir: tempfile::tempdir().unwrap(),
             program,
-            me: std::env::current_exe().unwrap(),
+            test_binary: std::env::current_exe().unwrap(),
             user: None,
         }
     }
 
     /// Creates a lab that runs as an unprivileged user, even if the test runs as root. In that case
     /// the binaries are copied to a directory that this user can read.
-    pub(super) fn of_an_ordinary_user() -> Self {
+    pub(super) fn unprivileged() -> Self {
         let mut lab = Self::new();
         if !getuid().is_root() {
             return lab;
@@ -42,20 +42,24 @@ impl Lab {
         let bin = lab.dir.path().join("bin");
         std::fs::create_dir(&bin).unwrap();
         let zkd = lab.program.with_file_name("zkd");
-        for (from, name) in [(&lab.program, "zklab"), (&zkd, "zkd"), (&lab.me, "me")] {
+        for (from, name) in [
+            (&lab.program, "zklab"),
+            (&zkd, "zkd"),
+            (&lab.test_binary, "me"),
+        ] {
             std::fs::copy(from, bin.join(name)).unwrap();
         }
         std::fs::create_dir(lab.root()).unwrap();
         for dir in [lab.dir.path(), &bin, &lab.root()] {
-            std::os::unix::fs::chown(dir, Some(NOBODY), Some(NOBODY)).unwrap();
+            std::os::unix::fs::chown(dir, Some(UNPRIVILEGED_UID), Some(UNPRIVILEGED_UID)).unwrap();
         }
         lab.program = bin.join("zklab");
-        lab.me = bin.join("me");
-        lab.user = Some(NOBODY);
+        lab.test_binary = bin.join("me");
+        lab.user = Some(UNPRIVILEGED_UID);
         lab
     }
 
-    pub(super) fn is_of_an_ordinary_user(&self) -> bool {
+    pub(super) fn drops_privileges(&self) -> bool {
         self.user.is_some()
     }
 
@@ -64,10 +68,10 @@ impl Lab {
         self.dir.path().join("labs")
     }
 
-    pub(super) fn command(&self, words: &str) -> Command {
+    pub(super) fn command(&self, args: &str) -> Command {
         let mut command = Command::new(&self.program);
         command
-            .args(words.split_whitespace())
+            .args(args.split_whitespace())
             .current_dir(self.dir.path())
             .env("ZKLAB_RUNTIME_DIR", self.root())
             .env_remove("ZKLAB_LAB");
@@ -78,43 +82,43 @@ impl Lab {
     }
 
     /// Returns the path of this test binary, in a location where the lab's user can run it.
-    pub(super) fn me(&self) -> &Path {
-        &self.me
+    pub(super) fn test_binary(&self) -> &Path {
+        &self.test_binary
     }
 
     /// Returns a command that runs this test binary inside the namespace of `node`.
-    pub(super) fn inside(&self, node: &str, words: &[&str]) -> Command {
+    pub(super) fn self_exec_in(&self, node: &str, args: &[&str]) -> Command {
         let mut command = self.command(&format!("exec {node} --"));
-        command.arg(&self.me).args(words);
+        command.arg(&self.test_binary).args(args);
         command
     }
 
-    pub(super) fn run(&self, words: &str) -> Output {
-        self.command(words).output().unwrap()
+    pub(super) fn run(&self, args: &str) -> Output {
+        self.command(args).output().unwrap()
     }
 
     #[track_caller]
-    pub(super) fn json(&self, words: &str) -> Value {
-        let output = self.run(&format!("--json {words}"));
+    pub(super) fn json(&self, args: &str) -> Value {
+        let output = self.run(&format!("--json {args}"));
         let text = String::from_utf8_lossy(&output.stdout);
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "zklab {words}\n{text}\n{errors}");
+        assert!(output.status.success(), "zklab {args}\n{text}\n{errors}");
         serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"))
     }
 
     /// Runs `zklab up` with the network kind under test.
     #[track_caller]
-    pub(super) fn up(&self, words: &str) -> Value {
-        self.json(&format!("up {words} --net {}", kind()))
+    pub(super) fn up(&self, args: &str) -> Value {
+        self.json(&format!("up {args} --net {}", kind()))
     }
 
     /// Asserts that the command exits with status 2 and prints `reason` to stderr.
     #[track_caller]
-    pub(super) fn refused(&self, words: &str, because: &str) {
-        let output = self.run(words);
+    pub(super) fn assert_rejected(&self, args: &str, reason: &str) {
+        let output = self.run(args);
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "zklab {words}: {errors}");
-        assert!(errors.contains(because), "zklab {words}: {errors}");
+        assert_eq!(output.status.code(), Some(2), "zklab {args}: {errors}");
+        assert!(errors.contains(reason), "zklab {args}: {errors}");
     }
 
     /// Asserts that the runtime directory is empty.
@@ -131,7 +135,7 @@ impl Drop for Lab {
     }
 }
 
-pub(super) fn an_ensemble_lives_in_namespaces() {
+pub(super) fn ensemble_runs_in_namespaces() {
     let lab = Lab::new();
     let up = lab.up("--nodes 5");
     assert_eq!(up["net"], kind().to_string());
@@ -148,7 +152,7 @@ pub(super) fn an_ensemble_lives_in_namespaces() {
     lab.assert_empty();
 }
 
-pub(super) fn lines(output: &Output) -> Vec<Value> {
+pub(super) fn json_lines(output: &Output) -> Vec<Value> {
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -161,11 +165,15 @@ pub(super) fn links_are_set_shown_and_reset() {
     let set = lab.json("link set n1:n2 --delay 20ms --loss 1%");
     assert_eq!(set["links"], serde_json::json!(["n1>n2", "n2>n1"]));
     lab.json("link set n1>n2 --delay 30ms");
-    let shown = lines(&lab.run("--json link show"));
+    let shown = json_lines(&lab.run("--json link show"));
     assert_eq!(shown.len(), 6);
     let find = |name: &str| shown.iter().find(|link| link["link"] == name).unwrap();
     assert_eq!(find("n1>n2")["delay_us"], 30_000);
-    assert_eq!(find("n1>n2")["loss"], 0.01, "settings that were not given must be kept");
+    assert_eq!(
+        find("n1>n2")["loss"],
+        0.01,
+        "settings that were not given must be kept"
+    );
     assert_eq!(find("n2>n1")["delay_us"], 20_000);
     assert_eq!(find("n2>n3")["delay_us"], 0);
     assert!(find("n2>n3")["sent"].as_u64().unwrap() > 0);
@@ -173,20 +181,20 @@ pub(super) fn links_are_set_shown_and_reset() {
     let text = String::from_utf8_lossy(&text.stdout);
     assert!(text.contains("30ms") && text.contains("1%"), "{text}");
     lab.json("link reset n1");
-    let shown = lines(&lab.run("--json link show n1:n2"));
+    let shown = json_lines(&lab.run("--json link show n1:n2"));
     assert!(
         shown
             .iter()
             .all(|link| link["delay_us"] == 0 && link["loss"] == 0.0)
     );
     lab.json("link set n1>n2 --jitter 1ms --for 50ms");
-    let deadline = Instant::now() + PATIENCE;
-    while lines(&lab.run("--json link show n1>n2"))[0]["jitter_us"] != 0 {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while json_lines(&lab.run("--json link show n1>n2"))[0]["jitter_us"] != 0 {
         assert!(Instant::now() < deadline, "the timed fault was not healed");
     }
 }
 
-pub(super) fn an_isolated_leader_is_replaced_and_comes_back() {
+pub(super) fn isolated_leader_is_replaced_and_rejoins() {
     let lab = Lab::new();
     let up = lab.up("--nodes 5 --tick 100ms");
     let old = up["leader"].as_str().unwrap().to_owned();
@@ -207,7 +215,10 @@ pub(super) fn an_isolated_leader_is_replaced_and_comes_back() {
         {
             break leader.clone();
         }
-        assert!(Instant::now() < deadline, "the leader was never replaced: {status}");
+        assert!(
+            Instant::now() < deadline,
+            "the leader was never replaced: {status}"
+        );
     };
     assert!(replaced["epoch"].as_i64() > up["epoch"].as_i64());
     let new = replaced["id"].as_str().unwrap();
@@ -221,16 +232,16 @@ pub(super) fn an_isolated_leader_is_replaced_and_comes_back() {
     assert!(heal["serving_ms"].is_number());
     let read = lab.run(&format!("cli {old} get /a"));
     assert_eq!(String::from_utf8_lossy(&read.stdout).trim(), "hello");
-    let again = lab.json("partition ring --style jam --for 100ms --wait");
-    assert_eq!(again["links"].as_array().unwrap().len(), 10);
-    assert_eq!(again["healed"]["serving"], 5);
+    let ring = lab.json("partition ring --style jam --for 100ms --wait");
+    assert_eq!(ring["links"].as_array().unwrap().len(), 10);
+    assert_eq!(ring["healed"]["serving"], 5);
     assert_eq!(lab.json("heal")["healed"], serde_json::json!([]));
 }
 
-pub(super) fn faults_that_make_no_sense_are_refused() {
+pub(super) fn invalid_faults_are_rejected() {
     let lab = Lab::new();
     lab.up("--nodes 3");
-    for words in [
+    for args in [
         "partition",
         "partition rin",
         "partition halves n1",
@@ -247,11 +258,11 @@ pub(super) fn faults_that_make_no_sense_are_refused() {
         "link set n1:n2 --delay 5",
         "heal f7",
     ] {
-        let output = lab.run(words);
+        let output = lab.run(args);
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "zklab {words}: {errors}");
+        assert_eq!(output.status.code(), Some(2), "zklab {args}: {errors}");
     }
-    let shown = lines(&lab.run("--json link show"));
+    let shown = json_lines(&lab.run("--json link show"));
     assert!(
         shown
             .iter()
@@ -259,12 +270,12 @@ pub(super) fn faults_that_make_no_sense_are_refused() {
     );
     lab.json("down");
     lab.json("up --nodes 1");
-    let refused = lab.run("partition ring");
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("loopback"));
+    let output = lab.run("partition ring");
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("loopback"));
 }
 
-pub(super) fn exec_runs_inside() {
+pub(super) fn exec_runs_in_the_node_namespace() {
     let lab = Lab::new();
     lab.up("--nodes 1");
     let interfaces = lab.run("exec n1 -- cat /proc/net/dev");
@@ -291,17 +302,17 @@ pub(super) fn exec_runs_inside() {
 }
 
 /// Returns the network namespace of a process, or `None` if it has exited (a zombie has none).
-pub(super) fn space_of(pid: &str) -> Option<String> {
+pub(super) fn netns_of(pid: &str) -> Option<String> {
     let link = std::fs::read_link(format!("/proc/{pid}/ns/net")).ok()?;
     Some(link.display().to_string())
 }
 
-pub(super) fn processes_in(space: &str) -> Vec<String> {
+pub(super) fn processes_in(netns: &str) -> Vec<String> {
     std::fs::read_dir("/proc")
         .unwrap()
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .filter(|name| name.bytes().all(|byte| byte.is_ascii_digit()))
-        .filter(|pid| space_of(pid).is_some_and(|found| found == space))
+        .filter(|pid| netns_of(pid).is_some_and(|found| found == netns))
         .collect()
 }
 
@@ -314,8 +325,8 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         .iter()
         .map(|node| node["pid"].to_string())
         .collect();
-    let spaces: Vec<String> = pids.iter().filter_map(|pid| space_of(pid)).collect();
-    assert_eq!(spaces.len(), 3);
+    let namespaces: Vec<String> = pids.iter().filter_map(|pid| netns_of(pid)).collect();
+    assert_eq!(namespaces.len(), 3);
     // Starts a process that detaches from its session and its parent.
     let mut stray = lab
         .command("exec n1 --")
@@ -323,15 +334,15 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut word = [0; 7];
+    let mut started = [0; 7];
     stray
         .stdout
         .as_mut()
         .unwrap()
-        .read_exact(&mut word)
+        .read_exact(&mut started)
         .unwrap();
     assert!(
-        processes_in(&spaces[0]).len() >= 3,
+        processes_in(&namespaces[0]).len() >= 3,
         "expected the server and the processes started by exec"
     );
     let supervisor = parent_of(&pids[0]);
@@ -341,8 +352,11 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
     )
     .unwrap();
     stray.wait().unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    while spaces.iter().any(|space| !processes_in(space).is_empty()) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while namespaces
+        .iter()
+        .any(|space| !processes_in(space).is_empty())
+    {
         assert!(Instant::now() < deadline, "processes are left");
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -15,10 +15,10 @@
 
 mod acceptance;
 mod apps;
+mod dissect;
 mod faults;
 mod lab;
 mod members;
-mod wire;
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -34,15 +34,15 @@ use serde_json::Value;
 use zkd::prng::Prng;
 use zklab::id::NodeId;
 use zklab::net::link::LinkFaults;
-use zklab::net::matrix::Matrix;
-use zklab::net::{Emulated, NetKind, Network, enter_user_namespace};
+use zklab::net::matrix::LinkMatrix;
+use zklab::net::{NamespacedNetwork, NetKind, Network, enter_user_namespace};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 const N3: NodeId = NodeId(3);
 const PORT: u16 = 7000;
 /// Timeout for packets and state changes. Only a stalled host exceeds it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time without a packet after which a test concludes that none will arrive, even on a busy host.
 const SILENCE: Duration = Duration::from_millis(300);
 
@@ -50,35 +50,44 @@ type Test = (&'static str, fn());
 
 const TESTS: [Test; 35] = [
     ("nodes_reach_each_other", nodes_reach_each_other),
-    ("delay_matches_setting", a_delay_is_what_was_asked),
-    ("loss_matches_setting", loss_is_what_was_asked),
-    ("duplication_matches_setting", duplicates_come_twice),
+    ("delay_matches_setting", delay_matches_setting),
+    ("loss_matches_setting", loss_matches_setting),
+    ("duplication_matches_setting", duplication_matches_setting),
     (
         "reordered_packets_are_overtaken",
         reordered_packets_are_overtaken,
     ),
-    ("rate_limit_delays_and_drops_packets", a_rate_holds_packets_back),
+    (
+        "rate_limit_delays_and_drops_packets",
+        rate_limit_delays_and_drops_packets,
+    ),
     (
         "a_cut_is_one_way_until_healed",
         a_cut_is_one_way_until_healed,
     ),
-    ("jam_releases_all_packets_when_healed", a_jam_lets_everything_go),
+    (
+        "jam_releases_all_packets_when_healed",
+        jam_releases_all_packets_when_healed,
+    ),
     (
         "cut_also_drops_packets_in_flight",
-        a_cut_also_ends_what_is_on_its_way,
+        cut_also_drops_packets_in_flight,
     ),
     (
         "corrupt_packets_never_reach_a_reader",
         corrupt_packets_never_reach_a_reader,
     ),
-    ("faults_can_change_during_a_stream", faults_change_under_a_stream),
+    (
+        "faults_can_change_during_a_stream",
+        faults_can_change_during_a_stream,
+    ),
     (
         "change_is_active_when_acknowledged",
-        a_change_is_in_force_when_it_says_so,
+        change_is_active_when_acknowledged,
     ),
     (
         "lab::ensemble_runs_in_namespaces",
-        lab::an_ensemble_lives_in_namespaces,
+        lab::ensemble_runs_in_namespaces,
     ),
     (
         "lab::links_are_set_shown_and_reset",
@@ -86,40 +95,43 @@ const TESTS: [Test; 35] = [
     ),
     (
         "lab::isolated_leader_is_replaced_and_rejoins",
-        lab::an_isolated_leader_is_replaced_and_comes_back,
+        lab::isolated_leader_is_replaced_and_rejoins,
     ),
     (
         "lab::invalid_faults_are_rejected",
-        lab::faults_that_make_no_sense_are_refused,
+        lab::invalid_faults_are_rejected,
     ),
-    ("lab::exec_runs_in_the_node_namespace", lab::exec_runs_inside),
+    (
+        "lab::exec_runs_in_the_node_namespace",
+        lab::exec_runs_in_the_node_namespace,
+    ),
     (
         "lab::kill_9_of_the_supervisor_leaves_nothing",
         lab::kill_9_of_the_supervisor_leaves_nothing,
     ),
     (
         "faults::reset_aborts_connections_at_both_ends",
-        faults::a_reset_breaks_connections_off_at_both_ends,
+        faults::reset_aborts_connections_at_both_ends,
     ),
     (
         "faults::cut_can_be_limited_to_server_ports",
-        faults::servers_can_be_cut_alone,
+        faults::cut_can_be_limited_to_server_ports,
     ),
     (
         "faults::failed_host_sends_no_packets",
-        faults::a_host_that_is_gone_says_nothing,
+        faults::failed_host_sends_no_packets,
     ),
     (
         "faults::every_fault_can_be_healed_by_id",
-        faults::every_fault_has_an_id_and_heals_by_it,
+        faults::every_fault_can_be_healed_by_id,
     ),
     (
         "faults::partition_can_include_clients",
-        faults::clients_are_cut_off_with_their_node,
+        faults::partition_can_include_clients,
     ),
     (
         "faults::flap_toggles_the_partition",
-        faults::a_flap_comes_and_goes,
+        faults::flap_toggles_the_partition,
     ),
     (
         "faults::profiles_and_traces_are_followed",
@@ -127,7 +139,7 @@ const TESTS: [Test; 35] = [
     ),
     (
         "acceptance::link_faults_and_partitions_are_accurate",
-        acceptance::links_and_partitions_do_what_was_asked,
+        acceptance::link_faults_and_partitions_are_accurate,
     ),
     (
         "acceptance::kill_9_at_random_moments_leaves_nothing",
@@ -135,57 +147,57 @@ const TESTS: [Test; 35] = [
     ),
     (
         "apps::application_has_its_own_links",
-        apps::an_application_has_links_of_its_own,
+        apps::application_has_its_own_links,
     ),
     (
         "apps::outside_clients_can_be_delayed_and_partitioned",
-        apps::clients_outside_can_be_far_from_a_node,
+        apps::outside_clients_can_be_delayed_and_partitioned,
     ),
     (
         "dissect::election_phases_come_from_packets_and_add_up",
-        wire::phases_come_from_the_wire_and_add_up,
+        dissect::election_phases_come_from_packets_and_add_up,
     ),
     (
         "dissect::held_proposal_is_not_committed",
-        wire::one_follower_has_the_proposal_and_none_the_commit,
+        dissect::held_proposal_is_not_committed,
     ),
     (
         "dissect::messages_can_be_held_and_dropped",
-        wire::a_message_is_held_until_it_is_healed_and_a_dropped_one_never_comes,
+        dissect::messages_can_be_held_and_dropped,
     ),
     (
         "members::added_node_gets_links_and_can_be_removed",
-        members::a_node_comes_and_has_links_and_goes,
+        members::added_node_gets_links_and_can_be_removed,
     ),
     (
         "members::unprivileged_user_can_add_and_remove_nodes",
-        members::an_ordinary_user_can_do_it_too,
+        members::unprivileged_user_can_add_and_remove_nodes,
     ),
     (
         "members::pcap_records_packets_and_drops",
-        members::packets_are_written_down_with_what_became_of_them,
+        members::pcap_records_packets_and_drops,
     ),
 ];
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if words.iter().any(|word| word == "--list") {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if args.iter().any(|arg| arg == "--list") {
         for (name, _) in TESTS {
             println!("{name}: test");
         }
         return ExitCode::SUCCESS;
     }
-    match words.first().map(String::as_str) {
+    match args.first().map(String::as_str) {
         Some("--echo") => return acceptance::echo(),
-        Some("--ping") => return acceptance::ping(&words[1], words[2].parse().unwrap()),
+        Some("--ping") => return acceptance::ping(&args[1], args[2].parse().unwrap()),
         _ => {}
     }
     if let Err(failure) = enter_user_namespace() {
         eprintln!("{failure}; {}", failure.hint.clone().unwrap_or_default());
         return ExitCode::FAILURE;
     }
-    let is_measure = words.iter().any(|word| word == "--measure");
-    let filters: Vec<&String> = words.iter().filter(|word| !word.starts_with('-')).collect();
+    let is_measure = args.iter().any(|arg| arg == "--measure");
+    let filters: Vec<&String> = args.iter().filter(|arg| !arg.starts_with('-')).collect();
     let mut failed = Vec::new();
     for kind in ["tun", "packet"] {
         if kind == "tun" && File::options().write(true).open("/dev/net/tun").is_err() {
@@ -215,13 +227,13 @@ fn main() -> ExitCode {
 
 fn run(name: String, test: fn(), failed: &mut Vec<String>) {
     let begin = Instant::now();
-    let is_good = std::panic::catch_unwind(test).is_ok();
-    let word = if is_good { "ok" } else { "FAILED" };
+    let passed = std::panic::catch_unwind(test).is_ok();
+    let result = if passed { "ok" } else { "FAILED" };
     println!(
-        "test {name} ... {word} ({} ms)",
+        "test {name} ... {result} ({} ms)",
         begin.elapsed().as_millis()
     );
-    if !is_good {
+    if !passed {
         failed.push(name);
     }
 }
@@ -239,59 +251,63 @@ fn kind() -> NetKind {
 
 static IS_PACKET: AtomicBool = AtomicBool::new(false);
 
-fn three_nodes() -> Emulated {
-    Emulated::create(kind(), &[N1, N2, N3], 0x8f21c0)
+fn three_nodes() -> NamespacedNetwork {
+    NamespacedNetwork::create(kind(), &[N1, N2, N3], 0x8f21c0)
         .unwrap_or_else(|failure| panic!("{failure}; {}", failure.hint.clone().unwrap_or_default()))
 }
 
-fn place(net: &Emulated, node: NodeId, port: u16) -> SocketAddrV4 {
+fn socket_addr(net: &NamespacedNetwork, node: NodeId, port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(net.address(node), port)
 }
 
 /// Returns a UDP socket in the namespace of `node` that is connected to `other`.
-fn udp(net: &Emulated, node: NodeId, other: NodeId) -> UdpSocket {
+fn udp(net: &NamespacedNetwork, node: NodeId, other: NodeId) -> UdpSocket {
     let socket = net.socket(node, SockType::Datagram).unwrap();
     bind(
         std::os::fd::AsRawFd::as_raw_fd(&socket),
-        &SockaddrIn::from(place(net, node, PORT)),
+        &SockaddrIn::from(socket_addr(net, node, PORT)),
     )
     .unwrap();
     let socket = UdpSocket::from(socket);
-    socket.connect(place(net, other, PORT)).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.connect(socket_addr(net, other, PORT)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     socket
 }
 
 /// Opens a TCP connection from n1 to n2 and returns both ends.
-fn tcp(net: &Emulated) -> (TcpStream, TcpStream) {
+fn tcp(net: &NamespacedNetwork) -> (TcpStream, TcpStream) {
     let server = net.socket(N2, SockType::Stream).unwrap();
     let fd = std::os::fd::AsRawFd::as_raw_fd(&server);
-    bind(fd, &SockaddrIn::from(place(net, N2, PORT))).unwrap();
+    bind(fd, &SockaddrIn::from(socket_addr(net, N2, PORT))).unwrap();
     listen(&server, Backlog::new(1).unwrap()).unwrap();
     let client = net.socket(N1, SockType::Stream).unwrap();
     let fd = std::os::fd::AsRawFd::as_raw_fd(&client);
-    connect(fd, &SockaddrIn::from(place(net, N2, PORT))).unwrap();
+    connect(fd, &SockaddrIn::from(socket_addr(net, N2, PORT))).unwrap();
     let (server, _) = TcpListener::from(server).accept().unwrap();
     let client = TcpStream::from(client);
     for stream in [&client, &server] {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     }
     (client, server)
 }
 
 /// Changes the links and waits until the change is active.
-fn change(net: &Emulated, change: impl FnOnce(&mut Matrix)) -> u64 {
-    net.links().unwrap().change(change).blocking_recv().unwrap()
+fn change_links(net: &NamespacedNetwork, change_links: impl FnOnce(&mut LinkMatrix)) -> u64 {
+    net.links()
+        .unwrap()
+        .change(change_links)
+        .blocking_recv()
+        .unwrap()
 }
 
 /// Waits until the emulator has counted all delivered packets. Its counters lag behind delivery.
-fn settle(net: &Emulated) {
-    change(net, |_| ());
+fn settle(net: &NamespacedNetwork) {
+    change_links(net, |_| ());
 }
 
 /// Sets the faults of the link n1>n2.
-fn fault(net: &Emulated, faults: LinkFaults) {
-    change(net, |matrix| *matrix.link_mut(0, 1) = faults);
+fn set_faults(net: &NamespacedNetwork, faults: LinkFaults) {
+    change_links(net, |matrix| *matrix.link_mut(0, 1) = faults);
 }
 
 /// Sends numbered packets and returns the numbers that arrive, in arrival order. Packets are sent
@@ -299,14 +315,14 @@ fn fault(net: &Emulated, faults: LinkFaults) {
 fn send_numbers(from: &UdpSocket, to: &UdpSocket, count: u32) -> Vec<u32> {
     use nix::sys::socket::{setsockopt, sockopt};
     // After a stall, the emulator delivers all queued packets at once.
-    let room = 8 << 20;
-    let forced = setsockopt(to, sockopt::RcvBufForce, &room);
+    let buffer_size = 8 << 20;
+    let forced = setsockopt(to, sockopt::RcvBufForce, &buffer_size);
     forced
-        .or_else(|_| setsockopt(to, sockopt::RcvBuf, &room))
+        .or_else(|_| setsockopt(to, sockopt::RcvBuf, &buffer_size))
         .unwrap();
     to.set_nonblocking(true).unwrap();
     let mut arrived = Vec::new();
-    let mut take = || {
+    let mut drain = || {
         let mut number = [0; 4];
         while let Ok(4) = to.recv(&mut number) {
             arrived.push(u32::from_be_bytes(number));
@@ -316,46 +332,49 @@ fn send_numbers(from: &UdpSocket, to: &UdpSocket, count: u32) -> Vec<u32> {
         from.send(&number.to_be_bytes()).unwrap();
         if number % 20 == 19 {
             std::thread::sleep(Duration::from_micros(500));
-            take();
+            drain();
         }
     }
     std::thread::sleep(SILENCE);
-    take();
+    drain();
     to.set_nonblocking(false).unwrap();
     arrived
 }
 
 /// Asserts that `count` is within the 99.9 % interval of a binomial distribution.
 #[track_caller]
-fn assert_binomial(count: usize, of: u32, chance: f64) {
-    let mean = f64::from(of) * chance;
-    let bound = 3.29 * (mean * (1.0 - chance)).sqrt();
+fn assert_binomial(count: usize, trials: u32, probability: f64) {
+    let mean = f64::from(trials) * probability;
+    let bound = 3.29 * (mean * (1.0 - probability)).sqrt();
     let count = count as f64;
     assert!(
         (count - mean).abs() <= bound,
-        "{count} of {of}, {mean} ± {bound} expected"
+        "{count} of {trials}, {mean} ± {bound} expected"
     );
 }
 
-fn hears_nothing(socket: &UdpSocket) -> bool {
+fn receives_nothing(socket: &UdpSocket) -> bool {
     socket.set_read_timeout(Some(SILENCE)).unwrap();
-    let heard = socket.recv(&mut [0; 64]);
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    matches!(heard, Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
+    let result = socket.recv(&mut [0; 64]);
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    matches!(result, Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
 }
 
 // Measurements (`--measure`).
 
 fn measure() {
     let ids: Vec<NodeId> = (1..=5).map(NodeId).collect();
-    let mut made_ms = samples(20, || {
+    let mut create_times = samples(20, || {
         let begin = Instant::now();
-        let net = Emulated::create(kind(), &ids, 1).unwrap();
+        let net = NamespacedNetwork::create(kind(), &ids, 1).unwrap();
         let took = begin.elapsed();
         drop(net);
         took
     });
-    println!("five namespaces with links: {}", spread(&mut made_ms));
+    println!(
+        "five namespaces with links: {}",
+        percentiles(&mut create_times)
+    );
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     let echo = std::thread::spawn(move || {
@@ -372,47 +391,47 @@ fn measure() {
         begin.elapsed()
     };
     let mut clean = samples(2000, || ping(1));
-    println!("ping over a clean link: {}", spread(&mut clean));
-    fault_on_both(&net, 1000);
+    println!("ping over a clean link: {}", percentiles(&mut clean));
+    set_delay_both_ways(&net, 1000);
     let mut slow = samples(200, || ping(1));
-    println!("ping with 1 ms each way: {}", spread(&mut slow));
-    fault_on_both(&net, 0);
+    println!("ping with 1 ms each way: {}", percentiles(&mut slow));
+    set_delay_both_ways(&net, 0);
     ping(0);
     echo.join().unwrap();
     let mut changes = samples(1000, || {
         let begin = Instant::now();
-        change(&net, |matrix| matrix.link_mut(0, 1).cut ^= true);
+        change_links(&net, |matrix| matrix.link_mut(0, 1).cut ^= true);
         begin.elapsed()
     });
-    println!("time to apply a link change: {}", spread(&mut changes));
-    println!("TCP over a clean link: {:.2} Gbit/s", blast(&net));
+    println!("time to apply a link change: {}", percentiles(&mut changes));
+    println!("TCP over a clean link: {:.2} Gbit/s", throughput(&net));
     let faults = LinkFaults {
         loss: 1e-9,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
-    println!("TCP in real packets: {:.2} Gbit/s", blast(&net));
+    set_faults(&net, faults);
+    println!("TCP in real packets: {:.2} Gbit/s", throughput(&net));
 }
 
 fn samples(count: usize, one: impl FnMut() -> Duration) -> Vec<Duration> {
     std::iter::repeat_with(one).take(count).collect()
 }
 
-fn spread(samples: &mut [Duration]) -> String {
+fn percentiles(samples: &mut [Duration]) -> String {
     samples.sort();
     let at = |part: usize| samples[(samples.len() - 1) * part / 100];
     format!("min {:?} · p50 {:?} · p99 {:?}", at(0), at(50), at(99))
 }
 
-fn fault_on_both(net: &Emulated, delay_us: u64) {
-    change(net, |matrix| {
+fn set_delay_both_ways(net: &NamespacedNetwork, delay_us: u64) {
+    change_links(net, |matrix| {
         matrix.link_mut(0, 1).delay_us = delay_us;
         matrix.link_mut(1, 0).delay_us = delay_us;
     });
 }
 
 /// Returns the throughput of one TCP stream over 2 s, in Gbit/s.
-fn blast(net: &Emulated) -> f64 {
+fn throughput(net: &NamespacedNetwork) -> f64 {
     let (mut client, mut server) = tcp(net);
     let reader = std::thread::spawn(move || {
         let mut buffer = vec![0; 1 << 20];
@@ -448,7 +467,7 @@ fn nodes_reach_each_other() {
     assert_eq!(links.traffic(1, 0).sent, 0);
 }
 
-fn a_delay_is_what_was_asked() {
+fn delay_matches_setting() {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     for delay_ms in [5, 25] {
@@ -456,7 +475,7 @@ fn a_delay_is_what_was_asked() {
             delay_us: delay_ms * 1000,
             ..LinkFaults::default()
         };
-        fault(&net, faults);
+        set_faults(&net, faults);
         // A busy host delays some packets further, so the test uses the fastest. No packet may
         // arrive early.
         let best = (0..40)
@@ -468,16 +487,16 @@ fn a_delay_is_what_was_asked() {
             })
             .min()
             .unwrap();
-        let asked = Duration::from_millis(delay_ms);
-        assert!(best >= asked, "{best:?} is early");
+        let expected = Duration::from_millis(delay_ms);
+        assert!(best >= expected, "{best:?} is early");
         assert!(
-            best < asked + Duration::from_millis(1),
-            "{best:?} for {asked:?}"
+            best < expected + Duration::from_millis(1),
+            "{best:?} for {expected:?}"
         );
     }
 }
 
-fn loss_is_what_was_asked() {
+fn loss_matches_setting() {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     for (loss, burst) in [(0.1, 0.0), (0.01, 0.0), (0.2, 4.0)] {
@@ -486,7 +505,7 @@ fn loss_is_what_was_asked() {
             burst,
             ..LinkFaults::default()
         };
-        fault(&net, faults);
+        set_faults(&net, faults);
         let lost = 4000 - send_numbers(&a, &b, 4000).len();
         if burst == 0.0 {
             assert_binomial(lost, 4000, loss);
@@ -496,14 +515,14 @@ fn loss_is_what_was_asked() {
     }
 }
 
-fn duplicates_come_twice() {
+fn duplication_matches_setting() {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     let faults = LinkFaults {
         duplicate: 0.05,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
+    set_faults(&net, faults);
     let arrived = send_numbers(&a, &b, 2000);
     assert_binomial(arrived.len() - 2000, 2000, 0.05);
 }
@@ -515,21 +534,21 @@ fn reordered_packets_are_overtaken() {
         reorder: 0.1,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
+    set_faults(&net, faults);
     let arrived = send_numbers(&a, &b, 2000);
     assert_eq!(arrived.len(), 2000);
     let overtaken = arrived.windows(2).filter(|pair| pair[0] > pair[1]).count();
     assert!(overtaken > 20, "{overtaken}");
 }
 
-fn a_rate_holds_packets_back() {
+fn rate_limit_delays_and_drops_packets() {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     let faults = LinkFaults {
         rate_bps: 10_000_000,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
+    set_faults(&net, faults);
     let begin = Instant::now();
     for _ in 0..50 {
         a.send(&[7; 972]).unwrap();
@@ -545,7 +564,7 @@ fn a_rate_holds_packets_back() {
         a.send(&[7; 972]).unwrap();
     }
     let mut arrived = 0;
-    while !hears_nothing(&b) {
+    while !receives_nothing(&b) {
         arrived += 1;
     }
     // The queue holds 64 KiB, and a few more packets leave it while the rest are being sent.
@@ -559,13 +578,13 @@ fn a_cut_is_one_way_until_healed() {
         cut: true,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
+    set_faults(&net, faults);
     a.send(b"lost").unwrap();
-    assert!(hears_nothing(&b));
+    assert!(receives_nothing(&b));
     b.send(b"back").unwrap();
     assert_eq!(a.recv(&mut [0; 4]).unwrap(), 4);
     assert_eq!(net.links().unwrap().traffic(0, 1).dropped, 1);
-    fault(&net, LinkFaults::default());
+    set_faults(&net, LinkFaults::default());
     assert_eq!(net.links().unwrap().traffic(0, 1).first_us, 0);
     a.send(b"arrives").unwrap();
     assert_eq!(b.recv(&mut [0; 7]).unwrap(), 7);
@@ -573,20 +592,20 @@ fn a_cut_is_one_way_until_healed() {
     assert!(net.links().unwrap().traffic(0, 1).first_us > 0);
 }
 
-fn a_jam_lets_everything_go() {
+fn jam_releases_all_packets_when_healed() {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     let faults = LinkFaults {
         jam: true,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
+    set_faults(&net, faults);
     for number in 0..10_u8 {
         a.send(&[number]).unwrap();
     }
-    assert!(hears_nothing(&b));
+    assert!(receives_nothing(&b));
     assert_eq!(net.links().unwrap().traffic(0, 1).held, 10);
-    fault(&net, LinkFaults::default());
+    set_faults(&net, LinkFaults::default());
     for number in 0..10_u8 {
         let mut byte = [0];
         b.recv(&mut byte).unwrap();
@@ -595,28 +614,28 @@ fn a_jam_lets_everything_go() {
     assert_eq!(net.links().unwrap().traffic(0, 1).held, 0);
 }
 
-fn a_cut_also_ends_what_is_on_its_way() {
+fn cut_also_drops_packets_in_flight() {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     let mut faults = LinkFaults {
         delay_us: 200_000,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
+    set_faults(&net, faults);
     a.send(b"on its way").unwrap();
     // After a packet has passed in the other direction, the emulator has certainly read the first
     // one.
     b.send(b"x").unwrap();
     a.recv(&mut [0; 1]).unwrap();
     faults.cut = true;
-    fault(&net, faults);
-    assert!(hears_nothing(&b));
+    set_faults(&net, faults);
+    assert!(receives_nothing(&b));
     assert_eq!(net.links().unwrap().traffic(0, 1).dropped, 1);
 }
 
 /// Streams random bytes from n1 to n2 and asserts that they arrive intact. Calls `meanwhile`
 /// halfway through.
-fn stream(net: &Emulated, count: usize, meanwhile: impl FnOnce()) {
+fn check_stream(net: &NamespacedNetwork, count: usize, meanwhile: impl FnOnce()) {
     let (mut client, mut server) = tcp(net);
     let mut prng = Prng::new(5);
     let bytes: Vec<u8> = (0..count / 8)
@@ -647,19 +666,19 @@ fn corrupt_packets_never_reach_a_reader() {
         corrupt: 0.05,
         ..LinkFaults::default()
     };
-    fault(&net, faults);
-    stream(&net, 1 << 20, || ());
+    set_faults(&net, faults);
+    check_stream(&net, 1 << 20, || ());
     // Confirms that corruption really happens: at a rate of 100 %, no packet arrives.
     let all = LinkFaults {
         corrupt: 1.0,
         ..LinkFaults::default()
     };
-    fault(&net, all);
+    set_faults(&net, all);
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     assert!(send_numbers(&a, &b, 100).is_empty());
 }
 
-fn faults_change_under_a_stream() {
+fn faults_can_change_during_a_stream() {
     let net = three_nodes();
     let faults = LinkFaults {
         loss: 0.01,
@@ -667,19 +686,19 @@ fn faults_change_under_a_stream() {
         reorder: 0.01,
         ..LinkFaults::default()
     };
-    stream(&net, 8 << 20, || fault(&net, faults));
+    check_stream(&net, 8 << 20, || set_faults(&net, faults));
     let dropped = net.links().unwrap().traffic(0, 1).dropped;
     assert!(
         dropped > 0,
         "the fault must affect the second half of the stream"
     );
-    stream_again(&net);
+    check_after_heal(&net);
 }
 
 /// Clears the faults, which lets the device send large segments again, and checks that packets
 /// still pass.
-fn stream_again(net: &Emulated) {
-    fault(net, LinkFaults::default());
+fn check_after_heal(net: &NamespacedNetwork) {
+    set_faults(net, LinkFaults::default());
     let before = net.links().unwrap().traffic(1, 2).sent;
     let (a, b) = (udp(net, N2, N3), udp(net, N3, N2));
     a.send(b"x").unwrap();
@@ -688,17 +707,17 @@ fn stream_again(net: &Emulated) {
     assert_eq!(net.links().unwrap().traffic(1, 2).sent, before + 1);
 }
 
-fn a_change_is_in_force_when_it_says_so() {
+fn change_is_active_when_acknowledged() {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     for round in 0..200 {
-        change(&net, |matrix| {
+        change_links(&net, |matrix| {
             for (from, to) in matrix.pairs() {
                 matrix.link_mut(from, to).cut = true;
             }
         });
         a.send(&[round]).unwrap();
-        change(&net, |matrix| *matrix = Matrix::clean(3));
+        change_links(&net, |matrix| *matrix = LinkMatrix::clean(3));
         a.send(&[round]).unwrap();
         b.recv(&mut [0; 1]).unwrap();
     }

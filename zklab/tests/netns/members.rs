@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::lab::{Lab, lines};
+use super::lab::{Lab, json_lines};
 use super::*;
 
 fn text(output: &Output) -> String {
@@ -11,30 +11,30 @@ fn text(output: &Output) -> String {
 }
 
 /// Polls the status until `count` nodes have the same digest.
-fn all_alike(lab: &Lab, count: usize) {
-    let deadline = Instant::now() + PATIENCE;
+fn await_equal_digests(lab: &Lab, count: usize) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let status = lab.json("status");
         let digest = &status["digest"];
-        let alike = digest["nodes"].as_array().map_or(0, Vec::len);
-        if alike == count && digest["equal"] == true {
+        let compared = digest["nodes"].as_array().map_or(0, Vec::len);
+        if compared == count && digest["equal"] == true {
             return;
         }
         assert!(Instant::now() < deadline, "{status}");
     }
 }
 
-pub(super) fn a_node_comes_and_has_links_and_goes() {
-    come_and_go(&Lab::new());
+pub(super) fn added_node_gets_links_and_can_be_removed() {
+    add_and_remove_nodes(&Lab::new());
 }
 
-pub(super) fn an_ordinary_user_can_do_it_too() {
-    let lab = Lab::of_an_ordinary_user();
-    if kind() == NetKind::Tun && lab.is_of_an_ordinary_user() && !is_open_to_all("/dev/net/tun") {
+pub(super) fn unprivileged_user_can_add_and_remove_nodes() {
+    let lab = Lab::unprivileged();
+    if kind() == NetKind::Tun && lab.drops_privileges() && !is_open_to_all("/dev/net/tun") {
         println!("skipped: unprivileged users cannot open /dev/net/tun");
         return;
     }
-    come_and_go(&lab);
+    add_and_remove_nodes(&lab);
 }
 
 fn is_open_to_all(path: &str) -> bool {
@@ -42,7 +42,7 @@ fn is_open_to_all(path: &str) -> bool {
     std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o006 == 0o006)
 }
 
-fn come_and_go(lab: &Lab) {
+fn add_and_remove_nodes(lab: &Lab) {
     let up = lab.up("--nodes 3 --profile wan3");
     assert!(lab.run("cli create /a hello").status.success());
     let added = lab.json("add --observer");
@@ -54,7 +54,7 @@ fn come_and_go(lab: &Lab) {
     assert!(added["synced"]["mode"].is_string(), "{added}");
     assert!(added["restarted"].as_array().unwrap().is_empty());
     assert_eq!(text(&lab.run("cli n4 get /a")), "hello");
-    let shown = lines(&lab.run("--json link show"));
+    let shown = json_lines(&lab.run("--json link show"));
     assert_eq!(shown.len(), 12);
     let link = |name: &str| shown.iter().find(|link| link["link"] == name).unwrap();
     let sent = |to: &str| link(&format!("n4>{to}"))["sent"].as_u64().unwrap();
@@ -71,7 +71,7 @@ fn come_and_go(lab: &Lab) {
         (&6, &12.into())
     );
     lab.json("heal --wait");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !lab.run("cli n4 get /a").status.success() {
         assert!(Instant::now() < deadline, "n4 never rejoined");
     }
@@ -81,31 +81,31 @@ fn come_and_go(lab: &Lab) {
         (&"n5".into(), &4.into()),
         "{voter}"
     );
-    all_alike(lab, 5);
+    await_equal_digests(lab, 5);
     lab.json("partition isolate n4");
-    let gone = lab.json("rm n4");
-    assert_eq!(gone["id"], "n4");
+    let removed = lab.json("rm n4");
+    assert_eq!(removed["id"], "n4");
     let status = lab.json("status");
     assert_eq!(status["faults"].as_array().unwrap().len(), 0, "{status}");
-    let shown = lines(&lab.run("--json link show"));
+    let shown = json_lines(&lab.run("--json link show"));
     assert_eq!(shown.len(), 12, "n1 n2 n3 n5");
     assert!(
         !shown
             .iter()
             .any(|link| link["link"].as_str().unwrap().contains("n4"))
     );
-    lab.refused("exec n4 -- true", "no node");
+    lab.assert_rejected("exec n4 -- true", "no node");
     let halves = lab.json("partition halves");
     assert!(!halves["links"].to_string().contains("n4"), "{halves}");
     lab.json("heal --wait");
     lab.json("rm leader");
-    let again = lab.json("add --observer");
+    let readded = lab.json("add --observer");
     assert!(
-        lab.run(&format!("cli {} get /a", again["id"].as_str().unwrap()))
+        lab.run(&format!("cli {} get /a", readded["id"].as_str().unwrap()))
             .status
             .success()
     );
-    assert_ne!(again["id"], "n4", "node names must not be reused");
+    assert_ne!(readded["id"], "n4", "node names must not be reused");
     let data = up["data_dir"].as_str().unwrap().to_owned();
     lab.json("down");
     lab.assert_empty();
@@ -119,7 +119,7 @@ struct Capture {
     comments: Vec<String>,
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap())
 }
 
@@ -139,25 +139,25 @@ fn options(mut bytes: &[u8]) -> Vec<(u16, Vec<u8>)> {
 }
 
 /// Parses a complete pcapng file. Panics on a truncated block.
-fn read(mut bytes: &[u8]) -> Capture {
+fn parse_pcapng(mut bytes: &[u8]) -> Capture {
     let mut capture = Capture::default();
     let mut names = Vec::new();
-    assert_eq!(word(bytes, 0), 0x0a0d_0d0a);
+    assert_eq!(u32_at(bytes, 0), 0x0a0d_0d0a);
     while !bytes.is_empty() {
-        let length = word(bytes, 4) as usize;
+        let length = u32_at(bytes, 4) as usize;
         let (block, rest) = bytes.split_at(length);
-        assert_eq!(word(block, length - 4) as usize, length);
+        assert_eq!(u32_at(block, length - 4) as usize, length);
         let body = &block[8..length - 4];
-        match word(block, 0) {
+        match u32_at(block, 0) {
             1 => {
                 assert_eq!(body[..2], [228, 0], "raw IPv4 packets");
                 let name = options(&body[8..]).into_iter().find(|(code, _)| *code == 2);
                 names.push(String::from_utf8(name.unwrap().1).unwrap());
             }
             6 => {
-                let name = names[word(body, 0) as usize].clone();
-                let count = word(body, 12) as usize;
-                assert_eq!(word(body, 16) as usize, count);
+                let name = names[u32_at(body, 0) as usize].clone();
+                let count = u32_at(body, 12) as usize;
+                assert_eq!(u32_at(body, 16) as usize, count);
                 let packet = body[20..20 + count].to_vec();
                 capture.packets.entry(name).or_default().push(packet);
                 for (code, text) in options(&body[20 + count.next_multiple_of(4)..]) {
@@ -173,15 +173,15 @@ fn read(mut bytes: &[u8]) -> Capture {
 }
 
 /// Captures a fixed number of packets into a file and checks them.
-fn so_many_packets_in_a_file(lab: &Lab) {
+fn check_capture_to_file(lab: &Lab) {
     let report = lab.json("pcap n1 -o some.pcapng --count 20");
     assert_eq!(
         (&report["packets"], &report["left_out"]),
         (&20.into(), &0.into())
     );
-    let some = read(&std::fs::read(lab.dir.path().join("some.pcapng")).unwrap());
-    assert_eq!(some.packets.values().map(Vec::len).sum::<usize>(), 20);
-    for (name, packets) in &some.packets {
+    let capture = parse_pcapng(&std::fs::read(lab.dir.path().join("some.pcapng")).unwrap());
+    assert_eq!(capture.packets.values().map(Vec::len).sum::<usize>(), 20);
+    for (name, packets) in &capture.packets {
         assert!(name.contains("n1"), "{name}");
         let (from, to) = name.split_once('>').unwrap();
         for packet in packets {
@@ -197,10 +197,10 @@ fn so_many_packets_in_a_file(lab: &Lab) {
     }
 }
 
-pub(super) fn packets_are_written_down_with_what_became_of_them() {
+pub(super) fn pcap_records_packets_and_drops() {
     let lab = Lab::new();
     lab.up("--nodes 3 --tick 200ms");
-    so_many_packets_in_a_file(&lab);
+    check_capture_to_file(&lab);
     // Captures to stdout until SIGINT, while a node is added and a fault is injected.
     let mut child = lab
         .command("pcap -o -")
@@ -213,9 +213,9 @@ pub(super) fn packets_are_written_down_with_what_became_of_them() {
     stdout.read_exact(&mut head).unwrap();
     lab.json("add --observer");
     lab.json("partition isolate n3");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let dropped = || {
-        let links = lines(&lab.run("--json link show n3"));
+        let links = json_lines(&lab.run("--json link show n3"));
         links
             .iter()
             .map(|link| link["dropped"].as_u64().unwrap())
@@ -234,32 +234,33 @@ pub(super) fn packets_are_written_down_with_what_became_of_them() {
     )
     .unwrap();
     let bytes = reader.join().unwrap();
-    let mut told = String::new();
+    let mut stderr = String::new();
     child
         .stderr
         .take()
         .unwrap()
-        .read_to_string(&mut told)
+        .read_to_string(&mut stderr)
         .unwrap();
-    assert!(child.wait().unwrap().success(), "{told}");
-    let all = read(&bytes);
+    assert!(child.wait().unwrap().success(), "{stderr}");
+    let capture = parse_pcapng(&bytes);
     assert!(
-        all.packets.keys().any(|name| name.starts_with("n4>")),
+        capture.packets.keys().any(|name| name.starts_with("n4>")),
         "{:?}",
-        all.packets.keys()
+        capture.packets.keys()
     );
     assert!(
-        all.comments
+        capture
+            .comments
             .iter()
             .any(|text| text.contains("dropped on the link")),
         "{:?}",
-        all.comments
+        capture.comments
     );
-    assert!(told.contains("packets"), "{told}");
-    lab.refused("pcap -o x.pcapng n9", "no node");
+    assert!(stderr.contains("packets"), "{stderr}");
+    lab.assert_rejected("pcap -o x.pcapng n9", "no node");
     assert!(!lab.dir.path().join("x.pcapng").exists());
     lab.json("up other --nodes 1 --net loopback");
-    lab.refused(
+    lab.assert_rejected(
         "-L other pcap -o x.pcapng",
         "do not pass through the emulator",
     );

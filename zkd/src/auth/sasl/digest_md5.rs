@@ -10,10 +10,13 @@ use super::SaslError;
 use super::SaslError::Malformed;
 use crate::config::Secret;
 
+#[doc(hidden)]
+pub use crate::compat::in_auth_sasl_digest_md5::*;
+
 /// Maximum token length in bytes, the same as in Java.
 const TOKEN_MAX: usize = 4096;
 /// Nonce count (`nc`). It is always 1, because each challenge gets only one response.
-const COUNT: &str = "00000001";
+const NONCE_COUNT: &str = "00000001";
 const QOP: &str = "auth";
 
 /// The realm and service for which a password is valid.
@@ -34,13 +37,13 @@ pub struct Challenge {
 
 /// A client's response to a [`Challenge`].
 #[derive(Debug)]
-pub struct Answer {
+pub struct DigestResponse {
     /// The user name that the client claims.
     pub user: String,
     /// Authorization id (`authzid`): the user that the client wants to act as. Empty means the
     /// client itself.
     pub acts_as: String,
-    sums: Sums,
+    inputs: DigestInputs,
     response: Vec<u8>,
 }
 
@@ -62,61 +65,69 @@ impl Challenge {
     ///
     /// # Errors
     /// Fails if the token is malformed or belongs to a different challenge.
-    pub fn read(&self, token: &[u8]) -> Result<Answer, SaslError> {
-        let found = Directives::read(token)?;
-        let is_utf8 = found.get("charset").is_some();
-        if found.get("charset").is_some_and(|value| value != b"utf-8") {
+    pub fn parse_response(&self, token: &[u8]) -> Result<DigestResponse, SaslError> {
+        let directives = Directives::parse(token)?;
+        let is_utf8 = directives.get("charset").is_some();
+        if directives
+            .get("charset")
+            .is_some_and(|value| value != b"utf-8")
+        {
             return Err(Malformed("charset is not utf-8"));
         }
-        let user = text(found.need("username", "username is missing")?, is_utf8);
-        let same = |key, wanted: &str, what| {
-            let value = found.need(key, what)?;
+        let user = decode_text(
+            directives.require("username", "username is missing")?,
+            is_utf8,
+        );
+        let expect_value = |key, wanted: &str, what| {
+            let value = directives.require(key, what)?;
             if value.eq_ignore_ascii_case(wanted.as_bytes()) {
                 Ok(())
             } else {
                 Err(Malformed(what))
             }
         };
-        same("nonce", &self.nonce, "nonce does not match the challenge")?;
-        same(
+        expect_value("nonce", &self.nonce, "nonce does not match the challenge")?;
+        expect_value(
             "realm",
             self.realm.name,
             "realm does not match the challenge",
         )?;
-        same("nc", COUNT, "nc is not 00000001")?;
-        same(
+        expect_value("nc", NONCE_COUNT, "nc is not 00000001")?;
+        expect_value(
             "digest-uri",
             self.realm.uri,
             "digest-uri names a different service",
         )?;
-        if found.get("qop").is_some() {
-            same("qop", QOP, "qop is not auth")?;
+        if directives.get("qop").is_some() {
+            expect_value("qop", QOP, "qop is not auth")?;
         }
-        let acts_as = found.get("authzid").unwrap_or_default().to_vec();
-        Ok(Answer {
-            acts_as: text(&acts_as, true),
-            sums: Sums {
+        let acts_as = directives.get("authzid").unwrap_or_default().to_vec();
+        Ok(DigestResponse {
+            acts_as: decode_text(&acts_as, true),
+            inputs: DigestInputs {
                 user: user.clone(),
                 realm: self.realm,
                 nonce: self.nonce.clone(),
-                cnonce: found.need("cnonce", "cnonce is missing")?.to_vec(),
-                acts_as: found.get("authzid").map(<[u8]>::to_vec),
+                cnonce: directives.require("cnonce", "cnonce is missing")?.to_vec(),
+                authzid: directives.get("authzid").map(<[u8]>::to_vec),
                 is_utf8,
             },
-            response: found.need("response", "response is missing")?.to_vec(),
+            response: directives
+                .require("response", "response is missing")?
+                .to_vec(),
             user,
         })
     }
 }
 
-impl Answer {
+impl DigestResponse {
     /// Verifies the response against `password`. Returns the `rspauth` token, which proves that the
     /// server also knows the password.
     ///
     /// # Errors
     /// Fails if the client used a different password.
     pub fn check(&self, password: &Secret) -> Result<Vec<u8>, SaslError> {
-        let wanted = self.sums.response(password, "AUTHENTICATE:");
+        let wanted = self.inputs.response(password, "AUTHENTICATE:");
         // Compare in constant time, so that timing does not reveal the first wrong digit.
         let same_length = wanted.len() == self.response.len();
         let pairs = wanted.bytes().zip(&self.response);
@@ -124,7 +135,7 @@ impl Answer {
         if !same_length || differing != 0 {
             return Err(SaslError::WrongPassword(self.user.clone()));
         }
-        Ok(format!("rspauth={}", self.sums.response(password, ":")).into_bytes())
+        Ok(format!("rspauth={}", self.inputs.response(password, ":")).into_bytes())
     }
 }
 
@@ -133,70 +144,70 @@ impl Answer {
 ///
 /// # Errors
 /// Fails if the challenge is malformed or is for a different realm or algorithm.
-pub fn answer(
+pub fn respond(
     challenge: &[u8],
     realm: Realm,
     user: &str,
     password: &Secret,
     cnonce: &str,
 ) -> Result<(Vec<u8>, Vec<u8>), SaslError> {
-    let found = Directives::read(challenge)?;
-    let nonce = found.need("nonce", "the challenge has no nonce")?;
-    let nonce = text(nonce, false);
-    let algorithm = found.need("algorithm", "the challenge has no algorithm")?;
+    let directives = Directives::parse(challenge)?;
+    let nonce = directives.require("nonce", "the challenge has no nonce")?;
+    let nonce = decode_text(nonce, false);
+    let algorithm = directives.require("algorithm", "the challenge has no algorithm")?;
     if !algorithm.eq_ignore_ascii_case(b"md5-sess") {
         return Err(Malformed(
             "the challenge requires an algorithm other than md5-sess",
         ));
     }
-    if found
+    if directives
         .get("realm")
         .is_some_and(|name| name != realm.name.as_bytes())
     {
         return Err(Malformed("the challenge is for a different realm"));
     }
-    let sums = Sums {
+    let inputs = DigestInputs {
         user: user.to_owned(),
         realm,
         nonce,
         cnonce: cnonce.as_bytes().to_vec(),
-        acts_as: Some(user.as_bytes().to_vec()),
+        authzid: Some(user.as_bytes().to_vec()),
         is_utf8: true,
     };
     let quoted = user.replace('\\', "\\\\").replace('"', "\\\"");
-    let answer = format!(
-        "charset=utf-8,username=\"{quoted}\",realm=\"{}\",nonce=\"{}\",nc={COUNT},cnonce=\"{cnonce}\",digest-uri=\"{}\",\
+    let response = format!(
+        "charset=utf-8,username=\"{quoted}\",realm=\"{}\",nonce=\"{}\",nc={NONCE_COUNT},cnonce=\"{cnonce}\",digest-uri=\"{}\",\
          maxbuf=65536,response={},qop={QOP},authzid=\"{quoted}\"",
         realm.name,
-        sums.nonce,
+        inputs.nonce,
         realm.uri,
-        sums.response(password, "AUTHENTICATE:")
+        inputs.response(password, "AUTHENTICATE:")
     );
-    let proof = format!("rspauth={}", sums.response(password, ":"));
-    Ok((answer.into_bytes(), proof.into_bytes()))
+    let proof = format!("rspauth={}", inputs.response(password, ":"));
+    Ok((response.into_bytes(), proof.into_bytes()))
 }
 
 /// Inputs of the digests, except for the password.
 #[derive(Debug)]
-struct Sums {
+struct DigestInputs {
     user: String,
     realm: Realm,
     nonce: String,
     cnonce: Vec<u8>,
-    acts_as: Option<Vec<u8>>,
+    authzid: Option<Vec<u8>>,
     is_utf8: bool,
 }
 
-impl Sums {
+impl DigestInputs {
     /// Computes the `response-value` of RFC 2831. `a2_prefix` is `AUTHENTICATE:` for the client's
     /// response and `:` for the server's `rspauth`.
-    fn response(&self, password: &Secret, side: &str) -> String {
+    fn response(&self, password: &Secret, a2_prefix: &str) -> String {
         let secret = Md5::new()
-            .chain_update(bytes(&self.user, self.is_utf8))
+            .chain_update(encode_text(&self.user, self.is_utf8))
             .chain_update(b":")
             .chain_update(self.realm.name)
             .chain_update(b":")
-            .chain_update(bytes(password.0.as_str(), self.is_utf8))
+            .chain_update(encode_text(password.0.as_str(), self.is_utf8))
             .finalize();
         let mut session = Md5::new()
             .chain_update(secret)
@@ -204,19 +215,21 @@ impl Sums {
             .chain_update(&self.nonce)
             .chain_update(b":")
             .chain_update(&self.cnonce);
-        if let Some(acts_as) = &self.acts_as {
+        if let Some(acts_as) = &self.authzid {
             session.update(b":");
             session.update(acts_as);
         }
-        let request = Md5::new().chain_update(side).chain_update(self.realm.uri);
-        let whole = Md5::new()
+        let request = Md5::new()
+            .chain_update(a2_prefix)
+            .chain_update(self.realm.uri);
+        let hasher = Md5::new()
             .chain_update(hex(&session.finalize()))
             .chain_update(b":")
             .chain_update(&self.nonce)
-            .chain_update(format!(":{COUNT}:"))
+            .chain_update(format!(":{NONCE_COUNT}:"))
             .chain_update(&self.cnonce)
             .chain_update(format!(":{QOP}:{}", hex(&request.finalize())));
-        hex(&whole.finalize())
+        hex(&hasher.finalize())
     }
 }
 
@@ -226,7 +239,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Encodes a name or password for hashing. Uses Latin-1 unless the text needs UTF-8 and the peer
 /// supports it.
-fn bytes(text: &str, is_utf8: bool) -> Vec<u8> {
+fn encode_text(text: &str, is_utf8: bool) -> Vec<u8> {
     let latin = text.chars().map(|c| u8::try_from(u32::from(c)));
     match latin.collect::<Result<_, _>>() {
         Ok(latin) => latin,
@@ -238,7 +251,7 @@ fn bytes(text: &str, is_utf8: bool) -> Vec<u8> {
     }
 }
 
-fn text(bytes: &[u8], is_utf8: bool) -> String {
+fn decode_text(bytes: &[u8], is_utf8: bool) -> String {
     if is_utf8 {
         String::from_utf8_lossy(bytes).into_owned()
     } else {
@@ -250,7 +263,7 @@ fn text(bytes: &[u8], is_utf8: bool) -> String {
 struct Directives(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Directives {
-    fn read(token: &[u8]) -> Result<Self, SaslError> {
+    fn parse(token: &[u8]) -> Result<Self, SaslError> {
         if token.len() > TOKEN_MAX {
             return Err(Malformed("it is longer than 4096 bytes"));
         }
@@ -301,9 +314,9 @@ impl Directives {
         pair.map(|(_, value)| value.as_slice())
     }
 
-    fn need(&self, key: &str, without: &'static str) -> Result<&[u8], SaslError> {
+    fn require(&self, key: &str, missing_message: &'static str) -> Result<&[u8], SaslError> {
         let value = self.get(key).filter(|value| !value.is_empty());
-        value.ok_or(Malformed(without))
+        value.ok_or(Malformed(missing_message))
     }
 }
 
@@ -314,7 +327,7 @@ mod tests {
 
     /// Uses the example exchange in section 4 of RFC 2831.
     #[test]
-    fn the_example_of_the_standard() {
+    fn matches_rfc_2831_example() {
         let challenge = Challenge {
             realm: Realm {
                 name: "elwood.innosoft.com",
@@ -323,7 +336,7 @@ mod tests {
             nonce: "OA6MG9tEQGm2hh".to_owned(),
         };
         let answer = challenge
-            .read(
+            .parse_response(
                 b"charset=utf-8,username=\"chris\",realm=\"elwood.innosoft.com\",nonce=\"OA6MG9tEQGm2hh\",nc=00000001,\
                   cnonce=\"OA6MHXh6VqTrRk\",digest-uri=\"imap/elwood.innosoft.com\",\
                   response=d388dad90d4bbd760a152321f2143af7,qop=auth",
@@ -351,39 +364,39 @@ mod tests {
         ] {
             let password = Secret::from(password);
             let challenge = Challenge::new(realm, "n".to_owned());
-            let (token, proof) = answer(&challenge.token(), realm, user, &password, "c").unwrap();
-            let read = challenge.read(&token).unwrap();
+            let (token, proof) = respond(&challenge.token(), realm, user, &password, "c").unwrap();
+            let read = challenge.parse_response(&token).unwrap();
             assert_eq!((read.user.as_str(), read.acts_as.as_str()), (user, user));
             assert_eq!(read.check(&password), Ok(proof));
             let other = Challenge::new(realm, "m".to_owned());
             assert!(
-                other.read(&token).is_err(),
+                other.parse_response(&token).is_err(),
                 "a response to a different challenge must be rejected"
             );
         }
     }
 
     #[test]
-    fn broken_tokens_are_refused() {
+    fn rejects_corrupt_tokens() {
         let realm = Realm {
             name: "r",
             uri: "s/r",
         };
         let challenge = Challenge::new(realm, "n".to_owned());
         let password = Secret::from("p");
-        let (token, _) = answer(&challenge.token(), realm, "u", &password, "c").unwrap();
+        let (token, _) = respond(&challenge.token(), realm, "u", &password, "c").unwrap();
         let mut prng = Prng::new(3);
         for _ in 0..5000 {
             let mut broken = token.clone();
             let at = usize::try_from(prng.below(broken.len() as u64)).unwrap();
             broken[at] ^= 1 << prng.below(8);
             broken.truncate(broken.len() - usize::try_from(prng.below(3)).unwrap());
-            let known = challenge.read(&broken).and_then(|read| {
+            let known = challenge.parse_response(&broken).and_then(|read| {
                 read.check(&password)?;
                 Ok(read.user)
             });
             assert!(known.is_err() || known == Ok("u".to_owned()));
         }
-        assert!(challenge.read(&[b','; TOKEN_MAX + 1]).is_err());
+        assert!(challenge.parse_response(&[b','; TOKEN_MAX + 1]).is_err());
     }
 }

@@ -6,9 +6,12 @@
 
 use super::SaslError;
 
+#[doc(hidden)]
+pub use crate::compat::in_auth_sasl_kerberos::*;
+
 /// Result of verifying a GSSAPI token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Proof {
+pub enum GssOutcome {
     /// Another round is needed: send this token and wait for the response.
     Challenge(Vec<u8>),
     /// The client is authenticated with this identity.
@@ -28,7 +31,7 @@ pub struct Identity {
 
 /// Selects the parts of a principal that are removed to form its ACL id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Naming {
+pub struct PrincipalMapping {
     /// Removes the host (`kerberos.removeHostFromPrincipal`).
     pub drops_host: bool,
     /// Removes the realm (`kerberos.removeRealmFromPrincipal`).
@@ -37,7 +40,7 @@ pub struct Naming {
 
 /// Splits a principal into name, host and realm. Returns `None` if it has any other form.
 #[must_use]
-pub fn parts(principal: &str) -> Option<(&str, Option<&str>, &str)> {
+pub fn split_principal(principal: &str) -> Option<(&str, Option<&str>, &str)> {
     let (name, realm) = principal.split_once('@')?;
     let (name, host) = match name.split_once('/') {
         Some((name, host)) => (name, Some(host)),
@@ -48,11 +51,11 @@ pub fn parts(principal: &str) -> Option<(&str, Option<&str>, &str)> {
     all.into_iter().all(is_plain).then_some((name, host, realm))
 }
 
-impl Naming {
+impl PrincipalMapping {
     /// Returns the ACL id for `identity`.
-    pub(super) fn id(self, identity: &Identity) -> Result<String, SaslError> {
+    pub(super) fn acl_id(self, identity: &Identity) -> Result<String, SaslError> {
         let principal = &identity.principal;
-        let Some((_, host, realm)) = parts(principal) else {
+        let Some((_, host, realm)) = split_principal(principal) else {
             return Err(SaslError::Kerberos(format!(
                 "principal {principal:?} cannot be used in an ACL: expected name@REALM or \
                  name/host@REALM"
@@ -77,9 +80,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_clients_are_called_in_acls() {
+    fn maps_principals_to_acl_ids() {
         let id = |principal: &str, local_name: Option<&str>, drops_host, drops_realm| {
-            let naming = Naming {
+            let naming = PrincipalMapping {
                 drops_host,
                 drops_realm,
             };
@@ -88,7 +91,7 @@ mod tests {
                 local_name: local_name.map(str::to_owned),
                 acts_as: "super".to_owned(),
             };
-            naming.id(&identity).ok()
+            naming.acl_id(&identity).ok()
         };
         for (drops_host, drops_realm, expected) in [
             (false, false, "hb/h@R"),
@@ -101,8 +104,8 @@ mod tests {
         }
         // A principal of a foreign realm keeps its realm, so it cannot pose as a local user.
         assert_eq!(id("bob@X", None, true, true).as_deref(), Some("bob@X"));
-        for odd in ["a/b/c@R", "a@b@R", "bob", "a\\@b@R"] {
-            assert_eq!(id(odd, Some("a"), false, false), None, "{odd}");
+        for malformed in ["a/b/c@R", "a@b@R", "bob", "a\\@b@R"] {
+            assert_eq!(id(malformed, Some("a"), false, false), None, "{malformed}");
         }
     }
 }

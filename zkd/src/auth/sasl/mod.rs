@@ -22,11 +22,14 @@ use crate::ids::ConnId;
 use crate::planted::{self, Planted};
 use crate::record::data::Id;
 
-use digest_md5::{Challenge, Realm};
-use kerberos::{Naming, Proof};
+use self::digest_md5::{Challenge, Realm};
+use self::kerberos::{GssOutcome, PrincipalMapping};
+
+#[doc(hidden)]
+pub use crate::compat::in_auth_sasl::*;
 
 /// DIGEST-MD5 realm for client connections.
-pub const CLIENTS: Realm = Realm {
+pub const CLIENT_REALM: Realm = Realm {
     name: "zk-sasl-md5",
     uri: "zookeeper/zk-sasl-md5",
 };
@@ -64,7 +67,7 @@ pub enum Mechanism {
         place: String,
     },
     /// Kerberos (GSSAPI). The connection's I/O driver verifies the tokens.
-    Kerberos(Naming),
+    Kerberos(PrincipalMapping),
 }
 
 /// Secret key from which nonces are derived. It is generated randomly once per process.
@@ -97,14 +100,14 @@ pub enum Exchange {
     /// The I/O driver is verifying the token.
     Asking,
     /// Verification has finished, with an outcome or an error message.
-    Proved(Result<Proof, String>),
+    Proved(Result<GssOutcome, String>),
     /// The exchange has completed or failed.
     Over,
 }
 
 /// Result of processing a client's token.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum SaslStep {
     /// Send this challenge and wait for the client's response.
     Challenge(Vec<u8>),
     /// The client is authenticated as this user. The optional token proves to the client that the
@@ -138,7 +141,9 @@ impl fmt::Display for SaslError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed(what) => write!(f, "malformed DIGEST-MD5 token: {what}"),
-            Self::UnknownUser(user, place) => write!(f, "unknown user {user:?}: not found in {place}"),
+            Self::UnknownUser(user, place) => {
+                write!(f, "unknown user {user:?}: not found in {place}")
+            }
             Self::WrongPassword(user) => write!(f, "wrong password for user {user:?}"),
             Self::Over => f.write_str("received a SASL token after the exchange had ended"),
             Self::Unusable(why) | Self::Kerberos(why) => f.write_str(why),
@@ -157,24 +162,24 @@ impl Exchange {
         config: &SaslConfig,
         token: &[u8],
         nonce: impl FnOnce() -> String,
-    ) -> Result<Step, SaslError> {
+    ) -> Result<SaslStep, SaslError> {
         let (users, place) = match &config.mechanism {
-            Mechanism::None => return Ok(Step::Absent),
+            Mechanism::None => return Ok(SaslStep::Absent),
             Mechanism::Unusable(why) => return Err(SaslError::Unusable(why.clone())),
             Mechanism::DigestMd5 { users, place } => (users, place),
-            Mechanism::Kerberos(_) => return self.ask(token),
+            Mechanism::Kerberos(_) => return self.queue_kerberos_token(token),
         };
         match std::mem::replace(self, Self::Over) {
             Self::New if token.is_empty() => {
-                let challenge = Challenge::new(CLIENTS, nonce());
+                let challenge = Challenge::new(CLIENT_REALM, nonce());
                 let token = challenge.token();
                 *self = Self::Challenged(challenge);
-                Ok(Step::Challenge(token))
+                Ok(SaslStep::Challenge(token))
             }
             Self::New => Err(SaslError::Malformed("the first token must be empty")),
             Self::Challenged(challenge) => {
-                let answer = challenge.read(token)?;
-                let user = answer.user.clone();
+                let response = challenge.parse_response(token)?;
+                let user = response.user.clone();
                 let other = users
                     .values()
                     .next()
@@ -182,19 +187,19 @@ impl Exchange {
                 let Some(password) = users.get(&user).or(other) else {
                     return Err(SaslError::UnknownUser(user, place.clone()));
                 };
-                let proof = answer.check(password)?;
-                Ok(Step::Known(user, Some(proof)))
+                let proof = response.check(password)?;
+                Ok(SaslStep::Known(user, Some(proof)))
             }
             _ => Err(SaslError::Over),
         }
     }
 
-    fn ask(&mut self, token: &[u8]) -> Result<Step, SaslError> {
+    fn queue_kerberos_token(&mut self, token: &[u8]) -> Result<SaslStep, SaslError> {
         if !matches!(self, Self::New) {
             return Err(SaslError::Over);
         }
         *self = Self::Asked(token.to_vec());
-        Ok(Step::Ask)
+        Ok(SaslStep::Ask)
     }
 
     /// Takes the Kerberos token that is waiting for verification, if any.
@@ -208,27 +213,29 @@ impl Exchange {
     }
 
     /// Records the result of verifying the token from [`Self::take_token`].
-    pub fn prove(&mut self, proof: Result<Proof, String>) {
+    pub fn set_outcome(&mut self, outcome: Result<GssOutcome, String>) {
         if matches!(self, Self::Asking) {
-            *self = Self::Proved(proof);
+            *self = Self::Proved(outcome);
         }
     }
 
     /// Converts the recorded verification result into the next step. Returns `None` while no result
     /// is available.
-    pub fn proved(&mut self, config: &SaslConfig) -> Option<Result<Step, SaslError>> {
+    pub fn take_outcome(&mut self, config: &SaslConfig) -> Option<Result<SaslStep, SaslError>> {
         let (Self::Proved(proof), Mechanism::Kerberos(naming)) = (&mut *self, &config.mechanism)
         else {
             return None;
         };
         let proof = std::mem::replace(proof, Err(String::new()));
         *self = match proof {
-            Ok(Proof::Challenge(_)) => Self::New,
+            Ok(GssOutcome::Challenge(_)) => Self::New,
             _ => Self::Over,
         };
         Some(match proof {
-            Ok(Proof::Challenge(token)) => Ok(Step::Challenge(token)),
-            Ok(Proof::Known(identity)) => naming.id(&identity).map(|id| Step::Known(id, None)),
+            Ok(GssOutcome::Challenge(token)) => Ok(SaslStep::Challenge(token)),
+            Ok(GssOutcome::Known(identity)) => {
+                naming.acl_id(&identity).map(|id| SaslStep::Known(id, None))
+            }
             Err(why) => Err(SaslError::Kerberos(why)),
         })
     }
@@ -265,7 +272,7 @@ pub(super) fn with_super_password(
 
 /// Returns true if `name` is a valid `sasl` id for an ACL, in Kerberos syntax: `name`, `name@REALM`
 /// or `name/host@REALM`.
-pub(super) fn is_name(name: &str) -> bool {
+pub(super) fn is_valid_name(name: &str) -> bool {
     let Some((name, realm)) = name.split_once('@') else {
         return true;
     };
@@ -289,14 +296,20 @@ mod tests {
         }
     }
 
-    fn log_in(user: &str, password: &str) -> Result<Step, SaslError> {
+    fn authenticate(user: &str, password: &str) -> Result<SaslStep, SaslError> {
         let mut exchange = Exchange::default();
         let first = exchange.step(&config(), b"", || "n1".to_owned())?;
-        let Step::Challenge(challenge) = first else {
+        let SaslStep::Challenge(challenge) = first else {
             return Ok(first);
         };
-        let (answer, _) =
-            digest_md5::answer(&challenge, CLIENTS, user, &Secret::from(password), "c1").unwrap();
+        let (answer, _) = digest_md5::respond(
+            &challenge,
+            CLIENT_REALM,
+            user,
+            &Secret::from(password),
+            "c1",
+        )
+        .unwrap();
         let second = exchange.step(&config(), &answer, String::new);
         assert_eq!(
             exchange.step(&config(), &answer, String::new),
@@ -306,26 +319,27 @@ mod tests {
     }
 
     #[test]
-    fn who_knows_the_password_is_known() {
-        assert!(matches!(log_in("bob", "bobsecret"), Ok(Step::Known(user, _)) if user == "bob"));
+    fn authenticates_only_with_correct_password() {
+        assert!(
+            matches!(authenticate("bob", "bobsecret"), Ok(SaslStep::Known(user, _)) if user == "bob")
+        );
         assert!(matches!(
-            log_in("super", "adminsecret"),
-            Ok(Step::Known(..))
+            authenticate("super", "adminsecret"),
+            Ok(SaslStep::Known(..))
         ));
-        for (user, password, told) in [
+        for (user, password, message) in [
             ("bob", "x", "wrong password for user \"bob\""),
-            (
-                "super",
-                "of the file",
-                "wrong password for user \"super\"",
-            ),
+            ("super", "of the file", "wrong password for user \"super\""),
             (
                 "ann\n",
                 "x",
                 "unknown user \"ann\\n\": not found in section Server of jaas.conf",
             ),
         ] {
-            assert_eq!(log_in(user, password).unwrap_err().to_string(), told);
+            assert_eq!(
+                authenticate(user, password).unwrap_err().to_string(),
+                message
+            );
         }
         assert_eq!(
             config().ids("bob"),
@@ -335,43 +349,46 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_begins_with_nothing() {
+    fn first_token_must_be_empty() {
         let mut exchange = Exchange::default();
         assert!(exchange.step(&config(), b"x", String::new).is_err());
         assert_eq!(
             exchange.step(&config(), b"", String::new),
             Err(SaslError::Over)
         );
-        let nobody = SaslConfig::default();
+        let unconfigured = SaslConfig::default();
         assert_eq!(
-            Exchange::default().step(&nobody, b"x", String::new),
-            Ok(Step::Absent)
+            Exchange::default().step(&unconfigured, b"x", String::new),
+            Ok(SaslStep::Absent)
         );
     }
 
     #[test]
-    fn a_ticket_is_judged_elsewhere() {
+    fn kerberos_tokens_are_verified_by_the_caller() {
         let config = SaslConfig {
-            mechanism: Mechanism::Kerberos(Naming::default()),
+            mechanism: Mechanism::Kerberos(PrincipalMapping::default()),
             ..SaslConfig::default()
         };
         let mut exchange = Exchange::default();
         let mut round = |token: &[u8], proof| {
-            assert_eq!(exchange.step(&config, token, String::new), Ok(Step::Ask));
+            assert_eq!(
+                exchange.step(&config, token, String::new),
+                Ok(SaslStep::Ask)
+            );
             assert_eq!(exchange.take_token().as_deref(), Some(token));
-            assert!(exchange.take_token().is_none() && exchange.proved(&config).is_none());
-            exchange.prove(proof);
-            exchange.proved(&config).unwrap()
+            assert!(exchange.take_token().is_none() && exchange.take_outcome(&config).is_none());
+            exchange.set_outcome(proof);
+            exchange.take_outcome(&config).unwrap()
         };
-        let challenge = round(b"1", Ok(Proof::Challenge(b"2".to_vec())));
-        assert_eq!(challenge, Ok(Step::Challenge(b"2".to_vec())));
+        let challenge = round(b"1", Ok(GssOutcome::Challenge(b"2".to_vec())));
+        assert_eq!(challenge, Ok(SaslStep::Challenge(b"2".to_vec())));
         let bob = kerberos::Identity {
             principal: "bob@R".to_owned(),
             local_name: Some("bob".to_owned()),
             acts_as: String::new(),
         };
-        let known = round(b"3", Ok(Proof::Known(bob)));
-        assert_eq!(known, Ok(Step::Known("bob@R".to_owned(), None)));
+        let known = round(b"3", Ok(GssOutcome::Known(bob)));
+        assert_eq!(known, Ok(SaslStep::Known("bob@R".to_owned(), None)));
         assert_eq!(
             exchange.step(&config, b"4", String::new),
             Err(SaslError::Over)
@@ -379,12 +396,12 @@ mod tests {
     }
 
     #[test]
-    fn names_as_kerberos_has_them() {
+    fn validates_kerberos_name_syntax() {
         for good in ["bob", "", "bob/host", "bob@REALM", "zk/host@REALM", "a/b/c"] {
-            assert!(is_name(good), "{good}");
+            assert!(is_valid_name(good), "{good}");
         }
         for bad in ["a@b@c", "a/b/c@R", "a@b/c"] {
-            assert!(!is_name(bad), "{bad}");
+            assert!(!is_valid_name(bad), "{bad}");
         }
     }
 }

@@ -15,9 +15,9 @@ use rustyline::history::MemHistory;
 use rustyline::validate::Validator;
 use rustyline::{Context, Editor, ExternalPrinter, Helper};
 
-use super::asker::Asker;
-use super::grammar::Line;
-use super::link::{Link, Tell};
+use super::grammar::CommandLine;
+use super::requests::Requests;
+use super::session::{EventCallback, Session};
 
 /// Maximum number of events queued for the terminal. When the queue is full, the session stops
 /// reading from its connection.
@@ -25,11 +25,11 @@ const EVENTS_MAX: usize = 1024;
 
 /// Completes the word before the cursor.
 #[derive(Default)]
-struct Words {
-    link: Option<Arc<Link>>,
+struct ShellCompleter {
+    session: Option<Arc<Session>>,
 }
 
-impl Completer for Words {
+impl Completer for ShellCompleter {
     type Candidate = String;
 
     fn complete(
@@ -46,7 +46,7 @@ impl Completer for Words {
         let found = if word.starts_with('/') {
             self.paths(word)
         } else if before[..start].trim().is_empty() || before.trim_start().starts_with("help ") {
-            commands(word)
+            matching_commands(word)
         } else {
             Vec::new()
         };
@@ -54,28 +54,29 @@ impl Completer for Words {
     }
 }
 
-impl Words {
+impl ShellCompleter {
     fn paths(&self, word: &str) -> Vec<String> {
         // Completion must not wait for a connection or print errors.
-        let link = self.link.as_ref().filter(|link| link.is_attached());
+        let link = self.session.as_ref().filter(|link| link.is_attached());
         let (Some(link), Some(slash)) = (link, word.rfind('/')) else {
             return Vec::new();
         };
         let parent = if slash == 0 { "/" } else { &word[..slash] };
-        let children = Asker { link }.children(&link.real(parent), false);
+        let children = Requests { session: link }.children(&link.server_path(parent), false);
         let names = children.map(|answer| answer.children).unwrap_or_default();
         let paths = names
             .iter()
             .map(|name| format!("{}/{name}", &word[..slash]));
         // Valid paths have no control characters, but other servers may store them. Keep them away
         // from the terminal.
-        let is_fit = |path: &String| path.starts_with(word) && !path.contains(char::is_control);
-        paths.filter(is_fit).collect()
+        let is_candidate =
+            |path: &String| path.starts_with(word) && !path.contains(char::is_control);
+        paths.filter(is_candidate).collect()
     }
 }
 
-fn commands(word: &str) -> Vec<String> {
-    let line = Line::command();
+fn matching_commands(word: &str) -> Vec<String> {
+    let line = CommandLine::command();
     let names = line.get_subcommands().flat_map(|command| {
         let aliases = command.get_visible_aliases();
         aliases.chain([command.get_name()]).map(str::to_owned)
@@ -86,17 +87,17 @@ fn commands(word: &str) -> Vec<String> {
     names
 }
 
-impl Highlighter for Words {}
-impl Validator for Words {}
-impl Helper for Words {}
+impl Highlighter for ShellCompleter {}
+impl Validator for ShellCompleter {}
+impl Helper for ShellCompleter {}
 
-impl Hinter for Words {
+impl Hinter for ShellCompleter {
     type Hint = String;
 }
 
 /// Reads lines from a terminal.
 pub(super) struct Terminal {
-    editor: Editor<Words, MemHistory>,
+    editor: Editor<ShellCompleter, MemHistory>,
 }
 
 impl Terminal {
@@ -104,15 +105,15 @@ impl Terminal {
     ///
     /// The history is kept only in memory, so that `addauth` passwords never reach a file.
     pub(super) fn open(
-        show: impl Fn(&super::link::Notice) -> Option<String> + Send + Sync + 'static,
-    ) -> rustyline::Result<(Self, Tell)> {
+        show: impl Fn(&super::session::WatchedEvent) -> Option<String> + Send + Sync + 'static,
+    ) -> rustyline::Result<(Self, EventCallback)> {
         let config = rustyline::Config::builder()
             .completion_type(CompletionType::List)
             .auto_add_history(true)
             .build();
         let history = MemHistory::with_config(&config);
         let mut editor = Editor::with_history(config, history)?;
-        editor.set_helper(Some(Words::default()));
+        editor.set_helper(Some(ShellCompleter::default()));
         let mut printer = editor.create_external_printer()?;
         // Queue the events: the editor prints nothing while it completes a path, and completion
         // needs the connection thread to keep running.
@@ -124,27 +125,27 @@ impl Terminal {
                 }
             }
         });
-        let tell: Tell = Arc::new(move |notice| {
+        let on_event: EventCallback = Arc::new(move |notice| {
             if let Some(text) = show(&notice) {
                 // The receiver is gone when the shell exits.
                 let _ = events.send(text);
             }
         });
-        Ok((Self { editor }, tell))
+        Ok((Self { editor }, on_event))
     }
 
     /// Reads the next line. Returns `None` at end of input or on Ctrl-C.
     pub(super) fn read(
         &mut self,
         prompt: &str,
-        link: Option<&Arc<Link>>,
+        link: Option<&Arc<Session>>,
     ) -> Result<Option<String>, String> {
         if let Some(words) = self.editor.helper_mut() {
-            words.link = link.cloned();
+            words.session = link.cloned();
         }
         let line = self.editor.readline(prompt);
         if let Some(words) = self.editor.helper_mut() {
-            words.link = None;
+            words.session = None;
         }
         match line {
             Ok(line) => Ok(Some(line)),

@@ -6,14 +6,14 @@ use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 /// A parsed command line.
 #[derive(Debug, Parser)]
 #[command(multicall = true, disable_help_flag = false)]
-pub(super) struct Line {
+pub(super) struct CommandLine {
     #[command(subcommand)]
-    pub(super) verb: Verb,
+    pub(super) verb: ShellCommand,
 }
 
 /// The commands of the shell.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ShellCommand {
     /// List the children of a znode.
     #[command(name = "ls")]
     Ls(Ls),
@@ -125,12 +125,12 @@ pub(super) struct Ls {
     pub(super) recursive: bool,
     pub(super) path: String,
     #[command(flatten)]
-    pub(super) old: OldWatch,
+    pub(super) old: LegacyWatchArg,
 }
 
 /// The deprecated positional watch argument, as in `get path watch`.
 #[derive(Debug, Args)]
-pub(super) struct OldWatch {
+pub(super) struct LegacyWatchArg {
     #[arg(hide = true)]
     pub(super) word: Option<String>,
 }
@@ -151,7 +151,7 @@ pub(super) struct Get {
     pub(super) hex: bool,
     pub(super) path: String,
     #[command(flatten)]
-    pub(super) old: OldWatch,
+    pub(super) old: LegacyWatchArg,
 }
 
 #[derive(Debug, Args)]
@@ -201,7 +201,7 @@ pub(super) struct Stat {
     pub(super) watch: bool,
     pub(super) path: String,
     #[command(flatten)]
-    pub(super) old: OldWatch,
+    pub(super) old: LegacyWatchArg,
 }
 
 #[derive(Debug, Args)]
@@ -280,7 +280,7 @@ pub(super) struct DelQuota {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(super) enum Mode {
+pub(super) enum AddWatchMode {
     /// Watch the znode and its list of children.
     Persistent,
     /// Watch the znode and all its descendants.
@@ -290,8 +290,8 @@ pub(super) enum Mode {
 #[derive(Debug, Args)]
 pub(super) struct AddWatch {
     /// The watch mode.
-    #[arg(short, long, ignore_case = true, value_enum, default_value_t = Mode::PersistentRecursive)]
-    pub(super) mode: Mode,
+    #[arg(short, long, ignore_case = true, value_enum, default_value_t = AddWatchMode::PersistentRecursive)]
+    pub(super) mode: AddWatchMode,
     pub(super) path: String,
 }
 
@@ -339,7 +339,7 @@ pub(super) struct Reconfig {
     #[arg(short, long)]
     pub(super) stat: bool,
     /// Fail unless the configuration has this version (hexadecimal, as printed by `config`).
-    #[arg(short, long, value_parser = hex)]
+    #[arg(short, long, value_parser = parse_hex)]
     pub(super) version: Option<i64>,
     /// Read the new member list from this file.
     #[arg(long, conflicts_with_all = ["members", "add", "remove"])]
@@ -355,20 +355,20 @@ pub(super) struct Reconfig {
     pub(super) remove: Option<String>,
 }
 
-fn hex(text: &str) -> Result<i64, String> {
+fn parse_hex(text: &str) -> Result<i64, String> {
     i64::from_str_radix(text, 16).map_err(|_| "expected hexadecimal digits".to_owned())
 }
 
 /// Long options of `reconfig` that zkCli writes with one dash.
-const ONE_DASH: [&str; 4] = ["-file", "-members", "-add", "-remove"];
+const SINGLE_DASH_OPTIONS: [&str; 4] = ["-file", "-members", "-add", "-remove"];
 
-impl Line {
+impl CommandLine {
     /// Parses the tokens of a command line.
-    pub(super) fn read(words: &[String]) -> Result<Self, clap::Error> {
-        let is_reconfig = words.first().is_some_and(|word| word == "reconfig");
-        let words = words.iter().map(|word| {
+    pub(super) fn from_tokens(tokens: &[String]) -> Result<Self, clap::Error> {
+        let is_reconfig = tokens.first().is_some_and(|word| word == "reconfig");
+        let words = tokens.iter().map(|word| {
             let name = word.split('=').next().unwrap_or_default();
-            if is_reconfig && ONE_DASH.contains(&name) {
+            if is_reconfig && SINGLE_DASH_OPTIONS.contains(&name) {
                 return format!("-{word}");
             }
             word.clone()
@@ -378,10 +378,10 @@ impl Line {
 }
 
 /// Splits a line at whitespace. A token that starts with a quote extends to the matching quote.
-pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
+pub(super) fn tokenize(line: &str) -> Result<Vec<String>, String> {
     let (mut words, mut rest) = (Vec::new(), line.trim_start());
     while let Some(first) = rest.chars().next() {
-        let (word, behind) = if matches!(first, '"' | '\'') {
+        let (word, after) = if matches!(first, '"' | '\'') {
             let inside = &rest[1..];
             let end = inside.find(first);
             let end = end.ok_or("unterminated quote")?;
@@ -390,7 +390,7 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
             rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()))
         };
         words.push(word.to_owned());
-        rest = behind.trim_start();
+        rest = after.trim_start();
     }
     Ok(words)
 }
@@ -402,12 +402,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_grammar_is_sound() {
-        Line::command().debug_assert();
+    fn clap_definitions_are_valid() {
+        CommandLine::command().debug_assert();
     }
 
     #[test]
-    fn lines_fall_into_words() {
+    fn tokenizes_lines() {
         for (line, expected) in [
             ("", &[][..]),
             ("  ls  /a ", &["ls", "/a"]),
@@ -418,20 +418,23 @@ mod tests {
             ("set /a it's", &["set", "/a", "it's"]),
             ("set /a ''", &["set", "/a", ""]),
         ] {
-            assert_eq!(words(line).unwrap(), expected, "{line}");
+            assert_eq!(tokenize(line).unwrap(), expected, "{line}");
         }
-        assert!(words("set /a \"x").is_err());
+        assert!(tokenize("set /a \"x").is_err());
     }
 
     #[test]
-    fn options_stand_anywhere() {
+    fn accepts_options_in_any_position() {
         for line in [
             "set /a x -v 3 -s",
             "set -s -v 3 /a x",
             "set --stat --version=3 /a x",
             "set -sv3 /a x",
         ] {
-            let Verb::Set(set) = Line::read(&words(line).unwrap()).unwrap().verb else {
+            let ShellCommand::Set(set) = CommandLine::from_tokens(&tokenize(line).unwrap())
+                .unwrap()
+                .verb
+            else {
                 panic!("{line}");
             };
             assert!(set.stat && set.version == 3 && set.path == "/a", "{line}");
@@ -445,7 +448,10 @@ mod tests {
             "addWatch -m persistent /a",
             "exit",
         ] {
-            assert!(Line::read(&words(line).unwrap()).is_ok(), "{line}");
+            assert!(
+                CommandLine::from_tokens(&tokenize(line).unwrap()).is_ok(),
+                "{line}"
+            );
         }
         for line in [
             "create -c -e /a",
@@ -456,7 +462,10 @@ mod tests {
             "set /a {\"x\": 1}",
             "removewatches -c -d /a",
         ] {
-            assert!(Line::read(&words(line).unwrap()).is_err(), "{line}");
+            assert!(
+                CommandLine::from_tokens(&tokenize(line).unwrap()).is_err(),
+                "{line}"
+            );
         }
     }
 }

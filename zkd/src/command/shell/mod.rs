@@ -4,16 +4,16 @@
 //! Connection state changes are shown only in interactive mode. Apache counterpart:
 //! `ZooKeeperMain`.
 
-mod access;
-mod asker;
 mod editor;
+mod error;
 mod grammar;
-mod link;
-mod members;
+mod output;
 mod quota;
-mod refusal;
-mod show;
-mod wire;
+mod reconfig;
+mod requests;
+mod security;
+mod session;
+mod transport;
 mod znodes;
 
 use std::ffi::OsString;
@@ -29,19 +29,19 @@ use clap::{Args, CommandFactory};
 use zkd::client::ConnectString;
 use zkd::status::VERSION;
 
-use self::access::AccessArgs;
-use self::asker::Asker;
 use self::editor::Terminal;
-use self::grammar::{Line, Switch, Verb, words};
-use self::link::{Link, Notice, Tell, Wishes};
-use self::refusal::{EXIT_UNKNOWN, Refusal};
-use self::show::Out;
-use self::znodes::{Done, real};
-use super::say;
-use super::words::readable;
+use self::error::{EXIT_UNKNOWN, ShellError};
+use self::grammar::{CommandLine, ShellCommand, Switch, tokenize};
+use self::output::Output;
+use self::requests::Requests;
+use self::security::SecurityArgs;
+use self::session::{EventCallback, Session, SessionOptions, WatchedEvent};
+use self::znodes::{ShellResult, resolve_path};
+use super::format::escape_control;
+use super::print_stderr;
 
 /// Number of lines that `history` lists.
-const HISTORY: usize = 11;
+const HISTORY_LINES: usize = 11;
 
 /// Text printed at the end of `zkd cli --help`.
 const AFTER_HELP: &str = "Without COMMAND, commands are read from the terminal or from stdin.\n`zkd cli help` lists \
@@ -80,7 +80,7 @@ pub(crate) struct ShellArgs {
     is_patient: bool,
 
     #[command(flatten)]
-    access: AccessArgs,
+    access: SecurityArgs,
 
     /// A command to run, with its arguments.
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
@@ -89,7 +89,7 @@ pub(crate) struct ShellArgs {
 
 /// Rewrites zkCli-style options of `zkd cli` (`-server`) to the form that clap expects
 /// (`--server`).
-pub(crate) fn two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn normalize_options(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args: Vec<OsString> = args.into_iter().collect();
     if args.get(1).is_none_or(|command| command != "cli") {
         return args;
@@ -122,76 +122,76 @@ pub(crate) fn run(args: &ShellArgs) -> ExitCode {
     let servers = match ConnectString::parse(&args.server) {
         Ok(servers) => servers,
         Err(error) => {
-            say(&format!("error: --server: {error}"));
-            return ExitCode::from(refusal::EXIT_USAGE);
+            print_stderr(&format!("error: --server: {error}"));
+            return ExitCode::from(error::EXIT_USAGE);
         }
     };
-    let access = match args.access.open() {
+    let access = match args.access.load() {
         Ok(access) => access,
         Err(problems) => {
             for problem in problems.lines() {
-                say(&format!("error: {problem}"));
+                print_stderr(&format!("error: {problem}"));
             }
-            return ExitCode::from(refusal::EXIT_USAGE);
+            return ExitCode::from(error::EXIT_USAGE);
         }
     };
-    let is_talking =
+    let is_interactive =
         args.command.is_empty() && io::stdin().is_terminal() && io::stdout().is_terminal();
     let prints_watches = Arc::new(AtomicBool::new(true));
     let mut shell = Shell {
-        wishes: Wishes {
+        options: SessionOptions {
             timeout: Duration::from_millis(args.timeout.unsigned_abs().into()),
             read_only: args.read_only,
-            is_patient: args.is_patient,
-            access,
+            wait_for_connection: args.is_patient,
+            security: access,
         },
-        tell: Arc::new(|_| ()),
-        link: None,
+        on_event: Arc::new(|_| ()),
+        session: None,
         host: args.server.clone(),
         servers,
-        lines: Vec::new(),
+        history: Vec::new(),
         prints_watches: Arc::clone(&prints_watches),
-        code: 0,
-        is_over: false,
+        exit_code: 0,
+        should_quit: false,
     };
-    if is_talking {
-        return shell.talk();
+    if is_interactive {
+        return shell.run_interactive();
     }
-    shell.tell = Arc::new(move |notice| {
+    shell.on_event = Arc::new(move |notice| {
         // Omit connection state events, which would mix with the results on stdout.
         if notice.state == "Expired" {
-            say("the session has expired; its ephemeral znodes and watches were removed");
+            print_stderr("the session has expired; its ephemeral znodes and watches were removed");
         } else if notice.path.is_some() && prints_watches.load(Relaxed) {
             let _ = io::stdout().write_all(notice.text().as_bytes());
         }
     });
     if !args.command.is_empty() {
         shell.run(&args.command);
-        return shell.leave();
+        return shell.finish();
     }
     for line in io::stdin().lock().lines() {
         match line {
-            Ok(line) => shell.line(&line),
+            Ok(line) => shell.run_line(&line),
             Err(error) => {
-                say(&format!("stdin: {error}"));
-                shell.code = refusal::EXIT_USAGE;
+                print_stderr(&format!("stdin: {error}"));
+                shell.exit_code = error::EXIT_USAGE;
                 break;
             }
         }
-        if shell.is_over {
+        if shell.should_quit {
             break;
         }
     }
-    shell.leave()
+    shell.finish()
 }
 
-impl Notice {
+impl WatchedEvent {
     /// Formats the event as zkCli prints it.
     fn text(&self) -> String {
         let path = self
             .path
             .as_deref()
-            .map_or_else(|| "null".to_owned(), readable);
+            .map_or_else(|| "null".to_owned(), escape_control);
         format!(
             "\nWATCHER::\n\nWatchedEvent state:{} type:{} path:{path} zxid: {}\n",
             self.state, self.kind, self.zxid.0
@@ -200,245 +200,276 @@ impl Notice {
 }
 
 struct Shell {
-    wishes: Wishes,
-    tell: Tell,
+    options: SessionOptions,
+    on_event: EventCallback,
     /// The session, opened by the first command that needs it.
-    link: Option<Arc<Link>>,
+    session: Option<Arc<Session>>,
     /// The connect string as typed, for the prompt.
     host: String,
     servers: ConnectString,
     /// All command lines entered so far.
-    lines: Vec<String>,
+    history: Vec<String>,
     prints_watches: Arc<AtomicBool>,
     /// Exit code of the last command.
-    code: u8,
-    is_over: bool,
+    exit_code: u8,
+    should_quit: bool,
 }
 
 impl Shell {
     /// Runs the interactive prompt loop.
-    fn talk(mut self) -> ExitCode {
+    fn run_interactive(mut self) -> ExitCode {
         let prints_watches = Arc::clone(&self.prints_watches);
-        let show = move |notice: &Notice| prints_watches.load(Relaxed).then(|| notice.text());
+        let show = move |notice: &WatchedEvent| prints_watches.load(Relaxed).then(|| notice.text());
         let mut terminal = match Terminal::open(show) {
-            Ok((terminal, tell)) => {
-                self.tell = tell;
+            Ok((terminal, on_event)) => {
+                self.on_event = on_event;
                 terminal
             }
             Err(error) => {
-                say(&format!("error: failed to initialize the terminal: {error}"));
-                return ExitCode::from(refusal::EXIT_REFUSED);
+                print_stderr(&format!(
+                    "error: failed to initialize the terminal: {error}"
+                ));
+                return ExitCode::from(error::EXIT_REJECTED);
             }
         };
-        say(&format!(
+        print_stderr(&format!(
             "Connecting to {}; type help for a list of commands",
-            readable(&self.host)
+            escape_control(&self.host)
         ));
-        if let Err(trouble) = self.link().wait() {
-            say(&Refusal::from(trouble).message);
+        if let Err(error) = self.session().wait_connected() {
+            print_stderr(&ShellError::from(error).message);
         }
-        while !self.is_over {
-            let standing = self.link.as_ref().map_or("CLOSED", |link| link.standing());
-            let prompt = format!("[zk: {}({standing}) {}] ", self.host, self.lines.len());
-            match terminal.read(&prompt, self.link.as_ref()) {
-                Ok(Some(line)) => self.line(&line),
+        while !self.should_quit {
+            let status = self
+                .session
+                .as_ref()
+                .map_or("CLOSED", |link| link.status_name());
+            let prompt = format!("[zk: {}({status}) {}] ", self.host, self.history.len());
+            match terminal.read(&prompt, self.session.as_ref()) {
+                Ok(Some(line)) => self.run_line(&line),
                 Ok(None) => break,
                 Err(error) => {
-                    say(&error);
+                    print_stderr(&error);
                     break;
                 }
             }
         }
-        self.leave()
+        self.finish()
     }
 
-    fn leave(self) -> ExitCode {
-        if let Some(link) = &self.link {
+    fn finish(self) -> ExitCode {
+        if let Some(link) = &self.session {
             link.close();
         }
-        ExitCode::from(self.code)
+        ExitCode::from(self.exit_code)
     }
 
-    fn link(&mut self) -> Arc<Link> {
-        let open = || Link::open(self.servers.clone(), &self.wishes, Arc::clone(&self.tell));
-        Arc::clone(self.link.get_or_insert_with(|| Arc::new(open())))
+    fn session(&mut self) -> Arc<Session> {
+        let open = || {
+            Session::open(
+                self.servers.clone(),
+                &self.options,
+                Arc::clone(&self.on_event),
+            )
+        };
+        Arc::clone(self.session.get_or_insert_with(|| Arc::new(open())))
     }
 
     /// Runs a command line and adds it to the history.
-    fn line(&mut self, line: &str) {
-        if line.trim().is_empty() {
+    fn run_line(&mut self, run_line: &str) {
+        if run_line.trim().is_empty() {
             return;
         }
-        match words(line) {
+        match tokenize(run_line) {
             Ok(words) => self.run(&words),
-            Err(error) => self.refuse(&Refusal::usage(error)),
+            Err(error) => self.report_error(&ShellError::usage(error)),
         }
-        self.lines.push(line.to_owned());
+        self.history.push(run_line.to_owned());
     }
 
-    fn refuse(&mut self, refusal: &Refusal) {
-        self.code = refusal.code;
-        if !refusal.message.is_empty() {
-            let lines: Vec<String> = refusal.message.lines().map(readable).collect();
-            say(&lines.join("\n"));
+    fn report_error(&mut self, error: &ShellError) {
+        self.exit_code = error.code;
+        if !error.message.is_empty() {
+            let lines: Vec<String> = error.message.lines().map(escape_control).collect();
+            print_stderr(&lines.join("\n"));
         }
     }
 
     fn run(&mut self, words: &[String]) {
-        let verb = match Line::read(words) {
+        let verb = match CommandLine::from_tokens(words) {
             Ok(line) => line.verb,
-            Err(error) => return self.explain(words, &error),
+            Err(error) => return self.handle_parse_error(words, &error),
         };
         // Like zkCli, `quit` exits with the status of the command before it.
-        if !matches!(verb, Verb::Quit) {
-            self.code = 0;
+        if !matches!(verb, ShellCommand::Quit) {
+            self.exit_code = 0;
         }
-        let mut out = Out::new();
-        let done = self.act(&verb, &mut out);
-        let flushed = out.flush().map_err(Refusal::from);
-        if let Err(refusal) = done.and(flushed) {
-            self.refuse(&refusal);
+        let mut out = Output::new();
+        let done = self.execute(&verb, &mut out);
+        let flushed = out.flush().map_err(ShellError::from);
+        if let Err(error) = done.and(flushed) {
+            self.report_error(&error);
         }
     }
 
     /// Prints the requested help, or reports invalid arguments.
-    fn explain(&mut self, words: &[String], error: &clap::Error) {
+    fn handle_parse_error(&mut self, words: &[String], error: &clap::Error) {
         let word = words.first().map_or("", String::as_str);
         match error.kind() {
             ErrorKind::DisplayHelp if matches!(words, [help] if help == "help") => {
-                self.code = u8::from(io::stdout().write_all(overview().as_bytes()).is_err());
+                self.exit_code =
+                    u8::from(io::stdout().write_all(command_list().as_bytes()).is_err());
             }
-            ErrorKind::DisplayHelp => self.code = u8::from(error.print().is_err()),
-            ErrorKind::InvalidSubcommand if word != "help" => self.refuse(&Refusal {
+            ErrorKind::DisplayHelp => self.exit_code = u8::from(error.print().is_err()),
+            ErrorKind::InvalidSubcommand if word != "help" => self.report_error(&ShellError {
                 code: EXIT_UNKNOWN,
                 message: format!(
                     "Command not found: {word}{}; type help for a list of commands",
-                    meant(word)
+                    case_hint(word)
                 ),
             }),
-            _ => self.refuse(&usage_error(words, error)),
+            _ => self.report_error(&usage_error(words, error)),
         }
     }
 
-    fn act(&mut self, verb: &Verb, out: &mut Out) -> Done {
+    fn execute(&mut self, verb: &ShellCommand, out: &mut Output) -> ShellResult {
         match verb {
-            Verb::Version => Ok(out.line(&format!("ZooKeeper CLI version: {VERSION}"))?),
-            Verb::History => self.history(out),
-            Verb::Redo { number } => self.redo(*number),
-            Verb::PrintWatches { switch: None } => {
+            ShellCommand::Version => Ok(out.line(&format!("ZooKeeper CLI version: {VERSION}"))?),
+            ShellCommand::History => self.history(out),
+            ShellCommand::Redo { number } => self.redo(*number),
+            ShellCommand::PrintWatches { switch: None } => {
                 let is_on = self.prints_watches.load(Relaxed);
                 let word = if is_on { "on" } else { "off" };
                 Ok(out.line(&format!("printwatches is {word}"))?)
             }
-            Verb::PrintWatches {
+            ShellCommand::PrintWatches {
                 switch: Some(switch),
             } => {
                 self.prints_watches.store(*switch == Switch::On, Relaxed);
                 Ok(())
             }
-            Verb::Connect { servers } => self.connect(servers.as_deref()),
-            Verb::Quit => {
-                self.is_over = true;
+            ShellCommand::Connect { servers } => self.connect(servers.as_deref()),
+            ShellCommand::Quit => {
+                self.should_quit = true;
                 Ok(())
             }
-            Verb::Close => {
-                self.link().close();
+            ShellCommand::Close => {
+                self.session().close();
                 Ok(())
             }
-            verb => ask(verb, Asker { link: &self.link() }, out),
+            verb => run_server_command(
+                verb,
+                Requests {
+                    session: &self.session(),
+                },
+                out,
+            ),
         }
     }
 
-    fn connect(&mut self, servers: Option<&str>) -> Done {
+    fn connect(&mut self, servers: Option<&str>) -> ShellResult {
         if let Some(servers) = servers {
-            self.servers = ConnectString::parse(servers).map_err(Refusal::usage)?;
+            self.servers = ConnectString::parse(servers).map_err(ShellError::usage)?;
             servers.clone_into(&mut self.host);
         }
-        if let Some(link) = self.link.take() {
+        if let Some(link) = self.session.take() {
             link.close();
         }
-        Ok(self.link().wait()?)
+        Ok(self.session().wait_connected()?)
     }
 
-    fn history(&self, out: &mut Out) -> Done {
-        let first = self.lines.len().saturating_sub(HISTORY - 1);
-        for (number, line) in self.lines.iter().enumerate().skip(first) {
-            out.line(&format!("{number} - {}", without_secret(line)))?;
+    fn history(&self, out: &mut Output) -> ShellResult {
+        let first = self.history.len().saturating_sub(HISTORY_LINES - 1);
+        for (number, line) in self.history.iter().enumerate().skip(first) {
+            out.line(&format!("{number} - {}", redact_credentials(line)))?;
         }
-        Ok(out.line(&format!("{} - history", self.lines.len()))?)
+        Ok(out.line(&format!("{} - history", self.history.len()))?)
     }
 
-    fn redo(&mut self, number: usize) -> Done {
-        let line = self.lines.get(number).cloned();
-        let line = line.ok_or_else(|| Refusal::usage("Command index out of range"))?;
-        let words = words(&line).map_err(Refusal::usage)?;
-        let line = Line::read(&words).map_err(|error| usage_error(&words, &error))?;
-        if matches!(line.verb, Verb::Redo { .. }) {
-            return Err(Refusal::usage("No redoing redos"));
+    fn redo(&mut self, number: usize) -> ShellResult {
+        let line = self.history.get(number).cloned();
+        let line = line.ok_or_else(|| ShellError::usage("Command index out of range"))?;
+        let words = tokenize(&line).map_err(ShellError::usage)?;
+        let line = CommandLine::from_tokens(&words).map_err(|error| usage_error(&words, &error))?;
+        if matches!(line.verb, ShellCommand::Redo { .. }) {
+            return Err(ShellError::usage("No redoing redos"));
         }
-        let mut out = Out::new();
-        let done = self.act(&line.verb, &mut out);
+        let mut out = Output::new();
+        let done = self.execute(&line.verb, &mut out);
         out.flush()?;
         done
     }
 }
 
 /// Runs a command that needs only the server and no shell state.
-fn ask(verb: &Verb, ask: Asker<'_>, out: &mut Out) -> Done {
+fn run_server_command(
+    verb: &ShellCommand,
+    run_server_command: Requests<'_>,
+    out: &mut Output,
+) -> ShellResult {
     match verb {
-        Verb::Ls(args) => znodes::ls(ask, out, args),
-        Verb::Get(args) => znodes::get(ask, out, args),
-        Verb::Create(args) => znodes::create(ask, out, args),
-        Verb::Set(args) => znodes::set(ask, out, args),
-        Verb::Stat(args) => {
+        ShellCommand::Ls(args) => znodes::ls(run_server_command, out, args),
+        ShellCommand::Get(args) => znodes::get(run_server_command, out, args),
+        ShellCommand::Create(args) => znodes::create(run_server_command, out, args),
+        ShellCommand::Set(args) => znodes::set(run_server_command, out, args),
+        ShellCommand::Stat(args) => {
             let watch = args.watch || args.old.word.is_some();
-            Ok(out.stat(&ask.exists(&real(ask, &args.path)?, watch)?)?)
+            Ok(out.stat(
+                &run_server_command
+                    .exists(&resolve_path(run_server_command, &args.path)?, watch)?,
+            )?)
         }
-        Verb::Delete(args) => ask.delete(&real(ask, &args.path)?, args.version),
-        Verb::DeleteAll(args) => znodes::delete_all(ask, args),
-        Verb::GetAcl(args) => {
-            let answer = ask.acl(&real(ask, &args.path)?)?;
+        ShellCommand::Delete(args) => {
+            run_server_command.delete(&resolve_path(run_server_command, &args.path)?, args.version)
+        }
+        ShellCommand::DeleteAll(args) => znodes::delete_all(run_server_command, args),
+        ShellCommand::GetAcl(args) => {
+            let answer = run_server_command.acl(&resolve_path(run_server_command, &args.path)?)?;
             out.acl(&answer.acl)?;
             if args.stat {
                 out.stat(&answer.stat)?;
             }
             Ok(())
         }
-        Verb::SetAcl(args) => znodes::set_acl(ask, out, args),
-        Verb::AddAuth { scheme, auth } => znodes::add_auth(ask, scheme, auth.as_deref()),
-        Verb::SetQuota(args) => quota::set(ask, args),
-        Verb::ListQuota { path } => quota::list(ask, out, path),
-        Verb::DelQuota(args) => quota::delete(ask, args),
-        Verb::Sync { path } => znodes::sync(ask, out, path),
-        Verb::GetEphemerals { prefix } => znodes::ephemerals(ask, out, prefix.as_deref()),
-        Verb::GetAllChildrenNumber { path } => znodes::count(ask, out, path),
-        Verb::AddWatch(args) => znodes::add_watch(ask, args),
-        Verb::RemoveWatches(args) => znodes::remove_watches(ask, args),
-        Verb::WhoAmI => znodes::who_am_i(ask, out),
-        Verb::Config(args) => members::show(ask, out, args),
-        Verb::Reconfig(args) => members::change(ask, out, args),
-        Verb::History
-        | Verb::Redo { .. }
-        | Verb::PrintWatches { .. }
-        | Verb::Connect { .. }
-        | Verb::Close
-        | Verb::Version
-        | Verb::Quit => Ok(()),
+        ShellCommand::SetAcl(args) => znodes::set_acl(run_server_command, out, args),
+        ShellCommand::AddAuth { scheme, auth } => {
+            znodes::add_auth(run_server_command, scheme, auth.as_deref())
+        }
+        ShellCommand::SetQuota(args) => quota::set(run_server_command, args),
+        ShellCommand::ListQuota { path } => quota::list(run_server_command, out, path),
+        ShellCommand::DelQuota(args) => quota::delete(run_server_command, args),
+        ShellCommand::Sync { path } => znodes::sync(run_server_command, out, path),
+        ShellCommand::GetEphemerals { prefix } => {
+            znodes::ephemerals(run_server_command, out, prefix.as_deref())
+        }
+        ShellCommand::GetAllChildrenNumber { path } => znodes::count(run_server_command, out, path),
+        ShellCommand::AddWatch(args) => znodes::add_watch(run_server_command, args),
+        ShellCommand::RemoveWatches(args) => znodes::remove_watches(run_server_command, args),
+        ShellCommand::WhoAmI => znodes::who_am_i(run_server_command, out),
+        ShellCommand::Config(args) => reconfig::show(run_server_command, out, args),
+        ShellCommand::Reconfig(args) => reconfig::change(run_server_command, out, args),
+        ShellCommand::History
+        | ShellCommand::Redo { .. }
+        | ShellCommand::PrintWatches { .. }
+        | ShellCommand::Connect { .. }
+        | ShellCommand::Close
+        | ShellCommand::Version
+        | ShellCommand::Quit => Ok(()),
     }
 }
 
 /// Describes invalid arguments. Those of `addauth` are not quoted: they contain a password.
-fn usage_error(words: &[String], error: &clap::Error) -> Refusal {
+fn usage_error(words: &[String], error: &clap::Error) -> ShellError {
     if words.len() > 2 && words[0] == "addauth" {
-        return Refusal::usage(
+        return ShellError::usage(
             "invalid arguments; usage: addauth SCHEME AUTH (quote AUTH if it contains spaces)",
         );
     }
-    Refusal::usage(error.to_string().trim_end())
+    ShellError::usage(error.to_string().trim_end())
 }
 
 /// Returns `line` with the credentials of `addauth` hidden.
-fn without_secret(line: &str) -> String {
+fn redact_credentials(line: &str) -> String {
     let mut words = line.split_whitespace();
     match (words.next(), words.next(), words.next()) {
         (Some("addauth"), Some(scheme), Some(_)) => format!("addauth {scheme} …"),
@@ -447,22 +478,23 @@ fn without_secret(line: &str) -> String {
 }
 
 /// Returns a hint if `word` matches a command except for case. zkCli's capitalization is irregular.
-fn meant(word: &str) -> String {
-    let line = Line::command();
+fn case_hint(word: &str) -> String {
+    let line = CommandLine::command();
     let mut names = line.get_subcommands().map(clap::Command::get_name);
     let same = names.find(|name| name.eq_ignore_ascii_case(word));
     same.map_or_else(String::new, |name| format!(" (did you mean {name}?)"))
 }
 
 /// Returns the list of commands, one per line.
-fn overview() -> String {
+fn command_list() -> String {
     let mut text = String::new();
-    for command in Line::command().get_subcommands() {
+    for command in CommandLine::command().get_subcommands() {
         let about = command
             .get_about()
             .map(ToString::to_string)
             .unwrap_or_default();
-        writeln!(text, "  {:<21} {about}", command.get_name()).expect("writing to a String cannot fail");
+        writeln!(text, "  {:<21} {about}", command.get_name())
+            .expect("writing to a String cannot fail");
     }
     text + "\nType help COMMAND for its options.\n"
 }
@@ -472,7 +504,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_dash_will_do_before_the_command() {
+    fn accepts_single_dash_options_before_the_command() {
         for (typed, expected) in [
             (
                 "zkd cli -server a:1 -timeout 5 -r get -s /a",
@@ -485,18 +517,18 @@ mod tests {
             ("zkd cli get -server", "zkd cli get -server"),
             ("zkd serve -server", "zkd serve -server"),
         ] {
-            let args = two_dashes(typed.split(' ').map(OsString::from));
+            let args = normalize_options(typed.split(' ').map(OsString::from));
             let args: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
             assert_eq!(args.join(" "), expected);
         }
     }
 
     #[test]
-    fn secrets_are_not_listed() {
+    fn history_hides_credentials() {
         assert_eq!(
-            without_secret("addauth digest joe:secret"),
+            redact_credentials("addauth digest joe:secret"),
             "addauth digest …"
         );
-        assert_eq!(without_secret("get /a"), "get /a");
+        assert_eq!(redact_credentials("get /a"), "get /a");
     }
 }

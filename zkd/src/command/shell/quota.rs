@@ -5,18 +5,18 @@
 //! `ListQuotaCommand`, `DelQuotaCommand`.
 
 use zkd::path::{QUOTA, parent};
-use zkd::tree::{LIMITS, QuotaFigures, STATS};
+use zkd::tree::{LIMITS, QuotaValues, STATS};
 
-use super::asker::{Asker, join};
+use super::error::ShellError;
 use super::grammar::{DelQuota, SetQuota};
-use super::refusal::Refusal;
-use super::show::Out;
-use super::znodes::{Done, real};
-use crate::command::say;
+use super::output::Output;
+use super::requests::{Requests, join};
+use super::znodes::{ShellResult, resolve_path};
+use crate::command::print_stderr;
 
 /// Formats the data of a limits znode. Like Apache's tools, it includes the limits that are not
 /// set.
-fn text(limits: &QuotaFigures) -> String {
+fn limits_text(limits: &QuotaValues) -> String {
     format!(
         "count={},bytes={}=;byteHardLimit={};countHardLimit={}",
         limits.count, limits.bytes, limits.bytes_hard, limits.count_hard
@@ -24,76 +24,76 @@ fn text(limits: &QuotaFigures) -> String {
 }
 
 /// Returns the znode below `/zookeeper/quota` that holds the quota of `path`.
-fn place(ask: Asker<'_>, path: &str) -> Result<String, Refusal> {
-    let path = real(ask, path)?;
+fn quota_path(requests: Requests<'_>, path: &str) -> Result<String, ShellError> {
+    let path = resolve_path(requests, path)?;
     if path.starts_with(QUOTA) {
-        return Err(Refusal::usage(format!(
+        return Err(ShellError::usage(format!(
             "cannot set a quota under the path: {QUOTA}"
         )));
     }
     if path == "/" {
-        return Err(Refusal::usage(
+        return Err(ShellError::usage(
             "cannot set a quota on the root; specify a path below it",
         ));
     }
     Ok(format!("{QUOTA}{path}"))
 }
 
-pub(super) fn set(ask: Asker<'_>, set: &SetQuota) -> Done {
-    let place = place(ask, &set.path)?;
+pub(super) fn set(requests: Requests<'_>, set: &SetQuota) -> ShellResult {
+    let quota_node = quota_path(requests, &set.path)?;
     let path = &set.path;
-    if !ask.is_there(&real(ask, path)?)? {
-        return Err(Refusal::new(format!("{path} does not exist.")));
+    if !requests.has_node(&resolve_path(requests, path)?)? {
+        return Err(ShellError::new(format!("{path} does not exist.")));
     }
     // Nested quotas are not tracked, so reject a quota on an ancestor or a descendant.
-    let mut above = parent(&place);
-    while let Some(one) = above.filter(|one| *one != QUOTA) {
-        if ask.is_there(&join(one, LIMITS))? {
-            let other = ask.link.shown(&one[QUOTA.len()..]);
-            return Err(Refusal::new(format!(
+    let mut above = parent(&quota_node);
+    while let Some(node) = above.filter(|node| *node != QUOTA) {
+        if requests.has_node(&join(node, LIMITS))? {
+            let other = requests.session.user_path(&node[QUOTA.len()..]);
+            return Err(ShellError::new(format!(
                 "{path} has a parent {other} which has a quota"
             )));
         }
-        above = parent(one);
+        above = parent(node);
     }
-    if let Some(other) = below(ask, &place)? {
-        let other = ask.link.shown(&other[QUOTA.len()..]);
-        return Err(Refusal::new(format!(
+    if let Some(other) = find_nested_quota(requests, &quota_node)? {
+        let other = requests.session.user_path(&other[QUOTA.len()..]);
+        return Err(ShellError::new(format!(
             "{path} has a child {other} which has a quota"
         )));
     }
-    for (at, _) in place.match_indices('/').skip(3) {
-        ask.ensure(&place[..at], None)?;
+    for (at, _) in quota_node.match_indices('/').skip(3) {
+        requests.create_if_missing(&quota_node[..at], None)?;
     }
-    ask.ensure(&place, None)?;
-    let (limits_path, stats_path) = (join(&place, LIMITS), join(&place, STATS));
-    let is_new = !ask.is_there(&limits_path)?;
-    let mut limits = QuotaFigures::NONE;
+    requests.create_if_missing(&quota_node, None)?;
+    let (limits_path, stats_path) = (join(&quota_node, LIMITS), join(&quota_node, STATS));
+    let is_new = !requests.has_node(&limits_path)?;
+    let mut limits = QuotaValues::NONE;
     if !is_new {
-        limits = QuotaFigures::parse(&ask.get(&limits_path, false)?.data.unwrap_or_default());
+        limits = QuotaValues::parse(&requests.get(&limits_path, false)?.data.unwrap_or_default());
     }
-    let figures = [
+    let fields = [
         (&mut limits.count, set.count),
         (&mut limits.bytes, set.bytes),
         (&mut limits.count_hard, set.count_hard),
         (&mut limits.bytes_hard, set.bytes_hard),
     ];
-    for (figure, wanted) in figures {
-        *figure = wanted.unwrap_or(*figure);
+    for (field, wanted) in fields {
+        *field = wanted.unwrap_or(*field);
     }
     if is_new {
-        ask.ensure(&limits_path, Some(&text(&limits)))?;
-        ask.ensure(&stats_path, Some("count=0,bytes=0"))?;
+        requests.create_if_missing(&limits_path, Some(&limits_text(&limits)))?;
+        requests.create_if_missing(&stats_path, Some("count=0,bytes=0"))?;
     } else {
-        ask.set(&limits_path, text(&limits), -1)?;
+        requests.set(&limits_path, limits_text(&limits), -1)?;
     }
-    let used = QuotaFigures::parse(&ask.get(&stats_path, false)?.data.unwrap_or_default());
+    let used = QuotaValues::parse(&requests.get(&stats_path, false)?.data.unwrap_or_default());
     for (name, used, limits) in [
         ("count", used.count, [limits.count, limits.count_hard]),
         ("bytes", used.bytes, [limits.bytes, limits.bytes_hard]),
     ] {
         if limits.iter().any(|limit| *limit > -1 && *limit < used) {
-            say(&format!(
+            print_stderr(&format!(
                 "[Warning]: the {name} quota you create is less than the existing {name}:{used}"
             ));
         }
@@ -102,70 +102,76 @@ pub(super) fn set(ask: Asker<'_>, set: &SetQuota) -> Done {
 }
 
 /// Returns a descendant of `quota_node` that has a quota, if any.
-fn below(ask: Asker<'_>, place: &str) -> Result<Option<String>, Refusal> {
-    let mut left = vec![place.to_owned()];
-    while let Some(one) = left.pop() {
-        let children = ask.children_left(&one, false)?;
-        if one != place && children.iter().any(|name| name == LIMITS) {
-            return Ok(Some(one));
+fn find_nested_quota(
+    requests: Requests<'_>,
+    quota_node: &str,
+) -> Result<Option<String>, ShellError> {
+    let mut stack = vec![quota_node.to_owned()];
+    while let Some(node) = stack.pop() {
+        let children = requests.children_or_empty(&node, false)?;
+        if node != quota_node && children.iter().any(|name| name == LIMITS) {
+            return Ok(Some(node));
         }
-        left.extend(children.iter().map(|name| join(&one, name)));
+        stack.extend(children.iter().map(|name| join(&node, name)));
     }
     Ok(None)
 }
 
-pub(super) fn list(ask: Asker<'_>, out: &mut Out, path: &str) -> Done {
-    let place = place(ask, path)?;
-    let limits = join(&place, LIMITS);
-    say(&format!("absolute path is {limits}"));
-    if !ask.is_there(&limits)? {
-        return Err(Refusal::new(format!("quota for {path} does not exist.")));
+pub(super) fn list(requests: Requests<'_>, out: &mut Output, path: &str) -> ShellResult {
+    let quota_node = quota_path(requests, path)?;
+    let limits = join(&quota_node, LIMITS);
+    print_stderr(&format!("absolute path is {limits}"));
+    if !requests.has_node(&limits)? {
+        return Err(ShellError::new(format!("quota for {path} does not exist.")));
     }
-    for (what, place) in [("quota", limits), ("stat", join(&place, STATS))] {
-        let text = ask.get(&place, false)?.data.unwrap_or_default();
+    for (what, place) in [("quota", limits), ("stat", join(&quota_node, STATS))] {
+        let text = requests.get(&place, false)?.data.unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         out.line(&format!("Output {what} for {path} {text}"))?;
     }
     Ok(())
 }
 
-pub(super) fn delete(ask: Asker<'_>, args: &DelQuota) -> Done {
-    let place = place(ask, &args.path)?;
-    let limits_path = join(&place, LIMITS);
-    if !ask.is_there(&limits_path)? {
-        return Err(Refusal::new(format!(
+pub(super) fn delete(requests: Requests<'_>, args: &DelQuota) -> ShellResult {
+    let quota_node = quota_path(requests, &args.path)?;
+    let limits_path = join(&quota_node, LIMITS);
+    if !requests.has_node(&limits_path)? {
+        return Err(ShellError::new(format!(
             "Quota does not exist for {}",
             args.path
         )));
     }
-    let mut limits = QuotaFigures::parse(&ask.get(&limits_path, false)?.data.unwrap_or_default());
-    let figures = [
+    let mut limits =
+        QuotaValues::parse(&requests.get(&limits_path, false)?.data.unwrap_or_default());
+    let fields = [
         (&mut limits.count, args.count),
         (&mut limits.bytes, args.bytes),
         (&mut limits.count_hard, args.count_hard),
         (&mut limits.bytes_hard, args.bytes_hard),
     ];
-    let mut is_part = false;
-    for (figure, is_meant) in figures {
-        if is_meant {
-            *figure = -1;
-            is_part = true;
+    let mut is_partial = false;
+    for (field, is_selected) in fields {
+        if is_selected {
+            *field = -1;
+            is_partial = true;
         }
     }
-    if is_part {
-        return ask.set(&limits_path, text(&limits), -1).map(drop);
+    if is_partial {
+        return requests
+            .set(&limits_path, limits_text(&limits), -1)
+            .map(drop);
     }
-    for name in ask.children_left(&place, false)? {
-        ask.delete(&join(&place, &name), -1)?;
+    for name in requests.children_or_empty(&quota_node, false)? {
+        requests.delete(&join(&quota_node, &name), -1)?;
     }
     // Also delete the ancestors that are now empty.
-    let mut empty = Some(place.as_str());
-    while let Some(one) = empty.filter(|one| *one != QUOTA) {
-        if !ask.children_left(one, false)?.is_empty() {
+    let mut empty = Some(quota_node.as_str());
+    while let Some(node) = empty.filter(|node| *node != QUOTA) {
+        if !requests.children_or_empty(node, false)?.is_empty() {
             break;
         }
-        ask.delete(one, -1)?;
-        empty = parent(one);
+        requests.delete(node, -1)?;
+        empty = parent(node);
     }
     Ok(())
 }

@@ -12,26 +12,28 @@ use zkd::record::proto::{
 };
 use zkd::watch::{WatchMode, WatcherType};
 
-use super::asker::{Asker, join};
-use super::grammar::{AddWatch, Create, DeleteAll, Get, Ls, Mode, RemoveWatches, Set, SetAcl};
-use super::refusal::{EXIT_REFUSED, Refusal};
-use super::show::{Out, hex_dump};
+use super::error::{EXIT_REJECTED, ShellError};
+use super::grammar::{
+    AddWatch, AddWatchMode, Create, DeleteAll, Get, Ls, RemoveWatches, Set, SetAcl,
+};
+use super::output::{Output, hex_dump};
+use super::requests::{Requests, join};
 
 /// Maximum TTL in ms. It takes 40 bits of the `ephemeralOwner` field.
 const TTL_MAX: i64 = (1 << 40) - 1;
 
-pub(super) type Done = Result<(), Refusal>;
+pub(super) type ShellResult = Result<(), ShellError>;
 
 /// Validates a path locally, as zkCli does, and returns the server path.
-pub(super) fn real(ask: Asker<'_>, path: &str) -> Result<String, Refusal> {
-    match wrong(path) {
-        None => Ok(ask.link.real(path)),
-        Some(reason) => Err(Refusal::usage(reason)),
+pub(super) fn resolve_path(requests: Requests<'_>, path: &str) -> Result<String, ShellError> {
+    match path_error(path) {
+        None => Ok(requests.session.server_path(path)),
+        Some(reason) => Err(ShellError::usage(reason)),
     }
 }
 
 /// Returns Apache's error message for an invalid path, with the position of the fault.
-fn wrong(path: &str) -> Option<String> {
+fn path_error(path: &str) -> Option<String> {
     if zkd::path::is_valid(path) {
         return None;
     }
@@ -52,8 +54,8 @@ fn wrong(path: &str) -> Option<String> {
                 .chars()
                 .position(|c| !zkd::path::is_valid(&format!("/{c}_")))
             {
-                Some(place) => {
-                    reason = format!("invalid character @{}", at + place);
+                Some(index) => {
+                    reason = format!("invalid character @{}", at + index);
                     break;
                 }
                 None => {
@@ -68,46 +70,46 @@ fn wrong(path: &str) -> Option<String> {
     Some(format!("Invalid path string \"{path}\" caused by {reason}"))
 }
 
-pub(super) fn ls(ask: Asker<'_>, out: &mut Out, ls: &Ls) -> Done {
-    let path = real(ask, &ls.path)?;
+pub(super) fn ls(requests: Requests<'_>, out: &mut Output, ls: &Ls) -> ShellResult {
+    let path = resolve_path(requests, &ls.path)?;
     let watch = ls.watch || ls.old.word.is_some();
     if !ls.recursive {
-        let answer = ask.children(&path, watch)?;
-        out.list(&answer.children)?;
+        let response = requests.children(&path, watch)?;
+        out.list(&response.children)?;
         if ls.stat {
-            out.stat(&answer.stat)?;
+            out.stat(&response.stat)?;
         }
         return Ok(());
     }
-    ask.get(&path, watch)?;
-    out.line(&ask.link.shown(&path))?;
+    requests.get(&path, watch)?;
+    out.line(&requests.session.user_path(&path))?;
     // List all children of a znode before descending into the first one.
-    let (mut left, mut refused) = (vec![path], Vec::new());
-    while let Some(parent) = left.pop() {
-        let children = match ask.children_left(&parent, watch) {
-            Err(refusal) if refusal.code == EXIT_REFUSED => {
-                refused.push(refusal.message); // keep listing the readable znodes
+    let (mut stack, mut errors) = (vec![path], Vec::new());
+    while let Some(parent) = stack.pop() {
+        let children = match requests.children_or_empty(&parent, watch) {
+            Err(error) if error.code == EXIT_REJECTED => {
+                errors.push(error.message); // keep listing the readable znodes
                 continue;
             }
             children => children?,
         };
         let children: Vec<String> = children.iter().map(|name| join(&parent, name)).collect();
         for child in &children {
-            out.line(&ask.link.shown(child))?;
+            out.line(&requests.session.user_path(child))?;
         }
-        left.extend(children.into_iter().rev());
+        stack.extend(children.into_iter().rev());
     }
-    if refused.is_empty() {
+    if errors.is_empty() {
         Ok(())
     } else {
-        Err(Refusal::new(refused.join("\n")))
+        Err(ShellError::new(errors.join("\n")))
     }
 }
 
-pub(super) fn get(ask: Asker<'_>, out: &mut Out, get: &Get) -> Done {
+pub(super) fn get(requests: Requests<'_>, out: &mut Output, get: &Get) -> ShellResult {
     let watch = get.watch || get.old.word.is_some();
-    let answer = ask.get(&real(ask, &get.path)?, watch)?;
-    let data = answer.data.as_deref();
+    let response = requests.get(&resolve_path(requests, &get.path)?, watch)?;
+    let data = response.data.as_deref();
     if get.base64 {
         out.line(&BASE64.encode(data.unwrap_or_default()))?;
     } else if get.hex {
@@ -116,38 +118,43 @@ pub(super) fn get(ask: Asker<'_>, out: &mut Out, get: &Get) -> Done {
         out.data(data.unwrap_or(b"null"))?;
     }
     if get.stat {
-        out.stat(&answer.stat)?;
+        out.stat(&response.stat)?;
     }
     Ok(())
 }
 
 /// Converts a data argument to bytes, decoding base64 if requested.
-fn data(text: &str, is_base64: bool) -> Result<Bytes, Refusal> {
+fn parse_data(text: &str, is_base64: bool) -> Result<Bytes, ShellError> {
     if !is_base64 {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     }
     let decoded = BASE64.decode(text);
-    let data = decoded.map_err(|error| Refusal::usage(format!("invalid base64 data: {error}")));
+    let data = decoded.map_err(|error| ShellError::usage(format!("invalid base64 data: {error}")));
     data.map(Bytes::from)
 }
 
-pub(super) fn create(ask: Asker<'_>, out: &mut Out, create: &Create) -> Done {
+pub(super) fn create(requests: Requests<'_>, out: &mut Output, create: &Create) -> ShellResult {
     // With -s the name may be empty, because the server appends the sequence number.
     let stem = create
         .path
         .strip_suffix('/')
         .filter(|stem| create.sequential && !stem.is_empty());
     let path = match stem {
-        Some(stem) => format!("{}/", real(ask, stem)?),
-        None if create.sequential && create.path == "/" => ask.link.real("") + "/",
-        None => real(ask, &create.path)?,
+        Some(stem) => format!("{}/", resolve_path(requests, stem)?),
+        None if create.sequential && create.path == "/" => requests.session.server_path("") + "/",
+        None => resolve_path(requests, &create.path)?,
     };
     let text = create.data.as_deref();
-    let data = text.map(|text| data(text, create.base64)).transpose()?;
-    let acl = create.acl.as_deref().map_or_else(|| Ok(Acl::open()), acl)?;
+    let data = text
+        .map(|text| parse_data(text, create.base64))
+        .transpose()?;
+    let acl = create
+        .acl
+        .as_deref()
+        .map_or_else(|| Ok(Acl::open()), parse_acl)?;
     let ttl = create.ttl.unwrap_or(1);
     if !(1..=TTL_MAX).contains(&ttl) {
-        return Err(Refusal::usage(format!(
+        return Err(ShellError::usage(format!(
             "ttl must be positive and cannot be larger than: {TTL_MAX}"
         )));
     }
@@ -160,7 +167,7 @@ pub(super) fn create(ask: Asker<'_>, out: &mut Out, create: &Create) -> Done {
             (OpCode::Create, flags)
         }
     };
-    let answer = ask.ask(op, &path, None, &|out| {
+    let response = requests.send(op, &path, None, &|out| {
         let (path, data, acl) = (path.clone(), data.clone(), Some(acl.clone()));
         if op == OpCode::CreateTtl {
             CreateTtlRequest {
@@ -181,24 +188,24 @@ pub(super) fn create(ask: Asker<'_>, out: &mut Out, create: &Create) -> Done {
             .encode(out);
         }
     })?;
-    let made: PathResponse = answer.read()?;
-    let made = made.path.unwrap_or_default();
-    Ok(out.line(&format!("Created {}", ask.link.shown(&made)))?)
+    let created: PathResponse = response.read()?;
+    let created = created.path.unwrap_or_default();
+    Ok(out.line(&format!("Created {}", requests.session.user_path(&created)))?)
 }
 
-pub(super) fn set(ask: Asker<'_>, out: &mut Out, set: &Set) -> Done {
-    let data = data(&set.data, set.base64)?;
-    let stat = ask.set(&real(ask, &set.path)?, data, set.version)?;
+pub(super) fn set(requests: Requests<'_>, out: &mut Output, set: &Set) -> ShellResult {
+    let data = parse_data(&set.data, set.base64)?;
+    let stat = requests.set(&resolve_path(requests, &set.path)?, data, set.version)?;
     if set.stat {
         out.stat(&stat)?;
     }
     Ok(())
 }
 
-pub(super) fn delete_all(ask: Asker<'_>, args: &DeleteAll) -> Done {
-    let top = real(ask, &args.path)?;
+pub(super) fn delete_all(requests: Requests<'_>, args: &DeleteAll) -> ShellResult {
+    let top = resolve_path(requests, &args.path)?;
     if top == "/" {
-        return Err(Refusal::usage(
+        return Err(ShellError::usage(
             "cannot delete the root; specify a path below it",
         ));
     }
@@ -206,9 +213,9 @@ pub(super) fn delete_all(ask: Asker<'_>, args: &DeleteAll) -> Done {
     let mut at = 0;
     while let Some(parent) = all.get(at).cloned() {
         let children = if at == 0 {
-            ask.children(&parent, false)?.children
+            requests.children(&parent, false)?.children
         } else {
-            ask.children_left(&parent, false)?
+            requests.children_or_empty(&parent, false)?
         };
         all.extend(children.iter().map(|name| join(&parent, name)));
         at += 1;
@@ -216,24 +223,24 @@ pub(super) fn delete_all(ask: Asker<'_>, args: &DeleteAll) -> Done {
     // Delete children before their parents.
     all.reverse();
     for batch in all.chunks(args.batch.max(1)) {
-        ask.delete_together(batch)?;
+        requests.delete_multi(batch)?;
     }
     Ok(())
 }
 
-pub(super) fn set_acl(ask: Asker<'_>, out: &mut Out, set: &SetAcl) -> Done {
-    let acl = acl(&set.acl)?;
-    let top = real(ask, &set.path)?;
-    let stat = ask.set_acl(&top, &acl, set.version)?;
+pub(super) fn set_acl(requests: Requests<'_>, out: &mut Output, set: &SetAcl) -> ShellResult {
+    let acl = parse_acl(&set.acl)?;
+    let top = resolve_path(requests, &set.path)?;
+    let stat = requests.set_acl(&top, &acl, set.version)?;
     if set.stat {
         out.stat(&stat)?;
     }
-    let mut left = if set.recursive { vec![top] } else { Vec::new() };
-    while let Some(parent) = left.pop() {
-        for name in ask.children_left(&parent, false)? {
+    let mut stack = if set.recursive { vec![top] } else { Vec::new() };
+    while let Some(parent) = stack.pop() {
+        for name in requests.children_or_empty(&parent, false)? {
             let child = join(&parent, &name);
-            ask.set_acl(&child, &acl, set.version)?;
-            left.push(child);
+            requests.set_acl(&child, &acl, set.version)?;
+            stack.push(child);
         }
     }
     Ok(())
@@ -241,18 +248,18 @@ pub(super) fn set_acl(ask: Asker<'_>, out: &mut Out, set: &SetAcl) -> Done {
 
 /// Splits an ACL into entries at commas, except for those inside an X.509 subject, as in
 /// `x509:CN=reports,O=Example:r`.
-fn entries(text: &str) -> Vec<String> {
+fn split_acl_entries(text: &str) -> Vec<String> {
     let mut entries: Vec<String> = Vec::new();
     for part in text.split(',') {
-        let names_more = part
+        let is_attribute = part
             .split(':')
             .next()
             .is_some_and(|name| name.contains('='));
-        let goes_on = |entry: &&mut String| {
+        let is_continued = |entry: &&mut String| {
             let is_subject = entry.starts_with("x509:") && entry.matches(':').count() == 1;
-            is_subject && (names_more || entry.ends_with('\\'))
+            is_subject && (is_attribute || entry.ends_with('\\'))
         };
-        match entries.last_mut().filter(goes_on) {
+        match entries.last_mut().filter(is_continued) {
             Some(entry) => {
                 entry.push(',');
                 entry.push_str(part);
@@ -264,7 +271,7 @@ fn entries(text: &str) -> Vec<String> {
 }
 
 /// Parses `scheme:id:perms,…`. An id may contain colons.
-fn acl(text: &str) -> Result<Vec<Acl>, Refusal> {
+fn parse_acl(text: &str) -> Result<Vec<Acl>, ShellError> {
     let entry = |text: &str| {
         let parts = text.split_once(':').and_then(|(scheme, rest)| {
             let (id, letters) = rest.rsplit_once(':')?;
@@ -292,76 +299,88 @@ fn acl(text: &str) -> Result<Vec<Acl>, Refusal> {
         }
         Ok(entry)
     };
-    let acl: Result<Vec<Acl>, String> = entries(text).iter().map(|text| entry(text)).collect();
-    acl.map_err(Refusal::usage)
+    let acl: Result<Vec<Acl>, String> = split_acl_entries(text)
+        .iter()
+        .map(|text| entry(text))
+        .collect();
+    acl.map_err(ShellError::usage)
 }
 
-pub(super) fn add_auth(ask: Asker<'_>, scheme: &str, auth: Option<&str>) -> Done {
+pub(super) fn add_auth(requests: Requests<'_>, scheme: &str, auth: Option<&str>) -> ShellResult {
     let auth = Bytes::copy_from_slice(auth.unwrap_or_default().as_bytes());
-    match ask.link.add_identity(scheme, auth)?.err {
+    match requests.session.add_identity(scheme, auth)?.err {
         0 => Ok(()),
         // Do not echo the scheme: in `addauth user:password` it contains the password.
-        _ if scheme.contains(':') => Err(Refusal::new(
+        _ if scheme.contains(':') => Err(ShellError::new(
             "KeeperErrorCode = AuthFailed: expected a scheme first, as in addauth digest USER:PASSWORD",
         )),
-        _ => Err(Refusal::new(format!(
+        _ => Err(ShellError::new(format!(
             "KeeperErrorCode = AuthFailed: the server rejected the credentials for scheme {scheme}"
         ))),
     }
 }
 
-pub(super) fn sync(ask: Asker<'_>, out: &mut Out, path: &str) -> Done {
-    let path = Some(real(ask, path)?);
-    let answer = ask.link.ask(OpCode::Sync, None, &|out| {
+pub(super) fn sync(requests: Requests<'_>, out: &mut Output, path: &str) -> ShellResult {
+    let path = Some(resolve_path(requests, path)?);
+    let answer = requests.session.request(OpCode::Sync, None, &|out| {
         OptPathRequest { path: path.clone() }.encode(out);
     })?;
     match answer.err {
         0 => Ok(out.line("Sync is OK")?),
-        err => Err(Refusal::new(format!("Sync has failed. rc={err}"))),
+        err => Err(ShellError::new(format!("Sync has failed. rc={err}"))),
     }
 }
 
-pub(super) fn ephemerals(ask: Asker<'_>, out: &mut Out, prefix: Option<&str>) -> Done {
+pub(super) fn ephemerals(
+    requests: Requests<'_>,
+    out: &mut Output,
+    prefix: Option<&str>,
+) -> ShellResult {
     let prefix = match prefix {
         Some(prefix) if !prefix.starts_with('/') => {
-            return Err(Refusal::usage(format!("{prefix}: a path must start with /")));
+            return Err(ShellError::usage(format!(
+                "{prefix}: a path must start with /"
+            )));
         }
-        Some(prefix) => ask.link.real(prefix),
-        None => ask.link.real("/"),
+        Some(prefix) => requests.session.server_path(prefix),
+        None => requests.session.server_path("/"),
     };
-    let answer = ask.ask(OpCode::GetEphemerals, &prefix, None, &|out| {
+    let answer = requests.send(OpCode::GetEphemerals, &prefix, None, &|out| {
         out.string(&prefix)
     })?;
     let mut reader = Reader::new(&answer.body);
     let paths: Vec<String> = reader.vector("ephemerals")?.unwrap_or_default();
-    let paths: Vec<String> = paths.iter().map(|path| ask.link.shown(path)).collect();
+    let paths: Vec<String> = paths
+        .iter()
+        .map(|path| requests.session.user_path(path))
+        .collect();
     Ok(out.list(&paths)?)
 }
 
-pub(super) fn count(ask: Asker<'_>, out: &mut Out, path: &str) -> Done {
-    let path = real(ask, path)?;
-    let answer = ask.ask(OpCode::GetAllChildrenNumber, &path, None, &|out| {
+pub(super) fn count(requests: Requests<'_>, out: &mut Output, path: &str) -> ShellResult {
+    let path = resolve_path(requests, path)?;
+    let answer = requests.send(OpCode::GetAllChildrenNumber, &path, None, &|out| {
         PathRequest { path: path.clone() }.encode(out);
     })?;
     let count = Reader::new(&answer.body).int("totalNumber")?;
     Ok(out.line(&count.to_string())?)
 }
 
-pub(super) fn add_watch(ask: Asker<'_>, watch: &AddWatch) -> Done {
-    let path = real(ask, &watch.path)?;
+pub(super) fn add_watch(requests: Requests<'_>, watch: &AddWatch) -> ShellResult {
+    let path = resolve_path(requests, &watch.path)?;
     let (mode, kind) = match watch.mode {
-        Mode::Persistent => (0, WatchMode::Persistent),
-        Mode::PersistentRecursive => (1, WatchMode::PersistentRecursive),
+        AddWatchMode::Persistent => (0, WatchMode::Persistent),
+        AddWatchMode::PersistentRecursive => (1, WatchMode::PersistentRecursive),
     };
-    ask.ask(OpCode::AddWatch, &path, Some(kind), &|out| {
+    requests.send(OpCode::AddWatch, &path, Some(kind), &|out| {
         let path = path.clone();
         AddWatchRequest { path, mode }.encode(out);
     })?;
     Ok(())
 }
 
-pub(super) fn remove_watches(ask: Asker<'_>, args: &RemoveWatches) -> Done {
-    let path = real(ask, &args.path)?;
+pub(super) fn remove_watches(requests: Requests<'_>, args: &RemoveWatches) -> ShellResult {
+    let path = resolve_path(requests, &args.path)?;
     let kind = match args {
         args if args.children => WatcherType::Children,
         args if args.data => WatcherType::Data,
@@ -369,19 +388,19 @@ pub(super) fn remove_watches(ask: Asker<'_>, args: &RemoveWatches) -> Done {
         args if args.recursive => WatcherType::PersistentRecursive,
         _ => WatcherType::Any,
     };
-    let removed = ask.ask(OpCode::RemoveWatches, &path, None, &|out| {
+    let removed = requests.send(OpCode::RemoveWatches, &path, None, &|out| {
         let (path, kind) = (path.clone(), kind as i32);
         WatchesRequest { path, kind }.encode(out);
     });
     if removed.is_ok() || args.local {
-        ask.link.forget_watches(&path, kind);
+        requests.session.forget_watches(&path, kind);
         return Ok(());
     }
     removed.map(drop)
 }
 
-pub(super) fn who_am_i(ask: Asker<'_>, out: &mut Out) -> Done {
-    let answer = ask.ask(OpCode::WhoAmI, "", None, &|_| ())?;
+pub(super) fn who_am_i(requests: Requests<'_>, out: &mut Output) -> ShellResult {
+    let answer = requests.send(OpCode::WhoAmI, "", None, &|_| ())?;
     let mut reader = Reader::new(&answer.body);
     let identities: Vec<ClientInfo> = reader.vector("clientInfo")?.unwrap_or_default();
     out.line("Auth scheme: User")?;
@@ -396,7 +415,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_that_no_server_is_asked_for() {
+    fn rejects_invalid_paths_locally() {
         for (path, reason) in [
             ("a", "Path must start with / character"),
             ("/a/", "Path must not end with / character"),
@@ -417,14 +436,14 @@ mod tests {
                 "Invalid path string \"/ä/b\u{1}\" caused by invalid character @4",
             ),
         ] {
-            assert_eq!(wrong(path).as_deref(), Some(reason));
+            assert_eq!(path_error(path).as_deref(), Some(reason));
         }
-        assert_eq!(wrong("/a/b"), None);
+        assert_eq!(path_error("/a/b"), None);
     }
 
     #[test]
-    fn acls_as_zkcli_takes_them() {
-        let read = acl("world:anyone:r,digest:joe:h=:cdrwa,ip:::1:w").unwrap();
+    fn parses_acls_like_zkcli() {
+        let read = parse_acl("world:anyone:r,digest:joe:h=:cdrwa,ip:::1:w").unwrap();
         let read: Vec<_> = read
             .iter()
             .map(|entry| (entry.perms, entry.id.id.as_deref()))
@@ -441,13 +460,13 @@ mod tests {
             "x509:CN=a,ip:::1:w",
             "sasl:bob,sasl:ann=:r",
         ] {
-            assert!(acl(text).is_err(), "{text:?}");
+            assert!(parse_acl(text).is_err(), "{text:?}");
         }
     }
 
     #[test]
-    fn the_subject_of_a_certificate_has_commas() {
-        let read = acl(r"x509:CN=a,O=Example\, Inc.,C=DE:cdrwa,sasl:bob:r").unwrap();
+    fn x509_subject_may_contain_commas() {
+        let read = parse_acl(r"x509:CN=a,O=Example\, Inc.,C=DE:cdrwa,sasl:bob:r").unwrap();
         let read: Vec<_> = read.iter().map(|entry| entry.id.id.as_deref()).collect();
         assert_eq!(read, [Some(r"CN=a,O=Example\, Inc.,C=DE"), Some("bob")]);
     }

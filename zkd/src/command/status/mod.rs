@@ -6,7 +6,7 @@
 //! parallel, and one that serves is enough. The query is `srvr`, which ZooKeeper enables by
 //! default. Apache counterpart: `zkServer.sh status`.
 
-mod answer;
+mod srvr;
 mod target;
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -18,14 +18,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use super::{EXIT_CONFIG, print, say};
-use answer::Answer;
-use target::Target;
+use self::srvr::SrvrResult;
+use self::target::Target;
+use super::{EXIT_CONFIG, print, print_stderr};
 use zkd::config::Config;
-use zkd::runtime::Visitor;
+use zkd::runtime::LocalTlsClient;
 
 /// Maximum number of response bytes to read. A `srvr` response has about 300.
-const ANSWER_MAX: u64 = 64 << 10;
+const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// Text printed at the end of `zkd status --help`.
 const AFTER_HELP: &str = "Exit codes:\n  0  the server is serving clients\n  1  the server is not serving, or did not \
@@ -44,7 +44,7 @@ pub(crate) struct StatusArgs {
     pub(crate) target: Option<String>,
 
     /// How long to wait for a response, such as 5s or 500ms.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     /// Print the result as a JSON object, even if the server is not serving.
@@ -58,31 +58,36 @@ pub(crate) fn run(args: &StatusArgs) -> ExitCode {
         Ok(target) => target,
         Err(problems) => {
             for problem in problems.lines() {
-                say(&format!("error: {problem}"));
+                print_stderr(&format!("error: {problem}"));
             }
             return ExitCode::from(EXIT_CONFIG);
         }
     };
-    let visitor = match target.tls.as_ref().map(Visitor::for_status).transpose() {
-        Ok(visitor) => visitor,
+    let tls = match target
+        .tls
+        .as_ref()
+        .map(LocalTlsClient::for_status)
+        .transpose()
+    {
+        Ok(tls) => tls,
         Err(problem) => {
-            say(&format!("error: {problem}"));
+            print_stderr(&format!("error: {problem}"));
             return ExitCode::from(EXIT_CONFIG);
         }
     };
-    let answer = ask(&target, visitor.as_ref(), args.timeout);
-    let code = if answer.serves() {
+    let status = query(&target, tls.as_ref(), args.timeout);
+    let code = if status.is_serving() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     };
     if args.json {
-        return print(&format!("{}\n", answer.json()), code);
+        return print(&format!("{}\n", status.json()), code);
     }
-    match answer.text() {
+    match status.text() {
         Ok(text) => print(&text, code),
         Err(reason) => {
-            say(&format!("error: {reason}"));
+            print_stderr(&format!("error: {reason}"));
             code
         }
     }
@@ -90,131 +95,143 @@ pub(crate) fn run(args: &StatusArgs) -> ExitCode {
 
 /// Returns the mode (such as `leader`) of the server that `config` describes, or the reason why it
 /// is not serving.
-pub(super) fn mode_of(config: &Config, limit: Duration) -> Result<String, String> {
-    let target = Target::of_config(config)?;
-    let visitor = target.tls.as_ref().map(Visitor::for_status).transpose()?;
-    ask(&target, visitor.as_ref(), limit).mode()
+pub(super) fn query_mode(config: &Config, timeout: Duration) -> Result<String, String> {
+    let target = Target::from_config(config)?;
+    let tls = target
+        .tls
+        .as_ref()
+        .map(LocalTlsClient::for_status)
+        .transpose()?;
+    query(&target, tls.as_ref(), timeout).mode()
 }
 
 /// Queries all addresses of `target` and returns the most informative result within the timeout.
-fn ask(target: &Target, visitor: Option<&Visitor>, limit: Duration) -> Answer {
-    let deadline = Instant::now() + limit;
-    let (sender, answers) = channel();
+fn query(target: &Target, tls: Option<&LocalTlsClient>, timeout: Duration) -> SrvrResult {
+    let deadline = Instant::now() + timeout;
+    let (sender, results) = channel();
     for (host, port) in &target.hosts {
         let (host, port, sender) = (host.clone(), *port, sender.clone());
-        let visitor = visitor.cloned();
-        thread::spawn(move || ask_host(&host, port, visitor.as_ref(), deadline, &sender));
+        let tls = tls.cloned();
+        thread::spawn(move || query_host(&host, port, tls.as_ref(), deadline, &sender));
     }
     drop(sender);
-    best(&answers, deadline).unwrap_or_else(|| {
-        let reason = format!("no response within {limit:?}");
-        Answer::none(target.to_string(), reason)
+    best_result(&results, deadline).unwrap_or_else(|| {
+        let reason = format!("no response within {timeout:?}");
+        SrvrResult::no_response(target.to_string(), reason)
     })
 }
 
-fn best(answers: &Receiver<Answer>, deadline: Instant) -> Option<Answer> {
-    let mut best: Option<Answer> = None;
+fn best_result(results: &Receiver<SrvrResult>, deadline: Instant) -> Option<SrvrResult> {
+    let mut best: Option<SrvrResult> = None;
     loop {
-        match answers.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok(answer) if answer.serves() => return Some(answer),
+        match results.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            Ok(answer) if answer.is_serving() => return Some(answer),
             // Prefer a response to a connection error. Otherwise keep the first result, which is
             // the likeliest address.
             Ok(answer) => {
-                if best.as_ref().is_none_or(|best| answer.says_more_than(best)) {
+                if best
+                    .as_ref()
+                    .is_none_or(|best| answer.is_more_informative_than(best))
+                {
                     best = Some(answer);
                 }
             }
             Err(RecvTimeoutError::Disconnected) => return best,
             // One address timed out, and a connection error from another one would not explain
             // that.
-            Err(RecvTimeoutError::Timeout) => return best.filter(Answer::is_said),
+            Err(RecvTimeoutError::Timeout) => return best.filter(SrvrResult::has_response),
         }
     }
 }
 
 /// Queries all addresses of a host in parallel, so that an unresponsive one does not delay the
 /// others.
-fn ask_host(
+fn query_host(
     host: &str,
     port: u16,
-    visitor: Option<&Visitor>,
+    tls: Option<&LocalTlsClient>,
     deadline: Instant,
-    answers: &Sender<Answer>,
+    results: &Sender<SrvrResult>,
 ) {
     // The receiver is gone if another address has already succeeded.
-    let tell = |answer| drop(answers.send(answer));
+    let send = |answer| drop(results.send(answer));
     let found = match (host, port).to_socket_addrs() {
         Ok(found) => found,
         Err(error) => {
-            let name = target::named(host, port);
-            return tell(Answer::none(name, format!("failed to resolve the host name: {error}")));
+            let name = target::format_address(host, port);
+            return send(SrvrResult::no_response(
+                name,
+                format!("failed to resolve the host name: {error}"),
+            ));
         }
     };
     for address in found {
-        let (answers, visitor) = (answers.clone(), visitor.cloned());
+        let (results, tls) = (results.clone(), tls.cloned());
         thread::spawn(move || {
-            let visitor = visitor.as_ref();
-            let answer = match ask_address(address, visitor, "srvr", deadline) {
+            let tls = tls.as_ref();
+            let answer = match query_address(address, tls, "srvr", deadline) {
                 Ok(text) => {
-                    let answer = Answer::said(address, &text);
-                    let serves = answer.serves();
+                    let answer = SrvrResult::parse(address, &text);
+                    let serves = answer.is_serving();
                     // `mntr` only adds detail and may not be whitelisted, so give it at most half
                     // the remaining time.
                     let rest = deadline.saturating_duration_since(Instant::now());
-                    let soon = Instant::now() + rest / 2;
-                    let figures = serves.then(|| ask_address(address, visitor, "mntr", soon));
-                    answer.with_figures(&figures.and_then(Result::ok).unwrap_or_default())
+                    let mntr_deadline = Instant::now() + rest / 2;
+                    let mntr = serves.then(|| query_address(address, tls, "mntr", mntr_deadline));
+                    answer.with_mntr(&mntr.and_then(Result::ok).unwrap_or_default())
                 }
-                Err(error) => Answer::none(address.to_string(), reason(&error)),
+                Err(error) => SrvrResult::no_response(address.to_string(), describe_error(&error)),
             };
-            drop(answers.send(answer));
+            drop(results.send(answer));
         });
     }
 }
 
-fn ask_address(
+fn query_address(
     address: SocketAddr,
-    visitor: Option<&Visitor>,
-    word: &str,
+    tls: Option<&LocalTlsClient>,
+    command: &str,
     deadline: Instant,
 ) -> io::Result<String> {
-    let rest = || match deadline.saturating_duration_since(Instant::now()) {
+    let remaining = || match deadline.saturating_duration_since(Instant::now()) {
         Duration::ZERO => Err(io::Error::from(ErrorKind::TimedOut)),
         rest => Ok(rest),
     };
-    let stream = TcpStream::connect_timeout(&address, rest()?)?;
-    stream.set_write_timeout(Some(rest()?))?;
+    let stream = TcpStream::connect_timeout(&address, remaining()?)?;
+    stream.set_write_timeout(Some(remaining()?))?;
     // A server that keeps sending cannot delay the result, because the caller does not wait for
     // this thread.
-    stream.set_read_timeout(Some(rest()?))?;
-    match visitor {
-        None => ask_on(stream, word),
-        Some(visitor) => ask_on(visitor.enter(stream)?, word),
+    stream.set_read_timeout(Some(remaining()?))?;
+    match tls {
+        None => send_command(stream, command),
+        Some(visitor) => send_command(visitor.connect(stream)?, command),
     }
 }
 
-fn ask_on(mut stream: impl Read + Write, word: &str) -> io::Result<String> {
-    stream.write_all(word.as_bytes())?;
-    let mut answer = Vec::new();
-    let read = stream.take(ANSWER_MAX).read_to_end(&mut answer);
-    if answer.is_empty() {
+fn send_command(mut stream: impl Read + Write, command: &str) -> io::Result<String> {
+    stream.write_all(command.as_bytes())?;
+    let mut response = Vec::new();
+    let read = stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response);
+    if response.is_empty() {
         read?;
     }
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
 /// Describes a connection error for the operator.
-fn reason(error: &io::Error) -> String {
+fn describe_error(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::ConnectionRefused => "connection refused: no server is listening".to_owned(),
-        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => answer::CLOSED.to_owned(),
-        ErrorKind::TimedOut | ErrorKind::WouldBlock => "timed out waiting for a response".to_owned(),
+        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => srvr::CLOSED_MESSAGE.to_owned(),
+        ErrorKind::TimedOut | ErrorKind::WouldBlock => {
+            "timed out waiting for a response".to_owned()
+        }
         _ => format!("query failed: {error}"),
     }
 }
 
 /// Parses a duration such as `5s`, `500ms` or `1.5s`. A plain number means seconds.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = match text.find(|c: char| c.is_ascii_alphabetic()) {
         Some(at) => text.split_at(at),
         None => (text, "s"),
@@ -237,12 +254,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times() {
+    fn parses_durations() {
         for (text, ms) in [("5s", 5000), ("500ms", 500), ("2", 2000), ("1.5s", 1500)] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
+            assert_eq!(
+                parse_duration(text),
+                Ok(Duration::from_millis(ms)),
+                "{text}"
+            );
         }
         for text in ["", "0", "-1s", "5h", "s", "1e999", "nan"] {
-            assert!(duration(text).is_err(), "{text:?}");
+            assert!(parse_duration(text).is_err(), "{text:?}");
         }
     }
 }

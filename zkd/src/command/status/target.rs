@@ -4,15 +4,15 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use zkd::config::{Config, TlsSide, delimited};
-use zkd::config_files::{self, Purpose};
+use zkd::config::{Config, TlsSettings, bracket_host};
+use zkd::config_files::{self, LoadMode};
 
 /// Configuration file that is used when no target is given.
-const CONFIG: &str = "zoo.cfg";
+const DEFAULT_CONFIG_FILE: &str = "zoo.cfg";
 /// Port used for an address without one.
-const PORT: u16 = 2181;
+const DEFAULT_PORT: u16 = 2181;
 /// Addresses to query for a server that listens on the wildcard address.
-const HERE: [&str; 2] = ["127.0.0.1", "::1"];
+const LOOPBACK_HOSTS: [&str; 2] = ["127.0.0.1", "::1"];
 
 /// The addresses to query.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(super) struct Target {
     /// Hosts and ports, the most likely first.
     pub(super) hosts: Vec<(String, u16)>,
     /// The server's TLS settings, if it accepts only TLS clients.
-    pub(super) tls: Option<TlsSide>,
+    pub(super) tls: Option<TlsSettings>,
 }
 
 impl Target {
@@ -28,24 +28,26 @@ impl Target {
     ///
     /// # Errors
     /// Returns the problems found, one per line.
-    pub(super) fn find(said: Option<&str>) -> Result<Self, String> {
-        match said {
-            None => Self::of_file(Some(Path::new(CONFIG)).filter(|file| file.exists())),
-            Some(said) if is_file(said) => Self::of_file(Some(Path::new(said))),
-            Some(said) => Self::of_address(said),
+    pub(super) fn find(arg: Option<&str>) -> Result<Self, String> {
+        match arg {
+            None => {
+                Self::from_file(Some(Path::new(DEFAULT_CONFIG_FILE)).filter(|file| file.exists()))
+            }
+            Some(arg) if is_file(arg) => Self::from_file(Some(Path::new(arg))),
+            Some(arg) => Self::from_address(arg),
         }
     }
 
-    fn of_file(file: Option<&Path>) -> Result<Self, String> {
+    fn from_file(file: Option<&Path>) -> Result<Self, String> {
         // Ignore configuration warnings: the server logged them at startup.
-        let reading = config_files::load(file, Purpose::Look, &config_files::variable);
+        let reading = config_files::load(file, LoadMode::Look, &config_files::env_var);
         let reading = reading.map_err(|error| error.to_string())?;
-        Self::of_config(&reading.config)
+        Self::from_config(&reading.config)
     }
 
-    pub(super) fn of_config(config: &Config) -> Result<Self, String> {
+    pub(super) fn from_config(config: &Config) -> Result<Self, String> {
         if let Some((host, port)) = config.client_address() {
-            return Ok(Self::at(host.unwrap_or_default(), port));
+            return Ok(Self::new(host.unwrap_or_default(), port));
         }
         let Some(port) = config.tls.client_port else {
             return Err(format!(
@@ -56,43 +58,43 @@ impl Target {
         let host = config.tls.client_port_address.as_deref();
         Ok(Self {
             tls: Some(config.tls.clients.clone()),
-            ..Self::at(host.unwrap_or_default(), port)
+            ..Self::new(host.unwrap_or_default(), port)
         })
     }
 
     /// Parses `host:port`, `[::1]:2181`, `::1`, `host`, `2181` or `:2181`.
-    fn of_address(said: &str) -> Result<Self, String> {
-        let wrong = || {
+    fn from_address(text: &str) -> Result<Self, String> {
+        let invalid = || {
             format!(
-                "invalid address {said:?}: expected HOST:PORT, HOST, PORT or the path of a zoo.cfg"
+                "invalid address {text:?}: expected HOST:PORT, HOST, PORT or the path of a zoo.cfg"
             )
         };
-        if let Ok(address) = said.parse::<SocketAddr>() {
-            return Ok(Self::at(&address.ip().to_string(), address.port()));
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return Ok(Self::new(&address.ip().to_string(), address.port()));
         }
-        let bare = said.trim_start_matches('[').trim_end_matches(']');
+        let bare = text.trim_start_matches('[').trim_end_matches(']');
         if bare.parse::<IpAddr>().is_ok() {
-            return Ok(Self::at(bare, PORT));
+            return Ok(Self::new(bare, DEFAULT_PORT));
         }
-        let (host, port) = match said.rsplit_once(':') {
-            Some((host, port)) => (host, port.parse().map_err(|_| wrong())?),
-            None => match said.parse() {
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, port)) => (host, port.parse().map_err(|_| invalid())?),
+            None => match text.parse() {
                 Ok(port) => ("", port),
-                Err(_) => (said, PORT),
+                Err(_) => (text, DEFAULT_PORT),
             },
         };
         let is_name = |c: char| c.is_alphanumeric() || matches!(c, '-' | '.' | '_');
-        if port == 0 || !host.chars().all(is_name) || said.is_empty() {
-            return Err(wrong());
+        if port == 0 || !host.chars().all(is_name) || text.is_empty() {
+            return Err(invalid());
         }
-        Ok(Self::at(host, port))
+        Ok(Self::new(host, port))
     }
 
-    fn at(host: &str, port: u16) -> Self {
+    fn new(host: &str, port: u16) -> Self {
         let ip = host.trim_start_matches('[').trim_end_matches(']');
-        let everywhere = ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-        let hosts = if host.is_empty() || everywhere {
-            HERE.map(|here| (here.to_owned(), port)).into()
+        let is_wildcard = ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        let hosts = if host.is_empty() || is_wildcard {
+            LOOPBACK_HOSTS.map(|here| (here.to_owned(), port)).into()
         } else {
             vec![(ip.to_owned(), port)]
         };
@@ -102,24 +104,27 @@ impl Target {
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = self.hosts.iter().map(|(host, port)| named(host, *port));
+        let names = self
+            .hosts
+            .iter()
+            .map(|(host, port)| format_address(host, *port));
         f.write_str(&names.collect::<Vec<_>>().join(" and "))
     }
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
-pub(super) fn named(host: &str, port: u16) -> String {
-    format!("{}:{port}", delimited(host))
+pub(super) fn format_address(host: &str, port: u16) -> String {
+    format!("{}:{port}", bracket_host(host))
 }
 
 /// Returns true if the argument looks like a file path. Such an argument is never resolved as a
 /// host name.
-fn is_file(said: &str) -> bool {
-    let path = Path::new(said);
-    if said.contains("://") {
+fn is_file(arg: &str) -> bool {
+    let path = Path::new(arg);
+    if arg.contains("://") {
         return false;
     }
-    path.is_file() || said.contains('/') || path.extension().is_some_and(|end| end == "cfg")
+    path.is_file() || arg.contains('/') || path.extension().is_some_and(|end| end == "cfg")
 }
 
 #[cfg(test)]
@@ -127,8 +132,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_as_people_write_them() {
-        for (said, host, port) in [
+    fn parses_address_forms() {
+        for (text, host, port) in [
             ("10.0.0.1:2182", "10.0.0.1", 2182),
             ("10.0.0.1", "10.0.0.1", 2181),
             ("zk-0.zk:2181", "zk-0.zk", 2181),
@@ -137,10 +142,10 @@ mod tests {
             ("[fd00::7]", "fd00::7", 2181),
             ("fd00::7", "fd00::7", 2181),
         ] {
-            let target = Target::of_address(said).unwrap();
-            assert_eq!(target.hosts, [(host.to_owned(), port)], "{said}");
+            let target = Target::from_address(text).unwrap();
+            assert_eq!(target.hosts, [(host.to_owned(), port)], "{text}");
         }
-        for said in [
+        for text in [
             "2181",
             ":2181",
             "0.0.0.0:2181",
@@ -148,14 +153,14 @@ mod tests {
             "::",
             "0.0.0.0",
         ] {
-            let target = Target::of_address(said).unwrap();
+            let target = Target::from_address(text).unwrap();
             assert_eq!(
                 target.to_string(),
                 "127.0.0.1:2181 and [::1]:2181",
-                "{said}"
+                "{text}"
             );
         }
-        for said in [
+        for text in [
             "",
             "host:",
             "host:0",
@@ -165,12 +170,12 @@ mod tests {
             "0",
             "[::1]:x",
         ] {
-            assert!(Target::of_address(said).is_err(), "{said:?}");
+            assert!(Target::from_address(text).is_err(), "{text:?}");
         }
     }
 
     #[test]
-    fn a_path_is_no_host() {
+    fn distinguishes_paths_from_hosts() {
         assert!(is_file("conf/zoo.cfg") && is_file("zoo.cfg") && is_file("./x"));
         assert!(!is_file("zk-0.zk:2181") && !is_file("localhost"));
         assert!(!is_file("http://host"));

@@ -14,29 +14,29 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use zkd::ids::Zxid;
-use zkd::storage::{self, LogFile, LogPiece, LogRecord};
+use zkd::storage::{self, LogFile, LogItem, LogRecord};
 
-use super::{EXIT_DATA, Failure, data, print, words};
+use super::{CommandError, EXIT_DATA, data_dirs, format, print};
 
 /// Arguments of `txnlog`.
 #[derive(Debug, Args)]
 pub(crate) struct TxnLogArgs {
     #[command(subcommand)]
-    tool: Tool,
+    tool: TxnLogCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Tool {
+enum TxnLogCommand {
     /// Print the transactions, one per line, and any corruption.
-    Show(LookArgs),
+    Show(InspectArgs),
     /// Check transaction logs for corruption and summarize their contents.
-    Verify(LookArgs),
+    Verify(InspectArgs),
     /// Copy a transaction log up to a given zxid.
     Chop(ChopArgs),
 }
 
 #[derive(Debug, Args)]
-struct LookArgs {
+struct InspectArgs {
     /// Transaction log files (log.HEX), or data directories to read all their logs.
     #[arg(required = true, value_name = "LOG|DIR")]
     paths: Vec<PathBuf>,
@@ -53,34 +53,34 @@ struct ChopArgs {
     log: PathBuf,
 
     /// The last zxid to copy, such as 0x100000010.
-    #[arg(short = 'z', long, value_parser = words::zxid)]
+    #[arg(short = 'z', long, value_parser = format::parse_zxid)]
     zxid: Zxid,
 }
 
 /// Runs the subcommand. Exits with status 3 if a log is corrupt.
 pub(crate) fn run(args: &TxnLogArgs) -> ExitCode {
     let done = match &args.tool {
-        Tool::Show(args) => look(args, show),
-        Tool::Verify(args) => look(args, verify),
-        Tool::Chop(args) => chop(args),
+        TxnLogCommand::Show(args) => inspect_logs(args, show),
+        TxnLogCommand::Verify(args) => inspect_logs(args, verify),
+        TxnLogCommand::Chop(args) => chop(args),
     };
-    done.unwrap_or_else(|failure| failure.tell())
+    done.unwrap_or_else(|failure| failure.report())
 }
 
 /// Function that processes one transaction log and returns true if it is intact.
-type Look = fn(&str, LogFile<File>, bool, &mut dyn Write) -> Result<bool, Failure>;
+type InspectFn = fn(&str, LogFile<File>, bool, &mut dyn Write) -> Result<bool, CommandError>;
 
-fn look(args: &LookArgs, one: Look) -> Result<ExitCode, Failure> {
+fn inspect_logs(args: &InspectArgs, inspect: InspectFn) -> Result<ExitCode, CommandError> {
     let mut out = BufWriter::new(io::stdout().lock());
-    let mut is_whole = true;
+    let mut is_intact = true;
     for path in &args.paths {
-        let (disk, names) = data::files_at(path, "transaction logs", storage::log_names)?;
+        let (disk, names) = data_dirs::resolve_files(path, "transaction logs", storage::log_names)?;
         for name in names {
-            is_whole &= one(&name, LogFile::open(&disk, &name)?, args.json, &mut out)?;
+            is_intact &= inspect(&name, LogFile::open(&disk, &name)?, args.json, &mut out)?;
         }
     }
     out.flush()?;
-    Ok(if is_whole {
+    Ok(if is_intact {
         ExitCode::SUCCESS
     } else {
         ExitCode::from(EXIT_DATA)
@@ -92,58 +92,61 @@ fn show(
     mut log: LogFile<File>,
     as_json: bool,
     out: &mut dyn Write,
-) -> Result<bool, Failure> {
+) -> Result<bool, CommandError> {
     if !as_json {
         writeln!(out, "ZooKeeper Transactional Log File {name}")?;
     }
-    let (mut count, mut is_whole) = (0_u64, true);
-    while let Some(piece) = log.next_piece()? {
+    let (mut count, mut is_intact) = (0_u64, true);
+    while let Some(piece) = log.next_item()? {
         match piece {
-            LogPiece::Txn(record) => {
+            LogItem::Txn(record) => {
                 count += 1;
-                is_whole &= txn::write(&record, as_json, out)?;
+                is_intact &= txn::write(&record, as_json, out)?;
             }
-            LogPiece::Damage { offset, next, what } => {
-                is_whole = false;
+            LogItem::Damage { offset, next, what } => {
+                is_intact = false;
                 if as_json {
                     let damage =
                         json!({"log": name, "damage": what, "offset": offset, "next": next});
                     writeln!(out, "{damage}")?;
                 } else {
-                    writeln!(out, "CORRUPT {}", damage(offset, next, &what))?;
+                    writeln!(out, "CORRUPT {}", describe_corruption(offset, next, &what))?;
                 }
             }
-            LogPiece::End { offset, is_torn } if !as_json => {
+            LogItem::End { offset, is_torn } if !as_json => {
                 writeln!(
                     out,
                     "EOF reached after {count} txns{}.",
-                    tail(offset, is_torn)
+                    describe_tail(offset, is_torn)
                 )?;
             }
-            LogPiece::End { .. } => {}
+            LogItem::End { .. } => {}
         }
     }
-    Ok(is_whole)
+    Ok(is_intact)
 }
 
 /// Summary of one transaction log.
 #[derive(Default)]
-struct Contents {
+struct LogSummary {
     count: u64,
     first: Option<Zxid>,
     last: Option<Zxid>,
     end: Option<(u64, bool)>,
-    damage: Vec<(u64, Option<u64>, String)>,
+    corruptions: Vec<(u64, Option<u64>, String)>,
 }
 
-impl Contents {
+impl LogSummary {
     fn add(&mut self, record: &LogRecord) {
         self.count += 1;
         self.first.get_or_insert(record.zxid);
         self.last = self.last.max(Some(record.zxid));
-        if let Err(error) = txn::read(record) {
-            self.damage
-                .push((record.offset, None, txn::unreadable(record, &error)));
+        if let Err(error) = txn::decode(record) {
+            self.corruptions.push((
+                record.offset,
+                None,
+                txn::describe_decode_error(record, &error),
+            ));
         }
     }
 }
@@ -153,58 +156,60 @@ fn verify(
     mut log: LogFile<File>,
     as_json: bool,
     out: &mut dyn Write,
-) -> Result<bool, Failure> {
-    let mut found = Contents::default();
-    while let Some(piece) = log.next_piece()? {
+) -> Result<bool, CommandError> {
+    let mut contents = LogSummary::default();
+    while let Some(piece) = log.next_item()? {
         match piece {
-            LogPiece::Txn(record) => found.add(&record),
-            LogPiece::Damage { offset, next, what } => found.damage.push((offset, next, what)),
-            LogPiece::End { offset, is_torn } => found.end = Some((offset, is_torn)),
+            LogItem::Txn(record) => contents.add(&record),
+            LogItem::Damage { offset, next, what } => {
+                contents.corruptions.push((offset, next, what))
+            }
+            LogItem::End { offset, is_torn } => contents.end = Some((offset, is_torn)),
         }
     }
-    let is_whole = found.damage.is_empty();
+    let is_intact = contents.corruptions.is_empty();
     if as_json {
-        let damage: Vec<_> = (found.damage.iter())
+        let damage: Vec<_> = (contents.corruptions.iter())
             .map(|(offset, next, what)| json!({"damage": what, "offset": offset, "next": next}))
             .collect();
         let summary = json!({
             "log": name,
-            "whole": is_whole,
-            "txns": found.count,
-            "first": found.first.map(|zxid| zxid.to_string()),
-            "last": found.last.map(|zxid| zxid.to_string()),
-            "end": found.end.map(|(offset, _)| offset),
-            "unfinished_write": found.end.is_some_and(|(_, is_torn)| is_torn),
+            "whole": is_intact,
+            "txns": contents.count,
+            "first": contents.first.map(|zxid| zxid.to_string()),
+            "last": contents.last.map(|zxid| zxid.to_string()),
+            "end": contents.end.map(|(offset, _)| offset),
+            "unfinished_write": contents.end.is_some_and(|(_, is_torn)| is_torn),
             "damage": damage,
         });
         writeln!(out, "{summary}")?;
-        return Ok(is_whole);
+        return Ok(is_intact);
     }
-    let state = if is_whole { "intact" } else { "CORRUPT" };
-    write!(out, "{name}: {state}, {} txns", found.count)?;
-    if let (Some(first), Some(last)) = (found.first, found.last) {
+    let state = if is_intact { "intact" } else { "CORRUPT" };
+    write!(out, "{name}: {state}, {} txns", contents.count)?;
+    if let (Some(first), Some(last)) = (contents.first, contents.last) {
         write!(out, " from {first} to {last}")?;
     }
-    let (offset, is_torn) = found.end.unwrap_or_default();
-    writeln!(out, "{}", tail(offset, is_torn))?;
-    for (offset, next, what) in found.damage {
-        writeln!(out, "  {}", damage(offset, next, &what))?;
+    let (offset, is_torn) = contents.end.unwrap_or_default();
+    writeln!(out, "{}", describe_tail(offset, is_torn))?;
+    for (offset, next, what) in contents.corruptions {
+        writeln!(out, "  {}", describe_corruption(offset, next, &what))?;
     }
-    Ok(is_whole)
+    Ok(is_intact)
 }
 
-fn damage(offset: u64, next: Option<u64>, what: &str) -> String {
-    let behind = match next {
+fn describe_corruption(offset: u64, next: Option<u64>, what: &str) -> String {
+    let suffix = match next {
         // Some causes already include the next offset.
         Some(next) if next == offset || what.contains(&format!("offset {next} ")) => String::new(),
         Some(next) => format!("; valid records resume at offset {next}"),
         None => "; nothing after it is readable".to_owned(),
     };
-    format!("at offset {offset}: {what}{behind}")
+    format!("at offset {offset}: {what}{suffix}")
 }
 
 /// Describes a torn write at the end of a log. Returns an empty string if there is none.
-fn tail(offset: u64, is_torn: bool) -> String {
+fn describe_tail(offset: u64, is_torn: bool) -> String {
     if is_torn {
         format!(", followed by a torn write at offset {offset}, which was never acknowledged")
     } else {
@@ -212,67 +217,71 @@ fn tail(offset: u64, is_torn: bool) -> String {
     }
 }
 
-fn chop(args: &ChopArgs) -> Result<ExitCode, Failure> {
+fn chop(args: &ChopArgs) -> Result<ExitCode, CommandError> {
     let path = &args.log;
     if path.is_dir() {
-        return Err(Failure::refused(format!(
+        return Err(CommandError::invalid(format!(
             "{}: is a directory; specify a single transaction log file",
             path.display()
         )));
     }
-    let (disk, names) = data::files_at(path, "transaction logs", storage::log_names)?;
-    let _lock = data::lock(path.parent().unwrap_or(Path::new("")))?;
+    let (disk, names) = data_dirs::resolve_files(path, "transaction logs", storage::log_names)?;
+    let _lock = data_dirs::lock(path.parent().unwrap_or(Path::new("")))?;
     let mut log = LogFile::open(&disk, &names[0])?;
-    let (mut kept, mut left_out) = (0_u64, 0_u64);
+    let (mut kept, mut omitted) = (0_u64, 0_u64);
     let mut last = None;
     let mut end = None;
-    while let Some(piece) = log.next_piece()? {
+    while let Some(piece) = log.next_item()? {
         match piece {
-            LogPiece::Txn(record) if record.zxid <= args.zxid => {
+            LogItem::Txn(record) if record.zxid <= args.zxid => {
                 kept += 1;
                 last = Some(record.zxid);
             }
-            LogPiece::Txn(record) => {
+            LogItem::Txn(record) => {
                 end.get_or_insert(record.offset);
-                left_out += 1;
+                omitted += 1;
             }
-            LogPiece::End { offset, .. } => {
+            LogItem::End { offset, .. } => {
                 end.get_or_insert(offset);
             }
-            LogPiece::Damage { offset, next, what } if end.is_none() => {
-                return Err(Failure {
+            LogItem::Damage { offset, next, what } if end.is_none() => {
+                return Err(CommandError {
                     code: EXIT_DATA,
-                    problems: format!("{} {}", path.display(), damage(offset, next, &what)),
+                    problems: format!(
+                        "{} {}",
+                        path.display(),
+                        describe_corruption(offset, next, &what)
+                    ),
                 });
             }
-            LogPiece::Damage { .. } => {}
+            LogItem::Damage { .. } => {}
         }
     }
     let (Some(end), true) = (end, last == Some(args.zxid)) else {
-        return Err(Failure::refused(format!(
+        return Err(CommandError::invalid(format!(
             "{}: transaction {} is not in this log",
             path.display(),
             args.zxid
         )));
     };
     let copy = PathBuf::from(format!("{}.chopped{:x}", path.display(), args.zxid.0));
-    copy_beginning(path, end, &copy).map_err(|error| {
+    copy_prefix(path, end, &copy).map_err(|error| {
         let what = if error.kind() == ErrorKind::AlreadyExists {
             "already exists; refusing to overwrite it".to_owned()
         } else {
             format!("failed to write: {error}")
         };
-        Failure::refused(format!("{}: {what}", copy.display()))
+        CommandError::invalid(format!("{}: {what}", copy.display()))
     })?;
     let text = format!(
-        "{}: copied {kept} txns up to {}; omitted {left_out} after it\n",
+        "{}: copied {kept} txns up to {}; omitted {omitted} after it\n",
         copy.display(),
         args.zxid
     );
     Ok(print(&text, ExitCode::SUCCESS))
 }
 
-fn copy_beginning(from: &Path, length: u64, to: &Path) -> io::Result<()> {
+fn copy_prefix(from: &Path, length: u64, to: &Path) -> io::Result<()> {
     let mut source = File::open(from)?.take(length);
     let mut copy = File::create_new(to)?;
     io::copy(&mut source, &mut copy)?;

@@ -9,27 +9,27 @@ use zkd::jute::{DecodeError, Reader};
 use zkd::record::data::Acl;
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{MultiOp, Txn, TxnRecord};
-use zkd::status::date;
+use zkd::status::format_date;
 use zkd::storage::LogRecord;
 
-use super::super::words;
+use super::super::format;
 
 /// Decodes the transaction in `record`.
-pub(super) fn read(record: &LogRecord) -> Result<TxnRecord, DecodeError> {
+pub(super) fn decode(record: &LogRecord) -> Result<TxnRecord, DecodeError> {
     TxnRecord::from_bytes(&record.txn)
 }
 
 /// Describes a record whose checksum is valid but whose transaction cannot be decoded.
-pub(super) fn unreadable(record: &LogRecord, error: &DecodeError) -> String {
+pub(super) fn describe_decode_error(record: &LogRecord, error: &DecodeError) -> String {
     format!("failed to decode transaction {}: {error}", record.zxid)
 }
 
 /// Writes one line for the transaction. Returns false if it cannot be decoded.
 pub(super) fn write(record: &LogRecord, as_json: bool, out: &mut dyn Write) -> io::Result<bool> {
-    let read = match read(record) {
+    let read = match decode(record) {
         Ok(read) => read,
         Err(error) => {
-            let what = unreadable(record, &error);
+            let what = describe_decode_error(record, &error);
             if as_json {
                 writeln!(out, "{}", json!({"damage": what, "offset": record.offset}))?;
             } else {
@@ -40,15 +40,15 @@ pub(super) fn write(record: &LogRecord, as_json: bool, out: &mut dyn Write) -> i
     };
     let header = &read.header;
     if as_json {
-        let mut line = object(header.kind, &read.txn);
+        let mut line = to_json(header.kind, &read.txn);
         line.insert("time".to_owned(), header.time.into());
         line.insert("session".to_owned(), header.client_id.to_string().into());
         line.insert("cxid".to_owned(), header.cxid.0.into());
         line.insert("zxid".to_owned(), header.zxid.to_string().into());
         writeln!(out, "{}", Value::Object(line))?;
     } else {
-        let (time, session, zxid) = (date(header.time), header.client_id, header.zxid);
-        let what = text(header.kind, &read.txn);
+        let (time, session, zxid) = (format_date(header.time), header.client_id, header.zxid);
+        let what = format_text(header.kind, &read.txn);
         let cxid = header.cxid.0;
         writeln!(
             out,
@@ -71,13 +71,16 @@ enum Field<'a> {
 impl Field<'_> {
     fn text(&self) -> String {
         match self {
-            Self::Path(path) => words::readable(path),
+            Self::Path(path) => format::escape_control(path),
             Self::Paths(paths) => {
-                let paths: Vec<_> = paths.iter().map(|path| words::readable(path)).collect();
+                let paths: Vec<_> = paths
+                    .iter()
+                    .map(|path| format::escape_control(path))
+                    .collect();
                 paths.join(",")
             }
-            Self::Data(data) => words::data_text(data.as_deref()),
-            Self::Acl(acl) => words::acl_text(acl.as_deref().unwrap_or_default()),
+            Self::Data(data) => format::data_text(data.as_deref()),
+            Self::Acl(acl) => format::acl_text(acl.as_deref().unwrap_or_default()),
             Self::Number(number) => number.to_string(),
             Self::Flag(flag) => flag.to_string(),
         }
@@ -87,8 +90,8 @@ impl Field<'_> {
         match self {
             Self::Path(path) => json!(path),
             Self::Paths(paths) => json!(paths),
-            Self::Data(data) => json!(words::base64(data.as_deref())),
-            Self::Acl(acl) => words::acl_json(acl.as_deref().unwrap_or_default()),
+            Self::Data(data) => json!(format::base64(data.as_deref())),
+            Self::Acl(acl) => format::acl_json(acl.as_deref().unwrap_or_default()),
             Self::Number(number) => json!(number),
             Self::Flag(flag) => json!(flag),
         }
@@ -141,37 +144,37 @@ fn fields(txn: &Txn) -> Vec<(&'static str, Field<'_>)> {
 }
 
 /// Decodes one operation of a `multi`.
-fn operation(op: &MultiOp) -> Result<Txn, DecodeError> {
+fn decode_multi_op(op: &MultiOp) -> Result<Txn, DecodeError> {
     Txn::decode(
         op.kind,
         &mut Reader::new(op.data.as_deref().unwrap_or_default()),
     )
 }
 
-fn text(kind: i32, txn: &Txn) -> String {
+fn format_text(kind: i32, txn: &Txn) -> String {
     let fields: Vec<String> = match txn {
         Txn::Multi(multi) => {
-            let ops = multi.ops.iter().map(|op| match operation(op) {
-                Ok(txn) => text(op.kind, &txn),
-                Err(error) => format!("{} (failed to decode: {error})", name(op.kind)),
+            let ops = multi.ops.iter().map(|op| match decode_multi_op(op) {
+                Ok(txn) => format_text(op.kind, &txn),
+                Err(error) => format!("{} (failed to decode: {error})", type_name(op.kind)),
             });
-            return format!("{} {}", name(kind), ops.collect::<Vec<_>>().join("; "));
+            return format!("{} {}", type_name(kind), ops.collect::<Vec<_>>().join("; "));
         }
         txn => fields(txn).iter().map(|(_, field)| field.text()).collect(),
     };
-    format!("{} {}", name(kind), fields.join(","))
+    format!("{} {}", type_name(kind), fields.join(","))
 }
 
-fn object(kind: i32, txn: &Txn) -> Map<String, Value> {
+fn to_json(kind: i32, txn: &Txn) -> Map<String, Value> {
     let mut object: Map<String, Value> = fields(txn)
         .iter()
         .map(|(name, field)| ((*name).to_owned(), field.json()))
         .collect();
-    object.insert("type".to_owned(), name(kind).into());
+    object.insert("type".to_owned(), type_name(kind).into());
     if let Txn::Multi(multi) = txn {
-        let ops = multi.ops.iter().map(|op| match operation(op) {
-            Ok(txn) => Value::Object(self::object(op.kind, &txn)),
-            Err(error) => json!({"type": name(op.kind), "damage": error.to_string()}),
+        let ops = multi.ops.iter().map(|op| match decode_multi_op(op) {
+            Ok(txn) => Value::Object(to_json(op.kind, &txn)),
+            Err(error) => json!({"type": type_name(op.kind), "damage": error.to_string()}),
         });
         object.insert("ops".to_owned(), ops.collect());
     }
@@ -179,7 +182,7 @@ fn object(kind: i32, txn: &Txn) -> Map<String, Value> {
 }
 
 /// Returns the name that Apache's tool prints for a transaction type.
-fn name(kind: i32) -> &'static str {
+fn type_name(kind: i32) -> &'static str {
     match OpCode::from_code(kind) {
         Some(OpCode::Create) => "create",
         Some(OpCode::Create2) => "create2",

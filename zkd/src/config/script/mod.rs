@@ -12,8 +12,8 @@ mod syntax;
 use std::collections::BTreeMap;
 
 use self::syntax::{Command, CommandKind, PartKind, SyntaxError, Word, is_name, plain_text};
-use super::error::{ConfigError, Place, Problem};
-use super::flags::Variables;
+use super::env::Variables;
+use super::error::{ConfigError, Problem, SourceLocation};
 
 /// Placeholder for unknown, nonempty text without whitespace, such as a date. A bash value cannot
 /// contain NUL.
@@ -43,7 +43,7 @@ pub(crate) trait ScriptFiles {
 /// A line whose effect cannot be determined, and the reason.
 #[derive(Clone)]
 pub(super) struct Unevaluable {
-    pub(super) place: Place,
+    pub(super) place: SourceLocation,
     pub(super) reason: String,
 }
 
@@ -70,12 +70,12 @@ pub(super) type Evaluated<T> = Result<T, Unevaluable>;
 type Status = Evaluated<bool>;
 
 /// Reason why a script ends before its last line.
-enum Stop {
+enum EarlyExit {
     Return,
     Error(Unevaluable),
 }
 
-impl From<Unevaluable> for Stop {
+impl From<Unevaluable> for EarlyExit {
     fn from(error: Unevaluable) -> Self {
         Self::Error(error)
     }
@@ -86,16 +86,16 @@ pub(super) struct Shell<'a> {
     environment: Variables<'a>,
     files: &'a dyn ScriptFiles,
     /// Variables that scripts have set (`Some`) or unset (`None`), with the line that did so.
-    assigned: BTreeMap<String, (Evaluated<Option<String>>, Place)>,
+    assigned: BTreeMap<String, (Evaluated<Option<String>>, SourceLocation)>,
     /// Variables that scripts have exported (true) or unset (false).
     exported: BTreeMap<String, bool>,
     /// `set -a` is in effect.
     exports_all: bool,
     /// The line on which each flag was first assigned.
-    origins: BTreeMap<String, Place>,
+    origins: BTreeMap<String, SourceLocation>,
     /// Set while commands are evaluated that bash may or may not run.
     uncertainty: Option<Unevaluable>,
-    place: Place,
+    place: SourceLocation,
     files_read: usize,
 }
 
@@ -109,7 +109,7 @@ impl<'a> Shell<'a> {
             exports_all: false,
             origins: BTreeMap::new(),
             uncertainty: None,
-            place: Place::whole(""),
+            place: SourceLocation::without_line(""),
             files_read: 0,
         }
     }
@@ -121,24 +121,24 @@ impl<'a> Shell<'a> {
             return Err(self.unevaluable("too many files are sourced"));
         }
         let bytes = self.files.read(path).map_err(|error| Unevaluable {
-            place: Place::whole(path),
+            place: SourceLocation::without_line(path),
             reason: format!("failed to read the script: {error}"),
         })?;
         let text = String::from_utf8_lossy(&bytes);
         let commands = check_encoding(&text).and_then(|()| syntax::parse(&text));
         let commands = commands.map_err(|SyntaxError(line, reason)| Unevaluable {
-            place: Place {
+            place: SourceLocation {
                 name: path.to_owned(),
                 line: Some(line),
             },
             reason: reason.to_owned(),
         })?;
-        let caller = std::mem::replace(&mut self.place, Place::whole(path));
+        let caller = std::mem::replace(&mut self.place, SourceLocation::without_line(path));
         let ended = self.run_all(&commands);
         self.place = caller;
         match ended {
-            Ok(_) | Err(Stop::Return) => Ok(()),
-            Err(Stop::Error(error)) => Err(error),
+            Ok(_) | Err(EarlyExit::Return) => Ok(()),
+            Err(EarlyExit::Error(error)) => Err(error),
         }
     }
 
@@ -147,7 +147,10 @@ impl<'a> Shell<'a> {
         let value = self.uncertainty.clone().map_or(value, Err);
         if let Ok(Some(text)) = &value {
             let inherited = (self.environment)(name).unwrap_or_default();
-            for (text, place) in [(&inherited, &Place::whole(name)), (text, &self.place)] {
+            for (text, place) in [
+                (&inherited, &SourceLocation::without_line(name)),
+                (text, &self.place),
+            ] {
                 for flag in text.split_ascii_whitespace() {
                     let origin = self.origins.entry(flag.to_owned());
                     origin.or_insert_with(|| place.clone());
@@ -182,19 +185,22 @@ impl<'a> Shell<'a> {
     }
 
     /// Returns the line that last assigned a variable, or the variable if it is inherited.
-    pub(super) fn place_of(&self, name: &str) -> Place {
+    pub(super) fn place_of(&self, name: &str) -> SourceLocation {
         let assigned = self.assigned.get(name);
-        assigned.map_or_else(|| Place::whole(name), |(_, place)| place.clone())
+        assigned.map_or_else(
+            || SourceLocation::without_line(name),
+            |(_, place)| place.clone(),
+        )
     }
 
     /// Returns the line that put `flag` into the variable `name`.
-    pub(super) fn origin(&self, name: &str, flag: &str) -> Place {
+    pub(super) fn origin(&self, name: &str, flag: &str) -> SourceLocation {
         let origin = self.origins.get(flag);
         let origin = origin.filter(|_| self.assigned.contains_key(name));
         origin.cloned().unwrap_or_else(|| self.place_of(name))
     }
 
-    fn run_all(&mut self, commands: &[Command]) -> Result<Status, Stop> {
+    fn run_all(&mut self, commands: &[Command]) -> Result<Status, EarlyExit> {
         let mut status = Ok(true);
         for command in commands {
             status = self.run(command)?;
@@ -202,7 +208,7 @@ impl<'a> Shell<'a> {
         Ok(status)
     }
 
-    fn run(&mut self, command: &Command) -> Result<Status, Stop> {
+    fn run(&mut self, command: &Command) -> Result<Status, EarlyExit> {
         self.place.line = Some(command.line);
         match &command.kind {
             CommandKind::Simple(words) => self.run_simple(words),
@@ -242,7 +248,7 @@ impl<'a> Shell<'a> {
         &mut self,
         unknown: Unevaluable,
         commands: impl IntoIterator<Item = &'c Command>,
-    ) -> Result<Status, Stop> {
+    ) -> Result<Status, EarlyExit> {
         for command in commands {
             let _ = self.with_uncertainty(unknown.clone(), |shell| shell.run(command))?;
         }
@@ -256,7 +262,7 @@ impl<'a> Shell<'a> {
         result
     }
 
-    fn run_simple(&mut self, words: &[Word]) -> Result<Status, Stop> {
+    fn run_simple(&mut self, words: &[Word]) -> Result<Status, EarlyExit> {
         let assignments: Vec<_> = words.iter().map_while(Assignment::parse).collect();
         let Some((first, arguments)) = words[assignments.len()..].split_first() else {
             let mut status = Ok(true);
@@ -284,7 +290,11 @@ impl<'a> Shell<'a> {
         }
     }
 
-    fn run_named(&mut self, name: &str, arguments: Evaluated<Vec<String>>) -> Result<Status, Stop> {
+    fn run_named(
+        &mut self,
+        name: &str,
+        arguments: Evaluated<Vec<String>>,
+    ) -> Result<Status, EarlyExit> {
         let first = arguments.as_ref().ok().and_then(|all| all.first());
         match (name, first.map(String::as_str)) {
             (":" | "true", _) => return Ok(Ok(true)),
@@ -311,7 +321,10 @@ impl<'a> Shell<'a> {
             }
             ("set", _) => self.set_options(&arguments?)?,
             ("return", _) => {
-                return Err(self.uncertainty.clone().map_or(Stop::Return, Stop::Error));
+                return Err(self
+                    .uncertainty
+                    .clone()
+                    .map_or(EarlyExit::Return, EarlyExit::Error));
             }
             // If an uncertain `exit` runs, no server starts; otherwise it changes nothing.
             ("exit", _) if self.uncertainty.is_none() => return self.reject("the script exits"),
@@ -326,7 +339,7 @@ impl<'a> Shell<'a> {
         Ok(Err(self.unevaluable(reason)))
     }
 
-    fn export(&mut self, arguments: &[Word]) -> Result<Status, Stop> {
+    fn export(&mut self, arguments: &[Word]) -> Result<Status, EarlyExit> {
         // Bash expands all arguments before it assigns any of them.
         let mut exports = Vec::new();
         for word in arguments {
@@ -388,8 +401,8 @@ impl<'a> Shell<'a> {
         Ok(())
     }
 
-    fn reject(&self, reason: &str) -> Result<Status, Stop> {
-        Err(Stop::Error(self.unevaluable(reason)))
+    fn reject(&self, reason: &str) -> Result<Status, EarlyExit> {
+        Err(EarlyExit::Error(self.unevaluable(reason)))
     }
 
     fn unevaluable(&self, reason: &str) -> Unevaluable {

@@ -4,14 +4,14 @@ use std::fmt;
 
 use super::Source::{File, Property, Strict};
 use super::{
-    BOOLEAN, MILLISECONDS, MILLISECONDS_FROM_ONE, Setting, boolean, from_zero, java_int,
-    positive_ms, text, truth,
+    BOOLEAN, MILLISECONDS, MILLISECONDS_FROM_ONE, Setting, boolean, java_bool, java_int,
+    non_negative, positive_ms, text,
 };
 
 /// Class name of Apache's Prometheus metrics provider.
-const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
-const DEFAULT: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
-const NULL: &str = "org.apache.zookeeper.metrics.impl.NullMetricsProvider";
+const PROMETHEUS_CLASS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+const DEFAULT_CLASS: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
+const NULL_CLASS: &str = "org.apache.zookeeper.metrics.impl.NullMetricsProvider";
 
 /// Settings of the admin server and the Prometheus endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,9 +95,9 @@ pub enum MetricsProvider {
 impl MetricsProvider {
     fn parse(class: &str) -> Option<Self> {
         match class {
-            PROMETHEUS => Some(Self::Prometheus),
+            PROMETHEUS_CLASS => Some(Self::Prometheus),
             // Disabling metrics would save nothing, so treat the null provider as the default.
-            DEFAULT | NULL => Some(Self::Default),
+            DEFAULT_CLASS | NULL_CLASS => Some(Self::Default),
             _ => None,
         }
     }
@@ -106,8 +106,8 @@ impl MetricsProvider {
 impl fmt::Display for MetricsProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Default => DEFAULT,
-            Self::Prometheus => PROMETHEUS,
+            Self::Default => DEFAULT_CLASS,
+            Self::Prometheus => PROMETHEUS_CLASS,
         })
     }
 }
@@ -137,7 +137,7 @@ pub(super) const ADMIN: &[Setting] = &[
         Property,
         admin.enabled,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!("admin.serverAddress", Property, admin.address, HOST, host),
     plain!("admin.serverPort", Property, admin.port, PORT, port),
@@ -160,21 +160,21 @@ pub(super) const ADMIN: &[Setting] = &[
         Property,
         admin.snapshot_enabled,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "admin.restore.enabled",
         Property,
         admin.restore_enabled,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "admin.rateLimiterIntervalInMS",
         Property,
         admin.rate_interval_ms,
         MILLISECONDS,
-        |v| java_int(v).map(from_zero)
+        |v| java_int(v).map(non_negative)
     ),
     // The next two are security settings, so an invalid value is an error.
     plain!(
@@ -196,14 +196,14 @@ pub(super) const ADMIN: &[Setting] = &[
         Property,
         admin.port_unification,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "IPAuthenticationProvider.usexforwardedfor",
         Property,
         admin.behind_proxy,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "metricsProvider.className",
@@ -232,6 +232,6 @@ pub(super) const ADMIN: &[Setting] = &[
         File,
         admin.export_process,
         BOOLEAN,
-        truth
+        java_bool
     ),
 ];

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 use super::Source::{Jvm, Property, Strict};
 use super::kerberos::{self, KerberosSettings};
-use super::{BOOLEAN, Setting, path, protection, quorum_auth, text, truth};
+use super::{BOOLEAN, Setting, java_bool, path, quorum_auth, security_bool, text};
 use crate::config::jaas::KERBEROS_MODULE;
 use crate::config::properties::escaped;
-use crate::config::{Config, ConfigError, ConfigWarning, Jaas, Place, Problem, Secret};
+use crate::config::{Config, ConfigError, ConfigWarning, Jaas, Problem, Secret, SourceLocation};
 
 /// Which side of an authentication a JAAS section configures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum JaasRole {
     /// Clients or other servers authenticate to this server.
     Accepts,
     /// This server authenticates to another server.
@@ -51,7 +51,7 @@ const SCHEMES: [(Scheme, &str, &str); 5] = [
 ];
 
 /// Java package of the provider classes.
-const PACKAGE: &str = "org.apache.zookeeper.server.auth.";
+const PROVIDER_PACKAGE: &str = "org.apache.zookeeper.server.auth.";
 
 /// Apache's JAAS login module for user names and passwords.
 const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
@@ -71,13 +71,13 @@ impl Scheme {
 
     /// Returns the scheme with the given name.
     #[must_use]
-    pub fn of(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let found = SCHEMES.iter().find(|(_, known, _)| *known == name);
         found.map(|(scheme, _, _)| *scheme)
     }
 
-    pub(in crate::config) fn of_class(class: &str) -> Option<Self> {
-        let class = class.strip_prefix(PACKAGE)?;
+    pub(in crate::config) fn from_class(class: &str) -> Option<Self> {
+        let class = class.strip_prefix(PROVIDER_PACKAGE)?;
         let found = SCHEMES.iter().find(|(_, _, known)| *known == class);
         found.map(|(scheme, _, _)| *scheme)
     }
@@ -224,33 +224,33 @@ impl AuthSettings {
             Schemes::default().without(Scheme::Digest)
         };
         let classes = self.providers.values();
-        let named = classes.filter_map(|class| Scheme::of_class(class));
+        let named = classes.filter_map(|class| Scheme::from_class(class));
         named.fold(schemes, Schemes::with)
     }
 
     /// Returns the user that the audit log records for the server's own changes, or `None` if
     /// auditing is off.
     #[must_use]
-    pub fn auditor(&self) -> Option<String> {
+    pub fn audit_user(&self) -> Option<String> {
         self.audit.then(|| self.process_user.clone())
     }
 
     /// Returns the reason why a JAAS section cannot be used for `role`, if there is one.
     #[must_use]
-    pub fn obstacle(&self, section: &str, role: Role) -> Option<String> {
+    pub fn section_problem(&self, section: &str, role: JaasRole) -> Option<String> {
         let file = &self.jaas.file;
         let Some(modules) = self.jaas.sections.get(section) else {
-            let there = self.jaas.sections.keys().map(String::as_str);
-            let there: Vec<&str> = there.collect();
-            let there = if there.is_empty() {
+            let names = self.jaas.sections.keys().map(String::as_str);
+            let names: Vec<&str> = names.collect();
+            let contents = if names.is_empty() {
                 "is empty".to_owned()
             } else {
-                format!("has {}", there.join(", "))
+                format!("has {}", names.join(", "))
             };
-            return Some(format!("{file} has no section {section} (it {there})"));
+            return Some(format!("{file} has no section {section} (it {contents})"));
         };
         if let Some(login) = self.jaas.kerberos(section) {
-            let what = kerberos::obstacle(&login, role)?;
+            let what = kerberos::login_problem(&login, role)?;
             return Some(format!("section {section} of {file} {what}"));
         }
         // Like Apache, take names and passwords from the options of any login module.
@@ -275,7 +275,7 @@ impl AuthSettings {
 }
 
 /// Applies an `authProvider.NAME` or `superUser[.NAME]` key; returns false for any other key.
-pub(in crate::config) fn take_family(config: &mut Config, key: &str, value: &str) -> bool {
+pub(in crate::config) fn apply_prefixed_key(config: &mut Config, key: &str, value: &str) -> bool {
     let (family, name) = match (
         key.strip_prefix("authProvider."),
         key.strip_prefix("superUser"),
@@ -291,7 +291,7 @@ pub(in crate::config) fn take_family(config: &mut Config, key: &str, value: &str
 }
 
 /// Returns the `zoo.cfg` lines for the `authProvider.NAME` and `superUser[.NAME]` keys.
-pub(in crate::config) fn family_lines(config: &Config) -> String {
+pub(in crate::config) fn prefixed_key_lines(config: &Config) -> String {
     let auth = &config.auth;
     let providers = auth.providers.iter();
     let providers =
@@ -302,8 +302,8 @@ pub(in crate::config) fn family_lines(config: &Config) -> String {
 }
 
 /// Sets the enforced schemes, and returns the problems that would lock out every client.
-pub(in crate::config) fn judge(config: &mut Config) -> Vec<(&'static str, String)> {
-    let asked_by = if config.auth.sasl_required {
+pub(in crate::config) fn validate(config: &mut Config) -> Vec<(&'static str, String)> {
+    let source_key = if config.auth.sasl_required {
         config.enforced_schemes = vec![Scheme::Sasl.name().to_owned()];
         "sessionRequireClientSASLAuth"
     } else if !config.enforce_auth {
@@ -317,23 +317,23 @@ pub(in crate::config) fn judge(config: &mut Config) -> Vec<(&'static str, String
     } else {
         "enforce.auth.schemes"
     };
-    let there = config.auth.schemes();
+    let enabled = config.auth.schemes();
     let mut problems = Vec::new();
     for name in &config.enforced_schemes {
-        match Scheme::of(name) {
-            Some(scheme) if there.has(scheme) => {}
-            Some(Scheme::Sasl) => problems.push((asked_by, SASL_PROVIDER_MISSING.to_owned())),
+        match Scheme::from_name(name) {
+            Some(scheme) if enabled.has(scheme) => {}
+            Some(Scheme::Sasl) => problems.push((source_key, SASL_PROVIDER_MISSING.to_owned())),
             _ => {
                 let what = format!(
                     "the scheme {name} is not available: expected digest, ip, or a scheme enabled \
                      by authProvider.N"
                 );
-                problems.push((asked_by, what));
+                problems.push((source_key, what));
             }
         }
     }
     if problems.is_empty() && config.needs_sasl() && config.auth.jaas_file.is_none() {
-        problems.push((asked_by, JAAS_MISSING.to_owned()));
+        problems.push((source_key, JAAS_MISSING.to_owned()));
     }
     problems
 }
@@ -375,28 +375,30 @@ impl Config {
         properties: &BTreeMap<String, String>,
     ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
         self.auth.jaas = Jaas::parse_expanded(text, file, properties, &self.jaas_sections())?;
-        let refuse = |what| ConfigError {
+        let error = |what| ConfigError {
             problems: vec![Problem {
-                place: Place::whole(file),
+                place: SourceLocation::without_line(file),
                 key: None,
                 value: None,
                 what,
             }],
         };
-        if let Some(what) = quorum_auth::obstacle(&self) {
-            return Err(refuse(what));
+        if let Some(what) = quorum_auth::jaas_problem(&self) {
+            return Err(error(what));
         }
         let auth = &self.auth;
         let section = &auth.sasl_section;
         let has_provider = auth.schemes().has(Scheme::Sasl);
         let is_kerberos = auth.jaas.kerberos(section).is_some();
-        let told = match auth.obstacle(section, Role::Accepts) {
+        let warning = match auth.section_problem(section, JaasRole::Accepts) {
             Some(what) if self.needs_sasl() => {
-                return Err(refuse(format!(
+                return Err(error(format!(
                     "SASL is required, but no client can authenticate: {what}"
                 )));
             }
-            Some(what) if has_provider => Some(format!("no client can authenticate with SASL: {what}")),
+            Some(what) if has_provider => {
+                Some(format!("no client can authenticate with SASL: {what}"))
+            }
             Some(_) => None,
             None if !has_provider => Some(format!(
                 "clients can authenticate with SASL, but no ACL can refer to them: \
@@ -409,8 +411,8 @@ impl Config {
             ),
             None => None,
         };
-        let place = Place::whole(file);
-        let warnings = told.map(|what| ConfigWarning { place, what });
+        let place = SourceLocation::without_line(file);
+        let warnings = warning.map(|what| ConfigWarning { place, what });
         Ok((self, warnings.into_iter().collect()))
     }
 }
@@ -451,7 +453,7 @@ pub(super) const TABLE: &[Setting] = &[
         Property,
         auth.digest_scheme,
         BOOLEAN,
-        truth
+        java_bool
     ),
     Setting {
         key: "DigestAuthenticationProvider.digestAlg",
@@ -513,14 +515,14 @@ pub(super) const TABLE: &[Setting] = &[
         Strict,
         auth.sasl_required,
         BOOLEAN,
-        protection
+        security_bool
     ),
     plain!(
         "allowSaslFailedClients",
         Property,
         auth.sasl_failures_allowed,
         BOOLEAN,
-        truth
+        java_bool
     ),
     optional_text!(
         "letAnySaslUserDoX",
@@ -532,12 +534,12 @@ pub(super) const TABLE: &[Setting] = &[
         source: Strict,
         expected: BOOLEAN,
         set: |config, value| {
-            config.auth.fips_mode = Some(protection(value)?);
+            config.auth.fips_mode = Some(security_bool(value)?);
             Some(())
         },
         show: |config| config.auth.fips_mode.map(|on| on.to_string()),
     },
-    plain!("audit.enable", Strict, auth.audit, BOOLEAN, protection),
+    plain!("audit.enable", Strict, auth.audit, BOOLEAN, security_bool),
 ];
 
 #[cfg(test)]
@@ -549,7 +551,7 @@ mod tests {
     const USERS: &str =
         "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_bob=\"pw\"; };";
 
-    fn told(text: &str, jaas: &str) -> Vec<String> {
+    fn jaas_messages(text: &str, jaas: &str) -> Vec<String> {
         let (config, _) = Config::parse(text, "zoo.cfg").unwrap();
         match config.with_jaas(jaas, "jaas.conf") {
             Ok((_, warnings)) => warnings.iter().map(ToString::to_string).collect(),
@@ -558,12 +560,12 @@ mod tests {
     }
 
     #[test]
-    fn what_a_jaas_file_lacks_is_told_and_stops_whom_nobody_could_reach() {
-        let sound = format!("{SASL}fips-mode=false\n");
-        assert_eq!(told(&sound, USERS), [""; 0]);
+    fn jaas_problems_are_reported_and_fatal_if_sasl_is_required() {
+        let valid = format!("{SASL}fips-mode=false\n");
+        assert_eq!(jaas_messages(&valid, USERS), [""; 0]);
         let kafka = "Server { org.apache.kafka.common.security.plain.PlainLoginModule required \
                      username=\"admin\" password=\"a\" user_bob=\"b\"; };";
-        assert_eq!(told(&sound, kafka), [""; 0]);
+        assert_eq!(jaas_messages(&valid, kafka), [""; 0]);
         for (text, jaas, expected) in [
             (
                 SASL.to_owned(),
@@ -581,21 +583,21 @@ mod tests {
                 "jaas.conf: clients can authenticate with SASL, but no ACL",
             ),
             (
-                sound.clone(),
+                valid.clone(),
                 "Client {};",
                 "jaas.conf: no client can authenticate with SASL: jaas.conf has no section Server \
                  (it has Client)",
             ),
             (
                 format!(
-                    "{sound}sessionRequireClientSASLAuth=true\njava.security.auth.login.config=jaas.conf"
+                    "{valid}sessionRequireClientSASLAuth=true\njava.security.auth.login.config=jaas.conf"
                 ),
                 "Server { com.example.Other required; };",
                 "error: jaas.conf: SASL is required, but no client can authenticate: section \
                  Server of jaas.conf uses the login module com.example",
             ),
         ] {
-            let found = told(&text, jaas);
+            let found = jaas_messages(&text, jaas);
             assert!(
                 found.len() == 1 && found[0].starts_with(expected),
                 "{text}: {found:?}"
@@ -604,14 +606,14 @@ mod tests {
     }
 
     #[test]
-    fn jaas_files_by_every_name_that_a_jvm_takes() {
+    fn accepts_jaas_path_in_all_jvm_forms() {
         for name in [
             "/etc/j.conf",
             "=/etc/j.conf",
             "file:/etc/j.conf",
             "=file:///etc/j.conf",
         ] {
-            let flags = crate::config::flags::of(
+            let flags = crate::config::env::split_flags(
                 "JVMFLAGS",
                 &format!("-Djava.security.auth.login.config={name}"),
             );
@@ -625,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn families_are_shown_as_they_were_said() {
+    fn prefixed_keys_round_trip() {
         let text = format!("{SASL}superUser=ann\nsuperUser.2=bob\n");
         let (config, _) = Config::parse(&text, "zoo.cfg").unwrap();
         assert!(config.auth.schemes().has(Scheme::Sasl));

@@ -6,10 +6,10 @@
 use std::path::PathBuf;
 
 use super::Source::{Jvm, Property, Strict};
-use super::auth::Role;
-use super::{BOOLEAN, Setting, path, text, truth};
+use super::auth::JaasRole;
+use super::{BOOLEAN, Setting, java_bool, path, text};
 use crate::config::jaas::KERBEROS_MODULE;
-use crate::config::{KerberosLogin, KerberosSource, LocalNames};
+use crate::config::{AuthToLocalRules, KerberosLogin, KerberosSource};
 
 /// Settings for mapping Kerberos principals to ACL ids, and for locating the KDC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Default for KerberosSettings {
 }
 
 /// Returns the reason why a Kerberos JAAS section cannot be used for `role`, if there is one.
-pub(super) fn obstacle(login: &KerberosLogin, role: Role) -> Option<String> {
+pub(super) fn login_problem(login: &KerberosLogin, role: JaasRole) -> Option<String> {
     if !cfg!(feature = "kerberos") {
         return Some(format!(
             "requires Kerberos ({KERBEROS_MODULE}), but this zkd was built without it: install \
@@ -47,7 +47,7 @@ pub(super) fn obstacle(login: &KerberosLogin, role: Role) -> Option<String> {
         ));
     }
     let what = match (&login.source, role) {
-        (KerberosSource::Nowhere, _) | (KerberosSource::TicketCache(_), Role::Accepts) => {
+        (KerberosSource::Nowhere, _) | (KerberosSource::TicketCache(_), JaasRole::Accepts) => {
             "has no keytab: expected useKeyTab=true and keyTab=\"/path\""
         }
         (KerberosSource::KeyTab(_), _) if login.principal.is_none() => {
@@ -59,7 +59,7 @@ pub(super) fn obstacle(login: &KerberosLogin, role: Role) -> Option<String> {
 }
 
 fn rules(value: &str) -> Option<String> {
-    LocalNames::parse(value)?;
+    AuthToLocalRules::parse(value)?;
     text(value)
 }
 
@@ -70,14 +70,14 @@ pub(super) const TABLE: &[Setting] = &[
         Property,
         auth.kerberos.drops_host,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "kerberos.removeRealmFromPrincipal",
         Property,
         auth.kerberos.drops_realm,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "security.auth_to_local",
@@ -113,10 +113,10 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn what_a_section_for_kerberos_lacks_is_told() {
+    fn reports_incomplete_kerberos_section() {
         let provider = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
         let module = "com.sun.security.auth.module.Krb5LoginModule required";
-        for (options, told) in [
+        for (options, expected) in [
             (
                 "useKeyTab=true keyTab=\"/k\" principal=\"zookeeper/a\"",
                 None,
@@ -130,13 +130,13 @@ mod tests {
             let jaas = format!("Server {{ {module} {options}; }};");
             let (_, warnings) = config.with_jaas(&jaas, "jaas.conf").unwrap();
             let found: String = warnings.iter().map(ToString::to_string).collect();
-            let told = if cfg!(feature = "kerberos") {
-                told
+            let expected = if cfg!(feature = "kerberos") {
+                expected
             } else {
                 Some("build with --features kerberos")
             };
-            assert!(found.contains(told.unwrap_or_default()), "{found}");
-            assert_eq!(found.is_empty(), told.is_none(), "{found}");
+            assert!(found.contains(expected.unwrap_or_default()), "{found}");
+            assert_eq!(found.is_empty(), expected.is_none(), "{found}");
         }
     }
 }

@@ -16,8 +16,8 @@ use super::{Config, LearnerType, SnapshotCompression, Whitelist};
 /// subsystem has its table in its own file.
 const TABLES: &[&[Setting]] = &[
     SERVER,
-    load::TABLE,
-    modes::TABLE,
+    throttling::TABLE,
+    features::TABLE,
     admin::ADMIN,
     auth::TABLE,
     quorum_auth::TABLE,
@@ -127,12 +127,12 @@ macro_rules! plain {
 
 // These modules must be declared after the `plain!` macro, which they use.
 pub(super) mod auth;
+pub(super) mod features;
 pub(super) mod kerberos;
-mod load;
-pub(super) mod modes;
 pub(super) mod quorum_auth;
+mod throttling;
 
-pub use load::LoadConfig;
+pub use throttling::ThrottleConfig;
 
 /// Defines a `yes`/`no` setting, for which Apache recognizes only one exact word.
 macro_rules! word {
@@ -209,7 +209,7 @@ const SERVER: &[Setting] = &[
         show: |config| config.client_port_listen_backlog.map(|n| n.to_string()),
     },
     plain!("tickTime", File, tick_time_ms, MILLISECONDS_FROM_ONE, |v| {
-        int(v).filter(|ms| *ms > 0).map(from_zero)
+        int(v).filter(|ms| *ms > 0).map(non_negative)
     }),
     plain!("initLimit", File, init_limit, TICKS, ticks),
     plain!("syncLimit", File, sync_limit, TICKS, ticks),
@@ -218,14 +218,14 @@ const SERVER: &[Setting] = &[
         File,
         max_client_cnxns,
         "a whole number; 0 or less for no limit",
-        |v| int(v).map(from_zero)
+        |v| int(v).map(non_negative)
     ),
     plain!(
         "maxCnxns",
         Property,
         max_cnxns,
         "a whole number; 0 or less for no limit",
-        |v| java_int(v).map(from_zero)
+        |v| java_int(v).map(non_negative)
     ),
     Setting {
         key: "clientMemoryMaxBytes",
@@ -271,7 +271,7 @@ const SERVER: &[Setting] = &[
         session_timeout
     ),
     plain!("snapCount", Property, snap_count, COUNT, |v| {
-        java_int(v).map(|count| from_zero::<u32>(count).max(2))
+        java_int(v).map(|count| non_negative::<u32>(count).max(2))
     }),
     Setting {
         key: "snapSizeLimitInKb",
@@ -296,7 +296,7 @@ const SERVER: &[Setting] = &[
         show: |config| Some((config.pre_alloc_size_bytes / KIB.cast_unsigned()).to_string()),
     },
     plain!("commitLogCount", Property, commit_log_count, COUNT, |v| {
-        int(v).map(|count| from_zero::<usize>(count).clamp(500, COMMIT_LOG_COUNT_MAX))
+        int(v).map(|count| non_negative::<usize>(count).clamp(500, COMMIT_LOG_COUNT_MAX))
     }),
     Setting {
         key: "snapshot.compression.method",
@@ -322,7 +322,7 @@ const SERVER: &[Setting] = &[
         Property,
         snapshot_trust_empty,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "history.trust.damaged",
@@ -336,15 +336,15 @@ const SERVER: &[Setting] = &[
         Property,
         datadir_autocreate,
         BOOLEAN,
-        truth
+        java_bool
     ),
-    plain!("db.autocreate", Property, db_autocreate, BOOLEAN, truth),
+    plain!("db.autocreate", Property, db_autocreate, BOOLEAN, java_bool),
     plain!(
         "autopurge.snapRetainCount",
         File,
         snap_retain_count,
         COUNT,
-        |v| int(v).map(|count| from_zero::<u32>(count).max(3))
+        |v| int(v).map(|count| non_negative::<u32>(count).max(3))
     ),
     Setting {
         key: "autopurge.purgeInterval",
@@ -372,21 +372,21 @@ const SERVER: &[Setting] = &[
         |v| java_long(v).map(|ms| ms.max(0).cast_unsigned())
     ),
     plain!("jute.maxbuffer", Jvm, jute_max_buffer, BYTES, |v| {
-        java_int(v).map(from_zero)
+        java_int(v).map(non_negative)
     }),
     plain!(
         "jute.maxbuffer.extrasize",
         Property,
         jute_max_buffer_extra,
         BYTES,
-        |v| java_int(v).map(from_zero)
+        |v| java_int(v).map(non_negative)
     ),
     plain!(
         "globalOutstandingLimit",
         Property,
         global_outstanding_limit,
         COUNT,
-        |v| java_int(v).map(|count| from_zero::<u32>(count).max(1))
+        |v| java_int(v).map(|count| non_negative::<u32>(count).max(1))
     ),
     plain!(
         "standaloneEnabled",
@@ -454,14 +454,14 @@ const SERVER: &[Setting] = &[
         Property,
         extended_types_enabled,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "emulate353TTLNodes",
         Property,
         emulate_353_ttl_nodes,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "znode.container.checkIntervalMs",
@@ -475,7 +475,7 @@ const SERVER: &[Setting] = &[
         Jvm,
         container_max_per_minute,
         "a whole number, 1 or more",
-        |v| java_int(v).filter(|count| *count > 0).map(from_zero)
+        |v| java_int(v).filter(|count| *count > 0).map(non_negative)
     ),
     plain!(
         "znode.container.maxNeverUsedIntervalMs",
@@ -484,7 +484,7 @@ const SERVER: &[Setting] = &[
         MILLISECONDS,
         |v| java_long(v).map(|ms| ms.max(0).cast_unsigned())
     ),
-    plain!("enforceQuota", Property, enforce_quota, BOOLEAN, truth),
+    plain!("enforceQuota", Property, enforce_quota, BOOLEAN, java_bool),
     Setting {
         key: "DigestAuthenticationProvider.superDigest",
         source: Strict,
@@ -501,7 +501,7 @@ const SERVER: &[Setting] = &[
         Strict,
         enforce_auth,
         BOOLEAN,
-        protection
+        security_bool
     ),
     Setting {
         key: "enforce.auth.schemes",
@@ -521,13 +521,19 @@ const SERVER: &[Setting] = &[
         },
     },
     word!("skipACL", skip_acl, |v| v == "yes"),
-    plain!("digest.enabled", Property, digest_enabled, BOOLEAN, truth),
+    plain!(
+        "digest.enabled",
+        Property,
+        digest_enabled,
+        BOOLEAN,
+        java_bool
+    ),
     plain!(
         "closeSessionTxn.enabled",
         Property,
         close_session_txn_enabled,
         BOOLEAN,
-        truth
+        java_bool
     ),
     plain!(
         "multiAddress.enabled",
@@ -598,17 +604,17 @@ fn java_int(value: &str) -> Option<i32> {
 }
 
 /// Converts `number` to an unsigned type, mapping negative values to 0.
-fn from_zero<T: TryFrom<i32> + Default>(number: i32) -> T {
+fn non_negative<T: TryFrom<i32> + Default>(number: i32) -> T {
     T::try_from(number.max(0)).unwrap_or_default()
 }
 
 fn positive_ms(value: &str) -> Option<u64> {
-    java_int(value).filter(|ms| *ms > 0).map(from_zero)
+    java_int(value).filter(|ms| *ms > 0).map(non_negative)
 }
 
 fn ticks(value: &str) -> Option<u32> {
     let ticks = int(value).filter(|ticks| (0..=TICKS_MAX).contains(ticks));
-    ticks.map(from_zero)
+    ticks.map(non_negative)
 }
 
 /// Parses `true` or `false`, ignoring case.
@@ -618,7 +624,7 @@ fn boolean(value: &str) -> Option<bool> {
 
 /// Parses a switch that enables a protection. Apache reads everything but `true` as false; here a
 /// value that may be meant as true, such as `yes` or `"true"`, is invalid.
-fn protection(value: &str) -> Option<bool> {
+fn security_bool(value: &str) -> Option<bool> {
     let is_off = matches!(value.to_ascii_lowercase().as_str(), "" | "no" | "off" | "0");
     boolean(value).or(is_off.then_some(false))
 }
@@ -628,7 +634,7 @@ fn protection(value: &str) -> Option<bool> {
     clippy::unnecessary_wraps,
     reason = "must have the same signature as the parsers that can fail"
 )]
-fn truth(value: &str) -> Option<bool> {
+fn java_bool(value: &str) -> Option<bool> {
     Some(value.eq_ignore_ascii_case("true"))
 }
 
@@ -652,7 +658,7 @@ fn interval(value: &str) -> Option<u64> {
         "d" | "D" => 24 * HOUR_MS,
         _ => return None,
     };
-    let count: u64 = from_zero(int(count)?);
+    let count: u64 = non_negative(int(count)?);
     count.checked_mul(unit_ms)
 }
 
@@ -688,13 +694,13 @@ mod tests {
     }
 
     #[test]
-    fn each_switch_has_its_own_words() {
+    fn booleans_are_parsed_as_in_apache() {
         let read = |key: &str, value: &str| {
             let setting = find(key).unwrap();
             let mut config = Config::default();
             (setting.set)(&mut config, value).map(|()| (setting.show)(&config).unwrap())
         };
-        for (key, value, meant) in [
+        for (key, value, expected) in [
             ("skipACL", "yes", "yes"),
             ("skipACL", "true", "no"),
             ("skipACL", "YES", "no"),
@@ -706,7 +712,7 @@ mod tests {
             ("digest.enabled", "yes", "false"),
             ("standaloneEnabled", "False", "false"),
         ] {
-            assert_eq!(read(key, value).as_deref(), Some(meant), "{key}={value}");
+            assert_eq!(read(key, value).as_deref(), Some(expected), "{key}={value}");
         }
         for key in [
             "standaloneEnabled",

@@ -4,16 +4,16 @@
 //! configured.
 
 use super::Source::File;
-use super::auth::Role;
+use super::auth::JaasRole;
 use super::{BOOLEAN, Setting, boolean, text};
 use crate::config::Config;
 
 /// Description of the valid values for keys that name a JAAS section.
-const SECTION: &str = "the name of a section of the JAAS file";
+const EXPECTED_SECTION: &str = "the name of a section of the JAAS file";
 
-const ENABLE: &str = "quorum.auth.enableSasl";
-const LEARNER: &str = "quorum.auth.learnerRequireSasl";
-const SERVER: &str = "quorum.auth.serverRequireSasl";
+const ENABLE_KEY: &str = "quorum.auth.enableSasl";
+const LEARNER_KEY: &str = "quorum.auth.learnerRequireSasl";
+const SERVER_KEY: &str = "quorum.auth.serverRequireSasl";
 
 /// Settings for SASL between servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,15 +48,15 @@ impl Default for QuorumAuth {
 
 /// Returns the settings whose prerequisite is not enabled. Apache ZooKeeper also rejects these
 /// combinations.
-pub(in crate::config) fn judge(config: &Config) -> Vec<(&'static str, String)> {
+pub(in crate::config) fn validate(config: &Config) -> Vec<(&'static str, String)> {
     let auth = &config.quorum_auth;
     let lacking = [
-        (LEARNER, auth.logs_in && !auth.enabled, ENABLE),
-        (SERVER, auth.required && !auth.enabled, ENABLE),
+        (LEARNER_KEY, auth.logs_in && !auth.enabled, ENABLE_KEY),
+        (SERVER_KEY, auth.required && !auth.enabled, ENABLE_KEY),
         (
-            SERVER,
+            SERVER_KEY,
             auth.required && auth.enabled && !auth.logs_in,
-            LEARNER,
+            LEARNER_KEY,
         ),
     ];
     let lacking = lacking.into_iter().filter(|(_, lacks, _)| *lacks);
@@ -67,7 +67,7 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<(&'static str, String)> {
 
 /// Returns the reason why the servers cannot authenticate to each other as configured, if there is
 /// one.
-pub(in crate::config) fn obstacle(config: &Config) -> Option<String> {
+pub(in crate::config) fn jaas_problem(config: &Config) -> Option<String> {
     let QuorumAuth {
         learner_section,
         server_section,
@@ -82,9 +82,9 @@ pub(in crate::config) fn obstacle(config: &Config) -> Option<String> {
             "java.security.auth.login.config is missing: expected the path of a JAAS file with the sections {learner_section} \
              and {server_section}"
         )
-    } else if let Some(what) = auth.obstacle(learner_section, Role::LogsIn) {
+    } else if let Some(what) = auth.section_problem(learner_section, JaasRole::LogsIn) {
         what
-    } else if let Some(what) = auth.obstacle(server_section, Role::Accepts) {
+    } else if let Some(what) = auth.section_problem(server_section, JaasRole::Accepts) {
         what
     } else if auth.jaas.kerberos(learner_section).is_none()
         && auth.jaas.account(learner_section).is_none()
@@ -106,7 +106,7 @@ pub(in crate::config) fn obstacle(config: &Config) -> Option<String> {
         return None;
     };
     Some(format!(
-        "{ENABLE}=true is set, but the servers cannot authenticate to each other: {what}"
+        "{ENABLE_KEY}=true is set, but the servers cannot authenticate to each other: {what}"
     ))
 }
 
@@ -137,14 +137,14 @@ pub(super) const TABLE: &[Setting] = &[
         "quorum.auth.learner.saslLoginContext",
         File,
         quorum_auth.learner_section,
-        SECTION,
+        EXPECTED_SECTION,
         text
     ),
     plain!(
         "quorum.auth.server.saslLoginContext",
         File,
         quorum_auth.server_section,
-        SECTION,
+        EXPECTED_SECTION,
         text
     ),
     plain!(
@@ -164,30 +164,33 @@ mod tests {
                             java.security.auth.login.config=jaas.conf\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
 
     #[test]
-    fn each_switch_needs_the_weaker_one() {
+    fn each_setting_requires_its_prerequisite() {
         for (keys, lacks) in [
-            (&[SERVER, LEARNER, ENABLE][..], None),
-            (&[LEARNER, ENABLE], None),
-            (&[LEARNER], Some(ENABLE)),
-            (&[SERVER, ENABLE], Some(LEARNER)),
+            (&[SERVER_KEY, LEARNER_KEY, ENABLE_KEY][..], None),
+            (&[LEARNER_KEY, ENABLE_KEY], None),
+            (&[LEARNER_KEY], Some(ENABLE_KEY)),
+            (&[SERVER_KEY, ENABLE_KEY], Some(LEARNER_KEY)),
         ] {
             let lines: String = keys.iter().map(|key| format!("{key}=true\n")).collect();
             let read = Config::parse(&format!("{ENSEMBLE}{lines}"), "zoo.cfg");
             let found = read.err().map(|error| error.to_string());
             assert_eq!(found.is_some(), lacks.is_some(), "{keys:?}: {found:?}");
             if let (Some(found), Some(lacks)) = (found, lacks) {
-                let told = format!("requires {lacks}=true");
-                assert!(found.contains(keys[0]) && found.contains(&told), "{found}");
+                let expected = format!("requires {lacks}=true");
+                assert!(
+                    found.contains(keys[0]) && found.contains(&expected),
+                    "{found}"
+                );
             }
         }
     }
 
     #[test]
-    fn a_jaas_file_by_which_no_server_could_log_in_stops_the_start() {
+    fn unusable_jaas_file_prevents_startup() {
         const MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
         let learner = format!("QuorumLearner {{ {MODULE} username=\"a\" password=\"secret\"; }};");
         let server = format!("QuorumServer {{ {MODULE} user_a=\"secret\"; }};");
-        for (jaas, told) in [
+        for (jaas, expected) in [
             (format!("{learner}{server}"), None),
             (learner.clone(), Some("has no section QuorumServer")),
             (server.clone(), Some("has no section QuorumLearner")),
@@ -204,13 +207,13 @@ mod tests {
                 Some("which zkd does not support"),
             ),
         ] {
-            let text = format!("{ENSEMBLE}{ENABLE}=true\n");
+            let text = format!("{ENSEMBLE}{ENABLE_KEY}=true\n");
             let (config, _) = Config::parse(&text, "zoo.cfg").unwrap();
             let found = config.with_jaas(&jaas, "jaas.conf").err();
             let found = found.map(|error| error.to_string());
-            assert_eq!(found.is_some(), told.is_some(), "{found:?}");
+            assert_eq!(found.is_some(), expected.is_some(), "{found:?}");
             let found = found.unwrap_or_default();
-            assert!(found.contains(told.unwrap_or_default()), "{found}");
+            assert!(found.contains(expected.unwrap_or_default()), "{found}");
             assert!(!found.contains("secret"), "{found}");
         }
     }

@@ -29,7 +29,7 @@ const VERSIONS: [&str; 2] = ["TLSv1.3", "TLSv1.2"];
 
 /// All TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tls {
+pub struct TlsConfig {
     /// The TLS-only client port (`secureClientPort`); `None` opens none.
     pub client_port: Option<u16>,
     /// Bind address of the TLS client port (`secureClientPortAddress`). `None` binds all addresses.
@@ -44,12 +44,12 @@ pub struct Tls {
     /// The subject that bypasses all ACLs (`X509AuthenticationProvider.superUser`).
     pub super_user: Option<String>,
     /// Settings for client connections (`ssl.*`).
-    pub clients: TlsSide,
+    pub clients: TlsSettings,
     /// Settings for connections between servers (`ssl.quorum.*`).
-    pub servers: TlsSide,
+    pub servers: TlsSettings,
 }
 
-impl Default for Tls {
+impl Default for TlsConfig {
     fn default() -> Self {
         Self {
             client_port: None,
@@ -58,25 +58,25 @@ impl Default for Tls {
             quorum: false,
             port_unification: false,
             super_user: None,
-            clients: TlsSide::new("ssl.", false),
-            servers: TlsSide {
+            clients: TlsSettings::new("ssl.", false),
+            servers: TlsSettings {
                 with: "servers",
                 dials: true,
                 auth_line: "ssl.quorum.clientAuth=need",
                 reload_key: "sslQuorumReloadCertFiles",
                 allow_reverse_dns_lookup: true,
-                ..TlsSide::new("ssl.quorum.", true)
+                ..TlsSettings::new("ssl.quorum.", true)
             },
         }
     }
 }
 
-impl Tls {
+impl TlsConfig {
     /// Returns the admin port's TLS settings, if it has TLS. As in Apache, these are the quorum
     /// settings with `admin.needClientAuth` in place of `clientAuth`.
     #[must_use]
-    pub fn admin(&self, admin: &AdminConfig) -> Option<TlsSide> {
-        admin.has_https().then(|| TlsSide {
+    pub fn admin(&self, admin: &AdminConfig) -> Option<TlsSettings> {
+        admin.has_https().then(|| TlsSettings {
             with: "the admin port",
             dials: false,
             auth_line: "admin.needClientAuth=true",
@@ -92,7 +92,7 @@ impl Tls {
 
 /// One group of TLS settings: `ssl.*` or `ssl.quorum.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsSide {
+pub struct TlsSettings {
     /// The prefix of its keys, for messages.
     pub prefix: &'static str,
     /// The kind of peer, for messages.
@@ -136,7 +136,7 @@ pub struct TlsSide {
     pub reload_key: &'static str,
 }
 
-impl TlsSide {
+impl TlsSettings {
     fn new(prefix: &'static str, client_hostname_verification: bool) -> Self {
         Self {
             prefix,
@@ -496,37 +496,43 @@ fn client_auth(value: &str) -> Option<ClientAuth> {
 }
 
 /// A problem with a combination of TLS settings, and whether it prevents startup.
-pub(in crate::config) struct Remark {
+pub(in crate::config) struct TlsFinding {
     pub(in crate::config) key: &'static str,
-    pub(in crate::config) stops: bool,
-    pub(in crate::config) what: String,
+    pub(in crate::config) is_fatal: bool,
+    pub(in crate::config) message: String,
 }
 
 /// Validates the combination of TLS settings.
-pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
+pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
     let tls = &config.tls;
-    let mut remarks = Vec::new();
-    let mut say = |stops, key, what: String| remarks.push(Remark { key, stops, what });
+    let mut findings = Vec::new();
+    let mut report = |stops, key, what: String| {
+        findings.push(TlsFinding {
+            key,
+            is_fatal: stops,
+            message: what,
+        })
+    };
     if tls.client_port_address.is_some() && tls.client_port.is_none() {
         let what = "requires secureClientPort".to_owned();
-        say(true, "secureClientPortAddress", what);
+        report(true, "secureClientPortAddress", what);
     }
     let for_clients = tls.client_port.is_some() || tls.client_port_unification;
     let for_servers = tls.quorum || tls.port_unification;
     let admin = tls.admin(&config.admin).filter(|_| config.admin.enabled);
-    let asks_admins = admin.as_ref().is_some_and(TlsSide::needs_trust);
+    let admin_needs_trust = admin.as_ref().is_some_and(TlsSettings::needs_trust);
     for (side, has_keys, has_trust, keys) in [
         (
             &tls.clients,
             for_clients,
             for_clients && tls.clients.needs_trust(),
-            &CLIENT_PLACES,
+            &CLIENT_KEY_NAMES,
         ),
         (
             &tls.servers,
             for_servers || admin.is_some(),
-            for_servers || asks_admins,
-            &SERVER_PLACES,
+            for_servers || admin_needs_trust,
+            &SERVER_KEY_NAMES,
         ),
     ] {
         if has_keys && side.key_store.location.is_none() {
@@ -539,31 +545,31 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
                      admin.portUnification)"
                 )
             };
-            say(true, keys.key_store, what);
+            report(true, keys.key_store, what);
         }
         if has_trust && side.trust_store.location.is_none() {
             let what = "missing: expected the file with the trusted CA certificates";
-            let or = if side.is_for_clients() {
+            let alternative = if side.is_for_clients() {
                 ", or ssl.clientAuth=none"
             } else if for_servers {
                 ""
             } else {
                 ", or admin.needClientAuth=false"
             };
-            say(true, keys.trust_store, format!("{what}{or}"));
+            report(true, keys.trust_store, format!("{what}{alternative}"));
         }
         if has_keys && side.context_supplier.is_some() {
             let what = "zkd cannot load Java classes; remove this key and configure a key store \
                         and a trust store";
-            say(true, keys.context_supplier, what.to_owned());
+            report(true, keys.context_supplier, what.to_owned());
         }
-        judge_names(side, keys, &mut say);
+        validate_algorithms(side, keys, &mut report);
     }
-    remarks
+    findings
 }
 
 /// Names of the keys under `ssl.` or `ssl.quorum.` that validation reports on.
-struct Places {
+struct KeyNames {
     key_store: &'static str,
     trust_store: &'static str,
     context_supplier: &'static str,
@@ -571,7 +577,7 @@ struct Places {
     suites: &'static str,
 }
 
-const CLIENT_PLACES: Places = Places {
+const CLIENT_KEY_NAMES: KeyNames = KeyNames {
     key_store: "ssl.keyStore.location",
     trust_store: "ssl.trustStore.location",
     context_supplier: "ssl.context.supplier.class",
@@ -579,7 +585,7 @@ const CLIENT_PLACES: Places = Places {
     suites: "ssl.ciphersuites",
 };
 
-const SERVER_PLACES: Places = Places {
+const SERVER_KEY_NAMES: KeyNames = KeyNames {
     key_store: "ssl.quorum.keyStore.location",
     trust_store: "ssl.quorum.trustStore.location",
     context_supplier: "ssl.quorum.context.supplier.class",
@@ -588,28 +594,36 @@ const SERVER_PLACES: Places = Places {
 };
 
 /// Checks that at least one supported version and cipher suite remains.
-fn judge_names(side: &TlsSide, keys: &Places, say: &mut impl FnMut(bool, &'static str, String)) {
+fn validate_algorithms(
+    side: &TlsSettings,
+    keys: &KeyNames,
+    report: &mut impl FnMut(bool, &'static str, String),
+) {
     for (key, wanted, known) in [
         (keys.protocols, &side.enabled_protocols, &VERSIONS[..]),
         (keys.suites, &side.cipher_suites, &CIPHER_SUITES[..]),
     ] {
         let wanted = wanted.iter().flatten();
-        let (has, lacks): (Vec<&str>, Vec<&str>) = wanted
+        let (supported, unsupported): (Vec<&str>, Vec<&str>) = wanted
             .map(String::as_str)
             .partition(|name| known.contains(name));
-        if lacks.is_empty() {
+        if unsupported.is_empty() {
             continue;
         }
-        let lacks = lacks.join(", ");
-        if has.is_empty() {
+        let unsupported = unsupported.join(", ");
+        if supported.is_empty() {
             let known = known.join(", ");
-            say(
+            report(
                 true,
                 key,
                 format!("none of these is supported: expected some of {known}"),
             );
         } else {
-            say(false, key, format!("{key}: ignoring unsupported {lacks}"));
+            report(
+                false,
+                key,
+                format!("{key}: ignoring unsupported {unsupported}"),
+            );
         }
     }
 }
@@ -626,7 +640,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_or_all_of_them() {
+    fn selects_enabled_protocol_versions() {
         for (text, versions) in [
             ("", &["TLSv1.3", "TLSv1.2"][..]),
             ("ssl.protocol=TLSv1.3", &["TLSv1.3", "TLSv1.2"]),
@@ -641,7 +655,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lacking_is_told_and_nothing_left_is_refused() {
+    fn unsupported_suites_warn_or_fail_if_none_remains() {
         let known = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
         let old = "TLS_RSA_WITH_AES_128_CBC_SHA";
         let (config, warnings) = read(&format!("ssl.quorum.ciphersuites={old},{known}")).unwrap();
@@ -656,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_needs_its_stores_and_guards_are_not_passed_over() {
+    fn rejects_missing_stores_and_invalid_security_values() {
         let stores = "ssl.keyStore.location=/k\nssl.trustStore.location=/t\n";
         assert!(read("secureClientPort=2281").is_err());
         assert!(read(&format!("secureClientPort=2281\n{stores}")).is_ok());

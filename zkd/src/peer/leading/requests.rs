@@ -10,20 +10,20 @@ use super::Leading;
 use crate::error::ErrorCode;
 use crate::ids::{SessionId, Zxid};
 use crate::jute::Record;
-use crate::peer::Core;
+use crate::peer::PeerCore;
 use crate::pipeline::{Origin, Request};
-use crate::quorum::{ReconfigRules, Refusal};
+use crate::quorum::{ReconfigError, ReconfigRules};
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
 use crate::zab::leader::SyncFrom;
-use crate::zab::{Asked, LearnerRequest, Proposal, Revalidation};
+use crate::zab::{LearnerMessage, LearnerRequest, Proposal, Revalidation};
 
 /// Maximum number of queued requests; beyond it, the leader resigns. Each server's own limit on
 /// outstanding requests is far lower.
 const BACKLOG_MAX: usize = 1 << 20;
 
 /// A request that the leader must process in arrival order.
-pub(super) enum Work {
+pub(super) enum LeaderRequest {
     Write(Request),
     /// A reconfiguration, and whether another one was pending when it arrived.
     Reconfig(Request, bool),
@@ -35,32 +35,36 @@ pub(super) enum Work {
 }
 
 impl Leading {
-    pub(super) fn on_request(&mut self, core: &mut Core, request: Request) {
+    pub(super) fn on_request(&mut self, core: &mut PeerCore, request: Request) {
         let work = match (request.op, request.origin) {
-            (OpCode::Sync, Origin::Local(conn)) => Work::Sync(SyncFrom::Local(conn)),
+            (OpCode::Sync, Origin::Local(conn)) => LeaderRequest::Sync(SyncFrom::Local(conn)),
             (OpCode::Sync, _) => return,
-            (OpCode::Reconfig, _) => Work::Reconfig(request, core.config.next_view.is_some()),
-            _ => Work::Write(request),
+            (OpCode::Reconfig, _) => {
+                LeaderRequest::Reconfig(request, core.config.next_view.is_some())
+            }
+            _ => LeaderRequest::Write(request),
         };
-        self.take_up(core, work);
+        self.submit(core, work);
     }
 
     /// Processes the requests in the learner packet that just arrived. This must happen before any
     /// later input, which could move the session to another server.
-    pub(super) fn answer_learner(&mut self, core: &mut Core) {
-        for asked in self.zab.take_asked() {
-            match asked {
+    pub(super) fn on_learner_messages(&mut self, core: &mut PeerCore) {
+        for message in self.zab.take_messages() {
+            match message {
                 // A correct learner sends no request before UPTODATE, which requires an established
                 // epoch.
                 _ if !self.serving => {}
-                Asked::Request(request) => self.on_learner_request(core, request),
-                Asked::Revalidation(question) => self.take_up(core, Work::Revalidate(question)),
-                Asked::Lease(link, entries) => self.renew(core, link, entries),
+                LearnerMessage::Request(request) => self.on_learner_request(core, request),
+                LearnerMessage::Revalidation(request) => {
+                    self.submit(core, LeaderRequest::Revalidate(request))
+                }
+                LearnerMessage::Lease(link, entries) => self.renew(core, link, entries),
             }
         }
     }
 
-    fn on_learner_request(&mut self, core: &mut Core, request: LearnerRequest) {
+    fn on_learner_request(&mut self, core: &mut PeerCore, request: LearnerRequest) {
         let LearnerRequest {
             link,
             sid,
@@ -71,7 +75,7 @@ impl Leading {
             ids,
         } = request;
         match OpCode::from_code(op) {
-            Some(OpCode::Sync) => self.take_up(core, Work::Sync(SyncFrom::Learner(link))),
+            Some(OpCode::Sync) => self.submit(core, LeaderRequest::Sync(SyncFrom::Learner(link))),
             Some(op) if op.is_write() => {
                 let request = Request {
                     session,
@@ -92,9 +96,9 @@ impl Leading {
     }
 
     /// Processes a request now, or queues it while nothing may be proposed.
-    pub(super) fn take_up(&mut self, core: &mut Core, work: Work) {
-        match self.free_zxid(core) {
-            Some(zxid) => self.judge(core, work, zxid),
+    pub(super) fn submit(&mut self, core: &mut PeerCore, work: LeaderRequest) {
+        match self.available_zxid(core) {
+            Some(zxid) => self.process(core, work, zxid),
             None if self.backlog.len() < BACKLOG_MAX => self.backlog.push_back(work),
             None => self
                 .zab
@@ -102,68 +106,77 @@ impl Leading {
         }
     }
 
-    pub(super) fn work_off_backlog(&mut self, core: &mut Core) {
+    pub(super) fn drain_backlog(&mut self, core: &mut PeerCore) {
         for work in std::mem::take(&mut self.backlog) {
-            self.take_up(core, work);
+            self.submit(core, work);
         }
     }
 
     /// Returns the zxid for the next transaction, or `None` during a reconfiguration or step-down.
     /// Starts a step-down if the epoch has no zxid left.
-    fn free_zxid(&mut self, core: &Core) -> Option<Zxid> {
-        if core.config.next_view.is_some() || self.zab.ending().is_some() {
+    fn available_zxid(&mut self, core: &PeerCore) -> Option<Zxid> {
+        if core.config.next_view.is_some() || self.zab.step_down_reason().is_some() {
             return None;
         }
         let zxid = self.zab.next_zxid();
         if zxid.is_none() {
-            self.zab.on_unnumbered();
+            self.zab.on_zxids_exhausted();
         }
         zxid
     }
 
     /// Processes a request. `zxid` is available if the request needs a transaction.
-    fn judge(&mut self, core: &mut Core, work: Work, zxid: Zxid) {
+    fn process(&mut self, core: &mut PeerCore, work: LeaderRequest, zxid: Zxid) {
         match work {
-            Work::Write(request) => {
+            LeaderRequest::Write(request) => {
                 self.prep.set_full(core.server.is_full());
                 let tree = core.server.tree().read();
                 let mut record =
                     self.prep
                         .prepare(&tree, &mut self.sessions, &request, zxid, core.now);
                 self.mark_if_moved(&request, &mut record);
-                let proposal = self.proposal(record);
+                let proposal = self.track_proposal(record);
                 self.zab.propose(proposal);
             }
-            Work::Reconfig(request, is_second) => self.reconfigure(core, &request, is_second, zxid),
-            Work::Sync(from) => self.zab.sync(from),
-            Work::Attach(session, timeout_ms) => self.attach(core, session, timeout_ms, zxid),
-            Work::Revalidate(request) => self.revalidate(core, request, zxid),
+            LeaderRequest::Reconfig(request, is_second) => {
+                self.reconfigure(core, &request, is_second, zxid)
+            }
+            LeaderRequest::Sync(from) => self.zab.sync(from),
+            LeaderRequest::Attach(session, timeout_ms) => {
+                self.attach(core, session, timeout_ms, zxid)
+            }
+            LeaderRequest::Revalidate(request) => self.revalidate(core, request, zxid),
         }
     }
 
     /// Proposes a reconfiguration, or an error transaction if it is rejected. A request that
     /// arrived while another one was pending is rejected, because it was based on a configuration
     /// that has since been replaced.
-    fn reconfigure(&mut self, core: &mut Core, request: &Request, is_second: bool, zxid: Zxid) {
-        let judge = |rules: ReconfigRules, asked: &_| {
-            if is_second {
-                return Err(Refusal {
+    fn reconfigure(&mut self, core: &mut PeerCore, request: &Request, overlaps: bool, zxid: Zxid) {
+        let validate = |rules: ReconfigRules, change: &_| {
+            if overlaps {
+                return Err(ReconfigError {
                     code: ErrorCode::ReconfigInProgress,
                     why: "another reconfiguration was in progress".to_owned(),
                 });
             }
-            rules.next(&core.config.view, asked, zxid, |rule| {
+            rules.next(&core.config.view, change, zxid, |rule| {
                 self.zab.is_synced(rule)
             })
         };
         let tree = core.server.tree().read();
-        let (mut record, next) =
-            self.prep
-                .prepare_reconfig(&tree, &mut self.sessions, request, zxid, core.now, judge);
+        let (mut record, next) = self.prep.prepare_reconfig(
+            &tree,
+            &mut self.sessions,
+            request,
+            zxid,
+            core.now,
+            validate,
+        );
         drop(tree);
         self.mark_if_moved(request, &mut record);
-        let proposal = self.proposal(record);
-        core.expect_view(next.clone());
+        let proposal = self.track_proposal(record);
+        core.set_next_view(next.clone());
         match next {
             Some(next) => self.zab.propose_view(proposal, next),
             None => self.zab.propose(proposal),
@@ -171,7 +184,7 @@ impl Leading {
     }
 
     /// Encodes `record` as a proposal, and keeps the decoded form until it is committed.
-    pub(super) fn proposal(&mut self, record: TxnRecord) -> Proposal {
+    pub(super) fn track_proposal(&mut self, record: TxnRecord) -> Proposal {
         let proposal = Proposal {
             zxid: record.header.zxid,
             txn: Bytes::from(record.to_vec()),

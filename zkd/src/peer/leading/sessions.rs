@@ -12,10 +12,10 @@ use std::collections::VecDeque;
 use super::Leading;
 use crate::error::ErrorCode;
 use crate::ids::{LinkId, SessionId, Xid, Zxid};
-use crate::peer::Core;
-use crate::peer::gap::RECORDS_MOVES;
+use crate::peer::PeerCore;
+use crate::peer::failover::MOVES_PROBE;
 use crate::peer::lease::{LEASE_PROBE, probe_argument};
-use crate::pipeline::{Delivery, Origin, Request, moves};
+use crate::pipeline::{Delivery, Origin, Request, session_move};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
 use crate::session::Owner;
@@ -39,7 +39,7 @@ impl PendingResponses {
     fn pop_ready(&mut self, zab: &mut Leader) -> Option<Response> {
         let mut is_ready = |next: &mut PendingResponse| {
             next.after <= zab.last_committed()
-                && next.check.is_none_or(|check| zab.has_passed(check))
+                && next.check.is_none_or(|check| zab.poll_quorum_check(check))
         };
         let ready = (self.reconnects.pop_front_if(&mut is_ready))
             .or_else(|| self.renewals.pop_front_if(&mut is_ready))?;
@@ -68,13 +68,19 @@ enum Response {
 
 impl Leading {
     /// Handles the reconnect of a client of this server. `zxid` is available for a transaction.
-    pub(super) fn attach(&mut self, core: &Core, session: SessionId, timeout_ms: i32, zxid: Zxid) {
+    pub(super) fn attach(
+        &mut self,
+        core: &PeerCore,
+        session: SessionId,
+        timeout_ms: i32,
+        zxid: Zxid,
+    ) {
         let (exists, after) = self.reattach(core, session, timeout_ms, Owner::Local, zxid);
         self.respond_later(after, Response::Attached(session, exists));
     }
 
     /// Handles a learner's REVALIDATE. `zxid` is available for a transaction.
-    pub(super) fn revalidate(&mut self, core: &Core, request: Revalidation, zxid: Zxid) {
+    pub(super) fn revalidate(&mut self, core: &PeerCore, request: Revalidation, zxid: Zxid) {
         let Revalidation {
             sid,
             session,
@@ -82,7 +88,7 @@ impl Leading {
             ..
         } = request;
         let is_supported = match session {
-            RECORDS_MOVES => core.keeps_connections(),
+            MOVES_PROBE => core.keeps_connections(),
             LEASE_PROBE => timeout_ms == probe_argument(sid),
             _ => {
                 let (exists, after) =
@@ -98,23 +104,28 @@ impl Leading {
     }
 
     /// Handles a learner's LEASE packet.
-    pub(super) fn renew(&mut self, core: &Core, link: LinkId, mut entries: Vec<(SessionId, i32)>) {
+    pub(super) fn renew(
+        &mut self,
+        core: &PeerCore,
+        link: LinkId,
+        mut entries: Vec<(SessionId, i32)>,
+    ) {
         let now = core.now.instant;
         entries.retain(|&(session, timeout_ms)| !self.sessions.renew(session, timeout_ms, now));
         self.respond_later(Zxid::ZERO, Response::Renewed(link, entries));
     }
 
     /// Renews the leases of this server's own clients.
-    pub(in crate::peer) fn renew_leases(&mut self, core: &mut Core) {
+    pub(in crate::peer) fn renew_leases(&mut self, core: &mut PeerCore) {
         if self.serving {
-            self.take_touches(core);
+            self.apply_touches(core);
             self.respond_later(Zxid::ZERO, Response::OwnRenewal(core.now.instant));
         }
     }
 
     /// Extends the sessions that were active on this server's connections, and revokes the leases
     /// of those that cannot be renewed.
-    pub(super) fn take_touches(&mut self, core: &mut Core) {
+    pub(super) fn apply_touches(&mut self, core: &mut PeerCore) {
         for cell in core.server.touches().take() {
             if !self
                 .sessions
@@ -126,7 +137,7 @@ impl Leading {
     }
 
     /// Sends the responses that need not wait any longer.
-    pub(super) fn send_responses(&mut self, core: &mut Core) {
+    pub(super) fn send_responses(&mut self, core: &mut PeerCore) {
         while let Some(response) = self.responses.pop_ready(&mut self.zab) {
             match response {
                 Response::Attached(session, valid) => {
@@ -134,7 +145,7 @@ impl Leading {
                     core.out.deliver.push(delivery);
                 }
                 Response::Revalidated(request, exists) => {
-                    self.zab.answer_revalidation(&request, exists);
+                    self.zab.send_revalidation(&request, exists);
                 }
                 Response::Renewed(link, rejected) => self.zab.confirm_lease(link, &rejected),
                 Response::OwnRenewal(at) => core.server.leases().renew_all(at),
@@ -160,7 +171,7 @@ impl Leading {
     /// transaction that must be committed before the response is sent.
     fn reattach(
         &mut self,
-        core: &Core,
+        core: &PeerCore,
         session: SessionId,
         timeout_ms: i32,
         owner: Owner,
@@ -189,11 +200,13 @@ impl Leading {
                 Owner::Local => core.server.options().server_id,
             };
             match free {
-                Some(zxid) => self.propose(moves::record(session, to, zxid, core.now.wall_ms)),
+                Some(zxid) => {
+                    self.propose(session_move::record(session, to, zxid, core.now.wall_ms))
+                }
                 // The epoch has no zxid left. This response and all later ones are never sent, and
                 // the clients reconnect under the next leader.
                 None => {
-                    self.zab.on_unnumbered();
+                    self.zab.on_zxids_exhausted();
                     return (true, Zxid(i64::MAX));
                 }
             }
@@ -202,7 +215,7 @@ impl Leading {
     }
 
     fn propose(&mut self, record: TxnRecord) {
-        let proposal = self.proposal(record);
+        let proposal = self.track_proposal(record);
         self.zab.propose(proposal);
     }
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::config::LoadConfig;
+use crate::config::ThrottleConfig;
 use crate::election::{self, Notification, Vote};
 use crate::event::ServerState::{self, Following, Leading, Looking};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
-use crate::peer::{Control, Doubt, Envelope, Input, PeerConfig, QuorumPeer, RecoveredState};
+use crate::peer::{
+    Control, Envelope, HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState,
+};
 use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
 use crate::quorum::{ReconfigRules, View};
 use crate::record::opcode::OpCode;
@@ -39,7 +41,7 @@ fn vote(leader: i64, zxid: Zxid) -> Vote {
 }
 
 /// A peer whose disk completes every write at once.
-struct Rig {
+struct TestPeer {
     peer: QuorumPeer,
     now: Now,
     /// The link to the leader.
@@ -50,7 +52,7 @@ struct Rig {
     advertised: Option<Arc<str>>,
 }
 
-impl Rig {
+impl TestPeer {
     fn start(my_id: i64, view: View, is_dynamic: bool, last_zxid: Zxid) -> Self {
         let reconfig = is_dynamic.then_some(ReconfigRules {
             standalone_enabled: false,
@@ -74,14 +76,14 @@ impl Rig {
                 reconfig,
                 ..PrepOptions::default()
             },
-            load: LoadConfig::default(),
+            load: ThrottleConfig::default(),
         };
         let recovered = RecoveredState {
             last_zxid,
             committed: Vec::new(),
             accepted_epoch: last_zxid.epoch(),
             current_epoch: last_zxid.epoch(),
-            doubt: Doubt::None,
+            doubt: HistoryDefect::None,
         };
         let server = Arc::new(ZkServer::new(ServerOptions::default(), Instant(0)));
         let mut rig = Self {
@@ -158,7 +160,7 @@ impl Rig {
     }
 
     /// Sends FOLLOWERINFO on the link that has the learner's id.
-    fn introduce(&mut self, sid: i64, accepted: i64, version: i64) -> LinkId {
+    fn connect_learner(&mut self, sid: i64, accepted: i64, version: i64) -> LinkId {
         let link = LinkId(sid.unsigned_abs());
         let kind = packet::FOLLOWERINFO;
         let info = wire::learner_info(kind, Epoch(accepted), ServerId(sid), version);
@@ -193,7 +195,7 @@ impl Rig {
         }
         rig.step(Input::Election(election::Input::Unreachable(ServerId(1))));
         rig.notify(2, Looking, vote(3, zxid(1, 1)), &view);
-        let link = rig.introduce(2, 1, 0);
+        let link = rig.connect_learner(2, 1, 0);
         let ack = QuorumPacket::bare(packet::ACK, zxid(2, 0));
         for packet in [wire::ack_epoch(zxid(1, 1), Epoch(1)), ack] {
             rig.step(Input::LearnerPacket(link, packet));
@@ -214,7 +216,7 @@ impl Rig {
 
 #[test]
 fn a_static_list_is_changed_neither_by_a_vote_nor_by_a_leader() {
-    let mut rig = Rig::start(1, list(&THREE, 0), false, zxid(4, 1));
+    let mut rig = TestPeer::start(1, list(&THREE, 0), false, zxid(4, 1));
     let other = list(&[1, 2, 3, 4, 5], 1 << 32);
     rig.notify(2, Looking, vote(2, zxid(3, 1)), &other);
     rig.follow(&other);
@@ -226,11 +228,11 @@ fn a_static_list_is_changed_neither_by_a_vote_nor_by_a_leader() {
 #[test]
 fn a_static_leader_admits_a_newer_version_only_of_its_own_list() {
     for (ids, is_admitted) in [(&THREE[..], true), (&[1, 2, 3, 4], false)] {
-        let mut rig = Rig::start(3, list(&THREE, 0), false, zxid(4, 1));
+        let mut rig = TestPeer::start(3, list(&THREE, 0), false, zxid(4, 1));
         for from in [1, 2] {
             rig.notify(from, Looking, vote(3, zxid(4, 1)), &list(ids, 1 << 32));
         }
-        let link = rig.introduce(1, 4, 1 << 32);
+        let link = rig.connect_learner(1, 4, 1 << 32);
         assert_eq!(rig.peer.state(), Leading);
         assert_eq!(rig.sent.contains(&(link, packet::LEADERINFO)), is_admitted);
     }
@@ -239,7 +241,7 @@ fn a_static_leader_admits_a_newer_version_only_of_its_own_list() {
 #[test]
 fn a_list_that_arrives_while_following_is_not_adopted_later() {
     let own = list(&THREE, 1 << 32);
-    let mut rig = Rig::start(1, own.clone(), true, zxid(4, 1));
+    let mut rig = TestPeer::start(1, own.clone(), true, zxid(4, 1));
     rig.follow(&own);
     rig.notify(2, Looking, vote(2, zxid(9, 1)), &list(&[1, 2, 7], 9 << 32));
     rig.step(Input::LeaderClosed(rig.link, String::new()));
@@ -249,7 +251,7 @@ fn a_list_that_arrives_while_following_is_not_adopted_later() {
 #[test]
 fn a_looking_server_adopts_only_valid_lists_of_its_own_ensemble() {
     let own = list(&THREE, 1 << 32);
-    let mut rig = Rig::start(1, own.clone(), true, zxid(4, 1));
+    let mut rig = TestPeer::start(1, own.clone(), true, zxid(4, 1));
     rig.notify(12, Looking, vote(12, zxid(9, 1)), &list(&[11, 12], 9 << 32));
     let invalid = "server.1=?\nversion=900000000".into();
     rig.step(Input::Election(election::Input::Notification {
@@ -270,9 +272,9 @@ fn a_later_epoch_ends_the_leadership_only_if_no_write_can_be_lost() {
         (true, zxid(1, 1), Looking),
         (false, zxid(7, 3), Looking),
     ] {
-        let mut rig = Rig::leading(has_data);
+        let mut rig = TestPeer::leading(has_data);
         rig.notify(1, Looking, vote(1, history), &list(&THREE, 0));
-        rig.introduce(1, 7, 0);
+        rig.connect_learner(1, 7, 0);
         assert_eq!(rig.peer.state(), state, "{has_data} {history}");
     }
 }
@@ -280,8 +282,8 @@ fn a_later_epoch_ends_the_leadership_only_if_no_write_can_be_lost() {
 #[test]
 fn a_quorum_without_data_yields_to_a_survivor_of_the_same_epoch() {
     for (has_data, state) in [(false, Looking), (true, Leading)] {
-        let mut rig = Rig::leading(has_data);
-        let link = rig.introduce(1, 2, 0);
+        let mut rig = TestPeer::leading(has_data);
+        let link = rig.connect_learner(1, 2, 0);
         let ack = wire::ack_epoch(zxid(2, 57), Epoch::NONE);
         rig.step(Input::LearnerPacket(link, ack));
         assert_eq!(rig.peer.state(), state);
@@ -292,7 +294,7 @@ fn a_quorum_without_data_yields_to_a_survivor_of_the_same_epoch() {
 #[test]
 fn a_server_ahead_of_a_serving_quorum_stays_out_until_the_others_are_empty() {
     let view = list(&THREE, 0);
-    let mut rig = Rig::start(1, view.clone(), false, zxid(7, 3));
+    let mut rig = TestPeer::start(1, view.clone(), false, zxid(7, 3));
     rig.meet_leader(2, &view);
     rig.meet_leader(9, &view);
     rig.notify(2, Looking, vote(2, zxid(2, 5)), &view);
@@ -305,7 +307,7 @@ fn a_server_ahead_of_a_serving_quorum_stays_out_until_the_others_are_empty() {
 #[test]
 fn a_quarantined_server_spreads_no_list_and_takes_no_role_after_its_removal() {
     let view = list(&THREE, 7 << 32);
-    let mut rig = Rig::start(1, view.clone(), true, zxid(7, 3));
+    let mut rig = TestPeer::start(1, view.clone(), true, zxid(7, 3));
     rig.meet_leader(2, &view);
     assert_eq!(rig.advertised.as_ref(), Some(list(&THREE, 0).text()));
     let without = list(&[2, 3], 8 << 32);
@@ -326,8 +328,8 @@ fn a_quarantined_server_spreads_no_list_and_takes_no_role_after_its_removal() {
 #[test]
 fn a_server_that_is_rejected_again_and_again_pauses() {
     let view = list(&THREE, 0);
-    let mut rig = Rig::start(1, view.clone(), false, zxid(4, 1));
-    let join = |rig: &mut Rig| {
+    let mut rig = TestPeer::start(1, view.clone(), false, zxid(4, 1));
+    let join = |rig: &mut TestPeer| {
         for (from, state) in [(2, Following), (3, Leading)] {
             rig.notify(from, state, vote(3, zxid(5, 0)), &view);
         }
@@ -346,7 +348,7 @@ fn a_server_that_is_rejected_again_and_again_pauses() {
 #[test]
 fn empty_servers_that_would_be_a_quorum_wait_for_every_member_with_the_old_list() {
     let (old, new) = (list(&THREE, 0), list(&[1, 2, 3, 4, 5, 6, 7], 0));
-    let mut rig = Rig::start(7, new.clone(), false, Zxid::ZERO);
+    let mut rig = TestPeer::start(7, new.clone(), false, Zxid::ZERO);
     for (from, state) in [(1, Following), (2, Following), (3, Leading)] {
         rig.notify(from, state, vote(3, zxid(1, 0)), &old);
         assert_eq!((rig.peer.state(), rig.voted_zxid()), (Looking, Zxid::NONE));
@@ -363,7 +365,7 @@ fn empty_servers_that_would_be_a_quorum_wait_for_every_member_with_the_old_list(
 
 #[test]
 fn one_added_server_follows_the_leader_of_the_old_list() {
-    let mut rig = Rig::start(4, list(&[1, 2, 3, 4], 0), false, Zxid::ZERO);
+    let mut rig = TestPeer::start(4, list(&[1, 2, 3, 4], 0), false, Zxid::ZERO);
     rig.meet_leader(1, &list(&THREE, 0));
     assert_eq!(rig.peer.leader(), Some(ServerId(3)));
 }
@@ -371,7 +373,7 @@ fn one_added_server_follows_the_leader_of_the_old_list() {
 #[test]
 fn empty_servers_elect_no_empty_leader_after_a_member_with_data_has_gone_down() {
     let view = list(&THREE, 0);
-    let mut rig = Rig::start(3, view.clone(), false, Zxid::ZERO);
+    let mut rig = TestPeer::start(3, view.clone(), false, Zxid::ZERO);
     rig.notify(1, Looking, vote(1, zxid(4, 1)), &view);
     rig.step(Input::Election(election::Input::Unreachable(ServerId(1))));
     let mut empty = Vote {
@@ -391,8 +393,8 @@ fn empty_servers_elect_no_empty_leader_after_a_member_with_data_has_gone_down() 
 }
 
 #[test]
-fn an_empty_server_does_not_wait_for_a_stranger_at_a_members_address() {
-    let mut rig = Rig::start(12, list(&[11, 12, 13], 0), false, Zxid::ZERO);
+fn empty_server_ignores_a_foreign_server_at_a_member_address() {
+    let mut rig = TestPeer::start(12, list(&[11, 12, 13], 0), false, Zxid::ZERO);
     rig.notify(11, Following, vote(3, zxid(1, 0)), &list(&THREE, 0));
     assert_eq!(rig.voted_zxid(), Zxid::ZERO);
 }

@@ -10,7 +10,9 @@ use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::jute::Record;
 use crate::peer::dispatch::{self, Driver, InFlight};
-use crate::peer::{Control, Doubt, Envelope, Input, QuorumPeer, RecoveredState, Serving};
+use crate::peer::{
+    Control, Envelope, HistoryDefect, Input, QuorumPeer, RecoveredState, StartServing,
+};
 use crate::pipeline::{Delivery, ServerOptions, ZkServer};
 use crate::quorum::{ReconfigRules, View, Views};
 use crate::record::opcode::OpCode;
@@ -18,17 +20,17 @@ use crate::record::quorum::{QuorumPacket, packet};
 use crate::record::txn::{CreateSessionTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use crate::time::{Instant, Now};
 use crate::tree::{DataTree, digest};
-use crate::zab::{Mark, Write, wire};
+use crate::zab::{BatchId, Write, wire};
 
 const LEADER: ServerId = ServerId(3);
 const EPOCH: Epoch = Epoch(5);
 
 /// The actions that the peer has requested since they were last collected.
 #[derive(Default)]
-struct Done {
+struct Actions {
     view: Option<Box<View>>,
     control: Vec<Control>,
-    told: Vec<(ServerId, Notification)>,
+    notifications: Vec<(ServerId, Notification)>,
     sent: Vec<QuorumPacket>,
     written: Vec<Write>,
 }
@@ -39,7 +41,7 @@ struct Follower {
     link: LinkId,
     now: Now,
     in_flight: InFlight,
-    done: Done,
+    actions: Actions,
 }
 
 impl Driver for Follower {
@@ -48,26 +50,28 @@ impl Driver for Follower {
     }
 
     fn adopt(&mut self, views: Views) {
-        self.done.view = Some(Box::new(views.view));
+        self.actions.view = Some(Box::new(views.view));
     }
 
     fn control(&mut self, control: Control) {
         if let Control::ConnectLeader(link, _) = control {
             self.link = link;
         }
-        self.done.control.push(control);
+        self.actions.control.push(control);
     }
 
     fn send(&mut self, envelope: Envelope) {
         match envelope {
-            Envelope::Election(to, notification) => self.done.told.push((to, notification)),
-            Envelope::Leader(_, packet) => self.done.sent.push(packet),
+            Envelope::Election(to, notification) => {
+                self.actions.notifications.push((to, notification))
+            }
+            Envelope::Leader(_, packet) => self.actions.sent.push(packet),
             Envelope::Learner(..) => {}
         }
     }
 
-    fn store(&mut self, writes: Vec<Write>, _: Mark) {
-        self.done.written.extend(writes);
+    fn store(&mut self, writes: Vec<Write>, _: BatchId) {
+        self.actions.written.extend(writes);
     }
 
     fn deliver(&mut self, deliveries: &[Delivery]) {
@@ -78,8 +82,8 @@ impl Driver for Follower {
         self.server.apply(deliveries, self.now);
     }
 
-    fn serve(&mut self, serving: Serving) {
-        serving.carry_out(&self.server, true);
+    fn serve(&mut self, serving: StartServing) {
+        serving.execute(&self.server, true);
     }
 
     fn report(&mut self, _: PeerEvent) {}
@@ -87,14 +91,14 @@ impl Driver for Follower {
 
 impl Follower {
     /// Starts server 1, whose last transaction is the first of epoch 4.
-    fn start(doubt: Doubt) -> (Self, Done) {
+    fn start(defect: HistoryDefect) -> (Self, Actions) {
         let server = Arc::new(ZkServer::new(ServerOptions::default(), Instant(0)));
         let recovered = RecoveredState {
             last_zxid: Zxid::new(Epoch(4), 1),
             committed: vec![(Zxid::new(Epoch(4), 1), Bytes::new())],
             accepted_epoch: Epoch(4),
             current_epoch: Epoch(4),
-            doubt,
+            doubt: defect,
         };
         let mut config = config();
         config.prep.reconfig = Some(ReconfigRules {
@@ -110,14 +114,14 @@ impl Follower {
             link: LinkId(0),
             now,
             in_flight: InFlight::new(),
-            done: Done::default(),
+            actions: Actions::default(),
         };
-        let done = follower.settle();
+        let done = follower.run_until_idle();
         (follower, done)
     }
 
     /// Drives the peer until it has nothing left to do. Every batch is durable at once.
-    fn settle(&mut self) -> Done {
+    fn run_until_idle(&mut self) -> Actions {
         loop {
             let ready = self.peer.ready();
             let is_quiet = ready.batches.is_empty() && ready.control.is_empty();
@@ -128,25 +132,25 @@ impl Follower {
                 self.peer.step(self.now, input);
             }
             if is_quiet {
-                return std::mem::take(&mut self.done);
+                return std::mem::take(&mut self.actions);
             }
         }
     }
 
-    fn step(&mut self, input: Input) -> Done {
+    fn step(&mut self, input: Input) -> Actions {
         self.peer.step(self.now, input);
-        self.settle()
+        self.run_until_idle()
     }
 
     /// Delivers notifications from servers 2 and 3 that 3 leads.
-    fn elect(&mut self) -> Done {
+    fn elect(&mut self) -> Actions {
         let vote = Vote {
             leader: LEADER,
             zxid: Zxid::new(Epoch(4), 1),
             election_epoch: 9,
             peer_epoch: EPOCH,
         };
-        let mut done = Done::default();
+        let mut done = Actions::default();
         for (from, state) in [
             (LEADER, ServerState::Leading),
             (ServerId(2), ServerState::Following),
@@ -161,14 +165,14 @@ impl Follower {
         done
     }
 
-    fn hear(&mut self, packet: QuorumPacket) -> Done {
+    fn receive(&mut self, packet: QuorumPacket) -> Actions {
         self.step(Input::LeaderPacket(self.link, packet))
     }
 
     /// Connects to the leader and delivers its LEADERINFO.
-    fn meet_leader(&mut self) -> Done {
+    fn run_discovery(&mut self) -> Actions {
         let mut done = self.step(Input::LeaderConnected(self.link));
-        let more = self.hear(wire::leader_info(EPOCH));
+        let more = self.receive(wire::leader_info(EPOCH));
         done.sent.extend(more.sent);
         done
     }
@@ -179,17 +183,17 @@ impl Follower {
         let last = Zxid::new(Epoch(4), 1);
         match tree {
             Some(tree) => drop(self.step(Input::LeaderSnapshot(self.link, last, Box::new(tree)))),
-            None => drop(self.hear(QuorumPacket::bare(packet::DIFF, last))),
+            None => drop(self.receive(QuorumPacket::bare(packet::DIFF, last))),
         }
         let first = Zxid::new(EPOCH, 0);
         let text = text.as_bytes().to_vec();
-        let _ = self.hear(QuorumPacket::with(packet::NEWLEADER, first, text));
-        let _ = self.hear(QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
+        let _ = self.receive(QuorumPacket::with(packet::NEWLEADER, first, text));
+        let _ = self.receive(QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
         assert!(self.server.is_serving());
     }
 
     /// Delivers the PROPOSAL and the COMMIT of a transaction.
-    fn commit(&mut self, counter: u32, kind: OpCode, txn: Txn, tree_digest: i64) -> Done {
+    fn commit(&mut self, counter: u32, kind: OpCode, txn: Txn, tree_digest: i64) -> Actions {
         let zxid = Zxid::new(EPOCH, counter);
         let record = TxnRecord {
             header: TxnHeader {
@@ -205,8 +209,8 @@ impl Follower {
                 tree_digest,
             }),
         };
-        let _ = self.hear(QuorumPacket::with(packet::PROPOSAL, zxid, record.to_vec()));
-        self.hear(QuorumPacket::bare(packet::COMMIT, zxid))
+        let _ = self.receive(QuorumPacket::with(packet::PROPOSAL, zxid, record.to_vec()));
+        self.receive(QuorumPacket::bare(packet::COMMIT, zxid))
     }
 }
 
@@ -222,27 +226,31 @@ fn text(version: &str) -> String {
 /// Apache servers with `reconfigEnabled` reject a leader whose configuration version is older than
 /// theirs.
 #[test]
-fn the_configuration_that_a_leader_tells_is_led_with() {
-    let (mut server, _) = Follower::start(Doubt::None);
+fn adopts_the_configuration_in_newleader() {
+    let (mut server, _) = Follower::start(HistoryDefect::None);
     let _ = server.elect();
-    let _ = server.meet_leader();
-    let told = text("100000000");
-    server.synchronize(None, &told);
+    let _ = server.run_discovery();
+    let config_text = text("100000000");
+    server.synchronize(None, &config_text);
     // The configuration is sent to all voters in the next election, and to the next leader.
     let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
-    let configs: Vec<_> = gone.told.iter().map(|(_, n)| n.config.as_deref()).collect();
-    assert_eq!(configs, [Some(told.as_str()); 2]);
+    let configs: Vec<_> = gone
+        .notifications
+        .iter()
+        .map(|(_, n)| n.config.as_deref())
+        .collect();
+    assert_eq!(configs, [Some(config_text.as_str()); 2]);
     let _ = server.elect();
-    let hello = server.meet_leader().sent.remove(0);
+    let hello = server.run_discovery().sent.remove(0);
     let hello = wire::read_learner_info(&hello).unwrap();
     assert_eq!(hello.config_version, 1 << 32);
 }
 
 #[test]
-fn a_committed_reconfiguration_changes_who_counts() {
-    let (mut server, _) = Follower::start(Doubt::None);
+fn committed_reconfiguration_changes_the_voters() {
+    let (mut server, _) = Follower::start(HistoryDefect::None);
     let _ = server.elect();
-    let _ = server.meet_leader();
+    let _ = server.run_discovery();
     server.synchronize(None, &text("0"));
     let five = text("500000001").replace(
         "version",
@@ -262,36 +270,36 @@ fn a_committed_reconfiguration_changes_who_counts() {
         done.control
     );
     let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
-    assert_eq!(gone.told.len(), 4, "all other voters are notified");
+    assert_eq!(gone.notifications.len(), 4, "all other voters are notified");
 }
 
 /// A LOOKING server also adopts a configuration from a notification.
 #[test]
-fn who_looks_takes_a_newer_configuration_over_from_a_vote() {
-    let (mut server, _) = Follower::start(Doubt::None);
+fn looking_server_adopts_a_newer_configuration_from_a_vote() {
+    let (mut server, _) = Follower::start(HistoryDefect::None);
     let vote = Vote {
         leader: ServerId(2),
         zxid: Zxid::ZERO,
         election_epoch: 1,
         peer_epoch: Epoch(0),
     };
-    let told = text("100000000");
+    let config_text = text("100000000");
     let done = server.step(Input::Election(election::Input::Notification {
         from: ServerId(2),
-        notification: Notification::new(ServerState::Looking, vote, told.as_str().into()),
+        notification: Notification::new(ServerState::Looking, vote, config_text.as_str().into()),
     }));
     assert!(done.view.is_some());
     server.now.instant = server.now.instant + 1000;
-    let (_, next) = server.step(Input::Timeout).told.remove(0);
-    assert_eq!(next.config.as_deref(), Some(told.as_str()));
+    let (_, next) = server.step(Input::Timeout).notifications.remove(0);
+    assert_eq!(next.config.as_deref(), Some(config_text.as_str()));
 }
 
 /// A diverged server copies the tree from the same leader, without an election.
 #[test]
-fn a_server_whose_znodes_differ_copies_the_leaders() {
-    let (mut server, _) = Follower::start(Doubt::None);
+fn diverged_server_requests_a_snapshot() {
+    let (mut server, _) = Follower::start(HistoryDefect::None);
     let _ = server.elect();
-    let _ = server.meet_leader();
+    let _ = server.run_discovery();
     server.synchronize(None, &text("0"));
     let mut done = server.commit(1, OpCode::CreateSession, session(), 12345);
     // The transaction is applied after the step that commits it.
@@ -305,8 +313,11 @@ fn a_server_whose_znodes_differ_copies_the_leaders() {
         done.control
     );
     assert!(!server.server.is_serving());
-    let promise = server.meet_leader().sent.pop().unwrap();
-    assert_eq!((promise.kind, promise.zxid), (packet::ACKEPOCH, Zxid::ZERO));
+    let ack_epoch = server.run_discovery().sent.pop().unwrap();
+    assert_eq!(
+        (ack_epoch.kind, ack_epoch.zxid),
+        (packet::ACKEPOCH, Zxid::ZERO)
+    );
     server.synchronize(Some(DataTree::new()), &text("0"));
     // A second mismatch means that this leader's digests are not comparable, so there is one copy
     // per epoch.
@@ -317,71 +328,74 @@ fn a_server_whose_znodes_differ_copies_the_leaders() {
 
 /// The leader dies before the diverged server can request a snapshot.
 #[test]
-fn a_server_whose_znodes_differ_does_not_vote_with_them() {
-    let (mut server, _) = Follower::start(Doubt::None);
+fn diverged_server_votes_with_epoch_zero() {
+    let (mut server, _) = Follower::start(HistoryDefect::None);
     let _ = server.elect();
-    let _ = server.meet_leader();
+    let _ = server.run_discovery();
     server.synchronize(None, &text("0"));
     let _ = server.commit(1, OpCode::CreateSession, session(), 12345);
     let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
-    assert_eq!(gone.told[0].1.vote.peer_epoch, Epoch(0));
+    assert_eq!(gone.notifications[0].1.vote.peer_epoch, Epoch(0));
 }
 
 /// The leader dies between the snapshot and UPTODATE. The server now has that leader's tree and
 /// votes normally.
 #[test]
-fn a_copied_tree_that_is_on_disk_ends_the_doubt() {
-    let (mut server, _) = Follower::start(Doubt::Content);
+fn durable_snapshot_clears_the_divergence() {
+    let (mut server, _) = Follower::start(HistoryDefect::Content);
     let _ = server.elect();
-    let _ = server.meet_leader();
+    let _ = server.run_discovery();
     let last = Zxid::new(Epoch(4), 1);
     let tree = Box::new(DataTree::new());
     let _ = server.step(Input::LeaderSnapshot(server.link, last, tree));
     let text = config().view.text().to_string().into_bytes();
-    let _ = server.hear(QuorumPacket::with(
+    let _ = server.receive(QuorumPacket::with(
         packet::NEWLEADER,
         Zxid::new(EPOCH, 0),
         text,
     ));
     let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
-    assert_eq!(gone.told[0].1.vote.peer_epoch, EPOCH);
+    assert_eq!(gone.notifications[0].1.vote.peer_epoch, EPOCH);
 }
 
 #[test]
-fn a_server_that_doubts_its_history_gives_way_to_others() {
-    for (doubt, zxid, epoch) in [
-        (Doubt::None, Zxid::new(Epoch(4), 1), Epoch(4)),
-        (Doubt::Content, Zxid::new(Epoch(4), 1), Epoch(0)),
-        (Doubt::Loss, Zxid::NONE, Epoch(4)),
+fn history_defect_weakens_the_vote_and_forces_a_snap() {
+    for (defect, zxid, epoch) in [
+        (HistoryDefect::None, Zxid::new(Epoch(4), 1), Epoch(4)),
+        (HistoryDefect::Content, Zxid::new(Epoch(4), 1), Epoch(0)),
+        (HistoryDefect::Loss, Zxid::NONE, Epoch(4)),
     ] {
-        let (_, done) = Follower::start(doubt);
-        let (_, first) = &done.told[0];
+        let (_, done) = Follower::start(defect);
+        let (_, first) = &done.notifications[0];
         assert_eq!(
             (first.vote.zxid, first.vote.peer_epoch),
             (zxid, epoch),
-            "{doubt:?}"
+            "{defect:?}"
         );
     }
-    let (mut server, _) = Follower::start(Doubt::Content);
+    let (mut server, _) = Follower::start(HistoryDefect::Content);
     let _ = server.elect();
-    let _ = server.meet_leader();
-    let done = server.hear(QuorumPacket::bare(packet::DIFF, Zxid::new(Epoch(4), 1)));
+    let _ = server.run_discovery();
+    let done = server.receive(QuorumPacket::bare(packet::DIFF, Zxid::new(Epoch(4), 1)));
     assert!(done.written.is_empty());
     assert!(matches!(
         done.control[..],
         [_, Control::ConnectLeader(_, LEADER)]
     ));
-    let promise = server.meet_leader().sent.pop().unwrap();
-    assert_eq!((promise.kind, promise.zxid), (packet::ACKEPOCH, Zxid::ZERO));
+    let ack_epoch = server.run_discovery().sent.pop().unwrap();
+    assert_eq!(
+        (ack_epoch.kind, ack_epoch.zxid),
+        (packet::ACKEPOCH, Zxid::ZERO)
+    );
 }
 
 /// Otherwise the next DIFF would be appended to a log that lacks the preceding transactions
 /// (ZOOKEEPER-3642).
 #[test]
 fn a_snap_that_never_reached_the_disk_is_forgotten() {
-    let (mut follower, _) = Follower::start(Doubt::None);
+    let (mut follower, _) = Follower::start(HistoryDefect::None);
     follower.elect();
-    follower.meet_leader();
+    follower.run_discovery();
     let (link, zxid) = (follower.link, Zxid::new(Epoch(4), 9));
     follower.step(Input::LeaderSnapshot(link, zxid, Box::default()));
     let done = follower.step(Input::LeaderClosed(link, String::new()));

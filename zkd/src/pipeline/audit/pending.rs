@@ -18,7 +18,7 @@ use crate::jute::Reader;
 use crate::pipeline::Request;
 use crate::record::opcode::OpCode;
 use crate::record::txn::{Txn, TxnRecord};
-use crate::tree::Applied;
+use crate::tree::TxnResult;
 
 /// Queue of unrecorded writes for each session; a leaf of the lock order.
 #[derive(Default)]
@@ -73,7 +73,7 @@ impl PendingWrites {
     }
 
     /// Records the write that `record` was created from, if a client of this server submitted it.
-    pub(in crate::pipeline) fn on_txn(&self, record: &TxnRecord, applied: &Applied) {
+    pub(in crate::pipeline) fn on_txn(&self, record: &TxnRecord, applied: &TxnResult) {
         let session = record.header.client_id;
         let mut queues = self.0.lock();
         let Some(queue) = queues.by_session.get_mut(&session) else {
@@ -105,7 +105,7 @@ impl PendingWrites {
         if let Some(Entry::Write(request, _)) = matched {
             let (ids, payload) = (&request.ids, &request.payload);
             for (line, outcome) in lines(session, ids, request.op, payload, applied) {
-                line.tell(outcome);
+                line.emit(outcome);
             }
         }
     }
@@ -114,32 +114,32 @@ impl PendingWrites {
     pub(in crate::pipeline) fn flush(&self) {
         let queues = std::mem::take(&mut *self.0.lock());
         let entries = queues.by_session.into_values().flatten();
-        Removed(entries.collect()).record_unmatched();
+        RemovedEntries(entries.collect()).record_unmatched();
     }
 }
 
 impl Queues {
     /// Removes the entries of `session` up to and including `index`. No queue is left empty.
-    fn remove_through(&mut self, session: SessionId, index: usize) -> Removed {
+    fn remove_through(&mut self, session: SessionId, index: usize) -> RemovedEntries {
         let queue = self.by_session.entry(session).or_default();
         let removed = queue.drain(..=index).collect();
         if queue.is_empty() {
             self.by_session.remove(&session);
         }
-        Removed(removed)
+        RemovedEntries(removed)
     }
 }
 
 /// Entries that have left their queue and must be recorded.
 #[must_use]
-struct Removed(Vec<Entry>);
+struct RemovedEntries(Vec<Entry>);
 
-impl Removed {
+impl RemovedEntries {
     fn record_unmatched(self) {
         for entry in self.0 {
             if let Entry::Write(request, outcome) = entry {
                 for line in unconfirmed_lines(&request) {
-                    line.tell(outcome);
+                    line.emit(outcome);
                 }
             }
         }
@@ -163,7 +163,7 @@ fn is_source(request: &Request, record: &TxnRecord) -> bool {
         Txn::Check(_) | Txn::CreateSession(_) | Txn::CloseSession(_) => return false,
     };
     let operation = OpCode::from_code(record.header.kind).and_then(operation_name);
-    let change = Change::read(request.op, &mut Reader::new(&request.payload));
+    let change = Change::decode(request.op, &mut Reader::new(&request.payload));
     let requested = change.ok().flatten().and_then(|change| change.path);
     // The path of a sequential znode extends the requested one.
     operation == operation_name(request.op) && path.starts_with(&requested.unwrap_or_default())

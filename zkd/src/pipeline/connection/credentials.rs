@@ -6,130 +6,144 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Fault, Flow, Service};
+use super::{CloseReason, FrameProcessor, ReadInterest};
 use crate::auth;
-use crate::auth::sasl::{SaslError, Step};
+use crate::auth::sasl::{SaslError, SaslStep};
 use crate::config::Scheme;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
 use crate::jute::{Reader, Record, Writer};
-use crate::pipeline::lane::{Answer, Lane, Phase};
+use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, PreparedResponse};
 use crate::record::opcode::OpCode;
 use crate::record::proto::{AuthPacket, SaslToken};
 
-impl Service<'_, '_> {
+impl FrameProcessor<'_, '_> {
     /// Handles an `auth` packet. The new identities apply from the next frame on.
     ///
     /// The response echoes the xid, whatever its value, and is sent in request order, because kazoo
     /// matches it to its oldest pending request.
-    pub(super) fn auth(&mut self, lane: &mut Lane, xid: Xid, body: &[u8]) {
+    pub(super) fn handle_auth(&mut self, state: &mut ConnectionState, xid: Xid, body: &[u8]) {
         let ids = AuthPacket::decode(&mut Reader::new(body))
-            .map_err(|_| auth::Refusal::Credentials)
+            .map_err(|_| auth::CredentialsError::Credentials)
             .and_then(|packet| {
-                if auth::is_proven_by_certificate(packet.scheme.as_deref(), &lane.ids) {
+                if auth::is_proven_by_certificate(packet.scheme.as_deref(), &state.ids) {
                     return Ok(Vec::new());
                 }
-                let auth = self.reads.auth;
+                let auth = self.read_ctx.auth;
                 let ids = auth.authenticate(packet.scheme.as_deref(), packet.auth.as_deref());
                 if packet.scheme.as_deref() == Some(Scheme::Ensemble.name()) {
-                    self.see_ensemble(packet.auth.as_deref(), ids.as_ref().err());
+                    self.record_ensemble_auth(packet.auth.as_deref(), ids.as_ref().err());
                 }
                 ids
             });
-        let fault = match ids.map(|more| auth::add_ids(&lane.ids, more)) {
+        let reason = match ids.map(|more| auth::add_ids(&state.ids, more)) {
             Ok(Ok(ids)) => {
-                lane.ids = ids;
+                state.ids = ids;
                 None
             }
-            Ok(Err(too_many)) => Some(Fault::Identities(too_many)),
-            Err(refusal @ auth::Refusal::Ensemble(_)) => {
-                lane.fault = Some(Fault::Credentials(refusal));
-                lane.shut();
+            Ok(Err(too_many)) => Some(CloseReason::Identities(too_many)),
+            Err(error @ auth::CredentialsError::Ensemble(_)) => {
+                state.close_reason = Some(CloseReason::Credentials(error));
+                state.shut_down();
                 return;
             }
-            Err(refusal) => Some(Fault::Credentials(refusal)),
+            Err(error) => Some(CloseReason::Credentials(error)),
         };
-        let err = if fault.is_none() {
+        let err = if reason.is_none() {
             ErrorCode::Ok
         } else {
             ErrorCode::AuthFailed
         };
-        let answer = Answer::new(Some(Zxid::ZERO), err);
-        self.known(lane, xid, OpCode::Auth.code(), answer);
-        if fault.is_some() {
+        let response = PreparedResponse::new(Some(Zxid::ZERO), err);
+        self.respond(state, xid, OpCode::Auth.code(), response);
+        if reason.is_some() {
             self.server.metrics().auth_failed_count.increment();
-            lane.fault = fault;
-            lane.phase = Phase::Over;
+            state.close_reason = reason;
+            state.phase = ConnectionPhase::Closing;
         }
     }
 
     /// Updates the metrics for an `auth` packet of the `ensemble` scheme.
-    fn see_ensemble(&self, name: Option<&[u8]>, refusal: Option<&auth::Refusal>) {
+    fn record_ensemble_auth(&self, name: Option<&[u8]>, error: Option<&auth::CredentialsError>) {
         let metrics = self.server.metrics();
-        let is_judged =
-            self.reads.auth.ensemble_names.is_some() && name.is_some_and(|name| !name.is_empty());
-        match refusal {
-            None if is_judged => metrics.ensemble_auth_success.increment(),
+        let is_checked = self.read_ctx.auth.ensemble_names.is_some()
+            && name.is_some_and(|name| !name.is_empty());
+        match error {
+            None if is_checked => metrics.ensemble_auth_success.increment(),
             None => metrics.ensemble_auth_skip.increment(),
-            Some(auth::Refusal::Ensemble(_)) => metrics.ensemble_auth_fail.increment(),
+            Some(auth::CredentialsError::Ensemble(_)) => metrics.ensemble_auth_fail.increment(),
             // The scheme is not enabled on this server.
             Some(_) => {}
         }
     }
 
     /// Handles a SASL token. The authenticated identity applies from the next frame on.
-    pub(super) fn sasl(&mut self, lane: &mut Lane, xid: Xid, body: &[u8]) {
-        let auth = self.reads.auth;
-        let conn = self.reads.conn;
-        let stepped = SaslToken::decode(&mut Reader::new(body))
+    pub(super) fn handle_sasl(&mut self, state: &mut ConnectionState, xid: Xid, body: &[u8]) {
+        let auth = self.read_ctx.auth;
+        let conn = self.read_ctx.conn;
+        let step = SaslToken::decode(&mut Reader::new(body))
             .map_err(|_| SaslError::Malformed("the request has no token"))
             .and_then(|request| {
                 let token = request.token.unwrap_or_default();
-                lane.sasl
+                state
+                    .sasl
                     .step(&auth.sasl, &token, || self.server.nonce_key().nonce(conn))
             });
-        if stepped == Ok(Step::Ask) {
-            lane.phase = Phase::Proving(xid);
+        if step == Ok(SaslStep::Ask) {
+            state.phase = ConnectionPhase::Verifying(xid);
             return;
         }
-        self.stepped(lane, xid, stepped);
+        self.respond_sasl(state, xid, step);
     }
 
     /// Returns `None` if the next frame may be processed, and otherwise the instruction for the
     /// connection's task.
     #[inline]
-    pub(super) fn pause(&mut self, lane: &mut Lane, input: &mut BytesMut) -> Option<Flow> {
-        if lane.phase == Phase::Serving {
+    pub(super) fn check_phase(
+        &mut self,
+        state: &mut ConnectionState,
+        input: &mut BytesMut,
+    ) -> Option<ReadInterest> {
+        if state.phase == ConnectionPhase::Serving {
             return None;
         }
-        self.prove_or_end(lane, input)
+        self.resume_sasl_or_close(state, input)
     }
 
-    fn prove_or_end(&mut self, lane: &mut Lane, input: &mut BytesMut) -> Option<Flow> {
-        if let Phase::Proving(xid) = lane.phase {
-            let Some(stepped) = lane.sasl.proved(&self.reads.auth.sasl) else {
-                return Some(Flow::Prove);
+    fn resume_sasl_or_close(
+        &mut self,
+        state: &mut ConnectionState,
+        input: &mut BytesMut,
+    ) -> Option<ReadInterest> {
+        if let ConnectionPhase::Verifying(xid) = state.phase {
+            let Some(step) = state.sasl.take_outcome(&self.read_ctx.auth.sasl) else {
+                return Some(ReadInterest::Prove);
             };
-            lane.phase = Phase::Serving;
-            self.stepped(lane, xid, stepped);
-            if lane.phase == Phase::Serving {
+            state.phase = ConnectionPhase::Serving;
+            self.respond_sasl(state, xid, step);
+            if state.phase == ConnectionPhase::Serving {
                 return None;
             }
         }
         input.clear();
-        Some(Flow::Close)
+        Some(ReadInterest::Close)
     }
 
     /// Responds to one step of the SASL exchange, and closes the connection on a fatal failure.
-    fn stepped(&mut self, lane: &mut Lane, xid: Xid, stepped: Result<Step, SaslError>) {
-        let auth = self.reads.auth;
+    fn respond_sasl(
+        &mut self,
+        state: &mut ConnectionState,
+        xid: Xid,
+        respond_sasl: Result<SaslStep, SaslError>,
+    ) {
+        let auth = self.read_ctx.auth;
         let is_required = auth.requires(Scheme::Sasl);
-        let (mut err, mut fault, mut token) = (ErrorCode::Ok, None, None);
-        match stepped {
-            Ok(Step::Absent | Step::Ask) => {}
-            Ok(Step::Challenge(challenge)) => token = Some(challenge),
-            Ok(Step::Known(user, proof)) => {
-                lane.ids = auth::with_ids(&lane.ids, auth.sasl.ids(&user));
+        let (mut err, mut reason, mut token) = (ErrorCode::Ok, None, None);
+        match respond_sasl {
+            Ok(SaslStep::Absent | SaslStep::Ask) => {}
+            Ok(SaslStep::Challenge(challenge)) => token = Some(challenge),
+            Ok(SaslStep::Known(user, proof)) => {
+                state.ids = auth::with_ids(&state.ids, auth.sasl.ids(&user));
                 token = proof;
             }
             Err(error) if auth.sasl.failures_allowed && !is_required => {
@@ -145,7 +159,7 @@ impl Service<'_, '_> {
                 } else {
                     ErrorCode::AuthFailed
                 };
-                fault = Some(Fault::Sasl(error));
+                reason = Some(CloseReason::Sasl(error));
             }
         }
         let mut body = Vec::new();
@@ -153,14 +167,14 @@ impl Service<'_, '_> {
             token: token.map(Bytes::from),
         }
         .encode(&mut Writer::new(&mut body));
-        let answer = Answer {
+        let response = PreparedResponse {
             body: body.into(),
-            ..Answer::new(Some(Zxid::ZERO), err)
+            ..PreparedResponse::new(Some(Zxid::ZERO), err)
         };
-        self.known(lane, xid, OpCode::Sasl.code(), answer);
-        if fault.is_some() {
-            lane.fault = fault;
-            lane.phase = Phase::Over;
+        self.respond(state, xid, OpCode::Sasl.code(), response);
+        if reason.is_some() {
+            state.close_reason = reason;
+            state.phase = ConnectionPhase::Closing;
         }
     }
 }

@@ -17,10 +17,10 @@
 //!
 //! Counterpart: `PrepRequestProcessor`.
 
-mod change;
-mod closing;
+mod close_session;
 mod multi;
 mod operation;
+mod outstanding_changes;
 mod quota;
 mod reconfig;
 mod sequence;
@@ -44,11 +44,11 @@ use crate::session::SessionTracker;
 use crate::time::Now;
 use crate::tree::{DataTree, EphemeralKind, TTL_MS_MAX, digest};
 
+use self::close_session::PendingCloses;
+use self::operation::{CreateMode, CreateOp, Operation, SetDataOp};
+use self::outstanding_changes::{NodeState, OutstandingChanges};
+use self::sequence::OverflowSequences;
 use super::{Origin, Request};
-use change::{NodeState, Outstanding};
-use closing::Closings;
-use operation::{Create, Mode, Operation, VersionedData};
-use sequence::Sequences;
 
 /// Configuration for validating writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ pub struct PrepOptions {
 
 /// Upper bound in bytes on a transaction's size excluding paths, data and ACL: header, integers,
 /// lengths and digest.
-const TXN_FRAME: usize = 96;
+const TXN_OVERHEAD: usize = 96;
 
 /// Size in bytes up to which a znode's data may still grow above the soft memory limit, so that
 /// counters and status values keep working.
@@ -108,15 +108,15 @@ impl Default for PrepOptions {
 #[derive(Debug)]
 pub struct Prep {
     options: PrepOptions,
-    outstanding: Outstanding,
-    sequences: Sequences,
-    closings: Closings,
+    outstanding: OutstandingChanges,
+    sequences: OverflowSequences,
+    closings: PendingCloses,
     /// Whether the server is above its soft memory limit.
     is_full: bool,
 }
 
 /// Inputs shared by all operations of one request.
-struct Context<'a> {
+struct RequestContext<'a> {
     tree: &'a DataTree,
     sessions: &'a mut SessionTracker,
     request: &'a Request,
@@ -130,9 +130,9 @@ impl Prep {
     pub fn new(options: PrepOptions) -> Self {
         Self {
             options,
-            outstanding: Outstanding::default(),
-            sequences: Sequences::default(),
-            closings: Closings::default(),
+            outstanding: OutstandingChanges::default(),
+            sequences: OverflowSequences::default(),
+            closings: PendingCloses::default(),
             is_full: false,
         }
     }
@@ -149,8 +149,8 @@ impl Prep {
     /// [`ErrorCode::MarshallingError`] itself. An Apache ZooKeeper 3.9 leader would give it the
     /// previous transaction's zxid and stop committing.
     #[must_use]
-    pub fn can_read(op: OpCode, record: &[u8]) -> bool {
-        operation::is_whole(op, record)
+    pub fn can_decode(op: OpCode, record: &[u8]) -> bool {
+        operation::can_decode(op, record)
     }
 
     /// Returns the index of the first operation that creates an ephemeral, and the number of
@@ -162,13 +162,13 @@ impl Prep {
             OpCode::Multi => multi::decode(&mut body).ok()?,
             _ => vec![Operation::decode(op, &mut body).ok()?],
         };
-        let place = operations.iter().position(|operation| match operation {
+        let index = operations.iter().position(|operation| match operation {
             Operation::Create(create) => {
-                Mode::from_flags(create.flags).is_some_and(|mode| mode.ephemeral)
+                CreateMode::from_flags(create.flags).is_some_and(|mode| mode.ephemeral)
             }
             _ => false,
         })?;
-        Some((place, operations.len()))
+        Some((index, operations.len()))
     }
 
     /// Creates the transaction for `request`, to be proposed as `zxid`. `tree` and `sessions` are
@@ -187,7 +187,7 @@ impl Prep {
         if self.outstanding.is_empty() {
             self.outstanding.set_digest(tree.digest());
         }
-        let mut context = Context {
+        let mut context = RequestContext {
             tree,
             sessions,
             request,
@@ -200,7 +200,7 @@ impl Prep {
             (client_id, cxid) = (closing.client_id, closing.cxid);
             (closing.kind, closing.txn)
         } else {
-            self.txn(&mut context, now).unwrap_or_else(|err| {
+            self.build_txn(&mut context, now).unwrap_or_else(|err| {
                 let code = err.code();
                 (OpCode::Error, Txn::Error(ErrorTxn { code }))
             })
@@ -224,9 +224,9 @@ impl Prep {
 
     /// Drops the outstanding changes of a transaction that has been applied to the tree. If it
     /// closed a session, also removes the session from `sessions`.
-    pub fn applied(&mut self, header: &TxnHeader, sessions: &mut SessionTracker) {
-        self.outstanding.forget(header.zxid);
-        self.closing_applied(header.zxid);
+    pub fn on_applied(&mut self, header: &TxnHeader, sessions: &mut SessionTracker) {
+        self.outstanding.remove_through(header.zxid);
+        self.on_close_part_applied(header.zxid);
         if header.kind == OpCode::CloseSession.code() {
             sessions.remove(header.client_id);
         }
@@ -235,12 +235,16 @@ impl Prep {
     /// Drops all outstanding changes. Called when the server gains or loses leadership, because
     /// changes that were never committed must not affect later validation.
     pub fn reset(&mut self) {
-        self.outstanding = Outstanding::default();
-        self.sequences = Sequences::default();
-        self.closings = Closings::default();
+        self.outstanding = OutstandingChanges::default();
+        self.sequences = OverflowSequences::default();
+        self.closings = PendingCloses::default();
     }
 
-    fn txn(&mut self, context: &mut Context<'_>, now: Now) -> Result<(OpCode, Txn), ErrorCode> {
+    fn build_txn(
+        &mut self,
+        context: &mut RequestContext<'_>,
+        now: Now,
+    ) -> Result<(OpCode, Txn), ErrorCode> {
         let request = context.request;
         let mut body = Reader::shared(&request.payload);
         match request.op {
@@ -273,14 +277,14 @@ impl Prep {
             }
             op => {
                 let operation = Operation::decode(op, &mut body).map_err(|_| MALFORMED)?;
-                self.operation(context, operation)
+                self.prepare_operation(context, operation)
             }
         }
     }
 
-    fn operation(
+    fn prepare_operation(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut RequestContext<'_>,
         operation: Operation,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         match operation {
@@ -295,8 +299,8 @@ impl Prep {
 
     fn create(
         &mut self,
-        context: &mut Context<'_>,
-        create: Create,
+        context: &mut RequestContext<'_>,
+        create: CreateOp,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         let mode = self.create_mode(&create)?;
         let may_be_local = !mode.ephemeral || planted::is(Planted::LocalEphemeral);
@@ -307,8 +311,8 @@ impl Prep {
         let parent_path = parent_for_write(&create.path)?.to_owned();
         let data_len = create.data.as_ref().map_or(0, Bytes::len);
         let acl = self.fixup_acl(context, create.acl.as_deref(), create.path.len() + data_len)?;
-        let parent = self.existing(context, &parent_path)?;
-        self.permit(context, &parent_path, &parent, perms::CREATE)?;
+        let parent = self.require_node(context, &parent_path)?;
+        self.check_acl(context, &parent_path, &parent, perms::CREATE)?;
         let mut path = create.path;
         if mode.sequential {
             use std::fmt::Write as _;
@@ -316,10 +320,10 @@ impl Prep {
             let cversion = parent.stat.cversion;
             let number = self
                 .sequences
-                .take(cversion, context.tree, &parent_path, prefix);
+                .next_number(cversion, context.tree, &parent_path, prefix);
             write!(path, "{number:010}").expect("writing to a String cannot fail");
         }
-        if !path::is_valid(&path) || quota::stops_apache(&path) {
+        if !path::is_valid(&path) || quota::crashes_apache(&path) {
             return Err(ErrorCode::BadArguments);
         }
         if self.outstanding.state(context.tree, &path).is_some() {
@@ -329,7 +333,7 @@ impl Prep {
         if matches!(parent_kind, EphemeralKind::Ephemeral(_)) {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
-        self.check_quota(context, &path, length(create.data.as_ref()), 1)?;
+        self.check_quota(context, &path, data_length(create.data.as_ref()), 1)?;
 
         let kind = match create.op {
             OpCode::CreateContainer => EphemeralKind::Container,
@@ -344,30 +348,30 @@ impl Prep {
             kind,
             parent_cversion: parent.stat.cversion.wrapping_add(1),
         };
-        self.note_create(context, &parent_path, parent, &new);
+        self.record_create(context, &parent_path, parent, &new);
         Ok((create.op, new.into_txn()))
     }
 
     /// Validates the flags and TTL of a create, which needs no lookup in the tree.
-    fn create_mode(&self, create: &Create) -> Result<Mode, ErrorCode> {
-        let mode = Mode::from_flags(create.flags).ok_or(ErrorCode::BadArguments)?;
+    fn create_mode(&self, create: &CreateOp) -> Result<CreateMode, ErrorCode> {
+        let mode = CreateMode::from_flags(create.flags).ok_or(ErrorCode::BadArguments)?;
         if mode.ttl && !self.options.extended_types_enabled {
             return Err(ErrorCode::Unimplemented);
         }
-        let ttl_in_order = match create.ttl {
+        let is_ttl_valid = match create.ttl {
             Some(ttl) => mode.ttl && (1..=TTL_MS_MAX).contains(&ttl),
             None => !mode.ttl,
         };
-        if ttl_in_order {
+        if is_ttl_valid {
             Ok(mode)
         } else {
             Err(ErrorCode::BadArguments)
         }
     }
 
-    fn note_create(
+    fn record_create(
         &mut self,
-        context: &Context<'_>,
+        context: &RequestContext<'_>,
         parent_path: &str,
         mut parent: NodeState,
         new: &NewNode,
@@ -399,22 +403,22 @@ impl Prep {
 
     fn delete(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut RequestContext<'_>,
         path: String,
         version: i32,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         context.check_session(self.options.local_sessions)?;
         let parent_path = deletable_parent(&path)?;
-        let parent = self.existing(context, parent_path)?;
-        self.permit(context, parent_path, &parent, perms::DELETE)?;
-        let node = self.existing(context, &path)?;
+        let parent = self.require_node(context, parent_path)?;
+        self.check_acl(context, parent_path, &parent, perms::DELETE)?;
+        let node = self.require_node(context, &path)?;
         if version != -1 && version != node.stat.version {
             return Err(ErrorCode::BadVersion);
         }
         if node.child_count > 0 {
             return Err(ErrorCode::NotEmpty);
         }
-        self.note_delete(context, &path);
+        self.record_delete(context, &path);
         Ok((OpCode::Delete, Txn::Delete(DeleteTxn { path })))
     }
 
@@ -422,11 +426,11 @@ impl Prep {
     /// must still be empty, because a child may have been created since the reaper selected it.
     fn delete_container(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut RequestContext<'_>,
         path: String,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         deletable_parent(&path)?;
-        let node = self.existing(context, &path)?;
+        let node = self.require_node(context, &path)?;
         if node.child_count > 0 {
             return Err(ErrorCode::NotEmpty);
         }
@@ -436,11 +440,11 @@ impl Prep {
                 return Err(ErrorCode::BadVersion);
             }
         }
-        self.note_delete(context, &path);
+        self.record_delete(context, &path);
         Ok((OpCode::DeleteContainer, Txn::Delete(DeleteTxn { path })))
     }
 
-    fn note_delete(&mut self, context: &Context<'_>, path: &str) {
+    fn record_delete(&mut self, context: &RequestContext<'_>, path: &str) {
         if let Some(parent_path) = path::parent(path)
             && let Some(mut parent) = self.outstanding.state(context.tree, parent_path)
         {
@@ -454,21 +458,21 @@ impl Prep {
 
     fn set_data(
         &mut self,
-        context: &mut Context<'_>,
-        set: VersionedData,
+        context: &mut RequestContext<'_>,
+        set: SetDataOp,
     ) -> Result<(OpCode, Txn), ErrorCode> {
-        let VersionedData {
+        let SetDataOp {
             path,
             data,
             version,
         } = set;
         context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
-        self.fits(path.len() + data.as_ref().map_or(0, Bytes::len))?;
-        let mut node = self.existing(context, &path)?;
-        self.permit(context, &path, &node, perms::WRITE)?;
-        let grows_by = length(data.as_ref()) - node.data_len;
-        if self.is_full && grows_by > 0 && length(data.as_ref()) > SMALL_DATA_MAX {
+        self.check_size(path.len() + data.as_ref().map_or(0, Bytes::len))?;
+        let mut node = self.require_node(context, &path)?;
+        self.check_acl(context, &path, &node, perms::WRITE)?;
+        let grows_by = data_length(data.as_ref()) - node.data_len;
+        if self.is_full && grows_by > 0 && data_length(data.as_ref()) > SMALL_DATA_MAX {
             return Err(ErrorCode::QuotaExceeded);
         }
         self.check_quota(context, &path, grows_by, 0)?;
@@ -491,7 +495,7 @@ impl Prep {
 
     fn set_acl(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut RequestContext<'_>,
         path: String,
         acl: Option<Vec<Acl>>,
         version: i32,
@@ -499,8 +503,8 @@ impl Prep {
         context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
         let acl = self.fixup_acl(context, acl.as_deref(), path.len())?;
-        let mut node = self.existing(context, &path)?;
-        self.permit(context, &path, &node, perms::ADMIN)?;
+        let mut node = self.require_node(context, &path)?;
+        self.check_acl(context, &path, &node, perms::ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
         node.stat.aversion = version;
         node.set_acl(&acl);
@@ -518,14 +522,14 @@ impl Prep {
 
     fn check(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut RequestContext<'_>,
         path: String,
         version: i32,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
-        let node = self.existing(context, &path)?;
-        self.permit(context, &path, &node, perms::READ)?;
+        let node = self.require_node(context, &path)?;
+        self.check_acl(context, &path, &node, perms::READ)?;
         let version = next_version(node.stat.version, version)?;
         Ok((OpCode::Check, Txn::Check(CheckVersionTxn { path, version })))
     }
@@ -534,30 +538,36 @@ impl Prep {
     /// `other_bytes` of path and data.
     fn fixup_acl(
         &self,
-        context: &Context<'_>,
+        context: &RequestContext<'_>,
         acl: Option<&[Acl]>,
-        others: usize,
+        other_bytes: usize,
     ) -> Result<Vec<Acl>, ErrorCode> {
-        let room = self.fits(others)?;
-        self.options.auth.fixup_acl(acl, &context.request.ids, room)
+        let capacity = self.check_size(other_bytes)?;
+        self.options
+            .auth
+            .fixup_acl(acl, &context.request.ids, capacity)
     }
 
     /// Checks that a transaction can hold `bytes` of path, data and ACL. Returns the remaining
     /// capacity.
-    fn fits(&self, bytes: usize) -> Result<usize, ErrorCode> {
-        let taken = bytes + TXN_FRAME;
-        self.options.txn_max.checked_sub(taken).ok_or(TOO_LONG)
+    fn check_size(&self, bytes: usize) -> Result<usize, ErrorCode> {
+        let size = bytes + TXN_OVERHEAD;
+        self.options.txn_max.checked_sub(size).ok_or(TOO_LONG)
     }
 
-    fn existing(&self, context: &Context<'_>, path: &str) -> Result<NodeState, ErrorCode> {
+    fn require_node(
+        &self,
+        context: &RequestContext<'_>,
+        path: &str,
+    ) -> Result<NodeState, ErrorCode> {
         self.outstanding
             .state(context.tree, path)
             .ok_or(ErrorCode::NoNode)
     }
 
-    fn permit(
+    fn check_acl(
         &self,
-        context: &Context<'_>,
+        context: &RequestContext<'_>,
         path: &str,
         node: &NodeState,
         perm: i32,
@@ -575,7 +585,7 @@ impl Prep {
 
     fn check_quota(
         &self,
-        context: &Context<'_>,
+        context: &RequestContext<'_>,
         path: &str,
         bytes: i64,
         count: i64,
@@ -637,7 +647,7 @@ const MALFORMED: ErrorCode = ErrorCode::MarshallingError;
 /// Error for a request whose transaction would exceed [`PrepOptions::txn_max`].
 const TOO_LONG: ErrorCode = ErrorCode::MarshallingError;
 
-impl Context<'_> {
+impl RequestContext<'_> {
     /// Checks that the session is alive and owned by the server that forwarded the request. An
     /// unknown session passes if `may_be_local` is set, because the leader does not track local
     /// sessions.
@@ -668,8 +678,8 @@ fn parent_for_write(path: &str) -> Result<&str, ErrorCode> {
 /// may a misplaced quota limit, whose deletion crashes an Apache server.
 fn deletable_parent(path: &str) -> Result<&str, ErrorCode> {
     let parent = parent_for_write(path)?;
-    let needed = ["/", path::ZOOKEEPER, path::QUOTA, path::CONFIG];
-    if needed.contains(&path) || quota::stops_apache(path) {
+    let reserved = ["/", path::ZOOKEEPER, path::QUOTA, path::CONFIG];
+    if reserved.contains(&path) || quota::crashes_apache(path) {
         return Err(ErrorCode::BadArguments);
     }
     Ok(parent)
@@ -697,6 +707,6 @@ fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
     })
 }
 
-fn length(data: Option<&Bytes>) -> i64 {
+fn data_length(data: Option<&Bytes>) -> i64 {
     data.map_or(0, |data| data.len().cast_signed() as i64)
 }

@@ -15,7 +15,7 @@ use crate::record::proto::MultiHeader;
 use crate::record::txn::{ErrorTxn, MultiOp, MultiTxn, Txn};
 
 use super::operation::Operation;
-use super::{Context, Prep};
+use super::{Prep, RequestContext};
 
 /// Decodes the operations of a multi, up to its terminating header.
 pub(super) fn decode(from: &mut Reader<'_>) -> Result<Vec<Operation>, DecodeError> {
@@ -32,7 +32,7 @@ pub(super) fn decode(from: &mut Reader<'_>) -> Result<Vec<Operation>, DecodeErro
 impl Prep {
     pub(super) fn multi(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut RequestContext<'_>,
         operations: Vec<Operation>,
     ) -> Result<Txn, ErrorCode> {
         let mut ops = Vec::with_capacity(operations.len());
@@ -43,7 +43,7 @@ impl Prep {
             let result = if failed {
                 Err(ErrorCode::RuntimeInconsistency)
             } else {
-                self.operation(context, operation)
+                self.prepare_operation(context, operation)
             };
             let op = match result {
                 Ok((kind, txn)) => sub_txn(kind, &txn),
@@ -55,8 +55,8 @@ impl Prep {
             };
             // An operation can grow by its resolved ACL and its sequence number, so a request that
             // fit into a frame may not fit into a transaction.
-            length += OP_FRAME + op.data.as_ref().map_or(0, Bytes::len);
-            if let Err(too_long) = self.fits(length) {
+            length += OP_OVERHEAD + op.data.as_ref().map_or(0, Bytes::len);
+            if let Err(too_long) = self.check_size(length) {
                 self.outstanding.roll_back();
                 return Err(too_long);
             }
@@ -65,14 +65,14 @@ impl Prep {
         if failed && !planted::is(Planted::MultiHalf) {
             self.outstanding.roll_back();
         } else {
-            self.outstanding.keep();
+            self.outstanding.commit();
         }
         Ok(Txn::Multi(MultiTxn { ops }))
     }
 }
 
 /// Size in bytes of an operation's type and length in a multi transaction.
-const OP_FRAME: usize = 8;
+const OP_OVERHEAD: usize = 8;
 
 pub(super) fn sub_txn(kind: OpCode, txn: &Txn) -> MultiOp {
     let mut data = Vec::new();

@@ -10,7 +10,7 @@ use crate::record::proto::{CreateRequest, CreateTtlRequest, MultiHeader, PathVer
 /// Write operation on one znode.
 #[derive(Debug)]
 pub(super) enum Operation {
-    Create(Create),
+    Create(CreateOp),
     Delete {
         path: String,
         version: i32,
@@ -18,7 +18,7 @@ pub(super) enum Operation {
     DeleteContainer {
         path: String,
     },
-    SetData(VersionedData),
+    SetData(SetDataOp),
     SetAcl {
         path: String,
         acl: Option<Vec<Acl>>,
@@ -32,7 +32,7 @@ pub(super) enum Operation {
 
 /// A create, create2, createContainer or createTTL operation.
 #[derive(Debug)]
-pub(super) struct Create {
+pub(super) struct CreateOp {
     /// The opcode, which determines the type of the transaction and of the response.
     pub(super) op: OpCode,
     pub(super) path: String,
@@ -44,7 +44,7 @@ pub(super) struct Create {
 }
 
 #[derive(Debug)]
-pub(super) struct VersionedData {
+pub(super) struct SetDataOp {
     pub(super) path: String,
     pub(super) data: Option<Bytes>,
     pub(super) version: i32,
@@ -52,7 +52,7 @@ pub(super) struct VersionedData {
 
 /// Decoded flags of a create. Whether the znode is a container depends only on the opcode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Mode {
+pub(super) struct CreateMode {
     pub(super) ephemeral: bool,
     pub(super) sequential: bool,
     pub(super) ttl: bool,
@@ -61,7 +61,7 @@ pub(super) struct Mode {
 /// Create flags of a container znode.
 const FLAGS_CONTAINER: i32 = 4;
 
-impl Mode {
+impl CreateMode {
     pub(super) fn from_flags(flags: i32) -> Option<Self> {
         let (ephemeral, sequential, ttl) = match flags {
             0 | FLAGS_CONTAINER => (false, false, false),
@@ -86,9 +86,9 @@ impl Operation {
     pub(super) fn decode(op: OpCode, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
-                Self::Create(Create::decode(op, from)?)
+                Self::Create(CreateOp::decode(op, from)?)
             }
-            OpCode::CreateTtl => Self::Create(Create::decode_ttl(from)?),
+            OpCode::CreateTtl => Self::Create(CreateOp::decode_ttl(from)?),
             OpCode::Delete => {
                 let PathVersionRequest { path, version } = PathVersionRequest::decode(from)?;
                 Self::Delete { path, version }
@@ -97,7 +97,7 @@ impl Operation {
                 path: from.string("path")?,
             },
             // A null path decodes as empty and is rejected later, like any other invalid path.
-            OpCode::SetData => Self::SetData(VersionedData {
+            OpCode::SetData => Self::SetData(SetDataOp {
                 path: from.opt_string("path")?.unwrap_or_default(),
                 data: from.buffer("data")?,
                 version: from.int("version")?,
@@ -111,7 +111,7 @@ impl Operation {
                 let PathVersionRequest { path, version } = PathVersionRequest::decode(from)?;
                 Self::Check { path, version }
             }
-            other => return Err(unknown(other.code())),
+            other => return Err(unknown_operation(other.code())),
         })
     }
 
@@ -124,12 +124,12 @@ impl Operation {
     /// error here too: a null path, and in creates other than createTTL, a TTL flag, an unknown
     /// flag or a null ACL.
     pub(super) fn decode_in_multi(kind: i32, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let op = OpCode::from_code(kind).ok_or_else(|| unknown(kind))?;
+        let op = OpCode::from_code(kind).ok_or_else(|| unknown_operation(kind))?;
         match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
-                let mut create = Create::decode(op, from)?;
-                if !can_build(create.flags) {
-                    return Err(unknown(create.flags));
+                let mut create = CreateOp::decode(op, from)?;
+                if !is_valid_without_ttl(create.flags) {
+                    return Err(unknown_operation(create.flags));
                 }
                 if create.acl.is_none() {
                     return Err(DecodeError::Null { what: "acl" });
@@ -140,8 +140,8 @@ impl Operation {
                 Ok(Self::Create(create))
             }
             OpCode::CreateTtl => {
-                let mut create = Create::decode_ttl(from)?;
-                if !Mode::from_flags(create.flags).is_some_and(|mode| mode.ttl) {
+                let mut create = CreateOp::decode_ttl(from)?;
+                if !CreateMode::from_flags(create.flags).is_some_and(|mode| mode.ttl) {
                     create.ttl = None;
                     create.op = if create.flags == FLAGS_CONTAINER {
                         OpCode::CreateContainer
@@ -155,12 +155,12 @@ impl Operation {
                 Err(DecodeError::Null { what: "path" })
             }
             OpCode::Delete | OpCode::SetData | OpCode::Check => Self::decode(op, from),
-            _ => Err(unknown(kind)),
+            _ => Err(unknown_operation(kind)),
         }
     }
 }
 
-impl Create {
+impl CreateOp {
     fn decode(op: OpCode, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let CreateRequest {
             path,
@@ -198,11 +198,11 @@ impl Create {
 }
 
 /// Returns true if `flags` are valid for a create other than createTTL inside a multi.
-fn can_build(flags: i32) -> bool {
-    Mode::from_flags(flags).is_some_and(|mode| !mode.ttl)
+fn is_valid_without_ttl(flags: i32) -> bool {
+    CreateMode::from_flags(flags).is_some_and(|mode| !mode.ttl)
 }
 
-fn unknown(kind: i32) -> DecodeError {
+fn unknown_operation(kind: i32) -> DecodeError {
     DecodeError::Value {
         what: "operation",
         value: i64::from(kind),
@@ -211,22 +211,22 @@ fn unknown(kind: i32) -> DecodeError {
 
 /// Returns true if the body of a write or `sync` request can be decoded. It accepts exactly what
 /// the leader's decoder accepts, but allocates nothing.
-pub(super) fn is_whole(op: OpCode, record: &[u8]) -> bool {
-    pass_over(op, &mut Reader::new(record)).is_ok()
+pub(super) fn can_decode(op: OpCode, record: &[u8]) -> bool {
+    skip_request(op, &mut Reader::new(record)).is_ok()
 }
 
-fn pass_over(op: OpCode, from: &mut Reader<'_>) -> Result<(), DecodeError> {
+fn skip_request(op: OpCode, from: &mut Reader<'_>) -> Result<(), DecodeError> {
     match op {
-        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => pass_create(from).map(drop),
+        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => skip_create(from).map(drop),
         OpCode::CreateTtl => {
-            pass_create(from)?;
+            skip_create(from)?;
             from.long("ttl").map(drop)
         }
         OpCode::Delete | OpCode::Check => {
-            pass_path(from)?;
+            skip_path(from)?;
             from.int("version").map(drop)
         }
-        OpCode::DeleteContainer => pass_path(from),
+        OpCode::DeleteContainer => skip_path(from),
         OpCode::SetData => {
             from.skip("path")?;
             from.skip("data")?;
@@ -234,10 +234,10 @@ fn pass_over(op: OpCode, from: &mut Reader<'_>) -> Result<(), DecodeError> {
         }
         OpCode::SetAcl => {
             from.skip("path")?;
-            pass_acl(from)?;
+            skip_acl(from)?;
             from.int("version").map(drop)
         }
-        OpCode::Multi => pass_multi(from),
+        OpCode::Multi => skip_multi(from),
         OpCode::Reconfig => {
             for what in ["joining", "leaving", "new_members"] {
                 from.skip(what)?;
@@ -250,7 +250,7 @@ fn pass_over(op: OpCode, from: &mut Reader<'_>) -> Result<(), DecodeError> {
     }
 }
 
-fn pass_multi(from: &mut Reader<'_>) -> Result<(), DecodeError> {
+fn skip_multi(from: &mut Reader<'_>) -> Result<(), DecodeError> {
     loop {
         let header = MultiHeader::decode(from)?;
         if header.done {
@@ -258,23 +258,25 @@ fn pass_multi(from: &mut Reader<'_>) -> Result<(), DecodeError> {
         }
         match OpCode::from_code(header.kind) {
             Some(OpCode::Create | OpCode::Create2 | OpCode::CreateContainer) => {
-                let (has_acl, flags) = pass_create(from)?;
-                if !has_acl || !can_build(flags) {
-                    return Err(unknown(flags));
+                let (has_acl, flags) = skip_create(from)?;
+                if !has_acl || !is_valid_without_ttl(flags) {
+                    return Err(unknown_operation(flags));
                 }
             }
-            Some(op @ (OpCode::CreateTtl | OpCode::Delete | OpCode::Check)) => pass_over(op, from)?,
+            Some(op @ (OpCode::CreateTtl | OpCode::Delete | OpCode::Check)) => {
+                skip_request(op, from)?
+            }
             Some(OpCode::SetData) => {
-                pass_path(from)?;
+                skip_path(from)?;
                 from.skip("data")?;
                 from.int("version")?;
             }
-            _ => return Err(unknown(header.kind)),
+            _ => return Err(unknown_operation(header.kind)),
         }
     }
 }
 
-fn pass_path(from: &mut Reader<'_>) -> Result<(), DecodeError> {
+fn skip_path(from: &mut Reader<'_>) -> Result<(), DecodeError> {
     if from.skip("path")? {
         Ok(())
     } else {
@@ -283,14 +285,14 @@ fn pass_path(from: &mut Reader<'_>) -> Result<(), DecodeError> {
 }
 
 /// Skips a create request. Returns whether its ACL is non-null, and its flags.
-fn pass_create(from: &mut Reader<'_>) -> Result<(bool, i32), DecodeError> {
-    pass_path(from)?;
+fn skip_create(from: &mut Reader<'_>) -> Result<(bool, i32), DecodeError> {
+    skip_path(from)?;
     from.skip("data")?;
-    Ok((pass_acl(from)?, from.int("flags")?))
+    Ok((skip_acl(from)?, from.int("flags")?))
 }
 
 /// Skips an ACL. Returns false if it is null.
-fn pass_acl(from: &mut Reader<'_>) -> Result<bool, DecodeError> {
+fn skip_acl(from: &mut Reader<'_>) -> Result<bool, DecodeError> {
     let count = from.int("acl")?;
     for _ in 0..count {
         from.int("perms")?;
@@ -328,7 +330,7 @@ mod tests {
     ];
 
     /// Returns true if the leader's decoder accepts the request body.
-    fn can_be_read(op: OpCode, record: &[u8]) -> bool {
+    fn leader_can_decode(op: OpCode, record: &[u8]) -> bool {
         let mut from = Reader::new(record);
         match op {
             OpCode::Multi => multi::decode(&mut from).is_ok(),
@@ -339,12 +341,12 @@ mod tests {
         }
     }
 
-    fn path(prng: &mut Prng, out: &mut Writer<'_>) {
+    fn write_path(prng: &mut Prng, out: &mut Writer<'_>) {
         let path = *prng.pick(&[None, Some("/a"), Some("/a"), Some("/b/c"), Some("")]);
         out.opt_string(path);
     }
 
-    fn acl(prng: &mut Prng, out: &mut Writer<'_>) {
+    fn write_acl(prng: &mut Prng, out: &mut Writer<'_>) {
         let id = |scheme: &str| Acl {
             perms: 31,
             id: Id {
@@ -361,29 +363,29 @@ mod tests {
     }
 
     /// Writes a complete request body, whose flags, nulls and operations may be invalid.
-    fn write(prng: &mut Prng, op: OpCode, out: &mut Writer<'_>) {
+    fn write_request(prng: &mut Prng, op: OpCode, out: &mut Writer<'_>) {
         match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
-                path(prng, out);
+                write_path(prng, out);
                 out.buffer(prng.pick(&[None, Some(&b"data"[..])]).as_deref());
-                acl(prng, out);
+                write_acl(prng, out);
                 out.int(prng.below(9) as i32 - 1);
                 if op == OpCode::CreateTtl {
                     out.long(1000);
                 }
             }
             OpCode::Delete | OpCode::Check => {
-                path(prng, out);
+                write_path(prng, out);
                 out.int(-1);
             }
             OpCode::SetData => {
-                path(prng, out);
+                write_path(prng, out);
                 out.buffer(Some(b"data"));
                 out.int(-1);
             }
             OpCode::SetAcl => {
-                path(prng, out);
-                acl(prng, out);
+                write_path(prng, out);
+                write_acl(prng, out);
                 out.int(-1);
             }
             OpCode::Multi => {
@@ -396,29 +398,29 @@ mod tests {
                         err: -1,
                     }
                     .encode(out);
-                    write(prng, op, out);
+                    write_request(prng, op, out);
                 }
                 MultiHeader::END.encode(out);
             }
             OpCode::Reconfig => {
                 for _ in 0..3 {
-                    path(prng, out);
+                    write_path(prng, out);
                 }
                 out.long(-1);
             }
             OpCode::CreateSession => out.int(4000),
-            _ => path(prng, out),
+            _ => write_path(prng, out),
         }
     }
 
     #[test]
-    fn whole_is_what_the_leader_can_read() {
-        let (mut whole, mut broken) = (0, 0);
+    fn can_decode_agrees_with_the_leaders_decoder() {
+        let (mut valid, mut invalid) = (0, 0);
         for seed in 0..40_000 {
             let mut prng = Prng::new(seed);
             let op = *prng.pick(&OPS);
             let mut record = Vec::new();
-            write(&mut prng, op, &mut Writer::new(&mut record));
+            write_request(&mut prng, op, &mut Writer::new(&mut record));
             match prng.below(4) {
                 0 => record.truncate(prng.below(record.len() as u64 + 1) as usize),
                 1 if !record.is_empty() => {
@@ -427,15 +429,18 @@ mod tests {
                 }
                 _ => {}
             }
-            let expected = can_be_read(op, &record);
+            let expected = leader_can_decode(op, &record);
             assert_eq!(
-                is_whole(op, &record),
+                can_decode(op, &record),
                 expected,
                 "seed {seed}: {op:?} {:?}",
                 Bytes::from(record)
             );
-            *(if expected { &mut whole } else { &mut broken }) += 1;
+            *(if expected { &mut valid } else { &mut invalid }) += 1;
         }
-        assert!(whole > 5000 && broken > 5000, "{whole} valid, {broken} invalid");
+        assert!(
+            valid > 5000 && invalid > 5000,
+            "{valid} valid, {invalid} invalid"
+        );
     }
 }

@@ -25,14 +25,14 @@ pub(super) fn is_exceeded(tree: &DataTree, path: &str, bytes: i64, count: i64) -
 /// Returns true if creating or deleting `path` crashes an Apache server. Apache extracts the
 /// limited path from a `zookeeper_limits` path by offset, and fails if the result is too short or
 /// blank.
-pub(super) fn stops_apache(path: &str) -> bool {
+pub(super) fn crashes_apache(path: &str) -> bool {
     let Some(parent) = path.strip_suffix(LIMITS) else {
         return false;
     };
     parent.starts_with(path::ZOOKEEPER)
         && parent
             .get(path::QUOTA.len()..)
-            .is_none_or(|quotaed| quotaed.split('/').all(|part| part.trim().is_empty()))
+            .is_none_or(|limited_path| limited_path.split('/').all(|part| part.trim().is_empty()))
 }
 
 #[cfg(test)]
@@ -40,14 +40,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn poison() {
+    fn detects_paths_that_crash_apache() {
         for bad in [
             "/zookeeper/quota/zookeeper_limits",
             "/zookeeper/zookeeper_limits",
             "/zookeeperx/zookeeper_limits",
             "/zookeeper/quota/ /zookeeper_limits",
         ] {
-            assert!(stops_apache(bad), "{bad}");
+            assert!(crashes_apache(bad), "{bad}");
         }
         for fine in [
             "/zookeeper/quota/a/zookeeper_limits",
@@ -55,7 +55,7 @@ mod tests {
             "/a/zookeeper_limits",
             "/zookeeper_limits",
         ] {
-            assert!(!stops_apache(fine), "{fine}");
+            assert!(!crashes_apache(fine), "{fine}");
         }
     }
 }

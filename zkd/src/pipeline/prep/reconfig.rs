@@ -5,14 +5,14 @@
 
 use bytes::Bytes;
 
-use super::{Context, MALFORMED, Prep};
+use super::{MALFORMED, Prep, RequestContext};
 use crate::error::ErrorCode;
 use crate::ids::Zxid;
 use crate::jute::Record;
 use crate::path;
 use crate::pipeline::Request;
 use crate::planted::{self, Planted};
-use crate::quorum::{ReconfigRules, Refusal, View};
+use crate::quorum::{ReconfigError, ReconfigRules, View};
 use crate::record::data::perms;
 use crate::record::opcode::OpCode;
 use crate::record::proto::ReconfigRequest;
@@ -31,17 +31,17 @@ impl Prep {
         request: &Request,
         zxid: Zxid,
         now: Now,
-        judge: impl FnOnce(ReconfigRules, &ReconfigRequest) -> Result<View, Refusal>,
+        build_view: impl FnOnce(ReconfigRules, &ReconfigRequest) -> Result<View, ReconfigError>,
     ) -> (TxnRecord, Option<View>) {
         let time = now.wall_ms;
-        let mut context = Context {
+        let mut context = RequestContext {
             tree,
             sessions,
             request,
             zxid,
             time,
         };
-        let next = self.next_view(&mut context, judge);
+        let next = self.next_view(&mut context, build_view);
         let (kind, txn) = match &next {
             Ok(next) => {
                 let set = SetDataTxn {
@@ -73,7 +73,7 @@ impl Prep {
 
     pub(super) fn reconfig_rules(
         &self,
-        context: &mut Context<'_>,
+        context: &mut RequestContext<'_>,
     ) -> Result<ReconfigRules, ErrorCode> {
         let rules = self.options.reconfig.ok_or(ErrorCode::ReconfigDisabled)?;
         context.check_session(self.options.local_sessions)?;
@@ -82,25 +82,26 @@ impl Prep {
 
     fn next_view(
         &self,
-        context: &mut Context<'_>,
-        judge: impl FnOnce(ReconfigRules, &ReconfigRequest) -> Result<View, Refusal>,
+        context: &mut RequestContext<'_>,
+        build_view: impl FnOnce(ReconfigRules, &ReconfigRequest) -> Result<View, ReconfigError>,
     ) -> Result<View, ErrorCode> {
         let rules = self.reconfig_rules(context)?;
-        let asked = ReconfigRequest::from_slice(&context.request.payload).map_err(|_| MALFORMED)?;
-        let node = self.existing(context, path::CONFIG)?;
-        let permitted = self.permit(context, path::CONFIG, &node, perms::WRITE);
-        let next = judge(rules, &asked).map_err(|refusal| {
+        let request =
+            ReconfigRequest::from_slice(&context.request.payload).map_err(|_| MALFORMED)?;
+        let node = self.require_node(context, path::CONFIG)?;
+        let permitted = self.check_acl(context, path::CONFIG, &node, perms::WRITE);
+        let next = build_view(rules, &request).map_err(|error| {
             // The response carries only an error code, so log the reason. Do so only for authorized
             // clients, so that others cannot flood the server log.
             if permitted.is_ok() {
-                tracing::warn!("rejected a reconfig request: {refusal}");
+                tracing::warn!("rejected a reconfig request: {error}");
             }
-            refusal.code
+            error.code
         })?;
         if !planted::is(Planted::AnybodyReconfigures) {
             permitted?;
         }
-        self.fits(path::CONFIG.len() + next.text().len())?;
+        self.check_size(path::CONFIG.len() + next.text().len())?;
         Ok(next)
     }
 }

@@ -14,25 +14,25 @@ use hashbrown::HashMap;
 use crate::tree::{DataTree, NodeRef};
 
 /// Highest sequence number that the stored cversion can represent.
-const LAST: i32 = i32::MAX;
+const CVERSION_MAX: i32 = i32::MAX;
 
 /// Next sequence number of each parent whose cversion has reached its maximum.
 #[derive(Debug, Default)]
-pub(super) struct Sequences {
+pub(super) struct OverflowSequences {
     next: HashMap<String, i32>,
 }
 
-impl Sequences {
+impl OverflowSequences {
     /// Returns the sequence number for a new child of `parent` whose name starts with `prefix`.
     /// After an overflow, numbers taken by a failed multi are skipped; no client has seen them.
-    pub(super) fn take(
+    pub(super) fn next_number(
         &mut self,
         cversion: i32,
         tree: &DataTree,
         parent: &str,
         prefix: &str,
     ) -> i32 {
-        if cversion != LAST {
+        if cversion != CVERSION_MAX {
             return cversion;
         }
         let next = match self.next.get_mut(parent) {
@@ -44,7 +44,7 @@ impl Sequences {
                      numbers, which lock and queue recipes may sort wrongly; delete and recreate \
                      the znode while it is unused"
                 );
-                let next = behind_children(tree, parent, prefix);
+                let next = next_after_children(tree, parent, prefix);
                 self.next.entry(parent.to_owned()).or_insert(next)
             }
         };
@@ -56,20 +56,22 @@ impl Sequences {
 
 /// Returns the number after the highest one among the children, or [`CVERSION_MAX`] if no child has
 /// reached it.
-fn behind_children(tree: &DataTree, parent: &str, prefix: &str) -> i32 {
+fn next_after_children(tree: &DataTree, parent: &str, prefix: &str) -> i32 {
     let after_dash = prefix.ends_with('-');
     let children = tree.node(parent).into_iter().flat_map(NodeRef::children);
     children
-        .filter_map(|name| number(name, after_dash))
+        .filter_map(|name| parse_suffix(name, after_dash))
         .map(i32::cast_unsigned)
-        .filter(|number| *number >= LAST.cast_unsigned())
+        .filter(|number| *number >= CVERSION_MAX.cast_unsigned())
         .max()
-        .map_or(LAST, |highest| highest.wrapping_add(1).cast_signed())
+        .map_or(CVERSION_MAX, |highest| {
+            highest.wrapping_add(1).cast_signed()
+        })
 }
 
 /// Parses the `%010d` suffix of `name`. `after_dash` means that the prefix ends with a dash, which
 /// is then not a minus sign.
-fn number(name: &str, after_dash: bool) -> Option<i32> {
+fn parse_suffix(name: &str, after_dash: bool) -> Option<i32> {
     let digits = name.len() - name.trim_end_matches(|c: char| c.is_ascii_digit()).len();
     let (before, digits) = name.split_at(name.len() - digits.min(10));
     let value: i64 = digits.parse().ok()?;
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_at_the_end_of_names() {
+    fn parses_sequence_suffixes() {
         for (name, after_dash, expected) in [
             ("n-0000000007", true, Some(7)),
             ("n-2147483647", true, Some(i32::MAX)),
@@ -104,7 +106,7 @@ mod tests {
             ("é", false, None),
             ("", false, None),
         ] {
-            assert_eq!(number(name, after_dash), expected, "{name}");
+            assert_eq!(parse_suffix(name, after_dash), expected, "{name}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Handles a connection's connect request: creates, resumes or rejects a session. Counterpart:
 //! `ZooKeeperServer.processConnectRequest`.
 
-use super::{Mode, ZkServer};
+use super::{ServingMode, ZkServer};
 use crate::auth;
 use crate::ids::SessionId;
-use crate::pipeline::lane::{Lane, Phase, Scope};
-use crate::pipeline::{Fault, Flow, ServerCnxn, Submit};
+use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
+use crate::pipeline::{CloseReason, ReadInterest, ServerCnxn, Submit};
 use crate::planted::{self, Planted};
 use crate::record::proto::ConnectRequest;
 use crate::time::{Instant, Now};
@@ -22,34 +22,37 @@ impl ZkServer {
         request: &ConnectRequest,
         now: Now,
         submit: &mut impl Extend<Submit>,
-    ) -> Flow {
+    ) -> ReadInterest {
         let mode = self.mode();
-        let read_only = mode == Mode::ReadOnly;
-        let is_content = request.read_only == Some(true) || planted::is(Planted::ReadOnlyUnasked);
-        if !mode.takes_clients() || (read_only && !is_content) {
+        let read_only = mode == ServingMode::ReadOnly;
+        let allows_read_only =
+            request.read_only == Some(true) || planted::is(Planted::ReadOnlyUnasked);
+        if !mode.accepts_clients() || (read_only && !allows_read_only) {
             self.metrics
                 .cnxn_closed_without_zk_server_running
                 .increment();
-            return cnxn.shut();
+            return cnxn.shut_down();
         }
-        let comes_back = request.session_id != SessionId::NONE;
-        if !self.has_tokens(comes_back, now.instant) {
-            return cnxn.break_off(Fault::Throttled);
+        let is_reconnect = request.session_id != SessionId::NONE;
+        if !self.acquire_tokens(is_reconnect, now.instant) {
+            return cnxn.close_with(CloseReason::Throttled);
         }
         self.metrics.connection_request_count.increment();
         let last_zxid = self.tree.read().last_processed_zxid();
         // The client has seen newer data than this server has. Serving it would let its reads go
         // back in time.
         if request.last_zxid_seen > last_zxid {
-            return cnxn.break_off(Fault::Ahead(request.last_zxid_seen, last_zxid));
+            return cnxn.close_with(CloseReason::Ahead(request.last_zxid_seen, last_zxid));
         }
         let timeout_ms = request.timeout_ms.clamp(
             self.options.min_session_timeout_ms,
             self.options.max_session_timeout_ms,
         );
         let reattach = request.session_id != SessionId::NONE;
-        if reattach && let Some(flow) = self.refuse_session(cnxn, request, read_only, now) {
-            return flow;
+        if reattach
+            && let Some(interest) = self.reject_invalid_session(cnxn, request, read_only, now)
+        {
+            return interest;
         }
         let session = if reattach {
             request.session_id
@@ -59,20 +62,25 @@ impl ZkServer {
         cnxn.touch().assign(session, timeout_ms);
         cnxn.touch().begin_lease(now.instant);
         cnxn.touch().set_local(read_only);
-        let phase = Phase::Waiting {
+        let phase = ConnectionPhase::Handshaking {
             reattach,
-            says_read_only: request.read_only.is_some(),
+            has_read_only: request.read_only.is_some(),
         };
         if !self.register(cnxn, session, timeout_ms, phase) {
-            return cnxn.shut();
+            return cnxn.shut_down();
         }
         if read_only {
             self.touches.touch(cnxn.touch(), now.instant);
-            let mut lane = cnxn.lane().lock();
-            lane.read_only = !planted::is(Planted::ReadOnlyWrites);
-            self.answer_at_once(&mut lane, session, request.read_only.is_some(), now.instant);
+            let mut state = cnxn.state().lock();
+            state.read_only = !planted::is(Planted::ReadOnlyWrites);
+            self.respond_immediately(
+                &mut state,
+                session,
+                request.read_only.is_some(),
+                now.instant,
+            );
             // Further requests may have arrived together with the connect request.
-            return Flow::Hold;
+            return ReadInterest::Hold;
         }
         self.open_session(cnxn, now.instant, submit)
     }
@@ -84,20 +92,20 @@ impl ZkServer {
         cnxn: &ServerCnxn,
         now: Instant,
         submit: &mut impl Extend<Submit>,
-    ) -> Flow {
+    ) -> ReadInterest {
         let mut registry = self.registry.lock();
-        let mut lane = cnxn.lane().lock();
+        let mut state = cnxn.state().lock();
         let (
-            Phase::Waiting {
+            ConnectionPhase::Handshaking {
                 reattach,
-                says_read_only,
+                has_read_only: says_read_only,
             },
             true,
-        ) = (lane.phase, self.mode().takes_clients())
+        ) = (state.phase, self.mode().accepts_clients())
         else {
-            return Flow::Close;
+            return ReadInterest::Close;
         };
-        let (session, timeout_ms) = (lane.session, lane.timeout_ms);
+        let (session, timeout_ms) = (state.session, state.timeout_ms);
         if reattach && let Some(audit) = &self.audit {
             audit.on_reattach(session, cnxn.id());
         }
@@ -105,11 +113,11 @@ impl ZkServer {
             cnxn.touch().set_local(true);
             self.touches.touch(cnxn.touch(), now);
             self.local.lock().attach(session, cnxn.touch());
-            lane.scope = Scope::Local;
-            self.answer_at_once(&mut lane, session, says_read_only, now);
+            state.scope = SessionScope::Local;
+            self.respond_immediately(&mut state, session, says_read_only, now);
             if reattach && !planted::is(Planted::LocalAttachesAtOnce) {
-                submit.extend([Submit::Request(lane.attach(cnxn.id()))]);
-                lane.count(&self.load);
+                submit.extend([Submit::Request(state.attach(cnxn.id()))]);
+                state.report_usage(&self.load);
             }
         } else if reattach {
             let revalidate = Submit::Revalidate {
@@ -120,36 +128,36 @@ impl ZkServer {
             // The `sync` request must follow the revalidation. From then on, the leader rejects the
             // session's requests from other servers, so the `sync` request covers all earlier
             // writes.
-            let sync = Submit::Request(lane.attach(cnxn.id()));
-            lane.count(&self.load);
+            let sync = Submit::Request(state.attach(cnxn.id()));
+            state.report_usage(&self.load);
             submit.extend([revalidate, sync]);
         } else {
-            submit.extend([Submit::Request(lane.create_session(cnxn.id()))]);
+            submit.extend([Submit::Request(state.create_session(cnxn.id()))]);
         }
-        Flow::Hold
+        ReadInterest::Hold
     }
 
     /// Sends the connect response without waiting for the leader. It counts the packet itself,
     /// because no batch does.
-    fn answer_at_once(
+    fn respond_immediately(
         &self,
-        lane: &mut Lane,
+        state: &mut ConnectionState,
         session: SessionId,
-        says_read_only: bool,
+        has_read_only: bool,
         now: Instant,
     ) {
-        lane.connected(session, says_read_only, now);
+        state.send_connect_response(session, has_read_only, now);
         self.stats.lock().packets_sent += 1;
     }
 
     /// Takes tokens from the connection throttle. Returns false if the session request must be
     /// rejected.
-    fn has_tokens(&self, comes_back: bool, now: Instant) -> bool {
+    fn acquire_tokens(&self, is_reconnect: bool, now: Instant) -> bool {
         let Some(throttle) = &self.throttle else {
             return true;
         };
         let mut throttle = throttle.lock();
-        let admits = throttle.admits(comes_back, now);
+        let admits = throttle.try_acquire(is_reconnect, now);
         let metrics = &self.metrics;
         metrics.connection_token_deficit.record(throttle.deficit());
         let probability = throttle.drop_percent();
@@ -166,32 +174,33 @@ impl ZkServer {
     /// A wrong password gets the response for an expired session. A read-only server resumes no
     /// session. If the session is global, it closes the connection without a response, because only
     /// a quorum can decide whether the session has expired.
-    fn refuse_session(
+    fn reject_invalid_session(
         &self,
         cnxn: &ServerCnxn,
         request: &ConnectRequest,
         read_only: bool,
         now: Now,
-    ) -> Option<Flow> {
+    ) -> Option<ReadInterest> {
         let session = request.session_id;
         // The session's current connection on this server is closed even if the password is wrong.
         self.close_session_connection(session);
-        let known = request.passwd.as_deref() == Some(&auth::session_password(session)[..]);
-        if known && !read_only {
+        let is_password_valid =
+            request.passwd.as_deref() == Some(&auth::session_password(session)[..]);
+        if is_password_valid && !read_only {
             return None;
         }
-        if known && self.tree.read().sessions().contains_key(&session) {
-            return Some(cnxn.shut());
+        if is_password_valid && self.tree.read().sessions().contains_key(&session) {
+            return Some(cnxn.shut_down());
         }
-        let mut lane = cnxn.lane().lock();
-        lane.read_only = read_only;
-        self.answer_at_once(
-            &mut lane,
+        let mut state = cnxn.state().lock();
+        state.read_only = read_only;
+        self.respond_immediately(
+            &mut state,
             SessionId::NONE,
             request.read_only.is_some(),
             now.instant,
         );
-        Some(Flow::Close)
+        Some(ReadInterest::Close)
     }
 
     /// Binds `session` to `cnxn` and closes the session's previous connection. Returns false if the
@@ -201,25 +210,25 @@ impl ZkServer {
         cnxn: &ServerCnxn,
         session: SessionId,
         timeout_ms: i32,
-        phase: Phase,
+        phase: ConnectionPhase,
     ) -> bool {
         let mut registry = self.registry.lock();
         let Some(shared) = registry.by_id.get(&cnxn.id()).cloned() else {
             return false;
         };
-        let mut lane = cnxn.lane().lock();
-        if lane.phase != Phase::Fresh || !self.mode().takes_clients() {
+        let mut state = cnxn.state().lock();
+        if state.phase != ConnectionPhase::Accepted || !self.mode().accepts_clients() {
             return false;
         }
-        lane.phase = phase;
-        lane.session = session;
-        lane.timeout_ms = timeout_ms;
-        drop(lane);
+        state.phase = phase;
+        state.session = session;
+        state.timeout_ms = timeout_ms;
+        drop(state);
         // Two connections may resume the same session concurrently, and both may have passed the
         // earlier check for an existing connection. The later one wins.
-        let before = registry.by_session.insert(session, shared);
+        let previous = registry.by_session.insert(session, shared);
         drop(registry);
-        self.replaced(before);
+        self.close_replaced(previous);
         true
     }
 }

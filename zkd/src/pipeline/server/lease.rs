@@ -2,8 +2,8 @@
 
 use super::ZkServer;
 use crate::ids::SessionId;
-use crate::pipeline::lane::{Lane, Phase};
-use crate::pipeline::{Fault, ServerCnxn};
+use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState};
+use crate::pipeline::{CloseReason, ServerCnxn};
 use crate::session::Leases;
 use crate::time::Instant;
 
@@ -35,19 +35,19 @@ impl ZkServer {
     /// Handles a connection that is about to serve requests although its lease is no longer proven.
     /// Returns true if they must wait for a renewal.
     #[cold]
-    pub(in crate::pipeline) fn holds_unleased(
+    pub(in crate::pipeline) fn wait_for_lease(
         &self,
         cnxn: &ServerCnxn,
-        lane: &mut Lane,
+        state: &mut ConnectionState,
         has_input: bool,
         now: Instant,
     ) -> bool {
-        if lane.phase == Phase::Over {
+        if state.phase == ConnectionPhase::Closing {
             return false;
         }
         // The timer that checks leases may be late, for example after the process was paused.
         if self.leases.has_ended(cnxn.touch(), now) {
-            lane.break_off(Fault::LeaseEnded);
+            state.close_with(CloseReason::LeaseEnded);
             return false;
         }
         if has_input {
@@ -61,28 +61,33 @@ impl ZkServer {
     pub(crate) fn close_unleased(&self, now: Instant) -> Option<RemainingLeases> {
         let mut remaining: Option<RemainingLeases> = None;
         for cnxn in self.registry.lock().by_id.values() {
-            let mut lane = cnxn.lane().lock();
-            if matches!(lane.phase, Phase::Fresh | Phase::Over) {
+            let mut state = cnxn.state().lock();
+            if matches!(
+                state.phase,
+                ConnectionPhase::Accepted | ConnectionPhase::Closing
+            ) {
                 continue;
             }
             // A session that is being upgraded needs a lease as soon as its transaction commits.
             let end = match self.leases.end(cnxn.touch()) {
                 Some(end) => end,
-                None if lane.is_upgrading() => now + u64::from(lane.timeout_ms.unsigned_abs()) / 8,
+                None if state.is_upgrading() => {
+                    now + u64::from(state.timeout_ms.unsigned_abs()) / 8
+                }
                 None => continue,
             };
             if end <= now {
-                lane.break_off(Fault::LeaseEnded);
-                lane.count(&self.load);
+                state.close_with(CloseReason::LeaseEnded);
+                state.report_usage(&self.load);
                 cnxn.wake();
                 continue;
             }
             let before = remaining.get_or_insert(RemainingLeases {
                 first_end: end,
-                timeout_ms_min: lane.timeout_ms,
+                timeout_ms_min: state.timeout_ms,
             });
             before.first_end = before.first_end.min(end);
-            before.timeout_ms_min = before.timeout_ms_min.min(lane.timeout_ms);
+            before.timeout_ms_min = before.timeout_ms_min.min(state.timeout_ms);
         }
         remaining
     }

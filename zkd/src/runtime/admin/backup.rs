@@ -13,15 +13,15 @@ use hyper::{Response, StatusCode};
 use tokio::io::AsyncWriteExt;
 
 use super::body::Body;
-use super::commands::{AdminServer, told};
-use super::http::{self, Asked};
+use super::commands::{AdminServer, json_response};
+use super::http::{self, HttpRequest};
 use crate::event::ServerState;
 use crate::ids::{Epoch, Zxid};
 use crate::peer::RestoreState;
-use crate::runtime::client_port::memory;
-use crate::runtime::memory_budget::MemoryBudget;
-use crate::runtime::storage_thread::Taken;
-use crate::runtime::trim;
+use crate::runtime::os::malloc_trim;
+use crate::runtime::os::memory_budget::MemoryBudget;
+use crate::runtime::os::memory_limit;
+use crate::runtime::storage::Taken;
 use crate::status::ZabPhase;
 use crate::status::admin::{self, Command};
 use crate::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
@@ -33,17 +33,17 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const SOURCE_EPOCH_MAX: Epoch = Epoch(1 << 30);
 
 /// Snapshot file that is ready for download, with its temporary directory if it has one.
-struct Copy {
+struct SnapshotDownload {
     file: File,
     size: u64,
     last_zxid: Zxid,
-    made: Option<Scratch>,
+    scratch_dir: Option<ScratchDir>,
 }
 
 /// Temporary directory that is removed on drop.
-struct Scratch(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
             tracing::warn!(%error, "failed to remove the temporary directory {}; it can be deleted by hand", self.0.display());
@@ -53,9 +53,10 @@ impl Drop for Scratch {
 
 /// Takes a snapshot and streams it to the client. With `streaming=false`, the snapshot only stays
 /// on the server's disk.
-pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Body> {
+pub(super) async fn snapshot(server: &AdminServer, request: &HttpRequest) -> Response<Body> {
     let name = Command::Snapshot.names()[0];
-    let failed = |status, error: &str| told(status, &admin::plain(name, Some(error)));
+    let failed =
+        |status, error: &str| json_response(status, &admin::bare_response(name, Some(error)));
     let metrics = &server.status.metrics;
     if !server.status.config.admin.snapshot_enabled {
         return failed(
@@ -63,13 +64,13 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
             "admin.snapshot.enabled is false",
         );
     }
-    if !server.snapshot_rate.allows() {
+    if !server.snapshot_rate.try_acquire() {
         metrics.snapshot_rate_limited_count.increment();
         let error = "rate limit exceeded: the previous snapshot is too recent \
              (admin.rateLimiterIntervalInMS)";
         return failed(StatusCode::TOO_MANY_REQUESTS, error);
     }
-    let streams = asked
+    let is_streaming = request
         .parameter("streaming")
         .is_none_or(|value| value.eq_ignore_ascii_case("true"));
     let taken = match server.snapshots.take().await {
@@ -77,9 +78,9 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
         Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error),
     };
     let scratch = server.status.config.data_dir.join("snapshot.admin");
-    let budget = MemoryBudget::of(&server.status.config.load);
-    let work = move |disk: &RealDisk| copy(disk, &taken, scratch, streams, budget);
-    let copy = match server.snapshots.beside(work).await {
+    let budget = MemoryBudget::from_config(&server.status.config.load);
+    let work = move |disk: &RealDisk| prepare_download(disk, &taken, scratch, is_streaming, budget);
+    let copy = match server.snapshots.run_in_background(work).await {
         Some(Ok(copy)) => copy,
         Some(Err(error)) => {
             metrics.snapshot_error_count.increment();
@@ -91,11 +92,11 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
         }
     };
     let (last_zxid, size) = (copy.last_zxid, copy.size);
-    let mut response = if streams {
-        let body = Body::file(copy.file, size, copy.made);
-        http::typed(StatusCode::OK, "application/octet-stream", body)
+    let mut response = if is_streaming {
+        let body = Body::file(copy.file, size, copy.scratch_dir);
+        http::response(StatusCode::OK, "application/octet-stream", body)
     } else {
-        told(StatusCode::OK, &admin::plain(name, None))
+        json_response(StatusCode::OK, &admin::bare_response(name, None))
     };
     let headers = response.headers_mut();
     for (key, value) in [
@@ -110,40 +111,42 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
 
 /// Replaces the database with the uploaded snapshot. In an ensemble this runs on the leader, and
 /// the other servers then synchronize with it.
-pub(super) async fn restore(server: &AdminServer, asked: Asked) -> Response<Body> {
+pub(super) async fn restore(server: &AdminServer, request: HttpRequest) -> Response<Body> {
     let name = Command::Restore.names()[0];
-    let failed = |status, error: &str| told(status, &admin::plain(name, Some(error)));
+    let failed =
+        |status, error: &str| json_response(status, &admin::bare_response(name, Some(error)));
     let metrics = &server.status.metrics;
     if !server.status.config.admin.restore_enabled {
         let error = "admin.restore.enabled is false";
         return failed(StatusCode::SERVICE_UNAVAILABLE, error);
     }
-    let peer = server.status.core.status(false).await;
+    let peer = server.status.driver.status(false).await;
     let state = peer.as_ref().map(|peer| peer.state);
     if !matches!(state, Some(ServerState::Leading | ServerState::Standalone)) {
         let leader = peer.and_then(|peer| peer.leader_id);
         let leader = leader.map_or("the leader".to_owned(), |id| format!("server {id}"));
-        let error =
-            format!("only {leader} can restore: it is the leader, and the other servers copy its \
-                 database");
+        let error = format!(
+            "only {leader} can restore: it is the leader, and the other servers copy its \
+                 database"
+        );
         return failed(StatusCode::CONFLICT, &error);
     }
-    if !server.restore_rate.allows() {
+    if !server.restore_rate.try_acquire() {
         metrics.restore_rate_limited_count.increment();
         let error = "rate limit exceeded: the previous restore is too recent \
              (admin.rateLimiterIntervalInMS)";
         return failed(StatusCode::TOO_MANY_REQUESTS, error);
     }
-    let begin = Instant::now();
-    match replace(server, asked).await {
+    let started = Instant::now();
+    match restore_upload(server, request).await {
         Ok(zxid) => {
-            let took = begin.elapsed();
+            let took = started.elapsed();
             let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
             metrics.restore_time.record_us(took_us);
             tracing::warn!(%zxid, took_ms = took.as_millis(), "Restored to a new database from a snapshot (admin command restore)");
-            let mut answer = admin::plain(name, None);
-            answer["last_zxid"] = zxid.0.into();
-            told(StatusCode::OK, &answer)
+            let mut response = admin::bare_response(name, None);
+            response["last_zxid"] = zxid.0.into();
+            json_response(StatusCode::OK, &response)
         }
         Err((status, error)) => {
             metrics.restore_error_count.increment();
@@ -153,23 +156,26 @@ pub(super) async fn restore(server: &AdminServer, asked: Asked) -> Response<Body
     }
 }
 
-async fn replace(server: &AdminServer, asked: Asked) -> Result<Zxid, (StatusCode, String)> {
+async fn restore_upload(
+    server: &AdminServer,
+    request: HttpRequest,
+) -> Result<Zxid, (StatusCode, String)> {
     let internal = |error: String| (StatusCode::INTERNAL_SERVER_ERROR, error);
     let scratch = server.status.config.data_dir.join("restore.admin");
     // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
     std::fs::create_dir(&scratch)
         .map_err(|error| internal(format!("{}: {error}", scratch.display())))?;
-    let folder = Scratch(scratch);
-    let name = receive(asked, &folder.0).await?;
-    let budget = MemoryBudget::of(&server.status.config.load);
+    let dir = ScratchDir(scratch);
+    let name = save_upload(request, &dir.0).await?;
+    let budget = MemoryBudget::from_config(&server.status.config.load);
     let read = tokio::task::spawn_blocking(move || {
-        let disk = ReadOnlyDisk::new(&folder.0, &folder.0);
-        trim::trim();
-        let mut read = storage::read_snapshot_while(&disk, name, || budget.has_room_for_loading())?;
+        let disk = ReadOnlyDisk::new(&dir.0, &dir.0);
+        malloc_trim::trim();
+        let mut read = storage::read_snapshot_while(&disk, name, || budget.can_load_more())?;
         match &mut read {
             Some(read) => read.tree.set_last_processed_zxid(read.newest_zxid()),
-            None => trim::trim(),
+            None => malloc_trim::trim(),
         }
         Ok::<_, StorageError>(read)
     });
@@ -191,14 +197,15 @@ async fn replace(server: &AdminServer, asked: Asked) -> Result<Zxid, (StatusCode
 async fn commit(server: &AdminServer, tree: DataTree) -> Result<Zxid, (StatusCode, String)> {
     let source_zxid = tree.last_processed_zxid();
     if source_zxid.epoch() > SOURCE_EPOCH_MAX {
-        let error = format!("the snapshot's zxid {source_zxid} leaves no epoch for later transactions");
+        let error =
+            format!("the snapshot's zxid {source_zxid} leaves no epoch for later transactions");
         return Err((StatusCode::BAD_REQUEST, error));
     }
     // The upload may have outlasted the leadership. The epoch is read first, so that it cannot be
     // later than the one whose leadership the status confirms.
     let status = &server.status;
     let epoch = status.server.tree().read().last_processed_zxid().epoch();
-    let peer = status.core.status(false).await;
+    let peer = status.driver.status(false).await;
     let epoch = match peer.map(|peer| (peer.state, peer.phase)) {
         Some((ServerState::Standalone, _)) => None,
         Some((ServerState::Leading, ZabPhase::Broadcast)) => Some(epoch),
@@ -213,7 +220,7 @@ async fn commit(server: &AdminServer, tree: DataTree) -> Result<Zxid, (StatusCod
     let deadline = Instant::now() + Duration::from_millis(3 * status.config.init_limit_ms());
     let reason = loop {
         match status
-            .core
+            .driver
             .status(false)
             .await
             .and_then(|peer| peer.restore)
@@ -236,18 +243,23 @@ async fn commit(server: &AdminServer, tree: DataTree) -> Result<Zxid, (StatusCod
 
 /// Writes the request body to a file in `dir`, and returns the file name, whose extension indicates
 /// the compression.
-async fn receive(asked: Asked, folder: &Path) -> Result<&'static str, (StatusCode, String)> {
-    let refused = |error: String| (StatusCode::BAD_REQUEST, error);
+async fn save_upload(
+    request: HttpRequest,
+    dir: &Path,
+) -> Result<&'static str, (StatusCode, String)> {
+    let bad_request = |error: String| (StatusCode::BAD_REQUEST, error);
     let internal = |error: std::io::Error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
-    let patience = asked.patience;
-    let mut body = asked.request.into_body();
-    let (mut written, bytes_max) = (0, memory::of_process());
+    let timeout = request.body_timeout;
+    let mut body = request.inner.into_body();
+    let (mut written, bytes_max) = (0, memory_limit::process_limit());
     let mut file = None;
     loop {
-        let frame = tokio::time::timeout(patience, body.frame()).await;
-        let frame = frame.map_err(|_| refused("timed out receiving the snapshot".to_owned()))?;
+        let frame = tokio::time::timeout(timeout, body.frame()).await;
+        let frame =
+            frame.map_err(|_| bad_request("timed out receiving the snapshot".to_owned()))?;
         let Some(frame) = frame else { break };
-        let frame = frame.map_err(|error| refused(format!("the snapshot upload is incomplete: {error}")))?;
+        let frame = frame
+            .map_err(|error| bad_request(format!("the snapshot upload is incomplete: {error}")))?;
         let Ok(bytes) = frame.into_data() else {
             continue;
         };
@@ -258,20 +270,19 @@ async fn receive(asked: Asked, folder: &Path) -> Result<&'static str, (StatusCod
             return Err((StatusCode::PAYLOAD_TOO_LARGE, error));
         }
         if file.is_none() && !bytes.is_empty() {
-            let name = name_of(&bytes).ok_or_else(|| {
-                let error =
-                    "the request body is not a ZooKeeper snapshot";
+            let name = snapshot_file_name(&bytes).ok_or_else(|| {
+                let error = "the request body is not a ZooKeeper snapshot";
                 (StatusCode::INTERNAL_SERVER_ERROR, error.to_owned())
             })?;
-            let made = tokio::fs::File::create(folder.join(name)).await;
-            file = Some((made.map_err(internal)?, name));
+            let created = tokio::fs::File::create(dir.join(name)).await;
+            file = Some((created.map_err(internal)?, name));
         }
         if let Some((file, _)) = &mut file {
             file.write_all(&bytes).await.map_err(internal)?;
         }
     }
     let Some((mut file, name)) = file else {
-        return Err(refused(
+        return Err(bad_request(
             "expected a snapshot as the body of the request".to_owned(),
         ));
     };
@@ -281,7 +292,7 @@ async fn receive(asked: Asked, folder: &Path) -> Result<&'static str, (StatusCod
 
 /// Returns a file name with Apache's extension for the compression that the first byte indicates,
 /// or `None` if no snapshot starts with that byte.
-fn name_of(bytes: &[u8]) -> Option<&'static str> {
+fn snapshot_file_name(bytes: &[u8]) -> Option<&'static str> {
     match bytes.first()? {
         b'Z' => Some("snapshot.0"),
         0x1f => Some("snapshot.0.gz"),
@@ -292,22 +303,22 @@ fn name_of(bytes: &[u8]) -> Option<&'static str> {
 
 /// Opens the snapshot for download. A fuzzy snapshot that will be streamed is first made consistent
 /// in `scratch`.
-fn copy(
+fn prepare_download(
     disk: &RealDisk,
-    taken: &Taken,
+    snapshot: &Taken,
     scratch: PathBuf,
-    streams: bool,
+    is_streaming: bool,
     budget: MemoryBudget,
-) -> Result<Copy, StorageError> {
-    let is_whole = taken.begun == taken.last;
-    if is_whole || !streams {
-        return open(disk, &taken.name, taken.last, None);
+) -> Result<SnapshotDownload, StorageError> {
+    let is_consistent = snapshot.begun == snapshot.last;
+    if is_consistent || !is_streaming {
+        return open_download(disk, &snapshot.name, snapshot.last, None);
     }
     // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
     if !budget.fits_second_tree() {
         return Err(StorageError::Layout {
-            path: disk.path(Dir::Snap, &taken.name),
+            path: disk.path(Dir::Snap, &snapshot.name),
             what:
                 "clients wrote while this snapshot was taken, and there is not enough memory for \
                    the second data tree that makes it consistent; retry while no client writes, \
@@ -316,23 +327,35 @@ fn copy(
         });
     }
     let bytes_max = 2 * budget.log_read_max();
-    let tree = storage::tree_at(disk, &taken.name, taken.begun, taken.last, bytes_max)?;
+    let tree = storage::tree_at(
+        disk,
+        &snapshot.name,
+        snapshot.begun,
+        snapshot.last,
+        bytes_max,
+    )?;
     let tree = tree.ok_or_else(|| StorageError::Layout {
-        path: disk.path(Dir::Snap, &taken.name),
-        what: "the transaction log lacks some of the writes made during the snapshot; retry".to_owned(),
+        path: disk.path(Dir::Snap, &snapshot.name),
+        what: "the transaction log lacks some of the writes made during the snapshot; retry"
+            .to_owned(),
     })?;
-    let made = Scratch(scratch.clone());
-    let other = RealDisk::open(&scratch, &scratch, true)?;
-    let name = storage::write_database(&other, &tree)?;
-    open(&other, &name, tree.last_processed_zxid(), Some(made))
+    let scratch_dir = ScratchDir(scratch.clone());
+    let scratch_disk = RealDisk::open(&scratch, &scratch, true)?;
+    let name = storage::write_database(&scratch_disk, &tree)?;
+    open_download(
+        &scratch_disk,
+        &name,
+        tree.last_processed_zxid(),
+        Some(scratch_dir),
+    )
 }
 
-fn open(
+fn open_download(
     disk: &RealDisk,
     name: &str,
     last_zxid: Zxid,
-    made: Option<Scratch>,
-) -> Result<Copy, StorageError> {
+    scratch_dir: Option<ScratchDir>,
+) -> Result<SnapshotDownload, StorageError> {
     let path = disk.path(Dir::Snap, name);
     let failed = |source| StorageError::Io {
         action: "read",
@@ -341,10 +364,10 @@ fn open(
     };
     let file = File::open(&path).map_err(failed)?;
     let size = file.metadata().map_err(failed)?.len();
-    Ok(Copy {
+    Ok(SnapshotDownload {
         file,
         size,
         last_zxid,
-        made,
+        scratch_dir,
     })
 }

@@ -9,38 +9,41 @@ use hyper::body::{Bytes, Frame, SizeHint};
 use tokio::sync::mpsc;
 
 /// Size of one file read, in bytes.
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of chunks that are read ahead of the client.
-const PIECES_MAX: usize = 2;
+const CHUNKS_MAX: usize = 2;
 
 /// The body of a response.
 pub(super) enum Body {
     /// In-memory body; `None` once it has been sent.
-    Whole(Option<Bytes>),
+    Full(Option<Bytes>),
     /// Streamed file: the chunk receiver and the number of bytes that remain.
-    Pieces(mpsc::Receiver<io::Result<Bytes>>, u64),
+    Streamed(mpsc::Receiver<io::Result<Bytes>>, u64),
 }
 
 impl From<String> for Body {
     fn from(text: String) -> Self {
-        Self::Whole(Some(text.into()))
+        Self::Full(Some(text.into()))
     }
 }
 
 impl Body {
     /// Streams the first `size` bytes of `file`. A blocking thread reads ahead of the client and
     /// drops `guard` when it finishes.
-    pub(super) fn file(file: File, size: u64, kept: impl Send + 'static) -> Self {
-        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+    pub(super) fn file(file: File, size: u64, guard: impl Send + 'static) -> Self {
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         tokio::task::spawn_blocking(move || {
-            let _kept = kept;
+            let _guard = guard;
             let mut file = file.take(size);
             loop {
-                let mut piece = Vec::with_capacity(PIECE);
-                let read = file.by_ref().take(PIECE as u64).read_to_end(&mut piece);
+                let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+                let read = file
+                    .by_ref()
+                    .take(CHUNK_BYTES as u64)
+                    .read_to_end(&mut chunk);
                 let sent = match read {
                     Ok(0) => return,
-                    Ok(_) => sender.blocking_send(Ok(piece.into())),
+                    Ok(_) => sender.blocking_send(Ok(chunk.into())),
                     Err(error) => sender.blocking_send(Err(error)),
                 };
                 if sent.is_err() {
@@ -48,7 +51,7 @@ impl Body {
                 }
             }
         });
-        Self::Pieces(pieces, size)
+        Self::Streamed(chunks, size)
     }
 }
 
@@ -61,8 +64,8 @@ impl hyper::body::Body for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match &mut *self {
-            Self::Whole(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
-            Self::Pieces(pieces, left) => pieces.poll_recv(cx).map(|piece| {
+            Self::Full(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
+            Self::Streamed(pieces, left) => pieces.poll_recv(cx).map(|piece| {
                 let piece = piece?;
                 if let Ok(piece) = &piece {
                     *left = left.saturating_sub(piece.len() as u64);
@@ -74,15 +77,15 @@ impl hyper::body::Body for Body {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Self::Whole(text) => text.is_none(),
-            Self::Pieces(_, left) => *left == 0,
+            Self::Full(text) => text.is_none(),
+            Self::Streamed(_, left) => *left == 0,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         SizeHint::with_exact(match self {
-            Self::Whole(text) => text.as_ref().map_or(0, |text| text.len() as u64),
-            Self::Pieces(_, left) => *left,
+            Self::Full(text) => text.as_ref().map_or(0, |text| text.len() as u64),
+            Self::Streamed(_, left) => *left,
         })
     }
 }

@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 
 use super::backup;
 use super::body::Body;
-use super::http::{self, Asked, Site};
+use super::http::{self, Handler, HttpRequest};
 use crate::auth;
 use crate::prng::Prng;
 use crate::record::data::{Id, perms};
-use crate::runtime::clock;
-use crate::runtime::status::StatusSource;
-use crate::runtime::storage_thread::SnapshotHandle;
-use crate::runtime::tls::{self, Trust};
+use crate::runtime::os::clock;
+use crate::runtime::status_source::StatusSource;
+use crate::runtime::storage::SnapshotHandle;
+use crate::runtime::tls::{self, ReloadableTrust};
 use crate::status::admin::{self, Command};
 
 /// `/live` fails if the driver does not respond within this time.
-const ALIVE_WITHIN: Duration = Duration::from_secs(5);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum request body size in bytes, for all commands except `restore`.
 const BODY_MAX: usize = 64 << 10;
 
@@ -32,22 +32,22 @@ const BODY_MAX: usize = 64 << 10;
 pub(super) struct AdminServer {
     pub(super) status: Arc<StatusSource>,
     pub(super) snapshots: SnapshotHandle,
-    pub(super) snapshot_rate: Rate,
-    pub(super) restore_rate: Rate,
+    pub(super) snapshot_rate: RateLimiter,
+    pub(super) restore_rate: RateLimiter,
     /// The text of the configuration that the server was started with.
-    initial: Option<String>,
+    initial_config: Option<String>,
     /// Trust store that validates certificates for `x509` authentication. If `None`, any
     /// certificate that passed the TLS handshake is accepted.
-    trust: Option<Arc<Trust>>,
+    trust: Option<Arc<ReloadableTrust>>,
 }
 
 /// Rate limiter that permits one operation per interval.
-pub(super) struct Rate {
+pub(super) struct RateLimiter {
     interval: Duration,
     last: Mutex<Option<Instant>>,
 }
 
-impl Rate {
+impl RateLimiter {
     fn new(interval_ms: u64) -> Self {
         Self {
             interval: Duration::from_millis(interval_ms),
@@ -56,64 +56,64 @@ impl Rate {
     }
 
     /// Returns true and starts a new interval if the previous interval has elapsed.
-    pub(super) fn allows(&self) -> bool {
+    pub(super) fn try_acquire(&self) -> bool {
         let mut last = self.last.lock();
-        let allows = last.is_none_or(|last| last.elapsed() >= self.interval);
-        if allows {
+        let is_allowed = last.is_none_or(|last| last.elapsed() >= self.interval);
+        if is_allowed {
             *last = Some(Instant::now());
         }
-        allows
+        is_allowed
     }
 }
 
-impl Site for AdminServer {
-    async fn answer(&self, asked: Asked) -> Response<Body> {
-        match asked.path() {
+impl Handler for AdminServer {
+    async fn handle(&self, request: HttpRequest) -> Response<Body> {
+        match request.path() {
             "/live" => return self.live().await,
             "/ready" => return self.ready(),
             _ => {}
         }
         let url = &self.status.config.admin.command_url;
-        let name = match asked.path().strip_prefix(url.as_str()) {
-            Some("" | "/") => return links(url),
+        let name = match request.path().strip_prefix(url.as_str()) {
+            Some("" | "/") => return command_index(url),
             Some(rest) if rest.starts_with('/') => rest[1..].to_owned(),
             _ => {
                 let text = format!("Commands are at {url}, probes at /live and /ready.\n");
                 return http::text(StatusCode::NOT_FOUND, &text);
             }
         };
-        let is_post = match *asked.method() {
+        let is_post = match *request.method() {
             Method::GET | Method::HEAD => false,
             Method::POST => true,
             _ => return http::text(StatusCode::METHOD_NOT_ALLOWED, "Expected GET or POST.\n"),
         };
         let Some(command) = Command::find(&name) else {
             let error = format!("Unknown command: {name}");
-            return told(StatusCode::OK, &admin::plain(&name, Some(&error)));
+            return json_response(StatusCode::OK, &admin::bare_response(&name, Some(&error)));
         };
         let name = command.names()[0];
-        if command.is_guarded() {
+        if command.requires_auth() {
             if !self.status.server.is_serving() {
                 let error = "This ZooKeeper instance is not currently serving requests";
-                return told(StatusCode::OK, &admin::plain(name, Some(error)));
+                return json_response(StatusCode::OK, &admin::bare_response(name, Some(error)));
             }
-            if let Err((status, error)) = self.authorize(&asked) {
-                tracing::warn!(peer = %asked.peer, "rejected the admin command {name}: {error}");
-                return told(status, &admin::plain(name, Some(&error)));
+            if let Err((status, error)) = self.authorize(&request) {
+                tracing::warn!(peer = %request.peer, "rejected the admin command {name}: {error}");
+                return json_response(status, &admin::bare_response(name, Some(&error)));
             }
         }
         if command.is_post() != is_post {
-            let right = if command.is_post() { "POST" } else { "GET" };
-            let error = format!("{name} requires the {right} method");
+            let method = if command.is_post() { "POST" } else { "GET" };
+            let error = format!("{name} requires the {method} method");
             let status = StatusCode::METHOD_NOT_ALLOWED;
-            return told(status, &admin::plain(name, Some(&error)));
+            return json_response(status, &admin::bare_response(name, Some(&error)));
         }
         match command {
-            Command::Snapshot => backup::snapshot(self, &asked).await,
-            Command::ShedConnections => self.shed(asked).await,
-            Command::Restore => backup::restore(self, asked).await,
-            Command::SetTraceMask => self.set_trace_mask(&asked).await,
-            _ => self.tell(command).await,
+            Command::Snapshot => backup::snapshot(self, &request).await,
+            Command::ShedConnections => self.shed_connections(request).await,
+            Command::Restore => backup::restore(self, request).await,
+            Command::SetTraceMask => self.set_trace_mask(&request).await,
+            _ => self.run_status_command(command).await,
         }
     }
 }
@@ -122,7 +122,7 @@ impl AdminServer {
     pub(super) fn new(
         status: Arc<StatusSource>,
         snapshots: SnapshotHandle,
-        trust: Option<Arc<Trust>>,
+        trust: Option<Arc<ReloadableTrust>>,
     ) -> Self {
         let interval_ms = status.config.admin.rate_interval_ms;
         // The file may not exist: the configuration can come from environment variables.
@@ -130,9 +130,9 @@ impl AdminServer {
         Self {
             status,
             snapshots,
-            snapshot_rate: Rate::new(interval_ms),
-            restore_rate: Rate::new(interval_ms),
-            initial: initial.map(|text| crate::config::without_secrets(&text)),
+            snapshot_rate: RateLimiter::new(interval_ms),
+            restore_rate: RateLimiter::new(interval_ms),
+            initial_config: initial.map(|text| crate::config::without_secrets(&text)),
             trust,
         }
     }
@@ -140,64 +140,65 @@ impl AdminServer {
     /// Liveness probe: succeeds if the driver responds, even without a leader, because a restart
     /// would not help in that case.
     async fn live(&self) -> Response<Body> {
-        let answer = tokio::time::timeout(ALIVE_WITHIN, self.status.core.status(false)).await;
-        probe("live", matches!(answer, Ok(Some(_))))
+        let response =
+            tokio::time::timeout(LIVENESS_TIMEOUT, self.status.driver.status(false)).await;
+        probe_response("live", matches!(response, Ok(Some(_))))
     }
 
     /// Readiness probe: succeeds if the server is serving clients.
     fn ready(&self) -> Response<Body> {
-        probe("ready", self.status.server.is_serving())
+        probe_response("ready", self.status.server.is_serving())
     }
 
     /// Runs a command that reports the server's status as JSON.
-    async fn tell(&self, command: Command) -> Response<Body> {
-        let needs = command.needs();
-        let peer = self.status.core.status(needs.sessions).await;
-        let status = self.status.status(needs, peer.as_ref()).await;
+    async fn run_status_command(&self, command: Command) -> Response<Body> {
+        let query = command.status_query();
+        let peer = self.status.driver.status(query.sessions).await;
+        let status = self.status.status(query, peer.as_ref()).await;
         let (config, metrics) = (
-            self.status.present.borrow().clone(),
+            self.status.current_config.borrow().clone(),
             Arc::clone(&self.status.metrics),
         );
-        let initial = self.initial.clone();
-        let answer = move || {
-            let value = admin::answer(command, &status, &config, &metrics, initial.as_deref());
+        let initial = self.initial_config.clone();
+        let render = move || {
+            let value = admin::respond(command, &status, &config, &metrics, initial.as_deref());
             pretty(&value)
         };
-        let text = if needs.is_long() {
-            let answer = tokio::task::spawn_blocking(answer).await;
-            answer.unwrap_or_default()
+        let text = if query.is_long() {
+            let rendered = tokio::task::spawn_blocking(render).await;
+            rendered.unwrap_or_default()
         } else {
-            answer()
+            render()
         };
         if self.status.server.is_serving() {
-            self.status.carry_out(command.effect());
+            self.status.apply_effect(command.effect());
         }
-        http::typed(StatusCode::OK, "application/json", text)
+        http::response(StatusCode::OK, "application/json", text)
     }
 
-    async fn set_trace_mask(&self, asked: &Asked) -> Response<Body> {
+    async fn set_trace_mask(&self, request: &HttpRequest) -> Response<Body> {
         let name = Command::SetTraceMask.names()[0];
         let error = "setTraceMask requires long traceMask argument";
-        let Some(value) = asked.parameter("traceMask") else {
-            return told(StatusCode::OK, &admin::plain(name, Some(error)));
+        let Some(value) = request.parameter("traceMask") else {
+            return json_response(StatusCode::OK, &admin::bare_response(name, Some(error)));
         };
         let Ok(mask) = value.parse() else {
             let error = format!("{error}, got {value}");
-            return told(StatusCode::OK, &admin::plain(name, Some(&error)));
+            return json_response(StatusCode::OK, &admin::bare_response(name, Some(&error)));
         };
-        self.status.keep_trace_mask(mask);
-        self.tell(Command::SetTraceMask).await
+        self.status.store_trace_mask(mask);
+        self.run_status_command(Command::SetTraceMask).await
     }
 
     /// Checks that the requester has all permissions on `/`.
-    fn authorize(&self, asked: &Asked) -> Result<(), (StatusCode, String)> {
-        let header = asked.request.headers().get(AUTHORIZATION);
+    fn authorize(&self, request: &HttpRequest) -> Result<(), (StatusCode, String)> {
+        let header = request.inner.headers().get(AUTHORIZATION);
         let Some(header) = header else {
             let error = "Auth info is missing for the command";
             return Err((StatusCode::UNAUTHORIZED, error.to_owned()));
         };
         let server = &self.status.server;
-        let ids = self.identities(header.as_bytes(), asked).map_err(|why| {
+        let ids = self.identities(header.as_bytes(), request).map_err(|why| {
             self.status.metrics.auth_failed_count.increment();
             (
                 StatusCode::UNAUTHORIZED,
@@ -220,7 +221,7 @@ impl AdminServer {
 
     /// Authenticates the requester from an `Authorization` header such as `digest user:password`,
     /// `ip` or `x509`.
-    fn identities(&self, header: &[u8], asked: &Asked) -> Result<Vec<Id>, String> {
+    fn identities(&self, header: &[u8], request: &HttpRequest) -> Result<Vec<Id>, String> {
         let expected = "expected a scheme, optionally followed by a space and credentials";
         let text = std::str::from_utf8(header).map_err(|_| expected)?;
         let mut parts = text.split(' ');
@@ -230,10 +231,10 @@ impl AdminServer {
         }
         match scheme {
             "ip" => {
-                let address = asked.address(self.status.config.admin.behind_proxy)?;
+                let address = request.client_address(self.status.config.admin.behind_proxy)?;
                 Ok(auth::initial_ids(address).to_vec())
             }
-            "x509" => self.certificate_ids(asked),
+            "x509" => self.certificate_ids(request),
             _ => {
                 let options = &self.status.server.options().auth;
                 let data = data.map(str::as_bytes);
@@ -247,43 +248,48 @@ impl AdminServer {
         }
     }
 
-    fn certificate_ids(&self, asked: &Asked) -> Result<Vec<Id>, String> {
-        let own = asked.certificates.first();
-        let own = own.ok_or(
+    fn certificate_ids(&self, request: &HttpRequest) -> Result<Vec<Id>, String> {
+        let leaf = request.certificates.first();
+        let own = leaf.ok_or(
             "the client presented no certificate; this requires HTTPS and \
              admin.needClientAuth=true",
         )?;
         if let Some(trust) = &self.trust {
-            trust.validate(&asked.certificates)?;
+            trust.validate(&request.certificates)?;
         }
         let subject = tls::subject(own).ok_or("failed to parse the certificate's subject")?;
         let super_user = self.status.config.tls.super_user.as_deref();
         Ok(auth::certificate_ids(&subject, super_user))
     }
 
-    async fn shed(&self, asked: Asked) -> Response<Body> {
+    async fn shed_connections(&self, request: HttpRequest) -> Response<Body> {
         let name = Command::ShedConnections.names()[0];
-        let refused = |error: &str| told(StatusCode::BAD_REQUEST, &admin::plain(name, Some(error)));
-        let patience = asked.patience;
-        let body = Limited::new(asked.request.into_body(), BODY_MAX).collect();
-        let body = match tokio::time::timeout(patience, body).await {
+        let bad_request = |error: &str| {
+            json_response(
+                StatusCode::BAD_REQUEST,
+                &admin::bare_response(name, Some(error)),
+            )
+        };
+        let timeout = request.body_timeout;
+        let body = Limited::new(request.inner.into_body(), BODY_MAX).collect();
+        let body = match tokio::time::timeout(timeout, body).await {
             Ok(Ok(body)) => body.to_bytes(),
-            Ok(Err(error)) => return refused(&format!("failed to read request body: {error}")),
-            Err(_) => return refused("failed to read request body: timed out"),
+            Ok(Err(error)) => return bad_request(&format!("failed to read request body: {error}")),
+            Err(_) => return bad_request("failed to read request body: timed out"),
         };
         if body.is_empty() {
-            return refused("Request body is required");
+            return bad_request("Request body is required");
         }
         let value: Value = match serde_json::from_slice(&body) {
             Ok(value) => value,
-            Err(error) => return refused(&format!("Invalid JSON: {error}")),
+            Err(error) => return bad_request(&format!("Invalid JSON: {error}")),
         };
         let Some(percentage) = value.get("percentage") else {
-            return refused("Missing required field: percentage");
+            return bad_request("Missing required field: percentage");
         };
         let percentage = percentage.as_u64().filter(|percentage| *percentage <= 100);
         let Some(percentage) = percentage else {
-            return refused("Percentage must be between 0 and 100");
+            return bad_request("Percentage must be between 0 and 100");
         };
         let mut prng = Prng::new(clock::monotonic_us());
         let server = &self.status.server;
@@ -291,10 +297,10 @@ impl AdminServer {
         tracing::info!(
             "closed {shed} client connections: shed_connections requested {percentage} %"
         );
-        let mut answer = admin::plain(name, None);
-        answer["connections_shed"] = json!(shed);
-        answer["percentage_requested"] = json!(percentage);
-        told(StatusCode::OK, &answer)
+        let mut response = admin::bare_response(name, None);
+        response["connections_shed"] = json!(shed);
+        response["percentage_requested"] = json!(percentage);
+        json_response(StatusCode::OK, &response)
     }
 }
 
@@ -303,22 +309,22 @@ fn pretty(value: &Value) -> String {
 }
 
 /// Builds a JSON response.
-pub(super) fn told(status: StatusCode, value: &Value) -> Response<Body> {
-    http::typed(status, "application/json", pretty(value))
+pub(super) fn json_response(status: StatusCode, value: &Value) -> Response<Body> {
+    http::response(status, "application/json", pretty(value))
 }
 
-fn probe(what: &str, is_so: bool) -> Response<Body> {
-    let status = if is_so {
+fn probe_response(name: &str, is_ok: bool) -> Response<Body> {
+    let status = if is_ok {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    told(status, &json!({what: is_so}))
+    json_response(status, &json!({name: is_ok}))
 }
 
-fn links(url: &str) -> Response<Body> {
+fn command_index(url: &str) -> Response<Body> {
     let names = Command::ALL.iter().map(|command| command.names()[0]);
     let link = |name| format!("<a href=\"{url}/{name}\">{name}</a>\n<br/>\n");
     let page: String = names.map(link).collect();
-    http::typed(StatusCode::OK, "text/html; charset=utf-8", page)
+    http::response(StatusCode::OK, "text/html; charset=utf-8", page)
 }

@@ -22,43 +22,43 @@ use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::acceptor::{Accepted, HttpAcceptor};
 use super::body::Body;
-use super::door::{Door, Entered};
-use super::guests::{Guests, Place, Turn};
-use crate::runtime::net::{self, Port, Stream};
-use crate::runtime::status::StatusSource;
+use super::connection_limit::{ActiveRequest, ConnectionLimiter, ConnectionPermit};
+use crate::runtime::net::{self, PortListener, Stream};
+use crate::runtime::status_source::StatusSource;
 
 /// Maximum size of a request head, in bytes.
 const HEAD_MAX: usize = 16 << 10;
 
 /// How long input is drained after the last response before the socket is closed.
-const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Header in which proxies pass the client's address.
 const FORWARDED_FOR: &str = "X-Forwarded-For";
 
 /// Request handler of one HTTP port.
-pub(super) trait Site: Send + Sync + 'static {
-    fn answer(&self, asked: Asked) -> impl Future<Output = Response<Body>> + Send;
+pub(super) trait Handler: Send + Sync + 'static {
+    fn handle(&self, request: HttpRequest) -> impl Future<Output = Response<Body>> + Send;
 }
 
 /// HTTP request with its peer's address and certificates.
-pub(super) struct Asked {
-    pub(super) request: Request<Incoming>,
+pub(super) struct HttpRequest {
+    pub(super) inner: Request<Incoming>,
     pub(super) peer: IpAddr,
     /// The client's certificate chain, leaf first.
     pub(super) certificates: Arc<[CertificateDer<'static>]>,
     /// Timeout for each chunk of the request body.
-    pub(super) patience: Duration,
+    pub(super) body_timeout: Duration,
 }
 
-impl Asked {
+impl HttpRequest {
     pub(super) fn path(&self) -> &str {
-        self.request.uri().path()
+        self.inner.uri().path()
     }
 
     pub(super) fn method(&self) -> &Method {
-        self.request.method()
+        self.inner.method()
     }
 
     /// Returns the client's address. A proxy appends it to any `X-Forwarded-For` values that the
@@ -66,8 +66,8 @@ impl Asked {
     ///
     /// # Errors
     /// If the last value is not an address.
-    pub(super) fn address(&self, is_behind_proxy: bool) -> Result<IpAddr, String> {
-        let mut headers = self.request.headers().get_all(FORWARDED_FOR).iter();
+    pub(super) fn client_address(&self, is_behind_proxy: bool) -> Result<IpAddr, String> {
+        let mut headers = self.inner.headers().get_all(FORWARDED_FOR).iter();
         let Some(last) = headers.next_back().filter(|_| is_behind_proxy) else {
             return Ok(self.peer);
         };
@@ -81,7 +81,7 @@ impl Asked {
     /// Returns the raw value of a query parameter. No command has a parameter that needs
     /// percent-decoding.
     pub(super) fn parameter(&self, name: &str) -> Option<&str> {
-        let query = self.request.uri().query()?;
+        let query = self.inner.uri().query()?;
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
     }
@@ -89,27 +89,27 @@ impl Asked {
 
 /// Spawns a task that serves HTTP on `port` until the process exits.
 pub(super) fn serve(
-    mut port: Port,
-    door: Door,
-    site: Arc<impl Site>,
+    mut port: PortListener,
+    acceptor: HttpAcceptor,
+    handler: Arc<impl Handler>,
     status: &Arc<StatusSource>,
     connections_max: usize,
 ) {
-    let guests = Guests::new(connections_max);
-    let host = Arc::new(Host {
-        door,
-        patience: Duration::from_millis(status.config.admin.idle_timeout_ms),
+    let limiter = ConnectionLimiter::new(connections_max);
+    let server = Arc::new(HttpServer {
+        acceptor,
+        idle_timeout: Duration::from_millis(status.config.admin.idle_timeout_ms),
         status: Arc::clone(status),
     });
     tokio::spawn(async move {
         loop {
-            let (stream, peer) = port.next().await;
-            let place = guests.admit().await;
-            let (host, site) = (Arc::clone(&host), Arc::clone(&site));
+            let (stream, peer) = port.next_connection().await;
+            let permit = limiter.admit().await;
+            let (server, handler) = (Arc::clone(&server), Arc::clone(&handler));
             tokio::spawn(async move {
                 tokio::select! {
-                    () = host.receive(stream, peer, &place, &*site) => {}
-                    () = place.has_to_go() => {
+                    () = server.serve_connection(stream, peer, &permit, &*handler) => {}
+                    () = permit.evicted() => {
                         tracing::debug!(%peer, "evicted an idle HTTP connection to admit a new one");
                     }
                 }
@@ -119,93 +119,102 @@ pub(super) fn serve(
 }
 
 /// State shared by all connections of one HTTP port.
-struct Host {
-    door: Door,
-    patience: Duration,
+struct HttpServer {
+    acceptor: HttpAcceptor,
+    idle_timeout: Duration,
     status: Arc<StatusSource>,
 }
 
-impl Host {
-    async fn receive(&self, stream: TcpStream, peer: SocketAddr, place: &Place, site: &impl Site) {
-        let patience = self.patience;
+impl HttpServer {
+    async fn serve_connection(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        permit: &ConnectionPermit,
+        handler: &impl Handler,
+    ) {
+        let timeout = self.idle_timeout;
         // Serve the connection even if its socket options cannot be set.
-        let _ = net::tune(&stream, patience);
-        let entered = self.door.enter(stream, patience, &self.status.metrics);
-        let Entered {
+        let _ = net::set_socket_options(&stream, timeout);
+        let accept = self.acceptor.accept(stream, timeout, &self.status.metrics);
+        let Accepted {
             stream,
             certificates,
-            refused,
-        } = match entered.await {
-            Ok(entered) => entered,
-            Err(error) => return net::tell_refused(self.door.name, peer, &error),
+            rejected_by: refused,
+        } = match accept.await {
+            Ok(accepted) => accepted,
+            Err(error) => return net::log_rejected(self.acceptor.name, peer, &error),
         };
         if let Some(line) = refused {
             let what = format!("the client uses plain HTTP, but {line} requires TLS");
-            net::tell_refused(self.door.name, peer, &io::Error::other(what));
+            net::log_rejected(self.acceptor.name, peer, &io::Error::other(what));
         }
         let service = service_fn(|request| {
-            let turn = place.turn();
-            let asked = Asked {
-                request,
+            let active = permit.start_request();
+            let asked = HttpRequest {
+                inner: request,
                 peer: peer.ip(),
                 certificates: Arc::clone(&certificates),
-                patience,
+                body_timeout: timeout,
             };
             Box::pin(async move {
                 let response = match refused {
                     Some(_) => text(StatusCode::BAD_REQUEST, "This port accepts only HTTPS.\n"),
-                    None => site.answer(asked).await,
+                    None => handler.handle(asked).await,
                 };
-                Ok::<_, Infallible>(response.map(|body| held(body, turn)))
+                Ok::<_, Infallible>(response.map(|body| with_guard(body, active)))
             })
         });
         let mut connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(patience)
+            .header_read_timeout(timeout)
             .max_buf_size(HEAD_MAX)
             .keep_alive(refused.is_none())
             .serve_connection(TokioIo::new(stream), service);
         if let Err(error) = poll_fn(|cx| connection.poll_without_shutdown(cx)).await {
             tracing::debug!(%peer, %error, "HTTP connection closed with an error");
         }
-        take_leave(connection.into_parts().io.into_inner()).await;
+        drain_and_close(connection.into_parts().io.into_inner()).await;
     }
 }
 
 /// Closes a connection whose client may still be sending. Unread input would make the kernel send a
 /// TCP reset, and the client would never see the error response.
-async fn take_leave(mut stream: Stream) {
-    let leaving = async {
+async fn drain_and_close(mut stream: Stream) {
+    let drain = async {
         stream.shutdown().await?;
         let mut rest = vec![0; HEAD_MAX];
         while stream.read(&mut rest).await? > 0 {}
         io::Result::Ok(())
     };
-    let _ = tokio::time::timeout(LEAVE_WITHIN, leaving).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, drain).await;
 }
 
 /// Wraps `body` so that the request stays active until the whole body has been sent.
-fn held(body: Body, turn: Turn) -> impl hyper::body::Body<Data = Bytes, Error = io::Error> {
+fn with_guard(
+    body: Body,
+    guard: ActiveRequest,
+) -> impl hyper::body::Body<Data = Bytes, Error = io::Error> {
     body.map_err(move |error| {
-        let _turn = &turn;
+        let _guard = &guard;
         error
     })
 }
 
 /// Builds a response with the given content type.
-pub(super) fn typed(
+pub(super) fn response(
     status: StatusCode,
-    kind: &'static str,
+    content_type: &'static str,
     text: impl Into<Body>,
 ) -> Response<Body> {
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
-    let kind = HeaderValue::from_static(kind);
-    response.headers_mut().insert(CONTENT_TYPE, kind);
+    let content_type = HeaderValue::from_static(content_type);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }
 
 /// Builds a plain-text response.
 pub(super) fn text(status: StatusCode, text: &str) -> Response<Body> {
-    typed(status, "text/plain; charset=utf-8", text.to_owned())
+    response(status, "text/plain; charset=utf-8", text.to_owned())
 }

@@ -20,28 +20,28 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
-use super::super::kerberos::{Answer, Exchange};
+use super::super::kerberos::{Exchange, HelperResponse};
 use super::super::net::Stream;
-use super::super::turnstile::REST_MS;
+use super::wakeup_limiter::IDLE_MS;
 use super::{ClientPort, TaskWaker, clock};
 use crate::config::FourLetterWord;
-use crate::pipeline::{Flow, ServerCnxn, ZkServer};
+use crate::pipeline::{ReadInterest, ServerCnxn, ZkServer};
 
 /// Size by which the input buffer grows, in bytes.
 const READ_CHUNK: usize = 16 << 10;
 /// The input buffer grows before a read if fewer bytes than this are free.
-const READ_MIN: usize = 2 << 10;
+const READ_SPACE_MIN: usize = 2 << 10;
 /// Maximum bytes buffered for requests that cannot be processed yet.
-const WAITING_MAX: usize = 32 << 10;
+const UNPROCESSED_MAX: usize = 32 << 10;
 /// Input or output above this size needs a [`LargeIoPermit`]. An output buffer that grew beyond it
 /// is shrunk once it is empty.
-const LARGE: usize = 64 << 10;
+const LARGE_BYTES: usize = 64 << 10;
 /// Maximum bytes sent in one write call.
-const SENT_IN_TURN: usize = 256 << 10;
+const WRITE_BYTES_MAX: usize = 256 << 10;
 /// A client that reads none of its pending responses for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Granularity, in bytes, with which a task reports its buffer usage to the server.
-const TOLD_STEP: usize = 16 << 10;
+const USAGE_REPORT_STEP: usize = 16 << 10;
 
 /// Serves one client until the connection ends, and returns the stream for the caller to close.
 pub(super) async fn serve(
@@ -50,194 +50,197 @@ pub(super) async fn serve(
     waker: &TaskWaker,
     stream: Stream,
 ) -> Stream {
-    let mut task = Task {
+    let mut task = ConnectionTask {
         port,
         cnxn,
         waker,
         stream,
         input: BytesMut::new(),
-        seen: 0,
-        has_ended: false,
+        touched_offset: 0,
+        is_eof: false,
         out: Vec::new(),
         sent: 0,
-        progress: None,
-        told: 0,
-        turn: None,
+        last_write: None,
+        reported_bytes: 0,
+        large_permit: None,
         login: None,
-        worked: clock::instant(),
+        last_active: clock::instant(),
     };
     task.run().await;
     task.stream
 }
 
-struct Task<'a> {
+struct ConnectionTask<'a> {
     port: &'a ClientPort,
     cnxn: &'a ServerCnxn,
     waker: &'a TaskWaker,
     stream: Stream,
     input: BytesMut,
     /// Offset in `input` up to which complete requests have already touched the session.
-    seen: usize,
+    touched_offset: usize,
     /// True once the client has closed its side of the connection.
-    has_ended: bool,
+    is_eof: bool,
     /// Output buffer. Its first `sent` bytes have been written to the socket.
     out: Vec<u8>,
     sent: usize,
     /// When a write last made progress; `None` if no output is pending.
-    progress: Option<Instant>,
+    last_write: Option<Instant>,
     /// Buffer usage, in bytes, that was last reported to the server.
-    told: usize,
-    turn: Option<Turn<'a>>,
+    reported_bytes: usize,
+    large_permit: Option<LargeIoPermit<'a>>,
     /// Kerberos authentication in progress, if any.
     login: Option<Exchange>,
     /// When the task last had work to do.
-    worked: crate::time::Instant,
+    last_active: crate::time::Instant,
 }
 
 /// Event that wakes a connection's task.
-enum Event {
+enum TaskEvent {
     Woken,
     /// The socket became readable after an idle period.
-    Stirs,
+    ReadableAfterIdle,
     Read(io::Result<usize>),
     /// The socket can accept more output.
     Writable(io::Result<()>),
 }
 
 /// Permit to process a large request, or to build or send a large response.
-struct Turn<'a> {
+struct LargeIoPermit<'a> {
     server: &'a ZkServer,
     permit: Option<SemaphorePermit<'a>>,
 }
 
-impl<'a> Turn<'a> {
-    async fn wait(port: &'a ClientPort) -> Self {
-        port.server.change_turns(true);
-        let mut turn = Self {
+impl<'a> LargeIoPermit<'a> {
+    async fn acquire(port: &'a ClientPort) -> Self {
+        port.server.set_slice_demand(true);
+        let mut guard = Self {
             server: &port.server,
             permit: None,
         };
-        turn.permit = port.threads.turns.acquire().await.ok();
-        turn
+        guard.permit = port.threads.large_io_permits.acquire().await.ok();
+        guard
     }
 
     /// Yields to the other tasks, then releases the permit.
-    async fn end(self) {
+    async fn release(self) {
         tokio::task::yield_now().await;
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for LargeIoPermit<'_> {
     fn drop(&mut self) {
-        self.server.change_turns(false);
+        self.server.set_slice_demand(false);
     }
 }
 
 /// Error that ends the connection's task.
-struct Over;
+struct Disconnected;
 
-impl From<io::Error> for Over {
+impl From<io::Error> for Disconnected {
     fn from(_: io::Error) -> Self {
         Self
     }
 }
 
-impl Task<'_> {
+impl ConnectionTask<'_> {
     async fn run(&mut self) {
         // A failed socket option costs latency, not correctness.
         let _ = self.stream.socket().set_nodelay(true);
         if self.port.server.options().load.client_keep_alive {
             let _ = SockRef::from(self.stream.socket()).set_keepalive(true);
         }
-        let mut flow = Flow::Read;
-        while self.wait(flow).await.is_ok() {
-            match self.turn().await {
-                Ok(next) => flow = next,
-                Err(Over) => return,
+        let mut interest = ReadInterest::Read;
+        while self.wait(interest).await.is_ok() {
+            match self.process().await {
+                Ok(next) => interest = next,
+                Err(Disconnected) => return,
             }
         }
     }
 
     /// Waits until there is work to do.
-    async fn wait(&mut self, flow: Flow) -> Result<(), Over> {
-        let reads = !self.has_ended
-            && match flow {
-                Flow::Read if self.progress.is_none() => true,
-                Flow::Read | Flow::Hold | Flow::Large | Flow::Prove => {
-                    self.input.len() < WAITING_MAX
-                }
-                Flow::FourLetter(_) | Flow::Close => false,
+    async fn wait(&mut self, interest: ReadInterest) -> Result<(), Disconnected> {
+        let should_read = !self.is_eof
+            && match interest {
+                ReadInterest::Read if self.last_write.is_none() => true,
+                ReadInterest::Read
+                | ReadInterest::Hold
+                | ReadInterest::Large
+                | ReadInterest::Prove => self.input.len() < UNPROCESSED_MAX,
+                ReadInterest::FourLetter(_) | ReadInterest::Close => false,
             };
-        let event = match self.progress {
-            None => self.event(reads).await,
-            Some(progress) => {
-                let event = self.event(reads);
-                let Ok(event) = tokio::time::timeout_at(progress + WRITE_TIMEOUT, event).await
+        let event = match self.last_write {
+            None => self.next_event(should_read).await,
+            Some(last_write) => {
+                let event = self.next_event(should_read);
+                let Ok(event) = tokio::time::timeout_at(last_write + WRITE_TIMEOUT, event).await
                 else {
-                    let waits = self.out.len() - self.sent;
+                    let unsent = self.out.len() - self.sent;
                     let ms = u64::try_from(WRITE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
-                    self.cnxn.give_up(waits, ms);
-                    return Err(Over);
+                    self.cnxn.abort_stalled(unsent, ms);
+                    return Err(Disconnected);
                 };
                 event
             }
         };
         match event {
-            Event::Woken if !has_rested(self.worked) => {}
-            Event::Woken | Event::Stirs => self.port.turnstile.pass().await,
-            Event::Read(count) => {
+            TaskEvent::Woken if !was_idle(self.last_active) => {}
+            TaskEvent::Woken | TaskEvent::ReadableAfterIdle => {
+                self.port.wakeup_limiter.wait().await
+            }
+            TaskEvent::Read(count) => {
                 let count = count?;
                 self.port
                     .server
                     .metrics()
                     .bytes_received_count
                     .add(count as u64);
-                if (self.input.len() - count..self.input.len()).contains(&LARGE) {
+                if (self.input.len() - count..self.input.len()).contains(&LARGE_BYTES) {
                     // If many clients send large requests at once, only one at a time gets past
                     // this point.
-                    Turn::wait(self.port).await.end().await;
+                    LargeIoPermit::acquire(self.port).await.release().await;
                 }
-                self.has_ended = count == 0;
-                if self.has_ended {
+                self.is_eof = count == 0;
+                if self.is_eof {
                     let server = &self.port.server;
                     server.metrics().connection_drop_count.increment();
-                    if flow == Flow::Read || self.cnxn.drops_waiting(server) {
-                        return Err(Over);
+                    if interest == ReadInterest::Read || self.cnxn.should_drop_throttled(server) {
+                        return Err(Disconnected);
                     }
                 }
             }
-            Event::Writable(ready) => {
+            TaskEvent::Writable(ready) => {
                 ready?;
                 self.send().await?;
-                if !reads {
+                if !should_read {
                     // Reading is paused, so the client's pings are stuck in the socket. Write
                     // progress counts as a session touch instead.
                     let now = clock::instant();
-                    self.cnxn.on_sign_of_life(&self.port.server, now);
+                    self.cnxn.touch_session(&self.port.server, now);
                 }
             }
         }
         Ok(())
     }
 
-    async fn event(&mut self, reads: bool) -> Event {
+    async fn next_event(&mut self, should_read: bool) -> TaskEvent {
         let mut woken = pin!(self.waker.0.notified());
         let (stream, input) = (&mut self.stream, &mut self.input);
-        let (sends, worked) = (self.progress.is_some(), self.worked);
+        let (has_output, last_active) = (self.last_write.is_some(), self.last_active);
         poll_fn(|cx| {
             if woken.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Event::Woken);
+                return Poll::Ready(TaskEvent::Woken);
             }
-            if sends && let Poll::Ready(ready) = stream.poll_write_ready(cx) {
-                return Poll::Ready(Event::Writable(ready));
+            if has_output && let Poll::Ready(ready) = stream.poll_write_ready(cx) {
+                return Poll::Ready(TaskEvent::Writable(ready));
             }
-            if !reads {
+            if !should_read {
                 return Poll::Pending;
             }
             match ready!(stream.poll_read_ready(cx)) {
-                Ok(()) if has_rested(worked) => Poll::Ready(Event::Stirs),
-                Ok(()) => poll_read(stream, input, cx).map(Event::Read),
-                Err(error) => Poll::Ready(Event::Read(Err(error))),
+                Ok(()) if was_idle(last_active) => Poll::Ready(TaskEvent::ReadableAfterIdle),
+                Ok(()) => poll_read(stream, input, cx).map(TaskEvent::Read),
+                Err(error) => Poll::Ready(TaskEvent::Read(Err(error))),
             }
         })
         .await
@@ -245,32 +248,40 @@ impl Task<'_> {
 
     /// Processes buffered requests and sends the responses. Sending frees space for held requests,
     /// which produce more output, so this loops until neither makes progress.
-    async fn turn(&mut self) -> Result<Flow, Over> {
+    async fn process(&mut self) -> Result<ReadInterest, Disconnected> {
         let port = self.port;
         let server = &port.server;
-        let mut core = &port.core;
+        let mut driver = &port.driver;
         loop {
             let now = clock::now();
-            self.worked = now.instant;
-            if self.progress.is_some() {
-                if self.cnxn.is_given_up() {
-                    return Err(Over);
+            self.last_active = now.instant;
+            if self.last_write.is_some() {
+                if self.cnxn.is_aborted() {
+                    return Err(Disconnected);
                 }
-                self.cnxn
-                    .on_waiting_bytes(server, &self.input, &mut self.seen, now.instant);
-                self.tell();
-                return Ok(Flow::Hold);
+                self.cnxn.on_waiting_bytes(
+                    server,
+                    &self.input,
+                    &mut self.touched_offset,
+                    now.instant,
+                );
+                self.report_buffer_usage();
+                return Ok(ReadInterest::Hold);
             }
             let before = self.input.len();
-            let flow = self.cnxn.on_bytes(server, &mut self.input, now, &mut core);
-            self.seen = self.seen.saturating_sub(before - self.input.len());
-            if let Flow::FourLetter(word) = flow {
-                self.four_letter(word).await;
-                return Err(Over);
+            let interest = self
+                .cnxn
+                .on_bytes(server, &mut self.input, now, &mut driver);
+            self.touched_offset = self
+                .touched_offset
+                .saturating_sub(before - self.input.len());
+            if let ReadInterest::FourLetter(word) = interest {
+                self.serve_four_letter(word).await;
+                return Err(Disconnected);
             }
             let state = self.cnxn.take_output(&mut self.out);
             if state.given_up {
-                return Err(Over);
+                return Err(Disconnected);
             }
             let size = self.out.len();
             if size > 0 {
@@ -278,129 +289,133 @@ impl Task<'_> {
                 metrics.response_bytes.add(size);
                 metrics.client_response_size.record(size, size, size);
             }
-            if before - self.input.len() > LARGE && self.turn.is_none() {
-                self.turn = Some(Turn::wait(port).await);
+            if before - self.input.len() > LARGE_BYTES && self.large_permit.is_none() {
+                self.large_permit = Some(LargeIoPermit::acquire(port).await);
             }
             self.send().await?;
-            if state.close && self.progress.is_none() {
-                self.finish().await;
-                return Err(Over);
+            if state.close && self.last_write.is_none() {
+                self.drain_and_close().await;
+                return Err(Disconnected);
             }
-            if self.progress.is_some() {
+            if self.last_write.is_some() {
                 continue;
             }
-            if matches!(flow, Flow::Large | Flow::Prove) {
-                self.prepare(flow).await;
+            if matches!(interest, ReadInterest::Large | ReadInterest::Prove) {
+                self.prepare(interest).await;
                 continue;
             }
-            if size == 0 || flow != Flow::Hold {
-                if self.has_ended && flow == Flow::Read {
-                    return Err(Over);
+            if size == 0 || interest != ReadInterest::Hold {
+                if self.is_eof && interest == ReadInterest::Read {
+                    return Err(Disconnected);
                 }
-                if flow == Flow::Hold {
+                if interest == ReadInterest::Hold {
                     let now = clock::instant();
                     self.cnxn
-                        .on_waiting_bytes(server, &self.input, &mut self.seen, now);
+                        .on_waiting_bytes(server, &self.input, &mut self.touched_offset, now);
                 }
                 if self.input.is_empty() {
                     // Thousands of idle clients must not hold a buffer each.
                     self.input = BytesMut::new();
                 }
-                self.tell();
-                return Ok(flow);
+                self.report_buffer_usage();
+                return Ok(interest);
             }
         }
     }
 
     /// Obtains what the next request needs: a [`LargeIoPermit`], or the result of verifying the
     /// client's Kerberos token.
-    async fn prepare(&mut self, flow: Flow) {
-        if flow == Flow::Large {
-            let turn = Turn::wait(self.port).await;
-            self.cnxn.take_turn();
-            self.turn = Some(turn);
+    async fn prepare(&mut self, interest: ReadInterest) {
+        if interest == ReadInterest::Large {
+            let permit = LargeIoPermit::acquire(self.port).await;
+            self.cnxn.grant_slice();
+            self.large_permit = Some(permit);
             return;
         }
         let Some(token) = self.cnxn.take_token() else {
             return;
         };
-        let answer = match &self.port.kerberos {
+        let response = match &self.port.kerberos {
             Some(kerberos) => {
-                let login = self.login.get_or_insert_with(|| kerberos.exchange());
+                let login = self.login.get_or_insert_with(|| kerberos.new_exchange());
                 login.step(&token).await
             }
             None => Err("Kerberos is not configured on this server".to_owned()),
         };
-        self.cnxn.prove(answer.and_then(Answer::proof));
+        self.cnxn
+            .set_gss_outcome(response.and_then(HelperResponse::into_outcome));
     }
 
     /// Writes as much pending output as the socket accepts, which is usually all of it. Releases
     /// the [`LargeIoPermit`] if one is held.
     async fn send(&mut self) -> io::Result<()> {
-        if self.out.len() - self.sent > LARGE && self.turn.is_none() {
-            self.turn = Some(Turn::wait(self.port).await);
+        if self.out.len() - self.sent > LARGE_BYTES && self.large_permit.is_none() {
+            self.large_permit = Some(LargeIoPermit::acquire(self.port).await);
         }
         let sent = if self.out.is_empty() {
             Ok(())
         } else {
             self.send_some()
         };
-        if let Some(turn) = self.turn.take() {
-            turn.end().await;
+        if let Some(permit) = self.large_permit.take() {
+            permit.release().await;
         }
         sent
     }
 
     fn send_some(&mut self) -> io::Result<()> {
         let rest = &self.out[self.sent..];
-        match self.stream.try_write(&rest[..rest.len().min(SENT_IN_TURN)]) {
-            Ok(count) => self.wrote(count),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => self.wrote(0),
+        match self
+            .stream
+            .try_write(&rest[..rest.len().min(WRITE_BYTES_MAX)])
+        {
+            Ok(count) => self.on_written(count),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.on_written(0),
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
     /// Records that `count` more bytes were written to the socket.
-    fn wrote(&mut self, count: usize) {
+    fn on_written(&mut self, count: usize) {
         self.sent += count;
         if self.sent < self.out.len() {
-            if count > 0 || self.progress.is_none() {
-                self.progress = Some(Instant::now());
+            if count > 0 || self.last_write.is_none() {
+                self.last_write = Some(Instant::now());
             }
             return;
         }
-        self.progress = None;
+        self.last_write = None;
         self.sent = 0;
         self.out.clear();
-        self.out.shrink_to(LARGE);
+        self.out.shrink_to(LARGE_BYTES);
     }
 
     /// Reports this task's buffer usage to the server if it has changed by a full step.
-    fn tell(&mut self) {
-        let holds = (self.input.len() + self.out.len()) / TOLD_STEP * TOLD_STEP;
-        if holds != self.told {
-            self.told = holds;
-            self.cnxn.note_driven(&self.port.server, holds);
+    fn report_buffer_usage(&mut self) {
+        let bytes = (self.input.len() + self.out.len()) / USAGE_REPORT_STEP * USAGE_REPORT_STEP;
+        if bytes != self.reported_bytes {
+            self.reported_bytes = bytes;
+            self.cnxn.set_buffered_bytes(&self.port.server, bytes);
         }
     }
 
-    async fn four_letter(&mut self, word: FourLetterWord) {
+    async fn serve_four_letter(&mut self, word: FourLetterWord) {
         let peer = self.stream.socket().peer_addr();
         let mask = self.input.get(4..).and_then(|rest| rest.first_chunk());
         if let Some(mask) = mask.filter(|_| word == FourLetterWord::Stmk) {
             self.port.status.set_trace_mask(i64::from_be_bytes(*mask));
         }
         self.input.clear();
-        let answer = self.port.status.answer(word, peer.ok()).await;
-        if self.stream.write_all(answer.as_bytes()).await.is_ok() {
-            self.finish().await;
+        let response = self.port.status.run_four_letter(word, peer.ok()).await;
+        if self.stream.write_all(response.as_bytes()).await.is_ok() {
+            self.drain_and_close().await;
         }
     }
 
     /// Shuts the stream down gracefully. Input is drained because unread input would cause a TCP
     /// reset, which can discard output that was already written.
-    async fn finish(&mut self) {
+    async fn drain_and_close(&mut self) {
         if self.stream.shutdown().await.is_err() {
             return;
         }
@@ -411,8 +426,8 @@ impl Task<'_> {
     }
 }
 
-fn has_rested(since: crate::time::Instant) -> bool {
-    clock::instant().ms_since(since) >= REST_MS
+fn was_idle(since: crate::time::Instant) -> bool {
+    clock::instant().ms_since(since) >= IDLE_MS
 }
 
 /// Reads the available input. The buffer is allocated here, only once the socket is readable.
@@ -421,7 +436,7 @@ fn poll_read(
     input: &mut BytesMut,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
-    if input.capacity() - input.len() < READ_MIN {
+    if input.capacity() - input.len() < READ_SPACE_MIN {
         input.reserve(READ_CHUNK);
     }
     pin!(stream.read_buf(input)).poll(cx)

@@ -20,8 +20,8 @@
 //! Unlike in Apache ZooKeeper, a replaced connection is closed only after the new one is
 //! established, so a peer never appears unreachable during a dial-back.
 
-mod link;
-mod opening;
+mod connection;
+mod initial_message;
 mod standalone;
 #[cfg(test)]
 mod tests;
@@ -44,9 +44,9 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
-use self::opening::Opening;
+use self::initial_message::InitialMessage;
 pub use super::net::BindError;
-use super::net::{self, Gate, Place, Port, Stream};
+use super::net::{self, HostPort, PeerHandshake, PortListener, Stream};
 use crate::config::Config;
 use crate::election::Notification;
 use crate::event::ServerState;
@@ -59,15 +59,15 @@ const BACKLOG: i32 = 128;
 /// Time to wait for a dial-back before requesting it once more.
 const DIAL_BACK_WAIT: Duration = Duration::from_millis(50);
 /// Delay before redialing after a dial timed out or a connection was lost.
-const SILENCE_PAUSE: Duration = Duration::from_millis(200);
+const REDIAL_DELAY: Duration = Duration::from_millis(200);
 /// A peer must be unreachable this long before it is logged, so that a restart causes no warning.
-const UNREACHED_TOLD_AFTER: Duration = Duration::from_secs(2);
+const UNREACHABLE_WARN_DELAY: Duration = Duration::from_secs(2);
 /// Interval between warnings about an unreachable peer while the reason stays the same.
-const UNREACHED_TOLD_EVERY: Duration = Duration::from_secs(60);
+const UNREACHABLE_WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between warnings with different reasons. Some networks alternate between two.
-const UNREACHED_CHANGED_AFTER: Duration = Duration::from_secs(10);
+const NEW_REASON_WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum time for which a replaced connection is still read, until its peer closes it.
-const RETIREMENT: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeouts and limits of the election port.
 #[derive(Clone, Debug)]
@@ -119,72 +119,72 @@ pub enum ElectionEvent {
 /// Handle of the running election port. Dropping it closes the listener and all connections.
 #[derive(Debug)]
 pub struct ElectionPort {
-    shared: Arc<Shared>,
+    shared: Arc<PortState>,
     listener: JoinHandle<()>,
     local_addresses: Vec<SocketAddr>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct PortState {
     my_id: ServerId,
     /// The encoded initial message that is sent on every outgoing connection.
-    opening: Mutex<Vec<u8>>,
+    initial_message: Mutex<Vec<u8>>,
     options: ElectionPortOptions,
     /// TLS and SASL handshake for each connection.
-    gate: Gate,
+    handshake: PeerHandshake,
     runtime: Handle,
     events: mpsc::Sender<ElectionEvent>,
-    peers: Mutex<Peers>,
+    peers: Mutex<PeerTable>,
     /// Becomes true when the port is dropped.
     closing: watch::Sender<bool>,
     /// The next id to assign to an observer that has none: -1, -2, …
-    anonymous: AtomicI64,
+    next_anonymous_id: AtomicI64,
 }
 
 #[derive(Debug, Default)]
-struct Peers {
-    by_id: BTreeMap<ServerId, Peer>,
+struct PeerTable {
+    by_id: BTreeMap<ServerId, PeerEntry>,
     /// Sequence number of the most recent connection.
     generation: u64,
 }
 
 #[derive(Debug, Default)]
-struct Peer {
+struct PeerEntry {
     /// The configured election addresses; empty for a peer that is not in the configuration.
-    addresses: Vec<Place>,
+    addresses: Vec<HostPort>,
     /// The frame to send next; a newer one replaces it.
-    next: Option<Bytes>,
+    next_frame: Option<Bytes>,
     /// The frame sent last.
-    last: Option<Bytes>,
+    last_frame: Option<Bytes>,
     /// True if the newest frame is a notification in the LOOKING state.
     is_looking: bool,
     /// The newest frame is a vote for a server without data.
     is_empty_vote: bool,
     /// Where the peer serves clients, if known.
-    client_addresses: Vec<Place>,
-    link: Option<Link>,
+    client_addresses: Vec<HostPort>,
+    link: Option<ConnectionHandle>,
     /// Set while a dial is in progress, and notified when a connection is established.
-    dialling: Option<Arc<Notify>>,
+    pending_dial: Option<Arc<Notify>>,
     /// Set while the peer is needed but unreachable.
-    unreached: Option<Unreached>,
+    unreachable: Option<Unreachability>,
 }
 
 /// State for rate-limiting the warnings about an unreachable peer.
 #[derive(Debug)]
-struct Unreached {
+struct Unreachability {
     since: Instant,
     /// The reason that was last logged, and when.
-    told: Option<(String, Instant)>,
+    last_warning: Option<(String, Instant)>,
 }
 
 /// Handle of a peer's current connection.
 #[derive(Debug)]
-struct Link {
+struct ConnectionHandle {
     generation: u64,
     /// Notified when there is a frame to send.
     wake: Arc<Notify>,
     /// Notified when a newer connection has replaced this one.
-    retire: Arc<Notify>,
+    replaced: Arc<Notify>,
     task: AbortHandle,
 }
 
@@ -199,17 +199,17 @@ impl ElectionPort {
         my_id: ServerId,
         connections_max: usize,
     ) -> Result<(Self, mpsc::Receiver<ElectionEvent>), BindError> {
-        Self::open_behind(Gate::default(), config, my_id, connections_max).await
+        Self::open_with_handshake(PeerHandshake::default(), config, my_id, connections_max).await
     }
 
     /// Like [`Self::open`], but every connection performs the given TLS and SASL handshake.
-    pub(super) async fn open_behind(
-        gate: Gate,
+    pub(super) async fn open_with_handshake(
+        handshake: PeerHandshake,
         config: &Config,
         my_id: ServerId,
         connections_max: usize,
     ) -> Result<(Self, mpsc::Receiver<ElectionEvent>), BindError> {
-        let addresses = |sid: &ServerId| -> Vec<Place> {
+        let addresses = |sid: &ServerId| -> Vec<HostPort> {
             let spec = config.servers.servers.get(sid);
             let all = spec.into_iter().flat_map(|spec| &spec.addresses);
             all.map(|address| (address.host.clone(), address.election_port))
@@ -226,18 +226,18 @@ impl ElectionPort {
             .filter(|&&sid| sid != my_id)
             .map(|&sid| (sid, addresses(&sid)))
             .collect();
-        let patience = Duration::from_millis(config.sync_limit_ms());
-        let silence = config.load.election_silence_ms;
+        let sync_limit = Duration::from_millis(config.sync_limit_ms());
+        let silence_ms = config.load.election_silence_ms;
         let options = ElectionPortOptions {
             connect_timeout: Duration::from_millis(config.cnx_timeout_ms),
-            handshake_timeout: patience,
-            user_timeout: silence.map_or(patience, Duration::from_millis),
+            handshake_timeout: sync_limit,
+            user_timeout: silence_ms.map_or(sync_limit, Duration::from_millis),
             keep_alive: config.load.election_keep_alive,
             strangers_max: connections_max / 2,
             bind_attempts: config.election_port_bind_retry,
         };
         let (port, events) =
-            Self::start_behind(gate, my_id, &listen, peers, &mine, options).await?;
+            Self::start_with_handshake(handshake, my_id, &listen, peers, &mine, options).await?;
         for (sid, peer) in &mut port.shared.peers.lock().by_id {
             peer.client_addresses = standalone::client_addresses(config, *sid);
         }
@@ -252,46 +252,46 @@ impl ElectionPort {
     /// If an address cannot be bound within `options.bind_attempts`.
     pub async fn start(
         my_id: ServerId,
-        listen: &[Place],
-        peers: Vec<(ServerId, Vec<Place>)>,
-        my_addresses: &[Place],
+        listen: &[HostPort],
+        peers: Vec<(ServerId, Vec<HostPort>)>,
+        my_addresses: &[HostPort],
         options: ElectionPortOptions,
     ) -> Result<(Self, mpsc::Receiver<ElectionEvent>), BindError> {
-        let gate = Gate::default();
-        Self::start_behind(gate, my_id, listen, peers, my_addresses, options).await
+        let handshake = PeerHandshake::default();
+        Self::start_with_handshake(handshake, my_id, listen, peers, my_addresses, options).await
     }
 
-    async fn start_behind(
-        gate: Gate,
+    async fn start_with_handshake(
+        handshake: PeerHandshake,
         my_id: ServerId,
-        listen: &[Place],
-        peers: Vec<(ServerId, Vec<Place>)>,
-        my_addresses: &[Place],
+        listen: &[HostPort],
+        peers: Vec<(ServerId, Vec<HostPort>)>,
+        my_addresses: &[HostPort],
         options: ElectionPortOptions,
     ) -> Result<(Self, mpsc::Receiver<ElectionEvent>), BindError> {
-        let port = Port::open("election", listen, BACKLOG, options.bind_attempts).await?;
+        let port = PortListener::open("election", listen, BACKLOG, options.bind_attempts).await?;
         let local_addresses = port.addresses();
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let by_id = peers.into_iter().map(|(sid, addresses)| {
-            let peer = Peer {
+            let peer = PeerEntry {
                 addresses,
-                ..Peer::default()
+                ..PeerEntry::default()
             };
             (sid, peer)
         });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(PortState {
             my_id,
-            opening: Mutex::new(Opening::encode(my_id, my_addresses)),
+            initial_message: Mutex::new(InitialMessage::encode(my_id, my_addresses)),
             options,
-            gate,
+            handshake,
             runtime: Handle::current(),
             events,
-            peers: Mutex::new(Peers {
+            peers: Mutex::new(PeerTable {
                 by_id: by_id.collect(),
-                ..Peers::default()
+                ..PeerTable::default()
             }),
             closing: watch::Sender::new(false),
-            anonymous: AtomicI64::new(-1),
+            next_anonymous_id: AtomicI64::new(-1),
         });
         let listener = tokio::spawn(accept(Arc::clone(&shared), port));
         let port = Self {
@@ -316,12 +316,12 @@ impl ElectionPort {
 
         let mut peers = self.shared.peers.lock();
         let peer = peers.by_id.entry(to).or_default();
-        peer.next = Some(frame.into());
+        peer.next_frame = Some(frame.into());
         peer.is_looking = notification.state == ServerState::Looking;
         peer.is_empty_vote = peer.is_looking && notification.vote.zxid == Zxid::ZERO;
         match &peer.link {
             Some(link) => link.wake.notify_one(),
-            None => Shared::dial_once(&self.shared, to, peer, Vec::new()),
+            None => PortState::dial_once(&self.shared, to, peer, Vec::new()),
         }
     }
 
@@ -341,24 +341,24 @@ impl ElectionPort {
 
     /// Rebinds the listener to `listen` and advertises `advertised` for dial-backs. Existing
     /// connections stay open.
-    pub fn move_to(&mut self, listen: Vec<Place>, mine: &[Place]) {
-        *self.shared.opening.lock() = Opening::encode(self.shared.my_id, mine);
+    pub fn move_to(&mut self, listen: Vec<HostPort>, advertised: &[HostPort]) {
+        *self.shared.initial_message.lock() = InitialMessage::encode(self.shared.my_id, advertised);
         self.listener.abort();
         let shared = Arc::clone(&self.shared);
         self.listener = tokio::spawn(async move {
-            if let Ok(port) = Port::open("election", &listen, BACKLOG, 0).await {
+            if let Ok(port) = PortListener::open("election", &listen, BACKLOG, 0).await {
                 accept(shared, port).await;
             }
         });
     }
 
     /// Sets the election addresses of a peer.
-    pub fn set_addresses(&self, sid: ServerId, addresses: Vec<Place>) {
+    pub fn set_addresses(&self, sid: ServerId, addresses: Vec<HostPort>) {
         if sid == self.shared.my_id {
             return;
         }
         for (host, _) in &addresses {
-            self.shared.gate.know(host);
+            self.shared.handshake.add_member_host(host);
         }
         let mut peers = self.shared.peers.lock();
         peers.by_id.entry(sid).or_default().addresses = addresses;
@@ -372,21 +372,26 @@ impl Drop for ElectionPort {
     }
 }
 
-impl Shared {
-    async fn tell(&self, event: ElectionEvent) {
+impl PortState {
+    async fn emit(&self, event: ElectionEvent) {
         // The receiver is dropped only during shutdown.
         let _ = self.events.send(event).await;
     }
 
     /// Starts a dial unless one is in progress. The addresses that the peer `advertised` are tried
     /// first.
-    fn dial_once(shared: &Arc<Self>, sid: ServerId, peer: &mut Peer, told: Vec<Place>) {
-        if peer.dialling.is_some() {
+    fn dial_once(
+        shared: &Arc<Self>,
+        sid: ServerId,
+        peer: &mut PeerEntry,
+        advertised: Vec<HostPort>,
+    ) {
+        if peer.pending_dial.is_some() {
             return;
         }
         let linked = Arc::new(Notify::new());
-        peer.dialling = Some(Arc::clone(&linked));
-        let mut addresses = told;
+        peer.pending_dial = Some(Arc::clone(&linked));
+        let mut addresses = advertised;
         for address in &peer.addresses {
             if !addresses.contains(address) {
                 addresses.push(address.clone());
@@ -400,42 +405,48 @@ impl Shared {
     /// Makes `stream` the peer's connection, replacing any older one. The side that dialed keeps
     /// the older connection open until the peer, having the new one, closes it. Returns false if
     /// there are too many unknown peers.
-    fn adopt(shared: &Arc<Self>, sid: ServerId, stream: Stream, dialled: bool) -> bool {
+    fn register_connection(
+        shared: &Arc<Self>,
+        sid: ServerId,
+        stream: Stream,
+        is_outgoing: bool,
+    ) -> bool {
         let mut peers = shared.peers.lock();
-        if !peers.by_id.contains_key(&sid) && peers.strangers() >= shared.options.strangers_max {
+        if !peers.by_id.contains_key(&sid) && peers.unknown_count() >= shared.options.strangers_max
+        {
             return false;
         }
         peers.generation += 1;
         let generation = peers.generation;
         let peer = peers.by_id.entry(sid).or_default();
-        if peer.next.is_none() {
-            peer.next = peer.last.clone();
+        if peer.next_frame.is_none() {
+            peer.next_frame = peer.last_frame.clone();
         }
-        if let Some(linked) = &peer.dialling {
+        if let Some(linked) = &peer.pending_dial {
             linked.notify_one();
         }
-        peer.unreached = None;
+        peer.unreachable = None;
         let wake = Arc::new(Notify::new());
         let retire = Arc::new(Notify::new());
-        let ends = link::Ends {
+        let context = connection::ConnectionContext {
             sid,
             generation,
             wake: Arc::clone(&wake),
-            retire: Arc::clone(&retire),
+            replaced: Arc::clone(&retire),
         };
         let task = shared
             .runtime
-            .spawn(link::run(Arc::clone(shared), ends, stream))
+            .spawn(connection::run(Arc::clone(shared), context, stream))
             .abort_handle();
-        let link = Link {
+        let link = ConnectionHandle {
             generation,
             wake,
-            retire,
+            replaced: retire,
             task,
         };
         if let Some(old) = peer.link.replace(link) {
-            if dialled {
-                old.retire.notify_one();
+            if is_outgoing {
+                old.replaced.notify_one();
             } else {
                 old.task.abort();
             }
@@ -450,13 +461,13 @@ impl Shared {
         peer.link
             .as_ref()
             .filter(|link| link.generation == generation)?;
-        let frame = peer.next.take()?;
-        peer.last = Some(frame.clone());
+        let frame = peer.next_frame.take()?;
+        peer.last_frame = Some(frame.clone());
         Some(frame)
     }
 
     /// Unregisters a closed connection. Returns true if it was the peer's current one.
-    fn forget(&self, sid: ServerId, generation: u64) -> bool {
+    fn remove_connection(&self, sid: ServerId, generation: u64) -> bool {
         let mut peers = self.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid) else {
             return false;
@@ -467,7 +478,7 @@ impl Shared {
             .is_some_and(|link| link.generation == generation);
         if in_use {
             peer.link = None;
-            if peer.addresses.is_empty() && peer.dialling.is_none() {
+            if peer.addresses.is_empty() && peer.pending_dial.is_none() {
                 peers.by_id.remove(&sid);
             }
         }
@@ -475,12 +486,12 @@ impl Shared {
     }
 
     /// Marks the dial to `sid` as finished. Returns true if the peer now has a connection.
-    fn dialled(&self, sid: ServerId) -> bool {
+    fn finish_dial(&self, sid: ServerId) -> bool {
         let mut peers = self.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid) else {
             return false;
         };
-        peer.dialling = None;
+        peer.pending_dial = None;
         let linked = peer.link.is_some();
         if !linked && peer.addresses.is_empty() {
             peers.by_id.remove(&sid);
@@ -490,38 +501,40 @@ impl Shared {
 
     /// Logs, with a rate limit, why a peer stays unreachable: an election may never finish without
     /// it. Logs nothing outside LOOKING, where a server that is down is not remarkable.
-    fn note_unreached(&self, sid: ServerId, reason: String) {
+    fn warn_unreachable(&self, sid: ServerId, reason: String) {
         let mut peers = self.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid).filter(|peer| peer.is_looking) else {
             return;
         };
         let now = Instant::now();
-        let unreached = peer.unreached.get_or_insert(Unreached {
+        let unreachable = peer.unreachable.get_or_insert(Unreachability {
             since: now,
-            told: None,
+            last_warning: None,
         });
-        let is_news = match &unreached.told {
-            None => now - unreached.since >= UNREACHED_TOLD_AFTER,
-            Some((told, at)) if *told == reason => now - *at >= UNREACHED_TOLD_EVERY,
-            Some((_, at)) => now - *at >= UNREACHED_CHANGED_AFTER,
+        let should_warn = match &unreachable.last_warning {
+            None => now - unreachable.since >= UNREACHABLE_WARN_DELAY,
+            Some((last_reason, at)) if *last_reason == reason => {
+                now - *at >= UNREACHABLE_WARN_INTERVAL
+            }
+            Some((_, at)) => now - *at >= NEW_REASON_WARN_INTERVAL,
         };
-        if is_news {
+        if should_warn {
             warn!("Cannot open channel to {sid} at its election address: {reason}");
-            unreached.told = Some((reason, now));
+            unreachable.last_warning = Some((reason, now));
         }
     }
 
     /// Requeues the last frame for a peer that may have missed it, and dials if there is no
     /// connection.
-    fn on_silence(shared: &Arc<Self>, sid: ServerId) {
+    fn resend_last_frame(shared: &Arc<Self>, sid: ServerId) {
         let mut peers = shared.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid) else {
             return;
         };
-        if peer.next.is_none() {
-            peer.next = peer.last.clone();
+        if peer.next_frame.is_none() {
+            peer.next_frame = peer.last_frame.clone();
         }
-        if peer.link.is_none() && peer.next.is_some() && !*shared.closing.borrow() {
+        if peer.link.is_none() && peer.next_frame.is_some() && !*shared.closing.borrow() {
             Self::dial_once(shared, sid, peer, Vec::new());
         }
     }
@@ -529,33 +542,33 @@ impl Shared {
     /// Redials after a connection closed or broke, if this server is LOOKING. The last notification
     /// may have been lost, and if the peer is LOOKING too, neither would send again until the
     /// election's next retry.
-    async fn on_loss(shared: &Arc<Self>, sid: ServerId) {
-        tokio::time::sleep(SILENCE_PAUSE).await;
+    async fn on_connection_lost(shared: &Arc<Self>, sid: ServerId) {
+        tokio::time::sleep(REDIAL_DELAY).await;
         let is_looking = {
             let peers = shared.peers.lock();
             peers.by_id.get(&sid).is_some_and(|peer| peer.is_looking)
         };
         if is_looking {
-            Self::on_silence(shared, sid);
+            Self::resend_last_frame(shared, sid);
         }
     }
 
     /// Redials after a dial timed out, if this server is still LOOKING.
-    async fn dial_on(shared: &Arc<Self>, sid: ServerId) {
+    async fn redial_if_looking(shared: &Arc<Self>, sid: ServerId) {
         let is_looking = || {
             let peers = shared.peers.lock();
             let peer = peers.by_id.get(&sid);
-            peer.is_some_and(|peer| peer.is_looking && peer.next.is_some())
+            peer.is_some_and(|peer| peer.is_looking && peer.next_frame.is_some())
         };
         if is_looking() {
-            tokio::time::sleep(SILENCE_PAUSE).await;
+            tokio::time::sleep(REDIAL_DELAY).await;
             if is_looking() {
-                Self::on_silence(shared, sid);
+                Self::resend_last_frame(shared, sid);
             }
         }
     }
 
-    fn has_link(&self, sid: ServerId) -> bool {
+    fn is_connected(&self, sid: ServerId) -> bool {
         let peers = self.peers.lock();
         peers
             .by_id
@@ -563,25 +576,25 @@ impl Shared {
             .is_some_and(|peer| peer.link.is_some())
     }
 
-    fn tune(&self, stream: &Stream) -> io::Result<()> {
+    fn set_socket_options(&self, stream: &Stream) -> io::Result<()> {
         if self.options.keep_alive {
             SockRef::from(stream.socket()).set_keepalive(true)?;
         }
-        net::tune(stream.socket(), self.options.user_timeout)
+        net::set_socket_options(stream.socket(), self.options.user_timeout)
     }
 }
 
-impl Peers {
-    fn strangers(&self) -> usize {
+impl PeerTable {
+    fn unknown_count(&self) -> usize {
         let peers = self.by_id.values();
         peers.filter(|peer| peer.addresses.is_empty()).count()
     }
 }
 
-async fn accept(shared: Arc<Shared>, mut port: Port) {
+async fn accept(shared: Arc<PortState>, mut port: PortListener) {
     let handshakes = Arc::new(Semaphore::new(shared.options.strangers_max));
     loop {
-        let (stream, peer) = port.next().await;
+        let (stream, peer) = port.next_connection().await;
         let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
             warn!(%peer, "closed an election connection: too many connections have not sent their initial \
                  message");
@@ -589,24 +602,24 @@ async fn accept(shared: Arc<Shared>, mut port: Port) {
         };
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
-            receive(&shared, stream, peer).await;
+            handle_incoming(&shared, stream, peer).await;
             drop(permit);
         });
     }
 }
 
 /// Reads the initial message of an incoming connection, then keeps the connection or dials back.
-async fn receive(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
-    let mut stream = match shared.gate.accept(stream, peer).await {
+async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: SocketAddr) {
+    let mut stream = match shared.handshake.accept(stream, peer).await {
         Ok(stream) => stream,
         Err(error) => {
-            net::tell_refused("election", peer, &error);
+            net::log_rejected("election", peer, &error);
             return;
         }
     };
-    let reading = Opening::read(&mut stream);
-    let opening = match tokio::time::timeout(shared.options.handshake_timeout, reading).await {
-        Ok(Ok(Some(opening))) => opening,
+    let reading = InitialMessage::read(&mut stream);
+    let initial = match tokio::time::timeout(shared.options.handshake_timeout, reading).await {
+        Ok(Ok(Some(initial))) => initial,
         Ok(Ok(None)) => return,
         Ok(Err(reason)) => {
             warn!(%peer, %reason, "Initial message parsing error; closed the election connection");
@@ -617,14 +630,16 @@ async fn receive(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
             return;
         }
     };
-    if let Err(error) = shared.gate.admit(&mut stream).await {
+    if let Err(error) = shared.handshake.authenticate_peer(&mut stream).await {
         // The peer sent an initial message, so an early EOF is a failure and not a port probe.
         let error = io::Error::new(io::ErrorKind::PermissionDenied, error);
-        net::tell_refused("election", peer, &error);
+        net::log_rejected("election", peer, &error);
         return;
     }
-    let sid = match opening.sid {
-        opening::ANONYMOUS => ServerId(shared.anonymous.fetch_sub(1, Ordering::Relaxed)),
+    let sid = match initial.sid {
+        initial_message::ANONYMOUS => {
+            ServerId(shared.next_anonymous_id.fetch_sub(1, Ordering::Relaxed))
+        }
         sid => sid,
     };
     if sid == shared.my_id {
@@ -638,31 +653,36 @@ async fn receive(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
         debug!(%sid, %peer, "a server with a smaller id requested a dial-back");
         let mut peers = shared.peers.lock();
         let known = peers.by_id.contains_key(&sid);
-        if !known && peers.strangers() >= shared.options.strangers_max {
+        if !known && peers.unknown_count() >= shared.options.strangers_max {
             return;
         }
-        let asking = peers.by_id.entry(sid).or_default();
-        Shared::dial_once(shared, sid, asking, opening.addresses);
-    } else if let Err(error) = shared.tune(&stream) {
+        let entry = peers.by_id.entry(sid).or_default();
+        PortState::dial_once(shared, sid, entry, initial.addresses);
+    } else if let Err(error) = shared.set_socket_options(&stream) {
         debug!(%sid, %error, "failed to set socket options: the connection is already closed");
     } else {
         info!(%sid, %peer, "Received connection request on the election port");
-        if Shared::adopt(shared, sid, stream, false) {
-            shared.tell(ElectionEvent::Reachable(sid)).await;
+        if PortState::register_connection(shared, sid, stream, false) {
+            shared.emit(ElectionEvent::Reachable(sid)).await;
         }
     }
 }
 
 /// Dials a peer and reports whether it is reachable.
-async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked: Arc<Notify>) {
-    let mut outcome = ask(&shared, sid, &addresses).await;
+async fn dial(
+    shared: Arc<PortState>,
+    sid: ServerId,
+    addresses: Vec<HostPort>,
+    linked: Arc<Notify>,
+) {
+    let mut outcome = connect_peer(&shared, sid, &addresses).await;
     if outcome.is_ok()
         && tokio::time::timeout(DIAL_BACK_WAIT, linked.notified())
             .await
             .is_err()
     {
         // The peer read the dial-back request but did not dial; it may have died in between.
-        outcome = ask(&shared, sid, &addresses).await;
+        outcome = connect_peer(&shared, sid, &addresses).await;
     }
     if outcome
         .as_ref()
@@ -670,21 +690,21 @@ async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked:
     {
         standalone::probe(&shared, sid).await;
     }
-    if shared.dialled(sid) {
+    if shared.finish_dial(sid) {
         return;
     }
     match outcome {
         Ok(()) => {
             let reason = "the peer accepts connections but does not dial back; check that it can reach \
                  this server's configured addresses";
-            shared.note_unreached(sid, reason.to_owned());
+            shared.warn_unreachable(sid, reason.to_owned());
         }
         Err(error) => {
             debug!(%sid, ?addresses, %error, "failed to connect to a peer's election port");
-            shared.note_unreached(sid, error.to_string());
-            shared.tell(ElectionEvent::Unreachable(sid)).await;
-            if is_silence(&error) {
-                Shared::dial_on(&shared, sid).await;
+            shared.warn_unreachable(sid, error.to_string());
+            shared.emit(ElectionEvent::Unreachable(sid)).await;
+            if is_no_response(&error) {
+                PortState::redial_if_looking(&shared, sid).await;
             }
         }
     }
@@ -692,7 +712,7 @@ async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked:
 
 /// Returns true if the error means that the peer did not respond. Unlike a refused connection, this
 /// does not show that the server is down.
-fn is_silence(error: &io::Error) -> bool {
+fn is_no_response(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::TimedOut
@@ -702,54 +722,67 @@ fn is_silence(error: &io::Error) -> bool {
 }
 
 /// Connects to the first address that responds, and keeps the connection or requests a dial-back.
-async fn ask(shared: &Arc<Shared>, sid: ServerId, addresses: &[Place]) -> io::Result<()> {
-    let reached = net::connect_any(addresses, shared.options.connect_timeout).await?;
-    let host = reached.host();
-    let stream = shared.gate.dial(reached).await?;
-    let asked = open(shared, sid, stream, &host).await?;
-    shared.tell(ElectionEvent::Reachable(sid)).await;
-    match asked {
-        Some(asked) => answered(shared, asked).await,
+async fn connect_peer(
+    shared: &Arc<PortState>,
+    sid: ServerId,
+    addresses: &[HostPort],
+) -> io::Result<()> {
+    let dialed = net::connect_any(addresses, shared.options.connect_timeout).await?;
+    let host = dialed.host();
+    let stream = shared.handshake.dial(dialed).await?;
+    let dial_back = send_initial_message(shared, sid, stream, &host).await?;
+    shared.emit(ElectionEvent::Reachable(sid)).await;
+    match dial_back {
+        Some(stream) => wait_for_close(shared, stream).await,
         None => Ok(()),
     }
 }
 
 /// Sends the initial message. Keeps the connection if this server has the larger id; otherwise
 /// returns it as a pending dial-back request.
-async fn open(
-    shared: &Arc<Shared>,
+async fn send_initial_message(
+    shared: &Arc<PortState>,
     sid: ServerId,
     mut stream: Stream,
     host: &str,
 ) -> io::Result<Option<Stream>> {
-    shared.tune(&stream)?;
-    let message = shared.opening.lock().clone();
+    shared.set_socket_options(&stream)?;
+    let message = shared.initial_message.lock().clone();
     if sid > shared.my_id {
         // No dial-back is needed if the peer has connected in the meantime.
-        if shared.has_link(sid) {
+        if shared.is_connected(sid) {
             return Ok(None);
         }
-        opening::write(&mut stream, &message).await?;
-        if !shared.gate.log_in(&mut stream, host).await? {
+        initial_message::write(&mut stream, &message).await?;
+        if !shared
+            .handshake
+            .authenticate_self(&mut stream, host)
+            .await?
+        {
             // Close the write side, so that a peer that expects SASL does not wait for it.
             stream.shutdown().await?;
         }
         return Ok(Some(stream));
     }
-    opening::write(&mut stream, &message).await?;
-    shared.gate.log_in(&mut stream, host).await?;
-    if Shared::adopt(shared, sid, stream, true) {
+    initial_message::write(&mut stream, &message).await?;
+    shared
+        .handshake
+        .authenticate_self(&mut stream, host)
+        .await?;
+    if PortState::register_connection(shared, sid, stream, true) {
         Ok(None)
     } else {
-        Err(io::Error::other("too many connections with servers that are not in the configuration"))
+        Err(io::Error::other(
+            "too many connections with servers that are not in the configuration",
+        ))
     }
 }
 
 /// Waits for the peer to close the connection, which shows that it has read the dial-back request.
 /// If the connection breaks instead, only the peer's kernel had accepted it and the process died.
-async fn answered(shared: &Shared, mut asked: Stream) -> io::Result<()> {
-    let mut nothing = [0];
-    let closing = asked.read(&mut nothing);
+async fn wait_for_close(shared: &PortState, mut stream: Stream) -> io::Result<()> {
+    let mut byte = [0];
+    let closing = stream.read(&mut byte);
     match tokio::time::timeout(shared.options.handshake_timeout, closing).await {
         Ok(Err(error)) => Err(error),
         Ok(Ok(_)) | Err(_) => Ok(()),

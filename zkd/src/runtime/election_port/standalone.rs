@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{ElectionEvent, Shared};
+use super::{ElectionEvent, PortState};
 use crate::config::Config;
 use crate::election::{Notification, Vote};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
-use crate::runtime::net::{self, Place};
+use crate::runtime::net::{self, HostPort};
 
 /// Must be shorter than the time for which a quorum of empty servers waits for a member.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
@@ -22,7 +22,7 @@ const RESPONSE_BYTES_MAX: u64 = 4096;
 
 /// Returns the client addresses of a member: its hosts, with the client port of its server line or,
 /// if the line has none, this server's `clientPort`.
-pub(super) fn client_addresses(config: &Config, sid: ServerId) -> Vec<Place> {
+pub(super) fn client_addresses(config: &Config, sid: ServerId) -> Vec<HostPort> {
     let Some(server) = config.servers.server(sid) else {
         return Vec::new();
     };
@@ -34,7 +34,7 @@ pub(super) fn client_addresses(config: &Config, sid: ServerId) -> Vec<Place> {
 
 /// Reports `sid` with a notification in the state `Standalone`, which does not exist on the wire,
 /// if that server runs standalone and this server votes for an empty history.
-pub(super) async fn probe(shared: &Shared, sid: ServerId) {
+pub(super) async fn probe(shared: &PortState, sid: ServerId) {
     let addresses = match shared.peers.lock().by_id.get(&sid) {
         Some(peer) if peer.is_empty_vote && !peer.client_addresses.is_empty() => {
             peer.client_addresses.clone()
@@ -58,11 +58,11 @@ pub(super) async fn probe(shared: &Shared, sid: ServerId) {
     };
     let from = sid;
     shared
-        .tell(ElectionEvent::Notification { from, notification })
+        .emit(ElectionEvent::Notification { from, notification })
         .await;
 }
 
-async fn is_standalone(addresses: &[Place]) -> io::Result<bool> {
+async fn is_standalone(addresses: &[HostPort]) -> io::Result<bool> {
     let mut stream = net::connect_any(addresses, PROBE_TIMEOUT).await?.stream;
     stream.write_all(b"srvr").await?;
     let mut response = String::new();

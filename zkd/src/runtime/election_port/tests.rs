@@ -48,20 +48,20 @@ fn address_of(port: &ElectionPort) -> SocketAddr {
     port.local_addresses()[0]
 }
 
-fn known_at(port: &ElectionPort, sid: i64, at: SocketAddr) {
+fn set_peer_address(port: &ElectionPort, sid: i64, at: SocketAddr) {
     port.set_addresses(ServerId(sid), vec![(at.ip().to_string(), at.port())]);
 }
 
 /// Awaits `future`, and panics instead of hanging if it does not complete.
-async fn soon<T>(what: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     let limit = Duration::from_secs(20);
-    tokio::time::timeout(limit, what)
+    tokio::time::timeout(limit, future)
         .await
         .expect("timed out")
 }
 
 async fn next(events: &mut Events) -> ElectionEvent {
-    soon(events.recv()).await.expect("the port is open")
+    with_timeout(events.recv()).await.expect("the port is open")
 }
 
 /// Returns the next notification, skipping reachability events.
@@ -74,7 +74,7 @@ async fn next_notification(events: &mut Events) -> (ServerId, Notification) {
 }
 
 /// Returns an address on which nothing listens.
-async fn nobody() -> SocketAddr {
+async fn unused_address() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap()
 }
@@ -82,29 +82,29 @@ async fn nobody() -> SocketAddr {
 /// Dials `port` as server `sid` that listens at `back`.
 async fn dial_as(sid: i64, back: SocketAddr, port: &ElectionPort) -> TcpStream {
     let mut stream = TcpStream::connect(address_of(port)).await.unwrap();
-    let opening = Opening::encode(ServerId(sid), &[(back.ip().to_string(), back.port())]);
+    let opening = InitialMessage::encode(ServerId(sid), &[(back.ip().to_string(), back.port())]);
     stream.write_all(&opening).await.unwrap();
     stream
 }
 
 async fn read_frame(stream: &mut TcpStream) -> Notification {
-    let length = soon(stream.read_i32()).await.unwrap();
+    let length = with_timeout(stream.read_i32()).await.unwrap();
     let mut payload = vec![0; usize::try_from(length).unwrap()];
     stream.read_exact(&mut payload).await.unwrap();
     Notification::decode(&payload).unwrap()
 }
 
 /// Reads until the peer closes or resets the connection, and returns the number of bytes read.
-async fn closed(mut stream: TcpStream) -> usize {
+async fn read_until_closed(mut stream: TcpStream) -> usize {
     let mut rest = Vec::new();
-    match soon(stream.read_to_end(&mut rest)).await {
+    match with_timeout(stream.read_to_end(&mut rest)).await {
         Ok(count) => count,
         Err(_) => rest.len(),
     }
 }
 
 #[tokio::test]
-async fn three_ports_exchange_notifications_whoever_dials() {
+async fn three_ports_exchange_notifications_in_both_dial_directions() {
     let mut ports = Vec::new();
     for sid in 1..=3 {
         ports.push(port(sid).await);
@@ -112,7 +112,7 @@ async fn three_ports_exchange_notifications_whoever_dials() {
     let addresses: Vec<SocketAddr> = ports.iter().map(|(port, _)| address_of(port)).collect();
     for (port, _) in &ports {
         for (sid, at) in (1..=3).zip(&addresses) {
-            known_at(port, sid, *at);
+            set_peer_address(port, sid, *at);
         }
     }
     for round in 1..=3 {
@@ -127,8 +127,8 @@ async fn three_ports_exchange_notifications_whoever_dials() {
             let mut waiting: Vec<ServerId> =
                 (1..=3).filter(|sid| *sid != me).map(ServerId).collect();
             while !waiting.is_empty() {
-                let (from, heard) = next_notification(events).await;
-                if heard == notification(round) {
+                let (from, received) = next_notification(events).await;
+                if received == notification(round) {
                     waiting.retain(|sid| *sid != from);
                 }
             }
@@ -137,18 +137,18 @@ async fn three_ports_exchange_notifications_whoever_dials() {
 }
 
 #[tokio::test]
-async fn a_larger_id_is_only_asked_to_dial_back_and_gets_the_newest() {
+async fn larger_id_gets_a_dial_back_request_and_then_the_newest_notification() {
     let larger = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = larger.local_addr().unwrap();
     let (port, mut events) = port(1).await;
-    known_at(&port, 5, at);
+    set_peer_address(&port, 5, at);
     port.send(ServerId(5), &notification(1));
-    let (mut asked, _) = soon(larger.accept()).await.unwrap();
-    let opening = Opening::read(&mut asked).await.unwrap().unwrap();
+    let (mut request, _) = with_timeout(larger.accept()).await.unwrap();
+    let opening = InitialMessage::read(&mut request).await.unwrap().unwrap();
     assert_eq!(opening.sid, ServerId(1));
     // Nothing follows, because this connection only requests a dial-back.
-    asked.shutdown().await.unwrap();
-    assert_eq!(closed(asked).await, 0);
+    request.shutdown().await.unwrap();
+    assert_eq!(read_until_closed(request).await, 0);
     assert_eq!(
         next(&mut events).await,
         ElectionEvent::Reachable(ServerId(5))
@@ -163,29 +163,29 @@ async fn a_larger_id_is_only_asked_to_dial_back_and_gets_the_newest() {
 }
 
 #[tokio::test]
-async fn a_smaller_id_is_dialled_back_at_the_address_it_tells() {
+async fn smaller_id_is_dialed_back_at_its_advertised_address() {
     let smaller = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = smaller.local_addr().unwrap();
     let (port, mut events) = port(5).await;
-    known_at(&port, 1, nobody().await);
-    let asked = dial_as(1, at, &port).await;
-    assert_eq!(closed(asked).await, 0);
-    let (mut link, _) = soon(smaller.accept()).await.unwrap();
-    let opening = Opening::read(&mut link).await.unwrap().unwrap();
+    set_peer_address(&port, 1, unused_address().await);
+    let request = dial_as(1, at, &port).await;
+    assert_eq!(read_until_closed(request).await, 0);
+    let (mut link, _) = with_timeout(smaller.accept()).await.unwrap();
+    let opening = InitialMessage::read(&mut link).await.unwrap().unwrap();
     assert_eq!(opening.sid, ServerId(5));
     assert_eq!(
         next(&mut events).await,
         ElectionEvent::Reachable(ServerId(1))
     );
     link.write_all(&frame(&notification(9))).await.unwrap();
-    let heard = next_notification(&mut events).await;
-    assert_eq!(heard, (ServerId(1), notification(9)));
+    let received = next_notification(&mut events).await;
+    assert_eq!(received, (ServerId(1), notification(9)));
 
     // A second request causes a second dial, which replaces the old connection without an
     // `Unreachable` event.
-    closed(dial_as(1, at, &port).await).await;
-    let (mut newer, _) = soon(smaller.accept()).await.unwrap();
-    Opening::read(&mut newer).await.unwrap().unwrap();
+    read_until_closed(dial_as(1, at, &port).await).await;
+    let (mut newer, _) = with_timeout(smaller.accept()).await.unwrap();
+    InitialMessage::read(&mut newer).await.unwrap().unwrap();
     port.send(ServerId(1), &notification(10));
     assert_eq!(read_frame(&mut newer).await, notification(10));
     drop(link);
@@ -194,8 +194,8 @@ async fn a_smaller_id_is_dialled_back_at_the_address_it_tells() {
         next(&mut events).await,
         ElectionEvent::Reachable(ServerId(1))
     );
-    let heard = next_notification(&mut events).await;
-    assert_eq!(heard, (ServerId(1), notification(11)));
+    let received = next_notification(&mut events).await;
+    assert_eq!(received, (ServerId(1), notification(11)));
     drop(newer);
     assert_eq!(
         next(&mut events).await,
@@ -204,10 +204,10 @@ async fn a_smaller_id_is_dialled_back_at_the_address_it_tells() {
 }
 
 #[tokio::test]
-async fn a_new_connection_replaces_the_old_one_and_brings_the_last_message_again() {
+async fn new_connection_replaces_the_old_one_and_resends_the_last_notification() {
     let (port, mut events) = port(1).await;
-    let at = nobody().await;
-    known_at(&port, 5, at);
+    let at = unused_address().await;
+    set_peer_address(&port, 5, at);
     let mut first = dial_as(5, at, &port).await;
     assert_eq!(
         next(&mut events).await,
@@ -218,7 +218,7 @@ async fn a_new_connection_replaces_the_old_one_and_brings_the_last_message_again
 
     let mut second = dial_as(5, at, &port).await;
     assert_eq!(read_frame(&mut second).await, notification(1));
-    assert_eq!(closed(first).await, 0);
+    assert_eq!(read_until_closed(first).await, 0);
     assert_eq!(
         next(&mut events).await,
         ElectionEvent::Reachable(ServerId(5)),
@@ -235,9 +235,9 @@ async fn a_new_connection_replaces_the_old_one_and_brings_the_last_message_again
 }
 
 #[tokio::test]
-async fn a_refused_dial_is_told_each_time() {
+async fn every_refused_dial_is_reported() {
     let (port, mut events) = port(3).await;
-    known_at(&port, 1, nobody().await);
+    set_peer_address(&port, 1, unused_address().await);
     for round in 0..3 {
         port.send(ServerId(1), &notification(round));
         assert_eq!(
@@ -254,28 +254,28 @@ async fn a_refused_dial_is_told_each_time() {
 }
 
 #[tokio::test]
-async fn a_peer_that_comes_up_later_gets_what_waited_for_it() {
+async fn late_peer_receives_the_queued_notification() {
     let (early, mut early_events) = port(1).await;
-    let later_at = nobody().await;
-    known_at(&early, 2, later_at);
+    let later_at = unused_address().await;
+    set_peer_address(&early, 2, later_at);
     early.send(ServerId(2), &notification(1));
     assert_eq!(
         next(&mut early_events).await,
         ElectionEvent::Unreachable(ServerId(2))
     );
     let (later, mut later_events) = port(2).await;
-    known_at(&later, 1, address_of(&early));
+    set_peer_address(&later, 1, address_of(&early));
     later.send(ServerId(1), &notification(2));
-    let heard = next_notification(&mut early_events).await;
-    assert_eq!(heard, (ServerId(2), notification(2)));
-    let heard = next_notification(&mut later_events).await;
-    assert_eq!(heard, (ServerId(1), notification(1)));
+    let received = next_notification(&mut early_events).await;
+    assert_eq!(received, (ServerId(2), notification(2)));
+    let received = next_notification(&mut later_events).await;
+    assert_eq!(received, (ServerId(1), notification(1)));
 }
 
 #[tokio::test]
-async fn garbage_costs_the_connection_and_nothing_else() {
+async fn invalid_input_closes_only_that_connection() {
     let (port, mut events) = port(3).await;
-    let mut openings: Vec<Vec<u8>> = vec![
+    let mut messages: Vec<Vec<u8>> = vec![
         b"GET / HTTP/1.1\r\n\r\n".to_vec()[..3].to_vec(),
         (-1i64).to_be_bytes().to_vec(),
         [(-65536i64).to_be_bytes(), 5i64.to_be_bytes()].concat(),
@@ -284,17 +284,20 @@ async fn garbage_costs_the_connection_and_nothing_else() {
         let mut bytes = [(-65536i64).to_be_bytes(), 5i64.to_be_bytes()].concat();
         bytes.extend(i32::to_be_bytes(length));
         bytes.extend(text.as_bytes());
-        openings.push(bytes);
+        messages.push(bytes);
     }
     // Another server with this server's id.
-    openings.push(Opening::encode(ServerId(3), &[("127.0.0.1".into(), 1)]));
-    for bytes in openings {
+    messages.push(InitialMessage::encode(
+        ServerId(3),
+        &[("127.0.0.1".into(), 1)],
+    ));
+    for bytes in messages {
         let mut stream = TcpStream::connect(address_of(&port)).await.unwrap();
         stream.write_all(&bytes).await.unwrap();
         stream.shutdown().await.unwrap();
-        assert_eq!(closed(stream).await, 0, "{bytes:?}");
+        assert_eq!(read_until_closed(stream).await, 0, "{bytes:?}");
     }
-    let at = nobody().await;
+    let at = unused_address().await;
     for length in [0, -1, 524_289, i32::MIN, i32::MAX] {
         let mut link = dial_as(5, at, &port).await;
         assert_eq!(
@@ -302,7 +305,7 @@ async fn garbage_costs_the_connection_and_nothing_else() {
             ElectionEvent::Reachable(ServerId(5))
         );
         link.write_all(&length.to_be_bytes()).await.unwrap();
-        assert_eq!(closed(link).await, 0, "{length}");
+        assert_eq!(read_until_closed(link).await, 0, "{length}");
         assert_eq!(
             next(&mut events).await,
             ElectionEvent::Unreachable(ServerId(5))
@@ -324,12 +327,12 @@ async fn garbage_costs_the_connection_and_nothing_else() {
         next(&mut events).await,
         ElectionEvent::Reachable(ServerId(5))
     );
-    let heard = next_notification(&mut events).await;
-    assert_eq!(heard, (ServerId(5), notification(1)));
+    let received = next_notification(&mut events).await;
+    assert_eq!(received, (ServerId(5), notification(1)));
 }
 
 #[tokio::test]
-async fn old_and_anonymous_peers_are_let_in() {
+async fn accepts_legacy_and_anonymous_peers() {
     let (port, mut events) = port(3).await;
     // ZooKeeper 3.4 sends only its id.
     let mut legacy = TcpStream::connect(address_of(&port)).await.unwrap();
@@ -341,9 +344,9 @@ async fn old_and_anonymous_peers_are_let_in() {
     for expected in [-1, -2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
-        closed(dial_as(i64::MAX, at, &port).await).await;
-        let (mut link, _) = soon(listener.accept()).await.unwrap();
-        Opening::read(&mut link).await.unwrap().unwrap();
+        read_until_closed(dial_as(i64::MAX, at, &port).await).await;
+        let (mut link, _) = with_timeout(listener.accept()).await.unwrap();
+        InitialMessage::read(&mut link).await.unwrap().unwrap();
         link.write_all(&frame(&notification(2))).await.unwrap();
         assert_eq!(next_notification(&mut events).await.0, ServerId(expected));
     }
@@ -369,13 +372,13 @@ async fn a_port_in_use_is_a_clear_error() {
 #[tokio::test]
 async fn a_dropped_port_closes_its_connections() {
     let (port, mut events) = port(1).await;
-    let link = dial_as(5, nobody().await, &port).await;
+    let link = dial_as(5, unused_address().await, &port).await;
     assert_eq!(
         next(&mut events).await,
         ElectionEvent::Reachable(ServerId(5))
     );
     drop(port);
-    assert_eq!(closed(link).await, 0);
+    assert_eq!(read_until_closed(link).await, 0);
 }
 
 /// Decodes and re-encodes captured election traffic of Apache ZooKeeper 3.8.0 and 3.9.3, including
@@ -388,11 +391,11 @@ async fn captured_streams_are_read_and_written_to_the_same_bytes() {
         let path = entry.unwrap().path();
         let stream = std::fs::read(&path).unwrap();
         let mut rest = stream.as_slice();
-        let mut again = Vec::new();
+        let mut encoded = Vec::new();
         if path.to_string_lossy().ends_with(".c2s.bin") {
-            let opening = Opening::read(&mut rest).await.unwrap().unwrap();
+            let opening = InitialMessage::read(&mut rest).await.unwrap().unwrap();
             assert!(!opening.addresses.is_empty(), "{}", path.display());
-            again = Opening::encode(opening.sid, &opening.addresses);
+            encoded = InitialMessage::encode(opening.sid, &opening.addresses);
         }
         while !rest.is_empty() {
             let length = usize::try_from(rest.read_i32().await.unwrap()).unwrap();
@@ -402,10 +405,10 @@ async fn captured_streams_are_read_and_written_to_the_same_bytes() {
             let text = notification.config.as_deref().expect("the current format");
             let members = crate::config::Membership::parse_text(text).unwrap();
             assert_eq!(members.canonical_text(), text, "{}", path.display());
-            again.extend(frame(&notification));
+            encoded.extend(frame(&notification));
             notifications += 1;
         }
-        assert!(again == stream, "{} differs", path.display());
+        assert!(encoded == stream, "{} differs", path.display());
     }
     assert!(notifications > 100, "only {notifications} notifications");
 }
@@ -421,13 +424,13 @@ async fn elect(
     port: ElectionPort,
     mut events: Events,
     decisions: Decisions,
-    news: Arc<Notify>,
+    changed: Arc<Notify>,
 ) {
     let begin = tokio::time::Instant::now();
     let now = || Instant(u64::try_from(begin.elapsed().as_millis()).unwrap());
     let verifier = QuorumVerifier::majority((1..=5).map(ServerId));
     let mut election = Election::new(ElectionConfig::new(sid, verifier, "version=0".into()));
-    election.look(now(), Zxid::ZERO, Epoch(0));
+    election.look_for_leader(now(), Zxid::ZERO, Epoch(0));
     loop {
         let ready = election.ready();
         for (to, notification) in ready.send {
@@ -435,7 +438,7 @@ async fn elect(
         }
         if let Some((_, vote)) = ready.decided {
             decisions.lock().insert(sid, vote.leader);
-            news.notify_one();
+            changed.notify_one();
         }
         let followers: BTreeSet<ServerId> = decisions
             .lock()
@@ -443,9 +446,9 @@ async fn elect(
             .filter(|(_, leader)| **leader == sid)
             .map(|(follower, _)| *follower)
             .collect();
-        if election.leader_is_gone() || election.quorum_is_gone(&followers) {
+        if election.is_leader_lost() || election.is_quorum_lost(&followers) {
             decisions.lock().remove(&sid);
-            election.look(now(), Zxid::ZERO, Epoch(0));
+            election.look_for_leader(now(), Zxid::ZERO, Epoch(0));
             continue;
         }
         let deadline = election
@@ -469,7 +472,11 @@ async fn elect(
 }
 
 /// Waits until all `servers` have decided on the same leader among them, and returns it.
-async fn agreement(servers: &BTreeSet<ServerId>, decisions: &Decisions, news: &Notify) -> ServerId {
+async fn wait_for_agreement(
+    servers: &BTreeSet<ServerId>,
+    decisions: &Decisions,
+    changed: &Notify,
+) -> ServerId {
     loop {
         {
             let decisions = decisions.lock();
@@ -483,7 +490,7 @@ async fn agreement(servers: &BTreeSet<ServerId>, decisions: &Decisions, news: &N
                 return *leader;
             }
         }
-        soon(news.notified()).await;
+        with_timeout(changed.notified()).await;
     }
 }
 
@@ -495,40 +502,50 @@ async fn five_servers_elect_and_the_survivors_elect_again() {
     }
     let addresses: Vec<SocketAddr> = ports.iter().map(|(port, _)| address_of(port)).collect();
     let decisions = Decisions::default();
-    let news = Arc::new(Notify::new());
+    let changed = Arc::new(Notify::new());
     let mut tasks = BTreeMap::new();
     for (sid, (port, events)) in (1..=5).zip(ports) {
         for (peer, at) in (1..=5).zip(&addresses) {
-            known_at(&port, peer, *at);
+            set_peer_address(&port, peer, *at);
         }
         let sid = ServerId(sid);
-        let task = elect(sid, port, events, Arc::clone(&decisions), Arc::clone(&news));
+        let task = elect(
+            sid,
+            port,
+            events,
+            Arc::clone(&decisions),
+            Arc::clone(&changed),
+        );
         tasks.insert(sid, tokio::spawn(task));
     }
     let mut servers: BTreeSet<ServerId> = tasks.keys().copied().collect();
-    let leader = agreement(&servers, &decisions, &news).await;
+    let leader = wait_for_agreement(&servers, &decisions, &changed).await;
 
     // Simulate the leader's crash: its sockets close, and its port refuses connections.
     tasks.remove(&leader).expect("a server").abort();
     servers.remove(&leader);
-    let next = agreement(&servers, &decisions, &news).await;
+    let next = wait_for_agreement(&servers, &decisions, &changed).await;
     assert_ne!(next, leader);
 }
 
 /// A connection may break before the peer has read a notification. If both servers are LOOKING, the
 /// election would not resend it for up to a minute.
 #[tokio::test]
-async fn what_a_broken_connection_carried_is_sent_again_while_looking() {
+async fn notification_lost_with_its_connection_is_resent_while_looking() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (port, _events) = port(2).await;
-    known_at(&port, 1, listener.local_addr().unwrap());
+    set_peer_address(&port, 1, listener.local_addr().unwrap());
     port.send(ServerId(1), &notification(7));
-    let (unread, _) = soon(listener.accept()).await.unwrap();
+    let (unread, _) = with_timeout(listener.accept()).await.unwrap();
     drop(unread);
-    let (mut stream, _) = soon(listener.accept()).await.unwrap();
-    let wanted = [port.shared.opening.lock().clone(), frame(&notification(7))].concat();
+    let (mut stream, _) = with_timeout(listener.accept()).await.unwrap();
+    let wanted = [
+        port.shared.initial_message.lock().clone(),
+        frame(&notification(7)),
+    ]
+    .concat();
     let mut got = vec![0; wanted.len()];
-    soon(stream.read_exact(&mut got)).await.unwrap();
+    with_timeout(stream.read_exact(&mut got)).await.unwrap();
     assert_eq!(got, wanted);
 }
 
@@ -536,26 +553,26 @@ async fn what_a_broken_connection_carried_is_sent_again_while_looking() {
 #[tokio::test]
 async fn an_old_vote_is_not_sent_again_once_this_server_serves() {
     let (port, _events) = port(2).await;
-    known_at(&port, 1, nobody().await);
+    set_peer_address(&port, 1, unused_address().await);
     port.send(ServerId(1), &notification(7));
     port.stop_redialing();
     let is_dialling = || {
         port.shared.peers.lock().by_id[&ServerId(1)]
-            .dialling
+            .pending_dial
             .is_some()
     };
-    soon(async {
+    with_timeout(async {
         while is_dialling() {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    Shared::on_loss(&port.shared, ServerId(1)).await;
+    PortState::on_connection_lost(&port.shared, ServerId(1)).await;
     assert!(!is_dialling());
 }
 
 #[tokio::test]
-async fn a_silent_peer_is_dialled_until_it_answers() {
+async fn unresponsive_peer_is_redialed_until_it_accepts() {
     // A full accept queue behaves like a partition: the kernel drops every new SYN.
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     let here: SocketAddr = "127.0.0.1:0".parse().unwrap();
@@ -574,20 +591,24 @@ async fn a_silent_peer_is_dialled_until_it_answers() {
     let (port, mut events) = ElectionPort::start(ServerId(2), &mine, Vec::new(), &mine, options)
         .await
         .unwrap();
-    known_at(&port, 1, at);
+    set_peer_address(&port, 1, at);
     port.send(ServerId(1), &notification(7));
     for _ in 0..2 {
-        let told = next(&mut events).await;
-        assert_eq!(told, ElectionEvent::Unreachable(ServerId(1)));
+        let event = next(&mut events).await;
+        assert_eq!(event, ElectionEvent::Unreachable(ServerId(1)));
     }
-    let _first = soon(listener.accept()).await.unwrap();
+    let _first = with_timeout(listener.accept()).await.unwrap();
     // The peer receives the earlier notification without another `send`.
-    let wanted = [port.shared.opening.lock().clone(), frame(&notification(7))].concat();
+    let wanted = [
+        port.shared.initial_message.lock().clone(),
+        frame(&notification(7)),
+    ]
+    .concat();
     loop {
         // Abandoned connection attempts may still be in the accept queue.
-        let (mut stream, _) = soon(listener.accept()).await.unwrap();
+        let (mut stream, _) = with_timeout(listener.accept()).await.unwrap();
         let mut got = vec![0; wanted.len()];
-        if soon(stream.read_exact(&mut got)).await.is_ok() {
+        if with_timeout(stream.read_exact(&mut got)).await.is_ok() {
             assert_eq!(got, wanted);
             return;
         }

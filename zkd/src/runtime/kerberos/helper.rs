@@ -21,10 +21,10 @@ use libgssapi::name::Name;
 use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, GSS_NT_USER_NAME, OidSet};
 use parking_lot::Mutex;
 
-use super::TRIAL;
-use super::frame::{self, Answer, HEAD};
-use crate::auth::sasl::kerberos::{Identity, parts};
-use crate::config::{LocalNames, Role};
+use super::SELF_TEST_ID;
+use super::frame::{self, HEADER_LEN, HelperResponse};
+use crate::auth::sasl::kerberos::{Identity, split_principal};
+use crate::config::{AuthToLocalRules, JaasRole};
 
 /// Maximum number of unfinished exchanges; beyond it the oldest is dropped. Only a peer with a
 /// valid ticket can leave one unfinished.
@@ -36,9 +36,9 @@ const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
 #[derive(Debug)]
 pub struct Task {
     /// Whether the helper accepts authentications or initiates them.
-    pub role: Role,
+    pub role: JaasRole,
     /// The `auth_to_local` rules that map principals to user names.
-    pub names: LocalNames,
+    pub names: AuthToLocalRules,
     /// This server's principal. If `None`, the owner of the ticket cache is used.
     pub principal: Option<String>,
 }
@@ -53,23 +53,23 @@ pub fn run(task: Task) -> io::Result<()> {
     let helper = Arc::new(Helper {
         task,
         exchanges: Mutex::default(),
-        answers: Mutex::new(stream.try_clone()?),
+        output: Mutex::new(stream.try_clone()?),
     });
     loop {
-        let mut head = [0; HEAD];
+        let mut head = [0; HEADER_LEN];
         if stream.read_exact(&mut head).is_err() {
             return Ok(());
         }
-        let (exchange, length) = frame::head(head)?;
+        let (exchange, length) = frame::decode_header(head)?;
         let mut token = vec![0; length];
         stream.read_exact(&mut token)?;
         let helper = Arc::clone(&helper);
         match helper.task.role {
             // Accepting only reads the keytab, so it does not block for long.
-            Role::Accepts => helper.serve(exchange, &token),
+            JaasRole::Accepts => helper.serve(exchange, &token),
             // Initiating may block on the KDC, which must not delay exchanges whose tickets are
             // cached.
-            Role::LogsIn => {
+            JaasRole::LogsIn => {
                 std::thread::spawn(move || helper.serve(exchange, &token));
             }
         }
@@ -79,93 +79,95 @@ pub fn run(task: Task) -> io::Result<()> {
 struct Helper {
     task: Task,
     /// Unfinished exchanges, by id.
-    exchanges: Mutex<BTreeMap<u64, Side>>,
-    answers: Mutex<UnixStream>,
+    exchanges: Mutex<BTreeMap<u64, GssContext>>,
+    output: Mutex<UnixStream>,
 }
 
 /// GSSAPI context of one exchange.
-enum Side {
-    Accepting(ServerCtx, Stage),
-    LoggingIn(ClientCtx, String),
+enum GssContext {
+    Accepting(ServerCtx, AcceptStage),
+    Initiating(ClientCtx, String),
 }
 
 /// The message that the acceptor expects next from the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum AcceptStage {
     Ticket,
     /// An empty message, after which the acceptor offers its security layers.
-    Turn,
+    EmptyReply,
     /// The chosen security layer and the authorization id.
-    Choice,
+    LayerChoice,
 }
 
 impl Helper {
     fn serve(&self, exchange: u64, token: &[u8]) {
-        let answer = if exchange == TRIAL {
+        let response = if exchange == SELF_TEST_ID {
             // Querying the name forces the library to check that the credentials exist.
             let named = self
                 .credentials()
-                .and_then(|it| it.name().map_err(explained));
-            named.map(|_| Answer::Last(Vec::new()))
+                .and_then(|it| it.name().map_err(error_text));
+            named.map(|_| HelperResponse::FinalToken(Vec::new()))
         } else {
             self.step(exchange, token)
         };
-        let frame = answer.unwrap_or_else(Answer::Refused).to_frame(exchange);
+        let frame = response
+            .unwrap_or_else(HelperResponse::Failed)
+            .to_frame(exchange);
         // If the server is gone, this process exits at its next read.
-        let _ = self.answers.lock().write_all(&frame);
+        let _ = self.output.lock().write_all(&frame);
     }
 
-    fn step(&self, exchange: u64, token: &[u8]) -> Result<Answer, String> {
+    fn step(&self, exchange: u64, token: &[u8]) -> Result<HelperResponse, String> {
         let known = self.exchanges.lock().remove(&exchange);
-        let (mut side, first) = match known {
+        let (mut gss, first) = match known {
             Some(side) => (side, false),
-            None => (self.begin(token)?, true),
+            None => (self.new_context(token)?, true),
         };
-        let answer = match &mut side {
-            Side::Accepting(context, stage) => self.accept(context, stage, token)?,
-            Side::LoggingIn(context, own_name) => {
-                log_in(context, own_name, Some(token).filter(|_| !first))?
+        let response = match &mut gss {
+            GssContext::Accepting(context, stage) => self.accept(context, stage, token)?,
+            GssContext::Initiating(context, own_name) => {
+                initiate(context, own_name, Some(token).filter(|_| !first))?
             }
         };
-        if matches!(answer, Answer::Token(_)) {
+        if matches!(response, HelperResponse::Token(_)) {
             let mut exchanges = self.exchanges.lock();
-            exchanges.insert(exchange, side);
+            exchanges.insert(exchange, gss);
             if exchanges.len() > EXCHANGES_MAX {
                 exchanges.pop_first();
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Creates the context for a new exchange. For an initiator, `token` is the target's principal
     /// name.
-    fn begin(&self, token: &[u8]) -> Result<Side, String> {
+    fn new_context(&self, token: &[u8]) -> Result<GssContext, String> {
         let credentials = self.credentials()?;
-        if self.task.role == Role::Accepts {
-            return Ok(Side::Accepting(
+        if self.task.role == JaasRole::Accepts {
+            return Ok(GssContext::Accepting(
                 ServerCtx::new(Some(credentials)),
-                Stage::Ticket,
+                AcceptStage::Ticket,
             ));
         }
-        let own_name = credentials.name().and_then(|name| shown(&name));
-        let own_name = own_name.map_err(explained)?;
+        let own_name = credentials.name().and_then(|name| name_to_string(&name));
+        let own_name = own_name.map_err(error_text)?;
         let mut target = String::from_utf8_lossy(token).into_owned();
         // A target without a realm is in this server's realm.
-        if let Some((_, _, realm)) = parts(&own_name).filter(|_| !target.contains('@')) {
+        if let Some((_, _, realm)) = split_principal(&own_name).filter(|_| !target.contains('@')) {
             target = format!("{target}@{realm}");
         }
         let target = Name::new(target.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL));
-        let target = target.map_err(explained)?;
+        let target = target.map_err(error_text)?;
         let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG;
         let context = ClientCtx::new(Some(credentials), target, flags, Some(GSS_MECH_KRB5));
-        Ok(Side::LoggingIn(context, own_name))
+        Ok(GssContext::Initiating(context, own_name))
     }
 
     /// Acquires this server's credentials.
     fn credentials(&self) -> Result<Cred, String> {
         let usage = match self.task.role {
-            Role::Accepts => CredUsage::Accept,
-            Role::LogsIn => CredUsage::Initiate,
+            JaasRole::Accepts => CredUsage::Accept,
+            JaasRole::LogsIn => CredUsage::Initiate,
         };
         let name = self.task.principal.as_ref();
         let name = name.map(|name| Name::new(name.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)));
@@ -173,64 +175,67 @@ impl Helper {
             let mechanism = OidSet::singleton(GSS_MECH_KRB5)?;
             Cred::acquire(name.as_ref(), None, usage, Some(&mechanism))
         });
-        acquired.map_err(explained)
+        acquired.map_err(error_text)
     }
 
     fn accept(
         &self,
         context: &mut ServerCtx,
-        stage: &mut Stage,
+        stage: &mut AcceptStage,
         token: &[u8],
-    ) -> Result<Answer, String> {
+    ) -> Result<HelperResponse, String> {
         match *stage {
-            Stage::Ticket if token.is_empty() => {
+            AcceptStage::Ticket if token.is_empty() => {
                 return Err(
                     "the client sent an empty token, as for DIGEST-MD5, but this server requires \
                      Kerberos (GSSAPI)"
                         .to_owned(),
                 );
             }
-            Stage::Ticket => {
-                let answer = context.step(token, None).map_err(explained)?;
+            AcceptStage::Ticket => {
+                let reply = context.step(token, None).map_err(error_text)?;
                 if context.is_complete() {
-                    *stage = Stage::Turn;
+                    *stage = AcceptStage::EmptyReply;
                 }
-                if let Some(answer) = answer {
-                    return Ok(Answer::Token(answer.to_vec()));
+                if let Some(reply) = reply {
+                    return Ok(HelperResponse::Token(reply.to_vec()));
                 }
             }
-            Stage::Turn => {}
-            Stage::Choice => {
-                let choice = context.unwrap(token).map_err(explained)?;
+            AcceptStage::EmptyReply => {}
+            AcceptStage::LayerChoice => {
+                let choice = context.unwrap(token).map_err(error_text)?;
                 let Some((layer, acts_as)) = choice.split_first_chunk::<4>() else {
                     return Err("the client's final token is too short".to_owned());
                 };
                 if layer[0] != NO_LAYER[0] {
                     return Err(
                         "the client requested an unsupported SASL integrity or privacy layer; use \
-                         TLS instead".to_owned()
+                         TLS instead"
+                            .to_owned(),
                     );
                 }
-                return self.identity(context, acts_as).map(Answer::Known);
+                return self
+                    .identity(context, acts_as)
+                    .map(HelperResponse::Authenticated);
             }
         }
-        *stage = Stage::Choice;
-        let offer = context.wrap(false, &NO_LAYER).map_err(explained)?;
-        Ok(Answer::Token(offer.to_vec()))
+        *stage = AcceptStage::LayerChoice;
+        let offer = context.wrap(false, &NO_LAYER).map_err(error_text)?;
+        Ok(HelperResponse::Token(offer.to_vec()))
     }
 
     fn identity(&self, context: &ServerCtx, acts_as: &[u8]) -> Result<Identity, String> {
-        let principal = context.source_name().and_then(|name| shown(&name));
-        let principal = principal.map_err(explained)?;
+        let principal = context.source_name().and_then(|name| name_to_string(&name));
+        let principal = principal.map_err(error_text)?;
         // Find the default realm by canonicalizing a name that has none.
-        let anybody = Name::new(b"x", Some(GSS_NT_USER_NAME))
+        let canonical = Name::new(b"x", Some(GSS_NT_USER_NAME))
             .and_then(|name| name.canonicalize(Some(GSS_MECH_KRB5)))
-            .and_then(|name| shown(&name));
-        let anybody = anybody.unwrap_or_default();
-        let default_realm = anybody.split_once('@').map_or("", |(_, realm)| realm);
-        let parts = parts(&principal);
+            .and_then(|name| name_to_string(&name));
+        let canonical = canonical.unwrap_or_default();
+        let default_realm = canonical.split_once('@').map_or("", |(_, realm)| realm);
+        let parts = split_principal(&principal);
         Ok(Identity {
-            local_name: parts.and_then(|parts| self.task.names.name(parts, default_realm)),
+            local_name: parts.and_then(|parts| self.task.names.short_name(parts, default_realm)),
             acts_as: String::from_utf8_lossy(acts_as).into_owned(),
             principal,
         })
@@ -238,30 +243,34 @@ impl Helper {
 }
 
 /// Performs one initiator step. As in Java, the authorization id is the initiator's own principal.
-fn log_in(context: &mut ClientCtx, own_name: &str, token: Option<&[u8]>) -> Result<Answer, String> {
+fn initiate(
+    context: &mut ClientCtx,
+    own_name: &str,
+    token: Option<&[u8]>,
+) -> Result<HelperResponse, String> {
     if !context.is_complete() {
-        let answer = context.step(token, None).map_err(explained)?;
-        return Ok(Answer::Token(
-            answer.map_or_else(Vec::new, |answer| answer.to_vec()),
+        let reply = context.step(token, None).map_err(error_text)?;
+        return Ok(HelperResponse::Token(
+            reply.map_or_else(Vec::new, |answer| answer.to_vec()),
         ));
     }
     let offer = context
         .unwrap(token.unwrap_or_default())
-        .map_err(explained)?;
+        .map_err(error_text)?;
     if offer.first().is_none_or(|layers| layers & NO_LAYER[0] == 0) {
         return Err("the peer requires an unsupported SASL integrity or privacy layer".to_owned());
     }
     let choice = [&NO_LAYER, own_name.as_bytes()].concat();
-    let choice = context.wrap(false, &choice).map_err(explained)?;
-    Ok(Answer::Last(choice.to_vec()))
+    let choice = context.wrap(false, &choice).map_err(error_text)?;
+    Ok(HelperResponse::FinalToken(choice.to_vec()))
 }
 
-fn shown(name: &Name) -> Result<String, Error> {
+fn name_to_string(name: &Name) -> Result<String, Error> {
     let text = name.display_name()?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 /// Formats a library error. Must run on the failing thread, because the details are thread-local.
-fn explained(error: Error) -> String {
+fn error_text(error: Error) -> String {
     error.to_string()
 }

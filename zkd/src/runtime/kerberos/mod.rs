@@ -9,10 +9,10 @@
 //! - Every wait has a timeout.
 //! - If a helper exits, its pending authentications fail, and the next one starts a new helper.
 
-mod advice;
 mod frame;
 #[cfg(feature = "kerberos")]
 pub(super) mod helper;
+mod hints;
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -32,83 +32,83 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
 
-use self::frame::HEAD;
-pub(super) use self::frame::{Answer, TOKEN_MAX};
-use crate::config::{Config, KerberosSource, Role};
+use self::frame::HEADER_LEN;
+pub(super) use self::frame::{HelperResponse, TOKEN_MAX};
+use crate::config::{Config, JaasRole, KerberosSource};
 
 /// Capacity of the request queue to a helper. Senders wait while it is full.
-const ASKS_MAX: usize = 1024;
+const REQUESTS_MAX: usize = 1024;
 /// Timeout of one request. It is longer than the library's own retries against an unresponsive KDC.
-const PATIENCE: Duration = Duration::from_secs(30);
+const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Id of the exchange that only checks whether the helper can acquire its credentials.
-const TRIAL: u64 = 0;
+const SELF_TEST_ID: u64 = 0;
 
 /// Handle of the helper process for one JAAS section.
 #[derive(Clone, Debug)]
 pub(super) struct Kerberos {
-    asks: mpsc::Sender<Ask>,
-    next: Arc<AtomicU64>,
+    requests: mpsc::Sender<HelperRequest>,
+    next_id: Arc<AtomicU64>,
 }
 
 /// One GSSAPI authentication in progress, incoming or outgoing.
 #[derive(Debug)]
 pub(super) struct Exchange {
-    asks: mpsc::Sender<Ask>,
+    requests: mpsc::Sender<HelperRequest>,
     id: u64,
 }
 
 #[derive(Debug)]
-struct Ask {
+struct HelperRequest {
     exchange: u64,
     token: Vec<u8>,
-    answer: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<HelperResponse>,
 }
 
 /// Reply channels of the pending requests, by exchange id.
-type Waiting = Mutex<HashMap<u64, oneshot::Sender<Answer>>>;
+type PendingRequests = Mutex<HashMap<u64, oneshot::Sender<HelperResponse>>>;
 
 impl Kerberos {
     /// Starts the helper for `section` if that section uses Kerberos, and logs the result of a
     /// self-test.
-    pub(super) fn of(config: &Config, section: &str, role: Role) -> Option<Self> {
+    pub(super) fn from_config(config: &Config, section: &str, role: JaasRole) -> Option<Self> {
         let auth = &config.auth;
         auth.jaas
             .kerberos(section)
-            .filter(|_| auth.obstacle(section, role).is_none())?;
-        let place = format!("section {section} of {}", auth.jaas.file);
-        let (args, variables) = told(config, section, role);
+            .filter(|_| auth.section_problem(section, role).is_none())?;
+        let source = format!("section {section} of {}", auth.jaas.file);
+        let (args, variables) = helper_command(config, section, role);
         let kerberos = Self::start(move || launch(&args, &variables));
-        let trial = Exchange {
-            asks: kerberos.asks.clone(),
-            id: TRIAL,
+        let self_test = Exchange {
+            requests: kerberos.requests.clone(),
+            id: SELF_TEST_ID,
         };
         tokio::spawn(async move {
-            let who = match role {
-                Role::Accepts => "Kerberos authentication to this server will fail",
-                Role::LogsIn => "this server cannot authenticate with Kerberos",
+            let failure = match role {
+                JaasRole::Accepts => "Kerberos authentication to this server will fail",
+                JaasRole::LogsIn => "this server cannot authenticate with Kerberos",
             };
-            match trial.step(&[]).await {
-                Ok(_) => tracing::info!("Kerberos is ready ({place})"),
-                Err(what) => tracing::error!("{who} ({place}): {what}"),
+            match self_test.step(&[]).await {
+                Ok(_) => tracing::info!("Kerberos is ready ({source})"),
+                Err(error) => tracing::error!("{failure} ({source}): {error}"),
             }
         });
         Some(kerberos)
     }
 
     fn start(launch: impl Fn() -> io::Result<(StdStream, Option<Child>)> + Send + 'static) -> Self {
-        let (asks, asked) = mpsc::channel(ASKS_MAX);
-        tokio::spawn(drive(launch, asked));
+        let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
+        tokio::spawn(supervise(launch, receiver));
         Self {
-            asks,
-            next: Arc::new(AtomicU64::new(TRIAL + 1)),
+            requests,
+            next_id: Arc::new(AtomicU64::new(SELF_TEST_ID + 1)),
         }
     }
 
     /// Starts a new exchange.
-    pub(super) fn exchange(&self) -> Exchange {
+    pub(super) fn new_exchange(&self) -> Exchange {
         Exchange {
-            asks: self.asks.clone(),
-            id: self.next.fetch_add(1, Ordering::Relaxed),
+            requests: self.requests.clone(),
+            id: self.next_id.fetch_add(1, Ordering::Relaxed),
         }
     }
 }
@@ -119,29 +119,29 @@ impl Exchange {
     ///
     /// # Errors
     /// If the token is too long or rejected, or the helper fails or times out.
-    pub(super) async fn step(&self, token: &[u8]) -> Result<Answer, String> {
+    pub(super) async fn step(&self, token: &[u8]) -> Result<HelperResponse, String> {
         if token.len() > TOKEN_MAX {
-            return Err(format!("the Kerberos token is longer than {TOKEN_MAX} bytes"));
+            return Err(format!(
+                "the Kerberos token is longer than {TOKEN_MAX} bytes"
+            ));
         }
-        let (answer, answered) = oneshot::channel();
-        let ask = Ask {
+        let (reply, response) = oneshot::channel();
+        let request = HelperRequest {
             exchange: self.id,
             token: token.to_vec(),
-            answer,
+            reply,
         };
-        let asking = async {
-            self.asks.send(ask).await.ok()?;
-            answered.await.ok()
+        let round_trip = async {
+            self.requests.send(request).await.ok()?;
+            response.await.ok()
         };
-        match tokio::time::timeout(PATIENCE, asking).await {
-            Ok(Some(Answer::Refused(what))) => Err(advice::advised(&what)),
-            Ok(Some(answer)) => Ok(answer),
-            Ok(None) => {
-                Err("the Kerberos helper process exited; it will be restarted".to_owned())
-            }
+        match tokio::time::timeout(HELPER_TIMEOUT, round_trip).await {
+            Ok(Some(HelperResponse::Failed(error))) => Err(hints::with_hint(&error)),
+            Ok(Some(response)) => Ok(response),
+            Ok(None) => Err("the Kerberos helper process exited; it will be restarted".to_owned()),
             Err(_) => Err(format!(
                 "the Kerberos helper process did not respond within {} s",
-                PATIENCE.as_secs()
+                HELPER_TIMEOUT.as_secs()
             )),
         }
     }
@@ -149,19 +149,19 @@ impl Exchange {
 
 /// Returns the arguments and extra environment variables of a helper. It inherits the server's
 /// other variables.
-fn told(
+fn helper_command(
     config: &Config,
     section: &str,
-    role: Role,
+    role: JaasRole,
 ) -> (Vec<OsString>, Vec<(&'static str, OsString)>) {
     let auth = &config.auth;
     let login = auth.jaas.kerberos(section);
     let principal = login.as_ref().and_then(|login| login.principal.clone());
-    let role_word = match role {
-        Role::Accepts => "accept",
-        Role::LogsIn => "log-in",
+    let role_arg = match role {
+        JaasRole::Accepts => "accept",
+        JaasRole::LogsIn => "log-in",
     };
-    let mut args = vec!["kerberos".into(), role_word.into()];
+    let mut args = vec!["kerberos".into(), role_arg.into()];
     args.push(auth.kerberos.auth_to_local.clone().into());
     args.extend(principal.map(OsString::from));
     let file = |path: &Path| {
@@ -174,10 +174,10 @@ fn told(
         variables.push(("KRB5_CONFIG", path.clone().into()));
     }
     match (login.map(|login| login.source), role) {
-        (Some(KerberosSource::KeyTab(path)), Role::Accepts) => {
+        (Some(KerberosSource::KeyTab(path)), JaasRole::Accepts) => {
             variables.extend(path.map(|path| ("KRB5_KTNAME", file(&path))));
         }
-        (Some(KerberosSource::KeyTab(path)), Role::LogsIn) => {
+        (Some(KerberosSource::KeyTab(path)), JaasRole::LogsIn) => {
             // Default to the system's service keytab, not to the library's default client keytab.
             let path = path.unwrap_or_else(|| "/etc/krb5.keytab".into());
             variables.push(("KRB5_CLIENT_KTNAME", file(&path)));
@@ -210,11 +210,11 @@ fn launch(
 }
 
 /// Forwards requests to the helper, and starts a helper whenever a request finds none running.
-async fn drive(
+async fn supervise(
     launch: impl Fn() -> io::Result<(StdStream, Option<Child>)>,
-    mut asked: mpsc::Receiver<Ask>,
+    mut requests: mpsc::Receiver<HelperRequest>,
 ) {
-    while let Some(first) = asked.recv().await {
+    while let Some(first) = requests.recv().await {
         let launched = launch().and_then(|(stream, child)| {
             stream.set_nonblocking(true)?;
             Ok((UnixStream::from_std(stream)?, child))
@@ -222,16 +222,16 @@ async fn drive(
         let (stream, child) = match launched {
             Ok(launched) => launched,
             Err(error) => {
-                let what = format!("failed to start the Kerberos helper process: {error}");
-                let _ = first.answer.send(Answer::Refused(what));
+                let reason = format!("failed to start the Kerberos helper process: {error}");
+                let _ = first.reply.send(HelperResponse::Failed(reason));
                 continue;
             }
         };
-        let waiting = Waiting::default();
+        let pending = PendingRequests::default();
         let (read, write) = stream.into_split();
         tokio::select! {
-            _ = listen(read, &waiting) => {}
-            _ = speak(write, first, &mut asked, &waiting) => {}
+            _ = read_responses(read, &pending) => {}
+            _ = send_requests(write, first, &mut requests, &pending) => {}
         }
         if let Some(mut child) = child {
             // The helper has exited or is about to; kill and reap it so that nothing is left.
@@ -241,35 +241,35 @@ async fn drive(
 }
 
 /// Sends requests to the helper until the queue closes or a write fails.
-async fn speak(
+async fn send_requests(
     mut write: OwnedWriteHalf,
-    first: Ask,
-    asked: &mut mpsc::Receiver<Ask>,
-    waiting: &Waiting,
+    first: HelperRequest,
+    requests: &mut mpsc::Receiver<HelperRequest>,
+    pending: &PendingRequests,
 ) -> io::Result<()> {
     let mut next = Some(first);
-    while let Some(ask) = next {
-        waiting.lock().insert(ask.exchange, ask.answer);
+    while let Some(request) = next {
+        pending.lock().insert(request.exchange, request.reply);
         write
-            .write_all(&frame::ask(ask.exchange, &ask.token))
+            .write_all(&frame::encode_request(request.exchange, &request.token))
             .await?;
-        next = asked.recv().await;
+        next = requests.recv().await;
     }
     Ok(())
 }
 
 /// Reads the helper's responses and delivers each to its requester.
-async fn listen(mut read: OwnedReadHalf, waiting: &Waiting) -> io::Result<()> {
+async fn read_responses(mut read: OwnedReadHalf, pending: &PendingRequests) -> io::Result<()> {
     loop {
-        let mut head = [0; HEAD];
+        let mut head = [0; HEADER_LEN];
         read.read_exact(&mut head).await?;
-        let (exchange, length) = frame::head(head)?;
+        let (exchange, length) = frame::decode_header(head)?;
         let mut body = vec![0; length];
         read.read_exact(&mut body).await?;
-        let answer = Answer::read(&body)?;
-        let answered = waiting.lock().remove(&exchange);
-        if let Some(answered) = answered {
-            let _ = answered.send(answer); // the requester may be gone
+        let response = HelperResponse::decode(&body)?;
+        let reply = pending.lock().remove(&exchange);
+        if let Some(reply) = reply {
+            let _ = reply.send(response); // the requester may be gone
         }
     }
 }
@@ -285,15 +285,15 @@ mod tests {
         let (ours, mut theirs) = StdStream::pair()?;
         std::thread::spawn(move || {
             loop {
-                let mut head = [0; HEAD];
+                let mut head = [0; HEADER_LEN];
                 theirs.read_exact(&mut head).unwrap();
-                let (exchange, length) = frame::head(head).unwrap();
+                let (exchange, length) = frame::decode_header(head).unwrap();
                 let mut token = vec![0; length];
                 theirs.read_exact(&mut token).unwrap();
                 if token.is_empty() {
                     return;
                 }
-                let answer = Answer::Token(token).to_frame(exchange);
+                let answer = HelperResponse::Token(token).to_frame(exchange);
                 theirs.write_all(&answer).unwrap();
             }
         });
@@ -301,26 +301,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_ends_is_followed_by_another() {
+    async fn helper_is_restarted_after_it_exits() {
         let kerberos = Kerberos::start(echo);
-        let (first, second) = (kerberos.exchange(), kerberos.exchange());
+        let (first, second) = (kerberos.new_exchange(), kerberos.new_exchange());
         for _ in 0..3 {
             let (a, b) = tokio::join!(first.step(b"a"), second.step(b"b"));
-            assert_eq!(a, Ok(Answer::Token(b"a".to_vec())));
-            assert_eq!(b, Ok(Answer::Token(b"b".to_vec())));
-            let told = first.step(b"").await.unwrap_err();
-            assert!(told.contains("exited"), "{told}");
+            assert_eq!(a, Ok(HelperResponse::Token(b"a".to_vec())));
+            assert_eq!(b, Ok(HelperResponse::Token(b"b".to_vec())));
+            let error = first.step(b"").await.unwrap_err();
+            assert!(error.contains("exited"), "{error}");
         }
-        let told = first.step(&vec![0; TOKEN_MAX + 1]).await.unwrap_err();
-        assert!(told.contains("longer than"), "{told}");
+        let error = first.step(&vec![0; TOKEN_MAX + 1]).await.unwrap_err();
+        assert!(error.contains("longer than"), "{error}");
     }
 
     #[tokio::test]
-    async fn a_process_that_cannot_be_started_is_told() {
+    async fn failure_to_start_the_helper_is_reported() {
         let kerberos = Kerberos::start(|| Err(io::Error::other("no such thing")));
         for _ in 0..2 {
-            let told = kerberos.exchange().step(b"a").await.unwrap_err();
-            assert!(told.ends_with("helper process: no such thing"), "{told}");
+            let error = kerberos.new_exchange().step(b"a").await.unwrap_err();
+            assert!(error.ends_with("helper process: no such thing"), "{error}");
         }
     }
 
@@ -336,23 +336,23 @@ mod tests {
         let text = "dataDir=/d\njava.security.krb5.conf=/k\n";
         let (config, _) = Config::parse(text, "zoo.cfg").unwrap();
         let (config, _) = config.with_jaas(&jaas, "jaas.conf").unwrap();
-        let told = |section, role| {
-            let (args, variables) = told(&config, section, role);
+        let command_line = |section, role| {
+            let (args, variables) = helper_command(&config, section, role);
             let variables = variables.into_iter();
             let variables = variables.map(|(name, value)| format!(" {name}={}", value.display()));
             let args: Vec<String> = args.iter().map(|arg| arg.display().to_string()).collect();
             args.join(" ") + &variables.collect::<String>()
         };
         assert_eq!(
-            told("Server", Role::Accepts),
+            command_line("Server", JaasRole::Accepts),
             "kerberos accept DEFAULT zookeeper/a KRB5_CONFIG=/k KRB5_KTNAME=FILE:/s"
         );
         assert_eq!(
-            told("QuorumLearner", Role::LogsIn),
+            command_line("QuorumLearner", JaasRole::LogsIn),
             "kerberos log-in DEFAULT learner/a KRB5_CONFIG=/k KRB5_CLIENT_KTNAME=FILE:/l KRB5CCNAME=MEMORY:zkd"
         );
         assert_eq!(
-            told("Cached", Role::LogsIn),
+            command_line("Cached", JaasRole::LogsIn),
             "kerberos log-in DEFAULT KRB5_CONFIG=/k KRB5CCNAME=FILE:/c"
         );
     }

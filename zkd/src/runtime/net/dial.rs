@@ -14,15 +14,15 @@ use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::{Place, Reached};
-use crate::config::delimited;
+use super::{DialedConnection, HostPort};
+use crate::config::bracket_host;
 
 /// Delay before the next address is tried in parallel. It exceeds the round-trip time within a
 /// region, so that normally only one connection is made.
 const HEAD_START: Duration = Duration::from_millis(50);
 /// Interval between new attempts to an address that does not respond. The kernel retransmits a SYN
 /// only after 1, 3 and 7 s, so an attempt started just before a partition heals would take 1 s.
-const CONNECT_AGAIN: Duration = Duration::from_millis(200);
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of concurrent attempts to one address. The first is never aborted, so that a
 /// distant host has enough time.
 const CONNECTS_MAX: usize = 8;
@@ -36,39 +36,41 @@ const ADDRESSES_MAX: usize = 32;
 /// error. If an address did not respond, so that a server may be running there, the kind is
 /// [`ErrorKind::TimedOut`] or the network's error.
 pub(in crate::runtime) async fn connect_any(
-    places: &[Place],
-    limit: Duration,
-) -> io::Result<Reached> {
-    let mut dial = Dial::new(places);
-    let give_up = Instant::now() + limit;
+    endpoints: &[HostPort],
+    timeout: Duration,
+) -> io::Result<DialedConnection> {
+    let mut dial = Dial::new(endpoints);
+    let deadline = Instant::now() + timeout;
     loop {
-        dial.begin_due();
-        if dial.is_over() {
-            return Err(dial.failure());
+        dial.start_due_attempts();
+        if dial.is_exhausted() {
+            return Err(dial.into_error());
         }
-        let next = dial.next_begin().map_or(give_up, |next| next.min(give_up));
+        let next = dial
+            .next_attempt_at()
+            .map_or(deadline, |next| next.min(deadline));
         tokio::select! {
             biased;
             Some(ended) = dial.attempts.join_next() => {
                 if let Ok((index, result)) = ended
-                    && let Some(stream) = dial.ended(index, result)
+                    && let Some(stream) = dial.finish_attempt(index, result)
                 {
                     let target = dial.targets.swap_remove(index);
-                    return Ok(Reached {
+                    return Ok(DialedConnection {
                         stream,
                         address: target.address,
                         name: target.name,
                     });
                 }
             }
-            Some(found) = dial.names.join_next() => {
+            Some(found) = dial.lookups.join_next() => {
                 if let Ok((place, found)) = found {
-                    dial.found(&place, found);
+                    dial.add_resolved(&place, found);
                 }
             }
             () = tokio::time::sleep_until(next) => {
-                if Instant::now() >= give_up {
-                    return Err(dial.failure());
+                if Instant::now() >= deadline {
+                    return Err(dial.into_error());
                 }
             }
         }
@@ -80,7 +82,7 @@ struct Target {
     address: SocketAddr,
     /// The host name that resolved to this address, if any.
     name: Option<String>,
-    is_tried: bool,
+    is_connecting: bool,
     /// Why the last attempt failed, and when.
     failed: Option<(io::Error, Instant)>,
 }
@@ -89,44 +91,44 @@ struct Target {
 struct Dial {
     /// DNS lookups in progress. Each has its own task, so that a slow one does not delay other
     /// addresses.
-    names: JoinSet<(Place, io::Result<Vec<SocketAddr>>)>,
-    nameless: Vec<(String, io::Error)>,
+    lookups: JoinSet<(HostPort, io::Result<Vec<SocketAddr>>)>,
+    unresolved: Vec<(String, io::Error)>,
     targets: Vec<Target>,
     attempts: JoinSet<(usize, io::Result<TcpStream>)>,
     /// When the next untried address may be dialed.
-    turn: Instant,
+    next_target_at: Instant,
 }
 
 impl Dial {
-    fn new(places: &[Place]) -> Self {
+    fn new(endpoints: &[HostPort]) -> Self {
         let mut dial = Self {
-            names: JoinSet::new(),
-            nameless: Vec::new(),
+            lookups: JoinSet::new(),
+            unresolved: Vec::new(),
             targets: Vec::new(),
             attempts: JoinSet::new(),
-            turn: Instant::now(),
+            next_target_at: Instant::now(),
         };
-        for (host, port) in places {
+        for (host, port) in endpoints {
             if let Ok(ip) = host.parse() {
-                dial.found(&(host.clone(), *port), Ok(vec![SocketAddr::new(ip, *port)]));
+                dial.add_resolved(&(host.clone(), *port), Ok(vec![SocketAddr::new(ip, *port)]));
                 continue;
             }
             // Resolve the name on every dial, because a server's address can change.
-            let place = (host.clone(), *port);
-            dial.names.spawn(async move {
-                let found = tokio::net::lookup_host((place.0.as_str(), place.1)).await;
+            let endpoint = (host.clone(), *port);
+            dial.lookups.spawn(async move {
+                let found = tokio::net::lookup_host((endpoint.0.as_str(), endpoint.1)).await;
                 let found = found.map(Iterator::collect);
-                (place, found)
+                (endpoint, found)
             });
         }
         dial
     }
 
-    fn found(&mut self, (host, port): &Place, found: io::Result<Vec<SocketAddr>>) {
-        match found {
+    fn add_resolved(&mut self, (host, port): &HostPort, add_resolved: io::Result<Vec<SocketAddr>>) {
+        match add_resolved {
             Err(error) => self
-                .nameless
-                .push((format!("{}:{port}", delimited(host)), error)),
+                .unresolved
+                .push((format!("{}:{port}", bracket_host(host)), error)),
             Ok(addresses) => {
                 for address in addresses {
                     let is_known = self.targets.iter().any(|target| target.address == address);
@@ -137,7 +139,7 @@ impl Dial {
                                 .parse::<std::net::IpAddr>()
                                 .is_err()
                                 .then(|| host.clone()),
-                            is_tried: false,
+                            is_connecting: false,
                             failed: None,
                         });
                     }
@@ -147,71 +149,74 @@ impl Dial {
     }
 
     /// Starts every attempt that is due.
-    fn begin_due(&mut self) {
+    fn start_due_attempts(&mut self) {
         let now = Instant::now();
-        let others = !self.attempts.is_empty() || !self.names.is_empty();
+        let others_pending = !self.attempts.is_empty() || !self.lookups.is_empty();
         for (index, target) in self.targets.iter_mut().enumerate() {
             let is_due = match &target.failed {
-                _ if target.is_tried => false,
-                None if self.turn <= now => {
-                    self.turn = now + HEAD_START;
+                _ if target.is_connecting => false,
+                None if self.next_target_at <= now => {
+                    self.next_target_at = now + HEAD_START;
                     true
                 }
                 None => false,
-                Some((_, at)) => others && *at + CONNECT_AGAIN <= now,
+                Some((_, at)) => others_pending && *at + CONNECT_RETRY_INTERVAL <= now,
             };
             if is_due {
-                target.is_tried = true;
+                target.is_connecting = true;
                 let address = target.address;
                 self.attempts.spawn(async move {
-                    (index, patiently(move || TcpStream::connect(address)).await)
+                    (
+                        index,
+                        race_attempts(move || TcpStream::connect(address)).await,
+                    )
                 });
             }
         }
     }
 
     /// Returns when [`Self::start_due_attempts`] next has work, unless another event comes first.
-    fn next_begin(&self) -> Option<Instant> {
-        let idle = self.targets.iter().filter(|target| !target.is_tried);
+    fn next_attempt_at(&self) -> Option<Instant> {
+        let idle = self.targets.iter().filter(|target| !target.is_connecting);
         idle.map(|target| match &target.failed {
-            None => self.turn,
-            Some((_, at)) => *at + CONNECT_AGAIN,
+            None => self.next_target_at,
+            Some((_, at)) => *at + CONNECT_RETRY_INTERVAL,
         })
         .min()
     }
 
     /// Records the result of an attempt, and returns the stream if it succeeded.
-    fn ended(&mut self, index: usize, result: io::Result<TcpStream>) -> Option<TcpStream> {
+    fn finish_attempt(&mut self, index: usize, result: io::Result<TcpStream>) -> Option<TcpStream> {
         let target = &mut self.targets[index];
-        target.is_tried = false;
+        target.is_connecting = false;
         match result {
             Ok(stream) => Some(stream),
             Err(error) => {
                 target.failed = Some((error, Instant::now()));
-                self.turn = Instant::now();
+                self.next_target_at = Instant::now();
                 None
             }
         }
     }
 
     /// Returns true if no lookup or attempt is pending, which means that all have failed.
-    fn is_over(&self) -> bool {
-        self.attempts.is_empty() && self.names.is_empty()
+    fn is_exhausted(&self) -> bool {
+        self.attempts.is_empty() && self.lookups.is_empty()
     }
 
     /// Combines the errors of all addresses. A timeout takes precedence over a refusal, because a
     /// server that does not respond may still be running.
-    fn failure(self) -> io::Error {
-        let mut tried = self.nameless;
+    fn into_error(self) -> io::Error {
+        let mut tried = self.unresolved;
         for target in self.targets {
             let address = match target.name {
                 Some(name) => format!("{name} ({})", target.address),
                 None => target.address.to_string(),
             };
-            let silent = || io::Error::new(ErrorKind::TimedOut, "no response");
+            let timed_out = || io::Error::new(ErrorKind::TimedOut, "no response");
             tried.push((
                 address,
-                target.failed.map_or_else(silent, |(error, _)| error),
+                target.failed.map_or_else(timed_out, |(error, _)| error),
             ));
         }
         let rank = |kind| match kind {
@@ -224,16 +229,16 @@ impl Dial {
         let kind = kinds.max_by_key(|kind| rank(*kind));
         io::Error::new(
             kind.unwrap_or(ErrorKind::AddrNotAvailable),
-            Unreached(tried),
+            DialError(tried),
         )
     }
 }
 
 /// Error that lists every address that was tried, with the reason why it failed.
 #[derive(Debug)]
-struct Unreached(Vec<(String, io::Error)>);
+struct DialError(Vec<(String, io::Error)>);
 
-impl fmt::Display for Unreached {
+impl fmt::Display for DialError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return f.write_str("no address is known for this server");
@@ -246,11 +251,11 @@ impl fmt::Display for Unreached {
     }
 }
 
-impl std::error::Error for Unreached {}
+impl std::error::Error for DialError {}
 
 /// Starts `attempt`, and another one in parallel every [`CONNECT_RETRY_INTERVAL`]. Returns the
 /// first result, even an error, because that also shows that the host responded.
-async fn patiently<T, A>(attempt: impl Fn() -> A) -> io::Result<T>
+async fn race_attempts<T, A>(attempt: impl Fn() -> A) -> io::Result<T>
 where
     T: Send + 'static,
     A: Future<Output = io::Result<T>> + Send + 'static,
@@ -258,15 +263,18 @@ where
     let mut attempts = JoinSet::new();
     attempts.spawn(attempt());
     let mut later: VecDeque<AbortHandle> = VecDeque::new();
-    let mut again = tokio::time::interval_at(Instant::now() + CONNECT_AGAIN, CONNECT_AGAIN);
-    again.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut retry = tokio::time::interval_at(
+        Instant::now() + CONNECT_RETRY_INTERVAL,
+        CONNECT_RETRY_INTERVAL,
+    );
+    retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             // An aborted attempt has no result.
             Some(ended) = attempts.join_next() => if let Ok(result) = ended {
                 return result;
             },
-            _ = again.tick() => {
+            _ = retry.tick() => {
                 if later.len() + 1 == CONNECTS_MAX
                     && let Some(oldest) = later.pop_front()
                 {
@@ -285,19 +293,19 @@ mod tests {
 
     use tokio::net::TcpListener;
 
-    use super::super::Reserved;
+    use super::super::BoundPort;
     use super::*;
 
     /// Longer than any test takes.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
-    fn place(at: SocketAddr) -> Place {
+    fn endpoint(at: SocketAddr) -> HostPort {
         (at.ip().to_string(), at.port())
     }
 
     /// Returns an address that does not respond: the kernel drops SYNs while the accept queue is
     /// full.
-    async fn silence() -> (SocketAddr, (socket2::Socket, TcpStream)) {
+    async fn unresponsive_address() -> (SocketAddr, (socket2::Socket, TcpStream)) {
         let silent =
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         let here: SocketAddr = "127.0.0.1:0".parse().unwrap();
@@ -309,24 +317,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_address_does_not_hold_up_the_next() {
-        let (silent, _kept) = silence().await;
-        let answers = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = answers.local_addr().unwrap();
-        let places = [place(silent), place(at)];
-        assert_eq!(connect_any(&places, PATIENCE).await.unwrap().address, at);
+    async fn unresponsive_address_does_not_delay_the_next() {
+        let (silent, _kept) = unresponsive_address().await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        let places = [endpoint(silent), endpoint(at)];
+        assert_eq!(connect_any(&places, TIMEOUT).await.unwrap().address, at);
     }
 
     /// The first network is down, and the server starts listening on the second one during the
     /// dial.
     #[tokio::test]
-    async fn an_address_that_refuses_is_asked_again_while_another_is_silent() {
-        let (silent, _kept) = silence().await;
+    async fn refused_address_is_retried_while_another_is_pending() {
+        let (silent, _kept) = unresponsive_address().await;
         let here = [("127.0.0.1".to_owned(), 0)];
-        let reserved = Reserved::bind("quorum", &here, 8, 1).await.unwrap();
+        let reserved = BoundPort::bind("quorum", &here, 8, 1).await.unwrap();
         let at = reserved.open().unwrap().addresses()[0];
-        let places = [place(at), place(silent)];
-        let dialling = tokio::spawn(async move { connect_any(&places, PATIENCE).await });
+        let places = [endpoint(at), endpoint(silent)];
+        let dialling = tokio::spawn(async move { connect_any(&places, TIMEOUT).await });
         // The second address is dialed only after the first has been refused at least once.
         while !is_dialled(silent) {
             tokio::task::yield_now().await;
@@ -345,31 +353,40 @@ mod tests {
     #[tokio::test]
     async fn a_failure_names_every_address_and_its_reason() {
         let here = ["127.0.0.1", "127.0.0.2"].map(|host| (host.to_owned(), 0));
-        let reserved = Reserved::bind("quorum", &here, 8, 1).await.unwrap();
-        let closed: Vec<Place> = reserved
+        let reserved = BoundPort::bind("quorum", &here, 8, 1).await.unwrap();
+        let closed: Vec<HostPort> = reserved
             .open()
             .unwrap()
             .addresses()
             .into_iter()
-            .map(place)
+            .map(endpoint)
             .collect();
-        let error = connect_any(&closed, PATIENCE).await.unwrap_err();
+        let error = connect_any(&closed, TIMEOUT).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
-        let (silent, _kept) = silence().await;
+        let (silent, _kept) = unresponsive_address().await;
         let text = error.to_string();
         for (host, port) in &closed {
             assert!(text.contains(&format!("{host}:{port}: ")), "{text}");
         }
-        let places = [closed[0].clone(), place(silent)];
-        let error = connect_any(&places, CONNECT_AGAIN).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::TimedOut, "a timeout takes precedence");
+        let places = [closed[0].clone(), endpoint(silent)];
+        let error = connect_any(&places, CONNECT_RETRY_INTERVAL)
+            .await
+            .unwrap_err();
+        assert_eq!(
+            error.kind(),
+            ErrorKind::TimedOut,
+            "a timeout takes precedence"
+        );
         assert!(error.to_string().contains("no response"), "{error}");
-        let nobody = connect_any(&[], PATIENCE).await.unwrap_err();
-        assert!(nobody.to_string().contains("no address"));
+        let no_address = connect_any(&[], TIMEOUT).await.unwrap_err();
+        assert!(no_address.to_string().contains("no address"));
     }
 
     /// Races attempts of which only the one numbered `number` finishes, with the result of `end`.
-    async fn only(number: usize, end: fn() -> Result<(), ErrorKind>) -> Result<usize, ErrorKind> {
+    async fn race_with_one_finisher(
+        number: usize,
+        end: fn() -> Result<(), ErrorKind>,
+    ) -> Result<usize, ErrorKind> {
         let made = AtomicUsize::new(0);
         let attempt = || {
             let own = made.fetch_add(1, Ordering::Relaxed) + 1;
@@ -381,34 +398,36 @@ mod tests {
                 }
             }
         };
-        patiently(attempt).await.map_err(|error| error.kind())
+        race_attempts(attempt).await.map_err(|error| error.kind())
     }
 
     #[tokio::test]
-    async fn an_attempt_that_hangs_does_not_hold_up_the_next() {
-        assert_eq!(only(1, || Ok(())).await, Ok(1));
-        assert_eq!(only(3, || Ok(())).await, Ok(3));
-        let refused = only(2, || Err(ErrorKind::ConnectionRefused)).await;
+    async fn hanging_attempt_does_not_delay_the_next() {
+        assert_eq!(race_with_one_finisher(1, || Ok(())).await, Ok(1));
+        assert_eq!(race_with_one_finisher(3, || Ok(())).await, Ok(3));
+        let refused = race_with_one_finisher(2, || Err(ErrorKind::ConnectionRefused)).await;
         assert_eq!(refused, Err(ErrorKind::ConnectionRefused));
     }
 
     #[tokio::test]
-    async fn the_first_attempt_has_all_the_time_it_needs() {
+    async fn first_attempt_is_never_aborted() {
         let made = AtomicUsize::new(0);
-        let (tell, told) = tokio::sync::watch::channel(0);
+        let (count_sender, count) = tokio::sync::watch::channel(0);
         let attempt = || {
             let own = made.fetch_add(1, Ordering::Relaxed) + 1;
-            let mut told = told.clone();
-            let _ = tell.send(own);
+            let mut count_receiver = count.clone();
+            let _ = count_sender.send(own);
             async move {
                 if own > 1 {
                     return std::future::pending().await;
                 }
                 // By then, later attempts have been aborted in favor of new ones.
-                let enough = told.wait_for(|count| *count > CONNECTS_MAX + 1).await;
+                let enough = count_receiver
+                    .wait_for(|count| *count > CONNECTS_MAX + 1)
+                    .await;
                 enough.map(|_| own).map_err(Error::other)
             }
         };
-        assert_eq!(patiently(attempt).await.unwrap(), 1);
+        assert_eq!(race_attempts(attempt).await.unwrap(), 1);
     }
 }

@@ -16,15 +16,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::Place;
-use crate::config::delimited;
+use super::HostPort;
+use crate::config::bracket_host;
 
 /// Delay between attempts to bind a port that is still in use.
-const BIND_PAUSE: Duration = Duration::from_secs(1);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Delay after a failed accept, which usually means that file descriptors have run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Minimum interval between warnings about failed accepts.
-const ACCEPT_TOLD_EVERY: Duration = Duration::from_secs(30);
+const ACCEPT_WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Failure to bind a port. The server exits with status 14.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub struct BindError {
 
 impl BindError {
     /// Returns a hint for the operator.
-    fn advice(&self) -> &'static str {
+    fn hint(&self) -> &'static str {
         let any = |kind| self.failures.iter().any(|(_, error)| error.kind() == kind);
         if any(ErrorKind::AddrInUse) {
             "is another server running there?"
@@ -67,7 +67,7 @@ impl fmt::Display for BindError {
         for (address, error) in &self.failures {
             write!(f, "{address}: {error}; ")?;
         }
-        f.write_str(self.advice())
+        f.write_str(self.hint())
     }
 }
 
@@ -75,17 +75,17 @@ impl std::error::Error for BindError {}
 
 /// Listening port, with one socket per address.
 #[derive(Debug)]
-pub(in crate::runtime) struct Port {
+pub(in crate::runtime) struct PortListener {
     name: &'static str,
     listeners: Vec<TcpListener>,
     /// Index of the listener that is polled first. It rotates, so that no listener starves the
     /// others.
-    turn: usize,
+    first_index: usize,
     /// When a failed accept was last logged.
-    told: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
-impl Port {
+impl PortListener {
     /// Binds a port and listens on it, with up to `attempts` attempts. As in Apache ZooKeeper, 0
     /// means unlimited.
     ///
@@ -93,28 +93,28 @@ impl Port {
     /// If one of its addresses is in use, or this host has none of them.
     pub(in crate::runtime) async fn open(
         name: &'static str,
-        places: &[Place],
+        endpoints: &[HostPort],
         backlog: i32,
         attempts: u32,
     ) -> Result<Self, BindError> {
-        let sockets = claim(name, places, attempts, Some(backlog)).await?;
-        Self::of(name, sockets).map_err(|error| BindError {
+        let sockets = bind_with_retries(name, endpoints, attempts, Some(backlog)).await?;
+        Self::from_sockets(name, sockets).map_err(|error| BindError {
             port: name,
-            places: spell(places),
+            places: format_endpoints(endpoints),
             attempts: 1,
             failures: vec![("the event loop".to_owned(), error)],
         })
     }
 
-    fn of(name: &'static str, sockets: Vec<Socket>) -> io::Result<Self> {
+    fn from_sockets(name: &'static str, sockets: Vec<Socket>) -> io::Result<Self> {
         let listeners = sockets
             .into_iter()
             .map(|socket| TcpListener::from_std(socket.into()));
         Ok(Self {
             name,
             listeners: listeners.collect::<io::Result<_>>()?,
-            turn: 0,
-            told: None,
+            first_index: 0,
+            last_warning: None,
         })
     }
 
@@ -125,7 +125,7 @@ impl Port {
     }
 
     /// Returns the next connection and its peer's address. Failed accepts are logged and retried.
-    pub(in crate::runtime) async fn next(&mut self) -> (TcpStream, SocketAddr) {
+    pub(in crate::runtime) async fn next_connection(&mut self) -> (TcpStream, SocketAddr) {
         loop {
             match self.accept().await {
                 Ok((stream, peer)) => return (stream, canonical(peer)),
@@ -133,13 +133,13 @@ impl Port {
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     if self
-                        .told
-                        .is_none_or(|told| told.elapsed() >= ACCEPT_TOLD_EVERY)
+                        .last_warning
+                        .is_none_or(|at| at.elapsed() >= ACCEPT_WARN_INTERVAL)
                     {
-                        self.told = Some(Instant::now());
+                        self.last_warning = Some(Instant::now());
                         warn!(%error, "Error accepting new connection on the {} port; retrying", self.name);
                     }
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -148,9 +148,9 @@ impl Port {
     async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|cx| {
             let count = self.listeners.len();
-            for place in (self.turn..count).chain(0..self.turn) {
-                if let Poll::Ready(accepted) = self.listeners[place].poll_accept(cx) {
-                    self.turn = (place + 1) % count;
+            for index in (self.first_index..count).chain(0..self.first_index) {
+                if let Poll::Ready(accepted) = self.listeners[index].poll_accept(cx) {
+                    self.first_index = (index + 1) % count;
                     return Poll::Ready(accepted);
                 }
             }
@@ -163,7 +163,7 @@ impl Port {
 /// Port that is bound but not listening. It stays reserved, and the kernel refuses connections at
 /// once, even while this process is stalled.
 #[derive(Debug)]
-pub(in crate::runtime) struct Reserved {
+pub(in crate::runtime) struct BoundPort {
     name: &'static str,
     /// The addresses to listen on.
     addresses: Vec<SocketAddr>,
@@ -172,18 +172,18 @@ pub(in crate::runtime) struct Reserved {
     backlog: i32,
 }
 
-impl Reserved {
+impl BoundPort {
     /// Binds a port like [`PortListener::open`], but does not listen.
     ///
     /// # Errors
     /// If one of its addresses is in use, or this host has none of them.
     pub(in crate::runtime) async fn bind(
         name: &'static str,
-        places: &[Place],
+        endpoints: &[HostPort],
         backlog: i32,
         attempts: u32,
     ) -> Result<Self, BindError> {
-        let sockets = claim(name, places, attempts, None).await?;
+        let sockets = bind_with_retries(name, endpoints, attempts, None).await?;
         let addresses = sockets
             .iter()
             .filter_map(|socket| socket.local_addr().ok()?.as_socket());
@@ -202,15 +202,15 @@ impl Reserved {
     /// If this host has none of its addresses.
     pub(in crate::runtime) async fn shared(
         name: &'static str,
-        places: &[Place],
+        endpoints: &[HostPort],
         backlog: i32,
     ) -> Result<Self, BindError> {
-        let (mut addresses, _) = addresses(places).await;
+        let (mut addresses, _) = resolve(endpoints).await;
         addresses.retain(|address| {
             bind(*address, None).map_or_else(|error| error.kind() == ErrorKind::AddrInUse, |_| true)
         });
         if addresses.is_empty() {
-            return Self::bind(name, places, backlog, 1).await;
+            return Self::bind(name, endpoints, backlog, 1).await;
         }
         Ok(Self {
             name,
@@ -225,11 +225,11 @@ impl Reserved {
     ///
     /// # Errors
     /// If no file descriptor is left, or another process now listens on the port.
-    pub(in crate::runtime) fn open(&self) -> io::Result<Port> {
+    pub(in crate::runtime) fn open(&self) -> io::Result<PortListener> {
         let open = |address: &SocketAddr| bind(*address, Some(self.backlog));
         let sockets = self.addresses.iter().map(open);
         let sockets = sockets.collect::<io::Result<_>>()?;
-        Port::of(self.name, sockets)
+        PortListener::from_sockets(self.name, sockets)
     }
 }
 
@@ -241,30 +241,30 @@ fn canonical(peer: SocketAddr) -> SocketAddr {
     }
 }
 
-fn spell(places: &[Place]) -> String {
-    let places = places
+fn format_endpoints(endpoints: &[HostPort]) -> String {
+    let places = endpoints
         .iter()
-        .map(|(host, port)| format!("{}:{port}", delimited(host)));
+        .map(|(host, port)| format!("{}:{port}", bracket_host(host)));
     places.collect::<Vec<_>>().join(" and ")
 }
 
 /// Binds all addresses of `endpoints`, with retries, and listens on them if `backlog` is given.
-async fn claim(
+async fn bind_with_retries(
     name: &'static str,
-    places: &[Place],
+    endpoints: &[HostPort],
     attempts_max: u32,
     backlog: Option<i32>,
 ) -> Result<Vec<Socket>, BindError> {
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let failures = match claim_once(name, places, backlog).await {
+        let failures = match bind_all(name, endpoints, backlog).await {
             Ok(sockets) => return Ok(sockets),
             Err(failures) => failures,
         };
         let error = BindError {
             port: name,
-            places: spell(places),
+            places: format_endpoints(endpoints),
             attempts,
             failures,
         };
@@ -272,29 +272,29 @@ async fn claim(
             return Err(error);
         }
         warn!(attempts, "{error} (retrying)");
-        tokio::time::sleep(BIND_PAUSE).await;
+        tokio::time::sleep(BIND_RETRY_DELAY).await;
     }
 }
 
-async fn claim_once(
+async fn bind_all(
     name: &str,
-    places: &[Place],
+    endpoints: &[HostPort],
     backlog: Option<i32>,
 ) -> Result<Vec<Socket>, Vec<(String, io::Error)>> {
-    let (mut sockets, mut taken, mut absent) = (Vec::new(), Vec::new(), Vec::new());
-    let (addresses, nameless) = addresses(places).await;
-    absent.extend(nameless);
+    let (mut sockets, mut in_use, mut absent) = (Vec::new(), Vec::new(), Vec::new());
+    let (addresses, unresolved) = resolve(endpoints).await;
+    absent.extend(unresolved);
     for address in addresses {
         match bind(address, backlog) {
             Ok(socket) => sockets.push(socket),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                taken.extend(blame(address, error))
+                in_use.extend(diagnose_in_use(address, error))
             }
             Err(error) => absent.push((address.to_string(), error)),
         }
     }
-    if !taken.is_empty() {
-        return Err(taken);
+    if !in_use.is_empty() {
+        return Err(in_use);
     }
     if sockets.is_empty() {
         return Err(absent);
@@ -306,18 +306,18 @@ async fn claim_once(
 }
 
 /// Resolves the endpoints. Returns their distinct addresses, and the names that failed to resolve.
-async fn addresses(places: &[Place]) -> (Vec<SocketAddr>, Vec<(String, io::Error)>) {
-    let (mut found, mut nameless) = (Vec::new(), Vec::new());
-    for (host, port) in places {
+async fn resolve(endpoints: &[HostPort]) -> (Vec<SocketAddr>, Vec<(String, io::Error)>) {
+    let (mut found, mut unresolved) = (Vec::new(), Vec::new());
+    for (host, port) in endpoints {
         match tokio::net::lookup_host((host.as_str(), *port)).await {
             Ok(addresses) => found.extend(addresses.map(|address| {
                 if address.ip().is_unspecified() {
-                    everywhere(*port)
+                    wildcard_address(*port)
                 } else {
                     address
                 }
             })),
-            Err(error) => nameless.push((spell(&[(host.clone(), *port)]), error)),
+            Err(error) => unresolved.push((format_endpoints(&[(host.clone(), *port)]), error)),
         }
     }
     let all: Vec<SocketAddr> = found.clone();
@@ -326,14 +326,14 @@ async fn addresses(places: &[Place]) -> (Vec<SocketAddr>, Vec<(String, io::Error
     found.retain(|address| {
         let is_new = !seen.contains(address);
         seen.push(*address);
-        let everywhere = everywhere(address.port());
+        let everywhere = wildcard_address(address.port());
         is_new && (*address == everywhere || address.port() == 0 || !all.contains(&everywhere))
     });
-    (found, nameless)
+    (found, unresolved)
 }
 
 /// Returns the dual-stack wildcard address.
-fn everywhere(port: u16) -> SocketAddr {
+fn wildcard_address(port: u16) -> SocketAddr {
     (Ipv6Addr::UNSPECIFIED, port).into()
 }
 
@@ -341,7 +341,8 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<Socket> {
     match bind_family(address, false, backlog) {
         // Fall back to IPv4 on a host without IPv6.
         Err(error)
-            if address == everywhere(address.port()) && error.kind() != ErrorKind::AddrInUse =>
+            if address == wildcard_address(address.port())
+                && error.kind() != ErrorKind::AddrInUse =>
         {
             let all_v4 = (Ipv4Addr::UNSPECIFIED, address.port()).into();
             bind_family(all_v4, false, backlog).map_err(|_| error)
@@ -350,11 +351,11 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<Socket> {
     }
 }
 
-fn bind_family(address: SocketAddr, alone: bool, backlog: Option<i32>) -> io::Result<Socket> {
+fn bind_family(address: SocketAddr, v6_only: bool, backlog: Option<i32>) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
         // Set this explicitly, because the system default varies.
-        socket.set_only_v6(alone || !address.ip().is_unspecified())?;
+        socket.set_only_v6(v6_only || !address.ip().is_unspecified())?;
     }
     // Lets a restarted server bind its port again at once.
     socket.set_reuse_address(true)?;
@@ -368,13 +369,13 @@ fn bind_family(address: SocketAddr, alone: bool, backlog: Option<i32>) -> io::Re
 
 /// Returns the failures to report for an address in use. For a wildcard address, determines whether
 /// only one family is affected.
-fn blame(address: SocketAddr, error: io::Error) -> Vec<(String, io::Error)> {
+fn diagnose_in_use(address: SocketAddr, error: io::Error) -> Vec<(String, io::Error)> {
     if !address.ip().is_unspecified() {
         return vec![(address.to_string(), error)];
     }
     let families: [SocketAddr; 2] = [
         (Ipv4Addr::UNSPECIFIED, address.port()).into(),
-        everywhere(address.port()),
+        wildcard_address(address.port()),
     ];
     let tried = families.map(|family| (family, bind_family(family, true, Some(1)).err()));
     let mut failures: Vec<(String, io::Error)> = tried
@@ -398,17 +399,19 @@ fn blame(address: SocketAddr, error: io::Error) -> Vec<(String, io::Error)> {
 mod tests {
     use super::*;
 
-    fn place(host: &str, port: u16) -> Place {
+    fn endpoint(host: &str, port: u16) -> HostPort {
         (host.to_owned(), port)
     }
 
     #[tokio::test]
-    async fn a_wildcard_is_one_stream_of_both_families() {
+    async fn wildcard_accepts_ipv4_and_ipv6() {
         for host in ["0.0.0.0", "::"] {
-            let mut port = Port::open("client", &[place(host, 0)], 8, 1).await.unwrap();
+            let mut port = PortListener::open("client", &[endpoint(host, 0)], 8, 1)
+                .await
+                .unwrap();
             let number = port.addresses()[0].port();
             let v4 = TcpStream::connect(("127.0.0.1", number)).await.unwrap();
-            let (_, peer) = port.next().await;
+            let (_, peer) = port.next_connection().await;
             assert_eq!(
                 peer,
                 v4.local_addr().unwrap(),
@@ -416,46 +419,48 @@ mod tests {
             );
             if TcpListener::bind("[::1]:0").await.is_ok() {
                 let v6 = TcpStream::connect(("::1", number)).await.unwrap();
-                assert_eq!(port.next().await.1, v6.local_addr().unwrap());
+                assert_eq!(port.next_connection().await.1, v6.local_addr().unwrap());
             }
         }
     }
 
     #[tokio::test]
-    async fn every_place_is_taken_once() {
+    async fn duplicate_addresses_are_bound_once() {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let number = free.local_addr().unwrap().port();
         drop(free);
-        let places = ["127.0.0.1", "127.0.0.1", "127.0.0.2"].map(|host| place(host, number));
-        let mut port = Port::open("quorum", &places, 8, 1).await.unwrap();
+        let places = ["127.0.0.1", "127.0.0.1", "127.0.0.2"].map(|host| endpoint(host, number));
+        let mut port = PortListener::open("quorum", &places, 8, 1).await.unwrap();
         assert_eq!(port.addresses().len(), 2);
         for host in ["127.0.0.2", "127.0.0.1", "127.0.0.2"] {
             let stream = TcpStream::connect((host, number)).await.unwrap();
-            assert_eq!(port.next().await.1, stream.local_addr().unwrap());
+            assert_eq!(port.next_connection().await.1, stream.local_addr().unwrap());
         }
         drop(port);
-        let everywhere = [place("127.0.0.1", number), place("0.0.0.0", number)];
-        let port = Port::open("quorum", &everywhere, 8, 1).await.unwrap();
+        let everywhere = [endpoint("127.0.0.1", number), endpoint("0.0.0.0", number)];
+        let port = PortListener::open("quorum", &everywhere, 8, 1)
+            .await
+            .unwrap();
         assert_eq!(port.addresses().len(), 1);
     }
 
     #[tokio::test]
-    async fn servers_of_one_machine_can_have_one_port_by_turns() {
+    async fn servers_on_one_host_can_share_a_port() {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let places = [place("127.0.0.1", free.local_addr().unwrap().port())];
+        let places = [endpoint("127.0.0.1", free.local_addr().unwrap().port())];
         drop(free);
-        let first = Reserved::shared("quorum", &places, 8).await.unwrap();
-        let leads = first.open().unwrap();
+        let first = BoundPort::shared("quorum", &places, 8).await.unwrap();
+        let leader_port = first.open().unwrap();
         // A second server starts while the first one leads.
-        let second = Reserved::shared("quorum", &places, 8).await.unwrap();
+        let second = BoundPort::shared("quorum", &places, 8).await.unwrap();
         assert!(second.open().is_err());
-        drop(leads);
+        drop(leader_port);
         assert_eq!(second.open().unwrap().addresses().len(), 1);
     }
 
     #[tokio::test]
-    async fn a_reserved_port_refuses_until_it_is_opened_and_once_it_is_closed() {
-        let reserved = Reserved::bind("quorum", &[place("127.0.0.1", 0)], 8, 1)
+    async fn bound_port_refuses_connections_unless_open() {
+        let reserved = BoundPort::bind("quorum", &[endpoint("127.0.0.1", 0)], 8, 1)
             .await
             .unwrap();
         let at = reserved.addresses[0];
@@ -464,28 +469,32 @@ mod tests {
             assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
             let mut port = reserved.open().unwrap();
             let _stream = TcpStream::connect(at).await.unwrap();
-            port.next().await;
+            port.next_connection().await;
         }
     }
 
     #[tokio::test]
-    async fn an_address_in_use_is_named_and_one_that_is_not_here_is_passed_over() {
+    async fn address_in_use_is_reported_and_missing_address_is_skipped() {
         let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let number = taken.local_addr().unwrap().port();
-        let places = [place("127.0.0.2", number), place("127.0.0.1", number)];
-        let error = Port::open("client", &places, 8, 2).await.unwrap_err();
+        let places = [endpoint("127.0.0.2", number), endpoint("127.0.0.1", number)];
+        let error = PortListener::open("client", &places, 8, 2)
+            .await
+            .unwrap_err();
         assert_eq!(error.attempts, 2);
         let text = error.to_string();
-        let blamed = format!(": 127.0.0.1:{number}: ");
+        let expected = format!(": 127.0.0.1:{number}: ");
         assert!(
-            text.contains(&blamed) && !text.contains("127.0.0.2:{number}: "),
+            text.contains(&expected) && !text.contains("127.0.0.2:{number}: "),
             "{text}"
         );
         // No host has an address in TEST-NET-1.
-        let places = [place("192.0.2.1", number), place("127.0.0.2", number)];
-        let port = Port::open("client", &places, 8, 1).await.unwrap();
+        let places = [endpoint("192.0.2.1", number), endpoint("127.0.0.2", number)];
+        let port = PortListener::open("client", &places, 8, 1).await.unwrap();
         assert_eq!(port.addresses().len(), 1);
-        let nowhere = Port::open("client", &places[..1], 8, 1).await.unwrap_err();
+        let nowhere = PortListener::open("client", &places[..1], 8, 1)
+            .await
+            .unwrap_err();
         assert!(
             nowhere
                 .to_string()

@@ -9,7 +9,7 @@
 
 mod dial;
 mod listen;
-mod opening;
+mod peer_handshake;
 mod quorum_auth;
 mod stream;
 
@@ -22,30 +22,30 @@ use tokio::net::TcpStream;
 
 pub(super) use self::dial::connect_any;
 pub use self::listen::BindError;
-pub(super) use self::listen::{Port, Reserved};
-pub(super) use self::opening::{Gate, Reached, tell_refused};
+pub(super) use self::listen::{BoundPort, PortListener};
+pub(super) use self::peer_handshake::{DialedConnection, PeerHandshake, log_rejected};
 pub(super) use self::stream::{ReadHalf, Stream, WriteHalf};
 
 /// A host name or IP address, and a port.
-pub(super) type Place = (String, u16);
+pub(super) type HostPort = (String, u16);
 
 /// Replaces the hosts with the wildcard address and keeps the ports (`quorumListenOnAllIPs`).
-pub(super) fn on_all_addresses(places: &[Place]) -> Vec<Place> {
-    let ports: BTreeSet<u16> = places.iter().map(|(_, port)| *port).collect();
+pub(super) fn on_all_addresses(endpoints: &[HostPort]) -> Vec<HostPort> {
+    let ports: BTreeSet<u16> = endpoints.iter().map(|(_, port)| *port).collect();
     let everywhere = |port| ("0.0.0.0".to_owned(), port);
     ports.into_iter().map(everywhere).collect()
 }
 
 /// Maximum TCP retransmission interval, so that a connection recovers soon after a partition heals.
 /// The kernel would otherwise back off to 2 minutes.
-const RESEND_EVERY_MS: u32 = 1000;
+const RETRANSMIT_MAX_MS: u32 = 1000;
 
 /// `TCP_RTO_MAX_MS`, since Linux 6.15.
 const TCP_RTO_MAX_MS: libc::c_int = 44;
 
 sockopt_impl!(
     /// Maximum retransmission timeout, in milliseconds.
-    ResendPauseMax,
+    TcpRtoMax,
     SetOnly,
     libc::IPPROTO_TCP,
     TCP_RTO_MAX_MS,
@@ -57,11 +57,14 @@ sockopt_impl!(
 ///
 /// # Errors
 /// If the kernel rejects an option that all supported kernels have.
-pub(super) fn tune(stream: &TcpStream, silence: Duration) -> std::io::Result<()> {
+pub(super) fn set_socket_options(
+    stream: &TcpStream,
+    user_timeout: Duration,
+) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    socket.set_tcp_user_timeout(Some(silence))?;
+    socket.set_tcp_user_timeout(Some(user_timeout))?;
     // Older kernels lack this option.
-    let _ = nix::sys::socket::setsockopt(stream, ResendPauseMax, &RESEND_EVERY_MS);
+    let _ = nix::sys::socket::setsockopt(stream, TcpRtoMax, &RETRANSMIT_MAX_MS);
     socket.set_tcp_thin_linear_timeouts(true)
 }

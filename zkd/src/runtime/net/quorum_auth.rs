@@ -26,20 +26,20 @@ use super::super::kerberos::{Kerberos, TOKEN_MAX};
 use super::Stream;
 use crate::auth::sasl::SaslError;
 use crate::auth::sasl::digest_md5::{self, Challenge, Realm};
-use crate::config::{Config, Role, Secret};
+use crate::config::{Config, JaasRole, Secret};
 use crate::jute::Record;
 use crate::planted::{self, Planted};
 use crate::record::quorum::{AUTH_MAGIC, QuorumAuthPacket};
 
 /// The DIGEST-MD5 realm and URI that are used between servers.
-const SERVERS: Realm = Realm {
+const QUORUM_REALM: Realm = Realm {
     name: "zk-quorum-sasl-md5",
     uri: "zookeeper-quorum/zk-quorum-sasl-md5",
 };
 /// Length of a packet without its token: magic, status and token length.
-const HEAD: usize = 16;
+const HEADER_LEN: usize = 16;
 
-const DEMAND: &str = "the peer does not authenticate with SASL, which quorum.auth.serverRequireSasl=true requires; \
+const SASL_REQUIRED: &str = "the peer does not authenticate with SASL, which quorum.auth.serverRequireSasl=true requires; \
      set quorum.auth.learnerRequireSasl=true on the peer";
 
 const IN_PROGRESS: i32 = 0;
@@ -50,29 +50,29 @@ const ERROR: i32 = -1;
 #[derive(Debug)]
 pub(super) struct QuorumSasl {
     /// Whether this server authenticates on its outgoing connections.
-    logs_in: bool,
+    initiates: bool,
     /// Whether incoming connections must authenticate.
     required: bool,
-    own: Own,
-    others: Others,
+    initiator: SaslInitiator,
+    acceptor: SaslAcceptor,
     /// Timeout of one SASL exchange.
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// Credentials with which this server authenticates to its peers.
 #[derive(Debug)]
-enum Own {
+enum SaslInitiator {
     /// User name, password, and the JAAS section that defines them (for messages).
     Password(String, Secret, String),
-    Kerberos(kerberos::Own),
+    Kerberos(kerberos::KerberosInitiator),
 }
 
 /// Credentials against which this server verifies its peers.
 #[derive(Debug)]
-enum Others {
+enum SaslAcceptor {
     /// Passwords by user name, and the JAAS section that defines them (for messages).
     Passwords(BTreeMap<String, Secret>, String),
-    Kerberos(kerberos::Others),
+    Kerberos(kerberos::KerberosAcceptor),
 }
 
 impl QuorumSasl {
@@ -81,47 +81,51 @@ impl QuorumSasl {
     ///
     /// # Errors
     /// If the JAAS file lacks a required section or option.
-    pub(super) fn of(config: &Config) -> Result<Option<Self>, String> {
-        let asked = &config.quorum_auth;
-        if !asked.enabled || !config.is_distributed() {
+    pub(super) fn from_config(config: &Config) -> Result<Option<Self>, String> {
+        let settings = &config.quorum_auth;
+        if !settings.enabled || !config.is_distributed() {
             return Ok(None);
         }
-        if let Some(what) = config.quorum_auth_obstacle() {
-            return Err(what);
+        if let Some(reason) = config.quorum_auth_problem() {
+            return Err(reason);
         }
         let jaas = &config.auth.jaas;
-        let place = |section: &str| format!("section {section} of {}", jaas.file);
-        let section = &asked.learner_section;
-        let own = if let Some(kerberos) = Kerberos::of(config, section, Role::LogsIn) {
-            Own::Kerberos(kerberos::Own::new(kerberos, config))
+        let source = |section: &str| format!("section {section} of {}", jaas.file);
+        let section = &settings.learner_section;
+        let initiator = if let Some(kerberos) =
+            Kerberos::from_config(config, section, JaasRole::LogsIn)
+        {
+            SaslInitiator::Kerberos(kerberos::KerberosInitiator::new(kerberos, config))
         } else {
-            let place = place(section);
+            let source = source(section);
             let account = jaas.account(section);
-            let (user, password) = account.ok_or_else(|| format!("{place} has no username"))?;
-            Own::Password(user, password, place)
+            let (user, password) = account.ok_or_else(|| format!("{source} has no username"))?;
+            SaslInitiator::Password(user, password, source)
         };
-        let section = &asked.server_section;
-        let others = match Kerberos::of(config, section, Role::Accepts) {
-            Some(kerberos) => Others::Kerberos(kerberos::Others::new(kerberos, config)),
-            None => Others::Passwords(jaas.users(section), place(section)),
+        let section = &settings.server_section;
+        let acceptor = match Kerberos::from_config(config, section, JaasRole::Accepts) {
+            Some(kerberos) => {
+                SaslAcceptor::Kerberos(kerberos::KerberosAcceptor::new(kerberos, config))
+            }
+            None => SaslAcceptor::Passwords(jaas.users(section), source(section)),
         };
         Ok(Some(Self {
-            logs_in: asked.logs_in,
-            required: asked.required,
-            own,
-            others,
-            patience: Duration::from_millis(config.sync_limit_ms()),
+            initiates: settings.logs_in,
+            required: settings.required,
+            initiator,
+            acceptor,
+            timeout: Duration::from_millis(config.sync_limit_ms()),
         }))
     }
 
-    pub(super) fn logs_in(&self) -> bool {
-        self.logs_in
+    pub(super) fn initiates(&self) -> bool {
+        self.initiates
     }
 
     /// Adds the host of a member to the hosts that Kerberos principals may name.
-    pub(super) fn know(&self, host: &str) {
-        if let Others::Kerberos(others) = &self.others {
-            others.know(host);
+    pub(super) fn add_member_host(&self, host: &str) {
+        if let SaslAcceptor::Kerberos(acceptor) = &self.acceptor {
+            acceptor.add_member_host(host);
         }
     }
 
@@ -130,59 +134,64 @@ impl QuorumSasl {
     /// # Errors
     /// If authentication fails. The kind is `UnexpectedEof` if the peer disconnected without
     /// sending.
-    pub(super) async fn admit(&self, stream: &mut Stream) -> io::Result<()> {
-        let first = tokio::time::timeout(self.patience, stream.first_byte()).await;
+    pub(super) async fn authenticate_peer(&self, stream: &mut Stream) -> io::Result<()> {
+        let first = tokio::time::timeout(self.timeout, stream.peek_byte()).await;
         match first {
             // No other protocol on these ports starts with this byte.
             Ok(Ok(Some(byte))) if byte == AUTH_MAGIC.to_be_bytes()[0] => {}
             _ if !self.required || planted::is(Planted::PeerNeedNotLogIn) => return Ok(()),
             Ok(Ok(None)) => {
-                let what = format!(
-                    "the peer disconnected before SASL started: {DEMAND}, or check its server log"
+                let message = format!(
+                    "the peer disconnected before SASL started: {SASL_REQUIRED}, or check its server log"
                 );
-                return Err(io::Error::new(ErrorKind::UnexpectedEof, what));
+                return Err(io::Error::new(ErrorKind::UnexpectedEof, message));
             }
             Ok(Err(error)) => return Err(error),
-            Ok(Ok(Some(_))) | Err(_) => return Err(denied(DEMAND.to_owned())),
+            Ok(Ok(Some(_))) | Err(_) => return Err(denied(SASL_REQUIRED.to_owned())),
         }
-        let judged = tokio::time::timeout(self.patience, self.judge(stream)).await;
-        let error = match judged {
+        let result = tokio::time::timeout(self.timeout, self.verify_peer(stream)).await;
+        let error = match result {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
             Err(_) => denied("SASL authentication timed out".to_owned()),
         };
         // Report the failure to the peer, which may already have disconnected.
-        let telling = send(stream, ERROR, Bytes::new());
-        let _ = tokio::time::timeout(self.patience, telling).await;
+        let notify = send(stream, ERROR, Bytes::new());
+        let _ = tokio::time::timeout(self.timeout, notify).await;
         Err(error)
     }
 
     /// Runs the accepting side of the exchange.
-    async fn judge(&self, stream: &mut Stream) -> io::Result<()> {
-        let refuse = |error: SaslError| denied(format!("SASL authentication failed: {error}"));
+    async fn verify_peer(&self, stream: &mut Stream) -> io::Result<()> {
+        let reject = |error: SaslError| denied(format!("SASL authentication failed: {error}"));
         let (_, first) = receive(stream).await?;
-        let (users, place) = match &self.others {
-            Others::Passwords(users, place) => (users, place),
-            Others::Kerberos(others) => return others.judge(stream, first).await,
+        let (users, source) = match &self.acceptor {
+            SaslAcceptor::Passwords(users, source) => (users, source),
+            SaslAcceptor::Kerberos(acceptor) => return acceptor.verify_peer(stream, first).await,
         };
         // A DIGEST-MD5 client starts with an empty token.
         if !first.is_empty() {
             let what = "the peer uses Kerberos, but this server expects a user name and password \
                  (DIGEST-MD5)";
-            return Err(refuse(SaslError::Kerberos(what.to_owned())));
+            return Err(reject(SaslError::Kerberos(what.to_owned())));
         }
-        let challenge = Challenge::new(SERVERS, nonce()?);
+        let challenge = Challenge::new(QUORUM_REALM, nonce()?);
         send(stream, IN_PROGRESS, challenge.token().into()).await?;
         let (_, token) = receive(stream).await?;
-        let answer = challenge.read(&token).map_err(refuse)?;
-        let Some(password) = users.get(&answer.user) else {
-            return Err(refuse(SaslError::UnknownUser(answer.user, place.clone())));
+        let response = challenge.parse_response(&token).map_err(reject)?;
+        let Some(password) = users.get(&response.user) else {
+            return Err(reject(SaslError::UnknownUser(
+                response.user,
+                source.clone(),
+            )));
         };
-        let proof = answer
+        let proof = response
             .check(password)
-            .map_err(|error| denied(format!("SASL authentication failed: {error} in {place}")))?;
-        if !answer.acts_as.is_empty() && answer.acts_as != answer.user {
-            return Err(refuse(SaslError::Malformed("the authorization id differs from the user name")));
+            .map_err(|error| denied(format!("SASL authentication failed: {error} in {source}")))?;
+        if !response.acts_as.is_empty() && response.acts_as != response.user {
+            return Err(reject(SaslError::Malformed(
+                "the authorization id differs from the user name",
+            )));
         }
         send(stream, SUCCESS, proof.into()).await
     }
@@ -191,20 +200,24 @@ impl QuorumSasl {
     ///
     /// # Errors
     /// If the peer rejects the credentials or fails to authenticate itself.
-    pub(super) async fn log_in(&self, stream: &mut Stream, host: &str) -> io::Result<()> {
-        let asked = match &self.own {
-            Own::Password(user, password, place) => {
-                let asking = ask(stream, user, password, place);
-                tokio::time::timeout(self.patience, asking).await
+    pub(super) async fn authenticate_self(
+        &self,
+        stream: &mut Stream,
+        host: &str,
+    ) -> io::Result<()> {
+        let result = match &self.initiator {
+            SaslInitiator::Password(user, password, source) => {
+                let exchange = initiate_digest(stream, user, password, source);
+                tokio::time::timeout(self.timeout, exchange).await
             }
-            Own::Kerberos(own) => {
+            SaslInitiator::Kerberos(initiator) => {
                 // Get the ticket outside the timeout, so that a slow KDC is not blamed on the peer.
-                let begun = own.begin(host).await?;
-                tokio::time::timeout(self.patience, begun.ask(stream)).await
+                let exchange = initiator.get_ticket(host).await?;
+                tokio::time::timeout(self.timeout, exchange.authenticate(stream)).await
             }
         };
-        match asked {
-            Ok(Err(error)) if is_end(&error) => Err(denied(
+        match result {
+            Ok(Err(error)) if is_disconnect(&error) => Err(denied(
                 "the peer closed the connection during SASL authentication; check that it has \
                  quorum.auth.enableSasl=true"
                     .to_owned(),
@@ -220,36 +233,41 @@ impl QuorumSasl {
 }
 
 /// Runs the connecting side of a DIGEST-MD5 exchange.
-async fn ask(stream: &mut Stream, user: &str, password: &Secret, place: &str) -> io::Result<()> {
-    let refusal = || {
+async fn initiate_digest(
+    stream: &mut Stream,
+    user: &str,
+    password: &Secret,
+    source: &str,
+) -> io::Result<()> {
+    let rejected = || {
         denied(format!(
-            "SASL authentication failed: the peer rejected user {user:?} of {place}; its JAAS \
+            "SASL authentication failed: the peer rejected user {user:?} of {source}; its JAAS \
              file lacks that user or has a different password"
         ))
     };
     send(stream, IN_PROGRESS, Bytes::new()).await?;
     let (status, challenge) = receive(stream).await?;
     if status != IN_PROGRESS {
-        return Err(refusal());
+        return Err(rejected());
     }
-    let answered = digest_md5::answer(&challenge, SERVERS, user, password, &nonce()?);
-    let (answer, proof) =
-        answered.map_err(|error| denied(format!("invalid SASL challenge from the peer: {error}")))?;
-    send(stream, IN_PROGRESS, answer.into()).await?;
+    let computed = digest_md5::respond(&challenge, QUORUM_REALM, user, password, &nonce()?);
+    let (response, proof) = computed
+        .map_err(|error| denied(format!("invalid SASL challenge from the peer: {error}")))?;
+    send(stream, IN_PROGRESS, response.into()).await?;
     match receive(stream).await? {
         (SUCCESS, token) if *token == *proof || planted::is(Planted::ProofUnchecked) => Ok(()),
         (SUCCESS, _) => Err(denied(format!(
-            "the peer failed to prove that it knows the password of user {user:?} in {place}"
+            "the peer failed to prove that it knows the password of user {user:?} in {source}"
         ))),
-        _ => Err(refusal()),
+        _ => Err(rejected()),
     }
 }
 
-fn denied(what: String) -> io::Error {
-    io::Error::new(ErrorKind::PermissionDenied, what)
+fn denied(message: String) -> io::Error {
+    io::Error::new(ErrorKind::PermissionDenied, message)
 }
 
-fn is_end(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
@@ -275,7 +293,7 @@ async fn send(stream: &mut Stream, status: i32, token: Bytes) -> io::Result<()> 
 
 /// Reads the next packet, and returns its status and token.
 async fn receive(stream: &mut Stream) -> io::Result<(i32, Bytes)> {
-    let mut bytes = vec![0; HEAD];
+    let mut bytes = vec![0; HEADER_LEN];
     stream.read_exact(&mut bytes).await?;
     let length = i32::from_be_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
     // A length of -1 means a null token.
@@ -283,8 +301,8 @@ async fn receive(stream: &mut Stream) -> io::Result<(i32, Bytes)> {
     if !bytes.starts_with(&AUTH_MAGIC.to_be_bytes()) || length > TOKEN_MAX {
         return Err(denied("invalid SASL packet from the peer".to_owned()));
     }
-    bytes.resize(HEAD + length, 0);
-    stream.read_exact(&mut bytes[HEAD..]).await?;
+    bytes.resize(HEADER_LEN + length, 0);
+    stream.read_exact(&mut bytes[HEADER_LEN..]).await?;
     let packet = QuorumAuthPacket::from_slice(&bytes)
         .map_err(|error| denied(format!("invalid SASL packet from the peer: {error}")))?;
     Ok((packet.status, packet.token.unwrap_or_default()))
@@ -300,20 +318,20 @@ mod tests {
     fn server(user: &str, password: &str, (logs_in, required): (bool, bool)) -> QuorumSasl {
         let users = [("a", "of a"), ("b", "of b")];
         QuorumSasl {
-            logs_in,
+            initiates: logs_in,
             required,
-            own: Own::Password(
+            initiator: SaslInitiator::Password(
                 user.to_owned(),
                 Secret::from(password),
                 "section QuorumLearner of jaas.conf".to_owned(),
             ),
-            others: Others::Passwords(
+            acceptor: SaslAcceptor::Passwords(
                 users
                     .map(|(user, password)| (user.to_owned(), Secret::from(password)))
                     .into(),
                 "section QuorumServer of jaas.conf".to_owned(),
             ),
-            patience: Duration::from_secs(60),
+            timeout: Duration::from_secs(60),
         }
     }
 
@@ -327,14 +345,14 @@ mod tests {
         )
     }
 
-    fn told(outcome: io::Result<()>) -> String {
+    fn error_text(outcome: io::Result<()>) -> String {
         outcome.map_or_else(|error| error.to_string(), |()| String::new())
     }
 
     #[tokio::test]
-    async fn who_knows_its_password_is_let_in_and_nobody_else() {
+    async fn accepts_only_a_known_user_with_the_right_password() {
         let there = server("b", "of b", (true, true));
-        for (user, password, dialler_told, other_told) in [
+        for (user, password, initiator_error, acceptor_error) in [
             ("a", "of a", "", ""),
             (
                 "a",
@@ -351,12 +369,15 @@ mod tests {
         ] {
             let here = server(user, password, (true, true));
             let (mut near, mut far) = pair().await;
-            let (asked, judged) = tokio::join!(here.log_in(&mut near, "b"), there.admit(&mut far));
-            let (asked, judged) = (told(asked), told(judged));
-            assert!(asked.starts_with(dialler_told), "{asked}");
-            assert!(judged.ends_with(other_told), "{judged}");
+            let (initiated, accepted) = tokio::join!(
+                here.authenticate_self(&mut near, "b"),
+                there.authenticate_peer(&mut far)
+            );
+            let (initiated, accepted) = (error_text(initiated), error_text(accepted));
+            assert!(initiated.starts_with(initiator_error), "{initiated}");
+            assert!(accepted.ends_with(acceptor_error), "{accepted}");
             assert_eq!(
-                (asked.is_empty(), judged.is_empty()),
+                (initiated.is_empty(), accepted.is_empty()),
                 (
                     user == "a" && password == "of a",
                     user == "a" && password == "of a"
@@ -366,44 +387,44 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_lets_anybody_in_is_not_believed() {
+    async fn rejects_acceptor_that_cannot_prove_the_password() {
         let (mut near, mut far) = pair().await;
-        let challenge = Challenge::new(SERVERS, "n".to_owned()).token();
+        let challenge = Challenge::new(QUORUM_REALM, "n".to_owned()).token();
         send(&mut far, IN_PROGRESS, challenge.into()).await.unwrap();
         send(&mut far, SUCCESS, "rspauth=0".into()).await.unwrap();
-        let asked = told(
+        let error = error_text(
             server("a", "of a", (true, true))
-                .log_in(&mut near, "b")
+                .authenticate_self(&mut near, "b")
                 .await,
         );
         assert!(
-            asked.starts_with("the peer failed to prove that it knows the password"),
-            "{asked}"
+            error.starts_with("the peer failed to prove that it knows the password"),
+            "{error}"
         );
     }
 
     /// No bytes are consumed from a peer that does not start SASL.
     #[tokio::test]
-    async fn who_does_not_log_in_is_served_only_where_it_need_not() {
+    async fn unauthenticated_peer_is_served_only_if_sasl_is_optional() {
         for required in [false, true] {
             let there = server("b", "of b", (true, required));
             let (mut near, mut far) = pair().await;
             near.write_all(&[0, 0, 0, 11]).await.unwrap();
-            let judged = told(there.admit(&mut far).await);
+            let error = error_text(there.authenticate_peer(&mut far).await);
             if required {
                 assert!(
-                    judged.contains("quorum.auth.serverRequireSasl=true"),
-                    "{judged}"
+                    error.contains("quorum.auth.serverRequireSasl=true"),
+                    "{error}"
                 );
             } else {
-                assert_eq!((judged.as_str(), far.read_u32().await.unwrap()), ("", 11));
+                assert_eq!((error.as_str(), far.read_u32().await.unwrap()), ("", 11));
             }
         }
     }
 
     /// Compares a learner's first packet and an error packet with Apache ZooKeeper's encoding.
     #[tokio::test]
-    async fn packets_are_apaches() {
+    async fn packets_match_apache_encoding() {
         let (mut near, mut far) = pair().await;
         send(&mut near, IN_PROGRESS, Bytes::new()).await.unwrap();
         send(&mut near, ERROR, Bytes::from_static(b"ab"))
@@ -414,7 +435,7 @@ mod tests {
         let magic = 0_u64.wrapping_sub(0xa0db_cafe_cafe_1234).to_be_bytes();
         let expected = [&magic[..], &[0; 8], &magic, &[255; 4], &[0, 0, 0, 2], b"ab"].concat();
         assert_eq!(bytes[..], expected);
-        near.write_all(&[0xff; HEAD]).await.unwrap();
+        near.write_all(&[0xff; HEADER_LEN]).await.unwrap();
         assert!(receive(&mut far).await.is_err());
     }
 }

@@ -14,22 +14,22 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 
 /// Maximum plaintext bytes encrypted at once: one TLS record.
-const RECORD: usize = 16 << 10;
+const RECORD_BYTES: usize = 16 << 10;
 
 /// Connection that is ready for its protocol, after any TLS handshake.
 #[derive(Debug)]
 pub(in crate::runtime) enum Stream {
     Plain(TcpStream),
-    Tls(Box<Secured>),
+    Tls(Box<TlsConnection>),
 }
 
 /// TLS connection with the state of its non-blocking writes.
 #[derive(Debug)]
-pub(in crate::runtime) struct Secured {
+pub(in crate::runtime) struct TlsConnection {
     stream: TlsStream<TcpStream>,
     /// Number of bytes passed to [`Stream::try_write`] that are encrypted but not yet completely
     /// sent.
-    encrypted: usize,
+    unflushed: usize,
 }
 
 /// The reading half of a connection.
@@ -48,9 +48,9 @@ pub(in crate::runtime) enum WriteHalf {
 
 impl From<TlsStream<TcpStream>> for Stream {
     fn from(stream: TlsStream<TcpStream>) -> Self {
-        Self::Tls(Box::new(Secured {
+        Self::Tls(Box::new(TlsConnection {
             stream,
-            encrypted: 0,
+            unflushed: 0,
         }))
     }
 }
@@ -65,7 +65,7 @@ impl Stream {
     }
 
     /// Waits for the next byte and returns it without consuming it. Returns `None` at EOF.
-    pub(in crate::runtime) async fn first_byte(&mut self) -> io::Result<Option<u8>> {
+    pub(in crate::runtime) async fn peek_byte(&mut self) -> io::Result<Option<u8>> {
         match self {
             Self::Plain(socket) => {
                 let mut first = [0];
@@ -120,15 +120,15 @@ impl Stream {
         match self {
             Self::Plain(socket) => socket.try_write(bytes),
             Self::Tls(secured) => {
-                let encrypted = &mut secured.encrypted;
+                let encrypted = &mut secured.unflushed;
                 match &mut secured.stream {
                     TlsStream::Client(stream) => {
                         let (socket, session) = stream.get_mut();
-                        encrypt(socket, session, encrypted, bytes)
+                        try_write_tls(socket, session, encrypted, bytes)
                     }
                     TlsStream::Server(stream) => {
                         let (socket, session) = stream.get_mut();
-                        encrypt(socket, session, encrypted, bytes)
+                        try_write_tls(socket, session, encrypted, bytes)
                     }
                 }
             }
@@ -138,34 +138,36 @@ impl Stream {
 
 /// Encrypts and sends one record at a time until the socket would block. A partly sent record is
 /// not counted: the caller passes its bytes again, and the next call only finishes sending it.
-fn encrypt<D: SideData>(
+fn try_write_tls<D: SideData>(
     socket: &TcpStream,
     session: &mut ConnectionCommon<D>,
-    encrypted: &mut usize,
+    unflushed: &mut usize,
     bytes: &[u8],
 ) -> io::Result<usize> {
     let mut sent = 0;
     loop {
         while session.wants_write() {
-            match session.write_tls(&mut Now(socket)) {
+            match session.write_tls(&mut NonBlockingWriter(socket)) {
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock && sent > 0 => return Ok(sent),
                 Err(error) => return Err(error),
             }
         }
-        sent += std::mem::take(encrypted);
+        sent += std::mem::take(unflushed);
         let rest = &bytes[sent..];
         if rest.is_empty() {
             return Ok(sent);
         }
-        *encrypted = session.writer().write(&rest[..rest.len().min(RECORD)])?;
+        *unflushed = session
+            .writer()
+            .write(&rest[..rest.len().min(RECORD_BYTES)])?;
     }
 }
 
 /// Adapter that implements `io::Write` with a socket's non-blocking writes.
-struct Now<'a>(&'a TcpStream);
+struct NonBlockingWriter<'a>(&'a TcpStream);
 
-impl io::Write for Now<'_> {
+impl io::Write for NonBlockingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }
@@ -180,7 +182,7 @@ impl io::Write for Now<'_> {
 }
 
 /// Treats a TLS close without `close_notify` as a normal EOF.
-fn or_end(read: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
+fn allow_unclean_eof(read: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
     match read {
         Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
         read => read,
@@ -195,7 +197,9 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
-            Self::Tls(secured) => or_end(Pin::new(&mut secured.stream).poll_read(cx, buffer)),
+            Self::Tls(secured) => {
+                allow_unclean_eof(Pin::new(&mut secured.stream).poll_read(cx, buffer))
+            }
         }
     }
 }
@@ -247,7 +251,7 @@ impl AsyncRead for ReadHalf {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
-            Self::Tls(half) => or_end(Pin::new(half).poll_read(cx, buffer)),
+            Self::Tls(half) => allow_unclean_eof(Pin::new(half).poll_read(cx, buffer)),
         }
     }
 }

@@ -16,7 +16,7 @@ use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate, X509Versio
 use x509_parser::signature_algorithm::SignatureAlgorithm;
 use x509_parser::time::ASN1Time;
 
-use super::name;
+use super::subject;
 
 /// The extensions that Java's validator processes. Any other must not be critical.
 const PROCESSED_EXTENSIONS: [Oid<'static>; 9] = [
@@ -33,7 +33,7 @@ const PROCESSED_EXTENSIONS: [Oid<'static>; 9] = [
 
 /// The end of a TLS connection that a certificate authenticates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum CertificateRole {
     Client,
     Server,
 }
@@ -81,7 +81,7 @@ impl Certificate {
 
     /// Returns the issuer's name for messages.
     pub(super) fn issuer(&self) -> String {
-        name::printable(&name::format(self.fields().issuer()))
+        subject::printable(&subject::format(self.fields().issuer()))
     }
 
     /// Returns true if the issuer of this certificate is the subject of `other`.
@@ -115,14 +115,14 @@ impl Certificate {
     }
 
     /// Checks key usage, extended key usage and the Netscape certificate type of a leaf.
-    pub(super) fn check_purpose(&self, purpose: Purpose) -> Result<(), String> {
+    pub(super) fn check_purpose(&self, purpose: CertificateRole) -> Result<(), String> {
         let for_role = |server: bool, client: bool| match purpose {
-            Purpose::Server => server,
-            Purpose::Client => client,
+            CertificateRole::Server => server,
+            CertificateRole::Client => client,
         };
         let (role, usage_name) = match purpose {
-            Purpose::Server => ("server", "serverAuth"),
-            Purpose::Client => ("client", "clientAuth"),
+            CertificateRole::Server => ("server", "serverAuth"),
+            CertificateRole::Client => ("client", "clientAuth"),
         };
         for extension in self.fields().extensions() {
             let missing = match extension.parsed_extension() {
@@ -241,6 +241,8 @@ impl Certificate {
 /// Prints the subject in quotes, safe for a log line.
 impl fmt::Display for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&name::printable(&name::format(self.fields().subject())))
+        f.write_str(&subject::printable(&subject::format(
+            self.fields().subject(),
+        )))
     }
 }

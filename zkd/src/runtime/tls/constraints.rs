@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use x509_parser::prelude::{GeneralName, GeneralSubtree, X509Certificate};
 
 use super::certificate::Certificate;
-use super::name;
+use super::subject;
 
 /// Checks the common names of `subject` against the name constraints of `ca`. A common name is
 /// exempt if `subjectAltName` has a name of the same type.
@@ -37,7 +37,7 @@ pub(super) fn check_common_names(subject: &Certificate, ca: &Certificate) -> Res
         if !is_permitted || matches(&constraints.value.excluded_subtrees).contains(&true) {
             return Err(format!(
                 "has the common name {}, which the name constraints of {ca} do not permit",
-                name::printable(&text)
+                subject::printable(&text)
             ));
         }
     }

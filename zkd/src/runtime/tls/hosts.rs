@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::name;
-use crate::config::{Config, TlsSide};
+use super::subject;
+use crate::config::{Config, TlsSettings};
 
 /// Apache ZooKeeper's two sets of host name verification rules. `fips-mode` selects one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum NameRules {
+pub(in crate::runtime) enum HostnameRules {
     /// The JDK's HTTPS rules, which are the default. The common name stands for a host name if
     /// the certificate has no DNS name.
     Jdk,
@@ -29,9 +29,9 @@ struct CertifiedHosts {
     names: Vec<String>,
 }
 
-impl NameRules {
+impl HostnameRules {
     /// Returns the rules that the configuration selects.
-    pub(in crate::runtime) fn of(config: &Config) -> Self {
+    pub(in crate::runtime) fn from_config(config: &Config) -> Self {
         match config.auth.fips_mode {
             Some(false) => Self::ZooKeeper,
             _ => Self::Jdk,
@@ -71,7 +71,7 @@ impl NameRules {
         certificate: &[u8],
         address: IpAddr,
         mut members: Vec<String>,
-        settings: &TlsSide,
+        settings: &TlsSettings,
     ) -> Result<(), String> {
         if !settings.hostname_verification || !settings.client_hostname_verification {
             return Ok(());
@@ -159,9 +159,9 @@ impl CertifiedHosts {
         let hosts = if hosts.is_empty() {
             "no host (it has no subjectAltName)".to_owned()
         } else {
-            name::printable(&hosts)
+            subject::printable(&hosts)
         };
-        let subject = name::printable(&name::subject(certificate).unwrap_or_default());
+        let subject = subject::printable(&subject(certificate).unwrap_or_default());
         format!("certificate {subject} is for {hosts}, not for {expected}")
     }
 }
@@ -202,7 +202,7 @@ mod tests {
     use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 
     use super::*;
-    use crate::config::Tls;
+    use crate::config::TlsConfig;
 
     /// Creates a certificate with alternative names such as `DNS:zk1` and `IP:10.0.0.1`.
     fn certificate(common_name: &str, names: &[&str]) -> Vec<u8> {
@@ -254,7 +254,7 @@ mod tests {
             ("*.0.0.7", &[], "10.0.0.7", [false, false]),
         ] {
             let certificate = certificate(common_name, names);
-            let rules = [NameRules::Jdk, NameRules::ZooKeeper];
+            let rules = [HostnameRules::Jdk, HostnameRules::ZooKeeper];
             let found = rules.map(|rules| rules.matches(&certificate, host));
             assert_eq!(found, expected, "{common_name} {names:?} {host}");
         }
@@ -273,13 +273,14 @@ mod tests {
             ("DNS:localhost", "127.0.0.1", &["localhost"], false, false),
             ("DNS:other", "127.0.0.1", &["localhost"], true, false),
         ] {
-            let settings = TlsSide {
+            let settings = TlsSettings {
                 allow_reverse_dns_lookup: uses_dns,
-                ..Tls::default().servers
+                ..TlsConfig::default().servers
             };
             let members = members.iter().map(ToString::to_string).collect();
             let (certificate, address) = (certificate("x", &[name]), source.parse().unwrap());
-            let result = NameRules::Jdk.verify_client(&certificate, address, members, &settings);
+            let result =
+                HostnameRules::Jdk.verify_client(&certificate, address, members, &settings);
             assert_eq!(result.await.is_ok(), expected, "{name} from {source}");
         }
     }

@@ -12,13 +12,13 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use x509_parser::time::ASN1Time;
 
-use super::certificate::{AlgorithmPolicy, Certificate, Purpose};
-use super::hosts::NameRules;
+use super::certificate::{AlgorithmPolicy, Certificate, CertificateRole};
+use super::hosts::HostnameRules;
+use super::keystore::{self, KeyEntry};
 use super::signature::SigningKey;
-use super::store::{self, KeyEntry};
-use super::validator::about;
-use super::{algorithm_policy, time};
-use crate::config::TlsSide;
+use super::validator::with_subject;
+use super::{algorithm_policy, expiry};
+use crate::config::TlsSettings;
 
 /// The usable entries of a key store. There is at least one.
 #[derive(Debug)]
@@ -39,18 +39,18 @@ struct Identity {
 
 impl Identities {
     /// Loads the key store. A PEM key may be in `key_file` instead of next to its certificate.
-    pub(super) fn load(settings: &TlsSide, key_file: Option<&Path>) -> Result<Self, String> {
+    pub(super) fn load(settings: &TlsSettings, key_file: Option<&Path>) -> Result<Self, String> {
         let key = format!("{}keyStore", settings.prefix);
-        let source = store::source(&settings.key_store, &key);
+        let source = keystore::source(&settings.key_store, &key);
         let (mut entries, mut skipped) = (Vec::new(), Vec::new());
-        for entry in store::keys(&settings.key_store, key_file, &key)? {
+        for entry in keystore::keys(&settings.key_store, key_file, &key)? {
             match entry.and_then(|entry| Identity::new(entry, algorithm_policy(settings))) {
                 Ok(identity) => entries.push(identity),
                 Err(reason) => skipped.push(reason),
             }
         }
         if entries.is_empty() {
-            let reason = skipped.first().map_or(store::NO_KEY, String::as_str);
+            let reason = skipped.first().map_or(keystore::NO_KEY, String::as_str);
             return Err(format!("{source}: {reason}"));
         }
         Ok(Self {
@@ -66,7 +66,7 @@ impl Identities {
     }
 
     /// Returns warnings about skipped entries and about the entries chosen for `purposes`.
-    pub(super) fn warnings(&self, purposes: &[Purpose]) -> Vec<String> {
+    pub(super) fn warnings(&self, purposes: &[CertificateRole]) -> Vec<String> {
         let skipped = self.skipped.iter();
         let mut warnings: Vec<_> = skipped
             .map(|it| format!("ignoring an entry: {it}"))
@@ -77,10 +77,10 @@ impl Identities {
             };
             let leaf = &entry.chain[0];
             let problems = [
-                time::of_certificate(leaf),
+                expiry::certificate_warning(leaf),
                 leaf.check_purpose(purpose).err(),
             ];
-            for warning in problems.into_iter().flatten().map(about(leaf)) {
+            for warning in problems.into_iter().flatten().map(with_subject(leaf)) {
                 if !warnings.contains(&warning) {
                     warnings.push(warning);
                 }
@@ -92,7 +92,7 @@ impl Identities {
 
     fn choose(
         &self,
-        purpose: Purpose,
+        purpose: CertificateRole,
         is_usable: impl Fn(&Identity) -> bool,
         is_requested: impl Fn(&Identity) -> bool,
     ) -> Option<&Identity> {
@@ -113,9 +113,9 @@ impl Identity {
     fn new(entry: KeyEntry, policy: AlgorithmPolicy) -> Result<Self, String> {
         let chain = entry.chain.iter().map(|der| Certificate::parse(der));
         let chain: Option<Vec<_>> = chain.collect();
-        let chain = chain.ok_or(store::MALFORMED_CERTIFICATE)?;
+        let chain = chain.ok_or(keystore::MALFORMED_CERTIFICATE)?;
         let leaf = chain.first().ok_or("the private key has no certificate")?;
-        let public = leaf.check_key(policy).map_err(about(leaf))?;
+        let public = leaf.check_key(policy).map_err(with_subject(leaf))?;
         if !public.public_eq(&entry.key) {
             return Err(format!(
                 "the private key does not belong to certificate {leaf}, which comes first"
@@ -136,10 +136,10 @@ impl ResolvesServerCert for Identities {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let has_name = |entry: &Identity| {
             let name = hello.server_name();
-            name.is_none_or(|name| NameRules::Jdk.matches(&entry.chain[0].der, name))
+            name.is_none_or(|name| HostnameRules::Jdk.matches(&entry.chain[0].der, name))
         };
         let can_sign = |entry: &Identity| entry.can_sign(hello.signature_schemes());
-        let chosen = self.choose(Purpose::Server, can_sign, has_name);
+        let chosen = self.choose(CertificateRole::Server, can_sign, has_name);
         chosen.map(|entry| Arc::clone(&entry.key))
     }
 }
@@ -150,7 +150,11 @@ impl ResolvesClientCert for Identities {
             let mut chain = entry.chain.iter();
             chain.any(|link| issuers.contains(&link.fields().issuer().as_raw()))
         };
-        let chosen = self.choose(Purpose::Client, |entry| entry.can_sign(schemes), has_issuer);
+        let chosen = self.choose(
+            CertificateRole::Client,
+            |entry| entry.can_sign(schemes),
+            has_issuer,
+        );
         chosen.map(|entry| Arc::clone(&entry.key))
     }
 

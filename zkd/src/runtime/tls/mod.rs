@@ -8,28 +8,28 @@
 //!
 //! The callers decide which ports use TLS and which host a certificate must name.
 
-mod caller;
 mod certificate;
+mod client;
 mod constraints;
+mod error;
+mod expiry;
+mod handshake_limiter;
 mod hosts;
 mod identity;
 mod jks;
 mod key_exchange;
-mod name;
+mod keystore;
+mod local_client;
 mod pem;
-mod refusal;
-mod renewal;
+mod reload;
 mod report;
 mod revocation;
 mod signature;
-mod store;
+mod subject;
 #[cfg(test)]
 pub(super) mod tests;
-mod time;
-mod trust;
-mod turns;
 mod validator;
-mod visitor;
+mod verifier;
 
 use std::io;
 use std::sync::Arc;
@@ -45,25 +45,25 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 use x509_parser::time::ASN1Time;
 
-use crate::config::{ClientAuth, TlsSide};
+use crate::config::{ClientAuth, TlsSettings};
 
-pub use self::caller::{Caller, SecureStream};
-use self::certificate::{AlgorithmPolicy, Purpose};
-pub(super) use self::hosts::NameRules;
+use self::certificate::{AlgorithmPolicy, CertificateRole};
+pub use self::client::{SecureStream, TlsClient};
+use self::handshake_limiter::HandshakeLimiter;
+pub(super) use self::hosts::HostnameRules;
 use self::identity::Identities;
-pub(super) use self::name::subject;
-use self::renewal::FromFiles;
-pub(super) use self::renewal::Renewed;
-pub use self::report::{TlsReport, check_tls, judge_files};
-use self::revocation::Revocations;
-use self::trust::PeerVerifier;
-use self::turns::Turns;
+pub use self::local_client::LocalTlsClient;
+use self::reload::FromFiles;
+pub(super) use self::reload::Reloadable;
+pub use self::report::{TlsReport, check_tls, tls_problems};
+use self::revocation::RevocationLists;
+pub(super) use self::subject::subject;
 use self::validator::Validator;
-pub use self::visitor::Visitor;
+use self::verifier::PeerVerifier;
 
 /// The first byte of a TLS handshake. No ZooKeeper protocol starts with it, because it would be
 /// the start of a 369 MB frame.
-const HANDSHAKE: u8 = 0x16;
+const HANDSHAKE_BYTE: u8 = 0x16;
 
 /// The ALPN protocol of `zkd status`. Such a connection must present the server's own
 /// certificate, gets no identity, and may only send one of [`STATUS_COMMANDS`].
@@ -72,22 +72,22 @@ const STATUS_COMMANDS: [&[u8]; 2] = [b"srvr", b"mntr"];
 
 /// Returns true if a connection that starts with this byte uses TLS.
 pub(super) fn begins_handshake(first: u8) -> bool {
-    first == HANDSHAKE
+    first == HANDSHAKE_BYTE
 }
 
 /// Whether a port accepts only TLS or also plaintext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Accepts {
-    Secure,
-    Both,
+pub(super) enum TlsMode {
+    TlsOnly,
+    TlsOrPlain,
 }
 
 /// TLS for one group of settings (`ssl.*` or `ssl.quorum.*`), reloaded when its files change.
-pub(super) type Side = Renewed<Context>;
+pub(super) type ReloadableTls = Reloadable<TlsContext>;
 
 /// The TLS state that was loaded from one version of the files.
 #[derive(Debug)]
-pub(super) struct Context {
+pub(super) struct TlsContext {
     server: Arc<ServerConfig>,
     /// The configuration for [`STATUS_PROTOCOL`], on the client port only.
     status: Option<Arc<ServerConfig>>,
@@ -95,11 +95,11 @@ pub(super) struct Context {
     client: Option<Arc<ClientConfig>>,
     identities: Arc<Identities>,
     validator: Option<Arc<Validator>>,
-    turns: Turns,
+    handshake_limiter: HandshakeLimiter,
     warnings: Vec<String>,
 }
 
-impl Side {
+impl ReloadableTls {
     /// Runs the handshake of an incoming connection. Returns the socket as the inner `Err` if the
     /// peer uses plaintext and `mode` allows that.
     ///
@@ -108,7 +108,7 @@ impl Side {
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
-        accepts: Accepts,
+        mode: TlsMode,
     ) -> io::Result<Result<TlsStream<TcpStream>, TcpStream>> {
         let handshake = async {
             let mut first = [0];
@@ -117,24 +117,28 @@ impl Side {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             if !begins_handshake(first[0]) {
-                return match accepts {
-                    Accepts::Both => Ok(Err(stream)),
-                    Accepts::Secure => Err(refusal::without_tls(self.settings())),
+                return match mode {
+                    TlsMode::TlsOrPlain => Ok(Err(stream)),
+                    TlsMode::TlsOnly => Err(error::without_tls(self.settings())),
                 };
             }
-            let explain = |error| refusal::explain(&error, self.settings());
+            let explain = |error| error::explain(&error, self.settings());
             let start = LazyConfigAcceptor::new(Acceptor::default(), stream);
             let start = start.await.map_err(explain)?;
-            let context = self.present();
+            let context = self.current();
             let is_status = (start.client_hello().alpn())
                 .is_some_and(|mut protocols| protocols.any(|it| it == STATUS_PROTOCOL));
             let status = context.status.as_ref().filter(|_| is_status);
             let config = Arc::clone(status.unwrap_or(&context.server));
             // `into_stream` already computes a signature, so it must also run under the limiter.
             let finish = Box::pin(async { start.into_stream(config).await });
-            let mut secure = context.turns.take(finish).await.map_err(explain)?;
+            let mut secure = context
+                .handshake_limiter
+                .run(finish)
+                .await
+                .map_err(explain)?;
             if status.is_some() && !STATUS_COMMANDS.contains(&secure.fill_buf().await?) {
-                return Err(refusal::not_a_status_command());
+                return Err(error::not_a_status_command());
             }
             Ok(Ok(secure.into()))
         };
@@ -147,13 +151,16 @@ impl Side {
     /// If the handshake fails or times out.
     pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let address = stream.peer_addr()?.ip();
-        let context = self.present();
-        let client = context.client.as_ref().expect("quorum settings have a client configuration");
+        let context = self.current();
+        let client = context
+            .client
+            .as_ref()
+            .expect("quorum settings have a client configuration");
         let connector = TlsConnector::from(Arc::clone(client));
         let handshake = async {
             let name = ServerName::IpAddress(address.into());
             let secure = connector.connect(name, stream).await;
-            let secure = secure.map_err(|error| refusal::explain(&error, self.settings()))?;
+            let secure = secure.map_err(|error| error::explain(&error, self.settings()))?;
             Ok(secure.into())
         };
         self.with_timeout(handshake).await
@@ -163,20 +170,18 @@ impl Side {
         let limit = Duration::from_millis(self.settings().handshake_timeout_ms);
         match tokio::time::timeout(limit, task).await {
             Ok(result) => result,
-            Err(_) => Err(refusal::too_slow(self.settings())),
+            Err(_) => Err(error::timed_out(self.settings())),
         }
     }
 }
 
 /// Returns the certificate that identifies the peer, if any.
-pub(super) fn shown(stream: &TlsStream<TcpStream>) -> Option<&CertificateDer<'static>> {
-    shown_with_authorities(stream)?.first()
+pub(super) fn peer_certificate(stream: &TlsStream<TcpStream>) -> Option<&CertificateDer<'static>> {
+    peer_chain(stream)?.first()
 }
 
 /// Returns the chain that identifies the peer, leaf first. A status connection has none.
-pub(super) fn shown_with_authorities(
-    stream: &TlsStream<TcpStream>,
-) -> Option<&[CertificateDer<'static>]> {
+pub(super) fn peer_chain(stream: &TlsStream<TcpStream>) -> Option<&[CertificateDer<'static>]> {
     let session = stream.get_ref().1;
     let is_status = session.alpn_protocol() == Some(STATUS_PROTOCOL);
     session.peer_certificates().filter(|_| !is_status)
@@ -190,10 +195,10 @@ pub(super) struct ClientTrust {
 }
 
 /// A [`ClientTrust`] that is reloaded when its files change.
-pub(super) type Trust = Renewed<ClientTrust>;
+pub(super) type ReloadableTrust = Reloadable<ClientTrust>;
 
 impl FromFiles for ClientTrust {
-    fn read(settings: &TlsSide) -> Result<Self, String> {
+    fn read(settings: &TlsSettings) -> Result<Self, String> {
         let validator = load_validator(settings)?;
         Ok(Self {
             warnings: validator.warnings(),
@@ -206,26 +211,26 @@ impl FromFiles for ClientTrust {
     }
 }
 
-impl Trust {
+impl ReloadableTrust {
     /// Validates a client's chain, leaf first.
     ///
     /// # Errors
     /// The reason for which the chain is not trusted.
     pub(super) fn validate(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         let (leaf, issuers) = chain.split_first().ok_or("no certificate was presented")?;
-        let validator = &self.present().validator;
-        validator.validate(leaf, issuers, Purpose::Client, ASN1Time::now())
+        let validator = &self.current().validator;
+        validator.validate(leaf, issuers, CertificateRole::Client, ASN1Time::now())
     }
 }
 
-impl FromFiles for Context {
-    fn read(settings: &TlsSide) -> Result<Self, String> {
+impl FromFiles for TlsContext {
+    fn read(settings: &TlsSettings) -> Result<Self, String> {
         let identities = Arc::new(Identities::load(settings, None)?);
         let validator = settings.needs_trust().then(|| load_validator(settings));
         let validator = validator.transpose()?.map(Arc::new);
         let mut warnings = identities.warnings(match settings.dials {
-            true => &[Purpose::Server, Purpose::Client],
-            false => &[Purpose::Server],
+            true => &[CertificateRole::Server, CertificateRole::Client],
+            false => &[CertificateRole::Server],
         });
         warnings.extend(validator.iter().flat_map(|validator| validator.warnings()));
 
@@ -249,7 +254,7 @@ impl FromFiles for Context {
             client: client.transpose()?.map(Arc::new),
             identities,
             validator,
-            turns: Turns::default(),
+            handshake_limiter: HandshakeLimiter::default(),
             warnings,
         })
     }
@@ -260,7 +265,7 @@ impl FromFiles for Context {
 }
 
 fn server_config(
-    settings: &TlsSide,
+    settings: &TlsSettings,
     verifier: Option<Arc<PeerVerifier>>,
     identities: &Arc<Identities>,
 ) -> Result<ServerConfig, String> {
@@ -280,7 +285,7 @@ fn server_config(
 }
 
 fn client_config(
-    settings: &TlsSide,
+    settings: &TlsSettings,
     validator: Arc<Validator>,
     identities: Option<Arc<Identities>>,
 ) -> Result<ClientConfig, String> {
@@ -298,7 +303,7 @@ fn client_config(
     Ok(config)
 }
 
-fn algorithm_policy(settings: &TlsSide) -> AlgorithmPolicy {
+fn algorithm_policy(settings: &TlsSettings) -> AlgorithmPolicy {
     AlgorithmPolicy {
         allows_weak: settings.allow_weak_algorithms,
         prefix: settings.prefix,
@@ -306,22 +311,22 @@ fn algorithm_policy(settings: &TlsSide) -> AlgorithmPolicy {
 }
 
 /// Returns a validator that accepts exactly the certificates of a key store.
-fn own_certificates(identities: &Identities, settings: &TlsSide) -> Arc<Validator> {
+fn own_certificates(identities: &Identities, settings: &TlsSettings) -> Arc<Validator> {
     let (source, leaves) = (identities.source.clone(), identities.leaves().cloned());
     let policy = algorithm_policy(settings);
     Arc::new(Validator::pinned(source, leaves.collect(), policy))
 }
 
 /// Loads the trust store and, with `crl=true`, the revocation lists.
-fn load_validator(settings: &TlsSide) -> Result<Validator, String> {
+fn load_validator(settings: &TlsSettings) -> Result<Validator, String> {
     let prefix = settings.prefix;
     let key = format!("{prefix}trustStore");
-    let trusted = store::trusted(&settings.trust_store, &key)?;
+    let trusted = keystore::trusted(&settings.trust_store, &key)?;
     let mut revocations = None;
     if settings.crl {
-        let mut lists = store::revocations(settings.trust_store.location.as_deref(), &key)?;
+        let mut lists = keystore::revocations(settings.trust_store.location.as_deref(), &key)?;
         if let Some(path) = &settings.crl_location {
-            let more = store::revocations(Some(path), &format!("{prefix}crl"))?;
+            let more = keystore::revocations(Some(path), &format!("{prefix}crl"))?;
             if more.is_empty() {
                 let path = path.display();
                 return Err(format!("{prefix}crl.location={path}: the file has no CRL"));
@@ -334,9 +339,9 @@ fn load_validator(settings: &TlsSide) -> Result<Validator, String> {
                  {prefix}crl.location, or add the CRLs to a PEM trust store"
             ));
         }
-        revocations = Some(Revocations::new(prefix, lists));
+        revocations = Some(RevocationLists::new(prefix, lists));
     }
-    let source = store::source(&settings.trust_store, &key);
+    let source = keystore::source(&settings.trust_store, &key);
     Validator::new(source, trusted, revocations, algorithm_policy(settings))
 }
 
@@ -347,7 +352,7 @@ type Versions = Vec<&'static SupportedProtocolVersion>;
     deprecated,
     reason = "the provider with post-quantum key exchange takes minutes to build, and Java offers none yet"
 )]
-fn protocols(settings: &TlsSide) -> Result<(Arc<CryptoProvider>, Versions), String> {
+fn protocols(settings: &TlsSettings) -> Result<(Arc<CryptoProvider>, Versions), String> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.kx_groups.push(&key_exchange::P521);
     let all = std::mem::take(&mut provider.cipher_suites);

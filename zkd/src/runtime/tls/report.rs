@@ -1,8 +1,8 @@
 //! Validation of all TLS files of a configuration, without side effects.
 
 use super::certificate::Certificate;
-use super::renewal::FromFiles;
-use super::{ClientTrust, Context};
+use super::reload::FromFiles;
+use super::{ClientTrust, TlsContext};
 use crate::config::Config;
 
 /// Summary of the key stores and trust stores that a server would load.
@@ -30,7 +30,7 @@ pub fn check_tls(config: &Config) -> Result<TlsReport, String> {
     ];
     let mut report = TlsReport::default();
     for side in sides.into_iter().flatten() {
-        let context = Context::read(side)?;
+        let context = TlsContext::read(side)?;
         report.add(side.prefix, "keyStore", context.identities.leaves());
         let trusted = context.validator.iter().flat_map(|it| it.trusted());
         report.add(side.prefix, "trustStore", trusted);
@@ -49,7 +49,7 @@ pub fn check_tls(config: &Config) -> Result<TlsReport, String> {
 
 /// Returns the error or the warnings of [`check_tls`].
 #[must_use]
-pub fn judge_files(config: &Config) -> Vec<String> {
+pub fn tls_problems(config: &Config) -> Vec<String> {
     check_tls(config).map_or_else(|error| vec![error], |report| report.warnings)
 }
 

@@ -12,10 +12,10 @@ use x509_parser::prelude::{
 use x509_parser::time::ASN1Time;
 
 use super::certificate::Certificate;
-use super::time;
+use super::expiry;
 
 /// The revocation lists of one group of TLS settings.
-pub(super) struct Revocations {
+pub(super) struct RevocationLists {
     prefix: &'static str,
     lists: Vec<RevocationList>,
 }
@@ -25,13 +25,13 @@ pub(super) struct RevocationList {
     crl: X509Crl,
     start: ASN1Time,
     end: Option<ASN1Time>,
-    scope: Scope,
+    scope: CrlScope,
     warning: Option<String>,
 }
 
 /// The certificates of its issuer for which a list is complete.
 #[derive(Default)]
-struct Scope {
+struct CrlScope {
     excludes_cas: bool,
     excludes_leaves: bool,
     /// If present, only certificates that name one of these distribution points are covered.
@@ -46,13 +46,13 @@ impl RevocationList {
             crl: X509Crl::from_der(der).ok()?,
             start: fields.last_update(),
             end: fields.next_update(),
-            scope: Scope::of(&fields),
-            warning: time::of_revocations(&fields),
+            scope: CrlScope::of(&fields),
+            warning: expiry::crl_warning(&fields),
         })
     }
 }
 
-impl Scope {
+impl CrlScope {
     fn of(list: &CertificateRevocationList<'_>) -> Self {
         let mut scope = Self::default();
         for extension in list.extensions() {
@@ -99,7 +99,7 @@ fn names(point: &DistributionPointName<'_>) -> Vec<String> {
     }
 }
 
-impl Revocations {
+impl RevocationLists {
     pub(super) fn new(prefix: &'static str, lists: Vec<RevocationList>) -> Self {
         Self { prefix, lists }
     }

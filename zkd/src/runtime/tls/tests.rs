@@ -13,17 +13,17 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::super::net::Stream;
-use super::renewal::Cause;
+use super::reload::ReloadTrigger;
 use super::*;
-use crate::config::{Secret, StoreFile, Tls};
+use crate::config::{Secret, StoreFile, TlsConfig};
 
 /// The password of the stores in `testdata/tls`.
 const PASSWORD: &str = "mellon";
 
 /// Certificate authority for tests.
-pub(in crate::runtime) struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub(in crate::runtime) struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestCa {
     pub(in crate::runtime) fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -72,7 +72,12 @@ impl Authority {
 }
 
 /// Writes a key store and a trust store to `dir`, and returns quorum TLS settings that use them.
-pub(in crate::runtime) fn settings(dir: &Path, name: &str, own: &str, trusted: &str) -> TlsSide {
+pub(in crate::runtime) fn settings(
+    dir: &Path,
+    name: &str,
+    own: &str,
+    trusted: &str,
+) -> TlsSettings {
     let write = |what: &str, text: &str| {
         let path = dir.join(format!("{name}.{what}.pem"));
         fs::write(&path, text).unwrap();
@@ -81,10 +86,10 @@ pub(in crate::runtime) fn settings(dir: &Path, name: &str, own: &str, trusted: &
             ..StoreFile::default()
         }
     };
-    TlsSide {
+    TlsSettings {
         key_store: write("own", own),
         trust_store: write("trusted", trusted),
-        ..Tls::default().servers
+        ..TlsConfig::default().servers
     }
 }
 
@@ -98,30 +103,37 @@ async fn pair() -> (TcpStream, TcpStream) {
 
 /// Runs a handshake, and returns the results of the connecting and the accepting side. The
 /// connecting side learns of a rejection only with its first read.
-async fn shake(dials: &Side, accepts: &Side) -> (Result<(), String>, Result<(), String>) {
+async fn handshake(
+    client: &ReloadableTls,
+    server: &ReloadableTls,
+) -> (Result<(), String>, Result<(), String>) {
     let (dialled, accepted) = pair().await;
     let dialling = async {
-        let mut stream = dials
+        let mut stream = client
             .connect(dialled)
             .await
             .map_err(|error| error.to_string())?;
         let got = stream
             .read_u8()
             .await
-            .map_err(|error| refusal::explain(&error, dials.settings()).to_string())?;
+            .map_err(|error| error::explain(&error, client.settings()).to_string())?;
         assert_eq!(got, 7);
         Ok(())
     };
     let accepting = async {
-        let accepted = accepts.accept(accepted, Accepts::Secure).await;
+        let accepted = server.accept(accepted, TlsMode::TlsOnly).await;
         let stream = accepted.map_err(|error| error.to_string())?;
-        stream.expect("the connection uses TLS").write_all(&[7]).await.unwrap();
+        stream
+            .expect("the connection uses TLS")
+            .write_all(&[7])
+            .await
+            .unwrap();
         Ok(())
     };
     tokio::join!(dialling, accepting)
 }
 
-fn stored(name: &str, password: &str) -> StoreFile {
+fn test_store(name: &str, password: &str) -> StoreFile {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tls");
     StoreFile {
         location: Some(dir.join(name)),
@@ -131,12 +143,12 @@ fn stored(name: &str, password: &str) -> StoreFile {
 }
 
 #[tokio::test]
-async fn stores_of_every_kind_shake_hands_with_each_other() {
+async fn all_store_formats_interoperate() {
     let with = |own: &str, trusted: &str| {
-        Side::start(&TlsSide {
-            key_store: stored(own, PASSWORD),
-            trust_store: stored(trusted, PASSWORD),
-            ..Tls::default().servers
+        ReloadableTls::start(&TlsSettings {
+            key_store: test_store(own, PASSWORD),
+            trust_store: test_store(trusted, PASSWORD),
+            ..TlsConfig::default().servers
         })
         .unwrap()
     };
@@ -149,128 +161,136 @@ async fn stores_of_every_kind_shake_hands_with_each_other() {
     ];
     for (at, dials) in sides.iter().enumerate() {
         let accepts = &sides[(at + 1) % sides.len()];
-        assert_eq!(shake(dials, accepts).await, (Ok(()), Ok(())), "{at}");
+        assert_eq!(handshake(dials, accepts).await, (Ok(()), Ok(())), "{at}");
     }
 }
 
 fn load_keys(file: &StoreFile) -> Result<Identities, String> {
-    let mut settings = Tls::default().clients;
+    let mut settings = TlsConfig::default().clients;
     settings.key_store = file.clone();
     Identities::load(&settings, None)
 }
 
 #[test]
-fn what_is_wrong_with_a_store_is_told_with_its_key_and_its_file() {
+fn store_errors_name_the_config_key_and_the_file() {
     let dir = TempDir::new().unwrap();
-    let cut = dir.path().join("cut.jks");
-    let whole = fs::read(stored("server.jks", "").location.unwrap()).unwrap();
-    fs::write(&cut, &whole[..500]).unwrap();
+    let truncated = dir.path().join("cut.jks");
+    let intact = fs::read(test_store("server.jks", "").location.unwrap()).unwrap();
+    fs::write(&truncated, &intact[..500]).unwrap();
     let at = |path: &Path| StoreFile {
         location: Some(path.to_owned()),
         ..StoreFile::default()
     };
     let empty = dir.path().join("empty.pem");
     fs::write(&empty, "").unwrap();
-    for (file, what) in [
-        (stored("server.jks", "friend"), "the password is wrong"),
-        (stored("server.jks", ""), "the password is wrong"),
-        (stored("server.p12", "friend"), "the password is wrong"),
-        (stored("encrypted.pem", "friend"), "the password is wrong"),
-        (stored("trust.jks", PASSWORD), "has no private key"),
-        (stored("ca.pem", PASSWORD), "has no private key"),
-        (stored("missing.jks", PASSWORD), "No such file"),
-        (at(&cut), "the file is truncated"),
+    for (file, expected) in [
+        (test_store("server.jks", "friend"), "the password is wrong"),
+        (test_store("server.jks", ""), "the password is wrong"),
+        (test_store("server.p12", "friend"), "the password is wrong"),
+        (
+            test_store("encrypted.pem", "friend"),
+            "the password is wrong",
+        ),
+        (test_store("trust.jks", PASSWORD), "has no private key"),
+        (test_store("ca.pem", PASSWORD), "has no private key"),
+        (test_store("missing.jks", PASSWORD), "No such file"),
+        (at(&truncated), "the file is truncated"),
         (at(&empty), "has no private key"),
     ] {
-        let told = load_keys(&file).err().unwrap();
+        let error = load_keys(&file).err().unwrap();
         let name = file.location.unwrap().display().to_string();
         let begin = format!("ssl.keyStore.location={name}: ");
-        assert!(told.starts_with(&begin) && told.contains(what), "{told}");
-        assert!(!told.contains("friend"), "{told}");
+        assert!(
+            error.starts_with(&begin) && error.contains(expected),
+            "{error}"
+        );
+        assert!(!error.contains("friend"), "{error}");
     }
-    for file in [stored("openssl.p12", PASSWORD), at(&empty)] {
-        let told = store::trusted(&file, "ssl.trustStore").err().unwrap();
-        assert!(told.contains("has no trusted certificate"), "{told}");
+    for file in [test_store("openssl.p12", PASSWORD), at(&empty)] {
+        let error = keystore::trusted(&file, "ssl.trustStore").err().unwrap();
+        assert!(error.contains("has no trusted certificate"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn a_password_may_lie_in_a_file() {
+async fn password_can_be_read_from_a_file() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("password");
     fs::write(&path, format!("{PASSWORD}\r\n")).unwrap();
-    let mut file = stored("server.jks", "another");
+    let mut file = test_store("server.jks", "another");
     file.password_path = Some(path);
     assert!(load_keys(&file).is_ok());
 }
 
 #[tokio::test]
-async fn whoever_is_refused_is_told_why() {
+async fn rejected_certificate_is_reported_with_the_reason() {
     let dir = TempDir::new().unwrap();
-    let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
+    let (ours, theirs) = (TestCa::new("ours"), TestCa::new("theirs"));
     let side = |name: &str, own: &str, trusted: &str| settings(dir.path(), name, own, trusted);
     let both = ours.pem() + &theirs.pem();
     let good = ours.issue("server", &["127.0.0.1"], 2999);
-    let server = Side::start(&side("server", &good, &ours.pem())).unwrap();
+    let server = ReloadableTls::start(&side("server", &good, &ours.pem())).unwrap();
     let dial = async |name: &str, own: String| {
-        let dials = Side::start(&side(name, &own, &both)).unwrap();
-        shake(&dials, &server).await
+        let dials = ReloadableTls::start(&side(name, &own, &both)).unwrap();
+        handshake(&dials, &server).await
     };
-    let (_, told) = dial("a", ours.issue("a", &[], 2999)).await;
-    assert_eq!(told, Ok(()));
-    let (_, told) = dial("old", ours.issue("old", &[], 2002)).await;
-    let told = told.unwrap_err();
+    let (_, result) = dial("a", ours.issue("a", &[], 2999)).await;
+    assert_eq!(result, Ok(()));
+    let (_, result) = dial("old", ours.issue("old", &[], 2002)).await;
+    let error = result.unwrap_err();
     assert!(
-        told.starts_with(r#"certificate "CN=old" expired on Dec 31"#),
-        "{told}"
+        error.starts_with(r#"certificate "CN=old" expired on Dec 31"#),
+        "{error}"
     );
-    let (heard, told) = dial("stranger", theirs.issue("stranger", &[], 2999)).await;
+    let (client_result, server_result) =
+        dial("stranger", theirs.issue("stranger", &[], 2999)).await;
     assert!(
-        told.unwrap_err()
+        server_result
+            .unwrap_err()
             .contains(r#"its issuer "CN=theirs" is not in ssl.quorum.trustStore.location=/"#)
     );
     assert!(
-        heard
+        client_result
             .unwrap_err()
             .contains("rejected this server's certificate")
     );
 
     let mut strict = side("strict", &good, &(ours.pem() + &ours.revoke("lost")));
     strict.crl = true;
-    let strict = Side::start(&strict).unwrap();
-    for (name, verdict) in [
+    let strict = ReloadableTls::start(&strict).unwrap();
+    for (name, expected) in [
         ("kept one", Ok(())),
         ("lost", Err(r#"certificate "CN=lost" was revoked"#)),
     ] {
         let dials = side(name, &ours.issue(name, &[], 2999), &both);
-        let (_, told) = shake(&Side::start(&dials).unwrap(), &strict).await;
-        assert_eq!(told, verdict.map_err(str::to_owned), "{name}");
+        let (_, result) = handshake(&ReloadableTls::start(&dials).unwrap(), &strict).await;
+        assert_eq!(result, expected.map_err(str::to_owned), "{name}");
     }
     let mut without_list = side("none", &good, &ours.pem());
     without_list.crl = true;
-    let told = Side::start(&without_list).unwrap_err();
-    assert!(told.contains("ssl.quorum.crl=true: no CRL"), "{told}");
+    let error = ReloadableTls::start(&without_list).unwrap_err();
+    assert!(error.contains("ssl.quorum.crl=true: no CRL"), "{error}");
 }
 
 #[tokio::test]
-async fn who_shows_no_certificate_is_served_only_where_none_is_needed() {
+async fn client_without_certificate_is_served_only_if_none_is_required() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new("ours");
+    let ours = TestCa::new("ours");
     let own = ours.issue("server", &["127.0.0.1"], 2999);
     let mut server = settings(dir.path(), "server", &own, &ours.pem());
     let mut bare = server.clone();
     bare.key_store = StoreFile::default();
-    for (asked, is_served) in [(ClientAuth::Need, false), (ClientAuth::Want, true)] {
-        server.client_auth = asked;
+    for (client_auth, is_served) in [(ClientAuth::Need, false), (ClientAuth::Want, true)] {
+        server.client_auth = client_auth;
         let (dialled, accepted) = pair().await;
-        let (caller, socket) = (
-            Caller::of(&bare, None).unwrap(),
+        let (client, socket) = (
+            TlsClient::from_settings(&bare, None).unwrap(),
             dialled.into_std().unwrap(),
         );
         socket.set_nonblocking(false).unwrap();
-        let calling = tokio::task::spawn_blocking(move || caller.enter(socket, "127.0.0.1"));
-        let side = Side::start(&server).unwrap();
-        let served = side.accept(accepted, Accepts::Secure).await.is_ok();
+        let calling = tokio::task::spawn_blocking(move || client.connect(socket, "127.0.0.1"));
+        let side = ReloadableTls::start(&server).unwrap();
+        let served = side.accept(accepted, TlsMode::TlsOnly).await.is_ok();
         assert_eq!(served, is_served);
         drop(calling.await);
     }
@@ -287,34 +307,38 @@ async fn a_certificate_in_the_trust_store_is_trusted_as_it_is() {
         let certificate = params.self_signed(&key).unwrap().pem();
         (certificate.clone() + &key.serialize_pem(), certificate)
     };
-    let ((one, one_shown), (two, two_shown)) = (make(), make());
-    let one = Side::start(&settings(dir.path(), "one", &one, &two_shown)).unwrap();
-    let two = Side::start(&settings(dir.path(), "two", &two, &one_shown)).unwrap();
-    assert_eq!(shake(&one, &two).await, (Ok(()), Ok(())));
+    let ((one, one_cert), (two, two_cert)) = (make(), make());
+    let one = ReloadableTls::start(&settings(dir.path(), "one", &one, &two_cert)).unwrap();
+    let two = ReloadableTls::start(&settings(dir.path(), "two", &two, &one_cert)).unwrap();
+    assert_eq!(handshake(&one, &two).await, (Ok(()), Ok(())));
 }
 
 #[tokio::test]
-async fn who_comes_without_tls_or_says_nothing_is_not_waited_for() {
+async fn plaintext_or_stalled_handshake_is_rejected() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new("ours");
+    let ours = TestCa::new("ours");
     let own = ours.issue("server", &[], 2999);
     let mut settings = settings(dir.path(), "server", &own, &ours.pem());
     settings.handshake_timeout_ms = 50;
-    let side = Side::start(&settings).unwrap();
-    for (said, accepts, told) in [
-        (&b"\0\0\0\x2c"[..], Accepts::Secure, "does not use TLS"),
-        (b"\x16garbage", Accepts::Both, "not valid TLS"),
-        (b"\x16\x03\x01", Accepts::Both, "timed out after 50 ms"),
-        (b"", Accepts::Secure, "timed out after 50 ms"),
+    let side = ReloadableTls::start(&settings).unwrap();
+    for (sent, mode, expected) in [
+        (&b"\0\0\0\x2c"[..], TlsMode::TlsOnly, "does not use TLS"),
+        (b"\x16garbage", TlsMode::TlsOrPlain, "not valid TLS"),
+        (
+            b"\x16\x03\x01",
+            TlsMode::TlsOrPlain,
+            "timed out after 50 ms",
+        ),
+        (b"", TlsMode::TlsOnly, "timed out after 50 ms"),
     ] {
         let (mut client, accepted) = pair().await;
-        client.write_all(said).await.unwrap();
-        let error = side.accept(accepted, accepts).await.unwrap_err();
-        assert!(error.to_string().contains(told), "{said:?}: {error}");
+        client.write_all(sent).await.unwrap();
+        let error = side.accept(accepted, mode).await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{sent:?}: {error}");
     }
     let (mut client, accepted) = pair().await;
     client.write_all(b"ruok").await.unwrap();
-    let plain = side.accept(accepted, Accepts::Both).await.unwrap();
+    let plain = side.accept(accepted, TlsMode::TlsOrPlain).await.unwrap();
     let mut word = [0; 4];
     plain.unwrap_err().read_exact(&mut word).await.unwrap();
     assert_eq!(&word, b"ruok", "nothing was taken from the stream");
@@ -322,47 +346,47 @@ async fn who_comes_without_tls_or_says_nothing_is_not_waited_for() {
 
 /// Updates the files as Kubernetes does, by redirecting a symlink to their directory.
 #[tokio::test]
-async fn renewed_files_are_taken_up_and_broken_ones_are_not() {
+async fn changed_files_are_reloaded_unless_invalid() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new("ours");
+    let ours = TestCa::new("ours");
     let publish = |version: &str, own: &str| {
-        let folder = dir.path().join(version);
-        fs::create_dir(&folder).unwrap();
-        fs::write(folder.join("own.pem"), own).unwrap();
-        std::os::unix::fs::symlink(&folder, dir.path().join("new")).unwrap();
+        let version_dir = dir.path().join(version);
+        fs::create_dir(&version_dir).unwrap();
+        fs::write(version_dir.join("own.pem"), own).unwrap();
+        std::os::unix::fs::symlink(&version_dir, dir.path().join("new")).unwrap();
         fs::rename(dir.path().join("new"), dir.path().join("data")).unwrap();
     };
     publish("1", &ours.issue("first", &[], 2999));
     let mut settings = settings(dir.path(), "server", "", &ours.pem());
     settings.key_store.location = Some(dir.path().join("data/own.pem"));
-    let side = Side::start(&settings).unwrap();
-    let shows = async || {
+    let side = ReloadableTls::start(&settings).unwrap();
+    let presented_name = async || {
         let (dialled, accepted) = pair().await;
         let (dialled, accepted) = tokio::join!(
             side.connect(dialled),
-            side.accept(accepted, Accepts::Secure)
+            side.accept(accepted, TlsMode::TlsOnly)
         );
         let before = accepted.unwrap().unwrap();
-        let name = subject(shown(&dialled.unwrap()).unwrap()).unwrap();
+        let name = subject(peer_certificate(&dialled.unwrap()).unwrap()).unwrap();
         (name, before)
     };
-    let (name, _before) = shows().await;
+    let (name, _before) = presented_name().await;
     assert_eq!(name, "CN=first");
     publish("2", &ours.issue("second", &[], 2999));
-    side.renew(Cause::Time);
-    assert_eq!(shows().await.0, "CN=second");
+    side.reload(ReloadTrigger::Interval);
+    assert_eq!(presented_name().await.0, "CN=second");
     publish("3", "no certificate");
-    side.renew(Cause::Time);
-    assert_eq!(shows().await.0, "CN=second");
+    side.reload(ReloadTrigger::Interval);
+    assert_eq!(presented_name().await.0, "CN=second");
     publish("4", &ours.issue("fourth", &[], 2999));
-    side.renew(Cause::Time);
-    assert_eq!(shows().await.0, "CN=fourth");
+    side.reload(ReloadTrigger::Interval);
+    assert_eq!(presented_name().await.0, "CN=fourth");
 }
 
 #[tokio::test]
-async fn files_that_are_not_to_be_taken_up_wait_for_somebody_to_ask() {
+async fn without_auto_reload_files_are_reloaded_only_on_sighup() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new("ours");
+    let ours = TestCa::new("ours");
     let mut settings = settings(
         dir.path(),
         "server",
@@ -370,27 +394,27 @@ async fn files_that_are_not_to_be_taken_up_wait_for_somebody_to_ask() {
         &ours.pem(),
     );
     settings.reloads = false;
-    let side = Side::start(&settings).unwrap();
-    let first = side.present();
+    let side = ReloadableTls::start(&settings).unwrap();
+    let first = side.current();
     let own = settings.key_store.location.unwrap();
     fs::write(own, ours.issue("the second", &[], 2999)).unwrap();
-    side.renew(Cause::Time);
-    assert!(Arc::ptr_eq(&first, &side.present()));
-    side.renew(Cause::Hangup);
-    assert!(!Arc::ptr_eq(&first, &side.present()));
+    side.reload(ReloadTrigger::Interval);
+    assert!(Arc::ptr_eq(&first, &side.current()));
+    side.reload(ReloadTrigger::Hangup);
+    assert!(!Arc::ptr_eq(&first, &side.current()));
 }
 
 /// A client that reads slowly receives all data, in order.
 #[tokio::test]
-async fn what_does_not_leave_at_once_leaves_later() {
+async fn try_write_delivers_everything_after_would_block() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new("ours");
+    let ours = TestCa::new("ours");
     let own = ours.issue("server", &[], 2999);
-    let side = Side::start(&settings(dir.path(), "server", &own, &ours.pem())).unwrap();
+    let side = ReloadableTls::start(&settings(dir.path(), "server", &own, &ours.pem())).unwrap();
     let (dialled, accepted) = pair().await;
     let (dialled, accepted) = tokio::join!(
         side.connect(dialled),
-        side.accept(accepted, Accepts::Secure)
+        side.accept(accepted, TlsMode::TlsOnly)
     );
     let mut stream = Stream::from(accepted.unwrap().unwrap());
     let bytes: Vec<u8> = (0..12_000_000_u32).map(|n| (n / 3) as u8).collect();
@@ -422,45 +446,48 @@ async fn what_does_not_leave_at_once_leaves_later() {
 }
 
 #[tokio::test]
-async fn a_server_can_be_asked_with_nothing_but_its_own_files() {
+async fn local_client_connects_with_only_the_servers_key_store() {
     use std::io::{Read, Write};
 
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new("ours");
+    let ours = TestCa::new("ours");
     let own = ours.issue("server", &[], 2999);
     let settings = settings(dir.path(), "server", &own, &ours.pem());
-    let side = Side::start(&settings).unwrap();
+    let side = ReloadableTls::start(&settings).unwrap();
     let (dialled, accepted) = pair().await;
     let dialled = dialled.into_std().unwrap();
     dialled.set_nonblocking(false).unwrap();
-    let asking = tokio::task::spawn_blocking(move || {
-        let mut stream = Visitor::of(&settings).unwrap().enter(dialled).unwrap();
+    let client = tokio::task::spawn_blocking(move || {
+        let mut stream = LocalTlsClient::from_settings(&settings)
+            .unwrap()
+            .connect(dialled)
+            .unwrap();
         stream.write_all(b"ruok").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     });
-    let accepted = side.accept(accepted, Accepts::Secure).await.unwrap();
+    let accepted = side.accept(accepted, TlsMode::TlsOnly).await.unwrap();
     let mut stream = accepted.expect("the connection uses TLS");
     let mut word = [0; 4];
     stream.read_exact(&mut word).await.unwrap();
     assert_eq!(&word, b"ruok");
     stream.write_all(b"imok").await.unwrap();
     stream.shutdown().await.unwrap();
-    assert_eq!(asking.await.unwrap(), "imok");
+    assert_eq!(client.await.unwrap(), "imok");
 }
 
 /// No later write follows that could flush the remaining data.
 #[tokio::test]
-async fn what_was_sent_on_a_half_has_left_in_full() {
+async fn write_half_send_flushes_all_data() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new("ours");
+    let ours = TestCa::new("ours");
     let own = ours.issue("server", &[], 2999);
-    let side = Side::start(&settings(dir.path(), "server", &own, &ours.pem())).unwrap();
+    let side = ReloadableTls::start(&settings(dir.path(), "server", &own, &ours.pem())).unwrap();
     let (dialled, accepted) = pair().await;
     let (dialled, accepted) = tokio::join!(
         side.connect(dialled),
-        side.accept(accepted, Accepts::Secure)
+        side.accept(accepted, TlsMode::TlsOnly)
     );
     let (_read, mut write) = Stream::from(accepted.unwrap().unwrap()).into_split();
     let bytes = vec![7; 12_000_000];
@@ -472,7 +499,7 @@ async fn what_was_sent_on_a_half_has_left_in_full() {
 }
 
 #[test]
-fn java_and_rustls_mean_the_same_cipher_suites() {
+fn cipher_suite_names_match_java() {
     #[expect(deprecated, reason = "the server uses the same provider")]
     let provider = rustls::crypto::ring::default_provider();
     let suites = provider.cipher_suites.iter();
@@ -483,7 +510,7 @@ fn java_and_rustls_mean_the_same_cipher_suites() {
 #[tokio::test]
 async fn pem_sections_are_found_wherever_they_start() {
     let dir = TempDir::new().unwrap();
-    let (ca, other) = (Authority::new("ca"), Authority::new("other").pem());
+    let (ca, other) = (TestCa::new("ca"), TestCa::new("other").pem());
     let (first, own) = (ca.pem(), ca.issue("own", &[], 2999));
     let prefixed = |lead: &str| -> String {
         let lines = first.lines().map(|line| [lead, line, "\n"].concat());
@@ -503,7 +530,7 @@ async fn pem_sections_are_found_wherever_they_start() {
         (first.replacen('\n', "\n?", 1), None),
     ] {
         let side = settings(dir.path(), "a", &own, &format!("{text}{other}"));
-        let found = store::trusted(&side.trust_store, "ssl.trustStore");
+        let found = keystore::trusted(&side.trust_store, "ssl.trustStore");
         assert_eq!(found.ok().map(|it| it.len()), count, "{text}");
     }
     let (certificate, key) = own.split_at(own.find("-----BEGIN PRIVATE").unwrap());
@@ -515,6 +542,6 @@ async fn pem_sections_are_found_wherever_they_start() {
         own.replace('\n', "\r\n"),
     ] {
         let side = settings(dir.path(), "b", &text, &first);
-        assert!(Side::start(&side).is_ok(), "{text}");
+        assert!(ReloadableTls::start(&side).is_ok(), "{text}");
     }
 }

@@ -22,9 +22,9 @@ use openssl::x509::{X509Ref, X509StoreContext};
 use rustls::pki_types::CertificateDer;
 use x509_parser::time::ASN1Time;
 
-use super::certificate::{AlgorithmPolicy, Certificate, Purpose};
+use super::certificate::{AlgorithmPolicy, Certificate, CertificateRole};
 use super::constraints;
-use super::revocation::Revocations;
+use super::revocation::RevocationLists;
 
 /// Maximum number of certificates that a peer may present, as in Java.
 const CHAIN_LENGTH_MAX: usize = 10;
@@ -37,7 +37,7 @@ pub(super) struct Validator {
     /// One OpenSSL store per CA. In a shared store OpenSSL would try only the first of several CAs
     /// with the same name, which breaks the rollover of a CA key.
     anchors: Vec<(Certificate, X509Store)>,
-    revocations: Option<Revocations>,
+    revocations: Option<RevocationLists>,
     policy: AlgorithmPolicy,
 }
 
@@ -67,7 +67,7 @@ impl Validator {
     pub(super) fn new(
         source: String,
         trusted: Vec<Certificate>,
-        revocations: Option<Revocations>,
+        revocations: Option<RevocationLists>,
         policy: AlgorithmPolicy,
     ) -> Result<Self, String> {
         let cas = trusted.iter().filter(|certificate| certificate.is_ca());
@@ -90,7 +90,7 @@ impl Validator {
     /// Returns warnings about revocation lists that are out of date or soon will be.
     pub(super) fn warnings(&self) -> Vec<String> {
         let revocations = self.revocations.iter();
-        revocations.flat_map(Revocations::warnings).collect()
+        revocations.flat_map(RevocationLists::warnings).collect()
     }
 
     /// Validates a leaf with the certificates that the peer sent after it.
@@ -101,7 +101,7 @@ impl Validator {
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        purpose: Purpose,
+        purpose: CertificateRole,
         now: ASN1Time,
     ) -> Result<(), String> {
         if intermediates.len() >= CHAIN_LENGTH_MAX {
@@ -113,7 +113,7 @@ impl Validator {
         let presented: Option<Vec<_>> = presented.map(|der| Certificate::parse(der)).collect();
         let presented = presented.ok_or("a certificate of the chain is malformed")?;
         let leaf = &presented[0];
-        leaf.check_key(self.policy).map_err(about(leaf))?;
+        leaf.check_key(self.policy).map_err(with_subject(leaf))?;
         if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
             return Ok(());
         }
@@ -178,11 +178,13 @@ impl Validator {
     fn check_path(
         &self,
         path: &[&Certificate],
-        purpose: Purpose,
+        purpose: CertificateRole,
         now: ASN1Time,
     ) -> Result<(), String> {
         for (subject, issuer) in path.iter().zip(&path[1..]) {
-            let key = issuer.check_key(self.policy).map_err(about(issuer))?;
+            let key = issuer
+                .check_key(self.policy)
+                .map_err(with_subject(issuer))?;
             let check = || {
                 subject.check_validity(now)?;
                 subject.check_signature_algorithm(self.policy)?;
@@ -191,7 +193,7 @@ impl Validator {
                 let mut revocations = self.revocations.iter();
                 revocations.try_for_each(|lists| lists.check(subject, issuer, &key, now))
             };
-            check().map_err(about(subject))?;
+            check().map_err(with_subject(subject))?;
         }
         for (index, subject) in path.iter().enumerate() {
             // Java ignores the anchor's constraints, so they are not held against the common name
@@ -202,10 +204,12 @@ impl Validator {
                 _ => path.len() - 1,
             };
             for ca in path[..end].iter().skip(index + 1) {
-                constraints::check_common_names(subject, ca).map_err(about(subject))?;
+                constraints::check_common_names(subject, ca).map_err(with_subject(subject))?;
             }
         }
-        path[0].check_purpose(purpose).map_err(about(path[0]))
+        path[0]
+            .check_purpose(purpose)
+            .map_err(with_subject(path[0]))
     }
 
     fn explain_missing_anchor(&self, presented: &[Certificate]) -> String {
@@ -226,7 +230,7 @@ impl Validator {
 }
 
 /// Returns a function that turns the phrase of a failed check into a sentence.
-pub(super) fn about(certificate: &Certificate) -> impl Fn(String) -> String {
+pub(super) fn with_subject(certificate: &Certificate) -> impl Fn(String) -> String {
     move |phrase| format!("certificate {certificate} {phrase}")
 }
 

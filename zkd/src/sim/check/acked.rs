@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Acked, Asked, Violation};
+use super::{AckedWrite, Violation, WriteRequest};
 use crate::error::ErrorCode;
 use crate::ids::Zxid;
 use crate::jute::{Reader, Record};
@@ -15,7 +15,7 @@ use crate::record::txn::{MultiTxn, SetDataTxn, Txn, TxnRecord};
 /// Checks an acknowledged write against the history. This runs when the response arrives, and again
 /// at the end of the run.
 pub(super) fn check(
-    acked: &Acked,
+    acked: &AckedWrite,
     committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
 ) -> Option<Violation> {
     let Some((record, _)) = committed.get(&acked.zxid) else {
@@ -28,36 +28,40 @@ pub(super) fn check(
     let is_end = matches!(record.txn, Txn::CloseSession(_));
     let ours =
         record.header.client_id == acked.session && (record.header.cxid == acked.xid || is_end);
-    (!ours || !became(&acked.asked, acked.err, &record.txn)).then(|| Violation {
+    (!ours || !matches_txn(&acked.asked, acked.err, &record.txn)).then(|| Violation {
         rule: "AnswerOfAnother",
         evidence: format!("{acked:?} appears in the history as {record:?}"),
     })
 }
 
 /// Returns the violation for a transaction that was the response to two requests.
-pub(super) fn told_twice(acked: &Acked) -> Violation {
+pub(super) fn duplicate_response(acked: &AckedWrite) -> Violation {
     Violation {
         rule: "AnswerOfAnother",
-        evidence: format!("{acked:?} is the second request that got this transaction as its response"),
+        evidence: format!(
+            "{acked:?} is the second request that got this transaction as its response"
+        ),
     }
 }
 
 /// Returns true if `request`, whose response had the code `err`, can have produced `txn`.
-fn became(asked: &Asked, err: ErrorCode, txn: &Txn) -> bool {
+fn matches_txn(request: &WriteRequest, err: ErrorCode, txn: &Txn) -> bool {
     if err != ErrorCode::Ok {
         return matches!(txn, Txn::Error(error) if error.code == err.code());
     }
-    match (asked.op, txn) {
+    match (request.op, txn) {
         (OpCode::Create, Txn::Create(create)) => {
-            create.path.starts_with(&asked.path) && create.data == asked.data
+            create.path.starts_with(&request.path) && create.data == request.data
         }
-        (OpCode::SetData, Txn::SetData(set)) => set.path == asked.path && set.data == asked.data,
-        (OpCode::Reconfig, Txn::SetData(set)) => set.path == asked.path,
-        (OpCode::Delete, Txn::Delete(delete)) => delete.path == asked.path,
+        (OpCode::SetData, Txn::SetData(set)) => {
+            set.path == request.path && set.data == request.data
+        }
+        (OpCode::Reconfig, Txn::SetData(set)) => set.path == request.path,
+        (OpCode::Delete, Txn::Delete(delete)) => delete.path == request.path,
         // The response to a failed multi has no error in its header.
         (OpCode::Multi, Txn::Error(_)) => true,
         (OpCode::Multi, Txn::Multi(multi)) => {
-            multi.ops.iter().any(|op| op.kind < 0) || first_value(multi) == asked.data
+            multi.ops.iter().any(|op| op.kind < 0) || first_value(multi) == request.data
         }
         (OpCode::CloseSession, Txn::CloseSession(_)) => true,
         _ => false,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{Delivered, Violation};
+use super::{TxnDelivery, Violation};
 use crate::ids::Zxid;
 use crate::record::txn::TxnRecord;
 
 pub(super) fn check(
-    delivered: &Delivered<'_>,
+    delivered: &TxnDelivery<'_>,
     committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
 ) -> Option<Violation> {
     let record = delivered.record;

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Delivered, Violation};
+use super::{TxnDelivery, Violation};
 use crate::ids::{ServerId, Zxid};
 use crate::record::txn::TxnRecord;
 use crate::tree::DataTree;
 
 pub(super) fn check(
-    delivered: &Delivered<'_>,
+    delivered: &TxnDelivery<'_>,
     committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
 ) -> Option<Violation> {
     let zxid = delivered.record.header.zxid;

@@ -19,7 +19,9 @@ pub(super) fn check_final(server: ServerId, tree: &DataTree) -> Option<Violation
         if owner != SessionId::NONE && !tree.sessions().contains_key(&owner) {
             return Some(Violation {
                 rule: "EphemeralOutlivesSession",
-                evidence: format!("server {server} holds {path} of session {owner}, which has ended"),
+                evidence: format!(
+                    "server {server} holds {path} of session {owner}, which has ended"
+                ),
             });
         }
         let base = if path == "/" { "" } else { &path };
@@ -29,7 +31,7 @@ pub(super) fn check_final(server: ServerId, tree: &DataTree) -> Option<Violation
 }
 
 /// Returns the path that an operation of a multi deletes, if it is a delete.
-fn deleted(op: &MultiOp) -> Option<String> {
+fn deleted_path(op: &MultiOp) -> Option<String> {
     let data = op
         .data
         .as_deref()
@@ -71,7 +73,7 @@ pub(super) fn check_history(
             }
             // A session with many ephemerals is closed in several transactions.
             Txn::Multi(multi) => {
-                for path in multi.ops.iter().filter_map(deleted) {
+                for path in multi.ops.iter().filter_map(deleted_path) {
                     for paths in owned.values_mut() {
                         paths.remove(path.as_str());
                     }
@@ -120,7 +122,7 @@ fn delete_was_proposed(path: &str, proposed: &BTreeMap<Zxid, (ServerId, TxnRecor
         Txn::Multi(multi) => multi
             .ops
             .iter()
-            .any(|op| deleted(op).as_deref() == Some(path)),
+            .any(|op| deleted_path(op).as_deref() == Some(path)),
         _ => false,
     })
 }

@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{Delivered, Reign, Violation};
+use super::{EpochStart, TxnDelivery, Violation};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::record::txn::TxnRecord;
 
 pub(super) fn check(
-    delivered: &Delivered<'_>,
+    delivered: &TxnDelivery<'_>,
     proposed: &BTreeMap<Zxid, (ServerId, TxnRecord)>,
-    reigns: &BTreeMap<Epoch, Reign>,
+    epoch_starts: &BTreeMap<Epoch, EpochStart>,
 ) -> Option<Violation> {
-    let Delivered { server, record, .. } = *delivered;
+    let TxnDelivery { server, record, .. } = *delivered;
     let zxid = record.header.zxid;
     let is_proposed = proposed.get(&zxid).is_some_and(|(_, txn)| txn == record);
-    (!is_proposed || !reigns.contains_key(&zxid.epoch())).then(|| Violation {
+    (!is_proposed || !epoch_starts.contains_key(&zxid.epoch())).then(|| Violation {
         rule: "Integrity",
         evidence: format!("server {server} delivered {record:?}, which no leader proposed"),
     })

@@ -20,6 +20,8 @@ pub(super) fn check(
             true => "Leadership1",
             false => "Leadership2",
         },
-        evidence: format!("a quorum accepted epoch {epoch} from both server {known} and server {server}"),
+        evidence: format!(
+            "a quorum accepted epoch {epoch} from both server {known} and server {server}"
+        ),
     })
 }

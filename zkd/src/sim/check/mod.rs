@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::primary_integrity::Reign;
+use self::primary_integrity::EpochStart;
 pub(super) use self::rewind::HistoryPoint;
 use self::rewind::Losses;
 use super::Coverage;
@@ -33,6 +33,9 @@ use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::DataTree;
+
+#[doc(hidden)]
+pub use crate::compat::in_sim_check::*;
 
 /// Violation of a checked property.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +54,7 @@ impl fmt::Display for Violation {
 
 /// Response that a client received for a write, together with the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acked {
+pub struct AckedWrite {
     /// The zxid in the response, which identifies the write's transaction.
     pub zxid: Zxid,
     /// The session that sent the write.
@@ -60,7 +63,7 @@ pub struct Acked {
     pub xid: Xid,
     /// The request. Its xid alone is ambiguous, because many clients restart the count on each
     /// connection.
-    pub asked: Asked,
+    pub asked: WriteRequest,
     /// The result code in the response.
     pub err: ErrorCode,
     /// For a create, the path in the response.
@@ -71,7 +74,7 @@ pub struct Acked {
 
 /// Write request as its client sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct WriteRequest {
     /// The operation.
     pub op: OpCode,
     /// The path; for a sequential create, the prefix before the sequence number.
@@ -82,7 +85,7 @@ pub struct Asked {
 
 /// Read by a session that had lost a connection with writes in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct OwnRead {
+pub(super) struct ReadAfterReconnect {
     /// The zxid in the response.
     pub(super) zxid: Zxid,
     /// The session that read.
@@ -95,7 +98,7 @@ pub(super) struct OwnRead {
 
 /// The newest writes that had been acknowledged to any client at one point in time.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Floor {
+pub(super) struct AckedWatermark {
     /// The zxid of the newest acknowledged write.
     pub(super) zxid: Zxid,
     /// The zxid of the newest acknowledged change of each path.
@@ -104,7 +107,7 @@ pub(super) struct Floor {
 
 /// Delivery of one transaction on one server.
 #[derive(Clone, Copy, Debug)]
-pub struct Delivered<'a> {
+pub struct TxnDelivery<'a> {
     /// The delivering server.
     pub server: ServerId,
     /// The zxid that this server delivered last or, if none since loading, the last zxid of its
@@ -126,19 +129,19 @@ pub struct Checks {
     committed: BTreeMap<Zxid, (TxnRecord, i64)>,
     /// Transactions that were committed only as part of a later leader's history. They have no
     /// digest.
-    taken_over: BTreeMap<Zxid, (TxnRecord, i64)>,
+    inherited_txns: BTreeMap<Zxid, (TxnRecord, i64)>,
     /// The leader of each epoch that a quorum has accepted.
     leaders: BTreeMap<Epoch, ServerId>,
-    reigns: BTreeMap<Epoch, Reign>,
+    epoch_starts: BTreeMap<Epoch, EpochStart>,
     proposed: BTreeMap<Zxid, (ServerId, TxnRecord)>,
     /// Last zxid and digest of the history with which the newest established leader started.
-    inherited: Option<(Zxid, i64)>,
-    floor: Floor,
+    inherited_end: Option<(Zxid, i64)>,
+    watermark: AckedWatermark,
     pub(super) coverage: Coverage,
-    acked: Vec<Acked>,
+    acked: Vec<AckedWrite>,
     /// Zxids of the transactions for which a client has received a response.
-    answered: BTreeSet<Zxid>,
-    own_reads: Vec<OwnRead>,
+    responded: BTreeSet<Zxid>,
+    own_reads: Vec<ReadAfterReconnect>,
     /// The zxid of the committed transaction that expired each session.
     expired: BTreeMap<SessionId, Zxid>,
     /// The entries of `expired` that have not yet been checked against what their clients assume.
@@ -149,7 +152,7 @@ pub struct Checks {
 
 impl Checks {
     /// Records and checks a transaction that a server delivered.
-    pub fn on_delivered(&mut self, delivered: &Delivered<'_>) {
+    pub fn on_delivered(&mut self, delivered: &TxnDelivery<'_>) {
         if self.losses.is_removed(delivered.record.header.zxid) {
             return;
         }
@@ -157,9 +160,10 @@ impl Checks {
             primary_order::check(delivered),
             total_order::check(delivered),
             agreement::check(delivered, &self.committed),
-            integrity::check(delivered, &self.proposed, &self.reigns),
+            integrity::check(delivered, &self.proposed, &self.epoch_starts),
             prefix_consistency::check(delivered, &self.committed),
-            primary_integrity::check(delivered, &self.reigns).filter(|_| !delivered.tentative),
+            primary_integrity::check(delivered, &self.epoch_starts)
+                .filter(|_| !delivered.tentative),
             // After a crash, a snapshot may contain committed transactions that the server's log
             // lacks. Its tree is then ahead of the deliveries until learner synchronization has
             // resent them.
@@ -248,27 +252,27 @@ impl Checks {
     /// Records that a quorum follows `server` in `epoch`. Its history, which is now committed, ends
     /// at `zxid` with `digest`.
     pub fn on_established(&mut self, server: ServerId, epoch: Epoch, zxid: Zxid, digest: i64) {
-        self.inherited = Some((zxid, digest));
-        let reign = Reign {
+        self.inherited_end = Some((zxid, digest));
+        let start = EpochStart {
             server,
-            end: zxid,
+            last_zxid: zxid,
             digest,
         };
-        let found = primary_integrity::check_begin(
+        let found = primary_integrity::check_start(
             epoch,
-            &reign,
-            &self.reigns,
+            &start,
+            &self.epoch_starts,
             &self.committed,
             &self.proposed,
         );
         self.violations.extend(found);
-        self.reigns.entry(epoch).or_insert(reign);
+        self.epoch_starts.entry(epoch).or_insert(start);
         // The inherited proposals are now committed, and clients whose connections survived the
         // failover receive responses for them.
         let mut expiries = Vec::new();
         for (zxid, (_, record)) in self.proposed.range(Zxid::new(zxid.epoch(), 0)..=zxid) {
             if !self.committed.contains_key(zxid) {
-                self.taken_over.insert(*zxid, (record.clone(), 0));
+                self.inherited_txns.insert(*zxid, (record.clone(), 0));
                 expiries.extend(is_expiry(record).then_some((record.header.client_id, *zxid)));
             }
         }
@@ -278,32 +282,32 @@ impl Checks {
     }
 
     /// Records and checks the response that a client received for a write.
-    pub fn on_acked(&mut self, acked: Acked) {
+    pub fn on_acked(&mut self, acked: AckedWrite) {
         let history = if self.committed.contains_key(&acked.zxid) {
             &self.committed
         } else {
-            &self.taken_over
+            &self.inherited_txns
         };
         self.violations.extend(acked::check(&acked, history));
-        if !self.answered.insert(acked.zxid) {
-            self.violations.push(acked::told_twice(&acked));
+        if !self.responded.insert(acked.zxid) {
+            self.violations.push(acked::duplicate_response(&acked));
         }
         if acked.err != ErrorCode::Ok {
             return;
         }
-        self.floor.raise(&acked);
+        self.watermark.raise(&acked);
         self.acked.push(acked);
     }
 
     /// Records a read by a session that had lost a connection with writes in flight.
-    pub(super) fn on_own_read(&mut self, read: OwnRead) {
+    pub(super) fn on_own_read(&mut self, read: ReadAfterReconnect) {
         self.coverage.own_reads += 1;
         self.own_reads.push(read);
     }
 
     /// Returns the newest writes that have been acknowledged to any client so far.
-    pub(super) fn floor(&self) -> Floor {
-        self.floor.clone()
+    pub(super) fn watermark(&self) -> AckedWatermark {
+        self.watermark.clone()
     }
 
     /// Records a violation that a client detected.
@@ -316,7 +320,7 @@ impl Checks {
     pub fn finish(&mut self, trees: &[(ServerId, &DataTree)]) {
         let newest = self.committed.iter().next_back();
         let end = newest.map(|(zxid, (_, digest))| (*zxid, *digest));
-        let end = end.max(self.inherited);
+        let end = end.max(self.inherited_end);
         for (server, tree) in trees {
             self.violations
                 .extend(end.and_then(|end| digest::check_final(*server, tree, end)));
@@ -325,7 +329,7 @@ impl Checks {
         }
         self.violations
             .extend(prefix_consistency::check_same_end(trees));
-        self.committed.append(&mut self.taken_over);
+        self.committed.append(&mut self.inherited_txns);
         self.violations
             .extend(own_writes::check_once(&self.committed));
         self.violations.extend(
@@ -348,7 +352,7 @@ impl Checks {
 
     /// Returns the acknowledged writes in the order in which their clients received the responses.
     #[must_use]
-    pub fn acked(&self) -> &[Acked] {
+    pub fn acked(&self) -> &[AckedWrite] {
         &self.acked
     }
 
@@ -358,7 +362,7 @@ impl Checks {
         Coverage {
             committed: self.committed.len() as u64,
             acknowledged: self.acked.len() as u64,
-            epochs: self.reigns.len() as u64,
+            epochs: self.epoch_starts.len() as u64,
             ..self.coverage
         }
     }

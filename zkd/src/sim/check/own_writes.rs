@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::acked::first_value;
-use super::{OwnRead, Violation};
+use super::{ReadAfterReconnect, Violation};
 use crate::ids::Zxid;
 use crate::record::txn::{Txn, TxnRecord};
 
 pub(super) fn check(
-    reads: &[OwnRead],
+    reads: &[ReadAfterReconnect],
     committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
 ) -> Option<Violation> {
-    let written: BTreeMap<_, _> = values(committed).collect();
+    let written: BTreeMap<_, _> = written_values(committed).collect();
     reads.iter().find_map(|read| {
         let values = read.written.iter();
         let late = values
@@ -36,7 +36,7 @@ pub(super) fn check(
 /// Checks that no value is written twice, because no client sends a write twice.
 pub(super) fn check_once(committed: &BTreeMap<Zxid, (TxnRecord, i64)>) -> Option<Violation> {
     let mut seen = BTreeMap::new();
-    values(committed).find_map(|(value, zxid)| {
+    written_values(committed).find_map(|(value, zxid)| {
         let first = seen.insert(value, zxid)?;
         Some(Violation {
             rule: "ExactlyOnce",
@@ -46,7 +46,9 @@ pub(super) fn check_once(committed: &BTreeMap<Zxid, (TxnRecord, i64)>) -> Option
 }
 
 /// Returns each written value with the zxid of its transaction.
-fn values(committed: &BTreeMap<Zxid, (TxnRecord, i64)>) -> impl Iterator<Item = (Bytes, Zxid)> {
+fn written_values(
+    committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
+) -> impl Iterator<Item = (Bytes, Zxid)> {
     committed.iter().filter_map(|(zxid, (record, _))| {
         let value = match &record.txn {
             Txn::Create(create) => create.data.clone(),

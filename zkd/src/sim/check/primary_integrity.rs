@@ -7,48 +7,52 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::{Delivered, Violation};
+use super::{TxnDelivery, Violation};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::record::txn::TxnRecord;
 
 /// A leader's state at the start of its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reign {
+pub(super) struct EpochStart {
     pub(super) server: ServerId,
     /// The last zxid of the leader's history.
-    pub(super) end: Zxid,
+    pub(super) last_zxid: Zxid,
     /// The digest of the leader's data tree.
     pub(super) digest: i64,
 }
 
 /// Checks the history and the digest with which a leader establishes `epoch`.
-pub(super) fn check_begin(
+pub(super) fn check_start(
     epoch: Epoch,
-    reign: &Reign,
-    reigns: &BTreeMap<Epoch, Reign>,
+    start: &EpochStart,
+    epoch_starts: &BTreeMap<Epoch, EpochStart>,
     committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
     proposed: &BTreeMap<Zxid, (ServerId, TxnRecord)>,
 ) -> Option<Violation> {
-    let Reign {
+    let EpochStart {
         server,
-        end,
+        last_zxid: end,
         digest,
-    } = *reign;
+    } = *start;
     let earlier = committed.range(..Zxid::new(epoch, 0)).next_back();
     if let Some((newest, _)) = earlier.filter(|(newest, _)| **newest > end) {
-        return Some(lacks(epoch, reign, *newest));
+        return Some(missing_txn(epoch, start, *newest));
     }
-    let foretold = || {
+    let expected = || {
         let (_, record) = proposed.get(&end)?;
         Some(record.digest.as_ref()?.tree_digest)
     };
     let known = committed.get(&end).map(|(_, digest)| *digest);
     // No transaction has counter 0; such a zxid stands for the history with which its epoch
     // started.
-    let begun = || reigns.get(&end.epoch()).filter(|_| end.counter() == 0);
+    let epoch_start = || {
+        epoch_starts
+            .get(&end.epoch())
+            .filter(|_| end.counter() == 0)
+    };
     let known = known
-        .or_else(foretold)
-        .or_else(|| begun().map(|reign| reign.digest));
+        .or_else(expected)
+        .or_else(|| epoch_start().map(|start| start.digest));
     known.filter(|known| *known != digest).map(|known| Violation {
         rule: "PrimaryIntegrity",
         evidence: format!(
@@ -59,21 +63,21 @@ pub(super) fn check_begin(
 
 /// Checks that the leaders of all later epochs started with a transaction that was just delivered.
 pub(super) fn check(
-    delivered: &Delivered<'_>,
-    reigns: &BTreeMap<Epoch, Reign>,
+    delivered: &TxnDelivery<'_>,
+    epoch_starts: &BTreeMap<Epoch, EpochStart>,
 ) -> Option<Violation> {
     let zxid = delivered.record.header.zxid;
-    let mut later = reigns.range((Excluded(zxid.epoch()), Unbounded));
-    let (epoch, reign) = later.find(|(_, reign)| reign.end < zxid)?;
-    Some(lacks(*epoch, reign, zxid))
+    let mut later = epoch_starts.range((Excluded(zxid.epoch()), Unbounded));
+    let (epoch, start) = later.find(|(_, start)| start.last_zxid < zxid)?;
+    Some(missing_txn(*epoch, start, zxid))
 }
 
-fn lacks(epoch: Epoch, reign: &Reign, zxid: Zxid) -> Violation {
+fn missing_txn(epoch: Epoch, start: &EpochStart, zxid: Zxid) -> Violation {
     Violation {
         rule: "PrimaryIntegrity",
         evidence: format!(
             "server {} leads epoch {epoch} with a history that ends at {}, and {zxid} was committed before",
-            reign.server, reign.end
+            start.server, start.last_zxid
         ),
     }
 }

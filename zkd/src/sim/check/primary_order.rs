@@ -3,9 +3,9 @@
 //!
 //! GlobalPrimaryOrder: the transactions of an earlier leader precede those of a later one.
 
-use super::{Delivered, Violation};
+use super::{TxnDelivery, Violation};
 
-pub(super) fn check(delivered: &Delivered<'_>) -> Option<Violation> {
+pub(super) fn check(delivered: &TxnDelivery<'_>) -> Option<Violation> {
     let (previous, zxid) = (delivered.previous, delivered.record.header.zxid);
     let rule = if zxid.epoch() < previous.epoch() {
         "GlobalPrimaryOrder"

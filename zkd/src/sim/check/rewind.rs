@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Checks, Floor, Violation};
+use super::{AckedWatermark, Checks, Violation};
 use crate::ids::{Epoch, Zxid};
 
 /// A zxid counter at least this high identifies a restored database. No run has that many
@@ -80,21 +80,22 @@ impl Checks {
         let newest = self.last_committed();
         let is_new_restore = start.zxid.counter() >= RESTORED_COUNTER_MIN
             && !self.losses.resumed_at.contains(&start.zxid);
-        let kept = if is_new_restore && let Some((backup, asked_in)) = self.losses.restore.take() {
-            self.check_restore(start, backup, asked_in);
-            self.losses.resumed_at.insert(start.zxid);
-            backup
-        } else if at_risk.is_some_and(|risk| {
-            start.zxid < newest
-                && newest <= risk.end
-                && self.committed_between(start.zxid, risk.start).is_none()
-        }) {
-            self.coverage.lossy_wipes += 1;
-            start
-        } else {
-            self.check_not_removed(epoch, start.zxid);
-            return None;
-        };
+        let kept =
+            if is_new_restore && let Some((backup, requested_in)) = self.losses.restore.take() {
+                self.check_restore(start, backup, requested_in);
+                self.losses.resumed_at.insert(start.zxid);
+                backup
+            } else if at_risk.is_some_and(|risk| {
+                start.zxid < newest
+                    && newest <= risk.end
+                    && self.committed_between(start.zxid, risk.start).is_none()
+            }) {
+                self.coverage.lossy_wipes += 1;
+                start
+            } else {
+                self.check_not_removed(epoch, start.zxid);
+                return None;
+            };
         self.rewind(kept);
         let removed = Zxid(kept.zxid.0 + 1)..Zxid::new(epoch, 0);
         self.losses.removed.push(removed.clone());
@@ -107,13 +108,13 @@ impl Checks {
         (*newest > after).then_some(*newest)
     }
 
-    fn check_restore(&mut self, start: HistoryPoint, backup: HistoryPoint, asked_in: Epoch) {
+    fn check_restore(&mut self, start: HistoryPoint, backup: HistoryPoint, requested_in: Epoch) {
         let newest = self.last_committed();
-        if newest.epoch() > asked_in {
+        if newest.epoch() > requested_in {
             self.violations.push(Violation {
                 rule: "AckedWriteLost",
                 evidence: format!(
-                    "a restore from epoch {asked_in} takes effect after {newest} was committed"
+                    "a restore from epoch {requested_in} takes effect after {newest} was committed"
                 ),
             });
         }
@@ -130,7 +131,7 @@ impl Checks {
         let is_known = self.losses.resumed_at.is_empty()
             || self.losses.resumed_at.contains(&end)
             || self.proposed.contains_key(&end)
-            || end.counter() == 0 && self.reigns.contains_key(&end.epoch());
+            || end.counter() == 0 && self.epoch_starts.contains_key(&end.epoch());
         if !is_known {
             self.violations.push(Violation {
                 rule: "Restore",
@@ -142,26 +143,26 @@ impl Checks {
     fn rewind(&mut self, to: HistoryPoint) {
         let end = to.zxid;
         self.committed.retain(|zxid, _| *zxid <= end);
-        self.taken_over.retain(|zxid, _| *zxid <= end);
+        self.inherited_txns.retain(|zxid, _| *zxid <= end);
         self.proposed.retain(|zxid, _| *zxid <= end);
         self.leaders.retain(|epoch, _| *epoch <= end.epoch());
-        self.reigns.retain(|epoch, _| *epoch <= end.epoch());
+        self.epoch_starts.retain(|epoch, _| *epoch <= end.epoch());
         self.expired.retain(|_, zxid| *zxid <= end);
-        self.answered.retain(|zxid| *zxid <= end);
+        self.responded.retain(|zxid| *zxid <= end);
         self.acked.retain(|acked| acked.zxid <= end);
         self.own_reads.retain(|read| read.zxid <= end);
-        self.inherited = Some((end, to.digest));
+        self.inherited_end = Some((end, to.digest));
         self.losses.resumed_at.insert(end);
-        self.floor = Floor::default();
+        self.watermark = AckedWatermark::default();
         for acked in &self.acked {
-            self.floor.raise(acked);
+            self.watermark.raise(acked);
         }
     }
 }
 
-impl Floor {
+impl AckedWatermark {
     /// Raises the watermark to include an acknowledged write.
-    pub(super) fn raise(&mut self, acked: &super::Acked) {
+    pub(super) fn raise(&mut self, acked: &super::AckedWrite) {
         self.zxid = self.zxid.max(acked.zxid);
         if let Some(path) = &acked.changed {
             let newest = Arc::make_mut(&mut self.paths)

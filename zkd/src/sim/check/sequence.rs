@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Acked, Violation};
+use super::{AckedWrite, Violation};
 use crate::ids::Zxid;
 use crate::path;
 
-pub(super) fn check(acked: &[Acked]) -> Option<Violation> {
+pub(super) fn check(acked: &[AckedWrite]) -> Option<Violation> {
     let mut creates: Vec<_> = acked
         .iter()
         .filter_map(|a| Some((a.zxid, a.created.as_deref()?)))
@@ -14,7 +14,7 @@ pub(super) fn check(acked: &[Acked]) -> Option<Violation> {
     creates.sort_unstable();
     let mut last: BTreeMap<&str, (u64, &str, Zxid)> = BTreeMap::new();
     for (zxid, created) in creates {
-        let Some(number) = number_of(created) else {
+        let Some(number) = sequence_number(created) else {
             continue;
         };
         let parent = path::parent(created)?;
@@ -31,7 +31,7 @@ pub(super) fn check(acked: &[Acked]) -> Option<Violation> {
 }
 
 /// Parses the 10-digit suffix of a sequential znode that the workload created (`…-0000000007`).
-fn number_of(created: &str) -> Option<u64> {
+fn sequence_number(created: &str) -> Option<u64> {
     let (_, digits) = created.rsplit_once('-')?;
     if digits.len() == 10 {
         digits.parse().ok()

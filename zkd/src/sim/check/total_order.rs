@@ -1,8 +1,8 @@
 //! TotalOrder: a server delivers transactions in increasing zxid order, each once.
 
-use super::{Delivered, Violation};
+use super::{TxnDelivery, Violation};
 
-pub(super) fn check(delivered: &Delivered<'_>) -> Option<Violation> {
+pub(super) fn check(delivered: &TxnDelivery<'_>) -> Option<Violation> {
     let zxid = delivered.record.header.zxid;
     (zxid <= delivered.previous).then(|| Violation {
         rule: "TotalOrder",

@@ -1,14 +1,14 @@
 //! Checks the responses and watch events that a simulated client receives.
 
 use super::requests::PAIR;
-use super::{Client, Pending};
+use super::{Client, PendingRequest};
 use crate::error::ErrorCode;
 use crate::ids::Zxid;
 use crate::jute::{Reader, Record};
 use crate::record::data::Stat;
 use crate::record::opcode::OpCode;
 use crate::record::proto::{MultiHeader, ReplyHeader, WatcherEvent, xid};
-use crate::sim::check::{Acked, Asked, Checks, Violation};
+use crate::sim::check::{AckedWrite, Checks, Violation, WriteRequest};
 
 impl Client {
     /// Handles a complete frame on an attached connection. Returns false if the session has ended.
@@ -25,7 +25,7 @@ impl Client {
                 checks.coverage.events += 1;
                 if let Some(evidence) = self.watches.on_event(event.kind, &event.path, header.zxid)
                 {
-                    self.violated(checks, "WatchOnce", evidence);
+                    self.report_violation(checks, "WatchOnce", evidence);
                 }
                 true
             }
@@ -42,35 +42,35 @@ impl Client {
     ) -> bool {
         let Some(pending) = self.pending.pop_front() else {
             let evidence = format!("unexpected response without a pending request: {header:?}");
-            self.violated(checks, "SessionFifo", evidence);
+            self.report_violation(checks, "SessionFifo", evidence);
             return false;
         };
         if pending.xid != header.xid {
             let evidence = format!("expected the response to {:?}, got {header:?}", pending.xid);
-            self.violated(checks, "SessionFifo", evidence);
+            self.report_violation(checks, "SessionFifo", evidence);
             return false;
         }
-        if header.zxid < self.ticket.last_zxid {
+        if header.zxid < self.session_state.last_zxid {
             let evidence = format!(
                 "{header:?} after the client had seen {}",
-                self.ticket.last_zxid
+                self.session_state.last_zxid
             );
-            self.violated(checks, "MonotonicReads", evidence);
+            self.report_violation(checks, "MonotonicReads", evidence);
         }
-        self.ticket.last_zxid = self.ticket.last_zxid.max(header.zxid);
+        self.session_state.last_zxid = self.session_state.last_zxid.max(header.zxid);
         let err = ErrorCode::from_code(header.err).expect("a valid ZooKeeper error code");
         if pending.op.is_write() {
-            self.on_written(&pending, header, err, from, checks);
+            self.on_write_response(&pending, header, err, from, checks);
         } else {
-            self.sees_own_writes(header.zxid, checks);
-            self.on_read(&pending, header, err, from, checks);
+            self.record_own_read(header.zxid, checks);
+            self.on_read_response(&pending, header, err, from, checks);
         }
         pending.op != OpCode::CloseSession
     }
 
-    fn on_written(
+    fn on_write_response(
         &mut self,
-        pending: &Pending,
+        pending: &PendingRequest,
         header: ReplyHeader,
         err: ErrorCode,
         from: &mut Reader<'_>,
@@ -83,34 +83,34 @@ impl Client {
             OpCode::Create => {
                 // A response that belongs to another request may not decode as a path.
                 let path = from.string("path").unwrap_or_default();
-                self.seen.insert(path.clone(), header.zxid);
-                if pending.watch {
+                self.seen_mzxids.insert(path.clone(), header.zxid);
+                if pending.flag {
                     self.ephemerals.insert(path.clone());
                 }
                 changed = Some(path.clone());
                 created = Some(path);
             }
             // Closing a local session produces no transaction.
-            OpCode::CloseSession if self.begins_local && self.ephemerals.is_empty() => return,
+            OpCode::CloseSession if self.starts_local && self.ephemerals.is_empty() => return,
             OpCode::Reconfig => checks.coverage.reconfigured += 1,
             OpCode::SetData => {
-                self.seen.insert(pending.path.clone(), header.zxid);
+                self.seen_mzxids.insert(pending.path.clone(), header.zxid);
                 changed = Some(pending.path.clone());
             }
             OpCode::Multi if MultiHeader::decode(from).is_ok_and(|first| first.kind >= 0) => {
                 for path in PAIR {
-                    self.seen.insert(path.to_owned(), header.zxid);
+                    self.seen_mzxids.insert(path.to_owned(), header.zxid);
                 }
             }
             // A failed multi has error code 0 in its header, and appears in the history as an
             // error.
             _ => {}
         }
-        checks.on_acked(Acked {
+        checks.on_acked(AckedWrite {
             zxid: header.zxid,
-            session: self.ticket.id,
+            session: self.session_state.id,
             xid: header.xid,
-            asked: Asked {
+            asked: WriteRequest {
                 op: pending.op,
                 path: pending.path.clone(),
                 data: pending.data.clone(),
@@ -121,9 +121,9 @@ impl Client {
         });
     }
 
-    fn on_read(
+    fn on_read_response(
         &mut self,
-        pending: &Pending,
+        pending: &PendingRequest,
         header: ReplyHeader,
         err: ErrorCode,
         from: &mut Reader<'_>,
@@ -134,69 +134,76 @@ impl Client {
         match (pending.op, err) {
             (OpCode::GetData | OpCode::Exists, ErrorCode::Ok) => {
                 if pending.op == OpCode::GetData {
-                    from.buffer("data").expect("a getData response contains data");
+                    from.buffer("data")
+                        .expect("a getData response contains data");
                 }
                 let stat = Stat::decode(from).expect("a read response contains a Stat");
                 self.versions.insert(path.clone(), stat.version);
                 self.on_found(path, stat.mzxid, checks);
-                if pending.watch {
+                if pending.flag {
                     self.watches.arm_data(path, stat.mzxid);
                 }
             }
             (OpCode::GetChildren2, ErrorCode::Ok) => {
-                let names: Option<Vec<String>> =
-                    from.vector("children").expect("a getChildren2 response contains names");
+                let names: Option<Vec<String>> = from
+                    .vector("children")
+                    .expect("a getChildren2 response contains names");
                 drop(names);
                 let stat = Stat::decode(from).expect("a getChildren2 response contains a Stat");
                 let missed = self.watches.on_listed(path, stat.pzxid);
-                self.watch_missed(missed, checks);
-                if pending.watch {
+                self.report_missed_watch(missed, checks);
+                if pending.flag {
                     self.watches.arm_child(path, stat.pzxid);
                 }
             }
             (OpCode::GetData | OpCode::Exists | OpCode::GetChildren2, ErrorCode::NoNode) => {
                 self.on_missing(pending, checks);
             }
-            (OpCode::MultiRead, ErrorCode::Ok) => self.on_pair(from, checks),
+            (OpCode::MultiRead, ErrorCode::Ok) => self.check_pair(from, checks),
             (OpCode::Sync, ErrorCode::Ok) => self.on_synced(pending, header.zxid, checks),
             (OpCode::AddWatch, ErrorCode::Ok) => {
-                self.watches.arm_lasting(path, pending.watch, header.zxid);
+                self.watches.arm_persistent(path, pending.flag, header.zxid);
             }
-            (OpCode::SetWatches2, ErrorCode::Ok) => self.watches.registered(header.zxid),
+            (OpCode::SetWatches2, ErrorCode::Ok) => self.watches.on_registered(header.zxid),
             _ => {}
         }
     }
 
-    fn on_missing(&mut self, pending: &Pending, checks: &mut Checks) {
+    fn on_missing(&mut self, pending: &PendingRequest, checks: &mut Checks) {
         let missed = self.watches.on_missing(&pending.path);
-        self.watch_missed(missed, checks);
+        self.report_missed_watch(missed, checks);
         if self.ephemerals.contains(&pending.path) {
             let evidence = format!("{} is gone although its session is alive", pending.path);
-            self.violated(checks, "EphemeralVanished", evidence);
+            self.report_violation(checks, "EphemeralVanished", evidence);
         }
-        if pending.watch && pending.op == OpCode::Exists {
+        if pending.flag && pending.op == OpCode::Exists {
             self.watches.arm_exist(&pending.path);
         }
     }
 
     /// Handles a `sync` response. Later reads must reflect every write that was acknowledged to any
     /// client before the request was sent, even across a leader change.
-    fn on_synced(&mut self, pending: &Pending, zxid: Zxid, checks: &mut Checks) {
-        let Some(floor) = &pending.floor else { return };
+    fn on_synced(&mut self, pending: &PendingRequest, zxid: Zxid, checks: &mut Checks) {
+        let Some(watermark) = &pending.watermark else {
+            return;
+        };
         checks.coverage.fresh_reads += 1;
         // `sync` responses arrive in order, so the watermark only rises.
-        self.fresh = floor.clone();
+        self.sync_watermark = watermark.clone();
         self.check_fresh(zxid, checks);
     }
 
     fn check_fresh(&self, zxid: Zxid, checks: &mut Checks) {
-        if zxid < self.fresh.zxid {
-            let evidence = format!("a read at {zxid} after a sync to {}", self.fresh.zxid);
-            self.violated(checks, "SyncFreshness", evidence);
+        if zxid < self.sync_watermark.zxid {
+            let evidence = format!(
+                "a read at {zxid} after a sync to {}",
+                self.sync_watermark.zxid
+            );
+            self.report_violation(checks, "SyncFreshness", evidence);
         }
     }
 
-    fn on_pair(&mut self, from: &mut Reader<'_>, checks: &mut Checks) {
+    fn check_pair(&mut self, from: &mut Reader<'_>, checks: &mut Checks) {
         let values: Vec<_> = PAIR
             .iter()
             .map(|_| {
@@ -212,36 +219,46 @@ impl Client {
             .collect();
         if values[0] != values[1] {
             let evidence = format!("one read shows {values:?}");
-            self.violated(checks, "MultiAtomicity", evidence);
+            self.report_violation(checks, "MultiAtomicity", evidence);
         }
     }
 
     fn on_found(&mut self, path: &str, mzxid: Zxid, checks: &mut Checks) {
         let missed = self.watches.on_found(path, mzxid);
-        self.watch_missed(missed, checks);
-        let newest = self.seen.entry(path.to_owned()).or_insert(mzxid);
+        self.report_missed_watch(missed, checks);
+        let newest = self.seen_mzxids.entry(path.to_owned()).or_insert(mzxid);
         let before = *newest;
         *newest = before.max(mzxid);
         if mzxid < before {
             let evidence = format!("{path} at {mzxid}, seen before at {before}");
-            self.violated(checks, "MonotonicReads", evidence);
+            self.report_violation(checks, "MonotonicReads", evidence);
         }
-        if let Some(floor) = self.fresh.paths.get(path).filter(|floor| mzxid < **floor) {
+        if let Some(floor) = self
+            .sync_watermark
+            .paths
+            .get(path)
+            .filter(|floor| mzxid < **floor)
+        {
             let evidence = format!("{path} at {mzxid} after a sync, written at {floor}");
-            self.violated(checks, "SyncFreshness", evidence);
+            self.report_violation(checks, "SyncFreshness", evidence);
         }
     }
 
-    fn watch_missed(&self, missed: Option<String>, checks: &mut Checks) {
+    fn report_missed_watch(&self, missed: Option<String>, checks: &mut Checks) {
         if let Some(evidence) = missed {
-            self.violated(checks, "WatchBeforeRead", evidence);
+            self.report_violation(checks, "WatchBeforeRead", evidence);
         }
     }
 
-    pub(super) fn violated(&self, checks: &mut Checks, rule: &'static str, evidence: String) {
+    pub(super) fn report_violation(
+        &self,
+        checks: &mut Checks,
+        rule: &'static str,
+        evidence: String,
+    ) {
         let evidence = format!(
             "client {} (session {}): {evidence}",
-            self.number, self.ticket.id
+            self.number, self.session_state.id
         );
         checks.on_client_violation(Violation { rule, evidence });
     }

@@ -29,7 +29,7 @@ pub(in crate::sim) struct SessionTimes {
 
 impl Client {
     pub(in crate::sim) fn session(&self) -> SessionId {
-        self.ticket.id
+        self.session_state.id
     }
 
     /// Returns whether the client considers itself connected, provided that its connection is open.
@@ -51,7 +51,7 @@ impl Client {
     /// Returns whether a connect request of this session may be granted without the client's
     /// knowledge.
     pub(in crate::sim) fn has_unanswered_connect(&self) -> bool {
-        self.left_unanswered || self.connection.is_some() && !self.attached
+        self.has_abandoned_connect || self.connection.is_some() && !self.attached
     }
 
     /// Returns whether a ping is due before the client's next turn, at most `turn_us` from now.
@@ -83,9 +83,9 @@ impl Client {
         removed: &Range<Zxid>,
         checks: &mut Checks,
     ) -> bool {
-        let seen = self.ticket.last_zxid;
+        let seen = self.session_state.last_zxid;
         if header.zxid < removed.end {
-            self.ticket.last_zxid = seen.max(header.zxid);
+            self.session_state.last_zxid = seen.max(header.zxid);
             return true;
         }
         if removed.contains(&seen) {
@@ -94,7 +94,7 @@ impl Client {
                  connection",
                 header.zxid
             );
-            self.violated(checks, "ConnectionOutlivesHistory", evidence);
+            self.report_violation(checks, "ConnectionOutlivesHistory", evidence);
         }
         false
     }

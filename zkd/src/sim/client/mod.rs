@@ -22,10 +22,10 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use self::belief::SessionTimes;
-use self::watches::WatchBook;
-use super::check::{Checks, Floor, OwnRead};
-use super::manners::{Manners, Mode};
-use crate::client::{Frames, Ticket};
+use self::watches::WatchTracker;
+use super::check::{AckedWatermark, Checks, ReadAfterReconnect};
+use super::profile::{Feature, RunProfile};
+use crate::client::{FrameDecoder, SessionState};
 use crate::ids::{ConnId, ServerId, Xid, Zxid};
 use crate::jute::Record;
 use crate::prng::Prng;
@@ -41,17 +41,17 @@ pub(super) struct Connection {
 
 /// Request that is waiting for its response.
 #[derive(Debug)]
-struct Pending {
+struct PendingRequest {
     xid: Xid,
     op: OpCode,
     path: String,
     /// For a read, whether it sets a watch; for a create, whether the znode is ephemeral; for
     /// addWatch, whether the watch is recursive.
-    watch: bool,
+    flag: bool,
     /// For a write, the value.
     data: Option<Bytes>,
     /// For a `sync` request, the writes that had been acknowledged to any client when it was sent.
-    floor: Option<Floor>,
+    watermark: Option<AckedWatermark>,
 }
 
 /// State of one simulated client.
@@ -60,7 +60,7 @@ pub(super) struct Client {
     /// Sequence number of the current connection, used to discard messages of earlier ones.
     pub(super) serial: u64,
     /// Arrival time of the last bytes in flight to this client.
-    pub(super) tail_us: u64,
+    pub(super) downstream_us: u64,
     /// Arrival time of the last bytes in flight from this client.
     pub(super) upstream_us: u64,
     pub(super) times: SessionTimes,
@@ -71,40 +71,40 @@ pub(super) struct Client {
     number: usize,
     prng: Prng,
     /// Whether the xids restart at 1 on each connection.
-    counts_anew: bool,
+    resets_xid: bool,
     /// Whether the first requests follow the connect request without waiting for its response.
-    is_hasty: bool,
+    sends_early: bool,
     /// Whether the client reconnects every few turns, so that its xids repeat soon.
-    is_restless: bool,
+    reconnects_often: bool,
     /// Whether the client mostly sends `sync` requests and reads, and rarely writes.
     is_reader: bool,
     /// Whether sessions start as local sessions, until they create their first ephemeral.
-    begins_local: bool,
+    starts_local: bool,
     /// Maximum number of requests in flight.
-    depth: usize,
+    pipeline_depth: usize,
     /// Before each request, the client ends its turn with probability 1 in this many.
-    pause: u64,
+    pause_one_in: u64,
     timeout_ms: i32,
-    ticket: Ticket,
+    session_state: SessionState,
     attached: bool,
     /// When the client last received data from its server, or started to connect.
-    heard_us: u64,
+    last_received_us: u64,
     /// True if the client abandoned a connect request that may still take over the session.
-    left_unanswered: bool,
+    has_abandoned_connect: bool,
     /// The server to which this session was last attached.
-    home: Option<ServerId>,
+    last_server: Option<ServerId>,
     /// Values of the writes that were in flight on lost connections. The next read checks them.
-    adrift: Vec<Bytes>,
-    inbox: Frames,
+    unknown_writes: Vec<Bytes>,
+    inbox: FrameDecoder,
     outbox: Vec<u8>,
     next_xid: i32,
-    names: u64,
-    pending: VecDeque<Pending>,
-    watches: WatchBook,
+    name_counter: u64,
+    pending: VecDeque<PendingRequest>,
+    watches: WatchTracker,
     /// The newest mzxid seen for each path, including own writes. No read may show an older one.
-    seen: BTreeMap<String, Zxid>,
+    seen_mzxids: BTreeMap<String, Zxid>,
     /// The writes that reads must reflect since the last `sync` request.
-    fresh: Floor,
+    sync_watermark: AckedWatermark,
     /// The version of each path, as of the last read.
     versions: BTreeMap<String, i32>,
     /// Acknowledged ephemerals of this session that the client has not requested to delete.
@@ -112,60 +112,60 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(number: usize, mut prng: Prng, manners: &Manners) -> Self {
+    pub(super) fn new(number: usize, mut prng: Prng, profile: &RunProfile) -> Self {
         let timeout_ms = *prng.pick(&[2_000, 4_000, 6_000, 20_000]);
-        let is_restless = manners.hurry && prng.one_in(4);
+        let reconnects_often = profile.eager_clients && prng.one_in(4);
         let (depth, pause) = *prng.pick(&[(1, 2), (4, 3), (4, 3), (4, 3), (30, 12)]);
         Self {
             connection: None,
             serial: 0,
-            tail_us: 0,
+            downstream_us: 0,
             upstream_us: 0,
             times: SessionTimes::default(),
             is_idle: false,
             removed_history: None,
             number,
-            counts_anew: manners.count_anew && (is_restless || prng.one_in(2)),
-            is_hasty: manners.hurry && prng.one_in(4),
-            is_restless,
-            is_reader: manners.hurry && !is_restless && prng.one_in(3),
-            begins_local: manners.has(Mode::LocalSessions),
+            resets_xid: profile.resets_xids && (reconnects_often || prng.one_in(2)),
+            sends_early: profile.eager_clients && prng.one_in(4),
+            reconnects_often,
+            is_reader: profile.eager_clients && !reconnects_often && prng.one_in(3),
+            starts_local: profile.has(Feature::LocalSessions),
             prng,
-            depth,
-            pause,
+            pipeline_depth: depth,
+            pause_one_in: pause,
             timeout_ms,
-            ticket: Ticket::default(),
+            session_state: SessionState::default(),
             attached: false,
-            heard_us: 0,
-            left_unanswered: false,
-            home: None,
-            adrift: Vec::new(),
-            inbox: Frames::default(),
+            last_received_us: 0,
+            has_abandoned_connect: false,
+            last_server: None,
+            unknown_writes: Vec::new(),
+            inbox: FrameDecoder::default(),
             outbox: Vec::new(),
             next_xid: 1,
-            names: 0,
+            name_counter: 0,
             pending: VecDeque::new(),
-            watches: WatchBook::default(),
-            seen: BTreeMap::new(),
-            fresh: Floor::default(),
+            watches: WatchTracker::default(),
+            seen_mzxids: BTreeMap::new(),
+            sync_watermark: AckedWatermark::default(),
             versions: BTreeMap::new(),
             ephemerals: BTreeSet::new(),
         }
     }
 
     /// Records a new connection, and returns the first bytes to send on it.
-    pub(super) fn connected(&mut self, connection: Connection, now_us: u64) -> Vec<u8> {
+    pub(super) fn on_connect(&mut self, connection: Connection, now_us: u64) -> Vec<u8> {
         self.connection = Some(connection);
-        self.heard_us = now_us;
+        self.last_received_us = now_us;
         self.times.connect_us = now_us;
-        if self.counts_anew {
+        if self.resets_xid {
             self.next_xid = 1;
         }
-        let mut bytes = self.ticket.hello(self.timeout_ms);
-        if self.is_hasty {
+        let mut bytes = self.session_state.connect_frame(self.timeout_ms);
+        if self.sends_early {
             // Re-register the watches first. The client treats every change up to its last response
             // as seen.
-            if let Some(request) = self.watches.registration(self.ticket.last_zxid) {
+            if let Some(request) = self.watches.registration(self.session_state.last_zxid) {
                 bytes.extend(self.set_watches(&request));
             }
             bytes.extend(self.burst());
@@ -175,9 +175,9 @@ impl Client {
 
     /// Records the end of the connection. Requests in flight have an unknown outcome, and the
     /// watches must be re-registered.
-    pub(super) fn closed(&mut self) {
+    pub(super) fn on_disconnect(&mut self) {
         let was_attached = std::mem::take(&mut self.attached);
-        self.left_unanswered |= !was_attached;
+        self.has_abandoned_connect |= !was_attached;
         self.connection = None;
         self.serial += 1;
         self.inbox.clear();
@@ -186,8 +186,9 @@ impl Client {
         // Writes on a connection that was never attached may still be committed later, if its
         // connect request takes over the session. They are therefore not checked.
         let lost = lost.into_iter().filter(|_| was_attached);
-        self.adrift.extend(lost.filter_map(|pending| pending.data));
-        self.watches.disconnected();
+        self.unknown_writes
+            .extend(lost.filter_map(|pending| pending.data));
+        self.watches.on_disconnect();
         if self.removed_history.take().is_some() {
             self.forget_session();
         }
@@ -196,20 +197,20 @@ impl Client {
     /// Discards the session and everything observed in it. The next connection requests a new
     /// session.
     pub(super) fn forget_session(&mut self) {
-        self.ticket = Ticket::default();
+        self.session_state = SessionState::default();
         self.times = SessionTimes::default();
-        self.seen.clear();
+        self.seen_mzxids.clear();
         self.ephemerals.clear();
         self.versions.clear();
-        self.adrift.clear();
-        self.home = None;
-        self.watches = WatchBook::default();
-        self.fresh = Floor::default();
+        self.unknown_writes.clear();
+        self.last_server = None;
+        self.watches = WatchTracker::default();
+        self.sync_watermark = AckedWatermark::default();
     }
 
     /// Returns the server to which this client was last attached.
-    pub(super) fn home(&self) -> Option<ServerId> {
-        self.home
+    pub(super) fn last_server(&self) -> Option<ServerId> {
+        self.last_server
     }
 
     pub(super) fn is_attached(&self) -> bool {
@@ -217,8 +218,8 @@ impl Client {
     }
 
     /// Returns the average number of turns after which the client switches to a new connection.
-    pub(super) fn turns_on_one(&self) -> u64 {
-        match (self.is_idle, self.is_restless) {
+    pub(super) fn turns_per_connection(&self) -> u64 {
+        match (self.is_idle, self.reconnects_often) {
             (true, _) => 400,
             (false, true) => 3,
             (false, false) => 80,
@@ -228,30 +229,30 @@ impl Client {
     /// Returns true if a serving server has no reason to close the connection `serial`: it is the
     /// session's newest connection, and the client has not requested to close the session.
     pub(super) fn relies_on(&self, serial: u64) -> bool {
-        let closes = |pending: &Pending| pending.op == OpCode::CloseSession;
+        let closes = |pending: &PendingRequest| pending.op == OpCode::CloseSession;
         self.serial == serial
             && self.attached
-            && !self.left_unanswered
+            && !self.has_abandoned_connect
             && self.removed_history.is_none()
             && !self.pending.iter().any(closes)
     }
 
     /// Returns true if the client has waited so long for its server that it should reconnect.
-    pub(super) fn is_impatient(&self, now_us: u64) -> bool {
-        let patience_us = if self.attached {
+    pub(super) fn has_timed_out(&self, now_us: u64) -> bool {
+        let timeout_us = if self.attached {
             self.times.granted_us * 2 / 3
         } else {
             u64::from(self.timeout_ms.unsigned_abs()) * 1_000 / 3
         };
-        self.connection.is_some() && now_us > self.heard_us + patience_us
+        self.connection.is_some() && now_us > self.last_received_us + timeout_us
     }
 
     /// Records the current acknowledged watermark in each `sync` request that is about to be sent.
-    pub(super) fn leaving(&mut self, checks: &Checks) {
+    pub(super) fn stamp_syncs(&mut self, checks: &Checks) {
         let syncs = self.pending.iter_mut().rev();
-        for sync in syncs.take_while(|p| p.op != OpCode::Sync || p.floor.is_none()) {
+        for sync in syncs.take_while(|p| p.op != OpCode::Sync || p.watermark.is_none()) {
             if sync.op == OpCode::Sync {
-                sync.floor = Some(checks.floor());
+                sync.watermark = Some(checks.watermark());
             }
         }
     }
@@ -263,30 +264,30 @@ impl Client {
 
     /// Processes bytes from the server. Returns false if the session has expired or ended.
     pub(super) fn on_bytes(&mut self, bytes: &[u8], now_us: u64, checks: &mut Checks) -> bool {
-        self.heard_us = now_us;
+        self.last_received_us = now_us;
         self.inbox.push(bytes);
         while let Some(frame) = self.inbox.take().expect("the server sends valid frames") {
-            let goes_on = if self.attached {
+            let is_open = if self.attached {
                 self.on_frame(&frame, checks)
             } else {
-                self.on_connected(&frame, checks)
+                self.on_connect_response(&frame, checks)
             };
-            if !goes_on {
+            if !is_open {
                 return false;
             }
         }
         true
     }
 
-    fn on_connected(&mut self, frame: &[u8], checks: &mut Checks) -> bool {
+    fn on_connect_response(&mut self, frame: &[u8], checks: &mut Checks) -> bool {
         let response =
             ConnectResponse::from_slice(frame).expect("the server responds with a ConnectResponse");
         if response.read_only == Some(true) {
             let evidence = "received a read-only session without requesting one".to_owned();
-            self.violated(checks, "ReadOnly", evidence);
+            self.report_violation(checks, "ReadOnly", evidence);
         }
-        let before = self.ticket.id;
-        if !self.ticket.accept(&response) {
+        let before = self.session_state.id;
+        if !self.session_state.accept(&response) {
             self.forget_session();
             checks.coverage.expired_sessions += 1;
             return false;
@@ -294,15 +295,15 @@ impl Client {
         let here = self.connection.map(|connection| connection.server);
         if before == response.session_id {
             checks.coverage.reattached_sessions += 1;
-            checks.coverage.moved_sessions += u64::from(self.home != here);
+            checks.coverage.moved_sessions += u64::from(self.last_server != here);
         }
-        self.left_unanswered &= before == response.session_id;
-        self.home = here;
+        self.has_abandoned_connect &= before == response.session_id;
+        self.last_server = here;
         self.attached = true;
         self.times.granted_us = u64::from(response.timeout_ms.unsigned_abs()) * 1_000;
         self.times.granted_at_us = self.times.connect_us;
-        let registration = self.watches.registration(self.ticket.last_zxid);
-        if let Some(request) = registration.filter(|_| !self.is_hasty) {
+        let registration = self.watches.registration(self.session_state.last_zxid);
+        if let Some(request) = registration.filter(|_| !self.sends_early) {
             checks.coverage.set_watches += 1;
             self.outbox = self.set_watches(&request);
         }
@@ -311,15 +312,15 @@ impl Client {
 
     /// Records a read at `zxid`, which must reflect every write from earlier connections that is
     /// ever committed.
-    fn sees_own_writes(&mut self, zxid: Zxid, checks: &mut Checks) {
-        let Some(server) = self.home.filter(|_| !self.adrift.is_empty()) else {
+    fn record_own_read(&mut self, zxid: Zxid, checks: &mut Checks) {
+        let Some(server) = self.last_server.filter(|_| !self.unknown_writes.is_empty()) else {
             return;
         };
-        checks.on_own_read(OwnRead {
+        checks.on_own_read(ReadAfterReconnect {
             zxid,
-            session: self.ticket.id,
+            session: self.session_state.id,
             server,
-            written: std::mem::take(&mut self.adrift),
+            written: std::mem::take(&mut self.unknown_writes),
         });
     }
 }

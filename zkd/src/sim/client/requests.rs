@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Client, Pending};
+use super::{Client, PendingRequest};
 use crate::client;
 use crate::ids::Xid;
 use crate::jute::{Record, Writer};
@@ -42,15 +42,18 @@ impl Client {
 
     /// Returns the request that re-registers the previous connection's watches.
     pub(super) fn set_watches(&mut self, request: &SetWatches2) -> Vec<u8> {
-        self.numbered(xid::SET_WATCHES, OpCode::SetWatches2, "", false, |out| {
+        self.request_with_xid(xid::SET_WATCHES, OpCode::SetWatches2, "", false, |out| {
             request.encode(out);
         })
     }
 
     /// Returns a random number of new requests, up to the pipeline depth.
-    pub(in crate::sim) fn work(&mut self) -> Vec<u8> {
+    pub(in crate::sim) fn next_requests(&mut self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        while self.attached && self.pending.len() < self.depth && !self.prng.one_in(self.pause) {
+        while self.attached
+            && self.pending.len() < self.pipeline_depth
+            && !self.prng.one_in(self.pause_one_in)
+        {
             bytes.extend(self.next_request());
         }
         bytes
@@ -103,12 +106,12 @@ impl Client {
             11 => self.create(&shared, 0),
             12 => self.delete(&shared),
             13 | 14 => self.create(&format!("{SEQUENTIAL}/n-"), 2),
-            15 if self.names.is_multiple_of(2) => self.create(LOCK, 1),
+            15 if self.name_counter.is_multiple_of(2) => self.create(LOCK, 1),
             15 => {
-                self.names += 1;
-                self.create(&format!("/e{}-{}", self.number, self.names), 1)
+                self.name_counter += 1;
+                self.create(&format!("/e{}-{}", self.number, self.name_counter), 1)
             }
-            16 => self.visit_ephemeral(),
+            16 => self.check_or_delete_ephemeral(),
             17 => self.create(SEQUENTIAL, 0),
             18 | 19 => self.sync(&shared),
             20 => self.write_pair(),
@@ -120,7 +123,7 @@ impl Client {
     }
 
     /// Returns a request that checks or deletes one of the session's ephemerals.
-    fn visit_ephemeral(&mut self) -> Vec<u8> {
+    fn check_or_delete_ephemeral(&mut self) -> Vec<u8> {
         let mine: Vec<_> = self.ephemerals.iter().cloned().collect();
         if mine.is_empty() {
             return self.read(OpCode::Exists, SEQUENTIAL, false);
@@ -144,10 +147,10 @@ impl Client {
     ) -> Vec<u8> {
         let number = Xid(self.next_xid);
         self.next_xid += 1;
-        self.numbered(number, op, path, watch, body)
+        self.request_with_xid(number, op, path, watch, body)
     }
 
-    fn numbered(
+    fn request_with_xid(
         &mut self,
         xid: Xid,
         op: OpCode,
@@ -155,13 +158,13 @@ impl Client {
         watch: bool,
         body: impl FnOnce(&mut Writer<'_>),
     ) -> Vec<u8> {
-        self.pending.push_back(Pending {
+        self.pending.push_back(PendingRequest {
             xid,
             op,
             path: path.to_owned(),
-            watch,
+            flag: watch,
             data: None,
-            floor: None,
+            watermark: None,
         });
         client::request(xid, op, body)
     }
@@ -195,14 +198,14 @@ impl Client {
     /// Returns a setData request, which is sometimes conditional on the version of the last read.
     fn set(&mut self, path: &str) -> Vec<u8> {
         let known = self.versions.get(path).copied();
-        let value = self.value();
+        let value = self.unique_value();
         let record = SetDataRequest {
             path: path.to_owned(),
             data: Some(value.clone()),
             version: known.filter(|_| self.prng.one_in(3)).unwrap_or(-1),
         };
-        let what = (OpCode::SetData, path);
-        self.write(what, false, value, |out| record.encode(out))
+        let target = (OpCode::SetData, path);
+        self.write(target, false, value, |out| record.encode(out))
     }
 
     fn delete(&mut self, path: &str) -> Vec<u8> {
@@ -215,15 +218,15 @@ impl Client {
 
     /// Returns a create request. `flags` is 0 for persistent, 1 for ephemeral and 2 for sequential.
     pub(in crate::sim) fn create(&mut self, path: &str, flags: i32) -> Vec<u8> {
-        let value = self.value();
+        let value = self.unique_value();
         let record = CreateRequest {
             path: path.to_owned(),
             data: Some(value.clone()),
             acl: Some(Acl::open()),
             flags,
         };
-        let what = (OpCode::Create, path);
-        self.write(what, flags & 1 == 1, value, |out| record.encode(out))
+        let target = (OpCode::Create, path);
+        self.write(target, flags & 1 == 1, value, |out| record.encode(out))
     }
 
     fn add_watch(&mut self, path: &str, recursive: bool) -> Vec<u8> {
@@ -242,10 +245,10 @@ impl Client {
         } else {
             OpCode::SetData
         };
-        let value = self.value();
+        let value = self.unique_value();
         let fails = self.prng.one_in(4);
-        let what = (OpCode::Multi, PAIR[0]);
-        self.write(what, false, value.clone(), |out| {
+        let target = (OpCode::Multi, PAIR[0]);
+        self.write(target, false, value.clone(), |out| {
             for path in PAIR {
                 MultiHeader {
                     kind: op.code(),
@@ -300,9 +303,9 @@ impl Client {
 
     /// Returns a unique value. Some values are large, and some of those consist mostly of zeros,
     /// like the data that a crash leaves.
-    fn value(&mut self) -> Bytes {
-        self.names += 1;
-        let mut value = format!("{}-{}", self.number, self.names).into_bytes();
+    fn unique_value(&mut self) -> Bytes {
+        self.name_counter += 1;
+        let mut value = format!("{}-{}", self.number, self.name_counter).into_bytes();
         if self.prng.one_in(16) {
             let width = usize::try_from(self.prng.between(500, 6_000)).expect("at most 6,000");
             let filling = if self.prng.one_in(2) { b'.' } else { 0 };

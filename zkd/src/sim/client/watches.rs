@@ -17,20 +17,20 @@ const CHILDREN_CHANGED: i32 = 4;
 
 /// The watches that one client has set.
 #[derive(Debug, Default)]
-pub(super) struct WatchBook {
+pub(super) struct WatchTracker {
     /// One-shot watches on existing znodes, with the mzxid at which each was set.
     data: BTreeMap<String, Zxid>,
     /// One-shot watches on missing znodes.
     exist: BTreeSet<String>,
     /// One-shot child watches, with the pzxid at which each was set.
     child: BTreeMap<String, Zxid>,
-    persistent: BTreeMap<String, Lasting>,
-    recursive: BTreeMap<String, Lasting>,
+    persistent: BTreeMap<String, PersistentWatch>,
+    recursive: BTreeMap<String, PersistentWatch>,
 }
 
 /// State of one persistent or persistent recursive watch.
 #[derive(Debug, Default)]
-struct Lasting {
+struct PersistentWatch {
     /// Every change after this zxid must produce an event; `None` until the registration is
     /// confirmed.
     since: Option<Zxid>,
@@ -38,9 +38,9 @@ struct Lasting {
     newest: BTreeMap<String, (Zxid, i32)>,
 }
 
-impl Lasting {
+impl PersistentWatch {
     /// Records an event. Returns false if it is a duplicate.
-    fn is_new(&mut self, path: &str, kind: i32, zxid: Zxid) -> bool {
+    fn record_event(&mut self, path: &str, kind: i32, zxid: Zxid) -> bool {
         if zxid == Zxid::NONE {
             // Events that setWatches triggers for missed changes have no zxid.
             return true;
@@ -49,13 +49,13 @@ impl Lasting {
         before.is_none_or(|(at, of)| zxid > at || (zxid == at && kind != of))
     }
 
-    fn missed(&self, path: &str, mzxid: Zxid) -> bool {
-        let told = self.newest.get(path).map_or(Zxid::ZERO, |(zxid, _)| *zxid);
-        self.since.is_some_and(|since| mzxid > since) && told < mzxid
+    fn has_missed(&self, path: &str, mzxid: Zxid) -> bool {
+        let last_event = self.newest.get(path).map_or(Zxid::ZERO, |(zxid, _)| *zxid);
+        self.since.is_some_and(|since| mzxid > since) && last_event < mzxid
     }
 }
 
-impl WatchBook {
+impl WatchTracker {
     /// Records a data watch that a read set on an existing znode.
     pub(super) fn arm_data(&mut self, path: &str, mzxid: Zxid) {
         self.data.entry(path.to_owned()).or_insert(mzxid);
@@ -72,12 +72,12 @@ impl WatchBook {
     }
 
     /// Records a confirmed addWatch. Every change after `since` must produce an event.
-    pub(super) fn arm_lasting(&mut self, path: &str, recursive: bool, since: Zxid) {
-        let watch = self.lasting_mut(recursive).entry(path.to_owned());
+    pub(super) fn arm_persistent(&mut self, path: &str, recursive: bool, since: Zxid) {
+        let watch = self.persistent_mut(recursive).entry(path.to_owned());
         watch.or_default().since.get_or_insert(since);
     }
 
-    fn lasting_mut(&mut self, recursive: bool) -> &mut BTreeMap<String, Lasting> {
+    fn persistent_mut(&mut self, recursive: bool) -> &mut BTreeMap<String, PersistentWatch> {
         if recursive {
             &mut self.recursive
         } else {
@@ -86,23 +86,23 @@ impl WatchBook {
     }
 
     /// Records a disconnect. Persistent watches miss changes until they are re-registered.
-    pub(super) fn disconnected(&mut self) {
-        let lasting = self
+    pub(super) fn on_disconnect(&mut self) {
+        let watches = self
             .persistent
             .values_mut()
             .chain(self.recursive.values_mut());
-        for watch in lasting {
+        for watch in watches {
             watch.since = None;
         }
     }
 
     /// Records that the re-registration after a reconnect was confirmed at `zxid`.
-    pub(super) fn registered(&mut self, zxid: Zxid) {
-        let lasting = self
+    pub(super) fn on_registered(&mut self, zxid: Zxid) {
+        let watches = self
             .persistent
             .values_mut()
             .chain(self.recursive.values_mut());
-        for watch in lasting {
+        for watch in watches {
             watch.since.get_or_insert(zxid);
         }
     }
@@ -130,29 +130,31 @@ impl WatchBook {
 
     /// Records a watch event. Returns the evidence if it is a duplicate or matches no watch.
     pub(super) fn on_event(&mut self, kind: i32, path: &str, zxid: Zxid) -> Option<String> {
-        let mut asked = false;
+        let mut is_one_shot = false;
         if matches!(kind, CREATED | DELETED | DATA_CHANGED) {
-            asked |= self.data.remove(path).is_some();
-            asked |= self.exist.remove(path);
+            is_one_shot |= self.data.remove(path).is_some();
+            is_one_shot |= self.exist.remove(path);
         }
         if matches!(kind, DELETED | CHILDREN_CHANGED) {
-            asked |= self.child.remove(path).is_some();
+            is_one_shot |= self.child.remove(path).is_some();
         }
         let recursive = self
             .recursive
             .iter_mut()
             .filter(|(root, _)| kind != CHILDREN_CHANGED && is_below(path, root))
             .map(|(_, watch)| watch);
-        let lasting = self.persistent.get_mut(path).into_iter().chain(recursive);
+        let persistent = self.persistent.get_mut(path).into_iter().chain(recursive);
         let (mut watched, mut repeated) = (false, false);
-        for watch in lasting {
+        for watch in persistent {
             watched = true;
-            repeated |= !watch.is_new(path, kind, zxid);
+            repeated |= !watch.record_event(path, kind, zxid);
         }
         if repeated {
-            return Some(format!("event {kind} of {path} at {zxid} was received twice"));
+            return Some(format!(
+                "event {kind} of {path} at {zxid} was received twice"
+            ));
         }
-        (!asked && !watched)
+        (!is_one_shot && !watched)
             .then(|| format!("event {kind} of {path} at {zxid}, which is not watched"))
     }
 
@@ -174,7 +176,7 @@ impl WatchBook {
         let persistent = self.persistent.get(path).into_iter();
         persistent
             .chain(recursive.map(|(_, watch)| watch))
-            .any(|watch| watch.missed(path, mzxid))
+            .any(|watch| watch.has_missed(path, mzxid))
             .then(|| format!("{path} at {mzxid}, its persistent watch did not fire"))
     }
 
@@ -206,28 +208,28 @@ mod tests {
 
     #[test]
     fn a_one_shot_watch_fires_once() {
-        let mut book = WatchBook::default();
-        book.arm_data("/a", Zxid(5));
-        assert_eq!(book.on_found("/a", Zxid(5)), None);
-        assert!(book.on_found("/a", Zxid(6)).is_some());
-        assert!(book.on_missing("/a").is_some());
-        assert_eq!(book.on_event(DATA_CHANGED, "/a", Zxid(6)), None);
-        assert_eq!(book.on_found("/a", Zxid(6)), None);
-        assert!(book.on_event(DATA_CHANGED, "/a", Zxid(7)).is_some());
+        let mut tracker = WatchTracker::default();
+        tracker.arm_data("/a", Zxid(5));
+        assert_eq!(tracker.on_found("/a", Zxid(5)), None);
+        assert!(tracker.on_found("/a", Zxid(6)).is_some());
+        assert!(tracker.on_missing("/a").is_some());
+        assert_eq!(tracker.on_event(DATA_CHANGED, "/a", Zxid(6)), None);
+        assert_eq!(tracker.on_found("/a", Zxid(6)), None);
+        assert!(tracker.on_event(DATA_CHANGED, "/a", Zxid(7)).is_some());
     }
 
     #[test]
-    fn a_persistent_watch_tells_every_change_but_what_happened_while_away() {
-        let mut book = WatchBook::default();
-        book.arm_lasting("/a", true, Zxid(5));
-        assert!(book.on_found("/a/b", Zxid(6)).is_some());
-        assert_eq!(book.on_event(CREATED, "/a/b", Zxid(6)), None);
-        assert!(book.on_event(CREATED, "/a/b", Zxid(6)).is_some());
-        assert!(book.on_event(CREATED, "/ab", Zxid(7)).is_some());
-        assert_eq!(book.on_found("/a/b", Zxid(6)), None);
-        book.disconnected();
-        assert_eq!(book.on_found("/a/b", Zxid(9)), None);
-        book.registered(Zxid(9));
-        assert!(book.on_found("/a/b", Zxid(10)).is_some());
+    fn persistent_watch_reports_every_change_except_while_disconnected() {
+        let mut tracker = WatchTracker::default();
+        tracker.arm_persistent("/a", true, Zxid(5));
+        assert!(tracker.on_found("/a/b", Zxid(6)).is_some());
+        assert_eq!(tracker.on_event(CREATED, "/a/b", Zxid(6)), None);
+        assert!(tracker.on_event(CREATED, "/a/b", Zxid(6)).is_some());
+        assert!(tracker.on_event(CREATED, "/ab", Zxid(7)).is_some());
+        assert_eq!(tracker.on_found("/a/b", Zxid(6)), None);
+        tracker.on_disconnect();
+        assert_eq!(tracker.on_found("/a/b", Zxid(9)), None);
+        tracker.on_registered(Zxid(9));
+        assert!(tracker.on_found("/a/b", Zxid(10)).is_some());
     }
 }

@@ -8,7 +8,7 @@ use crate::peer::Input;
 use crate::quorum::Views;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::sim::Violation;
-use crate::sim::manners::{Manners, line};
+use crate::sim::profile::{RunProfile, server_line};
 use crate::sim::world::World;
 
 /// The two values of `maxSessionTimeout`.
@@ -31,11 +31,11 @@ pub(in crate::sim) struct Settings {
 }
 
 impl Settings {
-    pub(in crate::sim) fn initial(manners: &Manners) -> Self {
+    pub(in crate::sim) fn initial(profile: &RunProfile) -> Self {
         Self {
             max_session_timeout_ms: SESSION_TIMEOUT_MAX_MS[0],
             max_buffer: MAX_BUFFER[0],
-            reconfig_enabled: manners.spares > 0,
+            reconfig_enabled: profile.spares > 0,
         }
     }
 
@@ -57,7 +57,7 @@ impl World {
     }
 
     pub(super) fn plan_rolling_restart(&mut self) -> Task {
-        let mut order: Vec<_> = self.manners.servers().collect();
+        let mut order: Vec<_> = self.profile.servers().collect();
         // The usual advice is to restart the leader last.
         if let Some((leader, _)) = self.serving_leader() {
             order.sort_by_key(|id| *id != leader);
@@ -74,7 +74,7 @@ impl World {
         Settings {
             max_session_timeout_ms: *prng.pick(&SESSION_TIMEOUT_MAX_MS),
             max_buffer: *prng.pick(&MAX_BUFFER),
-            reconfig_enabled: self.manners.spares > 0 || prng.one_in(2),
+            reconfig_enabled: self.profile.spares > 0 || prng.one_in(2),
         }
     }
 
@@ -82,7 +82,7 @@ impl World {
         let Some(id) = rest.pop() else {
             return Progress::Done;
         };
-        self.note(format_args!("operator: restarts n{id} with {settings:?}"));
+        self.trace(format_args!("operator: restarts n{id} with {settings:?}"));
         self.checks.coverage.rolling_restarts += 1;
         let down_us = self.operator.prng.between(1_000, 500_000);
         self.restart(id, down_us);
@@ -94,7 +94,7 @@ impl World {
     pub(super) fn plan_stale_configuration(&mut self) -> Task {
         let id = self.any_server();
         let kept = self.server(id).views.clone();
-        let view = kept.map_or_else(|| self.manners.view.clone(), |kept| kept.view);
+        let view = kept.map_or_else(|| self.profile.view.clone(), |kept| kept.view);
         Task::RevertConfiguration(id, Box::new(Views { view, next: None }))
     }
 
@@ -109,7 +109,7 @@ impl World {
             return Progress::Blocked(Task::RevertConfiguration(id, old));
         }
         let version = old.view.version();
-        self.note(format_args!("operator: gives n{id} list {version:x} again"));
+        self.trace(format_args!("operator: gives n{id} list {version:x} again"));
         self.checks.coverage.stale_configurations += 1;
         self.restart(id, 100_000);
         self.server(id).views = Some(*old);
@@ -119,7 +119,7 @@ impl World {
     /// Returns whether the members cannot change, or all servers have stored the newest list and
     /// no pending change.
     pub(super) fn is_configuration_settled(&self) -> bool {
-        self.manners.spares == 0
+        self.profile.spares == 0
             || self.servers.iter().all(|server| {
                 server.views.as_ref().is_some_and(|kept| {
                     kept.next.is_none() && kept.view.version() == self.liveness.version
@@ -130,7 +130,7 @@ impl World {
     /// Delivers the vote of another ensemble, with a newer member list, to each server that must
     /// ignore the list. Apache adopts it only while LOOKING and with `reconfigEnabled=true`.
     pub(super) fn send_foreign_votes(&mut self) -> Progress {
-        let lines = FOREIGN_IDS.map(|id| line(id, true));
+        let lines = FOREIGN_IDS.map(|id| server_line(id, true));
         let text = format!("{}\nversion=7000000000", lines.join("\n"));
         let from = FOREIGN_IDS[1];
         let vote = Vote {
@@ -139,11 +139,11 @@ impl World {
             election_epoch: 1,
             peer_epoch: Epoch(0x70),
         };
-        self.note(format_args!("operator: another ensemble sends its votes"));
-        for id in self.manners.servers().collect::<Vec<_>>() {
+        self.trace(format_args!("operator: another ensemble sends its votes"));
+        for id in self.profile.servers().collect::<Vec<_>>() {
             let server = self.server(id);
             let must_ignore = server.process.as_ref().is_some_and(|process| {
-                !server.settings.reconfig_enabled || process.zk.is_settled()
+                !server.settings.reconfig_enabled || process.zk.is_tree_committed()
             });
             if must_ignore && !server.paused {
                 self.checks.coverage.foreign_votes += 1;

@@ -1,12 +1,12 @@
 //! The operator's tasks on data directories: backups, restores and wiped disks.
 
-use super::{Method, Progress, Task};
+use super::{Progress, RestoreMethod, Task};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::peer::RestoreState;
 use crate::sim::Violation;
 use crate::sim::check::HistoryPoint;
+use crate::sim::data_faults::is_data_file;
 use crate::sim::disk::FaultyDisk;
-use crate::sim::files::is_data_file;
 use crate::sim::server::SimServer;
 use crate::sim::storage::Job;
 use crate::sim::world::{Event, World};
@@ -37,7 +37,7 @@ impl Backup {
 
 impl World {
     /// Copies the files of a server whose log has only committed transactions.
-    pub(super) fn take_backup(&mut self, method: Method) -> Progress {
+    pub(super) fn take_backup(&mut self, method: RestoreMethod) -> Progress {
         let id = self.any_server();
         let blocked = Progress::Blocked(Task::TakeBackup(method));
         let server = self.server(id);
@@ -55,7 +55,7 @@ impl World {
         if is_empty || zxid > applied || !self.checks.is_committed(zxid) {
             return blocked;
         }
-        self.note(format_args!("operator: backs up n{id} at {zxid}"));
+        self.trace(format_args!("operator: backs up n{id} at {zxid}"));
         let point = HistoryPoint { zxid, digest };
         let pause_us = self.operator.prng.below(15_000_000);
         Progress::Next(Task::Restore(method, Backup { files, point }), pause_us)
@@ -63,16 +63,16 @@ impl World {
 
     pub(super) fn restore_online(&mut self, backup: Backup) -> Progress {
         let Some((leader, epoch)) = self.serving_leader() else {
-            return Progress::Blocked(Task::Restore(Method::Online, backup));
+            return Progress::Blocked(Task::Restore(RestoreMethod::Online, backup));
         };
-        self.note(format_args!("operator: restores the backup on n{leader}"));
+        self.trace(format_args!("operator: restores the backup on n{leader}"));
         self.checks.coverage.online_restores += 1;
         self.checks.on_online_restore(backup.point, epoch);
-        self.job(leader, Job::Restore(Box::new(backup.tree()), epoch));
+        self.queue_job(leader, Job::Restore(Box::new(backup.tree()), epoch));
         if self.operator.prng.one_in(2) {
             let within_us = *self.operator.prng.pick(&[20_000, 500_000]);
             let delay_us = self.operator.prng.below(within_us);
-            self.after(delay_us, Event::Strike(leader));
+            self.schedule(delay_us, Event::PowerCut(leader));
         }
         Progress::Next(Task::AwaitEpoch(epoch), 0)
     }
@@ -92,24 +92,24 @@ impl World {
     }
 
     /// Stops all servers and gives them the backup. Their configuration files stay as they are.
-    pub(super) fn restore_offline(&mut self, method: Method, backup: Backup) -> Progress {
+    pub(super) fn restore_offline(&mut self, method: RestoreMethod, backup: Backup) -> Progress {
         // A stale server is harmless only without elections, so it comes after the faults.
-        if !self.is_configuration_settled() || method == Method::AllButOne && !self.healing {
+        if !self.is_configuration_settled() || method == RestoreMethod::AllButOne && !self.healing {
             return Progress::Blocked(Task::Restore(method, backup));
         }
-        let stale = (method == Method::AllButOne).then(|| self.any_voter());
-        self.note(format_args!("operator: restores the backup ({method:?})"));
+        let stale = (method == RestoreMethod::AllButOne).then(|| self.any_voter());
+        self.trace(format_args!("operator: restores the backup ({method:?})"));
         // Like Apache, a server rejects files that are newer than its `currentEpoch`.
         let is_older = |server: &SimServer| server.served_epoch < backup.point.zxid.epoch();
         let keeps_epochs = !self.servers.iter().any(is_older);
-        for id in self.manners.servers().collect::<Vec<_>>() {
+        for id in self.profile.servers().collect::<Vec<_>>() {
             self.restart(id, DOWNTIME_US);
             let server = self.server(id);
             server.served_epoch = Epoch(0);
             server.disk.process_died();
             if stale == Some(id) {
                 server.held_until_us = u64::MAX;
-            } else if method == Method::CopyFiles {
+            } else if method == RestoreMethod::CopyFiles {
                 server.disk.remove_files(|name| {
                     is_data_file(name) || !keeps_epochs && name.ends_with("Epoch")
                 });
@@ -137,14 +137,14 @@ impl World {
         files.copy_files(&self.server(id).disk, is_data_file);
         let read = storage::read_database(&files, None);
         let stale_epoch = read.map_or(Epoch(0), |(tree, _)| tree.last_processed_zxid().epoch());
-        let acked_epoch = self.checks.floor().zxid.epoch();
+        let acked_epoch = self.checks.watermark().zxid.epoch();
         let epoch = self
             .serving_leader()
             .map(|(_, epoch)| epoch)
             .filter(|epoch| *epoch == acked_epoch && *epoch < stale_epoch)
             .filter(|epoch| self.voters_serve_in(*epoch, Some(id)));
         if epoch.is_some() {
-            self.note(format_args!("operator: starts n{id} with its old data"));
+            self.trace(format_args!("operator: starts n{id} with its old data"));
             self.checks.coverage.stale_starts += 1;
             self.restart(id, 0);
         }
@@ -163,7 +163,7 @@ impl World {
                 evidence: format!("server {id} has ended epoch {epoch} of the restored quorum"),
             });
         }
-        self.note(format_args!("operator: restores the backup on n{id} too"));
+        self.trace(format_args!("operator: restores the backup on n{id} too"));
         self.restart(id, DOWNTIME_US);
         backup.restore_on(&self.server(id).disk);
         Progress::Done
@@ -173,7 +173,7 @@ impl World {
         let id = self.any_voter();
         match self.serving_leader() {
             Some((leader, epoch)) if leader != id && self.voters_serve_in(epoch, None) => {
-                self.note(format_args!("operator: n{id} starts to lag"));
+                self.trace(format_args!("operator: n{id} starts to lag"));
                 self.partition(&[id], true, true);
                 let lag_us = self.operator.prng.between(100_000, 1_500_000);
                 Progress::Next(Task::Wipe { laggard: Some(id) }, lag_us)
@@ -193,13 +193,13 @@ impl World {
             return blocked;
         };
         let victim = laggard.map_or_else(|| self.any_voter(), |_| leader);
-        let voters = self.manners.view.members().voters();
+        let voters = self.profile.view.members().voters();
         let others: Vec<_> = voters.into_iter().filter(|id| *id != victim).collect();
         let logged = others.iter().map(|id| logged_and_applied(self.server(*id)));
         let Some(safe) = logged.min().flatten() else {
             return blocked;
         };
-        self.note(format_args!("operator: wipes the disk of n{victim}"));
+        self.trace(format_args!("operator: wipes the disk of n{victim}"));
         self.checks.coverage.wipes += 1;
         self.checks.on_wipe(safe);
         let down_us = self.operator.prng.between(1_000, 300_000);
@@ -220,17 +220,17 @@ impl World {
 
     /// Returns whether all voters other than `except` serve clients in `epoch`.
     fn voters_serve_in(&self, epoch: Epoch, except: Option<ServerId>) -> bool {
-        let voters = self.servers.iter().take(self.manners.voters());
+        let voters = self.servers.iter().take(self.profile.voters());
         voters
             .filter(|server| Some(server.id) != except)
             .all(|server| {
                 let process = server.process.as_ref();
-                process.is_some_and(|it| it.zk.is_settled() && it.peer.epoch() == epoch)
+                process.is_some_and(|it| it.zk.is_tree_committed() && it.peer.epoch() == epoch)
             })
     }
 
     fn any_voter(&mut self) -> ServerId {
-        let voters = &self.servers[..self.manners.voters()];
+        let voters = &self.servers[..self.profile.voters()];
         self.operator.prng.pick(voters).id
     }
 }
@@ -238,6 +238,6 @@ impl World {
 /// Returns the last zxid that a serving server has applied, if all its writes are durable.
 fn logged_and_applied(server: &SimServer) -> Option<Zxid> {
     let process = server.process.as_ref()?;
-    let is_idle = process.zk.is_settled() && process.in_flight.is_empty();
+    let is_idle = process.zk.is_tree_committed() && process.in_flight.is_empty();
     is_idle.then(|| process.zk.tree().read().last_processed_zxid())
 }

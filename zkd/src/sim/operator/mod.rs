@@ -14,18 +14,18 @@ use bytes::Bytes;
 
 pub(super) use self::configuration::Settings;
 use self::data::Backup;
-use super::manners::{Manners, Mode};
+use super::profile::{Feature, RunProfile};
 use super::world::{Event, World};
 use crate::ids::{Epoch, ServerId};
 use crate::prng::Prng;
 use crate::quorum::Views;
 
 /// Salt that separates the operator's random stream from the seed's other streams.
-const STREAM: u64 = 0x6f70_6572_6174_6f72;
+const STREAM_SALT: u64 = 0x6f70_6572_6174_6f72;
 /// How often the operator checks whether a task can proceed.
 const POLL_US: u64 = 200_000;
 /// How long the operator waits for a precondition before choosing another task.
-const GIVE_UP_US: u64 = 15_000_000;
+const PRECONDITION_TIMEOUT_US: u64 = 15_000_000;
 
 /// State of the operator.
 pub(super) struct Operator {
@@ -43,7 +43,7 @@ pub(super) struct Operator {
 
 /// How a backup is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Method {
+enum RestoreMethod {
     /// `log.*` and `snapshot.*` are replaced on all servers; the other files stay.
     CopyFiles,
     /// `zkd restore` into empty directories on all servers.
@@ -57,8 +57,8 @@ enum Method {
 /// The next step of a task.
 enum Task {
     Choose,
-    TakeBackup(Method),
-    Restore(Method, Backup),
+    TakeBackup(RestoreMethod),
+    Restore(RestoreMethod, Backup),
     /// Wait for an epoch after this one.
     AwaitEpoch(Epoch),
     StartStale(ServerId, Backup),
@@ -88,10 +88,11 @@ enum Progress {
 impl Operator {
     /// Creates the operator of a seed. Runs that already corrupt a server's data, or that depend on
     /// an oracle, have none: two losses together may exceed what a quorum tolerates.
-    pub(super) fn new(seed: u64, manners: &Manners) -> Self {
-        let mut prng = Prng::new(seed ^ STREAM);
-        let is_possible =
-            manners.rots.is_none() && manners.late.is_none() && !manners.has(Mode::Oracle);
+    pub(super) fn new(seed: u64, profile: &RunProfile) -> Self {
+        let mut prng = Prng::new(seed ^ STREAM_SALT);
+        let is_possible = profile.corruptible.is_none()
+            && profile.late.is_none()
+            && !profile.has(Feature::Oracle);
         Self {
             is_present: is_possible && !prng.one_in(3),
             prng,
@@ -109,18 +110,20 @@ impl World {
         let task = std::mem::replace(&mut self.operator.task, Task::Choose);
         let is_final = matches!(
             task,
-            Task::Restore(Method::AllButOne, _) | Task::StartStale(..) | Task::RepairStale(..)
+            Task::Restore(RestoreMethod::AllButOne, _)
+                | Task::StartStale(..)
+                | Task::RepairStale(..)
         );
         if self.healing && !is_final {
             return;
         }
-        let is_overdue = self.now_us > self.operator.due_us + GIVE_UP_US;
+        let is_overdue = self.now_us > self.operator.due_us + PRECONDITION_TIMEOUT_US;
         // No other task may start while the outcome of a restore is open.
         let must_finish = is_final || matches!(task, Task::AwaitEpoch(_));
         let (task, pause_us) = match self.perform(task) {
             Progress::Blocked(task) if must_finish || !is_overdue => {
                 self.operator.task = task;
-                return self.after(POLL_US, Event::Operate);
+                return self.schedule(POLL_US, Event::Operate);
             }
             Progress::Next(task, pause_us) => (task, pause_us),
             Progress::Blocked(_) | Progress::Done => (
@@ -130,14 +133,14 @@ impl World {
         };
         self.operator.task = task;
         self.operator.due_us = self.now_us + pause_us;
-        self.after(pause_us, Event::Operate);
+        self.schedule(pause_us, Event::Operate);
     }
 
     fn perform(&mut self, task: Task) -> Progress {
         match task {
             Task::Choose => Progress::Next(self.choose_task().unwrap_or(Task::Choose), 0),
             Task::TakeBackup(method) => self.take_backup(method),
-            Task::Restore(Method::Online, backup) => self.restore_online(backup),
+            Task::Restore(RestoreMethod::Online, backup) => self.restore_online(backup),
             Task::Restore(method, backup) => self.restore_offline(method, backup),
             Task::AwaitEpoch(epoch) => match self.serving_leader() {
                 Some((_, current)) if current > epoch => Progress::Done,
@@ -155,20 +158,19 @@ impl World {
 
     /// Draws a task; returns `None` if it does not apply to this ensemble.
     fn choose_task(&mut self) -> Option<Task> {
-        let is_static = self.manners.spares == 0;
+        let is_static = self.profile.spares == 0;
         let can_lose_one = is_static
-            && self.manners.voters() > 2
-            && !self.manners.view.members().is_hierarchical();
+            && self.profile.voters() > 2
+            && !self.profile.view.members().is_hierarchical();
         // An election while the stale server runs would legitimately be won by that server.
-        let has_long_epochs = self.manners.epoch_txns_max == u32::MAX - 1;
+        let has_long_epochs = self.profile.epoch_txns_max == u32::MAX - 1;
         // The weights favor tasks whose preconditions rarely hold.
         match self.operator.prng.below(24) {
-            0 => Some(Task::TakeBackup(Method::CopyFiles)),
-            1 => Some(Task::TakeBackup(Method::AllServers)),
-            2 | 3 => {
-                (can_lose_one && has_long_epochs).then_some(Task::TakeBackup(Method::AllButOne))
-            }
-            4 | 5 => Some(Task::TakeBackup(Method::Online)),
+            0 => Some(Task::TakeBackup(RestoreMethod::CopyFiles)),
+            1 => Some(Task::TakeBackup(RestoreMethod::AllServers)),
+            2 | 3 => (can_lose_one && has_long_epochs)
+                .then_some(Task::TakeBackup(RestoreMethod::AllButOne)),
+            4 | 5 => Some(Task::TakeBackup(RestoreMethod::Online)),
             6 => can_lose_one.then_some(Task::Wipe { laggard: None }),
             7..=11 => can_lose_one.then_some(Task::IsolateFollower),
             12..=15 => Some(self.plan_rolling_restart()),
@@ -182,7 +184,7 @@ impl World {
         let leaders = self.servers.iter().filter_map(|server| {
             let process = server.process.as_ref()?;
             let epoch = process.peer.leading()?.epoch();
-            (process.zk.is_settled() && !server.paused).then_some((server.id, epoch))
+            (process.zk.is_tree_committed() && !server.paused).then_some((server.id, epoch))
         });
         leaders.max_by_key(|(_, epoch)| *epoch)
     }
@@ -191,7 +193,7 @@ impl World {
     fn restart(&mut self, id: ServerId, down_us: u64) {
         self.kill(id);
         self.server(id).held_until_us = self.now_us + down_us;
-        self.after(down_us, Event::Start(id));
+        self.schedule(down_us, Event::Start(id));
     }
 
     fn any_server(&mut self) -> ServerId {

@@ -1,6 +1,6 @@
 //! Reads a snapshot and verifies its checksums.
 
-mod divided;
+mod parallel;
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -20,19 +20,19 @@ use crate::record::persistence::FileHeader;
 use crate::tree::{DataTree, SnapshotLoader};
 
 /// Number of znodes after which the total number is estimated from the file size.
-const SAMPLE: usize = 1000;
+const SAMPLE_NODES: usize = 1000;
 /// Maximum number of bytes that are read for the trailers, which take tens of bytes.
 const TRAILERS_MAX: usize = 4096;
 
 /// Granularity in bytes with which offline tools report the offset of corruption.
-const PRECISION: usize = 1024;
+const ERROR_GRANULARITY: usize = 1024;
 
 /// A zxid and the tree's digest at that zxid.
 type DigestAt = (Zxid, i64);
 
 /// Contents of a verified snapshot.
 #[derive(Debug)]
-pub(in crate::storage) struct Loaded {
+pub(in crate::storage) struct LoadedSnapshot {
     /// The tree, whose last processed zxid is the one in the file name.
     pub tree: DataTree,
     /// The digest trailer, if present and of the supported version.
@@ -42,14 +42,14 @@ pub(in crate::storage) struct Loaded {
 /// Reads and checks a whole snapshot.
 pub(in crate::storage) fn load<D: Disk>(
     disk: &D,
-    found: &SnapshotFile,
-) -> Result<Loaded, StorageError> {
-    let mut input = Input::open(disk, found, true)?;
-    let mut loaded = input.load(found.zxid);
-    if loaded.is_err() && input.was_divided {
+    file: &SnapshotFile,
+) -> Result<LoadedSnapshot, StorageError> {
+    let mut input = SnapshotReader::open(disk, file, true)?;
+    let mut loaded = input.load(file.zxid);
+    if loaded.is_err() && input.used_parallel {
         // The parallel loader also fails on valid files in an unusual order. Retry from the start
         // on one thread, which reports real errors.
-        loaded = Input::open(disk, found, false)?.load(found.zxid);
+        loaded = SnapshotReader::open(disk, file, false)?.load(file.zxid);
     }
     loaded
 }
@@ -81,11 +81,11 @@ pub fn read_snapshot<D: Disk>(disk: &D, name: &str) -> Result<ReadableSnapshot, 
 pub(crate) fn read_snapshot_while<D: Disk>(
     disk: &D,
     name: &str,
-    mut has_room: impl FnMut() -> bool,
+    mut has_capacity: impl FnMut() -> bool,
 ) -> Result<Option<ReadableSnapshot>, StorageError> {
     let mut fits = true;
     let read = read_limited(disk, name, &mut || {
-        fits = has_room();
+        fits = has_capacity();
         fits
     });
     if fits { read.map(Some) } else { Ok(None) }
@@ -94,17 +94,17 @@ pub(crate) fn read_snapshot_while<D: Disk>(
 fn read_limited<D: Disk>(
     disk: &D,
     name: &str,
-    has_room: &mut dyn FnMut() -> bool,
+    has_capacity: &mut dyn FnMut() -> bool,
 ) -> Result<ReadableSnapshot, StorageError> {
     let zxid = parse_name(name).map(|(zxid, _)| zxid);
-    let found = SnapshotFile {
+    let file = SnapshotFile {
         zxid: zxid.unwrap_or(Zxid::ZERO),
         name: name.to_owned(),
     };
-    let mut input = Input::open(disk, &found, false)?;
+    let mut input = SnapshotReader::open(disk, &file, false)?;
     // Errors are reported at the start of their chunk, so use small chunks.
-    input.chunk.truncate(PRECISION);
-    input.header().map_err(|error| match error {
+    input.chunk.truncate(ERROR_GRANULARITY);
+    input.read_header().map_err(|error| match error {
         // An I/O error without an errno comes from the decompressor and means corrupt contents.
         StorageError::Io { source, .. } if source.raw_os_error().is_none() => {
             input.corrupt(source.to_string())
@@ -112,33 +112,33 @@ fn read_limited<D: Disk>(
         error => error,
     })?;
     let mut loader = SnapshotLoader::new();
-    let read = (input.feed(&mut loader, has_room))
-        .and_then(|()| input.seal())
-        .and_then(|()| input.trailers());
+    let read = (input.feed(&mut loader, has_capacity))
+        .and_then(|()| input.verify_seal())
+        .and_then(|()| input.read_trailers());
     let (digest, error) = match read {
         Ok(digest) => (digest, None),
         Err(error) => (None, Some(error)),
     };
-    let damage = error.as_ref().map(|error| match error {
+    let corruption = error.as_ref().map(|error| match error {
         StorageError::Corrupt { offset, what, .. } => (*offset, what.clone()),
         StorageError::Io { source, .. } => (input.offset, source.to_string()),
         other => (input.offset, other.to_string()),
     });
-    let Some(mut tree) = loader.into_part() else {
+    let Some(mut tree) = loader.into_partial_tree() else {
         return Err(error.unwrap_or_else(|| input.corrupt("the snapshot contains no znodes")));
     };
-    let served = digest.map(|(zxid, _)| zxid);
-    tree.set_last_processed_zxid(zxid.or(served).unwrap_or_default());
+    let digest_zxid = digest.map(|(zxid, _)| zxid);
+    tree.set_last_processed_zxid(zxid.or(digest_zxid).unwrap_or_default());
     Ok(ReadableSnapshot {
         tree,
         digest,
-        damage,
+        damage: corruption,
     })
 }
 
 /// Buffered reader of a snapshot's uncompressed bytes, which checksums them as they are consumed.
-struct Input<F> {
-    source: Source<F>,
+struct SnapshotReader<F> {
+    source: Decompressor<F>,
     /// Total uncompressed size, if known in advance.
     size: Option<u64>,
     path: PathBuf,
@@ -150,51 +150,51 @@ struct Input<F> {
     offset: u64,
     adler: Adler32,
     /// Whether a large snapshot may be loaded with a second thread.
-    may_divide: bool,
-    was_divided: bool,
+    allows_parallel: bool,
+    used_parallel: bool,
 }
 
-impl<F: DiskFile> Input<F> {
+impl<F: DiskFile> SnapshotReader<F> {
     fn open<D: Disk<File = F>>(
         disk: &D,
-        found: &SnapshotFile,
-        may_divide: bool,
+        snapshot: &SnapshotFile,
+        allows_parallel: bool,
     ) -> Result<Self, StorageError> {
-        let path = disk.path(Dir::Snap, &found.name);
+        let path = disk.path(Dir::Snap, &snapshot.name);
         let file = disk
-            .open(Dir::Snap, &found.name)
+            .open(Dir::Snap, &snapshot.name)
             .map_err(|e| StorageError::io("open", &path, e))?;
-        let compression = parse_name(&found.name).map_or(Compression::None, |(_, c)| c);
+        let compression = parse_name(&snapshot.name).map_or(Compression::None, |(_, c)| c);
         let size = match compression {
             Compression::None => file.size().ok(),
             Compression::Gzip | Compression::Snappy => None,
         };
         Ok(Self {
             size,
-            source: Source::new(file, compression),
+            source: Decompressor::new(file, compression),
             path,
             chunk: vec![0; CHUNK],
             filled: 0,
             taken: 0,
             offset: 0,
             adler: Adler32::new(),
-            may_divide,
-            was_divided: false,
+            allows_parallel,
+            used_parallel: false,
         })
     }
 
-    fn load(&mut self, zxid: Zxid) -> Result<Loaded, StorageError> {
-        self.header()?;
-        let mut tree = self.body()?;
-        self.seal()?;
-        let digest = self.trailers()?;
+    fn load(&mut self, zxid: Zxid) -> Result<LoadedSnapshot, StorageError> {
+        self.read_header()?;
+        let mut tree = self.read_body()?;
+        self.verify_seal()?;
+        let digest = self.read_trailers()?;
         tree.set_last_processed_zxid(zxid);
-        Ok(Loaded { tree, digest })
+        Ok(LoadedSnapshot { tree, digest })
     }
 
     /// Returns the unconsumed bytes, reading more if there are none. The result is empty only at
     /// the end of the file.
-    fn more(&mut self) -> Result<&[u8], StorageError> {
+    fn fill_buf(&mut self) -> Result<&[u8], StorageError> {
         if self.taken == self.filled {
             self.taken = 0;
             self.filled = self.source.read(&mut self.chunk).map_err(|e| {
@@ -205,7 +205,7 @@ impl<F: DiskFile> Input<F> {
         Ok(&self.chunk[self.taken..self.filled])
     }
 
-    fn used(&mut self, count: usize) {
+    fn consume(&mut self, count: usize) {
         self.adler
             .write(&self.chunk[self.taken..self.taken + count]);
         self.taken += count;
@@ -220,19 +220,19 @@ impl<F: DiskFile> Input<F> {
     fn take(&mut self, count: usize) -> Result<Vec<u8>, StorageError> {
         let mut out = Vec::with_capacity(count);
         while out.len() < count {
-            let have = self.more()?;
-            if have.is_empty() {
+            let available = self.fill_buf()?;
+            if available.is_empty() {
                 break;
             }
-            let part = &have[..have.len().min(count - out.len())];
+            let part = &available[..available.len().min(count - out.len())];
             out.extend_from_slice(part);
             let part = part.len();
-            self.used(part);
+            self.consume(part);
         }
         Ok(out)
     }
 
-    fn header(&mut self) -> Result<(), StorageError> {
+    fn read_header(&mut self) -> Result<(), StorageError> {
         let found = self.take(FileHeader::LEN)?;
         let good = FileHeader::from_slice(&found)
             .is_ok_and(|header| header.magic == FileHeader::SNAPSHOT_MAGIC);
@@ -243,7 +243,7 @@ impl<F: DiskFile> Input<F> {
         }
     }
 
-    fn body(&mut self) -> Result<DataTree, StorageError> {
+    fn read_body(&mut self) -> Result<DataTree, StorageError> {
         let mut loader = SnapshotLoader::new();
         self.feed(&mut loader, &mut || true)?;
         loader.finish().map_err(|e| self.corrupt(e.to_string()))
@@ -253,39 +253,39 @@ impl<F: DiskFile> Input<F> {
     fn feed(
         &mut self,
         loader: &mut SnapshotLoader,
-        has_room: &mut dyn FnMut() -> bool,
+        has_capacity: &mut dyn FnMut() -> bool,
     ) -> Result<(), StorageError> {
         let mut reserved = false;
         let mut checked_at = 0;
         loop {
             if self.offset - checked_at >= CHUNK as u64 {
                 checked_at = self.offset;
-                if !has_room() {
+                if !has_capacity() {
                     return Err(self.corrupt("the tree does not fit in memory"));
                 }
             }
-            let piece = self.more()?;
-            if piece.is_empty() {
+            let chunk = self.fill_buf()?;
+            if chunk.is_empty() {
                 return Err(self.corrupt("the snapshot ends inside the tree"));
             }
-            let progress = match loader.feed(piece) {
+            let progress = match loader.feed(chunk) {
                 Ok(progress) => progress,
                 Err(e) => return Err(self.corrupt(e.to_string())),
             };
-            self.used(progress.consumed);
+            self.consume(progress.consumed);
             if progress.done {
                 break;
             }
-            if !reserved && loader.node_count() >= SAMPLE {
+            if !reserved && loader.node_count() >= SAMPLE_NODES {
                 let left = self.size.unwrap_or(0).saturating_sub(self.offset);
                 let count = left * loader.node_count() as u64 / self.offset;
                 loader.reserve(usize::try_from(count).unwrap_or(0));
                 reserved = true;
-                if self.may_divide
+                if self.allows_parallel
                     && let Some(unpacker) = loader.split()
                 {
-                    self.was_divided = true;
-                    divided::rest_of_body(self, unpacker, loader)?;
+                    self.used_parallel = true;
+                    parallel::load_remaining_body(self, unpacker, loader)?;
                     break;
                 }
             }
@@ -293,19 +293,21 @@ impl<F: DiskFile> Input<F> {
         Ok(())
     }
 
-    fn seal(&mut self) -> Result<(), StorageError> {
+    fn verify_seal(&mut self) -> Result<(), StorageError> {
         let expected = seal(&self.adler);
         let found = self.take(expected.len())?;
         if found == expected {
             Ok(())
         } else {
-            Err(self.corrupt("checksum mismatch: the tree before this offset or its checksum is corrupt"))
+            Err(self.corrupt(
+                "checksum mismatch: the tree before this offset or its checksum is corrupt",
+            ))
         }
     }
 
     /// Reads the optional trailers and returns the digest. Any data after them, which a newer
     /// version may have written, is ignored.
-    fn trailers(&mut self) -> Result<Option<DigestAt>, StorageError> {
+    fn read_trailers(&mut self) -> Result<Option<DigestAt>, StorageError> {
         let sum = self.adler.clone();
         let bytes = self.take(TRAILERS_MAX)?;
         if bytes.is_empty() {
@@ -372,13 +374,13 @@ fn check_seal<'a>(bytes: &[u8], rest: &'a [u8], sum: &mut Adler32) -> Result<&'a
 }
 
 /// Decompressing reader of a snapshot file.
-enum Source<F> {
+enum Decompressor<F> {
     None(FileSource<F>),
     Gzip(Box<MultiGzDecoder<FileSource<F>>>),
     Snappy(SnappySource<F>),
 }
 
-impl<F: DiskFile> Source<F> {
+impl<F: DiskFile> Decompressor<F> {
     fn new(file: F, compression: Compression) -> Self {
         let source = FileSource { file, offset: 0 };
         match compression {
@@ -394,7 +396,7 @@ impl<F: DiskFile> Source<F> {
     }
 }
 
-impl<F: DiskFile> Read for Source<F> {
+impl<F: DiskFile> Read for Decompressor<F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::None(source) => source.read(into),
@@ -437,11 +439,11 @@ impl<F: DiskFile> SnappySource<F> {
 
     /// Decompresses the next block. Returns false at the end of the file.
     fn next_block(&mut self) -> io::Result<bool> {
-        let bad = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+        let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
         if !self.started {
             let mut header = [0; SNAPPY_HEADER];
             if self.fill(&mut header)? < SNAPPY_HEADER || !header.starts_with(&SNAPPY_MAGIC) {
-                return Err(bad("not a snappy file in Java's framing"));
+                return Err(invalid("not a snappy file in Java's framing"));
             }
             self.started = true;
         }
@@ -449,20 +451,22 @@ impl<F: DiskFile> SnappySource<F> {
         match self.fill(&mut length)? {
             0 => return Ok(false),
             4 => {}
-            _ => return Err(bad("the file ends inside the length of a snappy block")),
+            _ => return Err(invalid("the file ends inside the length of a snappy block")),
         }
         let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if length > SNAPPY_BLOCK_MAX {
-            return Err(bad("a snappy block has an unreasonable length"));
+            return Err(invalid("a snappy block has an unreasonable length"));
         }
-        let mut packed = vec![0; length];
-        if self.fill(&mut packed)? < length {
-            return Err(bad("the file ends inside a snappy block"));
+        let mut compressed = vec![0; length];
+        if self.fill(&mut compressed)? < length {
+            return Err(invalid("the file ends inside a snappy block"));
         }
-        if snap::raw::decompress_len(&packed)? > SNAPPY_BLOCK_MAX {
-            return Err(bad("a snappy block decompresses to an unreasonable length"));
+        if snap::raw::decompress_len(&compressed)? > SNAPPY_BLOCK_MAX {
+            return Err(invalid(
+                "a snappy block decompresses to an unreasonable length",
+            ));
         }
-        self.block = snap::raw::Decoder::new().decompress_vec(&packed)?;
+        self.block = snap::raw::Decoder::new().decompress_vec(&compressed)?;
         self.taken = 0;
         Ok(true)
     }
@@ -488,28 +492,28 @@ mod tests {
     use crate::storage::StorageOptions;
     use crate::storage::snapshot::{list, write_tree};
     use crate::storage::test_disk::TestDisk;
-    use crate::storage::tests::long_snapshots::written;
+    use crate::storage::tests::large_snapshots::write_large_snapshot;
 
     #[test]
-    fn the_work_on_a_long_snapshot_is_divided_if_it_may_be() {
+    fn large_snapshot_is_loaded_in_parallel_if_allowed() {
         let disk = TestDisk::new();
-        let file = written(&disk, Compression::None);
-        let digests = [false, true].map(|may_divide| {
-            let mut input = Input::open(&disk, &file, may_divide).unwrap();
+        let file = write_large_snapshot(&disk, Compression::None);
+        let digests = [false, true].map(|allows_parallel| {
+            let mut input = SnapshotReader::open(&disk, &file, allows_parallel).unwrap();
             let loaded = input.load(file.zxid).unwrap();
-            assert_eq!(input.was_divided, may_divide);
+            assert_eq!(input.used_parallel, allows_parallel);
             (loaded.tree.digest(), loaded.digest)
         });
         assert_eq!(digests[0], digests[1]);
     }
 
     #[test]
-    fn a_short_snapshot_is_not_worth_a_thread() {
+    fn small_snapshot_is_loaded_on_one_thread() {
         let disk = TestDisk::new();
         write_tree(&disk, &DataTree::new(), Zxid(3), &StorageOptions::default()).unwrap();
         let file = list(&disk).unwrap().remove(0);
-        let mut input = Input::open(&disk, &file, true).unwrap();
+        let mut input = SnapshotReader::open(&disk, &file, true).unwrap();
         input.load(file.zxid).unwrap();
-        assert!(!input.was_divided);
+        assert!(!input.used_parallel);
     }
 }

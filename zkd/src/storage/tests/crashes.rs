@@ -4,7 +4,7 @@ use super::*;
 
 /// What storage has reported as durable during a crash test.
 #[derive(Debug, Default)]
-struct Promised {
+struct Acknowledged {
     synced: i64,
     accepted: i64,
     current: i64,
@@ -16,23 +16,23 @@ struct Promised {
 
 /// Appends, snapshots, truncates, purges and changes epochs until the disk fails or the workload
 /// ends. Keeps `acked` up to date.
-fn live(disk: &TestDisk, seed: u64, promised: &mut Promised) -> Result<(), StorageError> {
-    let (mut storage, recovered) = Storage::open(disk.clone(), small())?;
+fn run_workload(disk: &TestDisk, seed: u64, acked: &mut Acknowledged) -> Result<(), StorageError> {
+    let (mut storage, recovered) = Storage::open(disk.clone(), small_options())?;
     let mut tree = recovered.tree;
     let mut last = recovered.last_zxid;
-    promised.synced = last.0;
+    acked.synced = last.0;
     let mut prng = Prng::new(seed);
     for _ in 0..14 {
         for _ in 0..prng.between(1, 4) {
             last = last.next().unwrap();
             let size = usize::try_from(prng.below(1500)).unwrap();
             let bytes = create(last.0, &format!("/n{:x}", last.0), size);
-            promised.sizes.insert(last.0, size);
+            acked.sizes.insert(last.0, size);
             storage.append(last, &bytes)?;
             let _ = tree.apply(&TxnRecord::from_slice(&bytes).unwrap(), &mut ());
         }
         storage.sync()?;
-        promised.synced = last.0;
+        acked.synced = last.0;
         if storage.snapshot_due() {
             storage.write_snapshot(&tree)?;
         }
@@ -40,20 +40,20 @@ fn live(disk: &TestDisk, seed: u64, promised: &mut Promised) -> Result<(), Stora
             0 => {
                 let epoch = storage.accepted_epoch().next();
                 storage.set_accepted_epoch(epoch)?;
-                promised.accepted = epoch.0;
+                acked.accepted = epoch.0;
                 storage.set_current_epoch(epoch)?;
-                promised.current = epoch.0;
+                acked.current = epoch.0;
                 last = Zxid::new(epoch, 0);
             }
             1 if last.counter() > 3 => {
                 let to = last.0 - 2;
-                promised.truncating = Some(to);
-                promised.sizes.split_off(&(to + 1));
+                acked.truncating = Some(to);
+                acked.sizes.split_off(&(to + 1));
                 let recovered = storage.truncate(Zxid(to))?;
                 assert_eq!(recovered.last_zxid, Zxid(to));
                 (tree, last) = (recovered.tree, Zxid(to));
-                promised.synced = to;
-                promised.truncating = None;
+                acked.synced = to;
+                acked.truncating = None;
             }
             2 => {
                 purge(disk, 3)?;
@@ -68,24 +68,24 @@ fn live(disk: &TestDisk, seed: u64, promised: &mut Promised) -> Result<(), Stora
 /// everything reported as durable survives.
 #[test]
 fn crash_at_every_write() {
-    let mut lives = 0;
+    let mut runs = 0;
     for seed in 0..6 {
         let mut at = 1;
         loop {
             let disk = TestDisk::new();
-            disk.die_at(at, seed);
-            let mut promised = Promised::default();
-            let result = live(&disk, seed, &mut promised);
+            disk.fail_at(at, seed);
+            let mut acked = Acknowledged::default();
+            let result = run_workload(&disk, seed, &mut acked);
             for crash in 0..3 {
                 let after = disk.after_crash(seed * 1000 + crash);
-                let context = format!("seed {seed}, dies at {at}, crash {crash}, {promised:?}");
-                let (_, recovered) = Storage::open(after.clone(), small())
+                let context = format!("seed {seed}, dies at {at}, crash {crash}, {acked:?}");
+                let (_, recovered) = Storage::open(after.clone(), small_options())
                     .unwrap_or_else(|e| panic!("{context}: {e}"));
-                let least = promised.truncating.unwrap_or(promised.synced);
+                let least = acked.truncating.unwrap_or(acked.synced);
                 assert!(recovered.last_zxid.0 >= least, "{context}");
-                assert!(recovered.accepted_epoch.0 >= promised.accepted, "{context}");
-                assert!(recovered.current_epoch.0 >= promised.current, "{context}");
-                for (zxid, size) in promised.sizes.range(..=least) {
+                assert!(recovered.accepted_epoch.0 >= acked.accepted, "{context}");
+                assert!(recovered.current_epoch.0 >= acked.current, "{context}");
+                for (zxid, size) in acked.sizes.range(..=least) {
                     let node = recovered.tree.node(&format!("/n{zxid:x}"));
                     let found = node.and_then(|node| node.data()).map(<[u8]>::len);
                     assert_eq!(found, Some(*size), "{context}: txn {zxid:#x}");
@@ -104,13 +104,13 @@ fn crash_at_every_write() {
                     );
                 }
                 // Repairs are permanent, and a second workload can continue from the result.
-                let again = Storage::open(after.clone(), small()).unwrap().1;
+                let again = Storage::open(after.clone(), small_options()).unwrap().1;
                 assert_eq!(again.notes, [], "{context}");
                 assert_eq!(again.last_zxid, recovered.last_zxid, "{context}");
                 assert_eq!(again.tree.digest(), recovered.tree.digest(), "{context}");
-                live(&after, seed + 77, &mut Promised::default())
+                run_workload(&after, seed + 77, &mut Acknowledged::default())
                     .unwrap_or_else(|e| panic!("{context}: second run: {e}"));
-                lives += 1;
+                runs += 1;
             }
             if result.is_ok() {
                 break;
@@ -118,16 +118,16 @@ fn crash_at_every_write() {
             at += 1;
         }
     }
-    assert!(lives > 1000, "only {lives} runs were executed");
+    assert!(runs > 1000, "only {runs} runs were executed");
 }
 
 /// Whichever sectors of an unsynced batch are lost, the fsynced transactions survive.
 #[test]
-fn torn_batches_lose_only_what_was_not_synced() {
+fn torn_batches_lose_only_unsynced_txns() {
     let mut torn = 0;
     for seed in 0..300 {
         let disk = TestDisk::new();
-        let (mut storage, _) = Storage::open(disk.clone(), small()).unwrap();
+        let (mut storage, _) = Storage::open(disk.clone(), small_options()).unwrap();
         let mut prng = Prng::new(seed);
         let mut zxid = 0;
         let mut batch = |storage: &mut Storage<TestDisk>| {
@@ -145,10 +145,10 @@ fn torn_batches_lose_only_what_was_not_synced() {
         storage.sync().unwrap();
         batch(&mut storage);
         // The write succeeds and its fsync fails.
-        disk.die_at(2, seed);
+        disk.fail_at(2, seed);
         assert!(storage.sync().is_err());
         let after = disk.after_crash(seed);
-        let recovered = Storage::open(after, small())
+        let recovered = Storage::open(after, small_options())
             .unwrap_or_else(|e| panic!("seed {seed}: {e}"))
             .1;
         assert!(recovered.last_zxid >= Zxid(synced), "seed {seed}");
@@ -159,19 +159,19 @@ fn torn_batches_lose_only_what_was_not_synced() {
 
 /// Returns a storage with one fsynced transaction, and a second one whose write will succeed and
 /// whose fsync will fail.
-fn one_synced_and_one_that_will_not_be() -> (TestDisk, Storage<TestDisk>) {
+fn storage_with_failing_fsync() -> (TestDisk, Storage<TestDisk>) {
     let disk = TestDisk::new();
     let (mut storage, _) = open(&disk).unwrap();
     storage.append(Zxid(1), &txn(1)).unwrap();
     storage.sync().unwrap();
     storage.append(Zxid(2), &txn(2)).unwrap();
-    disk.die_at(2, 0);
+    disk.fail_at(2, 0);
     (disk, storage)
 }
 
 #[test]
-fn a_failed_sync_is_the_end() {
-    let (_disk, mut storage) = one_synced_and_one_that_will_not_be();
+fn failed_fsync_is_permanent() {
+    let (_disk, mut storage) = storage_with_failing_fsync();
     let error = storage.sync().unwrap_err();
     assert!(
         error.to_string().starts_with("cannot fsync log/log.1"),
@@ -190,11 +190,11 @@ fn a_failed_sync_is_the_end() {
 /// A process that is killed between write and fsync leaves its transactions in the page cache. The
 /// next process reads them and votes with them, so they must survive a power failure.
 #[test]
-fn what_a_start_reads_survives_a_power_cut() {
-    let (disk, mut storage) = one_synced_and_one_that_will_not_be();
+fn recovered_txns_survive_power_failure() {
+    let (disk, mut storage) = storage_with_failing_fsync();
     storage.sync().unwrap_err();
     drop(storage);
-    disk.die_at(1_000_000, 0);
+    disk.fail_at(1_000_000, 0);
     let (_, recovered) = open(&disk).unwrap();
     assert_eq!(recovered.last_zxid, Zxid(2), "written but not fsynced");
     for seed in 0..50 {
@@ -204,11 +204,11 @@ fn what_a_start_reads_survives_a_power_cut() {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_that_was_synced() {
-    for room in (0..6000).step_by(37) {
+fn full_disk_loses_no_fsynced_txn() {
+    for free_bytes in (0..6000).step_by(37) {
         let disk = TestDisk::new();
-        let (mut storage, _) = Storage::open(disk.clone(), small()).unwrap();
-        disk.fill_up(room);
+        let (mut storage, _) = Storage::open(disk.clone(), small_options()).unwrap();
+        disk.set_free_space(free_bytes);
         let mut synced = 0;
         for zxid in 1..30 {
             let result = storage
@@ -223,8 +223,13 @@ fn a_full_disk_loses_nothing_that_was_synced() {
                 Err(e) => panic!("{e}"),
             }
         }
-        let recovered = Storage::open(disk.after_crash(1), small()).unwrap().1;
-        assert!(recovered.last_zxid >= Zxid(synced), "{room} bytes free");
+        let recovered = Storage::open(disk.after_crash(1), small_options())
+            .unwrap()
+            .1;
+        assert!(
+            recovered.last_zxid >= Zxid(synced),
+            "{free_bytes} bytes free"
+        );
     }
 }
 
@@ -234,7 +239,7 @@ fn a_full_disk_loses_nothing_that_was_synced() {
 fn epochs_are_stored_on_a_volume_that_is_full() {
     let disk = TestDisk::new();
     let (mut storage, _) = open(&disk).unwrap();
-    disk.fill_up(0);
+    disk.set_free_space(0);
     for epoch in 1..10 {
         storage.set_accepted_epoch(Epoch(epoch)).unwrap();
         storage.set_current_epoch(Epoch(epoch)).unwrap();

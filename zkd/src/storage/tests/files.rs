@@ -5,10 +5,10 @@ use std::error::Error as _;
 use std::os::unix::fs::symlink;
 
 use super::*;
-use crate::storage::synced;
+use crate::storage::sync_marker;
 
 /// Returns a disk with a first log that was written in one batch.
-fn logged(zxids: &[i64]) -> TestDisk {
+fn disk_with_log(zxids: &[i64]) -> TestDisk {
     let disk = TestDisk::new();
     let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid::ZERO);
     for &zxid in zxids {
@@ -23,15 +23,19 @@ fn a_file_that_cannot_be_opened_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
     symlink("gone", disk.path(Dir::Log, "log.9")).unwrap();
-    assert_eq!(disk_usage(&disk).unwrap(), (0, 0), "a file that vanished during the scan is ignored");
+    assert_eq!(
+        disk_usage(&disk).unwrap(),
+        (0, 0),
+        "a file that vanished during the scan is ignored"
+    );
     for name in ["currentEpoch", "synced.1", "log.1", "../initialize"] {
         std::fs::create_dir(disk.path(Dir::Log, name)).unwrap();
     }
     let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
     for (error, action) in [
         (epoch::load(&disk, epoch::CURRENT).err(), "open"),
-        (synced::read(&disk, "log.1").err(), "read"),
-        (synced::remove(&disk, "log.1").err(), "remove"),
+        (sync_marker::read(&disk, "log.1").err(), "read"),
+        (sync_marker::remove(&disk, "log.1").err(), "remove"),
         (writer.append(Zxid(1), &txn(1)).err(), "open"),
         (disk_usage(&disk).err(), "get the size of"),
         (disk.remove_initialize_marker().err(), "remove"),
@@ -45,7 +49,7 @@ fn a_file_that_cannot_be_opened_is_an_error() {
 }
 
 #[test]
-fn folders_and_files_are_known_under_any_name() {
+fn identity_survives_rename_and_symlinks() {
     let dir = tempfile::tempdir().unwrap();
     symlink(".", dir.path().join("same")).unwrap();
     let disk = RealDisk::open(dir.path(), &dir.path().join("same"), true).unwrap();
@@ -53,8 +57,8 @@ fn folders_and_files_are_known_under_any_name() {
     disk.rename(Dir::Log, "a", "c").unwrap();
     assert!(a != b && a == disk.open(Dir::Snap, "c").unwrap().identity().unwrap());
 
-    let folder = disk.path(Dir::Log, "");
-    let disk = ReadOnlyDisk::new(&folder, &folder);
+    let path = disk.path(Dir::Log, "");
+    let disk = ReadOnlyDisk::new(&path, &path);
     let changes = [
         disk.rename(Dir::Log, "b", "d"),
         disk.remove(Dir::Log, "b"),
@@ -64,14 +68,14 @@ fn folders_and_files_are_known_under_any_name() {
 }
 
 #[test]
-fn a_mark_counts_for_a_copy_of_its_log_and_only_if_it_is_whole() {
-    let disk = logged(&[1, 2, 3]);
+fn marker_applies_to_copied_log_only_if_intact() {
+    let disk = disk_with_log(&[1, 2, 3]);
     disk.put(Dir::Log, "log.1", &disk.get(Dir::Log, "log.1"));
     let last = || {
         let log = disk.open(Dir::Log, "log.1").unwrap();
-        synced::load(&disk, "log.1", &log)
+        sync_marker::load(&disk, "log.1", &log)
             .unwrap()
-            .map(|mark| mark.last)
+            .map(|marker| marker.last)
     };
     assert_eq!(last(), Some(Zxid(3)));
     disk.edit(Dir::Log, "synced.1", |bytes| bytes[10] ^= 1);
@@ -79,21 +83,21 @@ fn a_mark_counts_for_a_copy_of_its_log_and_only_if_it_is_whole() {
 }
 
 #[test]
-fn a_log_without_its_header_is_not_taken_for_an_unfinished_one() {
-    let disk = captured("K/base");
+fn zeroed_header_before_records_is_corruption() {
+    let disk = captured_disk("K/base");
     disk.edit(Dir::Log, "log.200000001", |bytes| bytes[..16].fill(0));
     let file = disk.open(Dir::Log, "log.200000001").unwrap();
     assert!(
         FileReader::new(file, "log".into())
             .unwrap()
-            .header()
+            .read_header()
             .is_err()
     );
 }
 
 #[test]
-fn marks_go_with_their_logs_and_unfinished_snapshots_at_a_start() {
-    let disk = captured("A-393/s3");
+fn purge_removes_markers_and_open_removes_tmp_snapshots() {
+    let disk = captured_disk("A-393/s3");
     disk.put(Dir::Log, "synced.100000001", b"");
     disk.put(Dir::Snap, "snapshot.300000031.tmp", b"");
     purge(&disk, 3).unwrap();
@@ -103,7 +107,7 @@ fn marks_go_with_their_logs_and_unfinished_snapshots_at_a_start() {
 }
 
 #[test]
-fn only_the_empty_snapshot_may_be_unreadable_where_there_is_no_other() {
+fn sole_snapshot_may_be_unreadable_only_at_zxid_zero() {
     for (name, starts) in [("snapshot.0", true), ("snapshot.5", false)] {
         let disk = TestDisk::new();
         disk.put(Dir::Snap, name, b"ZK");
@@ -112,7 +116,7 @@ fn only_the_empty_snapshot_may_be_unreadable_where_there_is_no_other() {
 }
 
 #[test]
-fn a_promise_alone_shows_that_a_database_was_lost() {
+fn accepted_epoch_without_data_means_lost_database() {
     for (accepted, last) in [
         ("0", Some(Zxid::ZERO)),
         ("1", Some(Zxid::NONE)),
@@ -126,7 +130,7 @@ fn a_promise_alone_shows_that_a_database_was_lost() {
 }
 
 #[test]
-fn a_long_snapshot_reaches_the_disk_in_steps_and_can_be_given_up() {
+fn large_snapshot_is_fsynced_in_steps_and_can_be_abandoned() {
     let disk = TestDisk::new();
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(1), Compression::None).unwrap();
     let synced = [0; 4].map(|_| {
@@ -145,8 +149,8 @@ fn a_long_snapshot_reaches_the_disk_in_steps_and_can_be_given_up() {
 }
 
 #[test]
-fn a_snappy_file_says_what_is_wrong_with_its_framing() {
-    let (disk, name) = (captured("G-393/snappy"), "snapshot.27.snappy");
+fn snappy_framing_errors_are_described() {
+    let (disk, name) = (captured_disk("G-393/snappy"), "snapshot.27.snappy");
     let header = &disk.get(Dir::Snap, name)[..16];
     for (parts, why) in [
         ([&header[..12], b""], "Java's framing"),
@@ -167,9 +171,9 @@ fn a_snappy_file_says_what_is_wrong_with_its_framing() {
 }
 
 #[test]
-fn a_backup_is_its_snapshot_with_the_log_behind_it_and_has_the_digest_of_that() {
+fn tree_at_replays_the_log_and_checks_the_digest() {
     let (name, last, _, begun, digest) = APACHE_DIRS[0];
-    let (disk, snapshot) = (captured(name), format!("snapshot.{begun:x}"));
+    let (disk, snapshot) = (captured_disk(name), format!("snapshot.{begun:x}"));
     let from = |snapshot| tree_at(&disk, snapshot, Zxid(begun), Zxid(last), u64::MAX);
     assert_eq!(from(&snapshot).unwrap().unwrap().digest(), digest);
     assert!(from("snapshot.0").is_err());
@@ -177,9 +181,9 @@ fn a_backup_is_its_snapshot_with_the_log_behind_it_and_has_the_digest_of_that() 
 }
 
 #[test]
-fn a_diff_from_the_files_has_no_hole_and_is_a_part_of_the_tree_at_most() {
+fn diff_from_files_is_gapless_and_size_limited() {
     let between = |zxids, bytes_max| {
-        let txns = txns_between(&logged(zxids), Zxid(1), Zxid(3), bytes_max).unwrap();
+        let txns = txns_between(&disk_with_log(zxids), Zxid(1), Zxid(3), bytes_max).unwrap();
         txns.map(|txns| txns.len())
     };
     let bytes = 2 * (txn(2).len() as u64 + TXN_OVERHEAD);
@@ -191,14 +195,14 @@ fn a_diff_from_the_files_has_no_hole_and_is_a_part_of_the_tree_at_most() {
 }
 
 #[test]
-fn a_snappy_snapshot_can_be_read_in_pieces_smaller_than_its_blocks() {
+fn snappy_snapshot_is_readable_in_chunks_smaller_than_a_block() {
     let disk = TestDisk::new();
-    let file = long_snapshots::written(&disk, Compression::Snappy);
+    let file = large_snapshots::write_large_snapshot(&disk, Compression::Snappy);
     assert_eq!(read_snapshot(&disk, &file.name).unwrap().damage, None);
 }
 
 #[test]
-fn a_log_without_preallocation_has_no_zeros_and_a_name_with_a_sign_is_no_log() {
+fn log_is_unpadded_without_prealloc_and_signed_names_are_ignored() {
     let disk = TestDisk::new();
     let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
     writer.append(Zxid(1), &txn(1)).unwrap();
@@ -212,23 +216,25 @@ fn a_log_without_preallocation_has_no_zeros_and_a_name_with_a_sign_is_no_log() {
 }
 
 #[test]
-fn what_is_missing_or_no_file_is_told_and_not_made() {
+fn missing_files_and_directories_are_errors_and_not_created() {
     let dir = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
     assert!(disk.own(Dir::Log, "log.1").is_err());
     assert_eq!(disk.list(Dir::Log).unwrap(), [""; 0]);
     let mut bytes = [0; 4];
-    let folder = std::fs::File::open(dir.path()).unwrap();
-    assert!(DiskFile::read_at(&folder, 0, &mut bytes).is_err());
-    let folder = ReadOnlyDisk::new(dir.path(), dir.path());
-    let error = read_snapshot(&folder, "version-2").map(drop).unwrap_err();
+    let directory = std::fs::File::open(dir.path()).unwrap();
+    assert!(DiskFile::read_at(&directory, 0, &mut bytes).is_err());
+    let read_only = ReadOnlyDisk::new(dir.path(), dir.path());
+    let error = read_snapshot(&read_only, "version-2")
+        .map(drop)
+        .unwrap_err();
     assert!(matches!(error, StorageError::Io { .. }), "{error}");
     drop(disk);
     assert!(RealDisk::open(dir.path(), &dir.path().join("logs"), false).is_err());
 }
 
 #[test]
-fn files_that_are_made_at_one_moment_are_told_apart() {
+fn files_created_together_have_distinct_identities() {
     let dir = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
     let files = (0..256).map(|n| disk.create(Dir::Log, &n.to_string()).unwrap());
@@ -237,18 +243,18 @@ fn files_that_are_made_at_one_moment_are_told_apart() {
 }
 
 #[test]
-fn a_txn_that_is_logged_twice_is_no_hole() {
-    let disk = logged(&[1, 2, 2, 3]);
+fn duplicate_txn_is_not_a_gap() {
+    let disk = disk_with_log(&[1, 2, 2, 3]);
     let txns = txns_between(&disk, Zxid(1), Zxid(3), u64::MAX).unwrap();
     assert_eq!(txns.map(|txns| txns.len()), Some(2));
     let mut log = LogFile::open(&disk, "log.1").unwrap();
-    while let Some(piece) = log.next_piece().unwrap() {
-        assert!(!matches!(piece, LogPiece::Damage { .. }), "{piece:?}");
+    while let Some(item) = log.next_item().unwrap() {
+        assert!(!matches!(item, LogItem::Damage { .. }), "{item:?}");
     }
 }
 
 #[test]
-fn a_txn_longer_than_a_read_hides_none_behind_it() {
+fn txns_after_one_larger_than_a_chunk_are_read() {
     let disk = TestDisk::new();
     let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
     for (zxid, size) in [(1, 3 << 20), (2, 40)] {
@@ -261,40 +267,40 @@ fn a_txn_longer_than_a_read_hides_none_behind_it() {
 }
 
 #[test]
-fn a_log_that_is_cut_while_it_is_read_ends_there() {
-    let disk = logged(&[1, 2]);
+fn log_truncated_while_reading_ends_early() {
+    let disk = disk_with_log(&[1, 2]);
     let second = raw_records(&disk, "log.1")[1].offset;
     let mut reader = FileReader::new(disk.open(Dir::Log, "log.1").unwrap(), "log".into()).unwrap();
     disk.edit(Dir::Log, "log.1", |log| log.truncate(second as usize + 20));
-    reader.header().unwrap();
-    assert!(matches!(reader.next().unwrap(), Step::Record(_)));
-    assert!(matches!(reader.next().unwrap(), Step::End(at, _) if at == second));
+    reader.read_header().unwrap();
+    assert!(matches!(reader.next().unwrap(), ReadOutcome::Record(_)));
+    assert!(matches!(reader.next().unwrap(), ReadOutcome::End(at, _) if at == second));
 }
 
 #[test]
-fn a_snapshot_that_was_cut_says_so() {
+fn truncated_snapshot_is_reported() {
     let disk = TestDisk::new();
     disk.put(Dir::Snap, "snapshot.1", b"ZKSN and no end");
-    let why = snapshot::implausible(&disk, "snapshot.1").unwrap().unwrap();
+    let why = snapshot::find_defect(&disk, "snapshot.1").unwrap().unwrap();
     assert!(why.contains("truncated"), "{why}");
 }
 
 #[test]
 fn a_snappy_snapshot_may_have_blocks_of_any_length() {
-    let (disk, name) = (captured("G-393/snappy"), "snapshot.1.snappy");
-    let mut packed = disk.get(Dir::Snap, "snapshot.27.snappy")[..16].to_vec();
+    let (disk, name) = (captured_disk("G-393/snappy"), "snapshot.1.snappy");
+    let mut compressed = disk.get(Dir::Snap, "snapshot.27.snappy")[..16].to_vec();
     let plain = snapshot::write_tree(&disk, &DataTree::new(), Zxid(1), &options()).unwrap();
-    for piece in disk.get(Dir::Snap, &plain).chunks(5) {
-        let block = snap::raw::Encoder::new().compress_vec(piece).unwrap();
-        packed.extend((block.len() as u32).to_be_bytes());
-        packed.extend(block);
+    for chunk in disk.get(Dir::Snap, &plain).chunks(5) {
+        let block = snap::raw::Encoder::new().compress_vec(chunk).unwrap();
+        compressed.extend((block.len() as u32).to_be_bytes());
+        compressed.extend(block);
     }
-    disk.put(Dir::Snap, name, &packed);
+    disk.put(Dir::Snap, name, &compressed);
     assert_eq!(read_snapshot(&disk, name).unwrap().damage, None);
 }
 
 #[test]
-fn snappy_blocks_are_as_long_as_javas_however_the_tree_comes() {
+fn snappy_block_size_matches_java_for_any_chunk_size() {
     let disk = TestDisk::new();
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(1), Compression::Snappy).unwrap();
     writer.write_chunk(&[7; 40 << 10]).unwrap();
@@ -304,7 +310,7 @@ fn snappy_blocks_are_as_long_as_javas_however_the_tree_comes() {
 }
 
 #[test]
-fn a_digest_of_another_formula_is_passed_over() {
+fn digest_of_unsupported_version_is_ignored() {
     for (version, digest) in [(1_i32, &b"\0\0\0\x02ab"[..]), (3, &[7; 8])] {
         let disk = TestDisk::new();
         let without = StorageOptions {

@@ -4,7 +4,7 @@ use super::*;
 
 /// Starts the server and logs `zxids`. Each call begins a new log.
 fn log_txns(disk: &TestDisk, zxids: std::ops::RangeInclusive<i64>) {
-    let (mut storage, _) = Storage::open(disk.clone(), small()).unwrap();
+    let (mut storage, _) = Storage::open(disk.clone(), small_options()).unwrap();
     for zxid in zxids {
         storage.append(Zxid(zxid), &txn(zxid)).unwrap();
     }
@@ -30,7 +30,7 @@ fn one_start_with_trust_empty_snapshot_is_enough() {
         let options = |trust_empty_snapshot| StorageOptions {
             distributed,
             trust_empty_snapshot,
-            ..small()
+            ..small_options()
         };
         Storage::open(disk.clone(), options(false)).unwrap_err();
         Storage::open(disk.clone(), options(true)).unwrap();
@@ -84,7 +84,7 @@ fn files_that_a_script_copied_back_are_trusted() {
             recovered.notes[..],
             [RecoveryNote::Shorter(_), ..]
         ));
-        assert_eq!(clean(&disk).last_zxid, Zxid(last));
+        assert_eq!(recover_clean(&disk).last_zxid, Zxid(last));
     }
 }
 
@@ -92,7 +92,7 @@ fn files_that_a_script_copied_back_are_trusted() {
 fn a_crash_during_the_first_start_after_a_restore_does_not_turn_it_into_a_loss() {
     for (at, seed) in (0..20).flat_map(|at| (0..4).map(move |seed| (at, seed))) {
         let disk = restored_by_script(&["log.", "snapshot."]);
-        disk.die_at(at, seed);
+        disk.fail_at(at, seed);
         let _interrupted = open(&disk);
         let (_, recovered) = open(&disk.after_crash(seed)).unwrap();
         assert_eq!(recovered.untrusted, None, "call {at}, seed {seed}");
@@ -123,25 +123,29 @@ fn a_missing_log_is_a_loss_while_any_file_is_the_original() {
 
 #[test]
 fn an_interrupted_restore_never_opens_empty_and_can_be_repeated() {
-    let (tree, _) = read_database(&captured("A-393/s1"), None).unwrap();
+    let (tree, _) = read_database(&captured_disk("A-393/s1"), None).unwrap();
     for (at, seed) in (0..12).flat_map(|at| (0..4).map(move |seed| (at, seed))) {
         let disk = TestDisk::new();
         backup::begin(&disk).unwrap();
-        disk.die_at(at, seed);
+        disk.fail_at(at, seed);
         let _interrupted = backup::finish(&disk, &tree, false);
         let disk = disk.after_crash(seed);
         if open(&disk).is_err() {
             backup::begin(&disk).unwrap();
             backup::finish(&disk, &tree, false).unwrap();
         }
-        assert_eq!(clean(&disk).tree.digest(), tree.digest(), "call {at}");
+        assert_eq!(
+            recover_clean(&disk).tree.digest(),
+            tree.digest(),
+            "call {at}"
+        );
         backup::begin(&disk).unwrap_err();
     }
 }
 
 #[test]
 fn a_backup_that_a_server_has_started_from_is_no_longer_complete() {
-    let (tree, _) = read_database(&captured("A-393/s1"), None).unwrap();
+    let (tree, _) = read_database(&captured_disk("A-393/s1"), None).unwrap();
     let disk = TestDisk::new();
     backup::begin(&disk).unwrap();
     backup::finish(&disk, &tree, false).unwrap();

@@ -5,9 +5,9 @@ use crate::record::txn::ErrorTxn;
 
 /// Compares the result with what Apache ZooKeeper's TRUNC left of the same directory.
 #[test]
-fn truncation_cuts_where_apache_does() {
-    let disk = captured("L-393/before-trunc-s3");
-    let apache = captured("L-393/after-trunc-s3");
+fn truncation_matches_apache() {
+    let disk = captured_disk("L-393/before-trunc-s3");
+    let apache = captured_disk("L-393/after-trunc-s3");
     let (mut storage, before) = open(&disk).unwrap();
     assert_eq!(before.last_zxid, Zxid(0x1_0000_002b));
     let recovered = storage.truncate(Zxid(0x1_0000_0029)).unwrap();
@@ -22,14 +22,14 @@ fn truncation_cuts_where_apache_does() {
     storage.sync().unwrap();
     storage.set_current_epoch(Epoch(2)).unwrap();
     assert_eq!(disk.logs(), [name, "log.200000001"]);
-    assert_eq!(clean(&disk).last_zxid, Zxid(0x2_0000_0001));
+    assert_eq!(recover_clean(&disk).last_zxid, Zxid(0x2_0000_0001));
 }
 
 /// Truncates at every transaction in every file of a history, to catch off-by-one errors.
 #[test]
-fn truncation_keeps_exactly_what_it_is_told() {
+fn truncation_keeps_exactly_the_txns_up_to_the_target() {
     let zxids: Vec<_> = {
-        let disk = captured("A-393/s2");
+        let disk = captured_disk("A-393/s2");
         txn_log::list(&disk)
             .unwrap()
             .iter()
@@ -38,7 +38,7 @@ fn truncation_keeps_exactly_what_it_is_told() {
             .collect()
     };
     for (at, to) in zxids.iter().enumerate() {
-        let disk = captured("A-393/s2");
+        let disk = captured_disk("A-393/s2");
         let (mut storage, _) = open(&disk).unwrap();
         let recovered = storage.truncate(*to).unwrap();
         assert_eq!(recovered.last_zxid, *to);
@@ -51,7 +51,7 @@ fn truncation_keeps_exactly_what_it_is_told() {
         assert_eq!(left, zxids[..=at]);
         assert!(snapshot::list(&disk).unwrap().iter().all(|f| f.zxid <= *to));
         drop(storage);
-        let again = clean(&disk);
+        let again = recover_clean(&disk);
         assert_eq!(again.last_zxid, *to);
         assert_eq!(again.tree.digest(), recovered.tree.digest());
     }
@@ -59,8 +59,8 @@ fn truncation_keeps_exactly_what_it_is_told() {
 
 /// The caller can detect the unknown zxid from the returned `last_zxid`.
 #[test]
-fn truncation_to_an_unknown_zxid_cuts_nothing() {
-    let disk = captured("A-393/s2");
+fn truncation_to_an_unknown_zxid_removes_nothing() {
+    let disk = captured_disk("A-393/s2");
     let (mut storage, before) = open(&disk).unwrap();
     let names = (disk.logs(), disk.names(Dir::Snap));
     for unknown in [0x2_0000_00ff, -5] {
@@ -69,11 +69,11 @@ fn truncation_to_an_unknown_zxid_cuts_nothing() {
         assert_eq!(recovered.tree.digest(), before.tree.digest());
         assert_eq!((disk.logs(), disk.names(Dir::Snap)), names);
     }
-    assert_eq!(clean(&disk).last_zxid, before.last_zxid);
+    assert_eq!(recover_clean(&disk).last_zxid, before.last_zxid);
 }
 
 /// Returns a log of 9 transactions, and a tree with those up to `applied`.
-fn nine_logged(applied: i64) -> (TestDisk, Storage<TestDisk>, DataTree) {
+fn log_nine_txns(applied: i64) -> (TestDisk, Storage<TestDisk>, DataTree) {
     let disk = TestDisk::new();
     let (mut storage, _) = open(&disk).unwrap();
     let mut tree = DataTree::new();
@@ -91,8 +91,8 @@ fn nine_logged(applied: i64) -> (TestDisk, Storage<TestDisk>, DataTree) {
 /// A fuzzy snapshot that was being written when a role ended may contain uncommitted transactions,
 /// although its name is a committed zxid.
 #[test]
-fn truncation_does_not_build_on_a_snapshot_that_shows_too_much() {
-    let (disk, mut storage, tree) = nine_logged(9);
+fn truncation_skips_a_snapshot_with_later_txns() {
+    let (disk, mut storage, tree) = log_nine_txns(9);
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(4), Compression::None).unwrap();
     let mut body = Vec::new();
     assert!(crate::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
@@ -101,7 +101,7 @@ fn truncation_does_not_build_on_a_snapshot_that_shows_too_much() {
     writer.finish(digest, Some(Zxid(9)), true).unwrap();
     let recovered = storage.truncate(Zxid(6)).unwrap();
     assert_eq!(recovered.last_zxid, Zxid(6));
-    for tree in [recovered.tree, clean(&disk).tree] {
+    for tree in [recovered.tree, recover_clean(&disk).tree] {
         assert!(tree.node("/n6").is_some() && tree.node("/n7").is_none());
     }
 }
@@ -109,10 +109,10 @@ fn truncation_does_not_build_on_a_snapshot_that_shows_too_much() {
 /// Installing a leader's snapshot permanently removes the transactions that this server logged
 /// after it.
 #[test]
-fn a_snapshot_taken_over_leaves_nothing_behind_it() {
-    let (disk, mut storage, tree) = nine_logged(4);
+fn installed_snapshot_removes_later_txns() {
+    let (disk, mut storage, tree) = log_nine_txns(4);
     storage.write_snapshot(&tree).unwrap();
-    assert_eq!(clean(&disk).last_zxid, Zxid(4));
+    assert_eq!(recover_clean(&disk).last_zxid, Zxid(4));
     assert_eq!(raw_records(&disk, "log.1").len(), 4);
     storage.set_accepted_epoch(Epoch(1)).unwrap();
     storage.set_current_epoch(Epoch(1)).unwrap();
@@ -120,7 +120,7 @@ fn a_snapshot_taken_over_leaves_nothing_behind_it() {
         .append(Zxid(0x1_0000_0001), &txn(0x1_0000_0001))
         .unwrap();
     storage.sync().unwrap();
-    let recovered = Storage::open(disk.clone(), small()).unwrap().1;
+    let recovered = Storage::open(disk.clone(), small_options()).unwrap().1;
     assert_eq!(recovered.last_zxid, Zxid(0x1_0000_0001));
     assert!(recovered.tree.node("/n4").is_some() && recovered.tree.node("/n5").is_none());
 }
@@ -128,8 +128,8 @@ fn a_snapshot_taken_over_leaves_nothing_behind_it() {
 /// A leader's tree may be ahead of its transaction stream, and a log that starts with one of the
 /// resent transactions may already exist.
 #[test]
-fn txns_that_a_snapshot_taken_over_has_are_not_logged_again() {
-    let (disk, storage, tree) = nine_logged(9);
+fn txns_in_an_installed_snapshot_are_not_logged_again() {
+    let (disk, storage, tree) = log_nine_txns(9);
     drop(storage);
     for first in [10, 12] {
         let (mut storage, _) = open(&disk).unwrap();
@@ -149,19 +149,19 @@ fn txns_that_a_snapshot_taken_over_has_are_not_logged_again() {
     }
     storage.sync().unwrap();
     assert_eq!(disk.logs(), ["log.1", "log.a", "log.c", "log.e"]);
-    let recovered = clean(&disk);
+    let recovered = recover_clean(&disk);
     assert_eq!((recovered.last_zxid, recovered.replayed), (Zxid(15), 2));
     // After a truncation to the snapshot's zxid, later transactions are logged again.
     assert_eq!(storage.truncate(Zxid(13)).unwrap().last_zxid, Zxid(13));
     storage.append(Zxid(14), &txn(14)).unwrap();
     storage.sync().unwrap();
-    assert_eq!(clean(&disk).last_zxid, Zxid(14));
+    assert_eq!(recover_clean(&disk).last_zxid, Zxid(14));
 }
 
 /// An Apache leader gives an undecodable request the zxid of the previous transaction, and both are
 /// logged. The second is an error transaction; every server has applied the first.
 #[test]
-fn of_two_txns_with_one_zxid_the_first_counts() {
+fn first_of_two_txns_with_one_zxid_wins() {
     let disk = TestDisk::new();
     let (mut storage, _) = open(&disk).unwrap();
     storage.append(Zxid(1), &txn(1)).unwrap();
@@ -174,9 +174,9 @@ fn of_two_txns_with_one_zxid_the_first_counts() {
     let recovered = open(&disk).unwrap().1;
     assert_eq!(recovered.last_zxid, Zxid(2));
     assert!(recovered.tree.node("/n1").is_some());
-    let again = matches!(
+    let has_duplicate = matches!(
         recovered.notes[..],
         [RecoveryNote::Repeated { count: 1, .. }]
     );
-    assert!(again && recovered.untrusted.is_none());
+    assert!(has_duplicate && recovered.untrusted.is_none());
 }

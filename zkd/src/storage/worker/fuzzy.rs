@@ -13,7 +13,7 @@ pub struct FuzzySnapshot<D: Disk> {
     /// `None` once the snapshot is written or abandoned.
     writer: Option<SnapshotWriter<D>>,
     cursor: SnapshotCursor,
-    begun: Zxid,
+    start_zxid: Zxid,
     chunk: Vec<u8>,
 }
 
@@ -48,7 +48,7 @@ impl<D: Disk> FuzzySnapshot<D> {
         Ok(Self {
             writer: Some(SnapshotWriter::begin(disk, zxid, compression)?),
             cursor: SnapshotCursor::new(),
-            begun: zxid,
+            start_zxid: zxid,
             chunk: Vec::new(),
         })
     }
@@ -66,7 +66,7 @@ impl<D: Disk> FuzzySnapshot<D> {
         is_wanted: impl FnOnce() -> bool,
     ) -> Result<SnapshotStep, StorageError> {
         let tree = tree.read();
-        if !is_wanted() || !self.cursor.is_of(&tree) {
+        if !is_wanted() || !self.cursor.belongs_to(&tree) {
             drop(tree);
             self.writer.take().map_or(Ok(()), SnapshotWriter::abandon)?;
             return Ok(SnapshotStep::Abandoned);
@@ -88,7 +88,7 @@ impl<D: Disk> FuzzySnapshot<D> {
         let writer = self.writer.take().expect("the chunk was just written");
         Ok(SnapshotStep::Written(WrittenSnapshot {
             name: writer.finish(Some((last, digest)), Some(last), true)?,
-            begun: self.begun,
+            begun: self.start_zxid,
             last,
         }))
     }

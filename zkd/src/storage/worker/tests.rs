@@ -22,9 +22,9 @@ impl Host<TestDisk> for Recorder {
 
     fn complete(&mut self, completion: Completion) {
         self.calls.push(match completion {
-            Completion::Wrote(mark) => format!("wrote {}", mark.0),
-            Completion::Reloaded(mark, found) => {
-                format!("reloaded {} at {}", mark.0, found.last_zxid.counter())
+            Completion::Wrote(id) => format!("wrote {}", id.0),
+            Completion::Reloaded(id, found) => {
+                format!("reloaded {} at {}", id.0, found.last_zxid.counter())
             }
         });
     }
@@ -66,7 +66,7 @@ fn txn(counter: u32) -> Write {
     })
 }
 
-fn open(disk: &TestDisk) -> (Worker<TestDisk>, Recovered) {
+fn open(disk: &TestDisk) -> (Worker<TestDisk>, RecoveredData) {
     let options = StorageOptions {
         prealloc_bytes: 4096,
         distributed: true,
@@ -80,12 +80,12 @@ fn open(disk: &TestDisk) -> (Worker<TestDisk>, Recovered) {
 fn batches_share_one_fsync_and_are_reported_before_a_truncation() {
     let (mut worker, mut host) = (open(&TestDisk::new()).0, Recorder::default());
     let batches = [vec![txn(1), txn(2)], vec![txn(3)]];
-    for (mark, writes) in (1..).zip(batches) {
-        worker.submit(writes, Mark(mark), &mut host).unwrap();
+    for (id, writes) in (1..).zip(batches) {
+        worker.submit(writes, BatchId(id), &mut host).unwrap();
     }
     assert!(host.calls.is_empty());
     let truncate = vec![Write::Truncate(zxid(2))];
-    worker.submit(truncate, Mark(3), &mut host).unwrap();
+    worker.submit(truncate, BatchId(3), &mut host).unwrap();
     assert!(!worker.flush(&mut host).unwrap());
     assert_eq!(
         host.calls,
@@ -104,7 +104,7 @@ fn install(worker: &mut Worker<TestDisk>, host: &mut Recorder) -> Result<bool, S
         txn(6),
         Write::CurrentEpoch(Epoch(1)),
     ];
-    worker.submit(writes, Mark(1), host)?;
+    worker.submit(writes, BatchId(1), host)?;
     worker.resume(2, host)?;
     let _ = host.tree.write().apply(&create(6), &mut ());
     assert!(!worker.flush(host)?, "a suspended batch is not reported");
@@ -119,7 +119,7 @@ fn a_crash_during_a_snap_never_leaves_the_epoch_ahead_of_the_history() {
     for call in 0.. {
         let disk = TestDisk::new();
         let (mut worker, mut host) = (open(&disk).0, Recorder::default());
-        disk.die_at(call, call);
+        disk.fail_at(call, call);
         let installed = install(&mut worker, &mut host);
         let (_, found) = open(&disk.after_crash(call));
         if found.current_epoch == Epoch(1) {

@@ -1,23 +1,23 @@
 //! Tests of learner synchronization at the points where a transaction could be missed.
 
-use super::by_hand::*;
+use super::scripted_peer::*;
 use super::*;
 use crate::ids::LinkId;
 use crate::record::quorum::QuorumPacket;
 use crate::record::quorum::packet::{self, COMMIT, DIFF, NEWLEADER, PROPOSAL, SNAP};
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::learner::{Learner, LearnerInput};
-use crate::zab::{Mark, Write, wire};
+use crate::zab::{BatchId, Write, wire};
 
 fn commit(leader: &mut Leader, counters: std::ops::RangeInclusive<u32>) {
     for zxid in counters.map(|counter| z(2, counter)) {
         leader.propose(txn(zxid));
-        assert_eq!(hear(leader, 2, ack(zxid)).committed, [txn(zxid)]);
+        assert_eq!(send_to_leader(leader, 2, ack(zxid)).committed, [txn(zxid)]);
     }
 }
 
 #[test]
-fn what_the_log_files_give_is_used_only_if_it_has_no_hole() {
+fn diff_from_the_txn_log_requires_no_gaps() {
     for (read, mode) in [
         (&[2, 3, 4][..], DIFF),
         (&[2, 4], SNAP),
@@ -28,12 +28,12 @@ fn what_the_log_files_give_is_used_only_if_it_has_no_hole() {
             committed: CommittedLog::new(2),
             ..history(1, 1, &[z(1, 1)])
         };
-        let mut leader = Leader::new(leader_config(1, 3), short, Mark(1), NOW);
+        let mut leader = Leader::new(leader_config(1, 3), short, BatchId(1), NOW);
         establish(&mut leader, &[2]);
         commit(&mut leader, 1..=5);
         let _ = connect(&mut leader, 3, info(3, 2));
         assert_eq!(
-            hear(&mut leader, 3, wire::ack_epoch(z(2, 1), Epoch::NONE)).read[0].until,
+            send_to_leader(&mut leader, 3, wire::ack_epoch(z(2, 1), Epoch::NONE)).read[0].until,
             z(2, 4)
         );
         // The committed log must retain the transactions that follow the range being read.
@@ -51,7 +51,7 @@ fn what_the_log_files_give_is_used_only_if_it_has_no_hole() {
 #[test]
 fn newleader_follows_everything_committed_before_the_snapshot_was_sent() {
     for (kind, outstanding) in [(packet::FOLLOWERINFO, 1), (packet::OBSERVERINFO, 0)] {
-        let mut leader = reigning();
+        let mut leader = serving_leader();
         leader.propose(txn(z(2, 1)));
         leader.propose(txn(z(2, 2)));
         let _ = connect(
@@ -60,7 +60,7 @@ fn newleader_follows_everything_committed_before_the_snapshot_was_sent() {
             wire::learner_info(kind, Epoch(0), ServerId(4), 0),
         );
         leader.step(NOW, LeaderInput::Packet(LinkId(2), ack(z(2, 1))));
-        let ready = hear(&mut leader, 4, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+        let ready = send_to_leader(&mut leader, 4, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
         let start = [(SNAP, z(2, 0)), (PROPOSAL, z(2, 1)), (COMMIT, z(2, 1))];
         assert_eq!(
             sent(&ready.send, 4),
@@ -69,7 +69,7 @@ fn newleader_follows_everything_committed_before_the_snapshot_was_sent() {
         );
 
         leader.propose(txn(z(2, 3)));
-        let ready = hear(&mut leader, 2, ack(z(2, 2)));
+        let ready = send_to_leader(&mut leader, 2, ack(z(2, 2)));
         assert_eq!(
             sent(&ready.send, 4),
             [(PROPOSAL, z(2, 2)), (COMMIT, z(2, 2))]
@@ -85,33 +85,35 @@ fn newleader_follows_everything_committed_before_the_snapshot_was_sent() {
 
 #[test]
 fn txns_committed_between_newleader_and_uptodate_do_not_pile_up() {
-    let mut learner = accepted();
+    let mut learner = accepted_learner();
     learner.step(NOW, LearnerInput::SnapshotLoaded(z(1, 5)));
-    let mark = tell(&mut learner, bare(NEWLEADER, z(2, 0))).mark.unwrap();
+    let mark = send_to_learner(&mut learner, bare(NEWLEADER, z(2, 0)))
+        .mark
+        .unwrap();
     learner.step(NOW, LearnerInput::Wrote(mark));
-    assert_eq!(tell(&mut learner, proposal(z(2, 1))).write, []);
-    assert_eq!(tell(&mut learner, proposal(z(2, 2))).write, []);
-    let ready = tell(&mut learner, bare(COMMIT, z(2, 1)));
+    assert_eq!(send_to_learner(&mut learner, proposal(z(2, 1))).write, []);
+    assert_eq!(send_to_learner(&mut learner, proposal(z(2, 2))).write, []);
+    let ready = send_to_learner(&mut learner, bare(COMMIT, z(2, 1)));
     assert_eq!(ready.write, [Write::Txn(txn(z(2, 1)))]);
     assert_eq!(ready.send_after_write, [ack(z(2, 1))]);
     assert_eq!(ready.committed, [txn(z(2, 1))]);
-    let ready = tell(&mut learner, bare(packet::UPTODATE, Zxid::NONE));
+    let ready = send_to_learner(&mut learner, bare(packet::UPTODATE, Zxid::NONE));
     assert_eq!(ready.write, [Write::Txn(txn(z(2, 2)))]);
     assert_eq!(ready.committed, []);
 }
 
 #[test]
-fn a_learner_that_dropped_its_tree_for_a_snap_reloads_if_the_snap_breaks_off() {
-    let mut learner = accepted();
+fn interrupted_snap_reloads_the_discarded_tree() {
+    let mut learner = accepted_learner();
     assert!(learner.discard_tree());
     learner.step(NOW, LearnerInput::Closed("gone".to_owned()));
     assert!(learner.must_reload());
-    assert!(!following().discard_tree(), "no SNAP is expected");
+    assert!(!serving_follower().discard_tree(), "no SNAP is expected");
 }
 
 #[test]
-fn txns_that_come_in_one_turn_with_newleader_are_logged_behind_the_snapshot() {
-    let mut learner = accepted();
+fn txns_batched_with_newleader_are_logged_after_the_snapshot() {
+    let mut learner = accepted_learner();
     learner.step(NOW, LearnerInput::SnapshotLoaded(z(1, 5)));
     // The snapshot may be newer than its position in the stream.
     for zxid in [z(1, 4), z(1, 5), z(1, 6)] {
@@ -123,12 +125,15 @@ fn txns_that_come_in_one_turn_with_newleader_are_logged_behind_the_snapshot() {
         Write::Txn(txn(z(1, 6))),
         Write::CurrentEpoch(Epoch(2)),
     ];
-    assert_eq!(tell(&mut learner, bare(NEWLEADER, z(2, 0))).write, expected);
+    assert_eq!(
+        send_to_learner(&mut learner, bare(NEWLEADER, z(2, 0))).write,
+        expected
+    );
     assert_eq!(learner.last_committed(), z(1, 6));
 }
 
 #[test]
-fn an_inform_takes_the_place_of_its_proposal() {
+fn inform_replaces_its_queued_proposal() {
     let mut observer = learner(LearnerKind::Observer);
     let inform = QuorumPacket::with(packet::INFORM, z(1, 2), txn(z(1, 2)).txn);
     for packet in [
@@ -137,16 +142,16 @@ fn an_inform_takes_the_place_of_its_proposal() {
         proposal(z(1, 2)),
         inform,
     ] {
-        assert_eq!(tell(&mut observer, packet).failed, None);
+        assert_eq!(send_to_learner(&mut observer, packet).failed, None);
     }
     assert_eq!(
-        tell(&mut observer, bare(NEWLEADER, z(2, 0))).committed,
+        send_to_learner(&mut observer, bare(NEWLEADER, z(2, 0))).committed,
         [txn(z(1, 2))]
     );
 }
 
 #[test]
-fn only_txns_that_no_ensemble_has_seen_are_a_history_of_its_own() {
+fn only_epoch_zero_txns_are_a_standalone_history() {
     for (current, last, is_own) in [
         (0, z(0, 1), true),
         (0, z(0, 0), false),
@@ -154,13 +159,13 @@ fn only_txns_that_no_ensemble_has_seen_are_a_history_of_its_own() {
         (0, z(1, 1), false),
     ] {
         let config = learner_config(2, LearnerKind::Participant);
-        let learner = Learner::new(config, history(1, current, &[last]), Mark(1), NOW);
-        assert_eq!(learner.has_own_history(), is_own, "{current} {last}");
+        let learner = Learner::new(config, history(1, current, &[last]), BatchId(1), NOW);
+        assert_eq!(learner.has_standalone_history(), is_own, "{current} {last}");
     }
 }
 
 #[test]
-fn a_role_that_ends_still_warns_of_what_it_was_about_to_throw_away() {
+fn ended_role_still_reports_its_warnings() {
     let mut leader = leader(3);
     establish(&mut leader, &[2]);
     let _ = connect(&mut leader, 3, info(3, 1));
@@ -172,31 +177,31 @@ fn a_role_that_ends_still_warns_of_what_it_was_about_to_throw_away() {
     let ready = leader.ready();
     assert_eq!((ready.warnings.len(), ready.events.len()), (1, 1));
 
-    let mut learner = accepted();
+    let mut learner = accepted_learner();
     learner.step(NOW, LearnerInput::Packet(bare(packet::TRUNC, z(0, 7))));
     learner.step(NOW, LearnerInput::Closed("gone".to_owned()));
     let ready = learner.ready();
     assert_eq!((ready.warnings.len(), ready.events.len()), (1, 1));
 
-    let mut learner = following();
+    let mut learner = serving_follower();
     learner.step(NOW, LearnerInput::Packet(bare(COMMIT, z(1, 1))));
     learner.step(NOW, LearnerInput::Closed("gone".to_owned()));
     assert_eq!(learner.ready().notes.len(), 1);
 }
 
 #[test]
-fn a_single_byte_with_newleader_is_no_configuration() {
+fn single_byte_newleader_payload_is_not_a_configuration() {
     for (text, is_kept) in [(&b"\0"[..], false), (b"a=", true)] {
-        let mut learner = syncing();
-        let _ = tell(&mut learner, QuorumPacket::with(NEWLEADER, z(2, 0), text));
+        let mut learner = syncing_learner();
+        let _ = send_to_learner(&mut learner, QuorumPacket::with(NEWLEADER, z(2, 0), text));
         assert_eq!(learner.leader_config().is_some(), is_kept);
     }
 }
 
 #[test]
-fn a_learner_may_have_accepted_no_epoch_but_none_before_that() {
-    for (accepted, is_taken) in [(-1, true), (-2, false)] {
+fn rejects_an_accepted_epoch_below_minus_one() {
+    for (accepted, is_admitted) in [(-1, true), (-2, false)] {
         let ready = connect(&mut leader(3), 2, info(2, accepted));
-        assert_eq!(ready.close.is_empty(), is_taken);
+        assert_eq!(ready.close.is_empty(), is_admitted);
     }
 }

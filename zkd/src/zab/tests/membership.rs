@@ -1,14 +1,14 @@
 //! The leader's handling of extreme settings, configuration versions and stale servers.
 
-use super::by_hand::*;
+use super::scripted_peer::*;
 use super::*;
 use crate::record::quorum::packet;
 use crate::time::Instant;
 use crate::zab::leader::Leader;
-use crate::zab::{Mark, wire};
+use crate::zab::{BatchId, wire};
 
 fn leader_with(config: LeaderConfig) -> Leader {
-    Leader::new(config, history(1, 1, &[z(1, 1)]), Mark(1), NOW)
+    Leader::new(config, history(1, 1, &[z(1, 1)]), BatchId(1), NOW)
 }
 
 #[test]
@@ -33,14 +33,14 @@ fn the_epoch_after_a_restore_is_above_that_of_the_configuration_version() {
 }
 
 #[test]
-fn a_voter_of_a_later_epoch_gets_leaderinfo_only_after_a_quorum_has_answered() {
+fn voter_of_a_later_epoch_gets_leaderinfo_after_a_quorum_check() {
     let mut leader = leader(3);
     establish(&mut leader, &[2]);
     let ready = connect(&mut leader, 3, info(3, 9));
     assert_eq!(sent(&ready.send, 3), []);
-    let [(packet::PING, question)] = sent(&ready.send, 2)[..] else {
+    let [(packet::PING, ping)] = sent(&ready.send, 2)[..] else {
         panic!("no PING in {:?}", ready.send);
     };
-    let ready = hear(&mut leader, 2, wire::ping_reply(question, &[]));
+    let ready = send_to_leader(&mut leader, 2, wire::ping_reply(ping, &[]));
     assert_eq!(sent(&ready.send, 3), [(packet::LEADERINFO, z(2, 0))]);
 }

@@ -1,15 +1,15 @@
 //! Tests of Zab's leader and learner, and their shared fixtures.
 
-mod by_hand;
 mod catch_up;
 mod membership;
 mod observer_master;
 mod pair;
-mod patience;
-mod refusals;
+mod rejections;
+mod scripted_peer;
 mod simulation;
 mod streams;
 mod succession;
+mod timeouts;
 mod transcripts;
 
 use bytes::Bytes;

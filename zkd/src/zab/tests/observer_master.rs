@@ -1,19 +1,19 @@
 //! Tests of an observer master with one scripted observer.
 
-use super::by_hand::*;
+use super::scripted_peer::*;
 use super::*;
 use crate::ids::{LinkId, SessionId};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::zab::observer_master::ObserverMaster;
-use crate::zab::{Asked, wire};
+use crate::zab::{LearnerMessage, wire};
 
 const LINK: LinkId = LinkId(4);
 
-fn says(master: &mut ObserverMaster, packet: QuorumPacket) -> Option<Asked> {
-    master.on_packet(LINK, packet, &following(), &view(3))
+fn receive(master: &mut ObserverMaster, packet: QuorumPacket) -> Option<LearnerMessage> {
+    master.on_packet(LINK, packet, &serving_follower(), &view(3))
 }
 
-fn told(master: &mut ObserverMaster) -> Vec<i32> {
+fn take_sent_kinds(master: &mut ObserverMaster) -> Vec<i32> {
     let sent = sent(&std::mem::take(&mut master.send), LINK.0);
     sent.into_iter().map(|(kind, _)| kind).collect()
 }
@@ -22,29 +22,34 @@ fn told(master: &mut ObserverMaster) -> Vec<i32> {
 fn master(last: Zxid) -> ObserverMaster {
     let mut master = ObserverMaster::default();
     master.on_connected(NOW, LINK);
-    says(
+    receive(
         &mut master,
         wire::learner_info(packet::OBSERVERINFO, Epoch(1), ServerId(4), 0),
     );
-    assert_eq!(told(&mut master), [packet::LEADERINFO]);
-    says(&mut master, wire::ack_epoch(last, Epoch(1)));
+    assert_eq!(take_sent_kinds(&mut master), [packet::LEADERINFO]);
+    receive(&mut master, wire::ack_epoch(last, Epoch(1)));
     master
 }
 
 #[test]
-fn an_observer_is_brought_up_to_date_informed_and_heard() {
+fn observer_is_synchronized_and_its_requests_are_forwarded() {
     let mut master = master(z(1, 1));
     master.inform(&txn(z(2, 1)), None);
-    says(&mut master, ack(z(2, 1)));
+    receive(&mut master, ack(z(2, 1)));
     assert_eq!(
-        told(&mut master),
+        take_sent_kinds(&mut master),
         [packet::DIFF, packet::NEWLEADER, packet::INFORM]
     );
-    says(&mut master, ack(z(2, 0)));
-    master.ping(&following());
-    assert_eq!(told(&mut master), [packet::UPTODATE, packet::PING]);
-    let asked = says(&mut master, wire::revalidate(SessionId(7), 4000));
-    assert!(matches!(asked, Some(Asked::Revalidation(asked)) if asked.sid == ServerId(4)));
+    receive(&mut master, ack(z(2, 0)));
+    master.ping(&serving_follower());
+    assert_eq!(
+        take_sent_kinds(&mut master),
+        [packet::UPTODATE, packet::PING]
+    );
+    let message = receive(&mut master, wire::revalidate(SessionId(7), 4000));
+    assert!(
+        matches!(message, Some(LearnerMessage::Revalidation(asked)) if asked.sid == ServerId(4))
+    );
     master.on_closed(LINK);
     assert_eq!(master.links().count(), 0);
 }
@@ -53,15 +58,15 @@ fn an_observer_is_brought_up_to_date_informed_and_heard() {
 fn newleader_follows_what_is_committed_while_a_snapshot_is_sent() {
     let mut master = master(Zxid::ZERO);
     master.inform(&txn(z(2, 1)), None);
-    master.on_snapshot_sent(LINK, &following(), &view(3));
+    master.on_snapshot_sent(LINK, &serving_follower(), &view(3));
     assert_eq!(
-        told(&mut master),
+        take_sent_kinds(&mut master),
         [packet::SNAP, packet::INFORM, packet::NEWLEADER]
     );
 }
 
 #[test]
-fn one_that_knows_more_is_sent_away() {
+fn rejects_an_observer_that_is_ahead() {
     assert_eq!(
         [z(2, 0), z(2, 1)].map(|last| master(last).close.len()),
         [0, 1]
@@ -69,11 +74,11 @@ fn one_that_knows_more_is_sent_away() {
 }
 
 #[test]
-fn one_that_is_silent_is_given_up() {
+fn silent_observer_times_out() {
     for (acked, ticks) in [(z(1, 1), 10), (z(2, 0), 5)] {
-        let (mut master, mut follower) = (master(z(1, 1)), following());
-        says(&mut master, ack(acked));
-        master.on_heard(NOW + 7, LINK);
+        let (mut master, mut follower) = (master(z(1, 1)), serving_follower());
+        receive(&mut master, ack(acked));
+        master.on_activity(NOW + 7, LINK);
         for late in [0, 1] {
             follower.now = NOW + 7 + ticks * TICK_MS + late;
             master.ping(&follower);

@@ -8,10 +8,10 @@ use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
 use crate::zab::learner::{Learner, LearnerInput};
-use crate::zab::{LeaderReady, Mark, Outgoing, Write, wire};
+use crate::zab::{BatchId, LeaderReady, Outgoing, Write, wire};
 
 /// A packet in flight, with its destination.
-enum Mail {
+enum Message {
     ToLeader(LinkId, QuorumPacket),
     ToLearner(LinkId, Outgoing),
 }
@@ -22,11 +22,11 @@ pub(super) struct Ensemble {
     pub(super) committed: BTreeMap<LinkId, Vec<Zxid>>,
     pub(super) leader_committed: Vec<Zxid>,
     /// The content of the leader's transaction log.
-    pub(super) files: Vec<Proposal>,
+    pub(super) txn_log: Vec<Proposal>,
     pub(super) established: bool,
     pub(super) up_to_date: Vec<LinkId>,
     /// Packets in flight, in both directions.
-    mail: Vec<Mail>,
+    in_flight: Vec<Message>,
 }
 
 const NOW: Instant = Instant(0);
@@ -34,20 +34,20 @@ const NOW: Instant = Instant(0);
 impl Ensemble {
     pub(super) fn new(history: History) -> Self {
         Self {
-            leader: Leader::new(leader_config(1, 3), history, Mark(1), NOW),
+            leader: Leader::new(leader_config(1, 3), history, BatchId(1), NOW),
             learners: BTreeMap::new(),
             committed: BTreeMap::new(),
             leader_committed: Vec::new(),
-            files: Vec::new(),
+            txn_log: Vec::new(),
             established: false,
             up_to_date: Vec::new(),
-            mail: Vec::new(),
+            in_flight: Vec::new(),
         }
     }
 
     pub(super) fn join(&mut self, sid: i64, kind: LearnerKind, history: History) {
         let link = LinkId(sid.unsigned_abs());
-        let learner = Learner::new(learner_config(sid, kind), history, Mark(1), NOW);
+        let learner = Learner::new(learner_config(sid, kind), history, BatchId(1), NOW);
         self.learners.insert(link, learner);
         self.leader.step(NOW, LeaderInput::Connected(link));
         self.learner(link, LearnerInput::Connected);
@@ -62,8 +62,10 @@ impl Ensemble {
             assert_eq!(ready.failed, None);
             let mut send = ready.send;
             send.extend(ready.send_after_write);
-            self.mail
-                .extend(send.into_iter().map(|packet| Mail::ToLeader(link, packet)));
+            self.in_flight.extend(
+                send.into_iter()
+                    .map(|packet| Message::ToLeader(link, packet)),
+            );
             self.committed
                 .entry(link)
                 .or_default()
@@ -72,7 +74,7 @@ impl Ensemble {
                 self.up_to_date.push(link);
             }
             if ready.ping {
-                learner.answer_ping(&[]);
+                learner.send_ping_reply(&[]);
             }
             let Some(mark) = ready.mark else { break };
             learner.step(
@@ -91,15 +93,15 @@ impl Ensemble {
             assert_eq!(ready.failed, None);
             let mut send = ready.send;
             send.extend(ready.send_after_write);
-            self.mail.extend(
+            self.in_flight.extend(
                 send.into_iter()
-                    .map(|(link, out)| Mail::ToLearner(link, out)),
+                    .map(|(link, out)| Message::ToLearner(link, out)),
             );
             let has_read = !ready.read.is_empty();
             for wanted in ready.read {
-                let txns = self.files.iter().filter(|txn| txn.zxid > wanted.after);
+                let txns = self.txn_log.iter().filter(|txn| txn.zxid > wanted.after);
                 let txns = txns.filter(|txn| txn.zxid <= wanted.until).cloned();
-                let has_it = self.files.iter().any(|txn| txn.zxid == wanted.after);
+                let has_it = self.txn_log.iter().any(|txn| txn.zxid == wanted.after);
                 let read = has_it.then(|| txns.collect());
                 self.leader
                     .step(NOW, LeaderInput::TxnsRead(wanted.link, read));
@@ -111,18 +113,18 @@ impl Ensemble {
                 self.leader.step(NOW, LeaderInput::Wrote(mark));
                 continue;
             }
-            if self.mail.is_empty() && !has_read {
+            if self.in_flight.is_empty() && !has_read {
                 return;
             }
-            for mail in std::mem::take(&mut self.mail) {
-                match mail {
-                    Mail::ToLeader(link, packet) => {
+            for message in std::mem::take(&mut self.in_flight) {
+                match message {
+                    Message::ToLeader(link, packet) => {
                         self.leader.step(NOW, LeaderInput::Packet(link, packet));
                     }
-                    Mail::ToLearner(link, Outgoing::Packet(packet)) => {
+                    Message::ToLearner(link, Outgoing::Packet(packet)) => {
                         self.learner(link, LearnerInput::Packet(packet));
                     }
-                    Mail::ToLearner(link, Outgoing::Snapshot(zxid)) => {
+                    Message::ToLearner(link, Outgoing::Snapshot(zxid)) => {
                         self.leader.step(NOW, LeaderInput::SnapshotSent(link));
                         self.learner(link, LearnerInput::SnapshotLoaded(zxid));
                     }
@@ -140,7 +142,7 @@ impl Ensemble {
 }
 
 #[test]
-fn an_ensemble_forms_commits_and_takes_late_joiners() {
+fn ensemble_forms_commits_and_admits_late_joiners() {
     let mut ensemble = Ensemble::new(history(1, 1, &[z(1, 1), z(1, 2)]));
     ensemble.run();
     assert!(!ensemble.established);
@@ -178,13 +180,13 @@ fn an_ensemble_forms_commits_and_takes_late_joiners() {
 
 /// Under load, 500 ms offline is enough to fall behind the in-memory committed log.
 #[test]
-fn txns_that_memory_has_forgotten_come_out_of_the_log_files() {
+fn evicted_txns_are_read_from_the_txn_log() {
     let all: Vec<Zxid> = (1..=9).map(|counter| z(1, counter)).collect();
     let mut short = history(1, 1, &all);
     short.committed = CommittedLog::new(3);
     all.iter().for_each(|&zxid| short.committed.push(txn(zxid)));
     let mut ensemble = Ensemble::new(short);
-    ensemble.files = all[2..].iter().copied().map(txn).collect();
+    ensemble.txn_log = all[2..].iter().copied().map(txn).collect();
     ensemble.join(2, LearnerKind::Participant, history(1, 1, &all[..4]));
     assert_eq!(ensemble.committed[&LinkId(2)], all[4..], "by a DIFF");
     ensemble.join(3, LearnerKind::Participant, history(1, 1, &all[..1]));
@@ -215,7 +217,7 @@ fn a_leader_that_loses_its_quorum_steps_down_at_once() {
 
 /// The peer decides whether an election is safe; Zab keeps the leadership.
 #[test]
-fn a_voter_that_promised_a_later_epoch_is_reported_as_a_conflict() {
+fn voter_with_a_later_accepted_epoch_is_a_conflict() {
     let mut ensemble = Ensemble::new(history(1, 1, &[z(1, 1)]));
     ensemble.join(2, LearnerKind::Participant, history(1, 1, &[z(1, 1)]));
     assert!(ensemble.established);
@@ -223,7 +225,7 @@ fn a_voter_that_promised_a_later_epoch_is_reported_as_a_conflict() {
     let mut late = Learner::new(
         learner_config(3, LearnerKind::Participant),
         promised,
-        Mark(1),
+        BatchId(1),
         NOW,
     );
     let link = LinkId(3);
@@ -256,25 +258,27 @@ fn an_observer_follows_a_leader_of_an_epoch_before_its_own() {
 
 /// Connects a second server with id 2 to a leader with two serving followers, runs `then`, and lets
 /// one tick pass. Returns the closed connections, the log messages and the remaining learners.
-fn two_with_one_id(then: impl FnOnce(&mut Leader)) -> (Vec<LinkId>, Vec<String>, Vec<ServerId>) {
+fn connect_duplicate_id(
+    then: impl FnOnce(&mut Leader),
+) -> (Vec<LinkId>, Vec<String>, Vec<ServerId>) {
     let mut ensemble = Ensemble::new(history(1, 1, &[]));
     ensemble.join(2, LearnerKind::Participant, history(1, 1, &[]));
     ensemble.join(3, LearnerKind::Participant, history(1, 1, &[]));
     let mut leader = ensemble.leader;
-    let mut twin = Learner::new(
+    let mut duplicate = Learner::new(
         learner_config(2, LearnerKind::Participant),
         history(1, 1, &[]),
-        Mark(1),
+        BatchId(1),
         NOW,
     );
-    twin.step(NOW, LearnerInput::Connected);
-    let info = twin.ready().send.remove(0);
+    duplicate.step(NOW, LearnerInput::Connected);
+    let info = duplicate.ready().send.remove(0);
     leader.step(NOW, LeaderInput::Connected(LinkId(9)));
     leader.step(NOW, LeaderInput::Packet(LinkId(9), info));
     let ready = leader.ready();
-    let to_it = ready.send.iter().filter(|(link, _)| *link == LinkId(9));
+    let on_link = ready.send.iter().filter(|(link, _)| *link == LinkId(9));
     assert_eq!(
-        (ready.close.len(), to_it.count()),
+        (ready.close.len(), on_link.count()),
         (0, 0),
         "nothing is decided yet"
     );
@@ -291,9 +295,9 @@ fn two_with_one_id(then: impl FnOnce(&mut Leader)) -> (Vec<LinkId>, Vec<String>,
 }
 
 /// Returns the id of the newest PING sent to a learner.
-fn asked(ready: &LeaderReady, link: u64) -> Option<Zxid> {
-    let to_it = ready.send.iter().filter(|(to, _)| *to == LinkId(link));
-    to_it
+fn last_ping(ready: &LeaderReady, link: u64) -> Option<Zxid> {
+    let on_link = ready.send.iter().filter(|(to, _)| *to == LinkId(link));
+    on_link
         .filter_map(|(_, outgoing)| match outgoing {
             Outgoing::Packet(packet) if packet.kind == packet::PING => Some(packet.zxid),
             _ => None,
@@ -301,8 +305,8 @@ fn asked(ready: &LeaderReady, link: u64) -> Option<Zxid> {
         .last()
 }
 
-fn answer(leader: &mut Leader, at: Instant, link: u64, question: Zxid) -> LeaderReady {
-    let reply = wire::ping_reply(question, &[]);
+fn reply_to_ping(leader: &mut Leader, at: Instant, link: u64, ping: Zxid) -> LeaderReady {
+    let reply = wire::ping_reply(ping, &[]);
     leader.step(at, LeaderInput::Packet(LinkId(link), reply));
     leader.ready()
 }
@@ -318,7 +322,12 @@ fn synced(ready: &LeaderReady) -> Vec<LinkId> {
 /// Returns the established leader of `voters` voters, with all others as followers.
 fn serving(voters: i64) -> Leader {
     let mut ensemble = Ensemble::new(history(0, 0, &[]));
-    ensemble.leader = Leader::new(leader_config(1, voters), history(0, 0, &[]), Mark(1), NOW);
+    ensemble.leader = Leader::new(
+        leader_config(1, voters),
+        history(0, 0, &[]),
+        BatchId(1),
+        NOW,
+    );
     for sid in 2..=voters {
         ensemble.join(sid, LearnerKind::Participant, history(0, 0, &[]));
     }
@@ -329,73 +338,77 @@ fn serving(voters: i64) -> Leader {
 /// Otherwise a partitioned leader would confirm state that the rest of the ensemble has moved
 /// beyond.
 #[test]
-fn a_sync_waits_for_a_quorum_that_was_asked_after_it_came() {
+fn sync_waits_for_a_quorum_of_replies_to_a_later_ping() {
     let mut leader = serving(5);
     leader.step(NOW + TICK_MS / 2, LeaderInput::Timeout);
-    let earlier = asked(&leader.ready(), 2).expect("every learner is pinged twice a tick");
+    let earlier = last_ping(&leader.ready(), 2).expect("every learner is pinged twice a tick");
     let now = NOW + TICK_MS;
     leader.step(now, LeaderInput::Timeout);
     let _ = leader.ready();
     leader.sync(SyncFrom::Learner(LinkId(2)));
     let ready = leader.ready();
-    let question = asked(&ready, 2).expect("the followers are pinged at once");
-    assert_eq!(asked(&ready, 5), Some(question));
+    let ping = last_ping(&ready, 2).expect("the followers are pinged at once");
+    assert_eq!(last_ping(&ready, 5), Some(ping));
     assert!(synced(&ready).is_empty(), "no follower has replied");
     for link in 2..=5 {
         assert!(
-            synced(&answer(&mut leader, now, link, earlier)).is_empty(),
+            synced(&reply_to_ping(&mut leader, now, link, earlier)).is_empty(),
             "this PING was sent before the sync"
         );
     }
     leader.sync(SyncFrom::Learner(LinkId(3)));
     leader.sync(SyncFrom::Learner(LinkId(4)));
-    assert_eq!(asked(&leader.ready(), 2), None, "one PING is in flight at a time");
+    assert_eq!(
+        last_ping(&leader.ready(), 2),
+        None,
+        "one PING is in flight at a time"
+    );
     assert!(
-        synced(&answer(&mut leader, now, 2, question)).is_empty(),
+        synced(&reply_to_ping(&mut leader, now, 2, ping)).is_empty(),
         "two of five"
     );
     assert!(
-        synced(&answer(&mut leader, now, 2, question)).is_empty(),
+        synced(&reply_to_ping(&mut leader, now, 2, ping)).is_empty(),
         "the same again"
     );
-    let ready = answer(&mut leader, now, 5, question);
+    let ready = reply_to_ping(&mut leader, now, 5, ping);
     assert_eq!(synced(&ready), [LinkId(2)]);
-    let next = asked(&ready, 2).expect("requests that arrived meanwhile share the next PING");
-    assert!(synced(&answer(&mut leader, now, 3, question)).is_empty());
-    assert!(synced(&answer(&mut leader, now, 3, next)).is_empty());
+    let next = last_ping(&ready, 2).expect("requests that arrived meanwhile share the next PING");
+    assert!(synced(&reply_to_ping(&mut leader, now, 3, ping)).is_empty());
+    assert!(synced(&reply_to_ping(&mut leader, now, 3, next)).is_empty());
     assert_eq!(
-        synced(&answer(&mut leader, now, 4, next)),
+        synced(&reply_to_ping(&mut leader, now, 4, next)),
         [LinkId(3), LinkId(4)]
     );
     assert_eq!(leader.pending_syncs(), 0);
 }
 
 #[test]
-fn only_voters_answer_for_a_sync_and_a_lone_one_needs_nobody() {
+fn only_voters_confirm_a_sync_and_a_single_voter_needs_no_reply() {
     let mut ensemble = Ensemble::new(history(0, 0, &[]));
     ensemble.join(2, LearnerKind::Participant, history(0, 0, &[]));
     ensemble.join(7, LearnerKind::Observer, history(0, 0, &[]));
     let leader = &mut ensemble.leader;
     leader.sync(SyncFrom::Learner(LinkId(7)));
     let ready = leader.ready();
-    let question = asked(&ready, 2).unwrap();
-    assert_eq!(asked(&ready, 7), None);
-    assert!(synced(&answer(leader, NOW, 7, question)).is_empty());
+    let ping = last_ping(&ready, 2).unwrap();
+    assert_eq!(last_ping(&ready, 7), None);
+    assert!(synced(&reply_to_ping(leader, NOW, 7, ping)).is_empty());
     // A follower that joins meanwhile is pinged too, and its reply counts.
     let late = LinkId(3);
     leader.step(NOW, LeaderInput::Connected(late));
     let hello = wire::learner_info(packet::FOLLOWERINFO, Epoch(1), ServerId(3), 0);
     leader.step(NOW, LeaderInput::Packet(late, hello));
-    let promise = wire::ack_epoch(Zxid::ZERO, Epoch(0));
-    leader.step(NOW, LeaderInput::Packet(late, promise));
+    let ack_epoch = wire::ack_epoch(Zxid::ZERO, Epoch(0));
+    leader.step(NOW, LeaderInput::Packet(late, ack_epoch));
     leader.step(NOW, LeaderInput::SnapshotSent(late));
     let _ = leader.ready();
     let done = QuorumPacket::bare(packet::ACK, z(1, 0));
     leader.step(NOW, LeaderInput::Packet(late, done));
-    let question = asked(&leader.ready(), 3).unwrap();
-    assert_eq!(synced(&answer(leader, NOW, 3, question)), [LinkId(7)]);
+    let ping = last_ping(&leader.ready(), 3).unwrap();
+    assert_eq!(synced(&reply_to_ping(leader, NOW, 3, ping)), [LinkId(7)]);
 
-    let mut alone = Leader::new(leader_config(1, 1), history(0, 0, &[]), Mark(1), NOW);
+    let mut alone = Leader::new(leader_config(1, 1), history(0, 0, &[]), BatchId(1), NOW);
     while let Some(mark) = alone.ready().mark {
         alone.step(NOW, LeaderInput::Wrote(mark));
     }
@@ -406,58 +419,55 @@ fn only_voters_answer_for_a_sync_and_a_lone_one_needs_nobody() {
 /// While a process is stalled, its sockets fill with packets from followers that may have left
 /// since.
 #[test]
-fn what_was_asked_before_a_sleep_is_no_sign_of_life_after_it() {
-    for goes_on in [false, true] {
+fn replies_to_pings_before_a_stall_do_not_prove_liveness() {
+    for still_follows in [false, true] {
         let mut leader = serving(3);
         leader.step(NOW + TICK_MS / 2, LeaderInput::Timeout);
-        let before = asked(&leader.ready(), 2).unwrap();
+        let before = last_ping(&leader.ready(), 2).unwrap();
         // syncLimit is 5 ticks.
         let woken = NOW + 20 * TICK_MS;
         for link in [2, 3] {
-            assert_eq!(answer(&mut leader, woken, link, before).failed, None);
+            assert_eq!(reply_to_ping(&mut leader, woken, link, before).failed, None);
         }
         leader.step(woken, LeaderInput::Timeout);
         let ready = leader.ready();
         assert_eq!(ready.failed, None, "the followers have one tick to reply");
-        if goes_on {
-            let question = asked(&ready, 2).unwrap();
-            assert_eq!(answer(&mut leader, woken, 2, question).failed, None);
+        if still_follows {
+            let ping = last_ping(&ready, 2).unwrap();
+            assert_eq!(reply_to_ping(&mut leader, woken, 2, ping).failed, None);
         }
         let mut failed = None;
         for half in 1..=4 {
             leader.step(woken + half * TICK_MS / 2, LeaderInput::Timeout);
             failed = failed.or(leader.ready().failed);
         }
-        assert_eq!(failed.is_none(), goes_on, "{failed:?}");
+        assert_eq!(failed.is_none(), still_follows, "{failed:?}");
     }
 }
 
 #[test]
-fn of_two_servers_with_one_id_the_one_that_serves_stays() {
+fn duplicate_id_is_rejected_while_the_first_server_responds() {
     let later = NOW + TICK_MS / 2;
-    let (closed, notes, known) = two_with_one_id(|leader| {
+    let (closed, notes, known) = connect_duplicate_id(|leader| {
         leader.step(later, LeaderInput::Timeout);
         let ready = leader.ready();
         for link in [2, 3] {
-            let question = asked(&ready, link).unwrap();
-            let _ = answer(leader, later, link, question);
+            let ping = last_ping(&ready, link).unwrap();
+            let _ = reply_to_ping(leader, later, link, ping);
         }
     });
     assert_eq!(closed, [LinkId(9)]);
-    assert!(
-        notes[0].starts_with("duplicate server id 2"),
-        "{notes:?}"
-    );
+    assert!(notes[0].starts_with("duplicate server id 2"), "{notes:?}");
     assert_eq!(known, [ServerId(2), ServerId(3)]);
 }
 
 #[test]
-fn a_server_that_comes_back_takes_the_place_of_its_silent_link() {
-    let (closed, _, known) = two_with_one_id(|_| {});
+fn reconnecting_server_replaces_its_silent_connection() {
+    let (closed, _, known) = connect_duplicate_id(|_| {});
     assert_eq!(closed, [LinkId(2)]);
     assert_eq!(known, [ServerId(3), ServerId(2)]);
     // The new connection is admitted at once when the old one closes.
-    two_with_one_id(|leader| {
+    connect_duplicate_id(|leader| {
         leader.step(NOW, LeaderInput::Closed(LinkId(2)));
         let sent = leader.ready().send;
         assert!(
@@ -470,7 +480,7 @@ fn a_server_that_comes_back_takes_the_place_of_its_silent_link() {
 /// A session that pipelines a `sync` and a write waits for the `sync` response first. If the
 /// write's COMMIT came earlier, neither would ever get a response.
 #[test]
-fn a_sync_is_answered_between_the_commits_it_stands_between() {
+fn sync_completes_between_the_surrounding_commits() {
     let mut ensemble = Ensemble::new(history(0, 0, &[]));
     ensemble.join(2, LearnerKind::Participant, history(0, 0, &[]));
     let leader = &mut ensemble.leader;

@@ -8,11 +8,11 @@
 //! zab::tests::simulation`.
 
 mod disk;
-mod promises;
+mod invariants;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use disk::{Disk, Txn, apply, proposal, value};
+use self::disk::{Disk, Txn, apply, proposal, value};
 
 use super::*;
 use crate::ids::{ConnId, LinkId};
@@ -21,7 +21,7 @@ use crate::record::quorum::QuorumPacket;
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
 use crate::zab::learner::{Learner, LearnerInput};
-use crate::zab::{Mark, Outgoing, Write};
+use crate::zab::{BatchId, Outgoing, Write};
 
 enum Role {
     Down,
@@ -41,12 +41,12 @@ enum Msg {
 }
 
 struct Batch {
-    mark: Mark,
+    mark: BatchId,
     generation: u64,
     writes: Vec<Write>,
     /// The tree for a [`Write::Snapshot`]. If `None`, the tree at the time of the write is used.
     snapshot: Option<Vec<Txn>>,
-    after: Vec<(LinkId, Msg)>,
+    send_after_write: Vec<(LinkId, Msg)>,
 }
 
 struct Node {
@@ -55,16 +55,16 @@ struct Node {
     disk: Disk,
     batches: VecDeque<Batch>,
     /// Completed batches that have not been reported to the role yet.
-    finished: VecDeque<(u64, Mark, bool)>,
+    finished: VecDeque<(u64, BatchId, bool)>,
     tree: Vec<Txn>,
     role: Role,
     /// Incremented at each role change, so that completions of an earlier role are ignored.
     generation: u64,
-    next_mark: Mark,
+    next_batch: BatchId,
     /// True for a learner that has received UPTODATE.
     serving: bool,
     /// The epoch whose leader must send a SNAP, because its TRUNC failed.
-    cannot_cut_for: Option<Epoch>,
+    snapshot_epoch: Option<Epoch>,
 }
 
 /// A link between a learner and a leader.
@@ -92,7 +92,7 @@ struct Sim {
     syncs: BTreeMap<ConnId, usize>,
     /// The number of completed `sync` requests.
     synced: usize,
-    reigns: u64,
+    epochs: u64,
     modes: BTreeMap<String, u64>,
 }
 
@@ -116,9 +116,9 @@ impl Sim {
                 tree: Vec::new(),
                 role: Role::Down,
                 generation: 0,
-                next_mark: Mark(1),
+                next_batch: BatchId(1),
                 serving: false,
-                cannot_cut_for: None,
+                snapshot_epoch: None,
             })
             .collect();
         Self {
@@ -133,7 +133,7 @@ impl Sim {
             committed: Vec::new(),
             syncs: BTreeMap::new(),
             synced: 0,
-            reigns: 0,
+            epochs: 0,
             modes: BTreeMap::new(),
         }
     }
@@ -148,7 +148,7 @@ impl Sim {
             match self.prng.below(if faults { 1000 } else { 970 }) {
                 0..500 => self.deliver(),
                 500..700 => self.disk_step(node),
-                700..820 => self.tell_role(node),
+                700..820 => self.report_batch(node),
                 820..910 if faults || self.prng.one_in(20) => self.client_write(node),
                 820..910 => {}
                 910..935 => self.elect(faults),
@@ -208,17 +208,17 @@ impl Sim {
                     *self.modes.entry(format!("{mode:?}")).or_default() += 1;
                 }
             }
-            let send = self.captured(node, ready.send);
-            let after = self.captured(node, ready.send_after_write);
-            self.post(node, send);
-            self.hand_out(node, ready.write, ready.mark, after);
+            let send = self.to_messages(node, ready.send);
+            let after = self.to_messages(node, ready.send_after_write);
+            self.send(node, send);
+            self.submit_batch(node, ready.write, ready.mark, after);
             for txn in &ready.committed {
                 apply(&mut self.nodes[node].tree, value(txn));
             }
             for conn in &ready.synced {
                 self.check_sync(node, *conn);
             }
-            self.reigns += u64::from(ready.established);
+            self.epochs += u64::from(ready.established);
             let has_read = !ready.read.is_empty();
             for wanted in ready.read {
                 let txns = self.nodes[node].disk.read(wanted.after, wanted.until);
@@ -235,7 +235,7 @@ impl Sim {
         }
     }
 
-    fn captured(&mut self, node: usize, out: Vec<(LinkId, Outgoing)>) -> Vec<(LinkId, Msg)> {
+    fn to_messages(&mut self, node: usize, out: Vec<(LinkId, Outgoing)>) -> Vec<(LinkId, Msg)> {
         out.into_iter()
             .map(|(link, out)| match out {
                 Outgoing::Packet(packet) => (link, Msg::Packet(packet)),
@@ -270,7 +270,7 @@ impl Sim {
                 return;
             }
             if ready.ping {
-                learner.answer_ping(&[]);
+                learner.send_ping_reply(&[]);
             }
             let to_link = |packets: Vec<QuorumPacket>| -> Vec<(LinkId, Msg)> {
                 packets
@@ -278,9 +278,9 @@ impl Sim {
                     .map(|packet| (link, Msg::Packet(packet)))
                     .collect()
             };
-            self.post(node, to_link(ready.send));
+            self.send(node, to_link(ready.send));
             let after = to_link(ready.send_after_write);
-            self.hand_out(node, ready.write, ready.mark, after);
+            self.submit_batch(node, ready.write, ready.mark, after);
             for txn in &ready.committed {
                 apply(&mut self.nodes[node].tree, value(txn));
             }
@@ -294,11 +294,11 @@ impl Sim {
         }
     }
 
-    fn hand_out(
+    fn submit_batch(
         &mut self,
         node: usize,
         writes: Vec<Write>,
-        mark: Option<Mark>,
+        mark: Option<BatchId>,
         after: Vec<(LinkId, Msg)>,
     ) {
         let Some(mark) = mark else {
@@ -312,11 +312,11 @@ impl Sim {
             generation: node.generation,
             writes,
             snapshot: now.then(|| node.tree.clone()),
-            after,
+            send_after_write: after,
         });
     }
 
-    fn post(&mut self, node: usize, messages: Vec<(LinkId, Msg)>) {
+    fn send(&mut self, node: usize, messages: Vec<(LinkId, Msg)>) {
         for (id, message) in messages {
             if let Some(link) = self.links.get_mut(&id)
                 && !link.broken
@@ -398,12 +398,12 @@ impl Sim {
         if batch.generation == node.generation {
             node.finished
                 .push_back((batch.generation, batch.mark, truncated));
-            self.post(index, batch.after);
+            self.send(index, batch.send_after_write);
         }
     }
 
     /// Reports the oldest completed batch to the server's role.
-    fn tell_role(&mut self, index: usize) {
+    fn report_batch(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some((generation, mark, truncated)) = node.finished.pop_front() else {
             return;
@@ -500,14 +500,14 @@ impl Sim {
         }
     }
 
-    fn begin_role(&mut self, index: usize) -> (History, Mark) {
+    fn begin_role(&mut self, index: usize) -> (History, BatchId) {
         let node = &mut self.nodes[index];
         node.generation += 1;
         node.serving = false;
         let Role::Looking(history) = std::mem::replace(&mut node.role, Role::Down) else {
             unreachable!("only a LOOKING server takes a role");
         };
-        (history, node.next_mark)
+        (history, node.next_batch)
     }
 
     fn lead(&mut self, index: usize) {
@@ -525,8 +525,8 @@ impl Sim {
         let node = &mut self.nodes[index];
         let mut learner =
             Learner::new(learner_config(node.sid, node.kind), history, mark, self.now);
-        if let Some(epoch) = node.cannot_cut_for {
-            learner.ask_for_snapshot(epoch);
+        if let Some(epoch) = node.snapshot_epoch {
+            learner.request_snapshot(epoch);
         }
         let id = LinkId(self.next_link);
         self.next_link += 1;
@@ -573,12 +573,12 @@ impl Sim {
             match std::mem::replace(&mut node.role, Role::Down) {
                 Role::Leading(leader) => (false, leader.into_history()),
                 Role::Learning(learner, _) => {
-                    node.cannot_cut_for = learner.wants_snapshot_in();
+                    node.snapshot_epoch = learner.snapshot_epoch();
                     (learner.must_reload(), learner.into_history())
                 }
                 _ => unreachable!("only a role ends"),
             };
-        node.next_mark = mark;
+        node.next_batch = mark;
         if reload {
             node.role = Role::Reloading;
             return;
@@ -683,13 +683,13 @@ fn simulate(seed: u64, modes: &mut BTreeMap<String, u64>) -> (u64, usize) {
     let mut sim = Sim::new(seed);
     sim.run(8000, true);
     let before = sim.committed.clone();
-    sim.settle();
+    sim.converge();
     assert!(sim.committed.starts_with(&before));
     for (mode, count) in sim.modes {
         *modes.entry(mode).or_default() += count;
     }
     *modes.entry("sync".to_owned()).or_default() += sim.synced as u64;
-    (sim.reigns, sim.committed.len())
+    (sim.epochs, sim.committed.len())
 }
 
 #[test]
@@ -700,25 +700,25 @@ fn nothing_committed_is_lost() {
         return;
     }
     let mut modes: BTreeMap<String, u64> = BTreeMap::new();
-    let (mut reigns, mut txns) = (0, 0);
+    let (mut epochs, mut txns) = (0, 0);
     let seeds = std::env::var("ZKD_SEEDS").map_or(300, |count| count.parse().unwrap());
     for seed in 0..seeds {
         let ran = std::panic::catch_unwind(|| {
             let mut modes = BTreeMap::new();
             (simulate(seed, &mut modes), modes)
         });
-        let Ok(((more_reigns, more_txns), more)) = ran else {
+        let Ok(((more_epochs, more_txns), more)) = ran else {
             panic!(
                 "seed {seed} fails; run it alone with ZKD_SEED={seed} cargo test -p zkd --lib nothing_committed_is_lost"
             );
         };
-        reigns += more_reigns;
+        epochs += more_epochs;
         txns += more_txns;
         for (mode, count) in more {
             *modes.entry(mode).or_default() += count;
         }
     }
-    eprintln!("{reigns} epochs, {txns} txns, {modes:?}");
+    eprintln!("{epochs} epochs, {txns} txns, {modes:?}");
     assert!(
         modes.len() == 4 && modes.values().all(|&count| count > 50),
         "every mode must be exercised: {modes:?}"

@@ -17,7 +17,7 @@ use crate::time::Instant;
 use crate::tree::SnapshotLoader;
 use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
 use crate::zab::learner::{Learner, LearnerInput};
-use crate::zab::{Asked, Mark, Outgoing, Write, wire};
+use crate::zab::{BatchId, LearnerMessage, Outgoing, Write, wire};
 
 const NOW: Instant = Instant(0);
 
@@ -31,24 +31,28 @@ struct Stream {
 fn packets(path: &Path) -> Vec<QuorumPacket> {
     let bytes = Bytes::from(std::fs::read(path).unwrap());
     let mut out = Vec::new();
-    let mut again = Vec::new();
+    let mut encoded = Vec::new();
     let mut rest = bytes.clone();
     while let Some(length) = wire::packet_len(&rest).unwrap() {
         let frame = rest.split_to(length);
         let packet = QuorumPacket::decode(&mut Reader::shared(&frame)).unwrap();
-        packet.encode(&mut Writer::new(&mut again));
+        packet.encode(&mut Writer::new(&mut encoded));
         if packet.kind == packet::SNAP {
             let mut loader = SnapshotLoader::new();
             let progress = loader.feed(&rest).unwrap();
             assert!(progress.done, "{}: incomplete snapshot", path.display());
             let body = rest.split_to(progress.consumed + 14);
             assert!(body.ends_with(b"\0\0\0\x0aBenWasHere"));
-            again.extend_from_slice(&body);
+            encoded.extend_from_slice(&body);
         }
         out.push(packet);
     }
-    again.extend_from_slice(&rest);
-    assert!(again == bytes, "{}: the re-encoded bytes differ", path.display());
+    encoded.extend_from_slice(&rest);
+    assert!(
+        encoded == bytes,
+        "{}: the re-encoded bytes differ",
+        path.display()
+    );
     // A killed process may leave one incomplete packet at the end.
     assert!(
         rest.len() < 200,
@@ -119,7 +123,7 @@ fn of_kinds<'a>(
 }
 
 /// Returns the zxids that the stream commits before NEWLEADER.
-fn synced(stream: &Stream) -> Vec<Zxid> {
+fn synchronized_zxids(stream: &Stream) -> Vec<Zxid> {
     stream
         .to_learner
         .iter()
@@ -130,7 +134,7 @@ fn synced(stream: &Stream) -> Vec<Zxid> {
 }
 
 #[test]
-fn every_stream_is_read_and_written_again() {
+fn every_stream_round_trips() {
     let streams = streams();
     assert_eq!(streams.len(), 45);
     let packets: usize = streams
@@ -150,7 +154,7 @@ fn every_stream_is_read_and_written_again() {
 
 /// Decodes the payload, and checks that encoding it again gives the same packet.
 fn read_payload(packet: &QuorumPacket, to_leader: bool) -> Result<(), crate::jute::DecodeError> {
-    let again = match packet.kind {
+    let encoded = match packet.kind {
         packet::FOLLOWERINFO | packet::OBSERVERINFO => {
             let info = wire::read_learner_info(packet)?;
             let sid = info.sid.unwrap();
@@ -176,7 +180,7 @@ fn read_payload(packet: &QuorumPacket, to_leader: bool) -> Result<(), crate::jut
         }
         _ => return Ok(()),
     };
-    assert_eq!(*packet, again);
+    assert_eq!(*packet, encoded);
     Ok(())
 }
 
@@ -194,7 +198,7 @@ fn replay_learner(stream: &Stream) -> Vec<QuorumPacket> {
     at_start.current_epoch = wire::read_ack_epoch(ack_epoch).unwrap();
     at_start.last_zxid = ack_epoch.zxid;
     let config = learner_config(info.sid.unwrap().0, kind);
-    let mut learner = Learner::new(config, at_start, Mark(1), NOW);
+    let mut learner = Learner::new(config, at_start, BatchId(1), NOW);
     let mut pings: VecDeque<_> = of_kinds(&stream.to_leader, &[packet::PING])
         .map(|ping| wire::read_ping_reply(ping).unwrap())
         .collect();
@@ -220,7 +224,7 @@ fn replay_learner(stream: &Stream) -> Vec<QuorumPacket> {
         if ready.ping
             && let Some(touched) = pings.pop_front()
         {
-            learner.answer_ping(&touched);
+            learner.send_ping_reply(&touched);
             sent.extend(learner.ready().send);
         }
         sent.extend(ready.send_after_write);
@@ -235,7 +239,7 @@ fn replay_learner(stream: &Stream) -> Vec<QuorumPacket> {
 }
 
 #[test]
-fn a_learner_answers_apaches_leaders_as_apaches_learners_did() {
+fn learner_sends_the_same_packets_as_apache() {
     let handshake = [packet::FOLLOWERINFO, packet::OBSERVERINFO, packet::ACKEPOCH];
     for stream in &static_streams() {
         let name = &stream.name;
@@ -253,7 +257,7 @@ fn a_learner_answers_apaches_leaders_as_apaches_learners_did() {
         // Learners before 3.9.3 acknowledge the txns of a DIFF as well, and at any moment.
         let ours = pick(&sent, &[packet::ACK]);
         let mut theirs = pick(&stream.to_leader, &[packet::ACK]);
-        let of_diff = synced(stream);
+        let of_diff = synchronized_zxids(stream);
         if theirs.len() > ours.len() {
             theirs.retain(|ack| !of_diff.contains(&ack.zxid));
         }
@@ -270,10 +274,10 @@ struct Replay<'a> {
     /// The learner's packets that have not been delivered yet.
     to_leader: VecDeque<QuorumPacket>,
     /// Batches that have not been reported as durable yet.
-    marks: VecDeque<Mark>,
+    pending_batches: VecDeque<BatchId>,
     sent: Vec<QuorumPacket>,
     /// The results in the Apache leader's REVALIDATE responses.
-    verdicts: VecDeque<bool>,
+    revalidate_results: VecDeque<bool>,
 }
 
 const LINK: LinkId = LinkId(7);
@@ -288,7 +292,7 @@ impl<'a> Replay<'a> {
         let info = wire::read_learner_info(&stream.to_leader[0]).unwrap();
         let peer_last = stream.to_leader[1].zxid;
         // Synchronized transactions of an older epoch belong to the leader's initial history.
-        let committed = synced(stream);
+        let committed = synchronized_zxids(stream);
         let proposals: Vec<_> = of_kinds(&stream.to_learner, &[packet::PROPOSAL])
             .take_while(|proposal| committed.contains(&proposal.zxid))
             .map(|proposal| Proposal {
@@ -318,21 +322,21 @@ impl<'a> Replay<'a> {
             committed: log,
         };
         // True if the leader needs this learner to establish its epoch.
-        let with_help = begin.zxid == Zxid::ZERO;
+        let needs_learner = begin.zxid == Zxid::ZERO;
         let mut config = leader_config(100, 0);
-        let voters = [Some(ServerId(100)), info.sid.filter(|_| with_help)];
+        let voters = [Some(ServerId(100)), info.sid.filter(|_| needs_learner)];
         let text = first(packet::NEWLEADER).unwrap().data.clone().unwrap();
         let view = View::parse(std::str::from_utf8(&text).unwrap()).unwrap();
         let verifier = QuorumVerifier::majority(voters.into_iter().flatten());
-        config.view = view.counted_by(verifier);
+        config.view = view.with_verifier(verifier);
         let mut replay = Self {
             stream,
-            leader: Leader::new(config, history, Mark(1), NOW),
+            leader: Leader::new(config, history, BatchId(1), NOW),
             to_leader: stream.to_leader.iter().cloned().collect(),
-            marks: VecDeque::new(),
+            pending_batches: VecDeque::new(),
             sent: Vec::new(),
-            verdicts: of_kinds(&stream.to_learner, &[packet::REVALIDATE])
-                .map(|answer| wire::read_revalidated(answer).unwrap().1)
+            revalidate_results: of_kinds(&stream.to_learner, &[packet::REVALIDATE])
+                .map(|response| wire::read_revalidated(response).unwrap().1)
                 .collect(),
         };
         replay.finish_writes();
@@ -367,21 +371,21 @@ impl<'a> Replay<'a> {
                 Outgoing::Snapshot(zxid) => QuorumPacket::bare(packet::SNAP, zxid),
             });
         }
-        self.marks.extend(ready.mark);
+        self.pending_batches.extend(ready.mark);
         if has_snapshot {
             self.leader.step(NOW, LeaderInput::SnapshotSent(LINK));
             self.drain();
         }
-        for asked in self.leader.take_asked() {
-            match asked {
-                Asked::Revalidation(question) => {
-                    let valid = self.verdicts.pop_front().unwrap_or(true);
-                    self.leader.answer_revalidation(&question, valid);
+        for message in self.leader.take_messages() {
+            match message {
+                LearnerMessage::Revalidation(request) => {
+                    let valid = self.revalidate_results.pop_front().unwrap_or(true);
+                    self.leader.send_revalidation(&request, valid);
                 }
-                Asked::Request(request) if request.op == 9 => {
+                LearnerMessage::Request(request) if request.op == 9 => {
                     self.leader.sync(SyncFrom::Learner(request.link));
                 }
-                Asked::Request(_) | Asked::Lease(..) => continue,
+                LearnerMessage::Request(_) | LearnerMessage::Lease(..) => continue,
             }
             self.drain();
         }
@@ -389,7 +393,7 @@ impl<'a> Replay<'a> {
 
     fn finish_writes(&mut self) {
         self.drain();
-        while let Some(mark) = self.marks.pop_front() {
+        while let Some(mark) = self.pending_batches.pop_front() {
             self.leader.step(NOW, LeaderInput::Wrote(mark));
             self.drain();
         }
@@ -397,7 +401,7 @@ impl<'a> Replay<'a> {
 
     /// Delivers the learner's packets, up to and including the first one for which `last` returns
     /// true.
-    fn hear_until(&mut self, last: impl Fn(&QuorumPacket) -> bool) {
+    fn deliver_until(&mut self, last: impl Fn(&QuorumPacket) -> bool) {
         while let Some(packet) = self.to_leader.pop_front() {
             let done = last(&packet);
             self.leader.step(NOW, LeaderInput::Packet(LINK, packet));
@@ -411,11 +415,11 @@ impl<'a> Replay<'a> {
     /// Makes the zkd leader propose and commit what the Apache leader did. Returns the packets that
     /// it sends.
     fn run(&mut self) -> Vec<QuorumPacket> {
-        self.hear_until(|packet| packet.kind != packet::ACKEPOCH);
+        self.deliver_until(|packet| packet.kind != packet::ACKEPOCH);
         self.finish_writes();
-        self.hear_until(|packet| packet.kind == packet::ACKEPOCH);
+        self.deliver_until(|packet| packet.kind == packet::ACKEPOCH);
         self.finish_writes();
-        self.hear_until(|packet| packet.kind == packet::ACK && packet.zxid.counter() == 0);
+        self.deliver_until(|packet| packet.kind == packet::ACK && packet.zxid.counter() == 0);
         self.finish_writes();
         let mut newest = self.leader.last_proposed();
         for packet in &self.stream.to_learner {
@@ -433,20 +437,22 @@ impl<'a> Replay<'a> {
                 packet::COMMIT if packet.zxid > self.leader.last_committed() => {
                     self.finish_writes();
                     if packet.zxid > self.leader.last_committed() {
-                        self.hear_until(|ack| ack.kind == packet::ACK && ack.zxid == packet.zxid);
+                        self.deliver_until(|ack| {
+                            ack.kind == packet::ACK && ack.zxid == packet.zxid
+                        });
                     }
                 }
                 _ => {}
             }
         }
-        self.hear_until(|_| false);
+        self.deliver_until(|_| false);
         self.finish_writes();
         std::mem::take(&mut self.sent)
     }
 }
 
 #[test]
-fn a_leader_answers_apaches_learners_as_apaches_leaders_did() {
+fn leader_sends_the_same_packets_as_apache() {
     let mut replayed = 0;
     for stream in &static_streams() {
         let name = &stream.name;
@@ -471,10 +477,10 @@ fn a_leader_answers_apaches_learners_as_apaches_leaders_did() {
         let more = &ours[theirs.len()..];
         assert!(more.len() <= 2, "{name}: {more:?}");
         assert!(more.iter().all(|packet| packet.kind == packet::COMMIT));
-        let answers = |packets: &[QuorumPacket]| -> Vec<QuorumPacket> {
+        let responses = |packets: &[QuorumPacket]| -> Vec<QuorumPacket> {
             of_kinds(packets, &[packet::REVALIDATE]).cloned().collect()
         };
-        assert_eq!(answers(&sent), answers(&stream.to_learner), "{name}");
+        assert_eq!(responses(&sent), responses(&stream.to_learner), "{name}");
         let syncs = |packets: &[QuorumPacket]| -> Vec<QuorumPacket> {
             of_kinds(packets, &[packet::SYNC]).cloned().collect()
         };

@@ -25,10 +25,10 @@ use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
 use crate::zab::learner::{Learner, LearnerInput};
-use crate::zab::{Asked, Mark, Outgoing, Write};
+use crate::zab::{BatchId, LearnerMessage, Outgoing, Write};
 
 #[derive(Default)]
-struct Stage {
+struct TranscriptRunner {
     leader: Option<Leader>,
     learners: BTreeMap<i64, Learner>,
     /// The open connection of each learner.
@@ -38,14 +38,14 @@ struct Stage {
     held: BTreeSet<String>,
     /// The write batches in flight, by server.
     batches: BTreeMap<String, VecDeque<Batch>>,
-    verdict: bool,
+    is_session_valid: bool,
     next_link: u64,
     now: Instant,
     out: String,
 }
 
 struct Batch {
-    mark: Mark,
+    mark: BatchId,
     truncate: Option<Zxid>,
     to_learner: Vec<(i64, Outgoing)>,
     to_leader: Vec<QuorumPacket>,
@@ -100,8 +100,8 @@ fn list(zxids: impl IntoIterator<Item = Zxid>) -> String {
     texts.join(" ")
 }
 
-impl Stage {
-    fn say(&mut self, line: &str) {
+impl TranscriptRunner {
+    fn print(&mut self, line: &str) {
         self.out.push_str(line);
         self.out.push('\n');
     }
@@ -114,30 +114,32 @@ impl Stage {
     fn show_writes(&mut self, who: &str, writes: &[Write]) {
         if !writes.is_empty() {
             let texts: Vec<_> = writes.iter().map(show_write).collect();
-            self.say(&format!("{who} writes {}", texts.join(", ")));
+            self.print(&format!("{who} writes {}", texts.join(", ")));
         }
     }
 
     fn leader(&mut self, input: LeaderInput) {
         if let Some(leader) = &mut self.leader {
             leader.step(self.now, input);
-            for asked in leader.take_asked() {
-                self.leader_asked(asked);
+            for asked in leader.take_messages() {
+                self.on_learner_message(asked);
             }
         }
         self.leader_ready();
     }
 
-    fn leader_asked(&mut self, asked: Asked) {
-        if let Asked::Request(request) = &asked {
+    fn on_learner_message(&mut self, message: LearnerMessage) {
+        if let LearnerMessage::Request(request) = &message {
             let sid = self.sid_of(request.link);
-            self.say(&format!("leader receives request {} of {sid}", request.op));
+            self.print(&format!("leader receives request {} of {sid}", request.op));
         }
         let leader = self.leader.as_mut().unwrap();
-        match asked {
-            Asked::Request(request) => leader.sync(SyncFrom::Learner(request.link)),
-            Asked::Revalidation(question) => leader.answer_revalidation(&question, self.verdict),
-            Asked::Lease(link, _) => leader.confirm_lease(link, &[]),
+        match message {
+            LearnerMessage::Request(request) => leader.sync(SyncFrom::Learner(request.link)),
+            LearnerMessage::Revalidation(request) => {
+                leader.send_revalidation(&request, self.is_session_valid)
+            }
+            LearnerMessage::Lease(link, _) => leader.confirm_lease(link, &[]),
         }
     }
 
@@ -145,24 +147,24 @@ impl Stage {
         while let Some(leader) = &mut self.leader {
             let ready = leader.ready();
             for note in &ready.notes {
-                self.say(&format!("leader notes: {note}"));
+                self.print(&format!("leader notes: {note}"));
             }
             for warning in &ready.warnings {
-                self.say(&format!("leader warns: {warning}"));
+                self.print(&format!("leader warns: {warning}"));
             }
             for link in &ready.close {
                 let sid = self.sid_of(*link);
-                self.say(&format!("leader closes the link of {sid}"));
-                self.cut(sid, *link);
+                self.print(&format!("leader closes the link of {sid}"));
+                self.close_link(sid, *link);
             }
             if let Some(reason) = ready.failed {
-                self.say(&format!("leader gives up: {reason}"));
-                self.end("leader");
+                self.print(&format!("leader gives up: {reason}"));
+                self.end_role("leader");
                 return;
             }
-            let named = |stage: &Self, out: Vec<(LinkId, Outgoing)>| -> Vec<(i64, Outgoing)> {
+            let named = |runner: &Self, out: Vec<(LinkId, Outgoing)>| -> Vec<(i64, Outgoing)> {
                 out.into_iter()
-                    .map(|(link, out)| (stage.sid_of(link), out))
+                    .map(|(link, out)| (runner.sid_of(link), out))
                     .collect()
             };
             let send = named(self, ready.send);
@@ -170,15 +172,15 @@ impl Stage {
             self.show_writes("leader", &ready.write);
             if !ready.committed.is_empty() {
                 let zxids = list(ready.committed.iter().map(|txn| txn.zxid));
-                self.say(&format!("leader commits {zxids}"));
+                self.print(&format!("leader commits {zxids}"));
             }
             if ready.established {
-                self.say("leader is established");
+                self.print("leader is established");
             }
             for wanted in ready.read {
                 let sid = self.sid_of(wanted.link);
                 let (after, until) = (show(wanted.after), show(wanted.until));
-                self.say(&format!(
+                self.print(&format!(
                     "leader finds no log with {after} to {until} for {sid}"
                 ));
                 let leader = self.leader.as_mut().unwrap();
@@ -188,7 +190,7 @@ impl Stage {
                 self.to_learner.extend(send);
             }
             for conn in &ready.synced {
-                self.say(&format!("leader: a sync of connection {} is done", conn.0));
+                self.print(&format!("leader: a sync of connection {} is done", conn.0));
             }
             let Some(mark) = ready.mark else {
                 if self.to_leader.is_empty() {
@@ -220,22 +222,22 @@ impl Stage {
         while let Some(learner) = self.learners.get_mut(&sid) {
             let ready = learner.ready();
             if ready.ping {
-                learner.answer_ping(&[(SessionId(0x77), 4000)]);
+                learner.send_ping_reply(&[(SessionId(0x77), 4000)]);
             }
             for note in &ready.notes {
-                self.say(&format!("{sid} notes: {note}"));
+                self.print(&format!("{sid} notes: {note}"));
             }
             for warning in &ready.warnings {
-                self.say(&format!("{sid} warns: {warning}"));
+                self.print(&format!("{sid} warns: {warning}"));
             }
             if let Some((code, reason)) = ready.fatal {
-                self.say(&format!("{sid} exits with {code}: {reason}"));
+                self.print(&format!("{sid} exits with {code}: {reason}"));
                 self.learners.remove(&sid);
                 return;
             }
             if let Some(reason) = ready.failed {
-                self.say(&format!("{sid} leaves: {reason}"));
-                self.end(&sid.to_string());
+                self.print(&format!("{sid} leaves: {reason}"));
+                self.end_role(&sid.to_string());
                 return;
             }
             self.to_leader
@@ -243,16 +245,16 @@ impl Stage {
             self.show_writes(&sid.to_string(), &ready.write);
             if !ready.committed.is_empty() {
                 let zxids = list(ready.committed.iter().map(|txn| txn.zxid));
-                self.say(&format!("{sid} applies {zxids}"));
+                self.print(&format!("{sid} applies {zxids}"));
             }
             for _ in 0..ready.synced {
-                self.say(&format!("{sid}: a sync is done"));
+                self.print(&format!("{sid}: a sync is done"));
             }
             for (session, valid) in &ready.revalidated {
-                self.say(&format!("{sid}: session {session} is valid: {valid}"));
+                self.print(&format!("{sid}: session {session} is valid: {valid}"));
             }
             if ready.up_to_date {
-                self.say(&format!("{sid} is up to date"));
+                self.print(&format!("{sid} is up to date"));
             }
             if let Some(mark) = ready.mark {
                 let truncate = match ready.write[..] {
@@ -277,32 +279,32 @@ impl Stage {
     }
 
     /// Delivers packets and completes batches until all servers are idle.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             if let Some((sid, packet)) = self.to_leader.pop_front() {
                 if let Some(&link) = self.links.get(&sid) {
-                    self.say(&format!("{sid} -> leader: {}", show_packet(&packet)));
+                    self.print(&format!("{sid} -> leader: {}", show_packet(&packet)));
                     self.leader(LeaderInput::Packet(link, packet));
                 }
             } else if let Some((sid, outgoing)) = self.to_learner.pop_front() {
-                self.arrive(sid, outgoing);
+                self.deliver_to_learner(sid, outgoing);
             } else if !self.finish_batch() {
                 return;
             }
         }
     }
 
-    fn arrive(&mut self, sid: i64, outgoing: Outgoing) {
+    fn deliver_to_learner(&mut self, sid: i64, outgoing: Outgoing) {
         let Some(&link) = self.links.get(&sid) else {
             return;
         };
         match outgoing {
             Outgoing::Packet(packet) => {
-                self.say(&format!("leader -> {sid}: {}", show_packet(&packet)));
+                self.print(&format!("leader -> {sid}: {}", show_packet(&packet)));
                 self.learner(sid, LearnerInput::Packet(packet));
             }
             Outgoing::Snapshot(zxid) => {
-                self.say(&format!(
+                self.print(&format!(
                     "leader -> {sid}: SNAP {} and the tree",
                     show(zxid)
                 ));
@@ -342,7 +344,7 @@ impl Stage {
     }
 
     /// Reports to a learner that the leader has closed its connection.
-    fn cut(&mut self, sid: i64, link: LinkId) {
+    fn close_link(&mut self, sid: i64, link: LinkId) {
         if self.links.get(&sid) == Some(&link) {
             self.links.remove(&sid);
             self.learner(
@@ -352,7 +354,7 @@ impl Stage {
         }
     }
 
-    fn end(&mut self, who: &str) {
+    fn end_role(&mut self, who: &str) {
         let (history, uncommitted, _) = if who == "leader" {
             self.leader.take().unwrap().into_history()
         } else {
@@ -360,7 +362,7 @@ impl Stage {
             let link = self.links.remove(&sid);
             let learner = self.learners.remove(&sid).unwrap();
             if learner.must_reload() {
-                self.say(&format!("{who} must load its database again"));
+                self.print(&format!("{who} must load its database again"));
             }
             let parts = learner.into_history();
             if let Some(link) = link {
@@ -369,7 +371,7 @@ impl Stage {
             parts
         };
         self.batches.remove(who);
-        self.say(&format!(
+        self.print(&format!(
             "{who} had accepted {} current {} last {}, not applied: {}",
             history.accepted_epoch,
             history.current_epoch,
@@ -392,7 +394,7 @@ impl Stage {
         match words[0] {
             "lead" => {
                 let config = leader_config(number(1), number(3));
-                self.leader = Some(Leader::new(config, history_from(4), Mark(1), self.now));
+                self.leader = Some(Leader::new(config, history_from(4), BatchId(1), self.now));
                 self.leader_ready();
             }
             "follow" | "observe" => {
@@ -405,7 +407,7 @@ impl Stage {
                 self.next_link += 1;
                 let link = LinkId(self.next_link);
                 let config = learner_config(sid, kind);
-                let learner = Learner::new(config, history_from(2), Mark(1), self.now);
+                let learner = Learner::new(config, history_from(2), BatchId(1), self.now);
                 self.learners.insert(sid, learner);
                 self.links.insert(sid, link);
                 self.leader(LeaderInput::Connected(link));
@@ -419,8 +421,8 @@ impl Stage {
                 leader.propose(txn(zxid));
                 self.leader_ready();
             }
-            "sync" | "revalidate" => self.ask(&words),
-            "say" | "tell" => self.forge(words[0] == "say", number(1), words[2], zxid(words[3])),
+            "sync" | "revalidate" => self.send_request(&words),
+            "say" | "tell" => self.inject(words[0] == "say", number(1), words[2], zxid(words[3])),
             "elsewhere" => {
                 let sids = words[1..].iter().map(|sid| ServerId(sid.parse().unwrap()));
                 self.leader(LeaderInput::Elsewhere(sids.collect()));
@@ -438,25 +440,25 @@ impl Stage {
                     self.learner(sid, LearnerInput::Timeout);
                 }
             }
-            "end" => self.end(words[1]),
+            "end" => self.end_role(words[1]),
             other => panic!("unknown command {other}"),
         }
     }
 
     /// Sends a `sync` or REVALIDATE request from a client of a learner.
-    fn ask(&mut self, words: &[&str]) {
+    fn send_request(&mut self, words: &[&str]) {
         let sid = words[1].parse().unwrap();
         let learner = self.learners.get_mut(&sid).unwrap();
         if words[0] == "sync" {
             learner.request(SessionId(0x77), Xid(1), 9, Bytes::new(), &[]);
         } else {
-            self.verdict = words[2] == "yes";
+            self.is_session_valid = words[2] == "yes";
             learner.revalidate(SessionId(0x77), 4000);
         }
         self.learner(sid, LearnerInput::Receiving);
     }
 
-    fn forge(&mut self, to_leader: bool, sid: i64, kind: &str, zxid: Zxid) {
+    fn inject(&mut self, to_leader: bool, sid: i64, kind: &str, zxid: Zxid) {
         let kind = (1..20)
             .find(|&number| packet::name(number) == kind)
             .unwrap();
@@ -483,24 +485,24 @@ fn transcripts() {
     assert!(files.len() >= 9);
     for file in files {
         let text = std::fs::read_to_string(&file).unwrap();
-        let mut stage = Stage::default();
+        let mut runner = TranscriptRunner::default();
         for line in text.lines() {
             if let Some(command) = line.strip_prefix("> ") {
-                stage.say(line);
-                stage.command(command);
-                stage.settle();
+                runner.print(line);
+                runner.command(command);
+                runner.run_until_idle();
             } else if line.starts_with('#') || line.is_empty() {
-                stage.say(line);
+                runner.print(line);
             }
         }
         if std::env::var("ZKD_REWRITE").is_ok() {
-            std::fs::write(&file, &stage.out).unwrap();
+            std::fs::write(&file, &runner.out).unwrap();
         } else {
             assert!(
-                stage.out == text,
+                runner.out == text,
                 "{}: now it is\n{}",
                 file.display(),
-                stage.out
+                runner.out
             );
         }
     }

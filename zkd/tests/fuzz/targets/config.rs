@@ -1,6 +1,6 @@
 //! Fuzzes the parsers for `zoo.cfg`, dynamic files, JAAS files, `myid` and member lists from peers.
 
-use zkd::config::{Config, LocalNames, script_flags, without_secrets};
+use zkd::config::{AuthToLocalRules, Config, script_flags, without_secrets};
 use zkd::quorum::View;
 
 pub(super) fn run(input: &[u8]) {
@@ -12,12 +12,12 @@ pub(super) fn run(input: &[u8]) {
             (2, Some(config)) => config.with_jaas(text, "jaas.conf"),
             (3, Some(config)) => config.with_my_id(text, "myid"),
             (4, _) => {
-                others(text);
+                run_other_parsers(text);
                 continue;
             }
-            _ => Config::read(text, "zoo.cfg", Vec::new()).map(|reading| {
-                let _ = reading.config.listing(&reading.lines);
-                (reading.config, reading.warnings)
+            _ => Config::read(text, "zoo.cfg", Vec::new()).map(|parsed| {
+                let _ = parsed.config.listing(&parsed.lines);
+                (parsed.config, parsed.warnings)
             }),
         };
         match read {
@@ -27,13 +27,13 @@ pub(super) fn run(input: &[u8]) {
     }
 }
 
-fn others(text: &str) {
+fn run_other_parsers(text: &str) {
     let _ = (script_flags("java.env", text), without_secrets(text));
-    let _ = LocalNames::parse(text);
+    let _ = AuthToLocalRules::parse(text);
     if let Ok(view) = View::parse(text) {
         // Other servers parse this server's canonical text, and must derive the same quorum rules.
-        let again = View::parse(view.text()).expect("the canonical text can be read");
-        assert_eq!(again.verifier(), view.verifier());
+        let reparsed = View::parse(view.text()).expect("the canonical text can be read");
+        assert_eq!(reparsed.verifier(), view.verifier());
         let _ = view.verifier().is_quorum(|_| true);
     }
 }

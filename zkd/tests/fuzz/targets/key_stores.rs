@@ -8,17 +8,17 @@ use std::os::fd::AsRawFd;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use zkd::config::Config;
 
-const SOUND: &[u8] = include_bytes!("../../../testdata/tls/server.jks");
+const VALID_KEY_STORE: &[u8] = include_bytes!("../../../testdata/tls/server.jks");
 
 pub(super) fn run(input: &[u8]) {
-    let Some((how, bytes)) = input.split_first() else {
+    let Some((flags, bytes)) = input.split_first() else {
         return;
     };
     // Without a password, the checksum of a JKS file is not verified.
-    let password = ["mellon", ""][usize::from(how & 1)];
-    let (keys, key_password) = match how & 2 {
+    let password = ["mellon", ""][usize::from(flags & 1)];
+    let (keys, key_password) = match flags & 2 {
         0 => (bytes, password),
-        _ => (SOUND, "mellon"),
+        _ => (VALID_KEY_STORE, "mellon"),
     };
     let files = [keys, bytes].map(|bytes| {
         let mut file = File::from(memfd_create("store", MFdFlags::MFD_CLOEXEC).unwrap());
@@ -31,8 +31,11 @@ pub(super) fn run(input: &[u8]) {
          ssl.keyStore.location=/proc/self/fd/{keys}\nssl.keyStore.password={key_password}\n\
          ssl.trustStore.location=/proc/self/fd/{trust}\nssl.trustStore.password={password}\n"
     );
-    let reading = Config::read(&text, "zoo.cfg", Vec::new()).unwrap();
-    for what in zkd::runtime::judge_files(&reading.config) {
-        assert!(what.contains("Store"), "the error does not name a store: {what}");
+    let parsed = Config::read(&text, "zoo.cfg", Vec::new()).unwrap();
+    for problem in zkd::runtime::tls_problems(&parsed.config) {
+        assert!(
+            problem.contains("Store"),
+            "the error does not name a store: {problem}"
+        );
     }
 }

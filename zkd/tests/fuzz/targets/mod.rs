@@ -3,9 +3,9 @@
 //! These files are shared by cargo-fuzz (`zkd/fuzz`) and the seeded run in the test suite.
 
 mod config;
+mod harness;
 mod key_stores;
 mod ports;
-mod rig;
 mod server;
 mod storage;
 
@@ -27,7 +27,7 @@ pub(crate) fn named(name: &str) -> Target {
 
 /// Two of these bytes separate the parts of an input. Unlike a length prefix, a separator stays
 /// valid when the fuzzer inserts bytes.
-const MARK: u8 = 0xf5;
+const SEPARATOR: u8 = 0xf5;
 
 /// Splits an input into parts, and returns the first byte (the kind) and the payload of each.
 fn parts(mut input: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
@@ -35,7 +35,7 @@ fn parts(mut input: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
         let (kind, rest) = input.split_first()?;
         let end = rest
             .windows(2)
-            .position(|two| two[0] == MARK && two[1] == MARK);
+            .position(|two| two[0] == SEPARATOR && two[1] == SEPARATOR);
         input = end.map_or(&[], |end| &rest[end + 2..]);
         Some((*kind, &rest[..end.unwrap_or(rest.len())]))
     })

@@ -13,13 +13,13 @@ use zkd::runtime::{ServeOptions, serve};
 /// Ports to choose from. The server opens the last one last, so it signals readiness.
 const PORTS: [u16; 4] = [2181, 7000, 8080, 8080];
 /// Read timeout. It is short because an incomplete request gets no response.
-const PATIENCE: Duration = Duration::from_millis(5);
+const READ_TIMEOUT: Duration = Duration::from_millis(5);
 
 static SERVER: LazyLock<Ipv4Addr> = LazyLock::new(|| {
     // Process ids have 22 bits, so no other process has this loopback address.
     let host = Ipv4Addr::from_bits(0x7f80_0000 | std::process::id());
-    let folder = option_env!("CARGO_TARGET_TMPDIR").map_or_else(std::env::temp_dir, Into::into);
-    let data = tempfile::tempdir_in(folder).unwrap().keep();
+    let tmp_dir = option_env!("CARGO_TARGET_TMPDIR").map_or_else(std::env::temp_dir, Into::into);
+    let data = tempfile::tempdir_in(tmp_dir).unwrap().keep();
     let text = format!(
         "dataDir={}\nforceSync=no\npreAllocSize=16\nclientPort=2181\nclientPortAddress={host}\nmaxClientCnxns=0\n\
          4lw.commands.whitelist=*\nadmin.enableServer=true\nadmin.serverAddress={host}\nadmin.rateLimiterIntervalInMS=50\n\
@@ -37,18 +37,19 @@ static SERVER: LazyLock<Ipv4Addr> = LazyLock::new(|| {
 });
 
 pub(super) fn run(input: &[u8]) {
-    let Some((which, bytes)) = input.split_first() else {
+    let Some((selector, bytes)) = input.split_first() else {
         return;
     };
-    let port = PORTS[usize::from(*which) % PORTS.len()];
-    let mut stream = TcpStream::connect((*SERVER, port)).expect("the server no longer accepts connections");
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let port = PORTS[usize::from(*selector) % PORTS.len()];
+    let mut stream =
+        TcpStream::connect((*SERVER, port)).expect("the server no longer accepts connections");
+    stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     // Closes with a reset. Otherwise TIME_WAIT would exhaust the local ports within seconds.
     let socket = socket2::SockRef::from(&stream);
     socket.set_linger(Some(Duration::ZERO)).unwrap();
     let _ = stream.write_all(&[bytes, b"\r\n\r\n"].concat());
-    let mut answer = [0; 5];
-    if stream.read_exact(&mut answer).is_ok() && port != PORTS[0] {
-        assert_eq!(&answer, b"HTTP/");
+    let mut response = [0; 5];
+    if stream.read_exact(&mut response).is_ok() && port != PORTS[0] {
+        assert_eq!(&response, b"HTTP/");
     }
 }

@@ -21,22 +21,22 @@ pub(super) fn run(input: &[u8]) {
     let disk = directory(input);
     for name in storage::log_names(&disk).unwrap() {
         if let Ok(mut log) = LogFile::open(&disk, &name) {
-            while let Ok(Some(_)) = log.next_piece() {}
+            while let Ok(Some(_)) = log.next_item() {}
         }
     }
     for name in storage::snapshot_names(&disk).unwrap() {
         let _ = storage::read_snapshot(&disk, &name);
     }
-    let options = super::rig::storage_options(disk.open(Dir::Snap, "currentEpoch").is_ok());
-    let Ok((_, found)) = Storage::open_damaged(disk, options) else {
+    let options = super::harness::storage_options(disk.open(Dir::Snap, "currentEpoch").is_ok());
+    let Ok((_, recovered)) = Storage::open_trusting_damaged(disk, options) else {
         return;
     };
     // Any tree that recovery accepts must survive being written to a snapshot and read back.
     let copy = FaultyDisk::default();
-    let name = storage::write_database(&copy, &found.tree).unwrap();
+    let name = storage::write_database(&copy, &recovered.tree).unwrap();
     let read = storage::read_snapshot(&copy, &name).unwrap();
     assert_eq!(read.damage, None);
-    assert!(read.tree.node_count() >= found.tree.node_count());
+    assert!(read.tree.node_count() >= recovered.tree.node_count());
 }
 
 fn directory(input: &[u8]) -> FaultyDisk {

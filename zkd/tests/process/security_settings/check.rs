@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use zkd::prng::Prng;
 
 use crate::harness::{Ensemble, Node};
-use crate::tls::stores;
+use crate::tls::store_config;
 
 const SASL: &str = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n\
                     java.security.auth.login.config=jaas.conf\n";
@@ -39,7 +39,7 @@ const FRAGMENTS: &[&str] = &[
 ];
 
 /// The exit status (0 if the configuration is accepted) and the error lines.
-type Verdict = (i32, Vec<String>);
+type Outcome = (i32, Vec<String>);
 
 fn zkd(node: &Node, command: &str) -> Command {
     let mut zkd = Command::new(env!("CARGO_BIN_EXE_zkd"));
@@ -55,13 +55,13 @@ fn error_lines(stderr: &[u8]) -> Vec<String> {
     errors.map(str::to_owned).collect()
 }
 
-fn check(node: &Node) -> Verdict {
+fn check(node: &Node) -> Outcome {
     let output = zkd(node, "check").output().unwrap();
     (output.status.code().unwrap(), error_lines(&output.stderr))
 }
 
 /// Runs a server until it exits, or until it has opened its ports and reports its state.
-fn serve(node: &Node) -> Verdict {
+fn serve(node: &Node) -> Outcome {
     let mut child = zkd(node, "serve")
         .args(["--events", "/dev/stdout"])
         .stdout(Stdio::piped())
@@ -81,7 +81,7 @@ fn serve(node: &Node) -> Verdict {
 }
 
 /// Deletes or inserts one character, or truncates the text.
-fn damage(text: &mut String, prng: &mut Prng) {
+fn corrupt(text: &mut String, prng: &mut Prng) {
     let index = usize::try_from(prng.below(text.len() as u64)).unwrap();
     match prng.below(4) {
         0 => text.truncate(index),
@@ -100,11 +100,11 @@ fn write_random_configuration(node: &Node, prng: &mut Prng) -> String {
     let (mut jaas, mut script) = (JAAS.to_owned(), JAVA_ENV.to_owned());
     let has_paths = settings.contains("dataLogDir");
     match prng.below(12) {
-        0 | 1 if !has_paths => damage(&mut settings, prng),
-        2 => damage(&mut jaas, prng),
-        3 => damage(&mut script, prng),
-        4 => drop(fs::remove_file(node.data().join("myid"))),
-        5 => fs::write(node.data().join("myid"), "7").unwrap(),
+        0 | 1 if !has_paths => corrupt(&mut settings, prng),
+        2 => corrupt(&mut jaas, prng),
+        3 => corrupt(&mut script, prng),
+        4 => drop(fs::remove_file(node.data_dir().join("myid"))),
+        5 => fs::write(node.data_dir().join("myid"), "7").unwrap(),
         _ => {}
     }
     let mut text = fs::read_to_string(node.config_file()).unwrap();
@@ -113,7 +113,7 @@ fn write_random_configuration(node: &Node, prng: &mut Prng) -> String {
             text += &format!("{key}={}\n", node.address.host);
         }
     }
-    text += &(stores("ssl.") + &stores("ssl.quorum.") + &settings);
+    text += &(store_config("ssl.") + &store_config("ssl.quorum.") + &settings);
     for (name, text) in [
         ("zoo.cfg", &text),
         ("jaas.conf", &jaas),
@@ -153,12 +153,12 @@ fn check_rejects_data_that_serve_rejects_but_accepts_a_running_server() {
     assert_eq!(node.stop(), Some(0));
     let original = fs::read_to_string(node.config_file()).unwrap();
     let assert_rejected = |expected: &str| {
-        let verdict = check(&node);
+        let outcome = check(&node);
         assert!(
-            verdict.0 == 3 && verdict.1[0].contains(expected),
-            "{verdict:?}"
+            outcome.0 == 3 && outcome.1[0].contains(expected),
+            "{outcome:?}"
         );
-        assert_eq!(verdict, serve(&node));
+        assert_eq!(outcome, serve(&node));
     };
     fs::write(node.config_file(), format!("{original}dataLogDir=logs\n")).unwrap();
     assert_rejected("in the wrong directory");
@@ -174,7 +174,7 @@ fn check_prints_members_users_and_certificates_without_secrets() {
     let settings = format!(
         "{SASL}{}client.portUnification=true\nadmin.serverPort=8080\n\
          DigestAuthenticationProvider.superDigest=root:hunter2",
-        stores("ssl.")
+        store_config("ssl.")
     );
     let ensemble = Ensemble::new(3, &settings);
     let node = &ensemble.nodes[0];

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use zkd::config_files::{Purpose, load};
+use zkd::config_files::{LoadMode, load};
 use zkd::prng::Prng;
 
 const ENVIRONMENT: [(&str, &str); 3] = [
@@ -90,9 +90,13 @@ fn write_directory(directory: &Path, script: &str) {
 
 fn zkd_flags(directory: &Path) -> Result<Flags, String> {
     let variables = |name: &str| Some((*BTreeMap::from(ENVIRONMENT).get(name)?).to_owned());
-    let reading = load(Some(&directory.join("zoo.cfg")), Purpose::Start, &variables);
-    let reading = reading.map_err(|error| error.to_string())?;
-    Ok(reading.config.auth.super_users)
+    let parsed = load(
+        Some(&directory.join("zoo.cfg")),
+        LoadMode::Start,
+        &variables,
+    );
+    let parsed = parsed.map_err(|error| error.to_string())?;
+    Ok(parsed.config.auth.super_users)
 }
 
 /// Sources the scripts in each directory as `zkServer.sh` does.

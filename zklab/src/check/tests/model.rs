@@ -6,7 +6,8 @@ use zkd::ids::{SessionId, Zxid};
 use zkd::prng::Prng;
 
 use crate::history::{
-    EventLine, FinalLine, Happened, History, Kind, Line, MarkLine, OpLine, Outcome, PartLine,
+    EventLine, FinalLine, History, HistoryLine, OpKind, OpLine, Outcome, PartLine, SessionLine,
+    WatchEventType,
 };
 
 /// A znode of the model.
@@ -25,7 +26,7 @@ struct Client {
     conn: u32,
     pos: u32,
     server: usize,
-    seen: i64,
+    last_zxid: i64,
     idle_since: u64,
     /// One-shot data and exist watches, each with the zxid of the read that set it.
     watches: BTreeMap<&'static str, i64>,
@@ -33,16 +34,16 @@ struct Client {
     child_watch: Option<i64>,
     /// Persistent watches: the path, whether the watch is recursive, and the zxid at which it was
     /// set.
-    lasting: Vec<(&'static str, bool, i64)>,
+    persistent: Vec<(&'static str, bool, i64)>,
     /// The client has been notified of all watched changes up to this zxid.
-    told: i64,
+    notified: i64,
 }
 
 impl Client {
-    fn forget(&mut self) {
+    fn clear_watches(&mut self) {
         self.watches.clear();
         self.child_watch = None;
-        self.lasting.clear();
+        self.persistent.clear();
     }
 }
 
@@ -62,7 +63,7 @@ pub(super) struct Model {
 }
 
 /// Number of the client that behaves like the third-party client.
-pub(super) const FOREIGN: usize = 2;
+pub(super) const THIRD_PARTY: usize = 2;
 const REGISTERS: [&str; 3] = ["/r/0", "/r/1", "/r/2"];
 const PAIR: [&str; 2] = ["/m/a", "/m/b"];
 const EPHEMERALS: [&str; 3] = ["/e/0", "/e/1", "/e/2"];
@@ -92,12 +93,12 @@ impl Model {
                 conn: 1,
                 pos: 0,
                 server,
-                seen: 0,
+                last_zxid: 0,
                 idle_since: 0,
                 watches: BTreeMap::new(),
                 child_watch: None,
-                lasting: Vec::new(),
-                told: 0,
+                persistent: Vec::new(),
+                notified: 0,
             });
         }
         for path in REGISTERS.into_iter().chain(PAIR) {
@@ -115,7 +116,7 @@ impl Model {
         self.sessions
     }
 
-    fn at(&self, path: &str, zxid: i64) -> Option<Node> {
+    fn node_at(&self, path: &str, zxid: i64) -> Option<Node> {
         let states = self.nodes.get(path)?;
         let count = states.partition_point(|(at, _)| *at <= zxid);
         states[..count].last()?.1
@@ -129,13 +130,13 @@ impl Model {
     }
 
     /// Allocates an operation id and returns a line with the request's fields filled in.
-    fn asks<'a>(&mut self, who: usize, kind: Kind, path: &'a str) -> OpLine<'a> {
+    fn request<'a>(&mut self, actor: usize, kind: OpKind, path: &'a str) -> OpLine<'a> {
         self.id += 1;
-        let client = &self.clients[who];
+        let client = &self.clients[actor];
         let mut line = OpLine::new(kind);
         line.id = self.id;
         line.xid = self.id.cast_signed();
-        line.client = u32::try_from(who).unwrap();
+        line.client = u32::try_from(actor).unwrap();
         line.session = SessionId(client.session);
         line.conn = client.conn;
         line.path = (!path.is_empty()).then_some(path);
@@ -147,116 +148,116 @@ impl Model {
     /// it.
     ///
     /// For the third-party client, the zxid is recorded only if a `Stat` reveals it.
-    fn answer(&mut self, who: usize, mut line: OpLine<'_>, zxid: i64) {
-        self.fire(who, zxid);
+    fn respond(&mut self, actor: usize, mut line: OpLine<'_>, zxid: i64) {
+        self.fire_watches(actor, zxid);
         self.now += 1 + self.prng.below(5);
-        let client = &mut self.clients[who];
+        let client = &mut self.clients[actor];
         client.pos += 1;
-        client.seen = zxid;
+        client.last_zxid = zxid;
         client.idle_since = self.now;
         let server = &mut self.servers[client.server];
         *server = zxid.max(*server);
         line.pos = client.pos;
-        let is_told = who < FOREIGN
+        let has_zxid = actor < THIRD_PARTY
             || line.outcome == Outcome::Ok
-                && matches!(line.kind, Kind::Set | Kind::Create | Kind::Multi);
-        line.zxid = if is_told { Zxid(zxid) } else { Zxid::ZERO };
+                && matches!(line.kind, OpKind::Set | OpKind::Create | OpKind::Multi);
+        line.zxid = if has_zxid { Zxid(zxid) } else { Zxid::ZERO };
         line.t1 = self.now;
-        self.history.push(&Line::Op(line)).unwrap();
+        self.history.push(&HistoryLine::Op(line)).unwrap();
     }
 
     /// Sends the client an event for every watched change up to `zxid`.
-    fn fire(&mut self, who: usize, zxid: i64) {
-        for at in self.clients[who].told + 1..=zxid {
+    fn fire_watches(&mut self, actor: usize, zxid: i64) {
+        for at in self.clients[actor].notified + 1..=zxid {
             let changed = self.nodes.iter().filter_map(|(path, states)| {
                 let index = states.iter().position(|(when, _)| *when == at)?;
                 let before = index.checked_sub(1).and_then(|index| states[index].1);
                 let what = match (before, states[index].1) {
-                    (_, None) => Happened::Deleted,
-                    (None, Some(_)) => Happened::Created,
-                    _ => Happened::Changed,
+                    (_, None) => WatchEventType::Deleted,
+                    (None, Some(_)) => WatchEventType::Created,
+                    _ => WatchEventType::Changed,
                 };
                 Some((path.clone(), what))
             });
             for (path, what) in changed.collect::<Vec<_>>() {
-                self.tell(who, &path, what, at);
-                if what != Happened::Changed && path.starts_with(DIR) {
-                    self.tell(who, DIR, Happened::Children, at);
+                self.notify(actor, &path, what, at);
+                if what != WatchEventType::Changed && path.starts_with(DIR) {
+                    self.notify(actor, DIR, WatchEventType::Children, at);
                 }
             }
         }
-        let client = &mut self.clients[who];
-        client.told = client.told.max(zxid);
+        let client = &mut self.clients[actor];
+        client.notified = client.notified.max(zxid);
     }
 
     /// Sends the client an event for one change, if it has a matching watch.
-    fn tell(&mut self, who: usize, path: &str, what: Happened, at: i64) {
-        let client = &mut self.clients[who];
-        let stays = client.lasting.iter().any(|(top, recursive, from)| {
-            let is_meant = if *recursive {
-                what != Happened::Children
+    fn notify(&mut self, actor: usize, path: &str, what: WatchEventType, at: i64) {
+        let client = &mut self.clients[actor];
+        let persistent = client.persistent.iter().any(|(top, recursive, from)| {
+            let matches_path = if *recursive {
+                what != WatchEventType::Children
                     && path
                         .strip_prefix(top)
                         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
             } else {
                 path == *top
             };
-            is_meant && *from < at
+            matches_path && *from < at
         });
-        let once = if what == Happened::Children {
+        let one_shot = if what == WatchEventType::Children {
             client.child_watch.take_if(|from| *from < at).is_some()
         } else {
             let is_due = client.watches.get(path).is_some_and(|from| *from < at);
             is_due && client.watches.remove(path).is_some()
         };
-        if stays || once {
-            self.event(who, path, what, at);
+        if persistent || one_shot {
+            self.event(actor, path, what, at);
         }
     }
 
     /// Responds to a write that was applied or rejected, or randomly drops the connection instead.
-    fn written(&mut self, who: usize, line: OpLine<'_>, zxid: i64) {
+    fn finish_write(&mut self, actor: usize, line: OpLine<'_>, zxid: i64) {
         if self.prng.one_in(8) {
             self.history
-                .push(&Line::Op(OpLine {
+                .push(&HistoryLine::Op(OpLine {
                     outcome: Outcome::Unknown,
                     ..line
                 }))
                 .unwrap();
-            self.reconnect(who);
+            self.reconnect(actor);
         } else {
-            self.answer(who, line, zxid);
+            self.respond(actor, line, zxid);
         }
     }
 
-    fn reconnect(&mut self, who: usize) {
+    fn reconnect(&mut self, actor: usize) {
         let server = self.prng.below(3) as usize;
-        let keeps = who == FOREIGN || self.prng.one_in(2);
-        let client = &mut self.clients[who];
-        if who != FOREIGN {
+        let keeps_watches = actor == THIRD_PARTY || self.prng.one_in(2);
+        let client = &mut self.clients[actor];
+        if actor != THIRD_PARTY {
             client.conn += 1;
             client.pos = 0;
         }
-        if !keeps {
-            client.forget();
+        if !keeps_watches {
+            client.clear_watches();
         }
         client.server = server;
         client.idle_since = self.now;
-        self.servers[server] = self.servers[server].max(client.seen);
+        self.servers[server] = self.servers[server].max(client.last_zxid);
         let has_any = !client.watches.is_empty()
             || client.child_watch.is_some()
-            || !client.lasting.is_empty();
-        client.told = self.servers[server];
+            || !client.persistent.is_empty();
+        client.notified = self.servers[server];
         if has_any {
-            self.rewatch(who);
+            self.set_watches(actor);
         }
     }
 
     /// Re-registers the client's watches and sends the events that it missed. The third-party
     /// client does this internally, so its request is not recorded.
-    fn rewatch(&mut self, who: usize) {
-        let client = &self.clients[who];
-        let (seen, state) = (client.seen, self.servers[client.server]);
+    fn set_watches(&mut self, actor: usize) {
+        let client = &self.clients[actor];
+        let (seen, state) = (client.last_zxid, self.servers[client.server]);
         let part = |kind, path| PartLine {
             kind,
             path,
@@ -266,78 +267,78 @@ impl Model {
         let watches = client.watches.clone();
         let mut parts: Vec<PartLine<'static>> = watches
             .iter()
-            .map(|(path, from)| match self.at(path, *from) {
-                Some(_) => part(Kind::Get, *path),
-                None => part(Kind::Exists, *path),
+            .map(|(path, from)| match self.node_at(path, *from) {
+                Some(_) => part(OpKind::Get, *path),
+                None => part(OpKind::Exists, *path),
             })
             .collect();
-        parts.extend(client.child_watch.map(|_| part(Kind::Children, DIR)));
-        parts.extend(client.lasting.iter().map(|(path, recursive, _)| {
+        parts.extend(client.child_watch.map(|_| part(OpKind::Children, DIR)));
+        parts.extend(client.persistent.iter().map(|(path, recursive, _)| {
             let kind = if *recursive {
-                Kind::Recursive
+                OpKind::Recursive
             } else {
-                Kind::Persistent
+                OpKind::Persistent
             };
             part(kind, *path)
         }));
-        let mut line = self.asks(who, Kind::Rewatch, "");
+        let mut line = self.request(actor, OpKind::Rewatch, "");
         (line.outcome, line.rel, line.parts) = (Outcome::Ok, Zxid(seen), parts);
-        if who != FOREIGN && self.prng.one_in(6) {
+        if actor != THIRD_PARTY && self.prng.one_in(6) {
             line.outcome = Outcome::Unknown;
-            self.history.push(&Line::Op(line)).unwrap();
-            return self.reconnect(who);
+            self.history.push(&HistoryLine::Op(line)).unwrap();
+            return self.reconnect(actor);
         }
-        self.catch_up(who, seen, state);
-        if who != FOREIGN {
-            self.answer(who, line, state);
+        self.fire_missed(actor, seen, state);
+        if actor != THIRD_PARTY {
+            self.respond(actor, line, state);
         }
     }
 
-    fn catch_up(&mut self, who: usize, seen: i64, state: i64) {
-        let watches = std::mem::take(&mut self.clients[who].watches);
+    fn fire_missed(&mut self, actor: usize, seen: i64, state: i64) {
+        let watches = std::mem::take(&mut self.clients[actor].watches);
         for (path, from) in watches {
-            let now = self.at(path, state);
-            let what = match (self.at(path, from), now) {
-                (Some(_), None) => Some(Happened::Deleted),
-                (Some(_), Some(node)) if node.mzxid > seen => Some(Happened::Changed),
-                (None, Some(_)) => Some(Happened::Created),
+            let now = self.node_at(path, state);
+            let what = match (self.node_at(path, from), now) {
+                (Some(_), None) => Some(WatchEventType::Deleted),
+                (Some(_), Some(node)) if node.mzxid > seen => Some(WatchEventType::Changed),
+                (None, Some(_)) => Some(WatchEventType::Created),
                 _ => None,
             };
             match what {
-                Some(what) => self.event(who, path, what, -1),
-                None => drop(self.clients[who].watches.insert(path, state)),
+                Some(what) => self.event(actor, path, what, -1),
+                None => drop(self.clients[actor].watches.insert(path, state)),
             }
         }
-        if self.clients[who].child_watch.take().is_some() {
-            if self.listed(state).1 > seen {
-                self.event(who, DIR, Happened::Children, -1);
+        if self.clients[actor].child_watch.take().is_some() {
+            if self.children_at(state).1 > seen {
+                self.event(actor, DIR, WatchEventType::Children, -1);
             } else {
-                self.clients[who].child_watch = Some(state);
+                self.clients[actor].child_watch = Some(state);
             }
         }
-        for (_, _, from) in &mut self.clients[who].lasting {
+        for (_, _, from) in &mut self.clients[actor].persistent {
             *from = state;
         }
     }
 
     /// Returns the children of [`DIR`] at `zxid`, and the zxid of their last change.
-    fn listed(&self, zxid: i64) -> (Vec<&'static str>, i64) {
-        let there = EPHEMERALS
+    fn children_at(&self, zxid: i64) -> (Vec<&'static str>, i64) {
+        let existing = EPHEMERALS
             .into_iter()
-            .filter(|path| self.at(path, zxid).is_some());
+            .filter(|path| self.node_at(path, zxid).is_some());
         let changes = EPHEMERALS.into_iter().flat_map(|path| {
             let states = self.nodes.get(path).into_iter().flatten();
             states.map(|(at, _)| *at).filter(|at| *at <= zxid)
         });
         let last = changes.max().unwrap_or(0);
-        (there.map(|path| &path[DIR.len() + 1..]).collect(), last)
+        (existing.map(|path| &path[DIR.len() + 1..]).collect(), last)
     }
 
-    fn event(&mut self, who: usize, path: &str, what: Happened, zxid: i64) {
-        let client = &mut self.clients[who];
+    fn event(&mut self, actor: usize, path: &str, what: WatchEventType, zxid: i64) {
+        let client = &mut self.clients[actor];
         client.pos += 1;
         let event = EventLine {
-            client: u32::try_from(who).unwrap(),
+            client: u32::try_from(actor).unwrap(),
             session: SessionId(client.session),
             conn: client.conn,
             pos: client.pos,
@@ -346,20 +347,20 @@ impl Model {
             path,
             zxid: Zxid(zxid),
         };
-        self.history.push(&Line::Event(event)).unwrap();
+        self.history.push(&HistoryLine::Event(event)).unwrap();
     }
 
-    fn create(&mut self, who: usize, path: &'static str, ephemeral: bool) {
-        let mut line = self.asks(who, Kind::Create, path);
+    fn create(&mut self, actor: usize, path: &'static str, ephemeral: bool) {
+        let mut line = self.request(actor, OpKind::Create, path);
         line.ephemeral = ephemeral;
         line.value = line.id;
         self.zxid += 1;
         let zxid = self.zxid;
-        line.outcome = if self.at(path, zxid).is_some() {
+        line.outcome = if self.node_at(path, zxid).is_some() {
             Outcome::Failed(-110)
         } else {
             let owner = if ephemeral {
-                self.clients[who].session
+                self.clients[actor].session
             } else {
                 0
             };
@@ -373,11 +374,11 @@ impl Model {
             self.put(path, Some(node));
             Outcome::Ok
         };
-        self.written(who, line, zxid);
+        self.finish_write(actor, line, zxid);
     }
 
-    fn sequential(&mut self, who: usize) {
-        let mut line = self.asks(who, Kind::Create, "/s/q-");
+    fn sequential(&mut self, actor: usize) {
+        let mut line = self.request(actor, OpKind::Create, "/s/q-");
         line.sequential = true;
         line.value = line.id;
         self.zxid += 1;
@@ -395,22 +396,22 @@ impl Model {
         line.outcome = Outcome::Ok;
         if self.prng.one_in(8) {
             self.history
-                .push(&Line::Op(OpLine {
+                .push(&HistoryLine::Op(OpLine {
                     outcome: Outcome::Unknown,
                     ..line
                 }))
                 .unwrap();
-            self.reconnect(who);
+            self.reconnect(actor);
         } else {
             line.made = Some(&path);
-            self.answer(who, line, zxid);
+            self.respond(actor, line, zxid);
         }
     }
 
-    fn set(&mut self, who: usize, path: &'static str) {
-        let mut line = self.asks(who, Kind::Set, path);
+    fn set(&mut self, actor: usize, path: &'static str) {
+        let mut line = self.request(actor, OpKind::Set, path);
         line.value = line.id;
-        let now = self.at(path, self.zxid);
+        let now = self.node_at(path, self.zxid);
         if self.prng.one_in(2) {
             let known = now.map_or(0, |node| node.version);
             line.expected = known - i32::from(self.prng.one_in(4) && known > 0);
@@ -433,42 +434,44 @@ impl Model {
                 line.outcome = Outcome::Ok;
             }
         }
-        let shown = self.at(path, zxid).filter(|_| line.outcome == Outcome::Ok);
+        let updated = self
+            .node_at(path, zxid)
+            .filter(|_| line.outcome == Outcome::Ok);
         if self.prng.one_in(8) {
             self.history
-                .push(&Line::Op(OpLine {
+                .push(&HistoryLine::Op(OpLine {
                     outcome: Outcome::Unknown,
                     ..line
                 }))
                 .unwrap();
-            return self.reconnect(who);
+            return self.reconnect(actor);
         }
-        if let Some(node) = shown {
+        if let Some(node) = updated {
             line.version = node.version;
             (line.czxid, line.mzxid) = (Zxid(node.czxid), Zxid(node.mzxid));
         }
-        self.answer(who, line, zxid);
+        self.respond(actor, line, zxid);
     }
 
-    fn delete(&mut self, who: usize, path: &'static str) {
-        let mut line = self.asks(who, Kind::Delete, path);
+    fn delete(&mut self, actor: usize, path: &'static str) {
+        let mut line = self.request(actor, OpKind::Delete, path);
         self.zxid += 1;
-        line.outcome = if self.at(path, self.zxid).is_some() {
+        line.outcome = if self.node_at(path, self.zxid).is_some() {
             self.put(path, None);
             Outcome::Ok
         } else {
             Outcome::Failed(-101)
         };
         let zxid = self.zxid;
-        self.written(who, line, zxid);
+        self.finish_write(actor, line, zxid);
     }
 
-    fn multi(&mut self, who: usize) {
-        let mut line = self.asks(who, Kind::Multi, "");
+    fn multi(&mut self, actor: usize) {
+        let mut line = self.request(actor, OpKind::Multi, "");
         line.value = line.id;
         line.parts = PAIR
             .map(|path| PartLine {
-                kind: Kind::Set,
+                kind: OpKind::Set,
                 path,
                 expected: -1,
                 version: -1,
@@ -480,7 +483,7 @@ impl Model {
         if !self.prng.one_in(4) {
             line.outcome = Outcome::Ok;
             for (index, path) in PAIR.into_iter().enumerate() {
-                let node = self.at(path, zxid).unwrap();
+                let node = self.node_at(path, zxid).unwrap();
                 let version = node.version + 1;
                 self.put(
                     path,
@@ -494,128 +497,128 @@ impl Model {
                 line.parts[index].version = version;
             }
         }
-        self.written(who, line, zxid);
+        self.finish_write(actor, line, zxid);
     }
 
     /// Picks the zxid at which the client's server serves the next read.
-    fn next_state(&mut self, who: usize) -> i64 {
-        let server = self.clients[who].server;
-        let behind = self.zxid - self.servers[server];
+    fn next_read_zxid(&mut self, actor: usize) -> i64 {
+        let server = self.clients[actor].server;
+        let lag = self.zxid - self.servers[server];
         let ahead = self
             .prng
-            .below(u64::try_from(behind).unwrap() + 1)
+            .below(u64::try_from(lag).unwrap() + 1)
             .cast_signed();
-        (self.servers[server] + ahead).max(self.clients[who].seen)
+        (self.servers[server] + ahead).max(self.clients[actor].last_zxid)
     }
 
-    fn list(&mut self, who: usize) {
-        let zxid = self.next_state(who);
-        let (kids, pzxid) = self.listed(zxid);
+    fn list(&mut self, actor: usize) {
+        let zxid = self.next_read_zxid(actor);
+        let (kids, pzxid) = self.children_at(zxid);
         let kids = kids.join(",");
-        let mut line = self.asks(who, Kind::Children, DIR);
+        let mut line = self.request(actor, OpKind::Children, DIR);
         line.watch = self.prng.one_in(2);
         line.outcome = Outcome::Ok;
         (line.kids, line.pzxid) = (Some(kids.as_str()), Zxid(pzxid));
         let watch = line.watch;
-        self.answer(who, line, zxid);
+        self.respond(actor, line, zxid);
         if watch {
-            self.clients[who].child_watch.get_or_insert(zxid);
+            self.clients[actor].child_watch.get_or_insert(zxid);
         }
     }
 
-    fn stay(&mut self, who: usize) {
-        let zxid = self.next_state(who);
+    fn add_persistent_watch(&mut self, actor: usize) {
+        let zxid = self.next_read_zxid(actor);
         let (path, kind) = *self.prng.pick(&[
-            (DIR, Kind::Recursive),
-            (DIR, Kind::Persistent),
-            ("/r", Kind::Recursive),
-            ("/r/1", Kind::Persistent),
+            (DIR, OpKind::Recursive),
+            (DIR, OpKind::Persistent),
+            ("/r", OpKind::Recursive),
+            ("/r/1", OpKind::Persistent),
         ]);
-        let mut line = self.asks(who, kind, path);
+        let mut line = self.request(actor, kind, path);
         line.outcome = Outcome::Ok;
-        self.answer(who, line, zxid);
-        let watch = (path, kind == Kind::Recursive, zxid);
-        let lasting = &mut self.clients[who].lasting;
-        if !lasting
+        self.respond(actor, line, zxid);
+        let watch = (path, kind == OpKind::Recursive, zxid);
+        let persistent = &mut self.clients[actor].persistent;
+        if !persistent
             .iter()
             .any(|known| (known.0, known.1) == (watch.0, watch.1))
         {
-            lasting.push(watch);
+            persistent.push(watch);
         }
     }
 
-    fn read(&mut self, who: usize, path: &'static str) {
-        let zxid = self.next_state(who);
+    fn read(&mut self, actor: usize, path: &'static str) {
+        let zxid = self.next_read_zxid(actor);
         let kind = if self.prng.one_in(3) {
-            Kind::Exists
+            OpKind::Exists
         } else {
-            Kind::Get
+            OpKind::Get
         };
-        let mut line = self.asks(who, kind, path);
+        let mut line = self.request(actor, kind, path);
         line.watch = self.prng.one_in(3);
-        match self.at(path, zxid) {
+        match self.node_at(path, zxid) {
             None => line.outcome = Outcome::Failed(-101),
             Some(node) => {
                 line.outcome = Outcome::Ok;
                 (line.czxid, line.mzxid) = (Zxid(node.czxid), Zxid(node.mzxid));
                 (line.version, line.owner) = (node.version, SessionId(node.owner));
-                line.value = if kind == Kind::Get { node.value } else { 0 };
+                line.value = if kind == OpKind::Get { node.value } else { 0 };
             }
         }
-        let leaves = line.watch && (line.outcome == Outcome::Ok || kind == Kind::Exists);
-        self.answer(who, line, zxid);
-        if leaves {
-            self.clients[who].watches.entry(path).or_insert(zxid);
+        let sets_watch = line.watch && (line.outcome == Outcome::Ok || kind == OpKind::Exists);
+        self.respond(actor, line, zxid);
+        if sets_watch {
+            self.clients[actor].watches.entry(path).or_insert(zxid);
         }
     }
 
-    fn sync(&mut self, who: usize) {
-        let mut line = self.asks(who, Kind::Sync, "/");
+    fn sync(&mut self, actor: usize) {
+        let mut line = self.request(actor, OpKind::Sync, "/");
         line.outcome = Outcome::Ok;
         let zxid = self.zxid;
-        self.answer(who, line, zxid);
+        self.respond(actor, line, zxid);
     }
 
     /// Ends the client's session, deletes its ephemerals at one zxid, and opens a new session.
-    fn end_session(&mut self, who: usize) {
-        let session = self.clients[who].session;
+    fn end_session(&mut self, actor: usize) {
+        let session = self.clients[actor].session;
         self.zxid += 1;
         for path in EPHEMERALS {
             if self
-                .at(path, self.zxid)
+                .node_at(path, self.zxid)
                 .is_some_and(|node| node.owner == session)
             {
                 self.put(path, None);
             }
         }
         if self.prng.one_in(2) {
-            let mut line = self.asks(who, Kind::Close, "");
+            let mut line = self.request(actor, OpKind::Close, "");
             line.outcome = Outcome::Ok;
             let zxid = self.zxid;
-            self.answer(who, line, zxid);
+            self.respond(actor, line, zxid);
         } else {
             let session = SessionId(session);
-            let mark = MarkLine {
+            let mark = SessionLine {
                 client: 0,
                 session,
                 conn: 0,
                 at: self.now,
                 node: "",
             };
-            self.history.push(&Line::Expired(mark)).unwrap();
+            self.history.push(&HistoryLine::Expired(mark)).unwrap();
         }
         let session = self.next_session();
-        self.clients[who].seen = 0;
-        self.clients[who].forget();
-        self.clients[who].session = session;
-        self.reconnect(who);
+        self.clients[actor].last_zxid = 0;
+        self.clients[actor].clear_watches();
+        self.clients[actor].session = session;
+        self.reconnect(actor);
         // The server that accepted the new session has applied its createSession.
-        let server = self.clients[who].server;
+        let server = self.clients[actor].server;
         self.servers[server] = self.zxid;
     }
 
     fn step(&mut self) {
-        let who = self.prng.below(3) as usize;
+        let actor = self.prng.below(3) as usize;
         let all: Vec<&'static str> = REGISTERS
             .into_iter()
             .chain(PAIR)
@@ -624,35 +627,35 @@ impl Model {
         match self.prng.below(18) {
             0..3 => {
                 let path = *self.prng.pick(&REGISTERS);
-                self.set(who, path);
+                self.set(actor, path);
             }
             3..9 => {
                 let path = *self.prng.pick(&all);
-                self.read(who, path);
+                self.read(actor, path);
             }
-            9 => self.sequential(who),
-            10 => self.multi(who),
-            11 => self.sync(who),
+            9 => self.sequential(actor),
+            10 => self.multi(actor),
+            11 => self.sync(actor),
             12 => {
                 let path = *self.prng.pick(&EPHEMERALS);
-                self.create(who, path, true);
+                self.create(actor, path, true);
             }
             13 => {
                 let path = *self.prng.pick(&["/r/2", "/e/0", "/e/1"]);
-                self.delete(who, path);
+                self.delete(actor, path);
             }
-            14 => self.create(who, "/r/2", false),
-            15 => self.list(who),
-            16 if who != FOREIGN => self.stay(who),
-            16 => self.list(who),
-            _ if self.prng.one_in(3) => self.end_session(who),
-            _ => self.reconnect(who),
+            14 => self.create(actor, "/r/2", false),
+            15 => self.list(actor),
+            16 if actor != THIRD_PARTY => self.add_persistent_watch(actor),
+            16 => self.list(actor),
+            _ if self.prng.one_in(3) => self.end_session(actor),
+            _ => self.reconnect(actor),
         }
     }
 
     fn finish(mut self) -> History {
-        for who in 0..self.clients.len() {
-            self.end_session(who);
+        for actor in 0..self.clients.len() {
+            self.end_session(actor);
         }
         let zxid = self.zxid;
         for (path, states) in &self.nodes {
@@ -666,11 +669,11 @@ impl Model {
                     owner: SessionId(node.owner),
                     zxid: Zxid(zxid),
                 };
-                self.history.push(&Line::Final(line)).unwrap();
+                self.history.push(&HistoryLine::Final(line)).unwrap();
             }
         }
         self.history
-            .push(&Line::End {
+            .push(&HistoryLine::End {
                 zxid: Zxid(zxid),
                 at: self.now,
             })

@@ -5,36 +5,36 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use super::subject::{Subject, version_2};
+use super::target::{BenchTarget, version_2_dir};
 use super::tree::{fill, tree_plan};
-use super::{in_turn, with_bystanders};
+use super::{run_rounds, with_background_clients};
 use crate::bench;
 use crate::cli::bench::BenchArgs;
 use crate::command::Context;
+use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::event::Role;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::report::bench::{Kind, Report, Round, Unit};
-use crate::supervisor::protocol::InfoNode;
+use crate::report::bench::{BenchReport, Metric, Round, Unit};
+use crate::supervisor::protocol::NodeInfo;
 
 pub(super) fn measure(
     context: &Context,
     args: &BenchArgs,
-    subjects: &mut [Subject],
-) -> Result<Report, Failure> {
+    targets: &mut [BenchTarget],
+) -> Result<BenchReport, LabError> {
     if args.nodes() < 3 {
-        return Err(Failure::usage(format!(
+        return Err(LabError::usage(format!(
             "cannot take a follower down with {} servers; --nodes must be at least 3",
             args.nodes()
         )));
     }
-    let sides = in_turn(context, args, subjects, |subject, round, measured| {
+    let sides = run_rounds(context, args, targets, |subject, round, measured| {
         if round == 0 {
             fill(args, subject, measured)?;
         }
         let victim = follower(subject)?;
-        let others = others(subject, &victim)?;
-        behind(args, subject, &victim, &others, measured)?;
-        empty(subject, &victim, &others, measured)
+        let others = other_addresses(subject, &victim)?;
+        measure_lagging(args, subject, &victim, &others, measured)?;
+        measure_empty(subject, &victim, &others, measured)
     })?;
     let notes = vec![
         format!(
@@ -47,12 +47,14 @@ pub(super) fn measure(
          send heartbeats. Their latency is measured from the scheduled send time."
             .to_owned(),
     ];
-    Ok(Report::new(args.describe(), notes, kinds(), sides))
+    Ok(BenchReport::new(args.describe(), notes, metrics(), sides))
 }
 
-fn kinds() -> Vec<Kind> {
-    let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
-    let count = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Count).aside();
+fn metrics() -> Vec<Metric> {
+    let micros = |key: &str, head: &str, name: &str| Metric::new(key, head, name, Unit::Micros);
+    let count = |key: &str, head: &str, name: &str| {
+        Metric::new(key, head, name, Unit::Count).informational()
+    };
     vec![
         micros(
             "behind",
@@ -94,7 +96,7 @@ fn kinds() -> Vec<Kind> {
 }
 
 /// Returns one of the followers.
-fn follower(subject: &Subject) -> Result<InfoNode, Failure> {
+fn follower(subject: &BenchTarget) -> Result<NodeInfo, LabError> {
     let status = subject.status()?;
     let follower = status
         .nodes
@@ -105,11 +107,11 @@ fn follower(subject: &Subject) -> Result<InfoNode, Failure> {
         .nodes()?
         .into_iter()
         .find(|node| Some(node.id) == follower);
-    found.ok_or_else(|| Failure::new(Exit::Missed, "no server is a follower"))
+    found.ok_or_else(|| LabError::new(Exit::Missed, "no server is a follower"))
 }
 
 /// Returns the client addresses of all nodes except `victim`.
-fn others(subject: &Subject, victim: &InfoNode) -> Result<Vec<SocketAddr>, Failure> {
+fn other_addresses(subject: &BenchTarget, victim: &NodeInfo) -> Result<Vec<SocketAddr>, LabError> {
     let nodes = subject.nodes()?.into_iter();
     nodes
         .filter(|node| node.id != victim.id)
@@ -120,54 +122,54 @@ fn others(subject: &Subject, victim: &InfoNode) -> Result<Vec<SocketAddr>, Failu
         .collect()
 }
 
-fn behind(
+fn measure_lagging(
     args: &BenchArgs,
-    subject: &mut Subject,
-    victim: &InfoNode,
+    target: &mut BenchTarget,
+    victim: &NodeInfo,
     others: &[SocketAddr],
     round: &mut Round,
-) -> Result<(), Failure> {
-    subject.kill(&[victim.id])?;
-    let plan = bench::Plan {
+) -> Result<(), LabError> {
+    target.kill(&[victim.id])?;
+    let plan = bench::BenchPlan {
         servers: others.to_vec(),
-        ..tree_plan(args, subject)
+        ..tree_plan(args, target)
     };
     bench::overwrite(&plan, u64::from(args.behind))?;
-    come_back("behind", subject, victim, others, round)
+    measure_rejoin("behind", target, victim, others, round)
 }
 
-fn empty(
-    subject: &mut Subject,
-    victim: &InfoNode,
+fn measure_empty(
+    target: &mut BenchTarget,
+    victim: &NodeInfo,
     others: &[SocketAddr],
     round: &mut Round,
-) -> Result<(), Failure> {
-    subject.kill(&[victim.id])?;
-    let dir = version_2(victim);
+) -> Result<(), LabError> {
+    target.kill(&[victim.id])?;
+    let dir = version_2_dir(victim);
     fs::remove_dir_all(&dir).doing(|| format!("cannot remove {}", dir.display()))?;
-    come_back("empty", subject, victim, others, round)
+    measure_rejoin("empty", target, victim, others, round)
 }
 
-fn come_back(
+fn measure_rejoin(
     name: &str,
-    subject: &mut Subject,
-    victim: &InfoNode,
+    target: &mut BenchTarget,
+    victim: &NodeInfo,
     others: &[SocketAddr],
     round: &mut Round,
-) -> Result<(), Failure> {
-    let mut seen = Round::default();
-    let took = with_bystanders(others, &mut seen, |bystanders| {
+) -> Result<(), LabError> {
+    let mut background = Round::default();
+    let took = with_background_clients(others, &mut background, |bystanders| {
         bystanders.record();
         let begin = Instant::now();
-        subject.start(&[victim.id])?;
+        target.start(&[victim.id])?;
         Ok(begin.elapsed())
     })?;
     round.put(name, took.as_secs_f64() * 1e6);
-    for (key, value) in seen.figures {
+    for (key, value) in background.figures {
         round.put(&format!("{name}_{key}"), value);
     }
     // Sum the counters of both rejoins for the verdict.
-    if let Some(now) = seen.bystanders {
+    if let Some(now) = background.bystanders {
         let before = round.bystanders.unwrap_or_default();
         let mut both = now;
         both.heartbeats += before.heartbeats;

@@ -3,38 +3,38 @@
 
 use std::time::Duration;
 
-use super::subject::Subject;
-use super::{in_turn, warm_up};
-use crate::bench::{self, Plan, Pressure, Work};
+use super::target::BenchTarget;
+use super::{run_rounds, warm_up};
+use crate::bench::{self, BenchPlan, FailoverLoad, Workload};
 use crate::cli::bench::BenchArgs;
-use crate::command::{Context, ask};
-use crate::failure::{Exit, Failure};
-use crate::report::bench::{Kind, Report, Round, Spread, Unit};
-use crate::supervisor::protocol::{Death, KillLeaderRequest, KillReport, Request};
+use crate::command::{Context, call_supervisor};
+use crate::error::{Exit, LabError};
+use crate::report::bench::{BenchReport, Metric, Round, Spread, Unit};
+use crate::supervisor::protocol::{FailureMode, KillLeaderRequest, KillReport, Request};
 
 /// Pause between two kills, so that the killed server can restart and synchronize.
-const BREATH_MS: u64 = 500;
+const KILL_INTERVAL_MS: u64 = 500;
 /// Maximum time without an acknowledged write.
-const PATIENCE_MS: u64 = 60_000;
+const FAILOVER_TIMEOUT_MS: u64 = 60_000;
 
 pub(super) fn measure(
     context: &Context,
     args: &BenchArgs,
-    subjects: &mut [Subject],
-) -> Result<Report, Failure> {
-    let sides = in_turn(context, args, subjects, |subject, round, measured| {
+    targets: &mut [BenchTarget],
+) -> Result<BenchReport, LabError> {
+    let sides = run_rounds(context, args, targets, |subject, round, measured| {
         let plan = plan(args, subject, u64::from(round));
         // The previous round has restarted the servers, so they are cold in every round.
-        subject.look_again()?;
+        subject.refresh_pids()?;
         if let Some(mut detector) = warm_up::detector(args, &plan, subject, true) {
             bench::run_with(&plan, Some(&mut detector), &mut |_| {})?;
             measured.warm_up = detector.result();
         }
-        take_down(measured, "quiet", &kill(subject, args.kills)?);
-        let pressure = Pressure::start(&plan)?;
-        let killed = kill(subject, args.kills);
-        let acked = pressure.finish()?;
-        take_down(measured, "loaded", &killed?);
+        record_failovers(measured, "quiet", &kill_leader(subject, args.kills)?);
+        let load = FailoverLoad::start(&plan)?;
+        let killed = kill_leader(subject, args.kills);
+        let acked = load.finish()?;
+        record_failovers(measured, "loaded", &killed?);
         measured.put("acked", acked as f64);
         Ok(())
     })?;
@@ -46,11 +46,11 @@ pub(super) fn measure(
          write as fast as possible.",
         args.clients
     )];
-    Ok(Report::new(args.describe(), notes, kinds(), sides))
+    Ok(BenchReport::new(args.describe(), notes, metrics(), sides))
 }
 
-fn kinds() -> Vec<Kind> {
-    let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
+fn metrics() -> Vec<Metric> {
+    let micros = |key: &str, head: &str, name: &str| Metric::new(key, head, name, Unit::Micros);
     vec![
         micros(
             "quiet_median",
@@ -72,22 +72,22 @@ fn kinds() -> Vec<Kind> {
             "LOADED MAX",
             "failover time under load, maximum",
         ),
-        Kind::new(
+        Metric::new(
             "acked",
             "WRITES",
             "acknowledged writes of the workload",
             Unit::Count,
         )
-        .aside(),
+        .informational(),
     ]
 }
 
-fn plan(args: &BenchArgs, subject: &Subject, round: u64) -> Plan {
-    Plan {
-        servers: subject.servers.clone(),
+fn plan(args: &BenchArgs, target: &BenchTarget, round: u64) -> BenchPlan {
+    BenchPlan {
+        servers: target.servers.clone(),
         clients: args.clients as usize,
         depth: args.depth as usize,
-        work: Work::Write,
+        work: Workload::Write,
         size: args.size as usize,
         keys: u64::from(args.keys()),
         warm_up: Duration::ZERO,
@@ -98,20 +98,20 @@ fn plan(args: &BenchArgs, subject: &Subject, round: u64) -> Plan {
     }
 }
 
-fn kill(subject: &Subject, times: u32) -> Result<KillReport, Failure> {
-    let report: KillReport = ask(
-        subject.lab()?,
+fn kill_leader(target: &BenchTarget, times: u32) -> Result<KillReport, LabError> {
+    let report: KillReport = call_supervisor(
+        target.lab()?,
         &Request::KillLeader(KillLeaderRequest {
             times,
-            every_ms: BREATH_MS,
+            every_ms: KILL_INTERVAL_MS,
             restart_after_ms: Some(0),
-            death: Death::Process,
+            death: FailureMode::Process,
             budget_ms: None,
-            timeout_ms: PATIENCE_MS,
+            timeout_ms: FAILOVER_TIMEOUT_MS,
         }),
     )?;
     match report.exit {
-        Exit::Bug | Exit::NodeDied => Err(Failure::new(
+        Exit::Bug | Exit::NodeDied => Err(LabError::new(
             report.exit,
             format!("{}: {}", report.verdict, report.findings.join("; ")),
         )),
@@ -119,7 +119,7 @@ fn kill(subject: &Subject, times: u32) -> Result<KillReport, Failure> {
     }
 }
 
-fn take_down(round: &mut Round, name: &str, report: &KillReport) {
+fn record_failovers(round: &mut Round, name: &str, report: &KillReport) {
     let pauses = report.kills.iter().map(|kill| kill.ms.no_writes * 1e3);
     let pauses: Vec<f64> = pauses.collect();
     let spread = Spread::of(pauses.iter().copied());

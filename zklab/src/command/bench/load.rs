@@ -4,16 +4,17 @@ use std::net::SocketAddr;
 use std::process;
 
 use super::processes;
-use super::subject::Subject;
-use super::{floor, in_turn, put_seen, seen_kinds, warm_up};
-use crate::bench::contention::{growth, thread_times};
+use super::target::BenchTarget;
+use super::{background_metrics, baseline, put_background_stats, run_rounds, warm_up};
+use crate::bench::contention::{speedup, thread_times};
 use crate::bench::{
-    self, Bystanders, Edge, Monitored, Outcome, Plan, Syncs, Usage, WarmUpDetector, Work,
+    self, BackgroundClients, BenchPlan, Measurement, Milestone, MntrResponses, PendingMntr,
+    ResourceUsage, WarmUpDetector, Workload,
 };
-use crate::cli::bench::{BenchArgs, Mode};
+use crate::cli::bench::{BenchArgs, BenchMode};
 use crate::command::Context;
-use crate::failure::Failure;
-use crate::report::bench::{Kind, Report, Round, Unit, Used};
+use crate::error::LabError;
+use crate::report::bench::{BenchReport, Metric, Round, Unit, UsagePerOp};
 
 /// Key, column heading and description of each metric of `--connections-on`.
 const CONTENTION: [(&str, &str, &str); 5] = [
@@ -39,82 +40,84 @@ const CONTENTION: [(&str, &str, &str); 5] = [
 pub(super) fn measure(
     context: &Context,
     args: &BenchArgs,
-    subjects: &mut [Subject],
-) -> Result<Report, Failure> {
+    targets: &mut [BenchTarget],
+) -> Result<BenchReport, LabError> {
     let mut floors = Vec::new();
-    let sides = in_turn(context, args, subjects, |subject, round, measured| {
+    let sides = run_rounds(context, args, targets, |subject, round, measured| {
         let plan = plan(args, &subject.leader_first(), u64::from(round));
         let mut detector = warm_up::detector(args, &plan, subject, round == 0);
         *measured = one_round(args, &plan, subject, detector.as_mut())?;
         let automatic = detector.and_then(|detector| detector.result());
         measured.warm_up = Some(automatic.unwrap_or_else(|| warm_up::fixed(&plan)));
-        if args.floor && floor::takes(args.mode) && floors.len() <= round as usize {
-            floors.push(floor::round(context, args, &plan)?);
+        if args.floor && baseline::supports(args.mode) && floors.len() <= round as usize {
+            floors.push(baseline::round(context, args, &plan)?);
         }
         Ok(())
     })?;
-    let mut report = Report::new(args.describe(), notes(args), kinds(args.mode), sides);
+    let mut report = BenchReport::new(args.describe(), notes(args), metrics(args.mode), sides);
     if !floors.is_empty() {
-        floor::lay(&mut report, floors);
+        baseline::add_to_report(&mut report, floors);
     }
     Ok(report)
 }
 
-fn kinds(mode: Mode) -> Vec<Kind> {
-    let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
+fn metrics(mode: BenchMode) -> Vec<Metric> {
+    let micros = |key: &str, head: &str, name: &str| Metric::new(key, head, name, Unit::Micros);
     let mut kinds = vec![
-        Kind::new("rate", "OPS/S", "operations per second", Unit::PerSecond).more(),
+        Metric::new("rate", "OPS/S", "operations per second", Unit::PerSecond).higher_is_better(),
         micros("p50", "P50", "median latency"),
         micros("p99", "P99", "p99 latency"),
-        micros("p999", "P99.9", "p99.9 latency").aside(),
-        micros("max", "MAX", "maximum latency").aside(),
+        micros("p999", "P99.9", "p99.9 latency").informational(),
+        micros("max", "MAX", "maximum latency").informational(),
         micros("cpu", "CPU/OP", "CPU time per operation, all servers"),
-        Kind::new(
+        Metric::new(
             "syncs",
             "SYNCS/OP",
             "fsyncs per operation, all servers",
             Unit::Count,
         )
-        .aside(),
-        Kind::new(
+        .informational(),
+        Metric::new(
             "disk",
             "DISK/OP",
             "bytes written to disk per operation, in whole pages",
             Unit::Bytes,
         )
-        .aside(),
-        Kind::new(
+        .informational(),
+        Metric::new(
             "memory",
             "MEMORY",
             "resident memory of all servers",
             Unit::Bytes,
         ),
     ];
-    if mode == Mode::Idle {
+    if mode == BenchMode::Idle {
         let name = "late heartbeats and lost sessions";
-        kinds.push(Kind::new("late", "LATE", name, Unit::Count).aside());
+        kinds.push(Metric::new("late", "LATE", name, Unit::Count).informational());
     }
-    kinds.extend(seen_kinds());
+    kinds.extend(background_metrics());
     // Put these columns early, so that they fit in the terminal. They appear only on request.
-    let counts =
-        CONTENTION.map(|(key, head, name)| Kind::new(key, head, name, Unit::Count).aside());
+    let counts = CONTENTION
+        .map(|(key, head, name)| Metric::new(key, head, name, Unit::Count).informational());
     kinds.splice(6..6, counts);
     kinds
 }
 
 fn notes(args: &BenchArgs) -> Vec<String> {
     let operation = match args.mode {
-        Mode::Read => "one getData, from request to response",
-        Mode::Write => "one setData, from request to response",
-        Mode::Create => "one create, from request to response",
-        Mode::Mix => "one getData or setData, from request to response",
-        Mode::Multi => "one multi of several setData operations, from request to response",
-        Mode::Children => "one getChildren, from the request to the end of the response",
-        Mode::Idle => {
+        BenchMode::Read => "one getData, from request to response",
+        BenchMode::Write => "one setData, from request to response",
+        BenchMode::Create => "one create, from request to response",
+        BenchMode::Mix => "one getData or setData, from request to response",
+        BenchMode::Multi => "one multi of several setData operations, from request to response",
+        BenchMode::Children => "one getChildren, from the request to the end of the response",
+        BenchMode::Idle => {
             "one heartbeat of an idle session, from its scheduled send time to the response; it \
              counts as failed if it takes longer than a third of the session timeout"
         }
-        Mode::Watch => "one watch notification, from the write to its arrival at a watching client",
+        BenchMode::Watch => {
+            "one watch notification, from the write to its arrival at a watching client"
+        }
         _ => "one session: connect, create an ephemeral znode, and close",
     };
     let mut notes = vec![format!("An operation is {operation}.")];
@@ -123,7 +126,10 @@ fn notes(args: &BenchArgs) -> Vec<String> {
             "Open loop: {rate} operations are sent per second whether or not the servers keep up. \
              Latency is measured from the scheduled send time."
         )),
-        None if matches!(args.mode, Mode::Idle | Mode::Watch | Mode::Churn) => {}
+        None if matches!(
+            args.mode,
+            BenchMode::Idle | BenchMode::Watch | BenchMode::Churn
+        ) => {}
         None => notes.push(format!(
             "Closed loop: each of the {} clients keeps {} in flight and sends the next after each \
              response. A slower server therefore receives fewer requests, and latency and \
@@ -138,22 +144,22 @@ fn notes(args: &BenchArgs) -> Vec<String> {
     notes
 }
 
-pub(super) fn plan(args: &BenchArgs, servers: &[SocketAddr], round: u64) -> Plan {
-    Plan {
+pub(super) fn plan(args: &BenchArgs, servers: &[SocketAddr], round: u64) -> BenchPlan {
+    BenchPlan {
         servers: servers.to_vec(),
         clients: args.clients as usize,
         depth: args.depth as usize,
         work: match args.mode {
-            Mode::Read => Work::Read,
-            Mode::Create => Work::Create,
-            Mode::Mix => Work::Mix {
+            BenchMode::Read => Workload::Read,
+            BenchMode::Create => Workload::Create,
+            BenchMode::Mix => Workload::Mix {
                 reads: args.ratio.0,
                 writes: args.ratio.1,
             },
-            Mode::Multi => Work::Multi { parts: args.parts },
-            Mode::Children => Work::Children,
+            BenchMode::Multi => Workload::Multi { parts: args.parts },
+            BenchMode::Children => Workload::Children,
             // The remaining benchmarks generate their own requests.
-            _ => Work::Write,
+            _ => Workload::Write,
         },
         size: args.size as usize,
         keys: u64::from(args.keys()),
@@ -167,84 +173,87 @@ pub(super) fn plan(args: &BenchArgs, servers: &[SocketAddr], round: u64) -> Plan
 
 /// Counters sampled at the start and at the end of a measurement.
 #[derive(Default)]
-struct Counted {
-    servers: Usage,
-    own: Usage,
-    syncs: Option<Syncs>,
+struct Counters {
+    servers: ResourceUsage,
+    generator: ResourceUsage,
+    mntr: Option<PendingMntr>,
     threads: [u64; 2],
 }
 
 fn one_round(
     args: &BenchArgs,
-    plan: &Plan,
-    subject: &Subject,
+    plan: &BenchPlan,
+    target: &BenchTarget,
     detector: Option<&mut WarmUpDetector>,
-) -> Result<Round, Failure> {
-    let bystanders = match args.bystanders {
-        true => Some(Bystanders::start(&subject.servers)?),
+) -> Result<Round, LabError> {
+    let background = match args.bystanders {
+        true => Some(BackgroundClients::start(&target.servers)?),
         false => None,
     };
-    let mut before = Counted::default();
-    let mut after = Counted::default();
-    let count = |own: &[u32]| Counted {
-        servers: Usage::of(&subject.pids),
-        own: Usage::of(own),
-        syncs: Some(Syncs::ask(&subject.servers)),
+    let mut before = Counters::default();
+    let mut after = Counters::default();
+    let count = |own: &[u32]| Counters {
+        servers: ResourceUsage::of(&target.pids),
+        generator: ResourceUsage::of(own),
+        mntr: Some(PendingMntr::send(&target.servers)),
         threads: args
             .connections_on
-            .map_or([0; 2], |_| thread_times(&subject.pids)),
+            .map_or([0; 2], |_| thread_times(&target.pids)),
     };
-    let at_edge = &mut |edge, own: &[u32]| match edge {
-        Edge::Ready => {}
-        Edge::Begin => {
-            if let Some(bystanders) = &bystanders {
+    let on_milestone = &mut |edge, own: &[u32]| match edge {
+        Milestone::Ready => {}
+        Milestone::Begin => {
+            if let Some(bystanders) = &background {
                 bystanders.record();
             }
             before = count(own);
         }
-        Edge::End => {
+        Milestone::End => {
             after = count(own);
-            if let Some(bystanders) = &bystanders {
-                bystanders.enough();
+            if let Some(bystanders) = &background {
+                bystanders.stop_recording();
             }
         }
     };
-    let outcome = drive(args, plan, detector, at_edge);
-    let seen = bystanders.map(Bystanders::finish);
+    let outcome = run_workload(args, plan, detector, on_milestone);
+    let stats = background.map(BackgroundClients::finish);
     let outcome = outcome?;
     let late = outcome.failed + outcome.lost;
-    let mut round = told(outcome, before, after, !subject.pids.is_empty());
-    round.put("late", (args.mode == Mode::Idle).then_some(late as f64));
-    if let Some(seen) = seen {
-        put_seen(&mut round, seen?);
+    let mut round = build_round(outcome, before, after, !target.pids.is_empty());
+    round.put(
+        "late",
+        (args.mode == BenchMode::Idle).then_some(late as f64),
+    );
+    if let Some(seen) = stats {
+        put_background_stats(&mut round, seen?);
     }
     Ok(round)
 }
 
 /// Runs the workload. `on_milestone` also receives the process ids of the load generators.
-fn drive(
+fn run_workload(
     args: &BenchArgs,
-    plan: &Plan,
+    plan: &BenchPlan,
     detector: Option<&mut WarmUpDetector>,
-    at_edge: &mut dyn FnMut(Edge, &[u32]),
-) -> Result<Outcome, Failure> {
-    if args.mode == Mode::Idle {
-        return processes::idle(plan, at_edge);
+    on_milestone: &mut dyn FnMut(Milestone, &[u32]),
+) -> Result<Measurement, LabError> {
+    if args.mode == BenchMode::Idle {
+        return processes::idle(plan, on_milestone);
     }
     let own = [process::id()];
-    let at_edge = &mut |edge| at_edge(edge, &own);
+    let on_milestone = &mut |edge| on_milestone(edge, &own);
     match (args.mode, detector) {
-        (Mode::Watch, detector) => bench::watchers_with(plan, detector, at_edge),
-        (Mode::Churn, detector) => bench::churn_with(plan, detector, at_edge),
-        (Mode::Create, Some(detector)) => {
+        (BenchMode::Watch, detector) => bench::watchers_with(plan, detector, on_milestone),
+        (BenchMode::Churn, detector) => bench::churn_with(plan, detector, on_milestone),
+        (BenchMode::Create, Some(detector)) => {
             warm_up::in_short_runs(plan, detector)?;
-            bench::run(plan, at_edge)
+            bench::run(plan, on_milestone)
         }
-        (_, detector) => bench::run_with(plan, detector, at_edge),
+        (_, detector) => bench::run_with(plan, detector, on_milestone),
     }
 }
 
-pub(super) fn put_outcome(round: &mut Round, outcome: &Outcome) {
+pub(super) fn put_outcome(round: &mut Round, outcome: &Measurement) {
     round.put("rate", outcome.rate);
     // A server that never responds would otherwise have the best latency.
     if outcome.ops == 0 {
@@ -258,36 +267,41 @@ pub(super) fn put_outcome(round: &mut Round, outcome: &Outcome) {
 
 /// Adds the contention metrics. `increase` returns the growth of an `mntr` counter, summed over all
 /// servers.
-fn put_contention(round: &mut Round, core: f64, ops: u64, grown: &dyn Fn(&str) -> Option<u64>) {
+fn put_contention(
+    round: &mut Round,
+    driver_share: f64,
+    ops: u64,
+    increase: &dyn Fn(&str) -> Option<u64>,
+) {
     let queues = |what: &str| {
-        let of = |role| grown(&format!("zk_{what}_{role}_processor_queue_size"));
+        let of = |role| increase(&format!("zk_{what}_{role}_processor_queue_size"));
         Some((of("prep")? + of("learner_request")?) as f64)
     };
     let queue = queues("sum").zip(queues("cnt"));
     round.put("core_queue", queue.map(|(sum, count)| sum / count.max(1.0)));
-    round.put("core_share", 100.0 * core);
-    if let Some(waits) = grown("zk_lock_wait_count") {
+    round.put("core_share", 100.0 * driver_share);
+    if let Some(waits) = increase("zk_lock_wait_count") {
         let waits = waits as f64 / ops.max(1) as f64;
         round.put("lock_waits", 1000.0 * waits);
         // The wait time is unknown, so an operation that waited counts as entirely serial.
-        let serial = (core + waits).min(1.0);
-        round.put("growth_4", growth(serial, 4));
-        round.put("growth_8", growth(serial, 8));
+        let serial = (driver_share + waits).min(1.0);
+        round.put("growth_4", speedup(serial, 4));
+        round.put("growth_8", speedup(serial, 8));
     }
 }
 
-fn told(outcome: Outcome, before: Counted, after: Counted, is_ours: bool) -> Round {
-    let answered = |counted: Option<Syncs>| counted.and_then(Syncs::answers);
-    let ends = answered(before.syncs).zip(answered(after.syncs));
-    let grown = |name: &str| {
+fn build_round(outcome: Measurement, before: Counters, after: Counters, has_usage: bool) -> Round {
+    let responses = |counted: Option<PendingMntr>| counted.and_then(PendingMntr::wait);
+    let ends = responses(before.mntr).zip(responses(after.mntr));
+    let increase = |name: &str| {
         let (before, after) = ends.as_ref()?;
         Some(after.sum(name)?.saturating_sub(before.sum(name)?))
     };
-    let syncs = grown(Monitored::SYNCS);
+    let syncs = increase(MntrResponses::SYNCS);
     let ops = outcome.ops;
     let servers = after.servers.since(&before.servers);
-    let used = is_ours.then(|| Used::of(&servers, syncs, ops));
-    let own = after.own.since(&before.own);
+    let used = has_usage.then(|| UsagePerOp::of(&servers, syncs, ops));
+    let own = after.generator.since(&before.generator);
     let mut round = Round {
         used,
         generator_cpu_us: Some(own.cpu_us as f64 / ops.max(1) as f64),
@@ -296,7 +310,7 @@ fn told(outcome: Outcome, before: Counted, after: Counted, is_ours: bool) -> Rou
     put_outcome(&mut round, &outcome);
     let [core, clients] = [0, 1].map(|n| after.threads[n].saturating_sub(before.threads[n]) as f64);
     if clients > 0.0 {
-        put_contention(&mut round, core / (core + clients), ops, &grown);
+        put_contention(&mut round, core / (core + clients), ops, &increase);
     }
     if ops > 0 {
         round.put("syncs", syncs.map(|syncs| syncs as f64 / ops as f64));
@@ -313,11 +327,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_without_an_answer_has_no_figure_for_each_operation() {
-        let round = told(
-            Outcome::default(),
-            Counted::default(),
-            Counted::default(),
+    fn round_without_responses_has_no_per_operation_metrics() {
+        let round = build_round(
+            Measurement::default(),
+            Counters::default(),
+            Counters::default(),
             true,
         );
         assert_eq!(Vec::from_iter(round.figures.keys()), ["memory", "rate"]);

@@ -1,12 +1,12 @@
 //! `zklab bench`: starts ensembles, measures them alternately and compares the results.
 
+mod baseline;
 mod catch_up;
 mod election;
-mod floor;
 mod load;
 mod processes;
 mod start;
-mod subject;
+mod target;
 mod tree;
 mod warm_up;
 
@@ -14,80 +14,86 @@ use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-pub(super) use self::processes::{PART, part};
-use self::subject::{Origin, Subject};
+pub(super) use self::processes::{WORKER_COMMAND, run_worker};
+use self::target::{BenchTarget, ServerSource};
 use super::Context;
-use crate::bench::{Bystanders, Seen, Since};
-use crate::cli::bench::{BenchArgs, Mode};
-use crate::failure::{Context as _, Exit, Failure};
-use crate::report::bench::{Kind, Report, Round, Side, Unit, page, pictures};
-use crate::report::progress::Progress;
+use crate::bench::{BackgroundClients, BackgroundStats, HostLoadMeter};
+use crate::cli::bench::{BenchArgs, BenchMode};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::report::bench::{BenchReport, Candidate, Metric, Round, Unit, charts, page};
 use crate::report::run::write;
+use crate::report::terminal::progress::Progress;
 
 /// File descriptors reserved for anything but client connections: log files, listeners and the lab.
-const FILES_BESIDE: u64 = 512;
+const RESERVED_FDS: u64 = 512;
 
-pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, Failure> {
-    let origins = Origin::all(args)?;
-    if args.mode != Mode::Idle {
-        make_room(u64::from(args.clients))?;
+pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, LabError> {
+    let origins = ServerSource::from_args(args)?;
+    if args.mode != BenchMode::Idle {
+        raise_fd_limit(u64::from(args.clients))?;
     }
     let mut report = match args.mode {
-        Mode::Floor => floor::measure(context, args),
-        Mode::Start => start::measure(context, args, &origins),
-        Mode::Election => measured(context, args, &origins, election::measure),
-        Mode::Tree => measured(context, args, &origins, tree::measure),
-        Mode::CatchUp => measured(context, args, &origins, catch_up::measure),
-        _ => measured(context, args, &origins, load::measure),
+        BenchMode::Floor => baseline::measure(context, args),
+        BenchMode::Start => start::measure(context, args, &origins),
+        BenchMode::Election => with_targets(context, args, &origins, election::measure),
+        BenchMode::Tree => with_targets(context, args, &origins, tree::measure),
+        BenchMode::CatchUp => with_targets(context, args, &origins, catch_up::measure),
+        _ => with_targets(context, args, &origins, load::measure),
     }?;
-    if args.floor && args.mode != Mode::Floor && !floor::takes(args.mode) {
-        floor::lay_unit(context, args, &mut report)?;
+    if args.floor && args.mode != BenchMode::Floor && !baseline::supports(args.mode) {
+        baseline::add_single_request_baseline(context, args, &mut report)?;
     }
     if let Some(file) = &args.html {
         write(file, &page(&report))?;
     }
     if let Some(dir) = &args.svg {
-        draw(&report, dir)?;
+        write_charts(&report, dir)?;
     }
     report.show(&context.out);
     Ok(report.exit())
 }
 
 /// Writes each chart to an SVG file in `dir`.
-fn draw(report: &Report, dir: &Path) -> Result<(), Failure> {
+fn write_charts(report: &BenchReport, dir: &Path) -> Result<(), LabError> {
     std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
-    for picture in pictures(report) {
+    for picture in charts(report) {
         write(&dir.join(format!("{}.svg", picture.name)), &picture.svg)?;
     }
     Ok(())
 }
 
 /// Starts all ensembles, calls `measure`, and stops them again even if it fails.
-fn measured(
+fn with_targets(
     context: &Context,
     args: &BenchArgs,
-    origins: &[Origin],
-    measure: fn(&Context, &BenchArgs, &mut [Subject]) -> Result<Report, Failure>,
-) -> Result<Report, Failure> {
-    let mut subjects = Vec::new();
-    let report = bring_up(context, args, origins, &mut subjects)
-        .and_then(|()| measure(context, args, &mut subjects));
-    for subject in subjects {
+    origins: &[ServerSource],
+    measure: fn(&Context, &BenchArgs, &mut [BenchTarget]) -> Result<BenchReport, LabError>,
+) -> Result<BenchReport, LabError> {
+    let mut targets = Vec::new();
+    let report = start_targets(context, args, origins, &mut targets)
+        .and_then(|()| measure(context, args, &mut targets));
+    for subject in targets {
         // Keep the results even if a lab fails to stop. `zklab ls` still lists that lab.
-        let _ = subject.end();
+        let _ = subject.stop();
     }
     report
 }
 
 /// Starts the ensembles. On failure, `into` holds those that were already started.
-fn bring_up(
+fn start_targets(
     context: &Context,
     args: &BenchArgs,
-    origins: &[Origin],
-    into: &mut Vec<Subject>,
-) -> Result<(), Failure> {
+    origins: &[ServerSource],
+    into: &mut Vec<BenchTarget>,
+) -> Result<(), LabError> {
     for (number, origin) in origins.iter().enumerate() {
-        into.push(Subject::new(context, args, origin, args.nodes(), number)?);
+        into.push(BenchTarget::new(
+            context,
+            args,
+            origin,
+            args.nodes(),
+            number,
+        )?);
     }
     if let [first, second] = into.as_mut_slice()
         && first.name == second.name
@@ -102,29 +108,29 @@ fn bring_up(
 ///
 /// # Errors
 /// Same as [`alternate_rounds`].
-fn in_turn(
+fn run_rounds(
     context: &Context,
     args: &BenchArgs,
-    subjects: &mut [Subject],
-    mut one: impl FnMut(&mut Subject, u32, &mut Round) -> Result<(), Failure>,
-) -> Result<Vec<Side>, Failure> {
-    let names = subjects.iter().map(|subject| subject.name.as_str());
-    let mut sides: Vec<Side> = names.map(Side::new).collect();
-    take_turns(
-        subjects,
-        &mut sides,
+    targets: &mut [BenchTarget],
+    mut measure_round: impl FnMut(&mut BenchTarget, u32, &mut Round) -> Result<(), LabError>,
+) -> Result<Vec<Candidate>, LabError> {
+    let names = targets.iter().map(|subject| subject.name.as_str());
+    let mut candidates: Vec<Candidate> = names.map(Candidate::new).collect();
+    alternate_rounds(
+        targets,
+        &mut candidates,
         args.rounds,
         |subject, round, measured| {
             let doing = format!("{}, round {} of {}", subject.name, round + 1, args.rounds);
             let _progress = Progress::start(&context.out, &doing);
-            let since = Since::now();
-            one(subject, round, measured)?;
+            let meter = HostLoadMeter::now();
+            measure_round(subject, round, measured)?;
             // External servers may run on this host, and must not be counted as unrelated load.
-            measured.others = (!subject.pids.is_empty()).then(|| since.others());
+            measured.others = (!subject.pids.is_empty()).then(|| meter.finish());
             Ok(())
         },
     )?;
-    Ok(sides)
+    Ok(candidates)
 }
 
 /// Measures all targets round by round. A target that fails keeps its results so far and is skipped
@@ -132,26 +138,26 @@ fn in_turn(
 ///
 /// # Errors
 /// Returns the first error once all targets have failed.
-fn take_turns<S>(
-    subjects: &mut [S],
-    sides: &mut [Side],
+fn alternate_rounds<S>(
+    targets: &mut [S],
+    candidates: &mut [Candidate],
     rounds: u32,
-    mut one: impl FnMut(&mut S, u32, &mut Round) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    mut measure_round: impl FnMut(&mut S, u32, &mut Round) -> Result<(), LabError>,
+) -> Result<(), LabError> {
     let mut first_failure = None;
     for round in 0..rounds {
-        for (subject, side) in subjects.iter_mut().zip(&mut *sides) {
+        for (subject, side) in targets.iter_mut().zip(&mut *candidates) {
             if side.failed.is_some() {
                 continue;
             }
             let mut measured = Round::default();
-            if let Err(failure) = one(subject, round, &mut measured) {
+            if let Err(failure) = measure_round(subject, round, &mut measured) {
                 side.failed = Some(format!("round {}: {failure}", round + 1));
                 first_failure.get_or_insert(failure);
             }
             side.rounds.push(measured);
         }
-        if sides.iter().all(|side| side.failed.is_some())
+        if candidates.iter().all(|side| side.failed.is_some())
             && let Some(failure) = first_failure
         {
             return Err(failure);
@@ -162,15 +168,15 @@ fn take_turns<S>(
 
 /// Raises the open-file limit so that this process and the servers it starts can have `clients`
 /// connections.
-fn make_room(clients: u64) -> Result<(), Failure> {
+fn raise_fd_limit(clients: u64) -> Result<(), LabError> {
     let cannot = || "cannot read the open-file limit".to_owned();
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).doing(cannot)?;
-    let needed = clients + FILES_BESIDE;
+    let needed = clients + RESERVED_FDS;
     if soft >= needed {
         return Ok(());
     }
     setrlimit(Resource::RLIMIT_NOFILE, needed, hard.max(needed)).map_err(|error| {
-        Failure::environment(format!(
+        LabError::environment(format!(
             "{clients} clients need {needed} open files, and the limit is {hard}: {error}"
         ))
         .hint(format!("run `ulimit -n {needed}` first, or run as root"))
@@ -178,8 +184,8 @@ fn make_room(clients: u64) -> Result<(), Failure> {
 }
 
 /// Returns the definitions of the background clients' metrics.
-fn seen_kinds() -> Vec<Kind> {
-    let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
+fn background_metrics() -> Vec<Metric> {
+    let micros = |key: &str, head: &str, name: &str| Metric::new(key, head, name, Unit::Micros);
     vec![
         micros("others_p99", "BG P99", "p99 latency of background clients"),
         micros(
@@ -187,35 +193,35 @@ fn seen_kinds() -> Vec<Kind> {
             "BG MAX",
             "maximum latency of background clients",
         ),
-        Kind::new(
+        Metric::new(
             "late_beats",
             "LATE PINGS",
             "late heartbeats of background clients",
             Unit::Count,
         )
-        .aside(),
+        .informational(),
     ]
 }
 
-fn put_seen(round: &mut Round, seen: Seen) {
-    let worse = |of: fn(&crate::bench::Latency) -> f64| of(&seen.reads).max(of(&seen.writes));
+fn put_background_stats(round: &mut Round, stats: BackgroundStats) {
+    let worse = |of: fn(&crate::bench::Latency) -> f64| of(&stats.reads).max(of(&stats.writes));
     round.put("others_p99", worse(|latency| latency.p99_us));
     round.put("others_max", worse(|latency| latency.max_us));
-    round.put("late_beats", seen.late as f64);
-    round.bystanders = Some(seen);
+    round.put("late_beats", stats.late as f64);
+    round.bystanders = Some(stats);
 }
 
 /// Runs `action` while background clients use `servers`, and adds their statistics to `round`.
-fn with_bystanders<T>(
+fn with_background_clients<T>(
     servers: &[std::net::SocketAddr],
     round: &mut Round,
-    doing: impl FnOnce(&Bystanders) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let bystanders = Bystanders::start(servers)?;
-    let done = doing(&bystanders);
-    let seen = bystanders.finish();
+    action: impl FnOnce(&BackgroundClients) -> Result<T, LabError>,
+) -> Result<T, LabError> {
+    let background = BackgroundClients::start(servers)?;
+    let done = action(&background);
+    let stats = background.finish();
     let done = done?;
-    put_seen(round, seen?);
+    put_background_stats(round, stats?);
     Ok(done)
 }
 
@@ -223,13 +229,13 @@ fn with_bystanders<T>(
 mod tests {
     use super::*;
 
-    fn rounds(lives: [u32; 2]) -> (Result<(), Failure>, Vec<Side>) {
-        let mut sides = vec![Side::new("a"), Side::new("b")];
+    fn rounds(lives: [u32; 2]) -> (Result<(), LabError>, Vec<Candidate>) {
+        let mut sides = vec![Candidate::new("a"), Candidate::new("b")];
         let mut subjects = lives;
-        let done = take_turns(&mut subjects, &mut sides, 3, |lives, round, measured| {
+        let done = alternate_rounds(&mut subjects, &mut sides, 3, |lives, round, measured| {
             measured.put("memory", f64::from(round));
             if *lives == round {
-                return Err(Failure::environment("it answers no more"));
+                return Err(LabError::environment("it answers no more"));
             }
             measured.put("rate", 1.0);
             Ok(())
@@ -238,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_cannot_be_measured_further_does_not_end_the_others() {
+    fn failed_target_does_not_stop_the_others() {
         let (done, sides) = rounds([9, 1]);
         assert!(done.is_ok());
         let counts: Vec<usize> = sides.iter().map(|side| side.rounds.len()).collect();
@@ -251,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn if_all_fail_there_is_nothing_to_tell() {
+    fn fails_if_all_targets_fail() {
         let (done, sides) = rounds([1, 0]);
         assert!(done.is_err());
         let counts: Vec<usize> = sides.iter().map(|side| side.rounds.len()).collect();

@@ -11,125 +11,129 @@ use std::thread;
 
 use nix::sys::resource::{Resource, getrlimit};
 
-use super::{FILES_BESIDE, make_room};
-use crate::bench::{self, Edge, Outcome, Part, Plan};
-use crate::failure::{Context as _, Exit, Failure};
+use super::{RESERVED_FDS, raise_fd_limit};
+use crate::bench::{self, BenchPlan, Measurement, Milestone, PartialResult};
+use crate::error::{ErrorContext as _, Exit, LabError};
 
 /// Internal subcommand that runs a worker process.
-pub(in crate::command) const PART: &str = "__bench-part";
+pub(in crate::command) const WORKER_COMMAND: &str = "__bench-part";
 
 /// Measures idle sessions, using as many processes as the open-file limit requires.
-pub(super) fn idle(plan: &Plan, at_edge: &mut dyn FnMut(Edge, &[u32])) -> Result<Outcome, Failure> {
-    let Err(too_many) = make_room(plan.clients as u64) else {
+pub(super) fn idle(
+    plan: &BenchPlan,
+    on_milestone: &mut dyn FnMut(Milestone, &[u32]),
+) -> Result<Measurement, LabError> {
+    let Err(too_many) = raise_fd_limit(plan.clients as u64) else {
         let own = [process::id()];
-        return bench::idle(plan, &|| true, &mut |edge| at_edge(edge, &own));
+        return bench::idle(plan, &|| true, &mut |edge| on_milestone(edge, &own));
     };
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)
         .doing(|| "cannot read the open-file limit".to_owned())?;
-    let room = usize::try_from(hard.saturating_sub(FILES_BESIDE)).unwrap_or(usize::MAX);
-    if room == 0 {
+    let capacity = usize::try_from(hard.saturating_sub(RESERVED_FDS)).unwrap_or(usize::MAX);
+    if capacity == 0 {
         return Err(too_many);
     }
-    let count = plan.clients.div_ceil(room);
-    let mut parts = Vec::new();
+    let count = plan.clients.div_ceil(capacity);
+    let mut workers = Vec::new();
     for number in 0..count {
-        parts.push(Process::start(&share(plan, number, count))?);
+        workers.push(WorkerProcess::start(&worker_plan(plan, number, count))?);
     }
-    let pids: Vec<u32> = parts.iter().map(|part| part.child.id()).collect();
-    all(&mut parts, "ready")?;
-    at_edge(Edge::Ready, &pids);
-    order(&mut parts, "go");
-    all(&mut parts, "begin")?;
-    at_edge(Edge::Begin, &pids);
-    all(&mut parts, "end")?;
-    at_edge(Edge::End, &pids);
-    order(&mut parts, "close");
-    let told: Result<Vec<Part>, Failure> = parts.into_iter().map(Process::finish).collect();
-    Ok(Part::sum(plan, &told?))
+    let pids: Vec<u32> = workers.iter().map(|part| part.child.id()).collect();
+    expect_from_all(&mut workers, "ready")?;
+    on_milestone(Milestone::Ready, &pids);
+    send_to_all(&mut workers, "go");
+    expect_from_all(&mut workers, "begin")?;
+    on_milestone(Milestone::Begin, &pids);
+    expect_from_all(&mut workers, "end")?;
+    on_milestone(Milestone::End, &pids);
+    send_to_all(&mut workers, "close");
+    let results: Result<Vec<PartialResult>, LabError> =
+        workers.into_iter().map(WorkerProcess::finish).collect();
+    Ok(PartialResult::sum(plan, &results?))
 }
 
 /// Returns the plan for worker `number` of `count`: its share of the clients, starting at a
 /// different server.
-fn share(plan: &Plan, number: usize, count: usize) -> Plan {
+fn worker_plan(plan: &BenchPlan, number: usize, count: usize) -> BenchPlan {
     let mut servers = plan.servers.clone();
     servers.rotate_left(number % plan.servers.len());
-    Plan {
+    BenchPlan {
         servers,
         clients: plan.clients / count + usize::from(number < plan.clients % count),
         ..plan.clone()
     }
 }
 
-fn all(parts: &mut [Process], word: &str) -> Result<(), Failure> {
-    parts.iter_mut().try_for_each(|part| part.expect(word))
+fn expect_from_all(workers: &mut [WorkerProcess], message: &str) -> Result<(), LabError> {
+    workers.iter_mut().try_for_each(|part| part.expect(message))
 }
 
-fn order(parts: &mut [Process], word: &str) {
-    for part in parts {
+fn send_to_all(workers: &mut [WorkerProcess], message: &str) {
+    for part in workers {
         // If the worker has exited, the next read reports it.
-        let _ = writeln!(part.orders, "{word}");
+        let _ = writeln!(part.stdin, "{message}");
     }
 }
 
 /// Handle of a worker process, which is killed on drop.
-struct Process {
+struct WorkerProcess {
     child: Child,
-    orders: ChildStdin,
-    news: BufReader<ChildStdout>,
+    stdin: ChildStdin,
+    stdout: BufReader<ChildStdout>,
 }
 
-impl Process {
-    fn start(plan: &Plan) -> Result<Self, Failure> {
+impl WorkerProcess {
+    fn start(plan: &BenchPlan) -> Result<Self, LabError> {
         let cannot = || "cannot start another load generator".to_owned();
         let program = std::env::current_exe().doing(cannot)?;
         let mut child = Command::new(program)
-            .arg(PART)
+            .arg(WORKER_COMMAND)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .doing(cannot)?;
         let ends = child.stdin.take().zip(child.stdout.take());
-        let (mut orders, news) = ends.ok_or_else(|| Failure::environment(cannot()))?;
+        let (mut orders, news) = ends.ok_or_else(|| LabError::environment(cannot()))?;
         let line = serde_json::to_string(plan).doing(cannot)?;
         writeln!(orders, "{line}").doing(cannot)?;
         Ok(Self {
             child,
-            orders,
-            news: BufReader::new(news),
+            stdin: orders,
+            stdout: BufReader::new(news),
         })
     }
 
-    fn line(&mut self) -> Result<String, Failure> {
+    fn read_line(&mut self) -> Result<String, LabError> {
         let mut line = String::new();
-        let count = self.news.read_line(&mut line).unwrap_or(0);
+        let count = self.stdout.read_line(&mut line).unwrap_or(0);
         if count == 0 {
-            return Err(Failure::environment(
+            return Err(LabError::environment(
                 "a load generator process exited unexpectedly",
             ));
         }
         Ok(line.trim_end().to_owned())
     }
 
-    fn expect(&mut self, word: &str) -> Result<(), Failure> {
-        let line = self.line()?;
-        if line == word {
+    fn expect(&mut self, message: &str) -> Result<(), LabError> {
+        let line = self.read_line()?;
+        if line == message {
             return Ok(());
         }
         let failure = serde_json::from_str(&line);
         Err(failure.unwrap_or_else(|_| {
-            Failure::new(
+            LabError::new(
                 Exit::Missed,
                 format!("unexpected output from a load generator process: {line:?}"),
             )
         }))
     }
 
-    fn finish(mut self) -> Result<Part, Failure> {
-        let line = self.line()?;
+    fn finish(mut self) -> Result<PartialResult, LabError> {
+        let line = self.read_line()?;
         serde_json::from_str(&line).map_err(|error| {
             let failure = serde_json::from_str(&line);
             failure.unwrap_or_else(|_| {
-                Failure::environment(format!(
+                LabError::environment(format!(
                     "invalid result from a load generator process: {error}"
                 ))
             })
@@ -137,7 +141,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for WorkerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -145,32 +149,33 @@ impl Drop for Process {
 }
 
 /// Main function of a worker process.
-pub(in crate::command) fn part() -> Result<(), Failure> {
+pub(in crate::command) fn run_worker() -> Result<(), LabError> {
     let cannot = || "cannot parse the benchmark plan".to_owned();
-    let (told, orders) = channel();
+    let (sender, commands) = channel();
     thread::spawn(move || {
         for line in stdin().lines().map_while(Result::ok) {
             // Sending fails only after the worker has finished.
-            let _ = told.send(line);
+            let _ = sender.send(line);
         }
         // The parent process has exited, so the result is no longer needed.
         process::exit(1);
     });
-    let plan: Plan = serde_json::from_str(&orders.recv().unwrap_or_default()).doing(cannot)?;
-    let say = |text: &str| {
+    let plan: BenchPlan =
+        serde_json::from_str(&commands.recv().unwrap_or_default()).doing(cannot)?;
+    let print = |text: &str| {
         let mut stdout = stdout().lock();
         let _ = writeln!(stdout, "{text}").and_then(|()| stdout.flush());
     };
-    let measured = make_room(plan.clients as u64).and_then(|()| {
-        bench::idle_part(&plan, &|| orders.try_recv().is_ok(), &mut |edge| {
-            say(match edge {
-                Edge::Ready => "ready",
-                Edge::Begin => "begin",
-                Edge::End => "end",
+    let measured = raise_fd_limit(plan.clients as u64).and_then(|()| {
+        bench::idle_part(&plan, &|| commands.try_recv().is_ok(), &mut |edge| {
+            print(match edge {
+                Milestone::Ready => "ready",
+                Milestone::Begin => "begin",
+                Milestone::End => "end",
             });
-            if matches!(edge, Edge::End) {
+            if matches!(edge, Milestone::End) {
                 // Closing this many sessions would disturb the workers that are still measuring.
-                let _ = orders.recv();
+                let _ = commands.recv();
             }
         })
     });
@@ -178,7 +183,7 @@ pub(in crate::command) fn part() -> Result<(), Failure> {
         Ok(part) => serde_json::to_string(part),
         Err(failure) => serde_json::to_string(failure),
     };
-    say(&line.unwrap_or_default());
+    print(&line.unwrap_or_default());
     Ok(())
 }
 
@@ -187,18 +192,18 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::bench::Work;
+    use crate::bench::Workload;
 
     #[test]
-    fn the_parts_are_the_whole() {
-        let plan = Plan {
+    fn worker_plans_cover_all_clients() {
+        let plan = BenchPlan {
             servers: vec![
                 "127.0.0.1:1".parse().unwrap(),
                 "127.0.0.1:2".parse().unwrap(),
             ],
             clients: 50,
             depth: 1,
-            work: Work::Write,
+            work: Workload::Write,
             size: 0,
             keys: 1,
             warm_up: Duration::ZERO,
@@ -207,7 +212,7 @@ mod tests {
             session_timeout: Duration::ZERO,
             seed: 1,
         };
-        let parts: Vec<Plan> = (0..3).map(|number| share(&plan, number, 3)).collect();
+        let parts: Vec<BenchPlan> = (0..3).map(|number| worker_plan(&plan, number, 3)).collect();
         let clients: Vec<usize> = parts.iter().map(|part| part.clients).collect();
         assert_eq!(clients, [17, 17, 16]);
         assert_eq!(parts[1].servers[0], plan.servers[1]);

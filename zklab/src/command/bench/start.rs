@@ -3,50 +3,49 @@
 use std::thread;
 use std::time::Duration;
 
-use super::subject::{Origin, Subject};
-use crate::bench::{Since, Usage};
+use super::target::{BenchTarget, ServerSource};
+use crate::bench::{HostLoadMeter, ResourceUsage};
 use crate::cli::bench::BenchArgs;
 use crate::command::Context;
-use crate::failure::Failure;
-use crate::report::bench::{Kind, Report, Round, Side, Unit};
-use crate::report::progress::Progress;
+use crate::error::LabError;
+use crate::report::bench::{BenchReport, Candidate, Metric, Round, Unit};
+use crate::report::terminal::progress::Progress;
 
 /// Ensemble sizes to measure if `--nodes` is not given.
-const USUAL: [u8; 3] = [1, 3, 5];
+const DEFAULT_SIZES: [u8; 3] = [1, 3, 5];
 /// Idle time before the servers' memory is read.
-const REST: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn measure(
     context: &Context,
     args: &BenchArgs,
-    origins: &[Origin],
-) -> Result<Report, Failure> {
-    let sizes = args.nodes.map_or(USUAL.to_vec(), |nodes| vec![nodes]);
-    let mut sides: Vec<Side> = origins
+    origins: &[ServerSource],
+) -> Result<BenchReport, LabError> {
+    let sizes = args
+        .nodes
+        .map_or(DEFAULT_SIZES.to_vec(), |nodes| vec![nodes]);
+    let mut candidates: Vec<Candidate> = origins
         .iter()
-        .map(|origin| Side::new(&origin.name()))
+        .map(|origin| Candidate::new(&origin.name()))
         .collect();
     for round in 0..args.rounds {
-        for (number, (origin, side)) in origins.iter().zip(&mut sides).enumerate() {
+        for (number, (origin, side)) in origins.iter().zip(&mut candidates).enumerate() {
             let doing = format!("{}, round {} of {}", side.name, round + 1, args.rounds);
             let _progress = Progress::start(&context.out, &doing);
             let mut measured = Round::default();
-            let since = Since::now();
+            let meter = HostLoadMeter::now();
             for nodes in &sizes {
-                let subject = Subject::new(context, args, origin, *nodes, number)?;
-                side.name.clone_from(&subject.name);
-                measured.put(
-                    &format!("first_write_{nodes}"),
-                    subject.first_write_ms * 1e3,
-                );
+                let target = BenchTarget::new(context, args, origin, *nodes, number)?;
+                side.name.clone_from(&target.name);
+                measured.put(&format!("first_write_{nodes}"), target.first_write_ms * 1e3);
                 // A server releases its startup memory only after a while, and no event signals
                 // that.
-                thread::sleep(REST);
-                let memory = Usage::of(&subject.pids).resident / u64::from(*nodes);
+                thread::sleep(SETTLE_TIME);
+                let memory = ResourceUsage::of(&target.pids).resident / u64::from(*nodes);
                 measured.put(&format!("memory_{nodes}"), memory as f64);
-                subject.end()?;
+                target.stop()?;
             }
-            measured.others = Some(since.others());
+            measured.others = Some(meter.finish());
             side.rounds.push(measured);
         }
     }
@@ -56,16 +55,21 @@ pub(super) fn measure(
          memory per server one second later."
             .to_owned(),
     ];
-    Ok(Report::new(args.describe(), notes, kinds(&sizes), sides))
+    Ok(BenchReport::new(
+        args.describe(),
+        notes,
+        metrics(&sizes),
+        candidates,
+    ))
 }
 
-fn kinds(sizes: &[u8]) -> Vec<Kind> {
+fn metrics(sizes: &[u8]) -> Vec<Metric> {
     let servers = |nodes: u8| match nodes {
         1 => "1 server".to_owned(),
         nodes => format!("{nodes} servers"),
     };
     let starts = sizes.iter().map(|nodes| {
-        Kind::new(
+        Metric::new(
             &format!("first_write_{nodes}"),
             &servers(*nodes).to_uppercase(),
             &format!("time to the first write, {}", servers(*nodes)),
@@ -73,7 +77,7 @@ fn kinds(sizes: &[u8]) -> Vec<Kind> {
         )
     });
     let memories = sizes.iter().map(|nodes| {
-        Kind::new(
+        Metric::new(
             &format!("memory_{nodes}"),
             &format!("MEMORY, {nodes}"),
             &format!("resident memory per idle server, ensemble of {nodes}"),

@@ -9,65 +9,70 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use super::subject::{Subject, start, version_2};
-use super::{in_turn, warm_up};
-use crate::bench::{self, Edge, Plan, Usage, Work, usage};
+use super::target::{BenchTarget, start, version_2_dir};
+use super::{run_rounds, warm_up};
+use crate::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload, usage};
 use crate::cli::bench::BenchArgs;
 use crate::command::Context;
-use crate::failure::{Context as _, Exit, Failure};
+use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::id::NodeId;
-use crate::report::bench::{Kind, Report, Round, Unit};
+use crate::report::bench::{BenchReport, Metric, Round, Unit};
 
 /// Timeout for the first read after a restart.
-const PATIENCE: Duration = Duration::from_secs(120);
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause between creating the tree and SIGKILL, so that the servers and the disk become idle.
-const REST: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Default operations per second during the snapshot measurement. Half of them are writes.
-const RATE: u32 = 2000;
+const DEFAULT_RATE: u32 = 2000;
 /// Number of times that `snapCount` is reached during the measurement. Apache ZooKeeper randomizes
 /// when it takes a snapshot, so once is not enough.
 const SNAPSHOTS_DUE: f64 = 4.0;
 /// A `snapCount` that no benchmark reaches.
-const NEVER: u64 = 1 << 30;
+const UNREACHABLE_SNAP_COUNT: u64 = 1 << 30;
 /// Unit of `st_blocks` in bytes.
-const BLOCK: u64 = 512;
+const BLOCK_BYTES: u64 = 512;
 
 pub(super) fn measure(
     context: &Context,
     args: &BenchArgs,
-    subjects: &mut [Subject],
-) -> Result<Report, Failure> {
-    let sides = in_turn(context, args, subjects, |subject, round, measured| {
+    targets: &mut [BenchTarget],
+) -> Result<BenchReport, LabError> {
+    let sides = run_rounds(context, args, targets, |subject, round, measured| {
         if round == 0 {
             fill(args, subject, measured)?;
         }
-        let plan = load(args, subject, u64::from(round));
+        let plan = mixed_plan(args, subject, u64::from(round));
         measured.warm_up = Some(warm_up::fixed(&plan));
-        set_snap_count(subject, NEVER)?;
-        restart(args, subject, measured)?;
-        let calm_us = bench::run(&plan, &mut |_| {})?.latency.max_us;
-        measured.put("calm", calm_us);
+        set_snap_count(subject, UNREACHABLE_SNAP_COUNT)?;
+        measure_restart(args, subject, measured)?;
+        let baseline_us = bench::run(&plan, &mut |_| {})?.latency.max_us;
+        measured.put("calm", baseline_us);
         let writes = plan.rate.unwrap_or(0.0) / 2.0 * args.for_.as_secs_f64();
         set_snap_count(subject, ((writes / SNAPSHOTS_DUE) as u64).max(2))?;
         let ids: Vec<NodeId> = subject.nodes()?.iter().map(|node| node.id).collect();
         subject.kill(&ids)?;
         subject.start(&ids)?;
-        snapshot(subject, &plan, calm_us, measured)
+        measure_snapshots(subject, &plan, baseline_us, measured)
     })?;
-    Ok(Report::new(args.describe(), notes(args), kinds(), sides))
+    Ok(BenchReport::new(
+        args.describe(),
+        notes(args),
+        metrics(),
+        sides,
+    ))
 }
 
-fn kinds() -> Vec<Kind> {
-    let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
-    let bytes = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Bytes);
+fn metrics() -> Vec<Metric> {
+    let micros = |key: &str, head: &str, name: &str| Metric::new(key, head, name, Unit::Micros);
+    let bytes = |key: &str, head: &str, name: &str| Metric::new(key, head, name, Unit::Bytes);
     vec![
-        Kind::new(
+        Metric::new(
             "fill",
             "MADE/S",
             "znodes created per second",
             Unit::PerSecond,
         )
-        .more(),
+        .higher_is_better(),
         bytes(
             "memory",
             "MEMORY",
@@ -84,33 +89,33 @@ fn kinds() -> Vec<Kind> {
             "resident memory after the restart, all servers",
         ),
         micros("pause", "PAUSE", "maximum latency during snapshots"),
-        micros("calm", "WITHOUT", "maximum latency without snapshots").aside(),
+        micros("calm", "WITHOUT", "maximum latency without snapshots").informational(),
         micros(
             "pause_extra",
             "EXTRA",
             "maximum latency added by snapshots, just after a restart",
         )
-        .aside(),
+        .informational(),
         micros("pause_p99", "P99", "p99 latency during snapshots"),
         bytes(
             "memory_peak",
             "MEM PEAK",
             "peak resident memory during snapshots, all servers",
         ),
-        Kind::new(
+        Metric::new(
             "snapshots",
             "SNAPSHOTS",
             "number of snapshots taken",
             Unit::Count,
         )
-        .aside(),
-        bytes("snapshot_size", "SNAP SIZE", "size of the newest snapshot").aside(),
+        .informational(),
+        bytes("snapshot_size", "SNAP SIZE", "size of the newest snapshot").informational(),
         bytes(
             "log_size",
             "LOG SIZE",
             "size of the transaction logs on disk",
         )
-        .aside(),
+        .informational(),
     ]
 }
 
@@ -121,24 +126,24 @@ fn notes(args: &BenchArgs) -> Vec<String> {
              disk writeback, the servers are killed with SIGKILL and restarted. Restart time \
              runs until a new session has read the last znode created.",
             args.clients,
-            REST.as_secs()
+            SETTLE_TIME.as_secs()
         ),
         format!(
             "During snapshots, {} operations are sent per second, half of them writes. Latency is \
              measured from the scheduled send time, so pauses show in full. The servers have \
              just restarted and get only a fixed warm-up, so a JVM is not at its steady state.",
-            args.rate.unwrap_or(RATE)
+            args.rate.unwrap_or(DEFAULT_RATE)
         ),
     ]
 }
 
 /// Returns the plan for the clients that create and read the tree.
-pub(super) fn tree_plan(args: &BenchArgs, subject: &Subject) -> Plan {
-    Plan {
-        servers: subject.servers.clone(),
+pub(super) fn tree_plan(args: &BenchArgs, target: &BenchTarget) -> BenchPlan {
+    BenchPlan {
+        servers: target.servers.clone(),
         clients: args.clients as usize,
         depth: 1,
-        work: Work::Write,
+        work: Workload::Write,
         size: args.size as usize,
         keys: u64::from(args.keys()),
         warm_up: Duration::ZERO,
@@ -150,17 +155,21 @@ pub(super) fn tree_plan(args: &BenchArgs, subject: &Subject) -> Plan {
     }
 }
 
-pub(super) fn fill(args: &BenchArgs, subject: &Subject, round: &mut Round) -> Result<(), Failure> {
-    let took = bench::fill(&tree_plan(args, subject))?;
+pub(super) fn fill(
+    args: &BenchArgs,
+    target: &BenchTarget,
+    round: &mut Round,
+) -> Result<(), LabError> {
+    let took = bench::fill(&tree_plan(args, target))?;
     round.put("fill", f64::from(args.keys()) / took.as_secs_f64());
-    let memory = Usage::of(&subject.pids).resident;
+    let memory = ResourceUsage::of(&target.pids).resident;
     round.put("memory", memory as f64);
     Ok(())
 }
 
 /// Appends `snapCount` to every `zoo.cfg`. It takes effect on restart, and the last such line wins.
-fn set_snap_count(subject: &Subject, count: u64) -> Result<(), Failure> {
-    for node in subject.nodes()? {
+fn set_snap_count(target: &BenchTarget, count: u64) -> Result<(), LabError> {
+    for node in target.nodes()? {
         let cannot = || format!("cannot change {}", node.config.display());
         let mut config = fs::File::options()
             .append(true)
@@ -171,77 +180,81 @@ fn set_snap_count(subject: &Subject, count: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-fn restart(args: &BenchArgs, subject: &mut Subject, round: &mut Round) -> Result<(), Failure> {
-    let nodes = subject.nodes()?;
+fn measure_restart(
+    args: &BenchArgs,
+    target: &mut BenchTarget,
+    round: &mut Round,
+) -> Result<(), LabError> {
+    let nodes = target.nodes()?;
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
     // Creating a million znodes writes about a dozen snapshots. Opening the session for the first
     // read needs an fsync, which should not wait for the writeback of those snapshots.
     nix::unistd::sync();
-    thread::sleep(REST);
-    subject.kill(&ids)?;
-    let dir = version_2(&nodes[0]);
+    thread::sleep(SETTLE_TIME);
+    target.kill(&ids)?;
+    let dir = version_2_dir(&nodes[0]);
     round.put("log_size", logs_on_disk(&dir)? as f64);
-    let plan = tree_plan(args, subject);
-    let lab = subject.lab()?.to_owned();
+    let plan = tree_plan(args, target);
+    let lab = target.lab()?.to_owned();
     let took = thread::scope(|scope| {
         let starting = scope.spawn(|| start(&lab, &ids));
-        let took = bench::first_read(&plan, PATIENCE);
+        let took = bench::time_first_read(&plan, FIRST_READ_TIMEOUT);
         let started = starting.join().unwrap_or_else(|_| {
-            Err(Failure::environment(
+            Err(LabError::environment(
                 "the thread that starts the servers panicked",
             ))
         });
         started.and(took)
     })?;
     round.put("first_read", took.as_secs_f64() * 1e6);
-    subject.look_again()?;
-    let memory = Usage::of(&subject.pids).resident;
+    target.refresh_pids()?;
+    let memory = ResourceUsage::of(&target.pids).resident;
     round.put("memory_after", memory as f64);
     Ok(())
 }
 
 /// Returns the workload that runs with and without snapshots.
-fn load(args: &BenchArgs, subject: &Subject, number: u64) -> Plan {
-    Plan {
-        work: Work::Mix {
+fn mixed_plan(args: &BenchArgs, target: &BenchTarget, number: u64) -> BenchPlan {
+    BenchPlan {
+        work: Workload::Mix {
             reads: 1,
             writes: 1,
         },
         keys: 1000,
         warm_up: args.warm_up,
         length: args.for_,
-        rate: Some(f64::from(args.rate.unwrap_or(RATE))),
+        rate: Some(f64::from(args.rate.unwrap_or(DEFAULT_RATE))),
         seed: 1 + number,
-        ..tree_plan(args, subject)
+        ..tree_plan(args, target)
     }
 }
 
-fn snapshot(
-    subject: &Subject,
-    plan: &Plan,
-    calm_us: f64,
+fn measure_snapshots(
+    target: &BenchTarget,
+    plan: &BenchPlan,
+    baseline_us: f64,
     round: &mut Round,
-) -> Result<(), Failure> {
-    let nodes = subject.nodes()?;
-    let dirs: Vec<PathBuf> = nodes.iter().map(version_2).collect();
+) -> Result<(), LabError> {
+    let nodes = target.nodes()?;
+    let dirs: Vec<PathBuf> = nodes.iter().map(version_2_dir).collect();
     let (mut before, mut after) = (BTreeSet::new(), BTreeSet::new());
     let mut peak = 0;
     let outcome = bench::run(plan, &mut |edge| match edge {
-        Edge::Ready => {}
-        Edge::Begin => {
-            usage::forget_peaks(&subject.pids);
+        Milestone::Ready => {}
+        Milestone::Begin => {
+            usage::reset_peaks(&target.pids);
             before = snapshots(&dirs);
         }
-        Edge::End => {
-            peak = Usage::of(&subject.pids).peak;
+        Milestone::End => {
+            peak = ResourceUsage::of(&target.pids).peak;
             after = snapshots(&dirs);
         }
     })?;
     let taken = after.difference(&before).count();
     if taken == 0 {
-        return Err(Failure::new(
+        return Err(LabError::new(
             Exit::Missed,
-            format!("{} took no snapshot during the measurement", subject.name),
+            format!("{} took no snapshot during the measurement", target.name),
         )
         .hint("increase --for"));
     }
@@ -249,7 +262,10 @@ fn snapshot(
     let size = newest.and_then(|path| fs::metadata(path).ok());
     round.put("snapshots", taken as f64);
     round.put("pause", outcome.latency.max_us);
-    round.put("pause_extra", (outcome.latency.max_us - calm_us).max(0.0));
+    round.put(
+        "pause_extra",
+        (outcome.latency.max_us - baseline_us).max(0.0),
+    );
     round.put("pause_p99", outcome.latency.p99_us);
     round.put("memory_peak", peak as f64);
     round.put("snapshot_size", size.map(|size| size.len() as f64));
@@ -273,12 +289,12 @@ fn snapshots(dirs: &[PathBuf]) -> BTreeSet<PathBuf> {
 }
 
 /// Returns the disk space in bytes that the transaction logs occupy.
-fn logs_on_disk(dir: &Path) -> Result<u64, Failure> {
+fn logs_on_disk(dir: &Path) -> Result<u64, LabError> {
     let files = fs::read_dir(dir).doing(|| format!("cannot read {}", dir.display()))?;
     let logs = files.filter_map(Result::ok).filter(|file| {
         let name = file.file_name();
         name.to_string_lossy().starts_with("log.")
     });
     let sizes = logs.filter_map(|file| file.metadata().ok());
-    Ok(sizes.map(|metadata| metadata.blocks() * BLOCK).sum())
+    Ok(sizes.map(|metadata| metadata.blocks() * BLOCK_BYTES).sum())
 }

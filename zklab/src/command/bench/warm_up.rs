@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::subject::Subject;
-use crate::bench::{self, Plan, WarmUp, WarmUpDetector, Work};
-use crate::cli::bench::{BenchArgs, Mode};
-use crate::failure::Failure;
+use super::target::BenchTarget;
+use crate::bench::{self, BenchPlan, WarmUp, WarmUpDetector, Workload};
+use crate::cli::bench::{BenchArgs, BenchMode};
+use crate::error::LabError;
 
 /// Minimum seconds for a server that has run this workload before.
 const WARM_SECONDS_MIN: usize = 3;
@@ -21,43 +21,48 @@ const TXN_BYTES: u64 = 100;
 /// Returns the detector for one round, or `None` if the warm-up has a fixed duration.
 pub(super) fn detector(
     args: &BenchArgs,
-    plan: &Plan,
-    subject: &Subject,
+    plan: &BenchPlan,
+    target: &BenchTarget,
     is_cold: bool,
 ) -> Option<WarmUpDetector> {
     // The rate of heartbeats is set by the session timeout, not by the server.
-    let factor = args.warm_up_factor.filter(|_| args.mode != Mode::Idle)?;
-    let seconds_min = match (is_cold, subject.is_zkd) {
+    let factor = args
+        .warm_up_factor
+        .filter(|_| args.mode != BenchMode::Idle)?;
+    let seconds_min = match (is_cold, target.is_zkd) {
         (false, _) => WARM_SECONDS_MIN,
         (true, true) => ZKD_SECONDS_MIN,
         (true, false) => JVM_SECONDS_MIN,
     };
     let writes_max = WRITTEN_BYTES_MAX / (plan.size as u64 + TXN_BYTES);
     let ops_max = match plan.work {
-        Work::Read | Work::Children => u64::MAX,
+        Workload::Read | Workload::Children => u64::MAX,
         // An operation of these modes is an event or a session, not a write of `--size` bytes.
-        _ if matches!(args.mode, Mode::Watch | Mode::Churn) => u64::MAX,
-        Work::Mix { reads, writes } => {
+        _ if matches!(args.mode, BenchMode::Watch | BenchMode::Churn) => u64::MAX,
+        Workload::Mix { reads, writes } => {
             let (reads, writes) = (u64::from(reads), u64::from(writes));
             (writes_max * (reads + writes))
                 .checked_div(writes)
                 .unwrap_or(u64::MAX)
         }
-        Work::Multi { parts } => writes_max / u64::from(parts),
-        Work::Write | Work::Create => writes_max,
+        Workload::Multi { parts } => writes_max / u64::from(parts),
+        Workload::Write | Workload::Create => writes_max,
     };
     Some(WarmUpDetector::new(
         seconds_min,
         ops_max,
         factor.into(),
-        &subject.pids,
+        &target.pids,
     ))
 }
 
 /// Warms up with runs of one second, each of which deletes its znodes. A continuous `create`
 /// workload would leave a larger tree on the server that warms up longer.
-pub(super) fn in_short_runs(plan: &Plan, detector: &mut WarmUpDetector) -> Result<(), Failure> {
-    let second = Plan {
+pub(super) fn in_short_runs(
+    plan: &BenchPlan,
+    detector: &mut WarmUpDetector,
+) -> Result<(), LabError> {
+    let second = BenchPlan {
         warm_up: Duration::ZERO,
         length: Duration::from_secs(1),
         ..plan.clone()
@@ -69,7 +74,7 @@ pub(super) fn in_short_runs(plan: &Plan, detector: &mut WarmUpDetector) -> Resul
 }
 
 /// Returns the record of a warm-up of fixed duration.
-pub(super) fn fixed(plan: &Plan) -> WarmUp {
+pub(super) fn fixed(plan: &BenchPlan) -> WarmUp {
     WarmUp {
         seconds: plan.warm_up.as_secs_f64(),
         stable: None,

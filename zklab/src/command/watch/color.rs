@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn each_stands_out_from_black_and_from_white() {
+    fn colors_contrast_with_black_and_white() {
         for color in [RED, GREEN, BLUE, CYAN, MAGENTA, ORANGE, GRAY] {
             let light = luminance(color) + 0.05;
             let (on_black, on_white) = (light / 0.05, 1.05 / light);

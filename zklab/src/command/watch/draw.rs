@@ -7,36 +7,36 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
-use super::screen::{Lane, Screen};
+use super::model::{NodeLane, ViewModel};
 use crate::command::events;
 use crate::ensemble::status::Status;
-use crate::report::run::{Fault, LaneState};
+use crate::report::run::{FaultSpan, LaneState};
 
 /// Column at which the lanes and plots start. Labels are to its left.
-const LEFT: u16 = 22;
+const LABEL_WIDTH: u16 = 22;
 /// Minimum terminal size: columns and rows.
-const LEAST: (u16, u16) = (60, 16);
+const MIN_SIZE: (u16, u16) = (60, 16);
 /// Height of a plot in rows.
-const PLOT: u16 = 3;
+const PLOT_ROWS: u16 = 3;
 /// Number of rows used by everything except the lanes and the events.
-const FIXED: u16 = 12;
+const FIXED_ROWS: u16 = 12;
 
 /// Text writer that clips at the edges of its area.
-struct Pen<'b> {
+struct Painter<'b> {
     buffer: &'b mut Buffer,
     area: Rect,
 }
 
-impl Pen<'_> {
+impl Painter<'_> {
     /// Writes `text` at column `x` and row `y` of the area. Returns the column after the text.
     fn put(&mut self, x: u16, y: u16, text: &str, style: Style) -> u16 {
         if y >= self.area.height || x >= self.area.width {
             return x;
         }
-        let room = usize::from(self.area.width - x);
-        let (end, _) = self
-            .buffer
-            .set_stringn(self.area.x + x, self.area.y + y, text, room, style);
+        let available = usize::from(self.area.width - x);
+        let (end, _) =
+            self.buffer
+                .set_stringn(self.area.x + x, self.area.y + y, text, available, style);
         end - self.area.x
     }
 }
@@ -54,20 +54,22 @@ fn bold() -> Style {
 }
 
 /// Draws the whole view.
-pub(super) fn screen(screen: &Screen, area: Rect, buffer: &mut Buffer) {
-    let mut pen = Pen { buffer, area };
-    if area.width < LEAST.0 || area.height < LEAST.1 {
+pub(super) fn screen(screen: &ViewModel, area: Rect, buffer: &mut Buffer) {
+    let mut pen = Painter { buffer, area };
+    if area.width < MIN_SIZE.0 || area.height < MIN_SIZE.1 {
         let text = format!(
             "the terminal is too small: at least {} × {}",
-            LEAST.0, LEAST.1
+            MIN_SIZE.0, MIN_SIZE.1
         );
         pen.put(0, 0, &text, plain());
         pen.put(0, 1, "q quits", dim());
         return;
     }
     header(&mut pen, screen);
-    let room = usize::from(area.height - FIXED).saturating_sub(2).max(1);
-    let shown = screen.lanes.len().min(room);
+    let lanes_max = usize::from(area.height - FIXED_ROWS)
+        .saturating_sub(2)
+        .max(1);
+    let shown = screen.lanes.len().min(lanes_max);
     // Scroll so that the selected lane is visible.
     let first = screen
         .selected
@@ -78,19 +80,19 @@ pub(super) fn screen(screen: &Screen, area: Rect, buffer: &mut Buffer) {
         y += 1;
     }
     let hidden = screen.lanes.len() - shown;
-    standing(&mut pen, screen, hidden, y);
+    active_faults(&mut pen, screen, hidden, y);
     rates(&mut pen, screen, y + 1);
-    latencies(&mut pen, screen, y + 1 + PLOT);
-    let top = y + 1 + 2 * PLOT;
+    latencies(&mut pen, screen, y + 1 + PLOT_ROWS);
+    let top = y + 1 + 2 * PLOT_ROWS;
     let bottom = area.height - 2;
-    happened(&mut pen, screen, top, bottom);
+    recent_events(&mut pen, screen, top, bottom);
     footer(&mut pen, screen, bottom);
     if screen.help {
         help(&mut pen);
     }
 }
 
-fn header(pen: &mut Pen<'_>, screen: &Screen) {
+fn header(pen: &mut Painter<'_>, screen: &ViewModel) {
     let reversed = bold().add_modifier(Modifier::REVERSED);
     let mut x = pen.put(0, 0, " zklab watch ", reversed);
     x = pen.put(x + 1, 0, screen.lab(), bold());
@@ -102,7 +104,7 @@ fn header(pen: &mut Pen<'_>, screen: &Screen) {
         "{} · net {} · up {}",
         status.server,
         status.net,
-        crate::report::age(status.up_ms)
+        crate::report::format_uptime(status.up_ms)
     );
     let (text, style) = match quorum(screen, status) {
         Ok(text) => (text, plain().fg(GREEN)),
@@ -110,24 +112,24 @@ fn header(pen: &mut Pen<'_>, screen: &Screen) {
     };
     let text = format!(" {text} ");
     let length = |text: &str| u16::try_from(text.chars().count()).unwrap_or(u16::MAX);
-    let place = pen.area.width.saturating_sub(length(&text));
+    let right_x = pen.area.width.saturating_sub(length(&text));
     // Show the longest variant that fits; truncated text would be useless.
     for about in [about, status.server.clone()] {
-        if (x + 2).saturating_add(length(&about)) <= place {
+        if (x + 2).saturating_add(length(&about)) <= right_x {
             pen.put(x + 2, 0, &about, plain());
             break;
         }
     }
-    pen.put(place, 0, &text, style);
+    pen.put(right_x, 0, &text, style);
     ruler(pen, screen);
 }
 
 /// Returns the quorum status (`Ok`), or why writes are unavailable (`Err`). A partitioned leader
 /// and its followers notice only after a while, so a blocked probe write takes precedence.
-fn quorum(screen: &Screen, status: &Status) -> Result<String, String> {
+fn quorum(screen: &ViewModel, status: &Status) -> Result<String, String> {
     let voters = format!("{}/{}", status.have, status.voters);
     match (status.leader, status.epoch) {
-        _ if screen.writes_wait() => Err("no quorum: writes blocked".to_owned()),
+        _ if screen.is_write_blocked() => Err("no quorum: writes blocked".to_owned()),
         (None, _) => Err(format!("no leader  {voters} voters")),
         _ if !status.quorum => Err(format!("no quorum  {voters} voters")),
         (Some(leader), None) => Ok(format!("quorum {voters}  leader {leader}")),
@@ -138,8 +140,8 @@ fn quorum(screen: &Screen, status: &Status) -> Result<String, String> {
 }
 
 /// Draws the time axis, in seconds before now.
-fn ruler(pen: &mut Pen<'_>, screen: &Screen) {
-    let width = pen.area.width - LEFT;
+fn ruler(pen: &mut Painter<'_>, screen: &ViewModel) {
+    let width = pen.area.width - LABEL_WIDTH;
     let mut back = 12;
     while back < width {
         let us = u64::from(back) * screen.column_us();
@@ -170,7 +172,7 @@ fn glyph(state: Option<LaneState>) -> (&'static str, Style) {
 }
 
 /// Returns the time interval that a column covers.
-fn span(screen: &Screen, column: u16, columns: u16) -> Option<(u64, u64)> {
+fn span(screen: &ViewModel, column: u16, columns: u16) -> Option<(u64, u64)> {
     let width = screen.column_us();
     // Columns are aligned to fixed times, so that their contents do not flicker while scrolling.
     let edge = screen.edge_us() / width + 1;
@@ -179,7 +181,7 @@ fn span(screen: &Screen, column: u16, columns: u16) -> Option<(u64, u64)> {
     Some((begin, begin + width))
 }
 
-fn draw_lane(pen: &mut Pen<'_>, screen: &Screen, lane: &Lane, selected: bool, y: u16) {
+fn draw_lane(pen: &mut Painter<'_>, screen: &ViewModel, lane: &NodeLane, selected: bool, y: u16) {
     let now = lane.now();
     let mark = if selected { "▶" } else { " " };
     let style = if selected {
@@ -189,17 +191,19 @@ fn draw_lane(pen: &mut Pen<'_>, screen: &Screen, lane: &Lane, selected: bool, y:
     };
     pen.put(0, y, mark, bold());
     pen.put(1, y, &lane.node, style);
-    let word = now.map_or("", LaneState::word);
-    pen.put(5, y, word, glyph(now).1);
+    let label = now.map_or("", LaneState::as_str);
+    pen.put(5, y, label, glyph(now).1);
     let lag = lane.status.as_ref().and_then(|status| status.lag);
     if let Some(lag) = lag.filter(|lag| *lag > 0) {
         pen.put(14, y, &format!("{:>7}", format!("-{lag}")), plain().fg(RED));
     }
-    let columns = pen.area.width - LEFT;
-    let faults: Vec<&Fault> = screen
+    let columns = pen.area.width - LABEL_WIDTH;
+    let faults: Vec<&FaultSpan> = screen
         .faults
         .iter()
-        .filter(|fault| fault.hits(&lane.node) && !matches!(fault.what.as_str(), "kill" | "pause"))
+        .filter(|fault| {
+            fault.affects(&lane.node) && !matches!(fault.what.as_str(), "kill" | "pause")
+        })
         .collect();
     for column in 0..columns {
         let Some((from, to)) = span(screen, column, columns) else {
@@ -213,23 +217,23 @@ fn draw_lane(pen: &mut Pen<'_>, screen: &Screen, lane: &Lane, selected: bool, y:
             // The glyph shows the node's state; red marks an active fault.
             style = style.fg(RED);
         }
-        pen.put(LEFT + column, y, letter, style);
+        pen.put(LABEL_WIDTH + column, y, letter, style);
     }
 }
 
-fn standing(pen: &mut Pen<'_>, screen: &Screen, hidden: usize, y: u16) {
-    let stands: Vec<String> = screen
+fn active_faults(pen: &mut Painter<'_>, screen: &ViewModel, hidden: usize, y: u16) {
+    let active: Vec<String> = screen
         .faults
         .iter()
         .filter(|fault| fault.stands && fault.what != "kill")
-        .map(Fault::name)
+        .map(FaultSpan::name)
         .collect();
-    let text = if stands.is_empty() {
+    let text = if active.is_empty() {
         "none".to_owned()
     } else {
-        stands.join(" · ")
+        active.join(" · ")
     };
-    let style = if stands.is_empty() {
+    let style = if active.is_empty() {
         dim()
     } else {
         plain().fg(RED)
@@ -244,23 +248,23 @@ fn standing(pen: &mut Pen<'_>, screen: &Screen, hidden: usize, y: u16) {
 const BARS: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
 
 /// Draws one bar of a plot that is [`PLOT_ROWS`] high. `share` is its height, from 0 to 1.
-fn bar(pen: &mut Pen<'_>, x: u16, y: u16, share: f64, style: Style) {
-    let eighths = (share.clamp(0.0, 1.0) * f64::from(PLOT) * 8.0).round() as usize;
-    for row in 0..PLOT {
+fn bar(pen: &mut Painter<'_>, x: u16, y: u16, share: f64, style: Style) {
+    let eighths = (share.clamp(0.0, 1.0) * f64::from(PLOT_ROWS) * 8.0).round() as usize;
+    for row in 0..PLOT_ROWS {
         let here = eighths.saturating_sub(usize::from(row) * 8).min(8);
-        pen.put(x, y + PLOT - 1 - row, BARS[here], style);
+        pen.put(x, y + PLOT_ROWS - 1 - row, BARS[here], style);
     }
 }
 
 /// Draws a plot's name, current value and maximum.
-fn title(pen: &mut Pen<'_>, y: u16, name: &str, now: &str, most: &str) {
+fn title(pen: &mut Painter<'_>, y: u16, name: &str, now: &str, max: &str) {
     pen.put(1, y, name, bold());
     pen.put(1, y + 1, now, plain());
-    pen.put(1, y + 2, most, dim());
+    pen.put(1, y + 2, max, dim());
 }
 
-fn rates(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
-    let columns = pen.area.width - LEFT;
+fn rates(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
+    let columns = pen.area.width - LABEL_WIDTH;
     // Average over 1 s around the column, because samples are not aligned with columns.
     let rate_at = |from: u64, to: u64| {
         let (from, to) = (from.saturating_sub(500_000), to + 500_000);
@@ -283,14 +287,14 @@ fn rates(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
     title(pen, y, "writes/s", &now, &format!("{most:.0} max"));
     for (column, value) in (0..columns).zip(&values) {
         if let Some(rate) = value {
-            bar(pen, LEFT + column, y, rate / most, plain().fg(CYAN));
+            bar(pen, LABEL_WIDTH + column, y, rate / most, plain().fg(CYAN));
         }
     }
 }
 
 /// Plots the latency of the probe's writes. A write that is still pending is a red column.
-fn latencies(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
-    let columns = pen.area.width - LEFT;
+fn latencies(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
+    let columns = pen.area.width - LABEL_WIDTH;
     let of = |from: u64, to: u64| {
         let begin = screen.probes.partition_point(|(at, _)| *at < from);
         let probes = screen.probes.range(begin..);
@@ -314,27 +318,27 @@ fn latencies(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
     let now = match values.iter().rev().flatten().next() {
         None => "–".to_owned(),
         Some(None) => "NO REPLY".to_owned(),
-        Some(Some(us)) => format!("{} now", crate::report::time(*us as f64 / 1e3)),
+        Some(Some(us)) => format!("{} now", crate::report::format_ms(*us as f64 / 1e3)),
     };
-    let most_text = format!("{} max", crate::report::time(most as f64 / 1e3));
+    let most_text = format!("{} max", crate::report::format_ms(most as f64 / 1e3));
     title(pen, y, "write latency", &now, &most_text);
     for (column, value) in (0..columns).zip(&values) {
         match value {
             None => {}
             Some(None) => {
-                for row in 0..PLOT {
-                    pen.put(LEFT + column, y + row, "!", bold().fg(RED));
+                for row in 0..PLOT_ROWS {
+                    pen.put(LABEL_WIDTH + column, y + row, "!", bold().fg(RED));
                 }
             }
             Some(Some(us)) => {
                 let share = *us as f64 / most.max(1) as f64;
-                bar(pen, LEFT + column, y, share, plain().fg(ORANGE));
+                bar(pen, LABEL_WIDTH + column, y, share, plain().fg(ORANGE));
             }
         }
     }
 }
 
-fn happened(pen: &mut Pen<'_>, screen: &Screen, top: u16, bottom: u16) {
+fn recent_events(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u16) {
     let rows = usize::from(bottom.saturating_sub(top));
     let edge = screen.edge_us();
     let frozen = screen.frozen_us.is_some();
@@ -354,12 +358,12 @@ fn happened(pen: &mut Pen<'_>, screen: &Screen, top: u16, bottom: u16) {
         let node = event.node.map_or("–".to_owned(), |node| node.to_string());
         pen.put(11, y, &node, bold());
         let kind = event.kind_name();
-        let x = pen.put(15, y, &format!("{kind:<18}"), tone(&kind));
-        pen.put(x + 1, y, &events::text(&event.kind), plain());
+        let x = pen.put(15, y, &format!("{kind:<18}"), event_style(&kind));
+        pen.put(x + 1, y, &events::describe(&event.kind), plain());
     }
 }
 
-fn tone(kind: &str) -> Style {
+fn event_style(kind: &str) -> Style {
     let color = match kind {
         "node.serving" | "leader.elected" | "quorum.regained" | "fault.off" => GREEN,
         "fault.on" | "node.exited" | "quorum.lost" | "node.stepped_down" => RED,
@@ -369,14 +373,14 @@ fn tone(kind: &str) -> Style {
     plain().fg(color)
 }
 
-fn footer(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
+fn footer(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     let target = screen.target().map_or("–", |lane| lane.node.as_str());
     let whose = if screen.selected.is_some() {
         "selected"
     } else {
         "leader"
     };
-    match screen.said() {
+    match screen.message() {
         Some((text, good)) => {
             let color = if good { GREEN } else { RED };
             pen.put(1, y, text, plain().fg(color));
@@ -426,7 +430,7 @@ const HELP: [(&str, &str); 13] = [
     ("█ ▆ ▃", "leader, follower, observer; red: active fault"),
 ];
 
-fn help(pen: &mut Pen<'_>) {
+fn help(pen: &mut Painter<'_>) {
     let width = 62;
     let height = u16::try_from(HELP.len()).unwrap_or(u16::MAX) + 3;
     let x = (pen.area.width.saturating_sub(width)) / 2;

@@ -1,14 +1,14 @@
 //! `zklab watch`: a live terminal view of a lab, with keys that inject faults.
 //!
-//! Three threads collect events, status and probe latencies, and one thread draws. [`screen`] holds
+//! Three threads collect events, status and probe latencies, and one thread draws. [`model`] holds
 //! the displayed state and the key bindings; it depends on neither the terminal nor the lab and is
 //! tested without them. Every action is a request to the supervisor, the same as the commands send.
 
 mod color;
 mod draw;
 mod feed;
+mod model;
 mod record;
-mod screen;
 #[cfg(test)]
 mod tests;
 
@@ -21,41 +21,40 @@ use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event as TerminalEvent, KeyEventKind};
 use ratatui::crossterm::style;
 
-use self::feed::News;
-use self::screen::{Screen, Wish};
+use self::feed::Update;
+use self::model::{KeyAction, ViewModel};
 use super::Context;
 use crate::cli::WatchArgs;
 use crate::clock::now_us;
-use crate::failure::{Context as _, Exit, Failure};
-use crate::report::paint;
-use crate::supervisor::protocol::{Info, Request};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval between two redraws.
-const FRAME: Duration = Duration::from_millis(100);
+const FRAME_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, Failure> {
+pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, LabError> {
     if let Some(name) = args.name {
         context.lab = name;
     }
     if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
-        return Err(Failure::usage(
+        return Err(LabError::usage(
             "watch needs a terminal, but standard input or output is not one",
         )
         .hint("in scripts, use `zklab events --follow` or `zklab status --json`"));
     }
-    if paint::is_dumb() {
+    if crate::report::terminal::color::is_dumb() {
         return Err(
-            Failure::usage("watch needs a full-screen terminal, but TERM is dumb")
+            LabError::usage("watch needs a full-screen terminal, but TERM is dumb")
                 .hint("`zklab events --follow` prints one line per event"),
         );
     }
     style::force_color_output(context.out.paint.on);
-    let info: Info = context.ask(&Request::Info)?;
-    let (sender, news) = channel();
+    let info: LabInfo = context.request(&Request::Info)?;
+    let (sender, updates) = channel();
     feed::start(&context.lab, &info, !args.no_probe, &sender)?;
-    let mut screen = Screen::new(&info);
+    let mut screen = ViewModel::new(&info);
     let mut terminal = ratatui::try_init().doing(|| "cannot initialize the terminal".to_owned())?;
-    let ended = live(&mut terminal, context, &mut screen, &news, &sender);
+    let ended = run_ui(&mut terminal, context, &mut screen, &updates, &sender);
     ratatui::restore();
     let ended = ended?;
     for line in &ended {
@@ -65,21 +64,21 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, Failur
 }
 
 /// Runs the UI loop until the user quits or the lab stops. Returns the lines to print afterwards.
-fn live(
+fn run_ui(
     terminal: &mut DefaultTerminal,
     context: &Context,
-    screen: &mut Screen,
-    news: &Receiver<News>,
-    sender: &Sender<News>,
-) -> Result<Vec<String>, Failure> {
+    screen: &mut ViewModel,
+    updates: &Receiver<Update>,
+    sender: &Sender<Update>,
+) -> Result<Vec<String>, LabError> {
     let cannot = || "cannot use the terminal".to_owned();
-    let mut said = Vec::new();
+    let mut messages = Vec::new();
     loop {
         screen.tick(now_us());
         terminal
             .draw(|frame| draw::screen(screen, frame.area(), frame.buffer_mut()))
             .doing(cannot)?;
-        let next = Instant::now() + FRAME;
+        let next = Instant::now() + FRAME_INTERVAL;
         while event::poll(next.saturating_duration_since(Instant::now())).doing(cannot)? {
             // A resize only needs a redraw.
             let TerminalEvent::Key(key) = event::read().doing(cannot)? else {
@@ -89,33 +88,33 @@ fn live(
                 continue;
             }
             match screen.on_key(key) {
-                Some(Wish::Quit) => return Ok(said),
-                Some(Wish::Do(words)) => {
-                    feed::carry_out(&context.lab, &words, screen.node_count(), sender);
+                Some(KeyAction::Quit) => return Ok(messages),
+                Some(KeyAction::RunStep(step)) => {
+                    feed::submit_step(&context.lab, &step, screen.node_count(), sender);
                 }
-                Some(Wish::Save) => match save(screen) {
+                Some(KeyAction::Save) => match save(screen) {
                     Ok(name) => {
                         let line = format!("saved as {}", name.display());
-                        screen.say(now_us(), line.clone(), true);
-                        said.push(line);
+                        screen.show_message(now_us(), line.clone(), true);
+                        messages.push(line);
                     }
-                    Err(failure) => screen.say(now_us(), failure.cause, false),
+                    Err(failure) => screen.show_message(now_us(), failure.cause, false),
                 },
                 None => {}
             }
             break;
         }
-        while let Ok(one) = news.try_recv() {
+        while let Ok(one) = updates.try_recv() {
             match one {
-                News::Ended(failure) => return failure.map_or(Ok(said), Err),
-                other => screen.take(now_us(), other),
+                Update::Ended(failure) => return failure.map_or(Ok(messages), Err),
+                other => screen.apply(now_us(), other),
             }
         }
     }
 }
 
 /// Saves the recorded actions as a scenario under an unused file name.
-fn save(screen: &Screen) -> Result<PathBuf, Failure> {
+fn save(screen: &ViewModel) -> Result<PathBuf, LabError> {
     let text = record::scenario(screen)?;
     for number in 1.. {
         let name = PathBuf::from(format!("watched-{}-{number}.toml", screen.lab()));
@@ -126,7 +125,7 @@ fn save(screen: &Screen) -> Result<PathBuf, Failure> {
         match made {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => {
-                return Err(Failure::environment(format!(
+                return Err(LabError::environment(format!(
                     "cannot write {}: {error}",
                     name.display()
                 )));

@@ -1,17 +1,17 @@
 //! Saves the actions of an interactive session as a scenario, so that they can be repeated as a
 //! test.
 
-use super::screen::Screen;
-use crate::failure::Failure;
+use super::model::ViewModel;
+use crate::error::LabError;
 
 /// Returns a scenario (TOML) with all actions that succeeded.
 ///
 /// # Errors
 /// Fails if there are none.
-pub(super) fn scenario(screen: &Screen) -> Result<String, Failure> {
-    let deeds = screen.deeds();
-    let Some(first) = deeds.first() else {
-        return Err(Failure::usage("no actions to save yet"));
+pub(super) fn scenario(screen: &ViewModel) -> Result<String, LabError> {
+    let actions = screen.applied_actions();
+    let Some(first) = actions.first() else {
+        return Err(LabError::usage("no actions to save yet"));
     };
     let name = toml::Value::String(format!("recorded in lab {}", screen.lab()));
     let (voters, observers) = screen.members();
@@ -22,10 +22,10 @@ pub(super) fn scenario(screen: &Screen) -> Result<String, Failure> {
          load = {{ clients = 8, rate = 1000 }}\n\
          step = [\n"
     );
-    for deed in &deeds {
-        let at_ms = deed.at_us.saturating_sub(first.at_us) / 1000 + 500;
-        let words = toml::Value::String(deed.words.clone());
-        text.push_str(&format!("  {{ at = \"{at_ms}ms\", do = {words} }},\n"));
+    for action in &actions {
+        let at_ms = action.at_us.saturating_sub(first.at_us) / 1000 + 500;
+        let step = toml::Value::String(action.step.clone());
+        text.push_str(&format!("  {{ at = \"{at_ms}ms\", do = {step} }},\n"));
     }
     text.push_str("]\n");
     Ok(text)

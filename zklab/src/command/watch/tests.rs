@@ -6,15 +6,15 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, json};
 
 use super::draw;
-use super::feed::News;
+use super::feed::Update;
+use super::model::{KeyAction, ViewModel};
 use super::record;
-use super::screen::{Screen, Wish};
-use crate::failure::Failure;
+use crate::error::LabError;
 
 /// Start time of the lab on the monotonic clock.
 const START_US: u64 = 1_000_000_000;
 
-fn info() -> crate::supervisor::protocol::Info {
+fn info() -> crate::supervisor::protocol::LabInfo {
     let nodes: Vec<Value> = (1..=5)
         .map(|n| {
             json!({"id": format!("n{n}"), "addr": format!("127.0.1.{n}:2181"), "membership": "voter",
@@ -25,7 +25,7 @@ fn info() -> crate::supervisor::protocol::Info {
         .unwrap()
 }
 
-fn event(screen: &mut Screen, ms: u64, node: &str, src: &str, rest: Value) {
+fn event(screen: &mut ViewModel, ms: u64, node: &str, src: &str, rest: Value) {
     let mut event = json!({"v": 1, "seq": 1, "t_us": ms * 1000, "lab": "demo", "src": src});
     if !node.is_empty() {
         event["node"] = node.into();
@@ -38,10 +38,10 @@ fn event(screen: &mut Screen, ms: u64, node: &str, src: &str, rest: Value) {
         .unwrap()
         .extend(rest.as_object().unwrap().clone());
     let event = serde_json::from_value(event).unwrap();
-    screen.take(START_US + ms * 1000, News::Event(event));
+    screen.apply(START_US + ms * 1000, Update::Event(event));
 }
 
-fn status(screen: &mut Screen, ms: u64, leader: &str, zxid: u64, down: &str) {
+fn status(screen: &mut ViewModel, ms: u64, leader: &str, zxid: u64, down: &str) {
     let nodes: Vec<Value> = (1..=5)
         .map(|n| {
             let id = format!("n{n}");
@@ -60,21 +60,21 @@ fn status(screen: &mut Screen, ms: u64, leader: &str, zxid: u64, down: &str) {
         "nodes": nodes, "quorum": true, "have": if down.is_empty() { 5 } else { 4 }, "need": 3, "voters": 5,
         "leader": leader, "epoch": zxid >> 32, "up_ms": ms});
     let status = serde_json::from_value(status).unwrap();
-    screen.take(START_US + ms * 1000, News::Status(Box::new(status)));
+    screen.apply(START_US + ms * 1000, Update::Status(Box::new(status)));
 }
 
 /// Returns the model after 10 s in which five nodes start, the leader is killed and another node is
 /// isolated.
-fn lived() -> Screen {
-    let mut screen = Screen::new(&info());
-    begin(&mut screen);
-    reelect(&mut screen);
-    go_on(&mut screen);
+fn sample_model() -> ViewModel {
+    let mut screen = ViewModel::new(&info());
+    add_startup(&mut screen);
+    add_failover(&mut screen);
+    add_faults(&mut screen);
     screen.tick(START_US + 10_000_000);
     screen
 }
 
-fn begin(screen: &mut Screen) {
+fn add_startup(screen: &mut ViewModel) {
     status(screen, 500, "n5", 0x1_0000_0010, "");
     for node in ["n1", "n2", "n3", "n4", "n5"] {
         event(
@@ -109,9 +109,9 @@ fn begin(screen: &mut Screen) {
             "",
         );
         let at_us = START_US + (500 + turn * 100) * 1000;
-        screen.take(
+        screen.apply(
             at_us,
-            News::Probe {
+            Update::Probe {
                 at_us,
                 took_us: Some(1200 + turn * 40),
             },
@@ -119,7 +119,7 @@ fn begin(screen: &mut Screen) {
     }
 }
 
-fn reelect(screen: &mut Screen) {
+fn add_failover(screen: &mut ViewModel) {
     event(
         screen,
         4500,
@@ -135,9 +135,9 @@ fn reelect(screen: &mut Screen) {
         json!({"kind": "node.exited", "code": null, "signal": 9, "expected": true}),
     );
     let at_us = START_US + 4_520_000;
-    screen.take(
+    screen.apply(
         at_us,
-        News::Probe {
+        Update::Probe {
             at_us,
             took_us: None,
         },
@@ -168,7 +168,7 @@ fn reelect(screen: &mut Screen) {
     );
 }
 
-fn go_on(screen: &mut Screen) {
+fn add_faults(screen: &mut ViewModel) {
     event(
         screen,
         7000,
@@ -192,9 +192,9 @@ fn go_on(screen: &mut Screen) {
             "n5",
         );
         let at_us = START_US + (4500 + turn * 100) * 1000;
-        screen.take(
+        screen.apply(
             at_us,
-            News::Probe {
+            Update::Probe {
                 at_us,
                 took_us: (turn > 5).then_some(900),
             },
@@ -209,7 +209,7 @@ fn go_on(screen: &mut Screen) {
     );
 }
 
-fn picture(screen: &Screen, width: u16, height: u16) -> String {
+fn render(screen: &ViewModel, width: u16, height: u16) -> String {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
     terminal
         .draw(|frame| draw::screen(screen, frame.area(), frame.buffer_mut()))
@@ -223,40 +223,43 @@ fn picture(screen: &Screen, width: u16, height: u16) -> String {
 }
 
 #[track_caller]
-fn is_golden(name: &str, picture: &str) {
+fn assert_golden(name: &str, rendered: &str) {
     let file = format!("{}/testdata/watch/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("ZKD_REWRITE").is_some() {
-        std::fs::write(&file, picture).unwrap();
+        std::fs::write(&file, rendered).unwrap();
     }
     let golden = std::fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(picture, golden, "{name} (set ZKD_REWRITE=1 to update the golden file)");
+    assert_eq!(
+        rendered, golden,
+        "{name} (set ZKD_REWRITE=1 to update the golden file)"
+    );
 }
 
-fn press(screen: &mut Screen, key: KeyCode) -> Option<Wish> {
+fn press(screen: &mut ViewModel, key: KeyCode) -> Option<KeyAction> {
     screen.on_key(KeyEvent::new(key, KeyModifiers::NONE))
 }
 
-fn type_(screen: &mut Screen, key: char) -> Option<Wish> {
+fn type_(screen: &mut ViewModel, key: char) -> Option<KeyAction> {
     press(screen, KeyCode::Char(key))
 }
 
 #[test]
-fn the_picture_of_a_lab() {
-    let mut screen = lived();
-    is_golden("80x24", &picture(&screen, 80, 24));
-    is_golden("120x32", &picture(&screen, 120, 32));
+fn view_matches_golden_files() {
+    let mut screen = sample_model();
+    assert_golden("80x24", &render(&screen, 80, 24));
+    assert_golden("120x32", &render(&screen, 120, 32));
     press(&mut screen, KeyCode::Down);
     type_(&mut screen, ' ');
     type_(&mut screen, '?');
-    is_golden("help", &picture(&screen, 80, 24));
-    assert!(picture(&screen, 50, 10).contains("the terminal is too small: at least 60 × 16"));
+    assert_golden("help", &render(&screen, 80, 24));
+    assert!(render(&screen, 50, 10).contains("the terminal is too small: at least 60 × 16"));
 }
 
 #[test]
-fn a_frozen_picture_stays_while_the_lab_goes_on() {
-    let mut screen = lived();
+fn frozen_view_does_not_change() {
+    let mut screen = sample_model();
     type_(&mut screen, ' ');
-    let frozen = picture(&screen, 100, 30);
+    let frozen = render(&screen, 100, 30);
     screen.tick(START_US + 15_000_000);
     event(
         &mut screen,
@@ -265,18 +268,18 @@ fn a_frozen_picture_stays_while_the_lab_goes_on() {
         "zkd",
         json!({"kind": "leader.elected", "epoch": 9}),
     );
-    assert_eq!(picture(&screen, 100, 30), frozen);
+    assert_eq!(render(&screen, 100, 30), frozen);
     type_(&mut screen, ' ');
-    assert!(picture(&screen, 100, 30).contains("epoch 9"));
+    assert!(render(&screen, 100, 30).contains("epoch 9"));
 }
 
 #[test]
-fn there_is_no_quorum_while_no_write_is_answered() {
-    let mut screen = lived();
+fn blocked_write_shows_no_quorum() {
+    let mut screen = sample_model();
     let mut probe = |took_us| {
         let at_us = START_US + 10_000_000;
-        screen.take(at_us, News::Probe { at_us, took_us });
-        picture(&screen, 80, 24)
+        screen.apply(at_us, Update::Probe { at_us, took_us });
+        render(&screen, 80, 24)
     };
     // The probe takes precedence over the status that the servers report.
     assert!(probe(None).contains("no quorum: writes blocked"));
@@ -285,28 +288,28 @@ fn there_is_no_quorum_while_no_write_is_answered() {
 
 #[test]
 fn keys_act_on_the_leader_until_a_node_is_selected() {
-    let mut screen = lived();
-    let deed = |words: &str| Some(Wish::Do(words.to_owned()));
-    assert_eq!(type_(&mut screen, 'k'), deed("kill n4"));
-    assert_eq!(type_(&mut screen, 'i'), deed("isolate n4"));
+    let mut screen = sample_model();
+    let action = |step: &str| Some(KeyAction::RunStep(step.to_owned()));
+    assert_eq!(type_(&mut screen, 'k'), action("kill n4"));
+    assert_eq!(type_(&mut screen, 'i'), action("isolate n4"));
     press(&mut screen, KeyCode::Up);
-    assert_eq!(type_(&mut screen, 'k'), deed("start n5"), "it is down");
+    assert_eq!(type_(&mut screen, 'k'), action("start n5"), "it is down");
     press(&mut screen, KeyCode::Up);
-    assert_eq!(type_(&mut screen, 'p'), deed("pause n4"));
+    assert_eq!(type_(&mut screen, 'p'), action("pause n4"));
     press(&mut screen, KeyCode::Esc);
-    assert_eq!(type_(&mut screen, 'h'), deed("heal"));
-    assert_eq!(type_(&mut screen, 's'), Some(Wish::Save));
-    assert_eq!(type_(&mut screen, 'q'), Some(Wish::Quit));
+    assert_eq!(type_(&mut screen, 'h'), action("heal"));
+    assert_eq!(type_(&mut screen, 's'), Some(KeyAction::Save));
+    assert_eq!(type_(&mut screen, 'q'), Some(KeyAction::Quit));
     let interrupt = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
-    assert_eq!(screen.on_key(interrupt), Some(Wish::Quit));
+    assert_eq!(screen.on_key(interrupt), Some(KeyAction::Quit));
 }
 
 #[test]
-fn without_a_leader_keys_say_so() {
-    let mut screen = Screen::new(&info());
+fn key_without_leader_shows_error() {
+    let mut screen = ViewModel::new(&info());
     assert_eq!(type_(&mut screen, 'k'), None);
     assert_eq!(
-        screen.said(),
+        screen.message(),
         Some((
             "there is no leader; select a node with the arrow keys",
             false
@@ -315,29 +318,38 @@ fn without_a_leader_keys_say_so() {
 }
 
 #[test]
-fn what_was_done_and_worked_becomes_a_scenario() {
-    let mut screen = lived();
+fn successful_actions_are_saved_as_scenario() {
+    let mut screen = sample_model();
     assert!(record::scenario(&screen).is_err(), "no actions to save");
-    let mut done = |key: char, words: &str, at_ms: u64, result: Result<String, Failure>| {
+    let mut done = |key: char, words: &str, at_ms: u64, result: Result<String, LabError>| {
         screen.tick(START_US + at_ms * 1000);
-        assert_eq!(type_(&mut screen, key), Some(Wish::Do(words.to_owned())));
+        assert_eq!(
+            type_(&mut screen, key),
+            Some(KeyAction::RunStep(words.to_owned()))
+        );
         let words = words.to_owned();
-        screen.take(START_US + at_ms * 1000, News::Done { words, result });
+        screen.apply(
+            START_US + at_ms * 1000,
+            Update::Done {
+                step: words,
+                result,
+            },
+        );
     };
     done('k', "kill n4", 10_000, Ok("n4 killed".to_owned()));
     done(
         'i',
         "isolate n4",
         10_700,
-        Err(Failure::usage("no links here")),
+        Err(LabError::usage("no links here")),
     );
     done('h', "heal", 11_250, Ok("healed f2".to_owned()));
-    assert_eq!(screen.said(), Some(("heal: healed f2", true)));
+    assert_eq!(screen.message(), Some(("heal: healed f2", true)));
     let text = record::scenario(&screen).unwrap();
     assert!(text.contains(
         "{ at = \"500ms\", do = \"kill leader\" },\n  { at = \"1750ms\", do = \"heal\" },"
     ));
-    let scenario = crate::scenario::file::Scenario::parse("saved.toml", &text).unwrap();
+    let scenario = crate::scenario::spec::Scenario::parse("saved.toml", &text).unwrap();
     assert_eq!(scenario.name, "recorded in lab demo");
     assert_eq!(scenario.steps.len(), 2);
 }

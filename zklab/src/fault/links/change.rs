@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::link::LinkFaults;
 
+#[doc(hidden)]
+pub use crate::compat::in_fault_links_change::*;
+
 /// Partial update of a link's fault settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -38,23 +41,23 @@ impl LinkChange {
     /// Returns true if this change sets every field that `other` sets.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
-        fn is_said<T>(new: Option<T>, old: Option<T>) -> bool {
+        fn overrides<T>(new: Option<T>, old: Option<T>) -> bool {
             new.is_some() || old.is_none()
         }
-        is_said(self.delay_us, other.delay_us)
-            && is_said(self.jitter_us, other.jitter_us)
-            && is_said(self.loss, other.loss)
-            && is_said(self.burst, other.burst)
-            && is_said(self.duplicate, other.duplicate)
-            && is_said(self.reorder, other.reorder)
-            && is_said(self.corrupt, other.corrupt)
-            && is_said(self.rate_bps, other.rate_bps)
-            && is_said(self.queue_bytes, other.queue_bytes)
+        overrides(self.delay_us, other.delay_us)
+            && overrides(self.jitter_us, other.jitter_us)
+            && overrides(self.loss, other.loss)
+            && overrides(self.burst, other.burst)
+            && overrides(self.duplicate, other.duplicate)
+            && overrides(self.reorder, other.reorder)
+            && overrides(self.corrupt, other.corrupt)
+            && overrides(self.rate_bps, other.rate_bps)
+            && overrides(self.queue_bytes, other.queue_bytes)
     }
 
     /// Returns this change with its unset fields taken from `other`.
     #[must_use]
-    pub fn over(&self, other: &Self) -> Self {
+    pub fn with_defaults(&self, other: &Self) -> Self {
         Self {
             delay_us: self.delay_us.or(other.delay_us),
             jitter_us: self.jitter_us.or(other.jitter_us),
@@ -71,23 +74,32 @@ impl LinkChange {
     /// Returns a short description, such as `delay 20ms, loss 1%`.
     #[must_use]
     pub fn brief(&self) -> String {
-        let mut words = Vec::new();
-        words.extend(self.delay_us.map(|us| format!("delay {}", span(us))));
-        words.extend(self.jitter_us.map(|us| format!("jitter {}", span(us))));
-        words.extend(self.loss.map(|one| format!("loss {}", percent(one))));
-        words.extend(self.burst.map(|length| format!("burst {length}")));
-        words.extend(self.duplicate.map(|one| format!("dup {}", percent(one))));
-        words.extend(self.reorder.map(|one| format!("reorder {}", percent(one))));
-        words.extend(self.corrupt.map(|one| format!("corrupt {}", percent(one))));
-        words.extend(self.rate_bps.map(|bps| format!("rate {}", bits(bps))));
-        words.extend(self.queue_bytes.map(|bytes| format!("queue {bytes}")));
-        words.join(", ")
+        let mut parts = Vec::new();
+        parts.extend(
+            self.delay_us
+                .map(|us| format!("delay {}", format_duration(us))),
+        );
+        parts.extend(
+            self.jitter_us
+                .map(|us| format!("jitter {}", format_duration(us))),
+        );
+        parts.extend(self.loss.map(|one| format!("loss {}", percent(one))));
+        parts.extend(self.burst.map(|length| format!("burst {length}")));
+        parts.extend(self.duplicate.map(|one| format!("dup {}", percent(one))));
+        parts.extend(self.reorder.map(|one| format!("reorder {}", percent(one))));
+        parts.extend(self.corrupt.map(|one| format!("corrupt {}", percent(one))));
+        parts.extend(
+            self.rate_bps
+                .map(|bps| format!("rate {}", format_rate(bps))),
+        );
+        parts.extend(self.queue_bytes.map(|bytes| format!("queue {bytes}")));
+        parts.join(", ")
     }
 
     /// Applies the change to a link's settings.
     pub fn apply(&self, to: &mut LinkFaults) {
-        fn put<T: Copy>(place: &mut T, value: Option<T>) {
-            *place = value.unwrap_or(*place);
+        fn put<T: Copy>(field: &mut T, value: Option<T>) {
+            *field = value.unwrap_or(*field);
         }
         put(&mut to.delay_us, self.delay_us);
         put(&mut to.jitter_us, self.jitter_us);
@@ -103,14 +115,14 @@ impl LinkChange {
 
 /// Formats a probability, such as `1%`.
 #[must_use]
-pub fn percent(chance: f64) -> String {
+pub fn percent(probability: f64) -> String {
     // Two decimal places are enough to reproduce typical input.
-    format!("{}%", (chance * 10_000.0).round() / 100.0)
+    format!("{}%", (probability * 10_000.0).round() / 100.0)
 }
 
 /// Formats a duration, such as `20ms` or `1500µs`.
 #[must_use]
-pub fn span(us: u64) -> String {
+pub fn format_duration(us: u64) -> String {
     if us.is_multiple_of(1000) {
         format!("{}ms", us / 1000)
     } else {
@@ -120,7 +132,7 @@ pub fn span(us: u64) -> String {
 
 /// Formats a bit rate, such as `10mbit`.
 #[must_use]
-pub fn bits(bps: u64) -> String {
+pub fn format_rate(bps: u64) -> String {
     match bps {
         _ if bps.is_multiple_of(1_000_000_000) => format!("{}gbit", bps / 1_000_000_000),
         _ if bps.is_multiple_of(1_000_000) => format!("{}mbit", bps / 1_000_000),
@@ -133,7 +145,7 @@ pub fn bits(bps: u64) -> String {
 ///
 /// # Errors
 /// Fails if the text is not a number between 0 and 1 (100 %).
-pub fn chance(text: &str) -> Result<f64, String> {
+pub fn parse_probability(text: &str) -> Result<f64, String> {
     let (number, scale) = match text.strip_suffix('%') {
         Some(number) => (number.trim(), 100.0),
         None => (text, 1.0),
@@ -141,9 +153,9 @@ pub fn chance(text: &str) -> Result<f64, String> {
     let number: f64 = number
         .parse()
         .map_err(|_| format!("{text:?} is not a probability such as 1% or 0.01"))?;
-    let chance = number / scale;
-    if (0.0..=1.0).contains(&chance) {
-        Ok(chance)
+    let probability = number / scale;
+    if (0.0..=1.0).contains(&probability) {
+        Ok(probability)
     } else {
         Err(format!("{text:?} is not between 0 and 100%"))
     }
@@ -153,9 +165,9 @@ pub fn chance(text: &str) -> Result<f64, String> {
 ///
 /// # Errors
 /// Fails if the text is not a positive rate with a unit.
-pub fn rate(text: &str) -> Result<u64, String> {
+pub fn parse_rate(text: &str) -> Result<u64, String> {
     let units = [("gbit", 1e9), ("mbit", 1e6), ("kbit", 1e3), ("bit", 1.0)];
-    scaled(text, &units)
+    parse_scaled(text, &units)
         .filter(|bits| *bits > 0)
         .ok_or_else(|| format!("{text:?} is not a rate such as 10mbit, 500kbit or 1gbit"))
 }
@@ -164,8 +176,8 @@ pub fn rate(text: &str) -> Result<u64, String> {
 ///
 /// # Errors
 /// Fails if the text is not a valid size.
-pub fn size(text: &str) -> Result<u64, String> {
-    scaled(text, &[("m", 1_048_576.0), ("k", 1024.0), ("", 1.0)])
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    parse_scaled(text, &[("m", 1_048_576.0), ("k", 1024.0), ("", 1.0)])
         .ok_or_else(|| format!("{text:?} is not a size such as 64k, 1m or 1500"))
 }
 
@@ -173,14 +185,14 @@ pub fn size(text: &str) -> Result<u64, String> {
 ///
 /// # Errors
 /// Fails if the text is not a number from 1 to 1,000,000.
-pub fn burst(text: &str) -> Result<f64, String> {
+pub fn parse_burst(text: &str) -> Result<f64, String> {
     text.parse()
         .ok()
         .filter(|length| (1.0..=1e6).contains(length))
         .ok_or_else(|| format!("{text:?} is not a mean burst length such as 5"))
 }
 
-fn scaled(text: &str, units: &[(&str, f64)]) -> Option<u64> {
+fn parse_scaled(text: &str, units: &[(&str, f64)]) -> Option<u64> {
     let lower = text.to_lowercase();
     let (number, scale) = units
         .iter()
@@ -195,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_leaves_the_rest_as_it_is() {
+    fn change_keeps_unset_fields() {
         let mut link = LinkFaults {
             loss: 0.5,
             delay_us: 7,
@@ -211,21 +223,21 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_read_with_their_units_and_nonsense_is_refused() {
-        assert_eq!(chance("1%"), Ok(0.01));
-        assert_eq!(chance("0.25"), Ok(0.25));
-        assert_eq!(rate("10mbit"), Ok(10_000_000));
-        assert_eq!(rate("1.5Gbit"), Ok(1_500_000_000));
-        assert_eq!(size("64k"), Ok(65_536));
-        assert_eq!(size("1500"), Ok(1500));
-        assert_eq!(burst("5"), Ok(5.0));
+    fn parses_units_and_rejects_invalid_amounts() {
+        assert_eq!(parse_probability("1%"), Ok(0.01));
+        assert_eq!(parse_probability("0.25"), Ok(0.25));
+        assert_eq!(parse_rate("10mbit"), Ok(10_000_000));
+        assert_eq!(parse_rate("1.5Gbit"), Ok(1_500_000_000));
+        assert_eq!(parse_size("64k"), Ok(65_536));
+        assert_eq!(parse_size("1500"), Ok(1500));
+        assert_eq!(parse_burst("5"), Ok(5.0));
         for wrong in ["", "x", "101%", "-1%", "1.1", "NaN", "inf"] {
-            assert!(chance(wrong).is_err(), "{wrong}");
+            assert!(parse_probability(wrong).is_err(), "{wrong}");
         }
         for wrong in ["", "10", "mbit", "-1mbit", "0bit", "1e30gbit", "10mb"] {
-            assert!(rate(wrong).is_err(), "{wrong}");
+            assert!(parse_rate(wrong).is_err(), "{wrong}");
         }
-        assert!(size("64q").is_err() && size("-1").is_err());
-        assert!(burst("0").is_err() && burst("NaN").is_err());
+        assert!(parse_size("64q").is_err() && parse_size("-1").is_err());
+        assert!(parse_burst("0").is_err() && parse_burst("NaN").is_err());
     }
 }

@@ -4,15 +4,18 @@
 //! that override them, and always applies their combined state atomically. Faults can therefore be
 //! injected and healed in any order, and healing one leaves the others intact.
 
-pub mod board;
+pub mod active;
 pub mod change;
 pub mod partition;
 pub mod profile;
+pub mod selector;
 pub mod trace;
-pub mod words;
 
-pub use self::board::Board;
+pub use self::active::LinkFaultSet;
 pub use self::change::LinkChange;
-pub use self::partition::{Clients, Style};
-pub use self::profile::Profile;
-pub use self::trace::Trace;
+pub use self::partition::{ClientScope, PartitionStyle};
+pub use self::profile::LinkProfile;
+pub use self::trace::LinkTrace;
+
+#[doc(hidden)]
+pub use crate::compat::in_fault_links::*;

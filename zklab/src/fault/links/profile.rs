@@ -18,11 +18,14 @@ use toml::Spanned;
 
 use super::change::{self, LinkChange};
 use crate::clock::duration;
-use crate::failure::{Failure, nearest};
-use crate::net::matrix::{GUESTS, Matrix};
+use crate::error::{LabError, closest_match};
+use crate::net::matrix::{FIRST_NON_NODE, LinkMatrix};
+
+#[doc(hidden)]
+pub use crate::compat::in_fault_links_profile::*;
 
 /// Names and TOML sources of the built-in profiles.
-const KNOWN: [(&str, &str); 3] = [
+const BUILT_IN: [(&str, &str); 3] = [
     ("lan", include_str!("profiles/lan.toml")),
     ("wan3", include_str!("profiles/wan3.toml")),
     ("lossy", include_str!("profiles/lossy.toml")),
@@ -36,7 +39,7 @@ const KEYS: [&str; 14] = [
 
 /// Base settings for all links of a lab, organized by site.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Profile {
+pub struct LinkProfile {
     /// Name of the built-in profile, or path of the file.
     pub name: String,
     sites: usize,
@@ -48,114 +51,114 @@ pub struct Profile {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct ProfileFile {
     sites: Option<Spanned<usize>>,
     #[serde(default)]
-    within: Words,
+    within: RawLink,
     #[serde(default)]
-    between: Words,
+    between: RawLink,
     #[serde(default)]
-    pair: Vec<PairWords>,
+    pair: Vec<RawSitePair>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PairWords {
+struct RawSitePair {
     sites: Spanned<[usize; 2]>,
-    link: Words,
+    link: RawLink,
 }
 
-type Word = Option<Spanned<String>>;
+type RawValue = Option<Spanned<String>>;
 
 /// Unparsed settings of a link, with their source positions.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Words {
-    delay: Word,
-    jitter: Word,
-    loss: Word,
-    burst: Word,
-    dup: Word,
-    reorder: Word,
-    corrupt: Word,
-    rate: Word,
-    queue: Word,
+struct RawLink {
+    delay: RawValue,
+    jitter: RawValue,
+    loss: RawValue,
+    burst: RawValue,
+    dup: RawValue,
+    reorder: RawValue,
+    corrupt: RawValue,
+    rate: RawValue,
+    queue: RawValue,
 }
 
 /// Parse error: byte offset and message.
-type Wrong = (usize, String);
+type ParseError = (usize, String);
 
-fn read<T, E: Display>(
-    word: &Word,
-    reader: impl Fn(&str) -> Result<T, E>,
-) -> Result<Option<T>, Wrong> {
-    let Some(word) = word else {
+fn parse_value<T, E: Display>(
+    raw: &RawValue,
+    parser: impl Fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, ParseError> {
+    let Some(word) = raw else {
         return Ok(None);
     };
-    match reader(word.get_ref()) {
+    match parser(word.get_ref()) {
         Ok(value) => Ok(Some(value)),
         Err(error) => Err((word.span().start, error.to_string())),
     }
 }
 
-impl Words {
-    fn change(&self) -> Result<LinkChange, Wrong> {
+impl RawLink {
+    fn parse(&self) -> Result<LinkChange, ParseError> {
         let us = |text: &str| {
             duration(text).map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
         };
         Ok(LinkChange {
-            delay_us: read(&self.delay, us)?,
-            jitter_us: read(&self.jitter, us)?,
-            loss: read(&self.loss, change::chance)?,
-            burst: read(&self.burst, change::burst)?,
-            duplicate: read(&self.dup, change::chance)?,
-            reorder: read(&self.reorder, change::chance)?,
-            corrupt: read(&self.corrupt, change::chance)?,
-            rate_bps: read(&self.rate, change::rate)?,
-            queue_bytes: read(&self.queue, change::size)?,
+            delay_us: parse_value(&self.delay, us)?,
+            jitter_us: parse_value(&self.jitter, us)?,
+            loss: parse_value(&self.loss, change::parse_probability)?,
+            burst: parse_value(&self.burst, change::parse_burst)?,
+            duplicate: parse_value(&self.dup, change::parse_probability)?,
+            reorder: parse_value(&self.reorder, change::parse_probability)?,
+            corrupt: parse_value(&self.corrupt, change::parse_probability)?,
+            rate_bps: parse_value(&self.rate, change::parse_rate)?,
+            queue_bytes: parse_value(&self.queue, change::parse_size)?,
         })
     }
 }
 
-impl Profile {
+impl LinkProfile {
     /// Loads the built-in profile with this name, or else the file at this path.
     ///
     /// # Errors
     /// Fails if neither exists, or the file is invalid. The error names the file and line.
-    pub fn open(word: &str) -> Result<Self, Failure> {
-        if let Some((name, text)) = KNOWN.iter().find(|(name, _)| *name == word) {
+    pub fn open(name_or_path: &str) -> Result<Self, LabError> {
+        if let Some((name, text)) = BUILT_IN.iter().find(|(name, _)| *name == name_or_path) {
             return Self::parse(name, text);
         }
-        match std::fs::read_to_string(word) {
-            Ok(text) => Self::parse(word, &text),
+        match std::fs::read_to_string(name_or_path) {
+            Ok(text) => Self::parse(name_or_path, &text),
             Err(error) => {
-                let names = KNOWN.map(|(name, _)| name);
-                let guess = nearest(word, names)
+                let names = BUILT_IN.map(|(name, _)| name);
+                let guess = closest_match(name_or_path, names)
                     .map(|name| format!("; did you mean {name}?"))
                     .unwrap_or_default();
-                Err(
-                    Failure::usage(format!("unknown link profile {word:?} ({error}){guess}"))
-                        .hint(format!("{}, or a TOML file", names.join(", "))),
-                )
+                Err(LabError::usage(format!(
+                    "unknown link profile {name_or_path:?} ({error}){guess}"
+                ))
+                .hint(format!("{}, or a TOML file", names.join(", "))))
             }
         }
     }
 
-    fn parse(name: &str, text: &str) -> Result<Self, Failure> {
-        Self::of_text(name, text).map_err(|(at, cause)| {
+    fn parse(name: &str, text: &str) -> Result<Self, LabError> {
+        Self::from_toml(name, text).map_err(|(at, cause)| {
             let before = text.as_bytes().get(..at).unwrap_or_default();
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-            Failure::usage(format!("{name}:{line}: {cause}")).hint(
+            LabError::usage(format!("{name}:{line}: {cause}")).hint(
                 "valid keys: sites, within, between, pair; link settings are named as in \
                     `zklab link set`",
             )
         })
     }
 
-    fn of_text(name: &str, text: &str) -> Result<Self, Wrong> {
-        let file: File = toml::from_str(text).map_err(|error| {
+    fn from_toml(name: &str, text: &str) -> Result<Self, ParseError> {
+        let file: ProfileFile = toml::from_str(text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start);
-            (at, with_guess(error.message()))
+            (at, with_suggestion(error.message()))
         })?;
         let sites = file.sites.as_ref().map_or(1, |sites| *sites.get_ref());
         if !(1..=250).contains(&sites) {
@@ -171,48 +174,49 @@ impl Profile {
                     format!("{a} and {b} must be two different sites between 1 and {sites}");
                 return Err((pair.sites.span().start, cause));
             }
-            pairs.push((a - 1, b - 1, pair.link.change()?));
+            pairs.push((a - 1, b - 1, pair.link.parse()?));
         }
         Ok(Self {
             name: name.to_owned(),
             sites,
-            within: file.within.change()?,
-            between: file.between.change()?,
+            within: file.within.parse()?,
+            between: file.between.parse()?,
             pairs,
         })
     }
 
     /// Returns the settings for the link between two network slots.
     #[must_use]
-    pub fn change(&self, from: usize, to: usize) -> LinkChange {
+    pub fn link_settings(&self, from: usize, to: usize) -> LinkChange {
         let (a, b) = (from % self.sites, to % self.sites);
         if a == b {
             return self.within;
         }
-        let is_this =
+        let matches_sites =
             |(x, y, _): &&(usize, usize, LinkChange)| (*x, *y) == (a, b) || (*x, *y) == (b, a);
-        match self.pairs.iter().find(is_this) {
-            Some((_, _, own)) => own.over(&self.between),
+        match self.pairs.iter().find(matches_sites) {
+            Some((_, _, own)) => own.with_defaults(&self.between),
             None => self.between,
         }
     }
 
     /// Applies the profile to the links between nodes that `is_selected` accepts.
-    pub fn apply(&self, matrix: &mut Matrix, is_meant: impl Fn(usize, usize) -> bool) {
+    pub fn apply(&self, matrix: &mut LinkMatrix, is_selected: impl Fn(usize, usize) -> bool) {
         for (from, to) in matrix.pairs() {
-            if from.max(to) < GUESTS && is_meant(from, to) {
-                self.change(from, to).apply(matrix.link_mut(from, to));
+            if from.max(to) < FIRST_NON_NODE && is_selected(from, to) {
+                self.link_settings(from, to)
+                    .apply(matrix.link_mut(from, to));
             }
         }
     }
 }
 
 /// Appends the closest valid key to an "unknown field" message.
-fn with_guess(message: &str) -> String {
-    let wrong = message
+fn with_suggestion(message: &str) -> String {
+    let unknown = message
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split('`').next());
-    match wrong.and_then(|word| nearest(word, KEYS)) {
+    match unknown.and_then(|word| closest_match(word, KEYS)) {
         Some(near) => format!("{message}; did you mean {near}?"),
         None => message.to_owned(),
     }
@@ -222,45 +226,50 @@ fn with_guess(message: &str) -> String {
 mod tests {
     use super::*;
 
-    fn wrong(text: &str) -> String {
-        Profile::parse("p.toml", text).unwrap_err().cause
+    fn parse_error(text: &str) -> String {
+        LinkProfile::parse("p.toml", text).unwrap_err().cause
     }
 
-    fn matrix(profile: &Profile, count: usize) -> Matrix {
-        let mut matrix = Matrix::clean(count);
+    fn matrix(profile: &LinkProfile, count: usize) -> LinkMatrix {
+        let mut matrix = LinkMatrix::clean(count);
         profile.apply(&mut matrix, |_, _| true);
         matrix
     }
 
     #[test]
-    fn the_known_profiles_make_sense() {
-        for (name, _) in KNOWN {
-            let profile = Profile::open(name).unwrap();
+    fn built_in_profiles_are_valid() {
+        for (name, _) in BUILT_IN {
+            let profile = LinkProfile::open(name).unwrap();
             let matrix = matrix(&profile, 6);
             assert!(matrix.pairs().all(|(a, b)| !matrix.link(a, b).is_clean()));
         }
-        let wan = matrix(&Profile::open("wan3").unwrap(), 4);
+        let wan = matrix(&LinkProfile::open("wan3").unwrap(), 4);
         assert_eq!(wan.link(0, 3).delay_us, 250, "n4 is in the region of n1");
         assert_eq!(wan.link(2, 1).delay_us, 40_000);
         assert_eq!(wan.link(1, 2).rate_bps, 200_000_000);
     }
 
     #[test]
-    fn slips_are_told_with_their_line() {
-        assert!(wrong("sites = 2\nbetwen = {}").starts_with("p.toml:2: unknown field `betwen`"));
-        assert!(wrong("sites = 2\nbetwen = {}").ends_with("did you mean between?"));
+    fn errors_include_line_number() {
+        assert!(
+            parse_error("sites = 2\nbetwen = {}").starts_with("p.toml:2: unknown field `betwen`")
+        );
+        assert!(parse_error("sites = 2\nbetwen = {}").ends_with("did you mean between?"));
         let slow = "sites = 2\n[within]\n\ndelay = \"20\"";
-        assert_eq!(wrong(slow), "p.toml:4: \"20\" needs a unit: 250ms, 2s, 1m");
         assert_eq!(
-            wrong("sites = 0"),
+            parse_error(slow),
+            "p.toml:4: \"20\" needs a unit: 250ms, 2s, 1m"
+        );
+        assert_eq!(
+            parse_error("sites = 0"),
             "p.toml:1: sites must be at least 1, got 0"
         );
         let pair = "sites = 2\npair = [{ sites = [1, 3], link = {} }]";
         assert_eq!(
-            wrong(pair),
+            parse_error(pair),
             "p.toml:2: 1 and 3 must be two different sites between 1 and 2"
         );
-        let failure = Profile::open("wan4").unwrap_err();
+        let failure = LinkProfile::open("wan4").unwrap_err();
         assert!(failure.cause.ends_with("did you mean wan3?"), "{failure}");
     }
 }

@@ -18,28 +18,31 @@ use serde::{Deserialize, Serialize};
 
 use super::change::{self, LinkChange};
 use crate::clock::duration;
-use crate::failure::{Context, Failure};
+use crate::error::{ErrorContext, LabError};
+
+#[doc(hidden)]
+pub use crate::compat::in_fault_links_trace::*;
 
 /// Timed sequence of link settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Trace {
+pub struct LinkTrace {
     /// Each step's start time in milliseconds, and its settings.
     pub steps: Vec<(u64, LinkChange)>,
     /// Time in milliseconds at which the trace repeats, if it does.
     pub again_ms: Option<u64>,
 }
 
-impl Trace {
+impl LinkTrace {
     /// Loads a trace from a file.
     ///
     /// # Errors
     /// Fails if the file is unreadable or invalid. The error names the file and line.
-    pub fn open(path: &Path) -> Result<Self, Failure> {
+    pub fn open(path: &Path) -> Result<Self, LabError> {
         let text = std::fs::read_to_string(path)
             .doing(|| format!("cannot read {}", path.display()))
-            .map_err(|failure| Failure::usage(failure.cause))?;
+            .map_err(|failure| LabError::usage(failure.cause))?;
         Self::parse(&text).map_err(|(line, cause)| {
-            Failure::usage(format!("{}:{line}: {cause}", path.display()))
+            LabError::usage(format!("{}:{line}: {cause}", path.display()))
                 .hint("each line is MS RATE [DELAY], for example: 250 2mbit 60ms")
         })
     }
@@ -50,7 +53,7 @@ impl Trace {
             let line = line.split('#').next().unwrap_or_default();
             let words: Vec<&str> = line.split_whitespace().collect();
             if !words.is_empty() {
-                trace.line(&words).map_err(|cause| (number, cause))?;
+                trace.parse_line(&words).map_err(|cause| (number, cause))?;
             }
         }
         if trace.steps.is_empty() {
@@ -59,13 +62,13 @@ impl Trace {
         Ok(trace)
     }
 
-    fn line(&mut self, words: &[&str]) -> Result<(), String> {
+    fn parse_line(&mut self, fields: &[&str]) -> Result<(), String> {
         if self.again_ms.is_some() {
             return Err("`again` must be the last line".to_owned());
         }
-        let ms: u64 = words[0]
+        let ms: u64 = fields[0]
             .parse()
-            .map_err(|_| format!("{:?} is not a time in milliseconds", words[0]))?;
+            .map_err(|_| format!("{:?} is not a time in milliseconds", fields[0]))?;
         match self.steps.last() {
             None if ms != 0 => return Err(format!("the first line must start at 0 ms, not {ms}")),
             Some((last, _)) if ms <= *last => {
@@ -73,20 +76,20 @@ impl Trace {
             }
             _ => {}
         }
-        match &words[1..] {
+        match &fields[1..] {
             ["again"] if ms > 0 => self.again_ms = Some(ms),
-            [rate] => self.steps.push((ms, link(rate, None)?)),
-            [rate, delay] => self.steps.push((ms, link(rate, Some(delay))?)),
-            _ => return Err(format!("{:?} is not MS RATE [DELAY]", words.join(" "))),
+            [rate] => self.steps.push((ms, parse_settings(rate, None)?)),
+            [rate, delay] => self.steps.push((ms, parse_settings(rate, Some(delay))?)),
+            _ => return Err(format!("{:?} is not MS RATE [DELAY]", fields.join(" "))),
         }
         Ok(())
     }
 }
 
-fn link(rate: &str, delay: Option<&&str>) -> Result<LinkChange, String> {
+fn parse_settings(rate: &str, delay: Option<&&str>) -> Result<LinkChange, String> {
     let rate_bps = match rate {
         "-" => 0,
-        rate => change::rate(rate)?,
+        rate => change::parse_rate(rate)?,
     };
     let delay = delay.map(|text| duration(text)).transpose()?;
     Ok(LinkChange {
@@ -103,7 +106,7 @@ mod tests {
     #[test]
     fn a_trace_is_read_line_by_line() {
         let text = "# a train\n0 10mbit 20ms\n\n250 2mbit 60ms # tunnel\n400 -\n1000 again\n";
-        let trace = Trace::parse(text).unwrap();
+        let trace = LinkTrace::parse(text).unwrap();
         let times: Vec<u64> = trace.steps.iter().map(|(ms, _)| *ms).collect();
         assert_eq!(times, [0, 250, 400]);
         assert_eq!(trace.steps[1].1.rate_bps, Some(2_000_000));
@@ -113,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn slips_are_told_with_their_line() {
+    fn errors_include_line_number() {
         for (text, line, cause) in [
             ("", 1, "the trace is empty"),
             ("5 1mbit", 1, "the first line must start at 0 ms, not 5"),
@@ -128,7 +131,7 @@ mod tests {
             ("0 - 5ms 7", 1, "\"0 - 5ms 7\" is not MS RATE [DELAY]"),
         ] {
             assert_eq!(
-                Trace::parse(text),
+                LinkTrace::parse(text),
                 Err((line, cause.to_owned())),
                 "{text:?}"
             );

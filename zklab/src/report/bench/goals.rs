@@ -6,9 +6,12 @@ use serde::{Deserialize, Serialize};
 use tabled::builder::Builder;
 use tabled::settings::{Alignment, Style, object::Columns};
 
-use super::figure::Spread;
-use super::{Kind, Report, plots};
-use crate::failure::{Exit, Failure};
+use super::metric::Spread;
+use super::{BenchReport, Metric, plots};
+use crate::error::{Exit, LabError};
+
+#[doc(hidden)]
+pub use crate::compat::in_report_bench_goals::*;
 
 /// List of performance goals, as read from a TOML file.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -41,7 +44,7 @@ pub struct Goal {
 
 /// Result of comparing one goal with the measurements.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Line {
+pub struct GoalResult {
     /// Description of the workload.
     pub work: String,
     /// Description of the metric.
@@ -67,16 +70,20 @@ impl Goals {
     ///
     /// # Errors
     /// Fails if the text is not a valid list of goals.
-    pub fn read(text: &str) -> Result<Self, Failure> {
-        toml::from_str(text)
-            .map_err(|error| Failure::usage(format!("invalid benchmark table definition: {error}")))
+    pub fn read(text: &str) -> Result<Self, LabError> {
+        toml::from_str(text).map_err(|error| {
+            LabError::usage(format!("invalid benchmark table definition: {error}"))
+        })
     }
 
     /// Compares the goals with `reports`, which are keyed by name.
     ///
     /// # Errors
     /// Fails if a report lacks the metric that a goal names.
-    pub fn compare(&self, reports: &BTreeMap<String, Report>) -> Result<Vec<Line>, Failure> {
+    pub fn compare(
+        &self,
+        reports: &BTreeMap<String, BenchReport>,
+    ) -> Result<Vec<GoalResult>, LabError> {
         let lines = self.goal.iter().map(|goal| {
             let Some(report) = reports.get(&goal.report) else {
                 return Ok(goal.unmeasured());
@@ -84,21 +91,21 @@ impl Goals {
             let kind = report.kinds.iter().find(|kind| kind.key == goal.figure);
             let kind = kind.ok_or_else(|| {
                 let keys: Vec<&str> = report.kinds.iter().map(|kind| kind.key.as_str()).collect();
-                Failure::new(
+                LabError::new(
                     Exit::Missed,
                     format!("report {:?} has no metric {:?}", goal.report, goal.figure),
                 )
                 .hint(format!("available metrics: {}", keys.join(", ")))
             })?;
-            Ok(goal.line(kind, report))
+            Ok(goal.evaluate(kind, report))
         });
         lines.collect()
     }
 }
 
 impl Goal {
-    fn unmeasured(&self) -> Line {
-        Line {
+    fn unmeasured(&self) -> GoalResult {
+        GoalResult {
             work: self.work.clone(),
             figure: self.figure.clone(),
             goal: String::new(),
@@ -111,7 +118,7 @@ impl Goal {
         }
     }
 
-    fn line(&self, kind: &Kind, report: &Report) -> Line {
+    fn evaluate(&self, kind: &Metric, report: &BenchReport) -> GoalResult {
         let spreads: Vec<Option<Spread>> = report
             .sides
             .iter()
@@ -119,21 +126,21 @@ impl Goal {
             .collect();
         let better = report.advantage(kind);
         let own = spreads.first().copied().flatten();
-        let mut words = Vec::new();
+        let mut conditions = Vec::new();
         let mut met = Some(true);
-        let mut judge = |is_met: Option<bool>| {
+        let mut require = |is_met: Option<bool>| {
             met = match (met, is_met) {
                 (Some(before), Some(now)) => Some(before && now),
                 _ => None,
             };
         };
         if let Some(most) = self.at_most {
-            words.push(format!("≤ {}", kind.unit.text(most)));
-            judge(own.map(|own| own.median <= most));
+            conditions.push(format!("≤ {}", kind.unit.format(most)));
+            require(own.map(|own| own.median <= most));
         }
         if let Some(times) = self.times_better {
-            words.push(format!("≥ {times}×"));
-            judge(better.map(|better| better.median >= times));
+            conditions.push(format!("≥ {times}×"));
+            require(better.map(|better| better.median >= times));
         }
         let floor = report
             .floor
@@ -145,20 +152,20 @@ impl Goal {
             .and_then(|own| own.get(&kind.key))
             .copied();
         if let Some(times) = self.times_floor {
-            words.push(format!("≤ {times}× floor"));
-            judge(above_floor.map(|above| above.median <= times));
+            conditions.push(format!("≤ {times}× floor"));
+            require(above_floor.map(|above| above.median <= times));
         }
-        Line {
+        GoalResult {
             work: self.work.clone(),
             figure: kind.name.clone(),
-            goal: words.join(", "),
+            goal: conditions.join(", "),
             measured: spreads
                 .iter()
                 .map(|spread| {
-                    spread.map_or("–".to_owned(), |spread| kind.unit.text(spread.median))
+                    spread.map_or("–".to_owned(), |spread| kind.unit.format(spread.median))
                 })
                 .collect(),
-            floor: floor.map(|floor| kind.unit.text(floor.median)),
+            floor: floor.map(|floor| kind.unit.format(floor.median)),
             above_floor,
             better,
             times_better: self.times_better,
@@ -169,7 +176,7 @@ impl Goal {
 
 /// Formats the measured rows as a table. Goals appear only in the JSON form of a [`GoalResult`].
 #[must_use]
-pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
+pub fn table(lines: &[GoalResult], sides: [&str; 2]) -> String {
     let mut table = Builder::new();
     table.push_record([
         "WORKLOAD",
@@ -183,7 +190,9 @@ pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
     let mut last = "";
     for line in lines.iter().filter(|line| !line.measured.is_empty()) {
         let measured = |side: usize| line.measured.get(side).map_or("–", String::as_str);
-        let better = line.better.map_or(String::new(), |better| better.times());
+        let better = line
+            .better
+            .map_or(String::new(), |better| better.format_ratio());
         let work = if line.work == last { "" } else { &line.work };
         last = &line.work;
         table.push_record([
@@ -194,7 +203,7 @@ pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
             measured(1),
             &line
                 .above_floor
-                .map_or(String::new(), |above| above.times()),
+                .map_or(String::new(), |above| above.format_ratio()),
             &better,
         ]);
     }
@@ -211,8 +220,8 @@ pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
 
 /// Renders the ratios of all rows as an SVG bar chart. Returns `None` if there are none.
 #[must_use]
-pub fn picture(lines: &[Line], title: &str) -> Option<String> {
-    let bar = |line: &Line| Some((format!("{}: {}", line.work, line.figure), line.better?));
+pub fn chart(lines: &[GoalResult], title: &str) -> Option<String> {
+    let bar = |line: &GoalResult| Some((format!("{}: {}", line.work, line.figure), line.better?));
     let bars: Vec<(String, Spread)> = lines.iter().filter_map(bar).collect();
     plots::bars_of(title, &bars)
 }
@@ -220,19 +229,19 @@ pub fn picture(lines: &[Line], title: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::bench::{Round, Side, Unit};
+    use crate::report::bench::{Candidate, Round, Unit};
 
-    fn report(ours: f64, theirs: f64) -> Report {
+    fn report(ours: f64, theirs: f64) -> BenchReport {
         let side = |name: &str, value: f64| {
             let mut round = Round::default();
             round.put("p50", value);
-            let mut side = Side::new(name);
+            let mut side = Candidate::new(name);
             side.rounds.push(round);
             side
         };
-        let kinds = vec![Kind::new("p50", "P50", "median latency", Unit::Micros)];
+        let kinds = vec![Metric::new("p50", "P50", "median latency", Unit::Micros)];
         let sides = vec![side("zkd", ours), side("other", theirs)];
-        Report::new("writes".to_owned(), Vec::new(), kinds, sides)
+        BenchReport::new("writes".to_owned(), Vec::new(), kinds, sides)
     }
 
     fn met(ours: f64, theirs: f64) -> Option<bool> {
@@ -251,14 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn both_halves_of_a_goal_count() {
+    fn all_conditions_of_a_goal_must_hold() {
         assert_eq!(met(200.0, 640.0), Some(true));
         assert_eq!(met(400.0, 1640.0), Some(false));
         assert_eq!(met(200.0, 340.0), Some(false));
     }
 
     #[test]
-    fn a_goal_in_floors_needs_a_floor_that_is_near_enough() {
+    fn baseline_goal_needs_a_close_baseline() {
         let text = "[[goal]]\nwork = \"a\"\nreport = \"b\"\nfigure = \"p50\"\ntimes_floor = 1.3\n";
         for (floor, met) in [
             (None, None),
@@ -278,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_is_not_met() {
+    fn unmeasured_goal_is_undecided() {
         let text = "[[goal]]\nwork = \"a\"\nreport = \"b\"\nfigure = \"c\"\n";
         let lines = Goals::read(text)
             .unwrap()
@@ -288,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_figure_is_named_with_those_there_are() {
+    fn unknown_metric_error_lists_available_ones() {
         let text = "[[goal]]\nwork = \"a\"\nreport = \"b\"\nfigure = \"c\"\n";
         let reports = BTreeMap::from([("b".to_owned(), report(1.0, 1.0))]);
         let failure = Goals::read(text).unwrap().compare(&reports).unwrap_err();

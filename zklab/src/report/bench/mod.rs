@@ -1,8 +1,8 @@
 //! Benchmark results: the metrics of every round, their medians, and the comparison of two servers.
 //! They are rendered as a table, JSON, an HTML page and charts.
 
-mod figure;
 pub mod goals;
+mod metric;
 mod page;
 mod plots;
 
@@ -12,20 +12,23 @@ use serde::{Deserialize, Serialize};
 use tabled::builder::Builder;
 use tabled::settings::{Alignment, Style, object::Columns};
 
-pub use self::figure::{Kind, Spread, Unit};
+pub use self::metric::{Metric, Spread, Unit};
 pub use self::page::page;
-pub use self::plots::{Picture, pictures};
-use super::Out;
-use crate::bench::{Others, Outcome, Seen, Usage, WarmUp};
-use crate::failure::Exit;
-use crate::scenario::stamp;
+pub use self::plots::{Chart, charts};
+use super::Printer;
+use crate::bench::{BackgroundStats, HostLoad, Measurement, ResourceUsage, WarmUp};
+use crate::error::Exit;
+use crate::scenario::utc_timestamp;
+
+#[doc(hidden)]
+pub use crate::compat::in_report_bench::*;
 
 /// Maximum number of metrics in the terminal table. The JSON and HTML reports have all of them.
-const COLUMNS: usize = 12;
+const COLUMNS_MAX: usize = 12;
 
 /// Resource usage per operation, summed over all servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Used {
+pub struct UsagePerOp {
     /// CPU time in µs.
     pub cpu_us: f64,
     /// Bytes passed to write system calls. These go to files and, for some servers, also to
@@ -41,10 +44,10 @@ pub struct Used {
     pub resident: u64,
 }
 
-impl Used {
+impl UsagePerOp {
     /// Divides the usage by the number of operations, `ops`.
     #[must_use]
-    pub fn of(usage: &Usage, syncs: Option<u64>, ops: u64) -> Self {
+    pub fn of(usage: &ResourceUsage, syncs: Option<u64>, ops: u64) -> Self {
         let each = |total: u64| total as f64 / ops.max(1) as f64;
         Self {
             cpu_us: each(usage.cpu_us),
@@ -64,19 +67,19 @@ pub struct Round {
     pub figures: BTreeMap<String, f64>,
     /// Throughput and latency that the workload's clients measured.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<Measurement>,
     /// The warm-up before this round, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warm_up: Option<WarmUp>,
     /// The servers' resource usage, if the benchmark started them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub used: Option<Used>,
+    pub used: Option<UsagePerOp>,
     /// Statistics of the background clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bystanders: Option<Seen>,
+    pub bystanders: Option<BackgroundStats>,
     /// CPU use of unrelated processes, if they can be distinguished from the servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub others: Option<Others>,
+    pub others: Option<HostLoad>,
     /// CPU time of the load generator per operation, in µs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generator_cpu_us: Option<f64>,
@@ -96,7 +99,7 @@ impl Round {
 
 /// One of the compared servers, with its results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Side {
+pub struct Candidate {
     /// Display name, such as `zkd 0.1.0`.
     pub name: String,
     /// Results of each round.
@@ -106,7 +109,7 @@ pub struct Side {
     pub failed: Option<String>,
 }
 
-impl Side {
+impl Candidate {
     /// Creates a candidate without results.
     #[must_use]
     pub fn new(name: &str) -> Self {
@@ -127,7 +130,7 @@ impl Side {
 
 /// Complete result of a benchmark.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Report {
+pub struct BenchReport {
     /// Version of this format, 1.
     pub v: u32,
     /// Name of the command, always `bench`.
@@ -141,24 +144,29 @@ pub struct Report {
     /// Date of the benchmark, in UTC.
     pub date: String,
     /// Definitions of the metrics that were measured.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<Metric>,
     /// The compared servers.
-    pub sides: Vec<Side>,
+    pub sides: Vec<Candidate>,
     /// With two servers: the per-round ratios of the first one's metrics to the second one's.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ratios: BTreeMap<String, Spread>,
     /// Results of the baseline, measured in the same run: processes that only relay and fsync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub floor: Option<Side>,
+    pub floor: Option<Candidate>,
     /// For each server: the per-round factors by which its metrics are worse than the baseline's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub above_floor: Vec<BTreeMap<String, Spread>>,
 }
 
-impl Report {
+impl BenchReport {
     /// Builds a report and computes the ratios. Metrics without any value are omitted.
     #[must_use]
-    pub fn new(what: String, notes: Vec<String>, kinds: Vec<Kind>, sides: Vec<Side>) -> Self {
+    pub fn new(
+        what: String,
+        notes: Vec<String>,
+        kinds: Vec<Metric>,
+        sides: Vec<Candidate>,
+    ) -> Self {
         let ratios = match sides.as_slice() {
             [a, b] => kinds
                 .iter()
@@ -166,15 +174,15 @@ impl Report {
                 .collect(),
             _ => BTreeMap::new(),
         };
-        let is_there = |kind: &Kind| sides.iter().any(|side| side.spread(&kind.key).is_some());
+        let has_value = |kind: &Metric| sides.iter().any(|side| side.spread(&kind.key).is_some());
         Self {
             v: 1,
             cmd: "bench".to_owned(),
             what,
             notes,
-            machine: machine(),
-            date: stamp().chars().take(10).collect(),
-            kinds: kinds.into_iter().filter(is_there).collect(),
+            machine: describe_host(),
+            date: utc_timestamp().chars().take(10).collect(),
+            kinds: kinds.into_iter().filter(has_value).collect(),
             sides,
             ratios,
             floor: None,
@@ -183,9 +191,9 @@ impl Report {
     }
 
     /// Adds the baseline and computes each server's ratios to it.
-    pub fn set_floor(&mut self, floor: Side) {
-        let above = |side: &Side| {
-            let of = |kind: &Kind| match kind.more_is_better {
+    pub fn set_floor(&mut self, floor: Candidate) {
+        let above = |side: &Candidate| {
+            let of = |kind: &Metric| match kind.more_is_better {
                 true => ratio(&floor, side, &kind.key),
                 false => ratio(side, &floor, &kind.key),
             };
@@ -199,14 +207,14 @@ impl Report {
     }
 
     /// Returns the candidates, followed by the baseline if there is one.
-    fn rows(&self) -> impl Iterator<Item = &Side> {
+    fn rows(&self) -> impl Iterator<Item = &Candidate> {
         self.sides.iter().chain(&self.floor)
     }
 
     /// Returns the exit status, which is `Missed` if any problem invalidates the measurement.
     #[must_use]
     pub fn exit(&self) -> Exit {
-        match self.complaints().is_empty() {
+        match self.problems().is_empty() {
             true => Exit::Ok,
             false => Exit::Missed,
         }
@@ -214,7 +222,7 @@ impl Report {
 
     /// Returns the problems that invalidate the measurement, such as failed operations.
     #[must_use]
-    pub fn complaints(&self) -> Vec<String> {
+    pub fn problems(&self) -> Vec<String> {
         let mut all = Vec::new();
         for side in &self.sides {
             if let Some(failed) = &side.failed {
@@ -236,13 +244,13 @@ impl Report {
                         side.name, outcome.failed, outcome.lost
                     ));
                 }
-                if let Some(seen) = &round.bystanders
-                    && (seen.late > 0 || seen.lost > 0)
+                if let Some(stats) = &round.bystanders
+                    && (stats.late > 0 || stats.lost > 0)
                 {
                     all.push(format!(
                         "{}: background clients had {} late heartbeats out of {}, and {} lost \
                          connections or operations",
-                        side.name, seen.late, seen.heartbeats, seen.lost
+                        side.name, stats.late, stats.heartbeats, stats.lost
                     ));
                 }
             }
@@ -253,7 +261,7 @@ impl Report {
     /// Describes the warm-up of each server, and warns about those that never became stable.
     #[must_use]
     pub fn warm_ups(&self) -> Vec<String> {
-        let describe = |side: &Side| {
+        let describe = |side: &Candidate| {
             let all: Vec<WarmUp> = side.rounds.iter().filter_map(|r| r.warm_up).collect();
             let first = all.first()?;
             if first.stable.is_none() {
@@ -286,25 +294,25 @@ impl Report {
 
     /// Returns a warning if other load or steal time on the host makes the results unreliable.
     #[must_use]
-    pub fn disturbance(&self) -> Option<String> {
+    pub fn busy_host_warning(&self) -> Option<String> {
         let rounds = self.sides.iter().flat_map(|side| &side.rounds);
         let others = rounds.filter_map(|round| round.others.as_ref());
-        let robbed = others
+        let most_stolen = others
             .clone()
             .max_by(|a, b| a.stolen.total_cmp(&b.stolen))?;
-        let most = others.max_by(|a, b| a.processors.total_cmp(&b.processors))?;
-        if robbed.host_disturbs() && !most.disturb() {
+        let busiest = others.max_by(|a, b| a.processors.total_cmp(&b.processors))?;
+        if most_stolen.has_high_steal() && !busiest.is_busy() {
             return Some(format!(
                 "The host was busy: steal time reached {:.1} of its {} virtual CPUs. Results are \
                  better on an idle host.",
-                robbed.stolen, robbed.of
+                most_stolen.stolen, most_stolen.of
             ));
         }
-        most.disturb().then(|| {
+        busiest.is_busy().then(|| {
             format!(
                 "The host was busy: other processes used up to {:.1} of its {} CPUs (load average \
                  {:.1}). Results are better on an idle host.",
-                most.processors, most.of, most.load_average
+                busiest.processors, busiest.of, busiest.load_average
             )
         })
     }
@@ -312,35 +320,35 @@ impl Report {
     /// Returns the factor by which the first server is better in a metric. Above 1 is better,
     /// whether the metric should be high or low.
     #[must_use]
-    pub fn advantage(&self, kind: &Kind) -> Option<Spread> {
+    pub fn advantage(&self, kind: &Metric) -> Option<Spread> {
         let ratio = self.ratios.get(&kind.key)?;
         let advantage = if kind.more_is_better {
             *ratio
         } else {
             ratio.inverse()
         };
-        let is_told = advantage.median.is_finite() && advantage.median > 0.0;
-        is_told.then_some(advantage)
+        let is_valid = advantage.median.is_finite() && advantage.median > 0.0;
+        is_valid.then_some(advantage)
     }
 
     /// Prints the report as text or JSON.
-    pub fn show(&self, out: &Out) {
+    pub fn show(&self, out: &Printer) {
         out.json(self);
         out.line(&format!("{} · {} · {}", self.what, self.machine, self.date));
         out.line(&self.table());
-        for line in self.compared().into_iter().chain(self.warm_ups()) {
+        for line in self.comparison_lines().into_iter().chain(self.warm_ups()) {
             out.line(&line);
         }
-        if let Some(line) = self.disturbance() {
+        if let Some(line) = self.busy_host_warning() {
             out.line(&line);
         }
-        for complaint in self.complaints() {
+        for complaint in self.problems() {
             out.line(&complaint);
         }
     }
 
     /// Compares the first server with the second, in one line per compared metric.
-    fn compared(&self) -> Vec<String> {
+    fn comparison_lines(&self) -> Vec<String> {
         let [a, b] = self.sides.as_slice() else {
             return Vec::new();
         };
@@ -351,16 +359,16 @@ impl Report {
             String::new()
         };
         let mut lines = vec![format!("{} compared with {}{spans}:", a.name, b.name)];
-        let told = self.kinds.iter().filter(|kind| kind.compared);
-        lines.extend(told.filter_map(|kind| {
-            let verdict = self.advantage(kind)?.verdict();
+        let metrics = self.kinds.iter().filter(|kind| kind.compared);
+        lines.extend(metrics.filter_map(|kind| {
+            let verdict = self.advantage(kind)?.format_advantage();
             Some(format!("  {verdict}  {}", kind.name))
         }));
         lines
     }
 
     fn table(&self) -> String {
-        let kinds: Vec<&Kind> = self.kinds.iter().take(COLUMNS).collect();
+        let kinds: Vec<&Metric> = self.kinds.iter().take(COLUMNS_MAX).collect();
         let mut table = Builder::new();
         let heads = kinds.iter().map(|kind| kind.head.clone());
         let ends = ["".to_owned(), "ROUNDS".to_owned()];
@@ -373,7 +381,7 @@ impl Report {
         );
         for side in self.rows() {
             let cells = kinds.iter().map(|kind| match side.spread(&kind.key) {
-                Some(spread) => kind.unit.text(spread.median),
+                Some(spread) => kind.unit.format(spread.median),
                 None => "–".to_owned(),
             });
             let name = std::iter::once(side.name.clone());
@@ -382,7 +390,7 @@ impl Report {
         }
         for (side, above) in self.sides.iter().zip(&self.above_floor) {
             let cells = kinds.iter().map(|kind| above.get(&kind.key));
-            let cells = cells.map(|above| above.map_or(String::new(), Spread::median_times));
+            let cells = cells.map(|above| above.map_or(String::new(), Spread::format_median_ratio));
             table.push_record(std::iter::once(format!("{} vs floor", side.name)).chain(cells));
         }
         let mut table = table.build();
@@ -398,13 +406,13 @@ impl Report {
 }
 
 /// Returns the median and range of the per-round ratios of `a` to `b` in one metric.
-fn ratio(a: &Side, b: &Side, key: &str) -> Option<Spread> {
+fn ratio(a: &Candidate, b: &Candidate, key: &str) -> Option<Spread> {
     let pairs = a.rounds.iter().zip(&b.rounds);
     Spread::of(pairs.filter_map(|(a, b)| Some(a.figures.get(key)? / b.figures.get(key)?)))
 }
 
 /// Describes the host: kernel version and number of CPUs.
-fn machine() -> String {
+fn describe_host() -> String {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let processors = std::thread::available_parallelism().map_or(0, usize::from);
     format!("Linux {}, {processors} CPUs", release.trim())
@@ -414,13 +422,13 @@ fn machine() -> String {
 mod tests {
     use super::*;
 
-    fn report() -> Report {
+    fn report() -> BenchReport {
         let kinds = vec![
-            Kind::new("rate", "OPS/S", "operations a second", Unit::PerSecond).more(),
-            Kind::new("p99", "P99", "99th percentile", Unit::Micros),
-            Kind::new("memory", "MEMORY", "resident memory", Unit::Bytes),
+            Metric::new("rate", "OPS/S", "operations a second", Unit::PerSecond).higher_is_better(),
+            Metric::new("p99", "P99", "99th percentile", Unit::Micros),
+            Metric::new("memory", "MEMORY", "resident memory", Unit::Bytes),
         ];
-        let side = |name: &str, rounds: &[(f64, f64)]| Side {
+        let side = |name: &str, rounds: &[(f64, f64)]| Candidate {
             name: name.to_owned(),
             rounds: rounds
                 .iter()
@@ -438,24 +446,24 @@ mod tests {
             side("a<b", &[(40.0, 1.0), (60.0, 2.0), (50.0, 3.0)]),
             side("c", &[(10.0, 10.0), (10.0, 10.0), (25.0, 10.0)]),
         ];
-        Report::new("writes".to_owned(), Vec::new(), kinds, sides)
+        BenchReport::new("writes".to_owned(), Vec::new(), kinds, sides)
     }
 
     #[test]
-    fn ratios_are_those_of_the_rounds_and_an_advantage_is_above_one() {
+    fn ratios_are_per_round_and_advantage_is_above_one() {
         let report = report();
         let keys: Vec<&str> = report.kinds.iter().map(|kind| kind.key.as_str()).collect();
         assert_eq!(keys, ["rate", "p99"]);
         let rate = report.advantage(&report.kinds[0]).unwrap();
-        assert_eq!(rate.times(), "4.00× (2.00–6.00)");
+        assert_eq!(rate.format_ratio(), "4.00× (2.00–6.00)");
         let p99 = report.advantage(&report.kinds[1]).unwrap();
-        assert_eq!(p99.times(), "5.00× (3.33–10.0)");
-        let told = [
+        assert_eq!(p99.format_ratio(), "5.00× (3.33–10.0)");
+        let expected = [
             "a<b compared with c, median of 3 rounds (min–max):",
             "  4.00× better  (2.00–6.00)  operations a second",
             "  5.00× better  (3.33–10.0)  99th percentile",
         ];
-        assert_eq!(report.compared(), told);
+        assert_eq!(report.comparison_lines(), expected);
     }
 
     #[test]
@@ -479,18 +487,18 @@ mod tests {
     }
 
     #[test]
-    fn a_report_can_be_read_again() {
+    fn report_round_trips_through_json() {
         let report = report();
         let text = serde_json::to_string(&report).unwrap();
-        assert_eq!(serde_json::from_str::<Report>(&text).unwrap(), report);
+        assert_eq!(serde_json::from_str::<BenchReport>(&text).unwrap(), report);
     }
 
     #[test]
-    fn the_page_is_whole_and_names_stay_text() {
+    fn page_is_complete_and_escapes_names() {
         let page = page(&report());
         assert!(page.contains("a&lt;b") && !page.contains("a<b"));
         assert!(page.contains("4.00") && page.ends_with("</html>\n"));
-        for picture in pictures(&report()) {
+        for picture in charts(&report()) {
             assert!(picture.svg.starts_with("<svg xmlns="), "{}", picture.svg);
             assert!(!picture.svg.contains("NaN"), "{}", picture.svg);
         }

@@ -1,27 +1,27 @@
 //! HTML report of a benchmark: a single file without scripts or external resources.
 
-use super::figure::Kind;
-use super::{Report, Round, plots};
-use crate::report::capital;
+use super::metric::Metric;
+use super::{BenchReport, Round, plots};
+use crate::report::capitalize;
 use crate::report::markup::Markup;
-use crate::report::run::sheet::{self, Table};
+use crate::report::page::{self, Table};
 
 /// Renders the HTML report.
 #[must_use]
-pub fn page(report: &Report) -> String {
+pub fn page(report: &BenchReport) -> String {
     let mut page = Markup::default();
-    sheet::begin(
+    page::begin(
         &mut page,
         &format!("Benchmark: {}", report.what),
         plots::style(),
     );
     header(&mut page, report);
-    let mut pictures = plots::pictures(report);
+    let mut pictures = plots::charts(report);
     pictures.sort_by_key(|picture| picture.name != "ratios");
     for picture in pictures.iter().filter(|picture| picture.name == "ratios") {
         section(&mut page, "Comparison", picture);
     }
-    figures(&mut page, report);
+    results_table(&mut page, report);
     for picture in pictures.iter().filter(|picture| picture.name != "ratios") {
         let title = match picture.name {
             "rate" => "Throughput over time",
@@ -31,11 +31,11 @@ pub fn page(report: &Report) -> String {
         section(&mut page, title, picture);
     }
     rounds(&mut page, report);
-    sheet::end(&mut page);
+    page::end(&mut page);
     page.finish()
 }
 
-fn header(page: &mut Markup, report: &Report) {
+fn header(page: &mut Markup, report: &BenchReport) {
     page.element("h1", &[], &report.what);
     let names: Vec<&str> = report.sides.iter().map(|side| side.name.as_str()).collect();
     let rounds = report.sides.iter().map(|side| side.rounds.len()).max();
@@ -51,7 +51,7 @@ fn header(page: &mut Markup, report: &Report) {
             rounds.unwrap_or(0)
         ),
     );
-    let complaints = report.complaints();
+    let complaints = report.problems();
     if !complaints.is_empty() {
         page.open("section", &[("class", &"card missed")]);
         page.element(
@@ -67,14 +67,14 @@ fn header(page: &mut Markup, report: &Report) {
     let warm_ups = report.warm_ups();
     for note in warm_ups
         .iter()
-        .chain(&report.disturbance())
+        .chain(&report.busy_host_warning())
         .chain(&report.notes)
     {
         page.element("p", &[("class", &"meaning")], note);
     }
 }
 
-fn section(page: &mut Markup, title: &str, picture: &plots::Picture) {
+fn section(page: &mut Markup, title: &str, picture: &plots::Chart) {
     page.open("section", &[("id", &picture.name)]);
     page.element("h2", &[], title);
     page.open("div", &[("class", &"wide")]);
@@ -85,7 +85,7 @@ fn section(page: &mut Markup, title: &str, picture: &plots::Picture) {
 }
 
 /// Writes the results table: medians, ranges and ratios.
-fn figures(page: &mut Markup, report: &Report) {
+fn results_table(page: &mut Markup, report: &BenchReport) {
     page.open("section", &[("id", &"figures")]);
     page.element("h2", &[], "Results");
     let mut columns = vec!["median of the rounds (min – max)".to_owned()];
@@ -99,20 +99,20 @@ fn figures(page: &mut Markup, report: &Report) {
     let stacked = |text: String| text.replacen(" (", "\n(", 1);
     let mut table = Table::begin(page, "compare", columns);
     for kind in &report.kinds {
-        table.row("").head(capital(&kind.name));
+        table.row("").head(capitalize(&kind.name));
         for side in report.rows() {
             let text = side
                 .spread(&kind.key)
-                .map_or("–".to_owned(), |spread| told(kind, &spread));
+                .map_or("–".to_owned(), |spread| format_spread(kind, &spread));
             table.cell("number spread", stacked(text));
         }
         for above in &report.above_floor {
-            let text = above.get(&kind.key).map(super::Spread::times);
+            let text = above.get(&kind.key).map(super::Spread::format_ratio);
             table.cell("number spread", stacked(text.unwrap_or_default()));
         }
         if report.sides.len() == 2 {
             let text = match report.advantage(kind) {
-                Some(advantage) if kind.compared => advantage.times(),
+                Some(advantage) if kind.compared => advantage.format_ratio(),
                 _ => String::new(),
             };
             table.cell("number spread", stacked(text));
@@ -129,8 +129,8 @@ fn figures(page: &mut Markup, report: &Report) {
     page.close("section");
 }
 
-fn told(kind: &Kind, spread: &super::Spread) -> String {
-    let text = |value| kind.unit.text(value);
+fn format_spread(kind: &Metric, spread: &super::Spread) -> String {
+    let text = |value| kind.unit.format(value);
     if spread.min == spread.max {
         return text(spread.median);
     }
@@ -143,7 +143,7 @@ fn told(kind: &Kind, spread: &super::Spread) -> String {
 }
 
 /// Writes the table of per-round results.
-fn rounds(page: &mut Markup, report: &Report) {
+fn rounds(page: &mut Markup, report: &BenchReport) {
     page.open("section", &[("id", &"rounds")]);
     page.element("h2", &[], "Results per round");
     let mut columns = vec!["round".to_owned(), String::new()];
@@ -166,7 +166,7 @@ fn rounds(page: &mut Markup, report: &Report) {
     page.close("section");
 }
 
-fn cell(kind: &Kind, round: &Round) -> String {
+fn cell(kind: &Metric, round: &Round) -> String {
     let value = round.figures.get(&kind.key);
-    value.map_or("–".to_owned(), |value| kind.unit.text(*value))
+    value.map_or("–".to_owned(), |value| kind.unit.format(*value))
 }

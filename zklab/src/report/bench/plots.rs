@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::figure::{Spread, Unit};
-use super::{Report, Side};
-use crate::bench::Outcome;
+use super::metric::{Spread, Unit};
+use super::{BenchReport, Candidate};
+use crate::bench::Measurement;
 use crate::report::markup::{Markup, px};
 
 const STYLE: &str = include_str!("plot.css");
 /// Color definitions for standalone SVG files. The HTML report defines the same ones.
-const COLOURS: &str = include_str!("picture.css");
+const COLORS: &str = include_str!("picture.css");
 const WIDTH: f64 = 760.0;
 const LEFT: f64 = 74.0;
 const RIGHT: f64 = 18.0;
@@ -19,14 +19,14 @@ const TOP: f64 = 46.0;
 const HEIGHT: f64 = 230.0;
 /// Margin below the frame, for the axis labels.
 const BOTTOM: f64 = 30.0;
-const ROW: f64 = 26.0;
+const ROW_HEIGHT: f64 = 26.0;
 /// Minimum width of the bar area, however long the labels are, and minimum distance between ticks.
 const BARS_MIN: f64 = 300.0;
 const TICK_MIN: f64 = 32.0;
 
 /// A rendered chart with its name and caption.
 #[derive(Clone, Debug)]
-pub struct Picture {
+pub struct Chart {
     /// File stem: `rate`, `latency`, `samples` or `ratios`.
     pub name: &'static str,
     /// Explanation that the HTML report shows below the chart.
@@ -37,7 +37,7 @@ pub struct Picture {
 
 /// Renders every chart for which the report has data.
 #[must_use]
-pub fn pictures(report: &Report) -> Vec<Picture> {
+pub fn charts(report: &BenchReport) -> Vec<Chart> {
     let all = [
         ratios(report),
         rate(report),
@@ -76,7 +76,7 @@ impl Canvas {
             ],
         );
         svg.raw("<style>\n")
-            .raw(COLOURS)
+            .raw(COLORS)
             .raw(STYLE)
             .raw("</style>\n");
         let mut canvas = Self { svg };
@@ -128,15 +128,16 @@ impl Canvas {
             .map(|(x, y)| format!("{} {}", px(*x), px(*y)))
             .collect();
         if !steps.is_empty() {
-            let way = format!("M{}", steps.join("L"));
-            self.svg.empty("path", &[("class", &class), ("d", &way)]);
+            let path_data = format!("M{}", steps.join("L"));
+            self.svg
+                .empty("path", &[("class", &class), ("d", &path_data)]);
         }
     }
 
     /// Draws the legend: each server's name and color.
-    fn sides(&mut self, sides: &[Side]) {
+    fn legend(&mut self, legend: &[Candidate]) {
         let mut x = LEFT;
-        for (number, side) in sides.iter().enumerate() {
+        for (number, side) in legend.iter().enumerate() {
             self.rect(&format!("f{number}"), (x, 30.0), (10.0, 10.0));
             self.text("", (x + 15.0, 39.0), &side.name);
             x += 40.0 + 7.2 * side.name.chars().count() as f64;
@@ -163,7 +164,7 @@ impl Canvas {
 
 /// A logarithmic axis.
 #[derive(Clone, Copy)]
-struct Log {
+struct LogAxis {
     /// The lowest value, and its coordinate `from`.
     low: f64,
     from: f64,
@@ -172,7 +173,7 @@ struct Log {
     decades: i32,
 }
 
-impl Log {
+impl LogAxis {
     /// Creates an axis of whole decades that covers the positive values.
     fn around(values: impl Iterator<Item = f64>, from: f64, to: f64) -> Option<Self> {
         let spread = Spread::of(values.filter(|value| *value > 0.0))?;
@@ -204,13 +205,13 @@ fn tick(unit: Unit, value: f64) -> String {
         Unit::Micros if value < 1e3 => format!("{value} µs"),
         Unit::Micros if value < 1e6 => format!("{} ms", value / 1e3),
         Unit::Micros => format!("{} s", value / 1e6),
-        _ => unit.text(value),
+        _ => unit.format(value),
     }
 }
 
 /// Returns a tick interval of at least a quarter of `max`: 1, 2 or 5 times a power of ten.
-fn step(most: f64) -> f64 {
-    let rough = (most / 4.0).max(1e-9);
+fn tick_interval(max: f64) -> f64 {
+    let rough = (max / 4.0).max(1e-9);
     let power = 10_f64.powf(rough.log10().floor());
     let steps = [1.0, 2.0, 5.0].into_iter().map(|times| times * power);
     steps
@@ -219,13 +220,13 @@ fn step(most: f64) -> f64 {
         .unwrap_or(10.0 * power)
 }
 
-fn outcomes(side: &Side) -> impl Iterator<Item = &Outcome> {
+fn outcomes(side: &Candidate) -> impl Iterator<Item = &Measurement> {
     side.rounds
         .iter()
         .filter_map(|round| round.outcome.as_ref())
 }
 
-fn rate(report: &Report) -> Option<Picture> {
+fn rate(report: &BenchReport) -> Option<Chart> {
     let slices = || {
         report
             .sides
@@ -239,13 +240,13 @@ fn rate(report: &Report) -> Option<Picture> {
         TOP + HEIGHT + BOTTOM,
         "Operations per second during each round",
     );
-    canvas.sides(&report.sides);
+    canvas.legend(&report.sides);
     let y = |rate: f64| TOP + HEIGHT * (1.0 - rate / (most * 1.05));
     let x = |ms: f64| LEFT + (WIDTH - LEFT - RIGHT) * ms / end_ms;
-    let by = step(most);
+    let by = tick_interval(most);
     let rows = (0..=(most / by) as u32).map(|n| f64::from(n) * by);
-    let rows: Vec<(f64, String)> = rows.map(|v| (y(v), Unit::PerSecond.text(v))).collect();
-    let by_ms = step(end_ms);
+    let rows: Vec<(f64, String)> = rows.map(|v| (y(v), Unit::PerSecond.format(v))).collect();
+    let by_ms = tick_interval(end_ms);
     let columns = (0..=(end_ms / by_ms) as u32).map(|n| f64::from(n) * by_ms);
     let columns: Vec<(f64, String)> = columns
         .map(|ms| (x(ms), format!("{} s", ms / 1e3)))
@@ -261,7 +262,7 @@ fn rate(report: &Report) -> Option<Picture> {
             canvas.path(&format!("all s{number}"), &points);
         }
     }
-    Some(Picture {
+    Some(Chart {
         name: "rate",
         caption: "One line per round, with a point every 250 ms. A flat line means steady \
             throughput; a dip is a pause.",
@@ -274,13 +275,13 @@ fn nines(share: f64) -> f64 {
     -(1.0 - share).log10()
 }
 
-fn latency(report: &Report) -> Option<Picture> {
-    let told = || {
+fn latency(report: &BenchReport) -> Option<Chart> {
+    let percentiles = || {
         let outcomes = report.sides.iter().flat_map(outcomes);
         outcomes.flat_map(|outcome| &outcome.percentiles)
     };
-    let axis = Log::around(told().map(|p| p.us), TOP + HEIGHT, TOP)?;
-    let last = told().map(|p| p.share).filter(|share| *share < 1.0);
+    let axis = LogAxis::around(percentiles().map(|p| p.us), TOP + HEIGHT, TOP)?;
+    let last = percentiles().map(|p| p.share).filter(|share| *share < 1.0);
     let last = nines(last.fold(0.9, f64::max));
     let scale = (WIDTH - LEFT - RIGHT - 24.0) / (last + 0.35);
     let x = |share: f64| match share {
@@ -288,7 +289,7 @@ fn latency(report: &Report) -> Option<Picture> {
         _ => LEFT + (last + 0.35) * scale,
     };
     let mut canvas = Canvas::new(TOP + HEIGHT + BOTTOM, "Latency by percentile");
-    canvas.sides(&report.sides);
+    canvas.legend(&report.sides);
     let shares = [0.5, 0.9, 0.99, 0.999, 0.9999, 0.99999];
     let shares = shares
         .into_iter()
@@ -309,13 +310,13 @@ fn latency(report: &Report) -> Option<Picture> {
             let points: Vec<(f64, f64)> = points.map(|p| (x(p.share), axis.at(p.us))).collect();
             canvas.path(&format!("round s{number}"), &points);
         }
-        let points: Vec<(f64, f64)> = middle(side)
+        let points: Vec<(f64, f64)> = median_curve(side)
             .into_iter()
             .map(|(share, us)| (x(share), axis.at(us)))
             .collect();
         canvas.path(&format!("all s{number}"), &points);
     }
-    Some(Picture {
+    Some(Chart {
         name: "latency",
         caption: "Lower is better; both axes are logarithmic. Thin lines are single rounds, and \
             thick lines are their medians. The right end shows the maximum latency.",
@@ -324,13 +325,13 @@ fn latency(report: &Report) -> Option<Picture> {
 }
 
 /// Returns the median latency over the rounds, at each quantile that all rounds have.
-fn middle(side: &Side) -> Vec<(f64, f64)> {
-    let rounds: Vec<&Outcome> = outcomes(side).collect();
+fn median_curve(side: &Candidate) -> Vec<(f64, f64)> {
+    let rounds: Vec<&Measurement> = outcomes(side).collect();
     let first = rounds
         .first()
         .map_or(&[][..], |outcome| &outcome.percentiles);
     let medians = first.iter().filter_map(|point| {
-        let same = |outcome: &&Outcome| {
+        let same = |outcome: &&Measurement| {
             let found = outcome
                 .percentiles
                 .iter()
@@ -344,7 +345,7 @@ fn middle(side: &Side) -> Vec<(f64, f64)> {
 }
 
 /// Renders the individual samples as dots.
-fn samples(report: &Report) -> Option<Picture> {
+fn samples(report: &BenchReport) -> Option<Chart> {
     let rounds = || report.sides.iter().flat_map(|side| &side.rounds);
     let names: BTreeSet<&String> = rounds().flat_map(|round| round.samples.keys()).collect();
     let values = rounds().flat_map(|round| round.samples.values().flatten().copied());
@@ -354,12 +355,12 @@ fn samples(report: &Report) -> Option<Picture> {
     });
     let labels: Vec<String> = labels.collect();
     let left = names_width(labels.iter().map(String::as_str));
-    let axis = Log::around(values, left, WIDTH - RIGHT - 20.0)?;
+    let axis = LogAxis::around(values, left, WIDTH - RIGHT - 20.0)?;
     let rows = names.len() * report.sides.len();
-    let bottom = TOP + ROW * rows as f64;
+    let bottom = TOP + ROW_HEIGHT * rows as f64;
     let mut canvas = Canvas::new(bottom + BOTTOM, "Individual measurements");
     canvas.columns(&axis.ticks(Unit::Micros), bottom);
-    let mut y = TOP + ROW / 2.0;
+    let mut y = TOP + ROW_HEIGHT / 2.0;
     for name in names {
         for (number, side) in report.sides.iter().enumerate() {
             let of = |round: &super::Round| round.samples.get(name).cloned().unwrap_or_default();
@@ -378,10 +379,10 @@ fn samples(report: &Report) -> Option<Picture> {
                 let x = axis.at(spread.median);
                 canvas.line("whisker", (x, y - 9.0), (x, y + 9.0));
             }
-            y += ROW;
+            y += ROW_HEIGHT;
         }
     }
-    Some(Picture {
+    Some(Chart {
         name: "samples",
         caption: "Each dot is one measurement, and the vertical line is the median. The axis is \
             logarithmic; further left is better.",
@@ -390,7 +391,7 @@ fn samples(report: &Report) -> Option<Picture> {
 }
 
 /// Renders the factor by which the first server is better in each metric.
-fn ratios(report: &Report) -> Option<Picture> {
+fn ratios(report: &BenchReport) -> Option<Chart> {
     let [a, b] = report.sides.as_slice() else {
         return None;
     };
@@ -399,7 +400,7 @@ fn ratios(report: &Report) -> Option<Picture> {
         .filter_map(|kind| Some((kind.name.clone(), report.advantage(kind)?)))
         .collect();
     let title = format!("Improvement factor of {} over {}", a.name, b.name);
-    Some(Picture {
+    Some(Chart {
         name: "ratios",
         caption: "A bar to the right of the dashed line means that the first server is better by \
             that factor; to the left, that it is worse. The thin line shows the range over the \
@@ -417,16 +418,16 @@ fn names_width<'n>(names: impl Iterator<Item = &'n str>) -> f64 {
 /// Renders ratios as bars that start at 1 on a logarithmic axis.
 pub(super) fn bars_of(title: &str, bars: &[(String, Spread)]) -> Option<String> {
     let ends = bars.iter().flat_map(|(_, bar)| [bar.min, bar.max]);
-    let whole = Spread::of(ends.chain([1.0]).filter(|v| *v > 0.0))?;
+    let extent = Spread::of(ends.chain([1.0]).filter(|v| *v > 0.0))?;
     if bars.is_empty() {
         return None;
     }
-    let (low, high) = (whole.min.min(0.8) * 0.9, whole.max.max(2.0) * 1.1);
+    let (low, high) = (extent.min.min(0.8) * 0.9, extent.max.max(2.0) * 1.1);
     let names = names_width(bars.iter().map(|(name, _)| name.as_str()));
     let width = WIDTH.max(names + BARS_MIN + 130.0 + RIGHT);
-    let room = width - RIGHT - 130.0 - names;
-    let x = |value: f64| names + (value / low).ln() / (high / low).ln() * room;
-    let bottom = TOP + ROW * bars.len() as f64;
+    let bars_width = width - RIGHT - 130.0 - names;
+    let x = |value: f64| names + (value / low).ln() / (high / low).ln() * bars_width;
+    let bottom = TOP + ROW_HEIGHT * bars.len() as f64;
     let mut canvas = Canvas::of_size((width, bottom + BOTTOM), title);
     let ticks = [
         0.01, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 1000.0,
@@ -440,15 +441,19 @@ pub(super) fn bars_of(title: &str, bars: &[(String, Spread)]) -> Option<String> 
     }
     canvas.columns(&columns, bottom);
     for (number, (name, bar)) in bars.iter().enumerate() {
-        let y = TOP + ROW * number as f64;
+        let y = TOP + ROW_HEIGHT * number as f64;
         let class = if bar.median < 1.0 { "worse" } else { "f0" };
         canvas.text("end", (names - 12.0, y + 17.0), name);
         let (from, to) = (x(bar.median.min(1.0)), x(bar.median.max(1.0)));
-        canvas.rect(class, (from, y + 5.0), ((to - from).max(1.5), ROW - 10.0));
-        let middle = y + ROW / 2.0;
+        canvas.rect(
+            class,
+            (from, y + 5.0),
+            ((to - from).max(1.5), ROW_HEIGHT - 10.0),
+        );
+        let middle = y + ROW_HEIGHT / 2.0;
         canvas.line("whisker", (x(bar.min), middle), (x(bar.max), middle));
         let right = x(bar.max.max(1.0)) + 8.0;
-        canvas.text("", (right, y + 17.0), &bar.times());
+        canvas.text("", (right, y + 17.0), &bar.format_ratio());
     }
     canvas.line("one", (x(1.0), TOP), (x(1.0), bottom));
     Some(canvas.finish())
@@ -459,7 +464,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_numbers_have_room() {
+    fn long_labels_and_ticks_do_not_overlap() {
         let name = "w".repeat(120);
         let spread = Spread::of([40.0, 90.0]).unwrap();
         let svg = bars_of("t", &[(name, spread)]).unwrap();
@@ -472,14 +477,14 @@ mod tests {
 
     #[test]
     fn steps_are_round() {
-        assert!((step(100.0) - 50.0).abs() < 1e-9);
-        assert!((step(7.0) - 2.0).abs() < 1e-9);
-        assert!((step(121_763.0) - 50_000.0).abs() < 1e-6);
+        assert!((tick_interval(100.0) - 50.0).abs() < 1e-9);
+        assert!((tick_interval(7.0) - 2.0).abs() < 1e-9);
+        assert!((tick_interval(121_763.0) - 50_000.0).abs() < 1e-6);
     }
 
     #[test]
     fn an_axis_has_whole_decades() {
-        let axis = Log::around([30.0, 2_000.0].into_iter(), 0.0, 300.0).unwrap();
+        let axis = LogAxis::around([30.0, 2_000.0].into_iter(), 0.0, 300.0).unwrap();
         assert_eq!(axis.decades, 3);
         assert!((axis.at(10.0)).abs() < 1e-9 && (axis.at(10_000.0) - 300.0).abs() < 1e-6);
         let ticks: Vec<String> = axis.ticks(Unit::Micros).into_iter().map(|t| t.1).collect();

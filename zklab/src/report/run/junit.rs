@@ -6,14 +6,14 @@
 //! counts as attributes, times in seconds, and at most one of `failure`, `error` and `skipped` per
 //! case. These are followed by `system-out`, which holds what would otherwise be properties.
 
-use super::witness;
+use crate::analysis::witness;
 use crate::report::markup::Markup;
-use crate::scenario::folder::load::Load;
-use crate::scenario::folder::read::{Outcome, RunJson};
+use crate::scenario::artifacts::load_series::LoadSeries;
+use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 
 /// Entry of one run in the JUnit report or the HTML index.
 #[derive(Clone, Debug, Default)]
-pub struct Case {
+pub struct CaseEntry {
     /// Contents of `run.json`.
     pub run: RunJson,
     /// Path of the run's HTML report, if it was kept.
@@ -21,12 +21,12 @@ pub struct Case {
     /// Root cause of the failure in one sentence, if it is known.
     pub cause: Option<String>,
     /// How the run is reported if it is inconclusive.
-    pub doubt: Doubt,
+    pub doubt: InconclusiveMapping,
 }
 
 /// How an inconclusive case is reported. This matches the exit code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Doubt {
+pub enum InconclusiveMapping {
     /// Report the case as skipped.
     #[default]
     Skipped,
@@ -36,7 +36,7 @@ pub enum Doubt {
     Failed,
 }
 
-impl Case {
+impl CaseEntry {
     /// Returns the name of the case's suite: the scenario's file, or else its name.
     fn suite(&self) -> &str {
         if self.run.file.is_empty() {
@@ -57,8 +57,8 @@ impl Case {
             }
         };
         match run.outcome {
-            Outcome::Pass => None,
-            Outcome::Bug => {
+            RunOutcome::Pass => None,
+            RunOutcome::Bug => {
                 let rule = if run.rule.is_empty() {
                     "bug"
                 } else {
@@ -70,31 +70,31 @@ impl Case {
                     or(&run.message, "a consistency guarantee was violated"),
                 ))
             }
-            Outcome::Missed => Some((
+            RunOutcome::Missed => Some((
                 "failure",
                 "expectation",
                 or(&run.message, "an expectation was not met"),
             )),
-            Outcome::Died => Some((
+            RunOutcome::Died => Some((
                 "failure",
                 "node-died",
                 or(&run.message, "a server exited unexpectedly"),
             )),
-            Outcome::Environment => Some((
+            RunOutcome::Environment => Some((
                 "error",
                 "env",
                 or(&run.message, "the ensemble could not be started"),
             )),
-            Outcome::Interrupted => Some(("error", "interrupted", run.message.clone())),
-            Outcome::Inconclusive => {
+            RunOutcome::Interrupted => Some(("error", "interrupted", run.message.clone())),
+            RunOutcome::Inconclusive => {
                 let why = or(&run.message, &stalled(run));
                 match self.doubt {
-                    Doubt::Skipped => Some(("skipped", "", why)),
-                    Doubt::Passed => None,
-                    Doubt::Failed => Some(("failure", "inconclusive", why)),
+                    InconclusiveMapping::Skipped => Some(("skipped", "", why)),
+                    InconclusiveMapping::Passed => None,
+                    InconclusiveMapping::Failed => Some(("failure", "inconclusive", why)),
                 }
             }
-            Outcome::Unknown => Some((
+            RunOutcome::Unknown => Some((
                 "error",
                 "no-verdict",
                 or(&run.message, "there is no verdict"),
@@ -102,7 +102,7 @@ impl Case {
         }
     }
 
-    fn is(&self, element: &str) -> bool {
+    fn has_element(&self, element: &str) -> bool {
         self.failure().is_some_and(|(found, ..)| found == element)
     }
 
@@ -112,7 +112,7 @@ impl Case {
             ("seed", run.seed.clone()),
             ("server", run.server.clone()),
             ("net", run.net.clone()),
-            ("verdict", run.outcome.word().to_owned()),
+            ("verdict", run.outcome.as_str().to_owned()),
             ("repro", run.repro.clone()),
             ("report", self.report.clone().unwrap_or_default()),
             ("host_stall_max_ms", format!("{:.1}", run.host_stall_max_ms)),
@@ -126,15 +126,16 @@ impl Case {
 
     /// Returns the details as lines: cause, evidence, missed expectations and commands to
     /// reproduce.
-    fn story(&self) -> Vec<String> {
+    fn details(&self) -> Vec<String> {
         let run = &self.run;
         let mut lines = Vec::new();
         lines.extend(self.cause.iter().map(|cause| format!("cause: {cause}")));
         for check in run.checks.iter().filter(|check| check.verdict == "fail") {
             lines.push(format!("{}: {}", check.rule, check.message));
-            let load = Load::default();
+            let load = LoadSeries::default();
             let proofs = check.witness.iter();
-            let proofs = proofs.map(|value| witness::Proof::of(value, run.lab_start_us, &load));
+            let proofs =
+                proofs.map(|value| witness::WitnessEntry::of(value, run.lab_start_us, &load));
             lines.extend(proofs.map(|proof| format!("  {}", proof.line())));
         }
         for missed in run.expects.iter().filter(|expect| !expect.ok) {
@@ -143,7 +144,7 @@ impl Case {
                 missed.what, missed.wanted, missed.got
             ));
         }
-        if run.outcome != Outcome::Pass {
+        if run.outcome != RunOutcome::Pass {
             for (word, text) in [("reproduce", &run.repro), ("minimize", &run.shrink)] {
                 if !text.is_empty() {
                     lines.push(format!("{word}: {text}"));
@@ -163,8 +164,8 @@ fn stalled(run: &RunJson) -> String {
 
 /// Renders the runs as JUnit XML. Suites and cases keep their input order.
 #[must_use]
-pub fn junit(cases: &[Case]) -> String {
-    let mut suites: Vec<(&str, Vec<&Case>)> = Vec::new();
+pub fn junit(cases: &[CaseEntry]) -> String {
+    let mut suites: Vec<(&str, Vec<&CaseEntry>)> = Vec::new();
     for case in cases {
         match suites.iter_mut().find(|(name, _)| *name == case.suite()) {
             Some((_, cases)) => cases.push(case),
@@ -173,13 +174,13 @@ pub fn junit(cases: &[Case]) -> String {
     }
     let mut xml = Markup::default();
     xml.raw("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
-    let all: Vec<&Case> = cases.iter().collect();
+    let all: Vec<&CaseEntry> = cases.iter().collect();
     begin(&mut xml, "testsuites", "zklab", &all, None);
     for (name, cases) in &suites {
         let started = cases[0].run.started.trim_end_matches('Z');
         begin(&mut xml, "testsuite", name, cases, Some(started));
         for case in cases {
-            one(&mut xml, case);
+            write_case(&mut xml, case);
         }
         xml.close("testsuite");
     }
@@ -188,8 +189,13 @@ pub fn junit(cases: &[Case]) -> String {
 }
 
 /// Opens a `testsuites` or `testsuite` element with the counts of its cases.
-fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&Case], started: Option<&str>) {
-    let count = |element: &str| cases.iter().filter(|case| case.is(element)).count();
+fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&CaseEntry], started: Option<&str>) {
+    let count = |element: &str| {
+        cases
+            .iter()
+            .filter(|case| case.has_element(element))
+            .count()
+    };
     let time: f64 = cases.iter().map(|case| case.run.ms / 1000.0).sum();
     let time = format!("{time:.3}");
     let (tests, failures) = (cases.len(), count("failure"));
@@ -211,7 +217,7 @@ fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&Case], started: Opti
     xml.open(tag, &attributes).raw("\n");
 }
 
-fn one(xml: &mut Markup, case: &Case) {
+fn write_case(xml: &mut Markup, case: &CaseEntry) {
     let run = &case.run;
     let name = if run.server.is_empty() {
         format!("{}/{}", run.name, run.seed)
@@ -224,8 +230,8 @@ fn one(xml: &mut Markup, case: &Case) {
         &[("name", &name), ("classname", &run.name), ("time", &time)],
     );
     xml.raw("\n");
-    let story = case.story().join("\n");
-    let mut lines = case.story();
+    let details = case.details().join("\n");
+    let mut lines = case.details();
     let properties = case.properties().into_iter();
     lines.extend(properties.map(|(name, value)| format!("{name}: {value}")));
     match case.failure() {
@@ -234,7 +240,7 @@ fn one(xml: &mut Markup, case: &Case) {
             xml.empty("skipped", &[("message", &message)]);
         }
         Some((element, kind, message)) => {
-            xml.element(element, &[("type", &kind), ("message", &message)], &story);
+            xml.element(element, &[("type", &kind), ("message", &message)], &details);
         }
     }
     xml.element("system-out", &[], lines.join("\n"));
@@ -247,16 +253,16 @@ mod tests {
 
     use super::*;
 
-    fn case(value: &serde_json::Value) -> Case {
-        Case {
-            run: RunJson::of(value),
+    fn case(value: &serde_json::Value) -> CaseEntry {
+        CaseEntry {
+            run: RunJson::from_json(value),
             report: Some("runs/x/report.html".to_owned()),
             cause: None,
-            doubt: Doubt::Skipped,
+            doubt: InconclusiveMapping::Skipped,
         }
     }
 
-    fn cases() -> Vec<Case> {
+    fn cases() -> Vec<CaseEntry> {
         vec![
             case(
                 &json!({"name": "leader kill loop", "file": "a/leader-kill-loop.toml", "seed": "8f21c0",
@@ -290,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readers_find_what_they_look_for() {
+    fn xml_has_what_ci_systems_require() {
         let xml = junit(&cases());
         let name = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/report/junit.xml");
         if std::env::var_os("ZKD_REWRITE").is_some() {
@@ -313,35 +319,35 @@ mod tests {
     }
 
     #[test]
-    fn a_case_in_doubt_counts_as_the_exit_code_says() {
-        let counts = |doubt| {
+    fn inconclusive_case_matches_exit_code() {
+        let counts = |mapping| {
             let mut cases = cases();
-            cases.iter_mut().for_each(|case| case.doubt = doubt);
+            cases.iter_mut().for_each(|case| case.doubt = mapping);
             let xml = junit(&cases);
             (
                 xml.matches("<failure ").count(),
                 xml.matches("<skipped ").count(),
             )
         };
-        assert_eq!(counts(Doubt::Skipped), (2, 1));
-        assert_eq!(counts(Doubt::Passed), (2, 0));
-        assert_eq!(counts(Doubt::Failed), (3, 0));
+        assert_eq!(counts(InconclusiveMapping::Skipped), (2, 1));
+        assert_eq!(counts(InconclusiveMapping::Passed), (2, 0));
+        assert_eq!(counts(InconclusiveMapping::Failed), (3, 0));
     }
 
     #[test]
-    fn nothing_is_still_a_file_that_readers_take() {
+    fn empty_report_is_valid() {
         let xml = junit(&[]);
         assert!(xml.contains("<testsuites name=\"zklab\" tests=\"0\""));
         assert!(xml.ends_with("</testsuites>\n"));
     }
 
     #[test]
-    fn the_cause_is_told_before_the_proof() {
+    fn cause_precedes_evidence() {
         let mut failed = case(&json!({"verdict": "bug", "rule": "reads", "checks":
             [{"rule": "reads", "verdict": "fail", "message": "/a is old", "witness": []}]}));
         failed.cause = Some("n1 forgot it".to_owned());
         assert_eq!(
-            failed.story()[..2],
+            failed.details()[..2],
             ["cause: n1 forgot it", "reads: /a is old"]
         );
     }

@@ -1,12 +1,12 @@
 //! Writes verdicts as Markdown, for a CI job summary or a comment, and comparisons of runs as a
 //! table.
 
-use super::fate::Fate;
-use super::html::{Compared, rows, titles};
-use super::story::Story;
-use super::witness;
-use super::words;
-use crate::scenario::folder::read::{Folder, Outcome};
+use super::html::{ComparisonRow, rows, titles};
+use crate::analysis::root_cause::RootCause;
+use crate::analysis::rule_text;
+use crate::analysis::timeline::RunTimeline;
+use crate::analysis::witness;
+use crate::scenario::artifacts::read::{RunData, RunOutcome};
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
 fn cell(text: &str) -> String {
@@ -26,20 +26,20 @@ fn code(text: &str) -> String {
 
 /// Renders a table of the runs, followed by the details of each run that did not pass.
 #[must_use]
-pub fn markdown(folders: &[Folder]) -> String {
+pub fn markdown(runs: &[RunData]) -> String {
     let mut text = String::from(
         "| verdict | scenario | seed | server | longest write pause | reason |\n\
          |---|---|---|---|---|---|\n",
     );
-    for folder in folders {
+    for folder in runs {
         let run = &folder.run;
         let load = run.load.as_ref();
         let gap = load.map_or("–".to_owned(), |load| {
             format!("{:.0} ms", load.longest_gap_ms)
         });
         let mark = match run.outcome {
-            Outcome::Pass => "✅",
-            Outcome::Inconclusive => "⚪",
+            RunOutcome::Pass => "✅",
+            RunOutcome::Inconclusive => "⚪",
             _ => "❌",
         };
         text.push_str(&format!(
@@ -51,17 +51,17 @@ pub fn markdown(folders: &[Folder]) -> String {
             cell(&run.message),
         ));
     }
-    for folder in folders {
-        if folder.run.outcome != Outcome::Pass {
-            text.push_str(&one(folder));
+    for folder in runs {
+        if folder.run.outcome != RunOutcome::Pass {
+            text.push_str(&failure_details(folder));
         }
     }
     text
 }
 
 /// Renders the details of a run that did not pass.
-fn one(folder: &Folder) -> String {
-    let run = &folder.run;
+fn failure_details(run_dir: &RunData) -> String {
+    let run = &run_dir.run;
     let mut text = format!(
         "\n### {}: {} ({})\n\n",
         run.title(),
@@ -72,22 +72,22 @@ fn one(folder: &Folder) -> String {
         text.push_str(&format!("**{}** ", cell(&run.rule)));
     }
     text.push_str(&format!("{}\n\n", cell(&run.message)));
-    if let Some(meaning) = words::meaning(&run.rule) {
-        text.push_str(&format!("Guarantee: {}\n\n", meaning.promise));
+    if let Some(meaning) = rule_text::describe_rule(&run.rule) {
+        text.push_str(&format!("Guarantee: {}\n\n", meaning.guarantee));
     }
-    if let Some(cause) = Fate::of(folder, &Story::of(folder)).cause() {
+    if let Some(cause) = RootCause::of(run_dir, &RunTimeline::of(run_dir)).cause() {
         text.push_str(&format!("Cause: {}.\n\n", cell(cause)));
     }
-    let proofs = witness::of_run(run, &folder.load);
+    let proofs = witness::of_run(run, &run_dir.load);
     for proof in &proofs {
         text.push_str(&format!("- {}\n", code(&proof.line())));
     }
     for missed in run.expects.iter().filter(|expect| !expect.ok) {
         text.push_str(&format!(
             "- {}: expected {}, got {}\n",
-            cell(&words::expectation(&missed.what)),
-            cell(&words::amount(&missed.wanted)),
-            cell(&words::amount(&missed.got))
+            cell(&rule_text::expectation(&missed.what)),
+            cell(&rule_text::format_amount(&missed.wanted)),
+            cell(&rule_text::format_amount(&missed.got))
         ));
     }
     for (word, command) in [("Reproduce", &run.repro), ("Minimize", &run.shrink)] {
@@ -100,18 +100,18 @@ fn one(folder: &Folder) -> String {
 
 /// Returns the titles of the runs and the rows of their comparison.
 #[must_use]
-pub fn comparison(folders: &[Folder]) -> (Vec<String>, Vec<Compared>) {
-    let stories: Vec<Story> = folders.iter().map(Story::of).collect();
-    (titles(folders), rows(folders, &stories))
+pub fn comparison(runs: &[RunData]) -> (Vec<String>, Vec<ComparisonRow>) {
+    let timelines: Vec<RunTimeline> = runs.iter().map(RunTimeline::of).collect();
+    (titles(runs), rows(runs, &timelines))
 }
 
 /// Renders the comparison of several runs as a Markdown table.
 #[must_use]
-pub fn compared(folders: &[Folder]) -> String {
-    let (titles, rows) = comparison(folders);
+pub fn comparison_markdown(runs: &[RunData]) -> String {
+    let (titles, rows) = comparison(runs);
     let titles: Vec<String> = titles.iter().map(|title| cell(title)).collect();
     let mut text = format!("| | {} |\n|---|", titles.join(" | "));
-    text.push_str(&"---|".repeat(folders.len()));
+    text.push_str(&"---|".repeat(runs.len()));
     text.push('\n');
     for row in rows {
         let cells: Vec<String> = row.cells.iter().map(|text| cell(text)).collect();

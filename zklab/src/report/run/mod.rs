@@ -5,40 +5,40 @@
 //! any host, for example from a CI artifact. Invariant: data that is missing from the directory is
 //! omitted from the report, and the report notes the omission.
 
-mod elections;
-mod fate;
 mod html;
 mod junit;
 mod markdown;
-pub(in crate::report) mod sheet;
-mod story;
 mod table;
 #[cfg(test)]
 mod tests;
-mod witness;
-mod words;
 
 use std::path::{Path, PathBuf};
 
-pub use self::elections::{Election, End, Row, Tone};
-pub use self::html::{Compared, Index, compare, page, write_index, write_index_as};
-pub use self::junit::{Case, Doubt, junit};
-pub use self::markdown::{compared, comparison, markdown};
-pub use self::story::{Epoch, Fault, Lag, Lane, LaneState, Span, Stall, Story};
+pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
+pub use self::junit::{CaseEntry, InconclusiveMapping, junit};
+pub use self::markdown::{comparison, comparison_markdown, markdown};
 pub use self::table::table;
-pub use self::witness::Proof;
-use crate::failure::{Context, Failure};
-pub use crate::scenario::folder::load::{Column, Gap, Load};
-pub use crate::scenario::folder::read::{
-    Deed, Event, Folder, Gone, Outcome, RunJson, Sample, find, gone, read_run,
+pub use crate::analysis::elections::{DiagramRow, Election, ElectionOutcome, RowKind};
+pub use crate::analysis::timeline::{
+    EpochStart, FaultSpan, HostStall, LagSeries, LaneState, RunTimeline, StateSpan, TimelineLane,
 };
+pub use crate::analysis::witness::WitnessEntry;
+use crate::error::{ErrorContext, LabError};
+pub use crate::scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
+pub use crate::scenario::artifacts::read::{
+    DiscardedRuns, RecordedAction, RecordedEvent, RecordedSample, RunData, RunJson, RunOutcome,
+    discarded_runs, find, read_run,
+};
+
+#[doc(hidden)]
+pub use crate::compat::in_report_run::*;
 
 /// Writes `report.html` into a run directory and returns its path.
 ///
 /// # Errors
 /// Fails if the directory has no `run.json` or is not writable.
-pub fn write_html(dir: &Path) -> Result<PathBuf, Failure> {
-    let folder = Folder::read(dir)?;
+pub fn write_html(dir: &Path) -> Result<PathBuf, LabError> {
+    let folder = RunData::read(dir)?;
     let name = dir.join("report.html");
     write(&name, &page(&folder))?;
     Ok(name)
@@ -47,20 +47,20 @@ pub fn write_html(dir: &Path) -> Result<PathBuf, Failure> {
 /// Returns the root cause of a failed run in one sentence, if the run directory shows it.
 #[must_use]
 pub fn cause(dir: &Path) -> Option<String> {
-    cause_of(&Folder::read(dir).ok()?)
+    cause_of(&RunData::read(dir).ok()?)
 }
 
 /// Like [`cause`], for a run directory that has already been read.
 #[must_use]
-pub fn cause_of(folder: &Folder) -> Option<String> {
-    let fate = fate::Fate::of(folder, &Story::of(folder));
-    fate.cause().map(ToOwned::to_owned)
+pub fn cause_of(folder: &RunData) -> Option<String> {
+    let analysis = crate::analysis::root_cause::RootCause::of(folder, &RunTimeline::of(folder));
+    analysis.cause().map(ToOwned::to_owned)
 }
 
 /// Writes `text` to a file.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write(name: &Path, text: &str) -> Result<(), Failure> {
+pub fn write(name: &Path, text: &str) -> Result<(), LabError> {
     std::fs::write(name, text).doing(|| format!("cannot write {}", name.display()))
 }

@@ -6,7 +6,7 @@ use tabled::settings::peaker::Priority;
 use tabled::settings::{Padding, Style, Width};
 
 use super::markdown::comparison;
-use crate::scenario::folder::read::Folder;
+use crate::scenario::artifacts::read::RunData;
 
 /// Table width if the terminal's width is unknown.
 const WIDTH: usize = 100;
@@ -15,13 +15,13 @@ const WIDTH_MIN: usize = 60;
 
 /// Formats the comparison of several runs to fit the terminal.
 #[must_use]
-pub fn table(folders: &[Folder]) -> String {
+pub fn table(runs: &[RunData]) -> String {
     let width = terminal::size().map_or(WIDTH, |(columns, _)| usize::from(columns));
-    drawn(folders, width.max(WIDTH_MIN))
+    render(runs, width.max(WIDTH_MIN))
 }
 
-fn drawn(folders: &[Folder], width: usize) -> String {
-    let (titles, rows) = comparison(folders);
+fn render(runs: &[RunData], width: usize) -> String {
+    let (titles, rows) = comparison(runs);
     let mut table = Builder::default();
     table.push_record(std::iter::once(String::new()).chain(titles));
     for row in rows {
@@ -49,10 +49,10 @@ mod tests {
     #[test]
     fn a_comparison_fits_into_80_columns_and_is_no_markdown() {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing");
-        let one = Folder::read(&dir).unwrap();
+        let one = RunData::read(&dir).unwrap();
         let mut other = one.clone();
         other.run.server = "apache 3.8.0".to_owned();
-        let text = drawn(&[one, other], 80);
+        let text = render(&[one, other], 80);
         assert!(
             text.lines().all(|line| line.chars().count() <= 80),
             "{text}"

@@ -15,7 +15,7 @@ fn failing() -> PathBuf {
 
 /// Asserts that every element is closed, in the right order.
 #[track_caller]
-fn is_well_formed(page: &str) {
+fn assert_well_formed(page: &str) {
     // Styles and scripts are not markup, so remove them first.
     let mut text = page.to_owned();
     for tag in ["style", "script"] {
@@ -39,7 +39,7 @@ fn is_well_formed(page: &str) {
 
 /// Asserts that the strings of `order` occur in `text` in this order.
 #[track_caller]
-pub(super) fn are_in_order(text: &str, order: &[&str]) {
+pub(super) fn assert_in_order(text: &str, order: &[&str]) {
     let mut rest = text;
     for wanted in order {
         let at = rest.find(wanted);
@@ -49,9 +49,9 @@ pub(super) fn are_in_order(text: &str, order: &[&str]) {
 }
 
 #[test]
-fn a_stranger_finds_the_cause_on_the_page() {
-    let text = page(&Folder::read(&failing()).unwrap());
-    is_well_formed(&text);
+fn report_explains_failure_in_order() {
+    let text = page(&RunData::read(&failing()).unwrap());
+    assert_well_formed(&text);
     let order = [
         "Server bug",
         "session order was violated",
@@ -75,12 +75,12 @@ fn a_stranger_finds_the_cause_on_the_page() {
         "sessions are FIFO and monotonic",
         "<h2>Environment",
     ];
-    are_in_order(&text, &order);
+    assert_in_order(&text, &order);
 }
 
 #[test]
-fn every_broken_promise_is_on_the_page_and_the_write_is_followed() {
-    let mut folder = Folder::read(&failing()).unwrap();
+fn report_lists_all_violations_and_traces_the_write() {
+    let mut folder = RunData::read(&failing()).unwrap();
     let first = folder.run.failed_check().unwrap().clone();
     let mut second = first.clone();
     let write = json!({"k": "op", "id": 3, "c": 1, "s": "0x100", "conn": 1, "op": "set", "path": "/a", "t0": 1, "t1": 2,
@@ -95,7 +95,7 @@ fn every_broken_promise_is_on_the_page_and_the_write_is_followed() {
     folder.run.checks = vec![first, third, second];
     folder.run.rule = "acked-writes".to_owned();
     let text = page(&folder);
-    is_well_formed(&text);
+    assert_well_formed(&text);
     for wanted in [
         "A watch notification was missing or wrong",
         "no event for /a",
@@ -116,23 +116,23 @@ fn every_broken_promise_is_on_the_page_and_the_write_is_followed() {
 }
 
 #[test]
-fn the_page_needs_nothing_from_elsewhere() {
-    let text = page(&Folder::read(&failing()).unwrap());
+fn report_has_no_external_resources() {
+    let text = page(&RunData::read(&failing()).unwrap());
     for wrong in ["http:", "https:", "//cdn", "src=", "<link", "@import"] {
         assert!(!text.contains(wrong), "{wrong}");
     }
 }
 
 #[test]
-fn lanes_faults_and_elections_are_told_apart() {
-    let story = Story::of(&Folder::read(&failing()).unwrap());
+fn timeline_has_lanes_faults_and_elections() {
+    let timeline = RunTimeline::of(&RunData::read(&failing()).unwrap());
     let lane = |node: &str| {
-        let lane = story.lanes.iter().find(|lane| lane.node == node);
+        let lane = timeline.lanes.iter().find(|lane| lane.node == node);
         let states = lane.unwrap().spans.iter().filter(|span| {
             // Ignore transitional states of 100 ms or less.
             span.to_us - span.from_us > 100_000
         });
-        let states: Vec<&str> = states.map(|span| span.state.word()).collect();
+        let states: Vec<&str> = states.map(|span| span.state.as_str()).collect();
         states.join(" ")
     };
     assert_eq!(lane("n5"), "leader follower looking leader");
@@ -144,41 +144,45 @@ fn lanes_faults_and_elections_are_told_apart() {
         lane("n2"),
         "follower follower looking follower paused follower"
     );
-    let faults: Vec<&str> = story.faults.iter().map(|fault| &fault.what[..]).collect();
+    let faults: Vec<&str> = timeline
+        .faults
+        .iter()
+        .map(|fault| &fault.what[..])
+        .collect();
     assert_eq!(faults, ["kill", "partition", "pause", "link", "partition"]);
-    let cut = &story.faults[1];
-    assert!(cut.hits("n4") && !cut.hits("n1"));
-    let leaders: Vec<String> = story
+    let cut = &timeline.faults[1];
+    assert!(cut.affects("n4") && !cut.affects("n1"));
+    let leaders: Vec<String> = timeline
         .epochs
         .iter()
         .map(|epoch| format!("{} {}", epoch.epoch, epoch.leader))
         .collect();
     assert_eq!(leaders, ["1 n5", "2 n4", "3 n5"]);
-    let ends: Vec<bool> = story
+    let ends: Vec<bool> = timeline
         .elections
         .iter()
-        .map(|election| matches!(election.end, End::Won { .. }))
+        .map(|election| matches!(election.end, ElectionOutcome::Won { .. }))
         .collect();
     assert_eq!(ends, [true, true, true, false], "the last joins a leader");
 }
 
 #[test]
 fn messages_become_rows_and_lost_ones_are_marked() {
-    let said = |t_us: u64, from: &str, to: &str, msg: &str, fate: &str| {
-        Event::of(
+    let message = |t_us: u64, from: &str, to: &str, msg: &str, delivery: &str| {
+        RecordedEvent::from_json(
             json!({"t_us": t_us, "src": "wire", "kind": "wire.message", "from": from, "to": to,
-            "msg": msg, "for": "n5", "round": 2, "fate": fate}),
+            "msg": msg, "for": "n5", "round": 2, "fate": delivery}),
         )
     };
     let events = [
-        said(10, "n1", "n2", "VOTE", "delivered"),
-        said(12, "n1", "n3", "VOTE", "delivered"),
-        said(20, "n2", "n1", "VOTE", "dropped"),
-        Event::of(
+        message(10, "n1", "n2", "VOTE", "delivered"),
+        message(12, "n1", "n3", "VOTE", "delivered"),
+        message(20, "n2", "n1", "VOTE", "dropped"),
+        RecordedEvent::from_json(
             json!({"t_us": 30, "node": "n5", "src": "wire", "kind": "leader.elected", "epoch": 2}),
         ),
     ];
-    let elections = elections::read(&events);
+    let elections = crate::analysis::elections::read(&events);
     let [election] = elections.as_slice() else {
         panic!("{elections:?}");
     };
@@ -191,7 +195,7 @@ fn messages_become_rows_and_lost_ones_are_marked() {
                 row.from,
                 row.to.join(" "),
                 row.text,
-                row.tone.word()
+                row.tone.as_str()
             )
         })
         .collect();
@@ -206,31 +210,31 @@ fn messages_become_rows_and_lost_ones_are_marked() {
 }
 
 #[test]
-fn a_folder_with_next_to_nothing_still_has_a_page() {
+fn nearly_empty_run_directory_has_a_report() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("run.json"), "{}").unwrap();
-    let text = page(&Folder::read(dir.path()).unwrap());
-    is_well_formed(&text);
+    let text = page(&RunData::read(dir.path()).unwrap());
+    assert_well_formed(&text);
     assert!(text.contains("No verdict"));
     assert!(text.contains("events.ndjson is missing from the run directory"));
     assert!(!text.contains("<h2>Timeline"), "there is nothing to draw");
 }
 
 #[test]
-fn what_is_no_run_is_refused_with_its_name() {
+fn invalid_run_directory_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let failure = Folder::read(dir.path()).unwrap_err();
+    let failure = RunData::read(dir.path()).unwrap_err();
     assert!(failure.cause.contains("is not a run directory"));
     assert!(failure.hint.unwrap().contains("zklab run"));
     fs::write(dir.path().join("run.json"), "{\"v\":1,\n oh").unwrap();
-    let failure = Folder::read(dir.path()).unwrap_err();
+    let failure = RunData::read(dir.path()).unwrap_err();
     assert!(failure.cause.contains("run.json:2: "), "{}", failure.cause);
     assert!(find(&dir.path().join("none")).is_err());
     assert_eq!(find(dir.path()).unwrap(), [dir.path()]);
 }
 
 #[test]
-fn nothing_that_a_file_says_becomes_markup() {
+fn file_contents_are_always_escaped() {
     let dir = tempfile::tempdir().unwrap();
     let evil = "</script><script>alert('1')</script>\"&";
     let op = json!({"k": "op", "id": 1, "c": 1, "op": "get", "path": evil, "t0": 5, "t1": 9, "out": "ok"});
@@ -255,9 +259,9 @@ fn nothing_that_a_file_says_becomes_markup() {
         + &event(3, json!({"kind": "leader.elected", "epoch": 1}));
     fs::write(dir.path().join("events.ndjson"), events).unwrap();
     fs::write(dir.path().join("scenario.toml"), evil).unwrap();
-    let folder = Folder::read(dir.path()).unwrap();
+    let folder = RunData::read(dir.path()).unwrap();
     for text in [page(&folder), compare(&[folder.clone(), folder.clone()])] {
-        is_well_formed(&text);
+        assert_well_formed(&text);
         assert!(!text.contains("<script>alert"));
         assert!(text.contains("&lt;script&gt;alert(&#39;1&#39;)"));
     }
@@ -290,32 +294,32 @@ fn a_minute_with_a_hundred_thousand_operations_stays_small() {
         }
     }
     fs::write(dir.path().join("events.ndjson"), events).unwrap();
-    let folder = Folder::read(dir.path()).unwrap();
+    let folder = RunData::read(dir.path()).unwrap();
     assert_eq!(folder.load.op_count(), 100_000);
     let text = page(&folder);
     assert!(text.len() < 3_000_000, "{}", text.len());
 }
 
 #[test]
-fn runs_are_laid_side_by_side() {
-    let one = Folder::read(&failing()).unwrap();
+fn compares_two_runs() {
+    let one = RunData::read(&failing()).unwrap();
     let mut other = one.clone();
     other.run.server = "apache 3.8.0".to_owned();
-    other.run.outcome = Outcome::Pass;
+    other.run.outcome = RunOutcome::Pass;
     let folders = [one, other];
     let text = compare(&folders);
-    is_well_formed(&text);
+    assert_well_formed(&text);
     assert_eq!(text.matches("class=\"runname\"").count(), 2);
     assert_eq!(text.matches("isolate leader (n4)").count() % 2, 0);
-    let table = compared(&folders);
+    let table = comparison_markdown(&folders);
     assert!(table.starts_with("| | zkd 0.1.0 · 8f21d1 | apache 3.8.0 · 8f21d1 |\n|---|---|---|\n"));
     assert!(table.contains("| verdict | Server bug: session-fifo | Passed |"));
     assert!(table.contains("| expected: longest write pause | 1213 ms, 1 s (NOT MET) |"));
 }
 
 #[test]
-fn the_first_faults_of_runs_stand_below_one_another() {
-    let one = Folder::read(&failing()).unwrap();
+fn comparison_aligns_first_faults() {
+    let one = RunData::read(&failing()).unwrap();
     let mut later = one.clone();
     for event in &mut later.events {
         event.t_us += 1_500_000;
@@ -323,22 +327,22 @@ fn the_first_faults_of_runs_stand_below_one_another() {
     }
     let text = compare(&[one, later]);
     assert!(text.contains("first fault is at 0 s."));
-    let places = |run: &str| -> f64 {
+    let fault_x = |run: &str| -> f64 {
         let (_, rest) = run.split_once("class=\"fault\" x=\"").unwrap();
         rest.split_once('"').unwrap().0.parse().unwrap()
     };
     let runs: Vec<f64> = text
         .split("class=\"runname\"")
         .skip(1)
-        .map(places)
+        .map(fault_x)
         .collect();
     assert_eq!(runs.len(), 2);
     assert!((runs[0] - runs[1]).abs() < 0.1, "{runs:?}");
 }
 
 #[test]
-fn markdown_names_the_rule_and_its_proof() {
-    let text = markdown(&[Folder::read(&failing()).unwrap()]);
+fn markdown_names_rule_and_evidence() {
+    let text = markdown(&[RunData::read(&failing()).unwrap()]);
     assert!(text.contains("| ❌ Server bug | isolate and pause | 8f21d1 | zkd 0.1.0 | 1213 ms |"));
     assert!(text.contains("**session-fifo** the session had seen"));
     assert!(text.contains("- `op 4635  client 4  at n1  get /load-0000000001/e/5"));

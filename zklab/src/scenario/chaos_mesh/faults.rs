@@ -5,28 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use nix::errno::Errno;
 use serde_json::{Value, json};
 
-use super::Writer;
+use super::WorkflowBuilder;
 use crate::fault::clock::ClockRequest;
 use crate::fault::disk::DiskRequest;
-use crate::fault::links::change::{bits, percent};
-use crate::fault::links::partition::{self, Pair};
+use crate::fault::links::change::{format_rate, percent};
+use crate::fault::links::partition::{self, LinkEnds};
 use crate::fault::network::NetworkRequest;
 use crate::fault::partition::{FLAP_PERIOD_MS, PartitionRequest};
-use crate::fault::process::Death;
-use crate::fault::{Clients, LinkChange, Profile, Request, Style};
+use crate::fault::process::FailureMode;
+use crate::fault::{ClientScope, LinkChange, LinkProfile, PartitionStyle, Request};
 
 const POD: (&str, &str) = ("Pod", "proc");
 /// Category of the link profile's base settings, which no `heal` ends.
-const DISTANCE: &str = "distance";
+const PROFILE_CATEGORY: &str = "distance";
 /// Ticks between two pods of a rolling restart.
 const RESTART_TICKS: u64 = 15;
 /// Maximum number of cuts of a flapping partition, because a Workflow must fit in one Kubernetes
 /// object.
 const FLAPS_MAX: u64 = 50;
 
-impl Writer<'_> {
+impl WorkflowBuilder<'_> {
     /// Adds the experiments for a fault, or returns why it cannot be expressed.
-    pub(super) fn fault(&mut self, request: &Request) -> Result<(), String> {
+    pub(super) fn add_fault(&mut self, request: &Request) -> Result<(), String> {
         match request {
             Request::Kill {
                 nodes,
@@ -34,14 +34,14 @@ impl Writer<'_> {
                 death,
                 ..
             } => {
-                self.differs("the pod is stopped gracefully instead of killed");
-                if *lose_unsynced || *death == Death::Host {
-                    self.differs("power loss is not simulated");
+                self.note_difference("the pod is stopped gracefully instead of killed");
+                if *lose_unsynced || *death == FailureMode::Host {
+                    self.note_difference("power loss is not simulated");
                 }
                 self.stop(nodes)
             }
             Request::Stop { nodes, .. } => self.stop(nodes),
-            Request::Start { nodes } => self.undo("proc", nodes),
+            Request::Start { nodes } => self.heal("proc", nodes),
             Request::Restart {
                 nodes,
                 rolling,
@@ -67,15 +67,15 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn undo(&mut self, sort: &str, nodes: &[String]) -> Result<(), String> {
+    fn heal(&mut self, category: &str, nodes: &[String]) -> Result<(), String> {
         let pods = self.pods(&nodes.join(","))?;
-        self.end(|chaos| chaos.sort == sort && pods.contains(&chaos.place));
+        self.end_matching(|chaos| chaos.category == category && pods.contains(&chaos.pod));
         Ok(())
     }
 
     fn restart(&mut self, nodes: &[String], rolling: bool, hard: bool) -> Result<(), String> {
         let spec = json!({"action": "pod-kill", "gracePeriod": if hard { 0 } else { 30 }});
-        self.differs("the Workflow does not wait for the pod to serve again");
+        self.note_difference("the Workflow does not wait for the pod to serve again");
         for pod in self.pods(&nodes.join(","))? {
             let next = self.now.saturating_add(RESTART_TICKS * self.plan.tick_us);
             self.until = Some(next);
@@ -97,15 +97,18 @@ impl Writer<'_> {
                 ..
             } => {
                 let links = self.links(links)?;
-                self.shape("link", &links, change, profile.as_deref());
+                self.add_netem("link", &links, change, profile.as_deref());
             }
             NetworkRequest::LinkReset { links } if links == &["all"] => {
-                self.end(|chaos| chaos.sort == "link")
+                self.end_matching(|chaos| chaos.category == "link")
             }
             NetworkRequest::Heal { what, core, .. } if core.is_empty() => match what.as_deref() {
-                None => self.end(|chaos| ![DISTANCE, "restart"].contains(&chaos.sort)),
-                Some("net") => self.end(|chaos| ["link", "cut"].contains(&chaos.sort)),
-                Some(sort @ ("proc" | "disk" | "clock")) => self.end(|chaos| chaos.sort == sort),
+                None => self
+                    .end_matching(|chaos| ![PROFILE_CATEGORY, "restart"].contains(&chaos.category)),
+                Some("net") => self.end_matching(|chaos| ["link", "cut"].contains(&chaos.category)),
+                Some(sort @ ("proc" | "disk" | "clock")) => {
+                    self.end_matching(|chaos| chaos.category == sort)
+                }
                 Some(_) => {
                     return Err(
                         "fault ids exist only in a lab; set `for` on the fault instead".into(),
@@ -127,16 +130,16 @@ impl Writer<'_> {
             .words
             .split_first()
             .ok_or("the partition has no kind")?;
-        let links = self.cut(kind, rest)?;
-        if request.style != Style::Drop {
-            self.differs("packets are dropped regardless of the style");
+        let links = self.partition_links(kind, rest)?;
+        if request.style != PartitionStyle::Drop {
+            self.note_difference("packets are dropped regardless of the style");
         }
-        if request.clients == Clients::Include {
-            self.differs("clients are not cut off");
+        if request.clients == ClientScope::Include {
+            self.note_difference("clients are not cut off");
         }
         let spec = |_| json!({"action": "partition"});
         if kind != "flap" {
-            self.on_links("cut", &links, spec);
+            self.add_link_experiments("cut", &links, spec);
             return Ok(());
         }
         let end = self.until.ok_or("a flap needs `for`")?;
@@ -145,52 +148,63 @@ impl Writer<'_> {
             return Err(format!("it flaps more than {FLAPS_MAX} times"));
         }
         while self.now < end {
-            let [on, off] =
-                [(); 2].map(|()| partition::flap_ms(period_ms, &mut self.chances) * 1000);
+            let [on, off] = [(); 2].map(|()| partition::flap_ms(period_ms, &mut self.prng) * 1000);
             self.until = Some(end.min(self.now + on));
-            self.on_links("cut", &links, spec);
+            self.add_link_experiments("cut", &links, spec);
             self.now += on + off;
         }
         Ok(())
     }
 
     /// Adds the link profile's base settings, which apply from the start.
-    pub(super) fn distances(&mut self, profile: &Profile) -> Result<(), String> {
+    pub(super) fn add_profile(&mut self, profile: &LinkProfile) -> Result<(), String> {
         let links = self.links(&["all".to_owned()])?;
-        self.shape(DISTANCE, &links, &LinkChange::default(), Some(profile));
+        self.add_netem(
+            PROFILE_CATEGORY,
+            &links,
+            &LinkChange::default(),
+            Some(profile),
+        );
         Ok(())
     }
 
-    fn shape(
+    fn add_netem(
         &mut self,
-        sort: &'static str,
-        links: &[Pair],
+        category: &'static str,
+        links: &[LinkEnds],
         change: &LinkChange,
-        profile: Option<&Profile>,
+        profile: Option<&LinkProfile>,
     ) {
-        let of = |(from, to): Pair| {
-            profile.map_or(*change, |known| change.over(&known.change(from, to)))
+        let settings_for = |(from, to): LinkEnds| {
+            profile.map_or(*change, |known| {
+                change.with_defaults(&known.link_settings(from, to))
+            })
         };
-        let mut changes = links.iter().copied().map(of);
+        let mut changes = links.iter().copied().map(settings_for);
         if changes.any(|change| change.burst.is_some() || change.queue_bytes.is_some()) {
-            self.differs("burst and queue are ignored");
+            self.note_difference("burst and queue are ignored");
         }
-        self.on_links(sort, links, |link| netem(&of(link)));
+        self.add_link_experiments(category, links, |link| netem(&settings_for(link)));
     }
 
     /// Adds one experiment for each group of links with the same source pod and the same spec.
-    fn on_links(&mut self, sort: &'static str, links: &[Pair], spec: impl Fn(Pair) -> Value) {
-        let mut alike: BTreeMap<_, (Value, BTreeSet<usize>)> = BTreeMap::new();
+    fn add_link_experiments(
+        &mut self,
+        category: &'static str,
+        links: &[LinkEnds],
+        spec: impl Fn(LinkEnds) -> Value,
+    ) {
+        let mut groups: BTreeMap<_, (Value, BTreeSet<usize>)> = BTreeMap::new();
         for &(from, to) in links {
             let spec = spec((from, to));
-            let entry = alike.entry((from, spec.to_string()));
+            let entry = groups.entry((from, spec.to_string()));
             entry.or_insert((spec, BTreeSet::new())).1.insert(to);
         }
-        for ((from, _), (mut spec, to)) in alike {
+        for ((from, _), (mut spec, to)) in groups {
             spec["direction"] = "to".into();
             spec["target"] =
                 json!({"mode": "all", "selector": self.cluster.selector(&Vec::from_iter(to))});
-            self.add(("Network", sort), &[from], &spec);
+            self.add(("Network", category), &[from], &spec);
         }
     }
 
@@ -207,7 +221,7 @@ impl Writer<'_> {
             specs.push(json!({"action": "fault", "methods": ["fsync"], "percent": percent, "errno": errno}));
         }
         if request.full {
-            self.differs("every write fails, even into preallocated space");
+            self.note_difference("every write fails, even into preallocated space");
             let errno = Errno::ENOSPC as i32;
             specs.push(
                 json!({"action": "fault", "methods": ["write"], "percent": 100, "errno": errno}),
@@ -216,10 +230,10 @@ impl Writer<'_> {
         if specs.is_empty() {
             return Err("Chaos Mesh cannot modify files on disk".into());
         }
-        self.undo("disk", &request.nodes)?;
+        self.heal("disk", &request.nodes)?;
         for mut spec in specs {
             spec["volumePath"] = self.cluster.volume.as_str().into();
-            self.in_container(("IO", "disk"), &request.nodes, spec)?;
+            self.add_in_container(("IO", "disk"), &request.nodes, spec)?;
         }
         Ok(())
     }
@@ -228,16 +242,16 @@ impl Writer<'_> {
         if (request.rate - 1.0).abs() > f64::EPSILON {
             return Err("Chaos Mesh can offset a clock but cannot change its rate".into());
         }
-        self.undo("clock", &request.nodes)?;
+        self.heal("clock", &request.nodes)?;
         if request.reset {
             return Ok(());
         }
         let spec =
             json!({"timeOffset": format!("{}us", request.jump_us), "clockIds": ["CLOCK_REALTIME"]});
-        self.in_container(("Time", "clock"), &request.nodes, spec)
+        self.add_in_container(("Time", "clock"), &request.nodes, spec)
     }
 
-    fn in_container(
+    fn add_in_container(
         &mut self,
         kind: (&'static str, &'static str),
         nodes: &[String],
@@ -268,7 +282,7 @@ fn netem(change: &LinkChange) -> Value {
         }
     }
     if let Some(bps) = change.rate_bps {
-        spec["rate"] = json!({"rate": bits(bps)});
+        spec["rate"] = json!({"rate": format_rate(bps)});
     }
     spec
 }

@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use zkd::prng::Prng;
 
 pub use self::pods::Cluster;
-use super::plan::{Anchor, Plan, Step};
-use crate::fault::Profile;
+use super::plan::{Anchor, Plan, PlannedStep};
+use crate::fault::LinkProfile;
 
 /// Number of ticks by which an unhealed fault outlasts the last step; the usual `syncLimit`.
-const LAST_TICKS: u64 = 5;
+const TRAILING_TICKS: u64 = 5;
 
 /// Result of exporting a plan.
 #[derive(Debug, Serialize)]
@@ -41,21 +41,21 @@ pub struct Remark {
 }
 
 /// One Chaos Mesh experiment on one pod. Times are in microseconds on the plan's timeline.
-struct Chaos {
+struct Experiment {
     kind: &'static str,
     /// Fault category, which determines the `heal` steps that end the experiment.
-    sort: &'static str,
-    place: usize,
+    category: &'static str,
+    pod: usize,
     spec: Value,
     from: u64,
     until: Option<u64>,
 }
 
-struct Writer<'a> {
+struct WorkflowBuilder<'a> {
     plan: &'a Plan,
     cluster: &'a Cluster,
-    chances: Prng,
-    chaos: Vec<Chaos>,
+    prng: Prng,
+    experiments: Vec<Experiment>,
     /// Start time of the current step. The next two fields hold its end time and how it differs
     /// from the lab.
     now: u64,
@@ -66,43 +66,43 @@ struct Writer<'a> {
 /// Converts as much of the plan to a Workflow as Chaos Mesh can express.
 #[must_use]
 pub fn export(plan: &Plan, cluster: &Cluster) -> Export {
-    let mut writer = Writer {
+    let mut builder = WorkflowBuilder {
         plan,
         cluster,
-        chances: Prng::new(!plan.seed.0),
-        chaos: Vec::new(),
+        prng: Prng::new(!plan.seed.0),
+        experiments: Vec::new(),
         now: 0,
         until: None,
         differences: Vec::new(),
     };
     let mut remarks = Vec::new();
     if let Some(name) = &plan.profile {
-        let profile = Profile::open(name).map_err(|failure| failure.cause);
-        let done = profile.and_then(|profile| writer.distances(&profile));
-        remarks.extend(writer.remark(format!("lab (profile {name})"), done));
+        let profile = LinkProfile::open(name).map_err(|failure| failure.cause);
+        let done = profile.and_then(|profile| builder.add_profile(&profile));
+        remarks.extend(builder.take_remark(format!("lab (profile {name})"), done));
     }
-    let timed = plan.steps.iter().map(|step| (begin(plan, step), step));
+    let timed = plan.steps.iter().map(|step| (start_time(plan, step), step));
     let mut steps: Vec<_> = timed.collect();
     steps.sort_by_key(|(begin, _)| *begin);
     for (begin, step) in steps {
         let done = begin
             .map_err(str::to_owned)
-            .and_then(|now| writer.step(now, step));
-        remarks.extend(writer.remark(format!("{} ({})", step.id, step.text()), done));
+            .and_then(|now| builder.add_step(now, step));
+        remarks.extend(builder.take_remark(format!("{} ({})", step.id, step.text()), done));
     }
-    let workflow = (!writer.chaos.is_empty()).then(|| writer.workflow());
+    let workflow = (!builder.experiments.is_empty()).then(|| builder.workflow());
     Export { workflow, remarks }
 }
 
 /// Returns the start time of a step, or an error if it depends on an event or a state.
-fn begin<'p>(plan: &'p Plan, mut step: &'p Step) -> Result<u64, &'static str> {
-    let (mut at, mut later) = (0, 0_u64);
+fn start_time<'p>(plan: &'p Plan, mut step: &'p PlannedStep) -> Result<u64, &'static str> {
+    let (mut at, mut delay) = (0, 0_u64);
     for _ in &plan.steps {
-        at = at.max(later.saturating_add(step.at_us.unwrap_or(0)));
+        at = at.max(delay.saturating_add(step.at_us.unwrap_or(0)));
         match (&step.when, &step.after) {
             (None, None) => return Ok(at),
             (None, Some(Anchor::Step(id, pause))) => {
-                later = later.saturating_add(*pause);
+                delay = delay.saturating_add(*pause);
                 step = plan
                     .steps
                     .iter()
@@ -115,27 +115,27 @@ fn begin<'p>(plan: &'p Plan, mut step: &'p Step) -> Result<u64, &'static str> {
     Err("it waits for a server event or state, which a Workflow cannot observe")
 }
 
-impl Writer<'_> {
-    fn step(&mut self, now: u64, step: &Step) -> Result<(), String> {
-        let deed = step
-            .deed(self.plan.last_node())
+impl WorkflowBuilder<'_> {
+    fn add_step(&mut self, now: u64, add_step: &PlannedStep) -> Result<(), String> {
+        let parsed = add_step
+            .parse_action(self.plan.last_node())
             .map_err(|failure| failure.cause)?;
-        let deed = deed.ok_or("local commands cannot run in the cluster")?;
+        let parsed = parsed.ok_or("local commands cannot run in the cluster")?;
         self.now = now;
-        self.until = (deed.lasts_us > 0).then(|| now.saturating_add(deed.lasts_us));
-        self.fault(&deed.request)
+        self.until = (parsed.lasts_us > 0).then(|| now.saturating_add(parsed.lasts_us));
+        self.add_fault(&parsed.request)
     }
 
-    fn differs(&mut self, how: &str) {
-        if !self.differences.iter().any(|known| known == how) {
-            self.differences.push(how.to_owned());
+    fn note_difference(&mut self, difference: &str) {
+        if !self.differences.iter().any(|known| known == difference) {
+            self.differences.push(difference.to_owned());
         }
     }
 
-    fn remark(&mut self, step: String, done: Result<(), String>) -> Option<Remark> {
+    fn take_remark(&mut self, step: String, result: Result<(), String>) -> Option<Remark> {
         let differences = std::mem::take(&mut self.differences).join("; ");
-        let left_out = done.is_err();
-        let why = done.err().unwrap_or(differences);
+        let left_out = result.is_err();
+        let why = result.err().unwrap_or(differences);
         (!why.is_empty()).then_some(Remark {
             step,
             left_out,
@@ -143,16 +143,21 @@ impl Writer<'_> {
         })
     }
 
-    fn add(&mut self, (kind, sort): (&'static str, &'static str), places: &[usize], spec: &Value) {
-        for &place in places {
+    fn add(
+        &mut self,
+        (kind, category): (&'static str, &'static str),
+        pods: &[usize],
+        spec: &Value,
+    ) {
+        for &place in pods {
             let mut spec = spec.clone();
             spec["mode"] = "all".into();
             spec["selector"] = self.cluster.selector(&[place]);
             let (from, until) = (self.now, self.until);
-            self.chaos.push(Chaos {
+            self.experiments.push(Experiment {
                 kind,
-                sort,
-                place,
+                category,
+                pod: place,
                 spec,
                 from,
                 until,
@@ -160,35 +165,39 @@ impl Writer<'_> {
         }
     }
 
-    fn end(&mut self, is_meant: impl Fn(&Chaos) -> bool) {
-        for chaos in self.chaos.iter_mut().filter(|chaos| is_meant(chaos)) {
+    fn end_matching(&mut self, is_selected: impl Fn(&Experiment) -> bool) {
+        for chaos in self
+            .experiments
+            .iter_mut()
+            .filter(|chaos| is_selected(chaos))
+        {
             chaos.until = Some(self.now.min(chaos.until.unwrap_or(u64::MAX)));
         }
     }
 
     /// Formats a lab duration, scaled so that it lasts the same number of ticks in the cluster.
-    fn span(&self, us: u64) -> String {
+    fn scaled_duration(&self, us: u64) -> String {
         let ms = u128::from(us) * self.cluster.tick.as_millis() / u128::from(self.plan.tick_us);
         format!("{}ms", ms.max(1))
     }
 
     fn workflow(&self) -> Value {
         let times = self
-            .chaos
+            .experiments
             .iter()
             .map(|chaos| chaos.until.unwrap_or(chaos.from));
         let last = times.fold(self.plan.duration_us, u64::max);
-        let end = last.saturating_add(LAST_TICKS * self.plan.tick_us);
+        let end = last.saturating_add(TRAILING_TICKS * self.plan.tick_us);
         let (mut templates, mut lines) = (Vec::new(), Vec::new());
-        for (number, chaos) in (1..).zip(&self.chaos) {
+        for (number, chaos) in (1..).zip(&self.experiments) {
             let [line, wait, fault] =
-                ["line", "wait", chaos.sort].map(|word| format!("{word}-{number}"));
-            let lasts = self.span(chaos.until.unwrap_or(end).saturating_sub(chaos.from));
+                ["line", "wait", chaos.category].map(|word| format!("{word}-{number}"));
+            let lasts = self.scaled_duration(chaos.until.unwrap_or(end).saturating_sub(chaos.from));
             let kind = format!("{}Chaos", chaos.kind);
             let key = format!("{}Chaos", chaos.kind.to_lowercase());
             templates.extend([
                 json!({"name": line, "templateType": "Serial", "children": [wait, fault]}),
-                json!({"name": wait, "templateType": "Suspend", "deadline": self.span(chaos.from)}),
+                json!({"name": wait, "templateType": "Suspend", "deadline": self.scaled_duration(chaos.from)}),
                 json!({"name": fault, "templateType": kind, "deadline": lasts, key: chaos.spec}),
             ]);
             lines.push(line);

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::Writer;
+use super::WorkflowBuilder;
 use crate::ensemble::select;
-use crate::fault::links::partition::{self, Pair};
+use crate::fault::links::partition::{self, LinkEnds};
 use crate::id::NodeId;
 
 /// Description of the Kubernetes deployment that a Workflow targets.
@@ -29,23 +29,27 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn selector(&self, places: &[usize]) -> Value {
+    pub(super) fn selector(&self, pods: &[usize]) -> Value {
         let first = usize::from(self.first_ordinal);
         let name = |place| format!("{}-{}", self.stateful_set, first + place);
-        json!({"pods": {&self.namespace: places.iter().map(name).collect::<Vec<_>>()}})
+        json!({"pods": {&self.namespace: pods.iter().map(name).collect::<Vec<_>>()}})
     }
 }
 
-impl Writer<'_> {
-    pub(super) fn everybody(&self) -> Vec<usize> {
-        (0..self.plan.total().into()).collect()
+impl WorkflowBuilder<'_> {
+    pub(super) fn all_pods(&self) -> Vec<usize> {
+        (0..self.plan.total_nodes().into()).collect()
     }
 
-    pub(super) fn pods(&mut self, words: &str) -> Result<Vec<usize>, String> {
+    pub(super) fn pods(&mut self, selectors: &str) -> Result<Vec<usize>, String> {
         let mut places = Vec::new();
-        for word in words.split(',').map(str::trim) {
-            let named = self.named(word)?;
-            if named.is_empty() || named.iter().any(|place| *place >= self.plan.total().into()) {
+        for word in selectors.split(',').map(str::trim) {
+            let named = self.resolve_selector(word)?;
+            if named.is_empty()
+                || named
+                    .iter()
+                    .any(|place| *place >= self.plan.total_nodes().into())
+            {
                 return Err(format!("{word} is not a pod of the StatefulSet"));
             }
             places.extend(named);
@@ -55,24 +59,24 @@ impl Writer<'_> {
         Ok(places)
     }
 
-    fn named(&mut self, word: &str) -> Result<Vec<usize>, String> {
-        let all = self.everybody();
+    fn resolve_selector(&mut self, selector: &str) -> Result<Vec<usize>, String> {
+        let all = self.all_pods();
         let (voters, observers) = all.split_at(self.plan.nodes.into());
-        let (role, index) = word.split_once('[').unwrap_or((word, ""));
-        let places = match (role, word.parse::<NodeId>()) {
-            (_, Ok(id)) => vec![id.place()],
-            _ if !select::is_node_word(word) => Vec::new(),
+        let (role, index) = selector.split_once('[').unwrap_or((selector, ""));
+        let places = match (role, selector.parse::<NodeId>()) {
+            (_, Ok(id)) => vec![id.index()],
+            _ if !select::is_node_selector(selector) => Vec::new(),
             ("all", _) => all,
             ("any", _) => vec![0],
             ("observer" | "observers", _) => observers.to_vec(),
             _ => {
                 let unknown = "Chaos Mesh cannot look up the leader; specify it with --leader NODE";
                 let leader = self.cluster.leader.ok_or(unknown)?;
-                self.differs(&format!(
+                self.note_difference(&format!(
                     "{leader} is assumed to be the leader when this step runs"
                 ));
-                let leader = [leader.place()];
-                let followers = partition::rest(voters, &leader);
+                let leader = [leader.index()];
+                let followers = partition::complement(voters, &leader);
                 let first = |count| {
                     followers
                         .iter()
@@ -83,7 +87,7 @@ impl Writer<'_> {
                 };
                 match role {
                     "leader" => leader.to_vec(),
-                    "not-leader" => partition::rest(&all, &leader),
+                    "not-leader" => partition::complement(&all, &leader),
                     "any-follower" => first(followers.len().min(1)),
                     "minority" => first(followers.len() / 2),
                     "majority" => first(voters.len() / 2 + 1),
@@ -97,9 +101,9 @@ impl Writer<'_> {
         })
     }
 
-    pub(super) fn links(&mut self, words: &[String]) -> Result<Vec<Pair>, String> {
+    pub(super) fn links(&mut self, selectors: &[String]) -> Result<Vec<LinkEnds>, String> {
         let mut links = Vec::new();
-        for word in words {
+        for word in selectors {
             let (one, other) = word.split_once(['>', ':']).unwrap_or((word, "all"));
             let (one, other) = (self.pods(one)?, self.pods(other)?);
             links.extend(match word.contains('>') {
@@ -111,18 +115,25 @@ impl Writer<'_> {
     }
 
     /// Returns the links that a partition blocks.
-    pub(super) fn cut(&mut self, kind: &str, rest: &[String]) -> Result<Vec<Pair>, String> {
-        let all = self.everybody();
+    pub(super) fn partition_links(
+        &mut self,
+        kind: &str,
+        rest: &[String],
+    ) -> Result<Vec<LinkEnds>, String> {
+        let all = self.all_pods();
         let group = match kind {
-            "bridge" => return Ok(partition::bridge(all.len(), &mut self.chances)),
-            "ring" => return Ok(partition::ring(all.len(), &mut self.chances)),
-            "halves" => partition::half(all.len(), &mut self.chances),
+            "bridge" => return Ok(partition::bridge(all.len(), &mut self.prng)),
+            "ring" => return Ok(partition::ring(all.len(), &mut self.prng)),
+            "halves" => partition::half(all.len(), &mut self.prng),
             "majority" => self.pods("minority")?,
             "minority" => [self.pods("leader")?, self.pods("minority")?.split_off(1)].concat(),
             "leader" => self.pods("leader")?,
             _ if rest.concat().contains(['>', ':']) => return self.links(rest),
             _ => self.pods(&rest.join(","))?,
         };
-        Ok(partition::between(&group, &partition::rest(&all, &group)))
+        Ok(partition::between(
+            &group,
+            &partition::complement(&all, &group),
+        ))
     }
 }

@@ -20,24 +20,27 @@ fn exported(steps: &str, leader: Option<u8>) -> Export {
         tick: Duration::from_secs(2),
         leader: leader.map(NodeId),
     };
-    export(&Plan::of(&scenario, HexSeed(1)).unwrap(), &cluster)
+    export(
+        &Plan::from_scenario(&scenario, HexSeed(1)).unwrap(),
+        &cluster,
+    )
 }
 
 /// Summarizes each experiment: start, duration, action, pods and targets.
 fn experiments(export: &Export) -> Vec<String> {
     let templates = &export.workflow.as_ref().unwrap()["spec"]["templates"];
     let lines = templates.as_array().unwrap()[1..].chunks(3);
-    let told = lines.map(|line| {
+    let summaries = lines.map(|line| {
         let spec = line[2].as_object().unwrap().values().next_back().unwrap();
         let [pods, targets] = [spec, &spec["target"]].map(|side| &side["selector"]["pods"]["ns"]);
         let (begin, length, action) = (&line[1]["deadline"], &line[2]["deadline"], &spec["action"]);
         format!("{begin} {length} {action} {pods} {targets}").replace('"', "")
     });
-    told.collect()
+    summaries.collect()
 }
 
 #[test]
-fn faults_last_as_many_ticks_as_in_the_lab() {
+fn durations_are_scaled_by_tick_time() {
     let steps = "{ id = 'a', at = '100ms', do = 'isolate n1' }, { do = 'stop n2', for = '5s' }, \
                  { after = 'a+1s', do = 'heal net' }, { at = '2s', do = 'start n2' }";
     let export = exported(steps, None);
@@ -56,7 +59,7 @@ fn faults_last_as_many_ticks_as_in_the_lab() {
 }
 
 #[test]
-fn what_cannot_be_expressed_is_named() {
+fn unsupported_steps_are_reported() {
     let steps = "{ id = 'a', do = 'one-way leader>follower[1]', for = '1s' }, { id = 'b', do = 'pause n1' }, \
                  { id = 'c', when = { wire = 'ACK' }, do = 'stop n1' }, { id = 'd', do = 'stop n2' }";
     let named = |export: &Export| -> Vec<String> {
@@ -65,10 +68,19 @@ fn what_cannot_be_expressed_is_named() {
             .map(|remark| format!("{:.1} {}", remark.step, remark.left_out))
             .collect()
     };
-    let blind = exported(steps, None);
-    assert_eq!(named(&blind), ["a true", "b true", "c true", "d true"]);
-    assert_eq!(blind.workflow, None);
-    let told = exported(steps, Some(2));
-    assert_eq!(named(&told), ["a false", "b true", "c true", "d true"]);
-    assert_eq!(experiments(&told), ["1ms 10000ms partition [zk-1] [zk-2]"]);
+    let without_leader = exported(steps, None);
+    assert_eq!(
+        named(&without_leader),
+        ["a true", "b true", "c true", "d true"]
+    );
+    assert_eq!(without_leader.workflow, None);
+    let with_leader = exported(steps, Some(2));
+    assert_eq!(
+        named(&with_leader),
+        ["a false", "b true", "c true", "d true"]
+    );
+    assert_eq!(
+        experiments(&with_leader),
+        ["1ms 10000ms partition [zk-1] [zk-2]"]
+    );
 }

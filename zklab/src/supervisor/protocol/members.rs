@@ -4,15 +4,15 @@ use serde::{Deserialize, Serialize};
 
 use zkd::event::SyncMode;
 
-use super::Act;
+use super::NodeAction;
+use crate::error::Exit;
 use crate::event::Role;
-use crate::failure::Exit;
 use crate::id::NodeId;
 use crate::node::Membership;
 
 /// Details of a learner synchronization.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Synced {
+pub struct SyncDetails {
     /// `DIFF`, `TRUNC` or `SNAP`.
     pub mode: SyncMode,
     /// Number of transactions sent to the learner.
@@ -51,11 +51,11 @@ pub struct MemberReport {
     pub role: Option<Role>,
     /// `add`: how the node was synchronized, if the packet decoder observed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub synced: Option<Synced>,
+    pub synced: Option<SyncDetails>,
     /// Milliseconds until the node served (`add`) or was removed (`rm`).
     pub ms: f64,
     /// The other nodes, in the order in which they were restarted. Empty if no restart was needed.
-    pub restarted: Vec<Act>,
+    pub restarted: Vec<NodeAction>,
     /// The longest time without an acknowledged write, if the other nodes were reconfigured or
     /// restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]

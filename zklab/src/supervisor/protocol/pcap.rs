@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Exit;
+use crate::error::Exit;
 
 /// Request to capture packets.
 ///

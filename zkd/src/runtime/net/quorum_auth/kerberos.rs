@@ -9,17 +9,17 @@ use std::io;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::super::super::kerberos::{Answer, Exchange, Kerberos};
+use super::super::super::kerberos::{Exchange, HelperResponse, Kerberos};
 use super::{IN_PROGRESS, SUCCESS, Stream, denied, receive, send};
-use crate::auth::sasl::kerberos::{Identity, parts};
+use crate::auth::sasl::kerberos::{Identity, split_principal};
 use crate::config::Config;
 
 /// Placeholder in the service principal for the host of the target server.
-const HOST: &str = "_HOST";
+const HOST_PLACEHOLDER: &str = "_HOST";
 
 /// Authenticates this server to its peers with Kerberos.
 #[derive(Debug)]
-pub(super) struct Own {
+pub(super) struct KerberosInitiator {
     kerberos: Kerberos,
     /// The peers' service principal, which may contain `_HOST`.
     service: String,
@@ -27,20 +27,20 @@ pub(super) struct Own {
 
 /// Verifies the Kerberos tickets of connecting peers.
 #[derive(Debug)]
-pub(super) struct Others {
+pub(super) struct KerberosAcceptor {
     kerberos: Kerberos,
     /// Host names of the members, in lowercase.
     hosts: Mutex<BTreeSet<String>>,
 }
 
 /// Outgoing exchange for which the service ticket has been obtained.
-pub(super) struct Begun {
+pub(super) struct PreparedExchange {
     exchange: Exchange,
-    ticket: Answer,
+    ticket: HelperResponse,
     service: String,
 }
 
-impl Own {
+impl KerberosInitiator {
     pub(super) fn new(kerberos: Kerberos, config: &Config) -> Self {
         let mut service = config.quorum_auth.service_principal.clone();
         let realm = config.auth.kerberos.server_realm.as_ref();
@@ -51,15 +51,15 @@ impl Own {
     }
 
     /// Obtains a service ticket for the server at `host`.
-    pub(super) async fn begin(&self, host: &str) -> io::Result<Begun> {
-        let service = at_host(&self.service, host);
-        let exchange = self.kerberos.exchange();
-        let ticket = exchange.step(service.as_bytes()).await.map_err(|what| {
+    pub(super) async fn get_ticket(&self, host: &str) -> io::Result<PreparedExchange> {
+        let service = principal_for_host(&self.service, host);
+        let exchange = self.kerberos.new_exchange();
+        let ticket = exchange.step(service.as_bytes()).await.map_err(|reason| {
             denied(format!(
-                "failed to obtain a Kerberos ticket for {service}: {what}"
+                "failed to obtain a Kerberos ticket for {service}: {reason}"
             ))
         })?;
-        Ok(Begun {
+        Ok(PreparedExchange {
             exchange,
             ticket,
             service,
@@ -68,32 +68,39 @@ impl Own {
 }
 
 /// Returns the service principal with `_HOST` replaced by `host`.
-fn at_host(service: &str, host: &str) -> String {
+fn principal_for_host(service: &str, host: &str) -> String {
     let (name, realm) = service.split_at(service.find('@').unwrap_or(service.len()));
-    match name.strip_suffix(HOST).filter(|name| name.ends_with('/')) {
+    match name
+        .strip_suffix(HOST_PLACEHOLDER)
+        .filter(|name| name.ends_with('/'))
+    {
         Some(name) => format!("{name}{}{realm}", host.to_lowercase()),
         None => service.to_owned(),
     }
 }
 
-impl Begun {
+impl PreparedExchange {
     /// Presents the ticket to the peer and completes mutual authentication.
-    pub(super) async fn ask(self, stream: &mut Stream) -> io::Result<()> {
-        let mut answer = self.ticket;
+    pub(super) async fn authenticate(self, stream: &mut Stream) -> io::Result<()> {
+        let mut response = self.ticket;
         loop {
-            let (token, is_last) = match answer {
-                Answer::Token(token) => (token, false),
-                Answer::Last(token) => (token, true),
-                _ => return Err(denied("unexpected response from the Kerberos helper process".to_owned())),
+            let (token, is_last) = match response {
+                HelperResponse::Token(token) => (token, false),
+                HelperResponse::FinalToken(token) => (token, true),
+                _ => {
+                    return Err(denied(
+                        "unexpected response from the Kerberos helper process".to_owned(),
+                    ));
+                }
             };
             send(stream, IN_PROGRESS, token.into()).await?;
             let (status, token) = receive(stream).await?;
             match status {
                 SUCCESS if is_last => return Ok(()),
                 IN_PROGRESS if !is_last => {
-                    answer = self.exchange.step(&token).await.map_err(|what| {
+                    response = self.exchange.step(&token).await.map_err(|reason| {
                         denied(format!(
-                            "the peer failed to prove that it is {}: {what}",
+                            "the peer failed to prove that it is {}: {reason}",
                             self.service
                         ))
                     })?;
@@ -110,7 +117,7 @@ impl Begun {
     }
 }
 
-impl Others {
+impl KerberosAcceptor {
     pub(super) fn new(kerberos: Kerberos, config: &Config) -> Self {
         let members = config.servers.servers.values();
         let addresses = members.flat_map(|server| &server.addresses);
@@ -121,27 +128,27 @@ impl Others {
         }
     }
 
-    pub(super) fn know(&self, host: &str) {
+    pub(super) fn add_member_host(&self, host: &str) {
         self.hosts.lock().insert(host.to_lowercase());
     }
 
     /// Runs the accepting side of the exchange, starting with the peer's `first` token.
-    pub(super) async fn judge(&self, stream: &mut Stream, first: Bytes) -> io::Result<()> {
-        let refuse = |what: String| denied(format!("SASL authentication failed: {what}"));
-        let exchange = self.kerberos.exchange();
+    pub(super) async fn verify_peer(&self, stream: &mut Stream, first: Bytes) -> io::Result<()> {
+        let reject = |reason: String| denied(format!("SASL authentication failed: {reason}"));
+        let exchange = self.kerberos.new_exchange();
         let mut token = first;
         loop {
-            match exchange.step(&token).await.map_err(refuse)? {
-                Answer::Token(answer) => {
-                    send(stream, IN_PROGRESS, answer.into()).await?;
+            match exchange.step(&token).await.map_err(reject)? {
+                HelperResponse::Token(challenge) => {
+                    send(stream, IN_PROGRESS, challenge.into()).await?;
                     (_, token) = receive(stream).await?;
                 }
-                Answer::Known(identity) => {
-                    member(&identity, &self.hosts.lock()).map_err(refuse)?;
+                HelperResponse::Authenticated(identity) => {
+                    check_member(&identity, &self.hosts.lock()).map_err(reject)?;
                     return send(stream, SUCCESS, Bytes::new()).await;
                 }
                 _ => {
-                    return Err(refuse(
+                    return Err(reject(
                         "unexpected response from the Kerberos helper process".to_owned(),
                     ));
                 }
@@ -151,14 +158,16 @@ impl Others {
 }
 
 /// Checks that `identity` is a member's principal and has no different authorization id.
-fn member(identity: &Identity, hosts: &BTreeSet<String>) -> Result<(), String> {
+fn check_member(identity: &Identity, hosts: &BTreeSet<String>) -> Result<(), String> {
     let Identity {
         principal, acts_as, ..
     } = identity;
     if !acts_as.is_empty() && acts_as != principal {
-        return Err(format!("the authorization id of {principal:?} differs from its principal"));
+        return Err(format!(
+            "the authorization id of {principal:?} differs from its principal"
+        ));
     }
-    let host = parts(principal).and_then(|(_, host, _)| host);
+    let host = split_principal(principal).and_then(|(_, host, _)| host);
     if host.is_some_and(|host| hosts.contains(&host.to_lowercase())) {
         return Ok(());
     }
@@ -175,9 +184,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_members_are_let_in() {
+    fn accepts_only_principals_of_members() {
         let hosts = ["zk1".to_owned(), "zk2".to_owned()].into();
-        for (principal, acts_as, is_let_in) in [
+        for (principal, acts_as, is_accepted) in [
             ("learner/zk1@R", "learner/zk1@R", true),
             ("learner/ZK2@R", "", true),
             ("learner/zk3@R", "", false),
@@ -191,7 +200,11 @@ mod tests {
                 local_name: None,
                 acts_as: acts_as.to_owned(),
             };
-            assert_eq!(member(&identity, &hosts).is_ok(), is_let_in, "{principal}");
+            assert_eq!(
+                check_member(&identity, &hosts).is_ok(),
+                is_accepted,
+                "{principal}"
+            );
         }
     }
 
@@ -203,7 +216,7 @@ mod tests {
             ("zkquorum/localhost", "zkquorum/localhost"),
             ("zkquorum_HOST", "zkquorum_HOST"),
         ] {
-            assert_eq!(at_host(service, "ZK1"), principal);
+            assert_eq!(principal_for_host(service, "ZK1"), principal);
         }
     }
 }

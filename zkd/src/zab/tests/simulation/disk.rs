@@ -28,7 +28,7 @@ impl Disk {
     pub(super) fn write(&mut self, write: &Write, snapshot: &[Txn]) {
         match write {
             Write::Txn(proposal) => self.log.push(value(proposal)),
-            Write::Truncate(zxid) if self.reaches(*zxid) => {
+            Write::Truncate(zxid) if self.can_truncate_to(*zxid) => {
                 self.log.retain(|txn| txn.0 <= *zxid);
                 self.snapshots.retain(|(name, _)| name <= zxid);
             }
@@ -41,7 +41,10 @@ impl Disk {
             }
             Write::AcceptedEpoch(epoch) => self.accepted = *epoch,
             Write::CurrentEpoch(epoch) => {
-                assert!(*epoch <= self.accepted, "currentEpoch exceeds acceptedEpoch");
+                assert!(
+                    *epoch <= self.accepted,
+                    "currentEpoch exceeds acceptedEpoch"
+                );
                 self.current = *epoch;
             }
         }
@@ -66,7 +69,7 @@ impl Disk {
     }
 
     /// Returns true if the history can be truncated to `zxid`.
-    pub(super) fn reaches(&self, zxid: Zxid) -> bool {
+    pub(super) fn can_truncate_to(&self, zxid: Zxid) -> bool {
         let base = self.snapshots.iter().rev().find(|(name, _)| *name <= zxid);
         let base = base.map_or(Zxid::ZERO, |(name, _)| *name);
         let mut last = base;

@@ -13,21 +13,21 @@ use crate::report::markup::{Markup, px};
 /// Total width of the drawing.
 const WIDTH: f64 = 1120.0;
 /// Width of the label column.
-const NAMES: f64 = 78.0;
+const LABELS_WIDTH: f64 = 78.0;
 /// X coordinate at which the time axis starts.
 pub(super) const LEFT: f64 = 92.0;
 /// Width of the time axis.
-pub(super) const SPAN: f64 = WIDTH - LEFT - 50.0;
+pub(super) const AXIS_WIDTH: f64 = WIDTH - LEFT - 50.0;
 /// Minimum width of a bar, so that short events stay visible.
 const WIDTH_MIN: f64 = 1.5;
 /// Approximate width of one character.
-const LETTER: f64 = 6.3;
+const CHAR_WIDTH: f64 = 6.3;
 /// Maximum number of characters in a label.
 const NAME_MAX: usize = 11;
 
 /// Mapping from the times of a run to pixels.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scale {
+pub(super) struct TimeScale {
     /// Time at the start of the axis, in microseconds since the start of the lab.
     pub(super) from_us: u64,
     /// Duration that the axis covers.
@@ -36,14 +36,14 @@ pub(super) struct Scale {
     pub(super) zero_us: u64,
 }
 
-impl Scale {
+impl TimeScale {
     /// Returns the offset of a time from the start of the axis, clamped to the axis.
     fn at(self, us: u64) -> u64 {
         us.saturating_sub(self.from_us).min(self.length_us)
     }
 
     pub(super) fn x(self, us: u64) -> f64 {
-        LEFT + self.at(us) as f64 / self.length_us.max(1) as f64 * SPAN
+        LEFT + self.at(us) as f64 / self.length_us.max(1) as f64 * AXIS_WIDTH
     }
 
     pub(super) fn width(self, (from_us, to_us): (u64, u64)) -> f64 {
@@ -51,8 +51,8 @@ impl Scale {
     }
 
     /// Converts a width in pixels to a duration.
-    pub(super) fn lasts(self, width: f64) -> u64 {
-        (width / SPAN * self.length_us as f64) as u64
+    pub(super) fn duration_us(self, width: f64) -> u64 {
+        (width / AXIS_WIDTH * self.length_us as f64) as u64
     }
 
     /// Formats the offset of a time on the axis in milliseconds, for the script.
@@ -61,14 +61,14 @@ impl Scale {
     }
 
     /// Returns true if the interval overlaps the axis.
-    pub(super) fn shows(self, (from_us, to_us): (u64, u64)) -> bool {
+    pub(super) fn is_visible(self, (from_us, to_us): (u64, u64)) -> bool {
         to_us >= self.from_us && from_us <= self.from_us + self.length_us
     }
 }
 
 /// Estimates the width of a text in pixels.
-pub(super) fn room(text: &str) -> f64 {
-    text.chars().count() as f64 * LETTER + 8.0
+pub(super) fn text_width(text: &str) -> f64 {
+    text.chars().count() as f64 * CHAR_WIDTH + 8.0
 }
 
 /// Returns a round tick interval that divides `span` into about `count` parts.
@@ -85,13 +85,13 @@ pub(super) fn tick(span: f64, count: f64) -> f64 {
 pub(super) struct Canvas {
     names: Markup,
     pub(super) chart: Markup,
-    pub(super) scale: Scale,
+    pub(super) scale: TimeScale,
     height: f64,
 }
 
 impl Canvas {
     /// Creates a canvas that contains only the time axis.
-    pub(super) fn new(scale: Scale, height: f64) -> Self {
+    pub(super) fn new(scale: TimeScale, height: f64) -> Self {
         let mut canvas = Self {
             names: Markup::default(),
             chart: Markup::default(),
@@ -112,7 +112,7 @@ impl Canvas {
             &[
                 ("x", &LEFT),
                 ("y", &0),
-                ("width", &SPAN),
+                ("width", &AXIS_WIDTH),
                 ("height", &height),
             ],
         );
@@ -152,7 +152,7 @@ impl Canvas {
         let last = ((end - zero) / step).floor() as i64;
         for number in first..=last {
             let at = number as f64 * step;
-            let x = px(LEFT + (at + zero) / end * SPAN);
+            let x = px(LEFT + (at + zero) / end * AXIS_WIDTH);
             chart.empty(
                 "line",
                 &[("x1", &x), ("x2", &x), ("y1", &20), ("y2", &height)],
@@ -187,7 +187,7 @@ impl Canvas {
         if text.chars().count() > NAME_MAX {
             shown = text.chars().take(NAME_MAX - 1).chain(['…']).collect();
         }
-        let (x, y) = (px(NAMES - 4.0), px(y));
+        let (x, y) = (px(LABELS_WIDTH - 4.0), px(y));
         self.names
             .open("text", &[("class", &class), ("x", &x), ("y", &y)])
             .text(&shown);
@@ -221,10 +221,10 @@ impl Canvas {
     /// for it.
     pub(super) fn label(&mut self, (tone, text): (&str, &str), span: (u64, u64), y: f64) {
         let scale = self.scale;
-        if !scale.shows(span) {
+        if !scale.is_visible(span) {
             return;
         }
-        let wanted = room(text);
+        let wanted = text_width(text);
         let off = if scale.width(span) < wanted {
             " off"
         } else {
@@ -246,7 +246,7 @@ impl Canvas {
     }
 
     /// Calls `draw` inside a group that is stretched along the time axis when zooming.
-    pub(super) fn zoomed(&mut self, draw: impl FnOnce(&mut Markup, Scale)) {
+    pub(super) fn zoomed(&mut self, draw: impl FnOnce(&mut Markup, TimeScale)) {
         self.chart
             .raw("<g clip-path=\"url(#plot)\"><g class=\"zoom\">\n");
         draw(&mut self.chart, self.scale);
@@ -262,7 +262,7 @@ impl Canvas {
             "svg",
             &[
                 ("class", &"names"),
-                ("viewBox", &format!("0 0 {NAMES} {height}")),
+                ("viewBox", &format!("0 0 {LABELS_WIDTH} {height}")),
                 ("aria-hidden", &"true"),
             ],
         );
@@ -271,13 +271,16 @@ impl Canvas {
             "svg",
             &[
                 ("id", &"tl"),
-                ("viewBox", &format!("{NAMES} 0 {} {height}", WIDTH - NAMES)),
+                (
+                    "viewBox",
+                    &format!("{LABELS_WIDTH} 0 {} {height}", WIDTH - LABELS_WIDTH),
+                ),
                 ("role", &"img"),
                 ("aria-label", &label),
                 ("data-end", &px(scale.length_us as f64 / 1e3)),
                 ("data-zero", &px(scale.zero_us as f64 / 1e3)),
                 ("data-left", &LEFT),
-                ("data-span", &SPAN),
+                ("data-span", &AXIS_WIDTH),
                 ("data-height", &height),
             ],
         );
@@ -294,13 +297,13 @@ impl Canvas {
 /// Draws a bar for a time interval, with `title` as its tooltip. For use inside a zoomed group.
 pub(super) fn bar(
     chart: &mut Markup,
-    scale: Scale,
+    scale: TimeScale,
     class: &str,
     span: (u64, u64),
     (y, height): (f64, f64),
     title: impl Display,
 ) {
-    if !scale.shows(span) {
+    if !scale.is_visible(span) {
         return;
     }
     chart.titled(
@@ -321,15 +324,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_axis_can_begin_later_than_its_run_and_call_another_time_0() {
-        let scale = Scale {
+    fn axis_supports_offset_start_and_zero() {
+        let scale = TimeScale {
             from_us: 2_000_000,
             length_us: 4_000_000,
             zero_us: 1_000_000,
         };
         assert!((scale.x(0) - LEFT).abs() < 1e-9);
-        assert!((scale.x(4_000_000) - LEFT - SPAN / 2.0).abs() < 1e-9);
-        assert!(!scale.shows((0, 1_999_999)) && scale.shows((0, 2_500_000)));
+        assert!((scale.x(4_000_000) - LEFT - AXIS_WIDTH / 2.0).abs() < 1e-9);
+        assert!(!scale.is_visible((0, 1_999_999)) && scale.is_visible((0, 2_500_000)));
         let drawn = Canvas::new(scale, 50.0).chart.finish();
         let ticks: Vec<&str> = drawn
             .split("y=\"14\">")
@@ -341,8 +344,8 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_is_told_by_the_pointer() {
-        let scale = Scale {
+    fn long_label_is_truncated_with_tooltip() {
+        let scale = TimeScale {
             from_us: 0,
             length_us: 1,
             zero_us: 0,

@@ -3,35 +3,39 @@
 
 use std::collections::BTreeSet;
 
-use super::super::elections::{Election, End, Row, Tone};
-use super::super::story::Story;
-use super::{length, moment};
+use super::{format_duration, format_time};
+use crate::analysis::elections::{DiagramRow, Election, ElectionOutcome, RowKind};
+use crate::analysis::timeline::RunTimeline;
 use crate::report::markup::{Markup, px};
 
 /// Maximum number of rows drawn for one election.
 const ROWS_MAX: usize = 160;
 /// Maximum number of rows in all diagrams together. Further elections get only a summary line.
 const ALL_ROWS_MAX: usize = 5_000;
-const ROW: f64 = 17.0;
+const ROW_HEIGHT: f64 = 17.0;
 const LEFT: f64 = 92.0;
-const COLUMN: f64 = 74.0;
+const COLUMN_WIDTH: f64 = 74.0;
 /// Approximate width of one character.
-const LETTER: f64 = 6.6;
+const CHAR_WIDTH: f64 = 6.6;
 
 /// Writes the section with all elections.
-pub(super) fn all(page: &mut Markup, story: &Story) {
-    if story.elections.is_empty() {
+pub(super) fn elections_section(page: &mut Markup, timeline: &RunTimeline) {
+    if timeline.elections.is_empty() {
         return;
     }
-    let nodes: Vec<&str> = story.lanes.iter().map(|lane| lane.node.as_str()).collect();
+    let nodes: Vec<&str> = timeline
+        .lanes
+        .iter()
+        .map(|lane| lane.node.as_str())
+        .collect();
     page.open("section", &[("id", &"elections")]);
     page.element("h2", &[], "Elections and their messages");
     let mut drawn = 0;
-    for (index, election) in story.elections.iter().enumerate() {
+    for (index, election) in timeline.elections.iter().enumerate() {
         let rows = election.rows.len().min(ROWS_MAX);
-        let room = drawn + rows <= ALL_ROWS_MAX;
-        one(page, index + 1, election, &nodes, room);
-        drawn += if room { rows } else { 0 };
+        let fits = drawn + rows <= ALL_ROWS_MAX;
+        election_details(page, index + 1, election, &nodes, fits);
+        drawn += if fits { rows } else { 0 };
     }
     page.close("section");
 }
@@ -45,30 +49,36 @@ fn summary(election: &Election) -> String {
         many => format!("{} entered LOOKING", many.join(" ")),
     };
     let end = match &election.end {
-        End::Won {
+        ElectionOutcome::Won {
             leader,
             epoch,
             at_us,
         } => {
-            let took = length(at_us.saturating_sub(election.from_us));
+            let took = format_duration(at_us.saturating_sub(election.from_us));
             let write = election.write_us.map_or_else(String::new, |write| {
                 format!(
                     ", first write acknowledged after {}",
-                    length(write.saturating_sub(election.from_us))
+                    format_duration(write.saturating_sub(election.from_us))
                 )
             });
             format!("{leader} became leader of epoch {epoch} after {took}{write}")
         }
-        End::Joined => "rejoined the existing leader".to_owned(),
-        End::Lost => format!(
+        ElectionOutcome::Joined => "rejoined the existing leader".to_owned(),
+        ElectionOutcome::Lost => format!(
             "no leader was elected within {}",
-            length(election.to_us - election.from_us)
+            format_duration(election.to_us - election.from_us)
         ),
     };
     format!("{who}; {end}")
 }
 
-fn one(page: &mut Markup, number: usize, election: &Election, nodes: &[&str], room: bool) {
+fn election_details(
+    page: &mut Markup,
+    number: usize,
+    election: &Election,
+    nodes: &[&str],
+    fits: bool,
+) {
     let id = format!("election-{number}");
     let from = px(election.from_us as f64 / 1e3);
     let to = px(election.to_us as f64 / 1e3);
@@ -83,7 +93,7 @@ fn one(page: &mut Markup, number: usize, election: &Election, nodes: &[&str], ro
     );
     page.open("summary", &[]);
     page.element("b", &[], number);
-    page.element("time", &[], moment(election.from_us));
+    page.element("time", &[], format_time(election.from_us));
     page.text(" ").text(summary(election)).close("summary");
     if !election.reason.is_empty() {
         page.element(
@@ -92,7 +102,7 @@ fn one(page: &mut Markup, number: usize, election: &Election, nodes: &[&str], ro
             format!("Started by {}", election.reason),
         );
     }
-    if room {
+    if fits {
         diagram(page, election, nodes);
         if election.rows.len() > ROWS_MAX {
             let more = election.rows.len() - ROWS_MAX;
@@ -113,7 +123,7 @@ fn one(page: &mut Markup, number: usize, election: &Election, nodes: &[&str], ro
 }
 
 fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
-    let said: BTreeSet<&str> = election
+    let involved: BTreeSet<&str> = election
         .rows
         .iter()
         .flat_map(|row| row.to.iter().chain([&row.from]))
@@ -122,23 +132,23 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
     let nodes: Vec<&str> = nodes
         .iter()
         .copied()
-        .filter(|node| said.contains(node))
+        .filter(|node| involved.contains(node))
         .collect();
     let rows = &election.rows[..election.rows.len().min(ROWS_MAX)];
-    let height = 34.0 + rows.len() as f64 * ROW + 8.0;
-    let columns = nodes.len() as f64 * COLUMN;
+    let height = 34.0 + rows.len() as f64 * ROW_HEIGHT + 8.0;
+    let columns = nodes.len() as f64 * COLUMN_WIDTH;
     let texts = LEFT + columns;
-    let longest = rows.iter().map(|row| told(row).chars().count()).max();
-    let text_width = longest.unwrap_or(0) as f64 * LETTER + 24.0;
+    let longest = rows.iter().map(|row| row_text(row).chars().count()).max();
+    let text_width = longest.unwrap_or(0) as f64 * CHAR_WIDTH + 24.0;
     let width = texts + text_width;
     // On a narrow screen, the style sheet swaps the texts and the arrows.
-    let places = format!("--arrows: {}px; --texts: {}px", px(columns), px(text_width));
+    let style = format!("--arrows: {}px; --texts: {}px", px(columns), px(text_width));
     page.open("div", &[("class", &"wide")]);
     page.open(
         "svg",
         &[
             ("class", &"diagram"),
-            ("style", &places),
+            ("style", &style),
             ("viewBox", &format!("0 0 {} {}", px(width), px(height))),
             ("width", &px(width)),
             ("height", &px(height)),
@@ -150,19 +160,19 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
         ],
     );
     let x = |node: &str| {
-        let place = nodes.iter().position(|known| *known == node);
-        place.map(|place| LEFT + (place as f64 + 0.5) * COLUMN)
+        let index = nodes.iter().position(|known| *known == node);
+        index.map(|index| LEFT + (index as f64 + 0.5) * COLUMN_WIDTH)
     };
     for node in &nodes {
-        life(page, node, x(node).unwrap_or(LEFT), height);
+        lifeline(page, node, x(node).unwrap_or(LEFT), height);
     }
-    let mut told_us = None;
+    let mut labeled_us = None;
     for (index, row) in rows.iter().enumerate() {
-        let y = 40.0 + index as f64 * ROW;
+        let y = 40.0 + index as f64 * ROW_HEIGHT;
         // Show a timestamp only if it differs from the previous one by at least 100 µs.
-        if told_us.is_none_or(|told| row.at_us - told >= 100) {
+        if labeled_us.is_none_or(|told| row.at_us - told >= 100) {
             let since = row.at_us - election.from_us;
-            let text = format!("+{}", length(since));
+            let text = format!("+{}", format_duration(since));
             page.element(
                 "text",
                 &[
@@ -172,7 +182,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
                 ],
                 text,
             );
-            told_us = Some(row.at_us);
+            labeled_us = Some(row.at_us);
         }
         draw(page, row, y, texts + 8.0, &x);
     }
@@ -180,7 +190,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
 }
 
 /// Draws a node's lifeline.
-fn life(page: &mut Markup, node: &str, x: f64, height: f64) {
+fn lifeline(page: &mut Markup, node: &str, x: f64, height: f64) {
     let at = px(x);
     page.element("text", &[("class", &"head"), ("x", &at), ("y", &16)], node);
     page.empty(
@@ -195,13 +205,19 @@ fn life(page: &mut Markup, node: &str, x: f64, height: f64) {
     );
 }
 
-fn draw(page: &mut Markup, row: &Row, y: f64, text_x: f64, x: &impl Fn(&str) -> Option<f64>) {
-    let class = format!("said {}", row.tone.word());
+fn draw(
+    page: &mut Markup,
+    row: &DiagramRow,
+    y: f64,
+    text_x: f64,
+    x: &impl Fn(&str) -> Option<f64>,
+) {
+    let class = format!("said {}", row.tone.as_str());
     page.open("g", &[("class", &class)]);
     if let Some(from) = x(&row.from) {
         for to in row.to.iter().filter_map(|to| x(to)) {
             // The arrow of an undelivered message stops before its receiver.
-            let lost = row.tone == Tone::Bad;
+            let lost = row.tone == RowKind::Bad;
             let end = if lost { from + (to - from) * 0.6 } else { to };
             let class = if lost { "arrow lostarrow" } else { "arrow" };
             page.empty(
@@ -230,13 +246,13 @@ fn draw(page: &mut Markup, row: &Row, y: f64, text_x: f64, x: &impl Fn(&str) -> 
     page.element(
         "text",
         &[("class", &"what"), ("x", &px(text_x)), ("y", &px(y + 4.0))],
-        told(row),
+        row_text(row),
     );
     page.close("g");
 }
 
 /// Formats a row as text.
-fn told(row: &Row) -> String {
+fn row_text(row: &DiagramRow) -> String {
     let to = if row.to.is_empty() {
         String::new()
     } else {

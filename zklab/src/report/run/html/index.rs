@@ -3,24 +3,24 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::super::junit::Case;
-use super::super::words;
-use super::length;
-use crate::failure::Failure;
-use crate::report::capital;
-use crate::report::history::count;
+use super::super::junit::CaseEntry;
+use super::format_duration;
+use crate::analysis::rule_text;
+use crate::error::LabError;
+use crate::report::capitalize;
 use crate::report::markup::Markup;
-use crate::report::run::sheet::{self, Table};
-use crate::scenario::folder::read::{Outcome, RunJson};
+use crate::report::page::{self, Table};
+use crate::report::terminal::history::format_count;
+use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 
 /// Maximum number of passed cases that are shown without expanding the section.
 const PASSED_MAX: usize = 40;
 
 /// Contents of the index of several runs.
 #[derive(Clone, Debug, Default)]
-pub struct Index {
+pub struct RunIndex {
     /// The runs, in the order in which they finished.
-    pub cases: Vec<Case>,
+    pub cases: Vec<CaseEntry>,
     /// Title and path of each comparison report.
     pub compared: Vec<(String, PathBuf)>,
     /// Number of runs that were planned, or 0 if it is unknown.
@@ -34,7 +34,7 @@ pub struct Index {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write_index(dir: &Path, index: &Index) -> Result<PathBuf, Failure> {
+pub fn write_index(dir: &Path, index: &RunIndex) -> Result<PathBuf, LabError> {
     let name = dir.join("index.html");
     write_index_as(&name, index)?;
     Ok(name)
@@ -44,7 +44,7 @@ pub fn write_index(dir: &Path, index: &Index) -> Result<PathBuf, Failure> {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write_index_as(name: &Path, index: &Index) -> Result<(), Failure> {
+pub fn write_index_as(name: &Path, index: &RunIndex) -> Result<(), LabError> {
     let dir = name.parent().unwrap_or(Path::new(""));
     super::super::write(name, &index.page(dir))
 }
@@ -52,8 +52,8 @@ pub fn write_index_as(name: &Path, index: &Index) -> Result<(), Failure> {
 /// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for passed.
 fn group(run: &RunJson) -> usize {
     match run.outcome {
-        Outcome::Bug | Outcome::Died | Outcome::Missed => 0,
-        Outcome::Pass => 2,
+        RunOutcome::Bug | RunOutcome::Died | RunOutcome::Missed => 0,
+        RunOutcome::Pass => 2,
         _ => 1,
     }
 }
@@ -61,23 +61,23 @@ fn group(run: &RunJson) -> usize {
 /// Returns the sort key of a run; the most severe outcome comes first.
 fn rank(run: &RunJson) -> usize {
     let order = [
-        Outcome::Bug,
-        Outcome::Died,
-        Outcome::Missed,
-        Outcome::Environment,
-        Outcome::Interrupted,
-        Outcome::Unknown,
-        Outcome::Inconclusive,
-        Outcome::Pass,
+        RunOutcome::Bug,
+        RunOutcome::Died,
+        RunOutcome::Missed,
+        RunOutcome::Environment,
+        RunOutcome::Interrupted,
+        RunOutcome::Unknown,
+        RunOutcome::Inconclusive,
+        RunOutcome::Pass,
     ];
-    let place = order.iter().position(|outcome| *outcome == run.outcome);
-    place.unwrap_or(order.len())
+    let index = order.iter().position(|outcome| *outcome == run.outcome);
+    index.unwrap_or(order.len())
 }
 
-impl Index {
+impl RunIndex {
     /// Renders the index, with links relative to `dir`.
     fn page(&self, dir: &Path) -> String {
-        let mut groups: [Vec<&Case>; 3] = Default::default();
+        let mut groups: [Vec<&CaseEntry>; 3] = Default::default();
         for case in &self.cases {
             groups[group(&case.run)].push(case);
         }
@@ -86,7 +86,7 @@ impl Index {
         }
         let title = self.title(&groups);
         let mut page = Markup::default();
-        sheet::begin(&mut page, &title, "");
+        page::begin(&mut page, &title, "");
         self.header(&mut page, &title, &groups);
         self.comparisons(&mut page, dir);
         let heads = ["Failed", "No verdict", "Passed"];
@@ -95,12 +95,12 @@ impl Index {
                 self.section(&mut page, head, cases, dir);
             }
         }
-        sheet::end(&mut page);
+        page::end(&mut page);
         page.finish()
     }
 
     /// Returns the title, such as `2 of 20 runs failed`.
-    fn title(&self, [failed, open, _]: &[Vec<&Case>; 3]) -> String {
+    fn title(&self, [failed, open, _]: &[Vec<&CaseEntry>; 3]) -> String {
         let all = self.cases.len();
         let runs = if all == 1 { "run" } else { "runs" };
         match (failed.len(), open.len()) {
@@ -111,31 +111,31 @@ impl Index {
         }
     }
 
-    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&Case>; 3]) {
+    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 3]) {
         let worst = groups.iter().flatten().next();
-        let worst = worst.map_or(Outcome::Unknown, |case| case.run.outcome);
+        let worst = worst.map_or(RunOutcome::Unknown, |case| case.run.outcome);
         page.open("header", &[]);
-        let class = format!("verdict {}", worst.word());
+        let class = format!("verdict {}", worst.as_str());
         page.open("p", &[("class", &class)]);
         page.element("strong", &[], worst.title()).close("p");
         page.element("h1", &[], title);
-        let told = |of: fn(&RunJson) -> &String| {
-            let mut words: Vec<&str> = self
+        let distinct = |of: fn(&RunJson) -> &String| {
+            let mut values: Vec<&str> = self
                 .cases
                 .iter()
                 .map(|case| of(&case.run).as_str())
                 .collect();
-            words.sort_unstable();
-            words.dedup();
-            words.retain(|word| !word.is_empty());
-            words.join(", ")
+            values.sort_unstable();
+            values.dedup();
+            values.retain(|word| !word.is_empty());
+            values.join(", ")
         };
         let started = self.cases.iter().map(|case| &case.run.started);
         let started = started.filter(|time| !time.is_empty()).min();
         let mut facts = vec![
-            told(|run| &run.server),
-            told(|run| &run.machine),
-            started.map_or(String::new(), |time| words::time(time)),
+            distinct(|run| &run.server),
+            distinct(|run| &run.machine),
+            started.map_or(String::new(), |time| rule_text::format_utc(time)),
         ];
         facts.retain(|fact| !fact.is_empty());
         page.element("p", &[("class", &"facts")], facts.join(" · "));
@@ -166,7 +166,7 @@ impl Index {
         page.close("ul").close("section");
     }
 
-    fn section(&self, page: &mut Markup, head: &str, cases: &[&Case], dir: &Path) {
+    fn section(&self, page: &mut Markup, head: &str, cases: &[&CaseEntry], dir: &Path) {
         let hidden = head == "Passed" && cases.len() > PASSED_MAX;
         page.open("section", &[]);
         page.element("h2", &[], format!("{head}: {}", cases.len()));
@@ -200,9 +200,12 @@ impl Index {
                 table.rich("reason", |page| reason(page, case));
             }
             let load = run.load.as_ref();
-            let ms = |ms: f64| length((ms * 1e3) as u64);
-            table.cell("number", count(run.faults));
-            table.cell("number", load.map_or(String::new(), |load| count(load.ops)));
+            let ms = |ms: f64| format_duration((ms * 1e3) as u64);
+            table.cell("number", format_count(run.faults));
+            table.cell(
+                "number",
+                load.map_or(String::new(), |load| format_count(load.ops)),
+            );
             table.cell(
                 "number",
                 load.map_or(String::new(), |load| ms(load.longest_gap_ms)),
@@ -218,7 +221,7 @@ impl Index {
 }
 
 /// Writes the scenario's name and seed, as a link if the run has a report.
-fn name(page: &mut Markup, case: &Case, dir: &Path) {
+fn name(page: &mut Markup, case: &CaseEntry, dir: &Path) {
     let run = &case.run;
     let name = if run.name.is_empty() {
         "unnamed run"
@@ -235,11 +238,14 @@ fn name(page: &mut Markup, case: &Case, dir: &Path) {
 }
 
 /// Writes what failed, and the root cause if it is known.
-fn reason(page: &mut Markup, case: &Case) {
-    let (head, text) = (words::headline(&case.run), words::message(&case.run));
-    page.element("b", &[], capital(&head));
+fn reason(page: &mut Markup, case: &CaseEntry) {
+    let (head, text) = (
+        rule_text::headline(&case.run),
+        rule_text::message(&case.run),
+    );
+    page.element("b", &[], capitalize(&head));
     if text != head && !text.is_empty() {
-        page.element("div", &[], capital(&text));
+        page.element("div", &[], capitalize(&text));
     }
     if let Some(cause) = &case.cause {
         page.element("div", &[("class", &"promise")], format!("Cause: {cause}"));
@@ -249,18 +255,18 @@ fn reason(page: &mut Markup, case: &Case) {
 /// Returns the relative URL from `dir` to `file`.
 fn link(dir: &Path, file: &Path) -> String {
     // An empty path means the current directory.
-    let whole = |path: &Path| {
+    let absolute = |path: &Path| {
         let path = Path::new(".").join(path);
         std::path::absolute(&path).unwrap_or(path)
     };
-    let (dir, file) = (whole(dir), whole(file));
+    let (dir, file) = (absolute(dir), absolute(file));
     let (mut from, mut to) = (dir.components().peekable(), file.components().peekable());
     while from.peek().is_some() && from.peek() == to.peek() {
         let _ = (from.next(), to.next());
     }
     let up = from.map(|_| "..".to_owned());
     let down = to.map(|part| match part {
-        Component::Normal(name) => escaped(&name.to_string_lossy()),
+        Component::Normal(name) => percent_encode(&name.to_string_lossy()),
         other => other.as_os_str().to_string_lossy().into_owned(),
     });
     let parts: Vec<String> = up.chain(down).collect();
@@ -268,7 +274,7 @@ fn link(dir: &Path, file: &Path) -> String {
 }
 
 /// Percent-encodes a file name for a URL.
-fn escaped(name: &str) -> String {
+fn percent_encode(name: &str) -> String {
     let mut text = String::new();
     for byte in name.bytes() {
         if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
@@ -285,23 +291,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::report::run::tests::are_in_order;
+    use crate::report::run::tests::assert_in_order;
 
-    fn case(name: &str, verdict: &str, rest: &serde_json::Value) -> Case {
+    fn case(name: &str, verdict: &str, rest: &serde_json::Value) -> CaseEntry {
         let mut value =
             json!({"name": name, "seed": "8f21c0", "verdict": verdict, "server": "zkd 0.1.0"});
         let rest = rest.as_object().unwrap().clone();
         value.as_object_mut().unwrap().extend(rest);
-        Case {
-            run: RunJson::of(&value),
+        CaseEntry {
+            run: RunJson::from_json(&value),
             report: Some(format!("runs/a/{name}/report.html")),
-            ..Case::default()
+            ..CaseEntry::default()
         }
     }
 
     #[test]
-    fn what_matters_is_told_first_with_its_way() {
-        let mut index = Index {
+    fn failures_come_first_with_links() {
+        let mut index = RunIndex {
             cases: vec![
                 case("calm", "pass", &json!({})),
                 case(
@@ -322,7 +328,7 @@ mod tests {
                 ),
             ],
             planned: 9,
-            ..Index::default()
+            ..RunIndex::default()
         };
         index.cases[3].cause = Some("n1 forgot it".to_owned());
         let text = index.page(Path::new("runs/a"));
@@ -341,14 +347,14 @@ mod tests {
             "<h2>Passed: 1</h2>",
             "<a href=\"calm/report.html\">calm</a>",
         ];
-        are_in_order(&text, &order);
+        assert_in_order(&text, &order);
         index.interrupted = true;
         let text = index.page(Path::new("runs/a"));
         assert!(text.contains("Interrupted after 4 of 9 runs."));
     }
 
     #[test]
-    fn a_link_leads_from_one_directory_to_another() {
+    fn links_are_relative_and_encoded() {
         let link = |dir: &str, file: &str| link(Path::new(dir), Path::new(file));
         assert_eq!(link("html", "html/a.html"), "a.html");
         assert_eq!(link("", "runs/a?/r.html"), "runs/a%3F/r.html");

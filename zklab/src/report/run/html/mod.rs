@@ -4,60 +4,60 @@
 //! The sections follow the order of a reader's questions: the verdict and its evidence, the
 //! timeline, the elections, the steps, the metrics and the environment.
 
-mod broken;
 mod canvas;
+mod compare;
 mod diagram;
-mod fate;
 mod index;
 mod plots;
-mod side_by_side;
+mod root_cause;
 mod tables;
 mod timeline;
 mod verdict;
+mod violations;
 
-pub use self::index::{Index, write_index, write_index_as};
-pub use self::side_by_side::{Compared, compare};
-pub(super) use self::side_by_side::{rows, titles};
+pub use self::compare::{ComparisonRow, compare};
+pub(super) use self::compare::{rows, titles};
+pub use self::index::{RunIndex, write_index, write_index_as};
 
-use super::fate::Fate;
-use super::sheet;
-use super::story::Story;
-use super::witness;
-use super::words::{length, moment};
+use crate::analysis::root_cause::RootCause;
+use crate::analysis::rule_text::{format_duration, format_time};
+use crate::analysis::timeline::RunTimeline;
+use crate::analysis::witness;
 use crate::report::markup::Markup;
-use crate::scenario::folder::read::Folder;
+use crate::report::page;
+use crate::scenario::artifacts::read::RunData;
 
 /// Script for zooming the timeline. The page is complete without it.
 const SCRIPT: &str = include_str!("script.js");
 
 /// Renders the HTML report of one run.
 #[must_use]
-pub fn page(folder: &Folder) -> String {
-    let story = Story::of(folder);
-    let proofs = witness::of_run(&folder.run, &folder.load);
-    let run = &folder.run;
+pub fn page(run_dir: &RunData) -> String {
+    let timeline = RunTimeline::of(run_dir);
+    let witness = witness::of_run(&run_dir.run, &run_dir.load);
+    let run = &run_dir.run;
     let mut page = Markup::default();
-    sheet::begin(
+    page::begin(
         &mut page,
         &format!("{}: {} ({})", run.title(), run.name, run.seed),
         "",
     );
-    verdict::header(&mut page, folder);
-    let fate = Fate::of(folder, &story);
-    verdict::what_went_wrong(&mut page, folder, &story, &proofs, &fate);
+    verdict::header(&mut page, run_dir);
+    let analysis = RootCause::of(run_dir, &timeline);
+    verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
     // A run that was interrupted early may have no data to draw.
-    if !story.lanes.is_empty() || !folder.load.is_empty() {
+    if !timeline.lanes.is_empty() || !run_dir.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);
         page.element("h2", &[], "Timeline");
-        timeline::draw(&mut page, folder, &story, &proofs);
+        timeline::draw(&mut page, run_dir, &timeline, &witness);
         page.close("section");
     }
-    diagram::all(&mut page, &story);
-    tables::deeds(&mut page, folder);
-    tables::expectations(&mut page, folder);
-    tables::checks(&mut page, folder);
-    tables::load(&mut page, folder);
-    tables::environment(&mut page, folder);
+    diagram::elections_section(&mut page, &timeline);
+    tables::steps(&mut page, run_dir);
+    tables::expectations(&mut page, run_dir);
+    tables::checks(&mut page, run_dir);
+    tables::load(&mut page, run_dir);
+    tables::environment(&mut page, run_dir);
     end(&mut page);
     page.finish()
 }
@@ -65,5 +65,5 @@ pub fn page(folder: &Folder) -> String {
 /// Writes the script and the end of the page.
 fn end(page: &mut Markup) {
     page.raw("<script>\n").raw(SCRIPT).raw("</script>\n");
-    sheet::end(page);
+    page::end(page);
 }

@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use super::super::story::{Lag, Stall, Story};
-use super::canvas::{Canvas, LEFT, SPAN, bar, room, tick};
-use super::{length, moment};
-use crate::report::history::count;
+use super::canvas::{AXIS_WIDTH, Canvas, LEFT, bar, text_width, tick};
+use super::{format_duration, format_time};
+use crate::analysis::timeline::{HostStall, LagSeries, RunTimeline};
 use crate::report::markup::px;
-use crate::scenario::folder::load::{Column, Gap};
-use crate::scenario::folder::read::Folder;
+use crate::report::terminal::history::format_count;
+use crate::scenario::artifacts::load_series::{TimeBucket, WriteGap};
+use crate::scenario::artifacts::read::RunData;
 
 /// Minimum duration of one column.
 const COLUMN_MIN_US: u64 = 10_000;
@@ -18,20 +18,20 @@ const COLUMNS_MAX: u64 = 400;
 /// Minimum time without an acknowledged write that is marked as a write pause.
 const GAP_MIN_US: u64 = 50_000;
 const GAPS_MAX: usize = 12;
-const OPS: f64 = 72.0;
-const LATENCY: f64 = 84.0;
-const LAG: f64 = 46.0;
-const STALLS: f64 = 34.0;
-const SPACE: f64 = 16.0;
+const OPS_HEIGHT: f64 = 72.0;
+const LATENCY_HEIGHT: f64 = 84.0;
+const LAG_HEIGHT: f64 = 46.0;
+const STALLS_HEIGHT: f64 = 34.0;
+const PLOT_SPACING: f64 = 16.0;
 
 /// Data and vertical position of the plots.
 #[derive(Debug)]
 pub(super) struct Plots<'s> {
-    columns: Vec<Column>,
+    columns: Vec<TimeBucket>,
     width_us: u64,
-    gaps: Vec<Gap>,
-    lags: &'s [Lag],
-    stalls: &'s [Stall],
+    gaps: Vec<WriteGap>,
+    lags: &'s [LagSeries],
+    stalls: &'s [HostStall],
     has_latency: bool,
     top: f64,
 }
@@ -44,27 +44,27 @@ fn width_us(end_us: u64) -> u64 {
 
 impl<'s> Plots<'s> {
     /// Prepares every plot for which the run has data.
-    pub(super) fn new(folder: &Folder, story: &'s Story, top: f64) -> Self {
+    pub(super) fn new(run_dir: &RunData, timeline: &'s RunTimeline, top: f64) -> Self {
         Self {
-            lags: &story.lags,
-            stalls: &story.stalls,
+            lags: &timeline.lags,
+            stalls: &timeline.stalls,
             has_latency: true,
-            ..Self::of_load(folder, story.end_us, top)
+            ..Self::of_load(run_dir, timeline.end_us, top)
         }
     }
 
     /// Prepares only the throughput plot, for an axis of `length_us`.
-    pub(super) fn of_load(folder: &Folder, length_us: u64, top: f64) -> Self {
+    pub(super) fn of_load(run_dir: &RunData, length_us: u64, top: f64) -> Self {
         let width_us = width_us(length_us);
-        let columns = if folder.load.is_empty() {
+        let columns = if run_dir.load.is_empty() {
             Vec::new()
         } else {
-            folder.load.columns(width_us, folder.load.end_us())
+            run_dir.load.buckets(width_us, run_dir.load.end_us())
         };
         Self {
             columns,
             width_us,
-            gaps: folder.gaps(GAP_MIN_US, GAPS_MAX),
+            gaps: run_dir.gaps(GAP_MIN_US, GAPS_MAX),
             lags: &[],
             stalls: &[],
             has_latency: false,
@@ -73,30 +73,30 @@ impl<'s> Plots<'s> {
     }
 
     /// Returns the y coordinate of the top of each plot, followed by the bottom of the last.
-    fn places(&self) -> [f64; 5] {
+    fn offsets(&self) -> [f64; 5] {
         let load = !self.columns.is_empty();
         let mut at = self.top;
-        let mut take = |height: f64, there: bool| {
+        let mut take = |height: f64, is_shown: bool| {
             let begin = at;
-            if there {
-                at += height + SPACE;
+            if is_shown {
+                at += height + PLOT_SPACING;
             }
             begin
         };
-        let ops = take(OPS, load);
-        let latency = take(LATENCY, load && self.has_latency);
-        let lag = take(LAG, !self.lags.is_empty());
-        let stalls = take(STALLS, !self.stalls.is_empty());
+        let ops = take(OPS_HEIGHT, load);
+        let latency = take(LATENCY_HEIGHT, load && self.has_latency);
+        let lag = take(LAG_HEIGHT, !self.lags.is_empty());
+        let stalls = take(STALLS_HEIGHT, !self.stalls.is_empty());
         [ops, latency, lag, stalls, at]
     }
 
     /// Returns the y coordinate below the last plot.
     pub(super) fn end(&self) -> f64 {
-        self.places()[4]
+        self.offsets()[4]
     }
 
     pub(super) fn draw(&self, canvas: &mut Canvas) {
-        let [ops, latency, lag, stalls, _] = self.places();
+        let [ops, latency, lag, stalls, _] = self.offsets();
         if !self.columns.is_empty() {
             self.draw_ops(canvas, ops);
             if self.has_latency {
@@ -114,50 +114,52 @@ impl<'s> Plots<'s> {
     /// Draws throughput as stacked areas: succeeded, rejected, and without a response.
     fn draw_ops(&self, canvas: &mut Canvas, y: f64) {
         let per_second = 1e6 / self.width_us as f64;
-        let total = |column: &Column| column.ok + column.refused + column.unknown;
+        let total = |column: &TimeBucket| column.ok + column.refused + column.unknown;
         let most = self.columns.iter().map(total).max().unwrap_or(1).max(1) as f64 * per_second;
-        let lines = [most, most / 2.0].map(|rate| (rate, count(rate as u64)));
+        let lines = [most, most / 2.0].map(|rate| (rate, format_count(rate as u64)));
         let keys = [
             ("ok", "ok"),
             ("refused", "rejected"),
             ("unknown", "no reply"),
         ];
-        frame(canvas, ("ops / s", &keys), (y, OPS), &lines, |v| v / most);
+        frame(canvas, ("ops / s", &keys), (y, OPS_HEIGHT), &lines, |v| {
+            v / most
+        });
         canvas.zoomed(|chart, scale| {
-            type Upper = fn(&Column) -> u64;
+            type Upper = fn(&TimeBucket) -> u64;
             let layers: [(&str, Upper); 3] = [
                 ("ops unknown", |c| c.ok + c.refused + c.unknown),
                 ("ops refused", |c| c.ok + c.refused),
                 ("ops ok", |c| c.ok),
             ];
             for (class, upper) in layers {
-                let mut path = format!("M{LEFT} {}", px(y + OPS));
+                let mut path = format!("M{LEFT} {}", px(y + OPS_HEIGHT));
                 for (index, column) in self.columns.iter().enumerate() {
-                    let height = upper(column) as f64 * per_second / most * OPS;
+                    let height = upper(column) as f64 * per_second / most * OPS_HEIGHT;
                     let x = scale.x(index as u64 * self.width_us);
-                    path.push_str(&format!("H{}V{}", px(x), px(y + OPS - height)));
+                    path.push_str(&format!("H{}V{}", px(x), px(y + OPS_HEIGHT - height)));
                 }
                 let end = scale.x(self.columns.len() as u64 * self.width_us);
-                path.push_str(&format!("H{}V{}Z", px(end), px(y + OPS)));
+                path.push_str(&format!("H{}V{}Z", px(end), px(y + OPS_HEIGHT)));
                 chart.empty("path", &[("class", &class), ("d", &path)]);
             }
             for gap in &self.gaps {
                 let span = (gap.from_us, gap.to_us);
                 let title = format_args!(
                     "no write was acknowledged for {}, from {} to {}",
-                    length(gap.length_us()),
-                    moment(gap.from_us),
-                    moment(gap.to_us)
+                    format_duration(gap.length_us()),
+                    format_time(gap.from_us),
+                    format_time(gap.to_us)
                 );
-                bar(chart, scale, "gap", span, (y, OPS), title);
+                bar(chart, scale, "gap", span, (y, OPS_HEIGHT), title);
             }
         });
         for gap in &self.gaps {
             let span = (gap.from_us, gap.to_us);
-            let text = length(gap.length_us());
-            let told = format!("no write for {text}");
-            let fits = canvas.scale.width(span) >= room(&told);
-            let text = if fits { &told } else { &text };
+            let text = format_duration(gap.length_us());
+            let long_text = format!("no write for {text}");
+            let fits = canvas.scale.width(span) >= text_width(&long_text);
+            let text = if fits { &long_text } else { &text };
             canvas.label(("ongap", text), span, y + 13.0);
         }
     }
@@ -171,11 +173,17 @@ impl<'s> Plots<'s> {
         let share = |us: f64| ((us.max(100.0) / 100.0).log10() / decades).clamp(0.0, 1.0);
         let lines: Vec<(f64, String)> = (0..=decades as i32)
             .map(|power| 100.0 * 10_f64.powi(power))
-            .map(|us| (us, short(us)))
+            .map(|us| (us, tick_label(us)))
             .collect();
         let keys = [("p50", "median"), ("p99", "p99")];
-        frame(canvas, ("latency", &keys), (y, LATENCY), &lines, share);
-        type Of = fn(&Column) -> Option<u64>;
+        frame(
+            canvas,
+            ("latency", &keys),
+            (y, LATENCY_HEIGHT),
+            &lines,
+            share,
+        );
+        type Of = fn(&TimeBucket) -> Option<u64>;
         let quantiles: [(&str, Of); 2] = [("p99", |c| c.p99_us), ("p50", |c| c.p50_us)];
         canvas.zoomed(|chart, scale| {
             for (class, of) in quantiles {
@@ -187,7 +195,10 @@ impl<'s> Plots<'s> {
                         continue;
                     };
                     let middle = index as u64 * self.width_us + self.width_us / 2;
-                    let (x, y) = (scale.x(middle), y + (1.0 - share(us as f64)) * LATENCY);
+                    let (x, y) = (
+                        scale.x(middle),
+                        y + (1.0 - share(us as f64)) * LATENCY_HEIGHT,
+                    );
                     let step = if drawn { "L" } else { "M" };
                     path.push_str(&format!("{step}{} {}", px(x), px(y)));
                     if !drawn {
@@ -204,8 +215,8 @@ impl<'s> Plots<'s> {
     fn draw_lags(&self, canvas: &mut Canvas, y: f64) {
         let points = self.lags.iter().flat_map(|lag| &lag.points);
         let most = points.map(|(_, lag)| *lag).max().unwrap_or(1).max(1) as f64;
-        let lines = [(most, count(most as u64))];
-        frame(canvas, ("lag", &[]), (y, LAG), &lines, |v| v / most);
+        let lines = [(most, format_count(most as u64))];
+        frame(canvas, ("lag", &[]), (y, LAG_HEIGHT), &lines, |v| v / most);
         canvas.name("txns behind", y + 23.0);
         canvas.zoomed(|chart, scale| {
             for lag in self.lags {
@@ -213,8 +224,8 @@ impl<'s> Plots<'s> {
                     .points
                     .iter()
                     .map(|(at_us, lag)| {
-                        let height = *lag as f64 / most * LAG;
-                        format!("{} {}", px(scale.x(*at_us)), px(y + LAG - height))
+                        let height = *lag as f64 / most * LAG_HEIGHT;
+                        format!("{} {}", px(scale.x(*at_us)), px(y + LAG_HEIGHT - height))
                     })
                     .collect();
                 let worst = lag.points.iter().map(|(_, lag)| *lag).max().unwrap_or(0);
@@ -232,22 +243,24 @@ impl<'s> Plots<'s> {
     }
 
     fn draw_stalls(&self, canvas: &mut Canvas, y: f64) {
-        let took = |stall: &Stall| stall.to_us - stall.from_us;
+        let took = |stall: &HostStall| stall.to_us - stall.from_us;
         let most = self.stalls.iter().map(took).max().unwrap_or(1).max(1) as f64;
-        let lines = [(most, length(most as u64))];
-        frame(canvas, ("host", &[]), (y, STALLS), &lines, |v| v / most);
+        let lines = [(most, format_duration(most as u64))];
+        frame(canvas, ("host", &[]), (y, STALLS_HEIGHT), &lines, |v| {
+            v / most
+        });
         canvas.name("stalls", y + 23.0);
         canvas.zoomed(|chart, scale| {
             for stall in self.stalls {
-                let height = took(stall) as f64 / most * STALLS;
+                let height = took(stall) as f64 / most * STALLS_HEIGHT;
                 let title = format_args!(
                     "the host stalled for {}, until {}",
-                    length(took(stall)),
-                    moment(stall.to_us)
+                    format_duration(took(stall)),
+                    format_time(stall.to_us)
                 );
                 let span = (stall.from_us, stall.to_us);
-                let place = (y + STALLS - height, height);
-                bar(chart, scale, "stall", span, place, title);
+                let extent = (y + STALLS_HEIGHT - height, height);
+                bar(chart, scale, "stall", span, extent, title);
             }
         });
     }
@@ -264,7 +277,7 @@ impl<'s> Plots<'s> {
 }
 
 /// Formats a power of ten, such as `100 µs`, `1 ms` or `10 s`.
-fn short(us: f64) -> String {
+fn tick_label(us: f64) -> String {
     if us < 1e3 {
         format!("{us:.0} µs")
     } else if us < 1e6 {
@@ -294,13 +307,13 @@ fn frame(
             ("class", &"frame"),
             ("x", &LEFT),
             ("y", &top),
-            ("width", &SPAN),
+            ("width", &AXIS_WIDTH),
             ("height", &height_px),
         ],
     );
     for (value, text) in lines {
         let y = y + (1.0 - share(*value)) * height;
-        let (x, at) = (px(LEFT + SPAN), px(y));
+        let (x, at) = (px(LEFT + AXIS_WIDTH), px(y));
         canvas.chart.empty(
             "line",
             &[
@@ -315,7 +328,7 @@ fn frame(
             "text",
             &[
                 ("class", &"value"),
-                ("x", &px(LEFT + SPAN + 5.0)),
+                ("x", &px(LEFT + AXIS_WIDTH + 5.0)),
                 ("y", &px(y + 3.5)),
             ],
             text,

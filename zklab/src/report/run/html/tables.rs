@@ -1,11 +1,11 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
-use super::super::words;
-use super::{length, moment};
-use crate::report::history::count;
+use super::{format_duration, format_time};
+use crate::analysis::rule_text;
 use crate::report::markup::Markup;
-use crate::report::run::sheet::Table;
-use crate::scenario::folder::read::{Folder, Outcome};
+use crate::report::page::Table;
+use crate::report::terminal::history::format_count;
+use crate::scenario::artifacts::read::{RunData, RunOutcome};
 
 /// Writes a section with a heading.
 fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Markup)) {
@@ -16,69 +16,69 @@ fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Mark
 }
 
 /// Writes the table of executed steps.
-pub(super) fn deeds(page: &mut Markup, folder: &Folder) {
-    if folder.deeds.is_empty() {
+pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
+    if run_dir.deeds.is_empty() {
         return;
     }
     // The resolved action differs only if a step involved a role or a random choice.
-    let chosen = folder
+    let has_resolved = run_dir
         .deeds
         .iter()
         .any(|deed| !deed.resolved.is_empty() && deed.resolved != deed.what);
     let mut columns = vec!["", "time", "step", "action"];
-    if chosen {
+    if has_resolved {
         columns.push("resolved to");
     }
     columns.push("result");
     section(page, "deeds", "Steps", |page| {
         let mut table = Table::begin(page, "cards", columns);
-        for deed in &folder.deeds {
-            let (class, word) = match deed.ok {
+        for action in &run_dir.deeds {
+            let (class, word) = match action.ok {
                 true => ("mark ok", "done"),
                 false => ("mark fail", "failed"),
             };
             table.row("").cell(class, word);
-            table.cell("number", moment(deed.t_us));
-            table.cell("", &deed.step).cell("", &deed.what);
-            if chosen {
-                table.cell("", &deed.resolved);
+            table.cell("number", format_time(action.t_us));
+            table.cell("", &action.step).cell("", &action.what);
+            if has_resolved {
+                table.cell("", &action.resolved);
             }
-            table.cell("", &deed.text);
+            table.cell("", &action.text);
         }
         table.end();
     });
 }
 
 /// Writes the table of expected and actual values.
-pub(super) fn expectations(page: &mut Markup, folder: &Folder) {
-    if folder.run.expects.is_empty() {
+pub(super) fn expectations(page: &mut Markup, run_dir: &RunData) {
+    if run_dir.run.expects.is_empty() {
         return;
     }
     section(page, "expectations", "Expectations", |page| {
         let mut table = Table::begin(page, "cards", ["", "metric", "expected", "actual"]);
-        for expect in &folder.run.expects {
+        for expect in &run_dir.run.expects {
             let (class, word) = match expect.ok {
                 true => ("mark ok", "met"),
                 false => ("mark fail", "not met"),
             };
             table.row("").cell(class, word);
-            table.cell("", words::expectation(&expect.what));
-            table.cell("number", words::amount(&expect.wanted));
-            table.cell("number", words::amount(&expect.got));
+            table.cell("", rule_text::expectation(&expect.what));
+            table.cell("number", rule_text::format_amount(&expect.wanted));
+            table.cell("number", rule_text::format_amount(&expect.got));
         }
         table.end();
     });
 }
 
 /// Writes the table of consistency checks.
-pub(super) fn checks(page: &mut Markup, folder: &Folder) {
-    if folder.run.checks.is_empty() {
+pub(super) fn checks(page: &mut Markup, run_dir: &RunData) {
+    if run_dir.run.checks.is_empty() {
         return;
     }
     section(page, "checks", "Consistency checks", |page| {
         let columns = ["", "guarantee", "cases checked", "description"];
         let mut table = Table::begin(page, "cards", columns);
-        for check in &folder.run.checks {
+        for check in &run_dir.run.checks {
             let (class, word) = match check.verdict.as_str() {
                 "pass" => ("mark ok", "passed"),
                 "fail" => ("mark fail", "VIOLATED"),
@@ -86,16 +86,16 @@ pub(super) fn checks(page: &mut Markup, folder: &Folder) {
             };
             table.row("").cell(class, word);
             table.rich("rule", |page| {
-                page.text(words::rule(&check.rule)).text(" ");
+                page.text(rule_text::rule_title(&check.rule)).text(" ");
                 page.element("code", &[], &check.rule);
             });
-            table.cell("number", count(check.count));
+            table.cell("number", format_count(check.count));
             table.rich("", |page| {
                 if !check.message.is_empty() {
                     page.element("b", &[], format!("{}. ", check.message));
                 }
-                if let Some(meaning) = words::meaning(&check.rule) {
-                    page.element("span", &[("class", &"promise")], meaning.promise);
+                if let Some(meaning) = rule_text::describe_rule(&check.rule) {
+                    page.element("span", &[("class", &"promise")], meaning.guarantee);
                 }
             });
         }
@@ -104,28 +104,28 @@ pub(super) fn checks(page: &mut Markup, folder: &Folder) {
 }
 
 /// Writes the workload's statistics.
-pub(super) fn load(page: &mut Markup, folder: &Folder) {
-    let Some(load) = &folder.run.load else {
+pub(super) fn load(page: &mut Markup, run_dir: &RunData) {
+    let Some(load) = &run_dir.run.load else {
         return;
     };
-    let foreign = match load.foreign {
+    let third_party = match load.foreign {
         0 => String::new(),
         foreign => format!(", {foreign} of them using the zookeeper-client crate"),
     };
-    let ms = |ms: f64| length((ms * 1e3) as u64);
+    let ms = |ms: f64| format_duration((ms * 1e3) as u64);
     section(page, "load", "Workload", |page| {
         facts(
             page,
             [
-                ("clients", format!("{}{foreign}", load.clients)),
+                ("clients", format!("{}{third_party}", load.clients)),
                 (
                     "operations",
                     format!(
                         "{}: {} ok, {} rejected, {} without a response",
-                        count(load.ops),
-                        count(load.ok),
-                        count(load.failed),
-                        count(load.unknown)
+                        format_count(load.ops),
+                        format_count(load.ok),
+                        format_count(load.failed),
+                        format_count(load.unknown)
                     ),
                 ),
                 (
@@ -133,10 +133,13 @@ pub(super) fn load(page: &mut Markup, folder: &Folder) {
                     format!("median {}, p99 {}", ms(load.p50_ms), ms(load.p99_ms)),
                 ),
                 ("longest write pause", ms(load.longest_gap_ms)),
-                ("connections lost", count(folder.load.lost_us.len() as u64)),
+                (
+                    "connections lost",
+                    format_count(run_dir.load.lost_us.len() as u64),
+                ),
                 (
                     "sessions expired",
-                    count(folder.load.expired_us.len() as u64),
+                    format_count(run_dir.load.expired_us.len() as u64),
                 ),
             ],
         );
@@ -146,9 +149,9 @@ pub(super) fn load(page: &mut Markup, folder: &Folder) {
 /// Writes a definition list, omitting entries with an empty value.
 fn facts<T: AsRef<str>>(page: &mut Markup, facts: impl IntoIterator<Item = (T, String)>) {
     page.open("dl", &[("class", &"facts")]);
-    for (word, text) in facts {
+    for (term, text) in facts {
         if !text.is_empty() {
-            page.element("dt", &[], word.as_ref());
+            page.element("dt", &[], term.as_ref());
             page.element("dd", &[], text);
         }
     }
@@ -156,8 +159,8 @@ fn facts<T: AsRef<str>>(page: &mut Markup, facts: impl IntoIterator<Item = (T, S
 }
 
 /// Returns the server of each node, or nothing if all match the server in the page header.
-fn servers(folder: &Folder) -> Vec<(&str, String)> {
-    let run = &folder.run;
+fn servers(run_dir: &RunData) -> Vec<(&str, String)> {
+    let run = &run_dir.run;
     let alike = run
         .servers
         .values()
@@ -169,38 +172,38 @@ fn servers(folder: &Folder) -> Vec<(&str, String)> {
 }
 
 /// Writes the environment of the run, and notes on files that could not be read.
-pub(super) fn environment(page: &mut Markup, folder: &Folder) {
-    let run = &folder.run;
-    let mut told = vec![
+pub(super) fn environment(page: &mut Markup, run_dir: &RunData) {
+    let run = &run_dir.run;
+    let mut entries = vec![
         ("scenario", run.file.clone()),
         ("seed", run.seed.clone()),
-        ("started", words::time(&run.started)),
+        ("started", rule_text::format_utc(&run.started)),
         ("server", run.server.clone()),
     ];
-    told.extend(servers(folder));
-    told.push(("network", run.net.clone()));
+    entries.extend(servers(run_dir));
+    entries.push(("network", run.net.clone()));
     let versions = run.versions.iter();
-    told.extend(versions.map(|(tool, version)| (tool.as_str(), version.clone())));
-    told.push(("host", run.machine.clone()));
+    entries.extend(versions.map(|(tool, version)| (tool.as_str(), version.clone())));
+    entries.push(("host", run.machine.clone()));
     if run.host_stall_limit_ms > 0.0 || run.host_stall_max_ms > 0.0 {
         let text = format!(
             "{:.1} ms while the steps ran; above {:.0} ms, timing failures are inconclusive",
             run.host_stall_max_ms, run.host_stall_limit_ms
         );
-        told.push(("longest host stall", text));
+        entries.push(("longest host stall", text));
     }
-    told.push(("directory", folder.dir.display().to_string()));
+    entries.push(("directory", run_dir.dir.display().to_string()));
     section(page, "environment", "Environment", |page| {
-        facts(page, told);
-        if run.outcome != Outcome::Environment {
-            for note in &folder.notes {
+        facts(page, entries);
+        if run.outcome != RunOutcome::Environment {
+            for note in &run_dir.notes {
                 page.element("p", &[("class", &"note")], format!("Note: {note}."));
             }
         }
-        if !folder.scenario.is_empty() {
+        if !run_dir.scenario.is_empty() {
             page.open("details", &[]);
             page.element("summary", &[], "Resolved scenario");
-            page.element("pre", &[], &folder.scenario);
+            page.element("pre", &[], &run_dir.scenario);
             page.close("details");
         }
     });

@@ -1,30 +1,30 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
-use super::super::fate::Fate;
-use super::super::story::Story;
-use super::super::witness::Proof;
-use super::super::words;
-use super::{broken, fate, length, moment};
-use crate::report::capital;
-use crate::report::history::count;
+use super::{format_duration, format_time, root_cause, violations};
+use crate::analysis::root_cause::RootCause;
+use crate::analysis::rule_text;
+use crate::analysis::timeline::RunTimeline;
+use crate::analysis::witness::WitnessEntry;
+use crate::report::capitalize;
 use crate::report::markup::Markup;
-use crate::report::run::sheet::Table;
-use crate::scenario::folder::read::{Event, Folder, Outcome};
+use crate::report::page::Table;
+use crate::report::terminal::history::format_count;
+use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunOutcome};
 
 /// How long before the first witness operation events are listed as possible causes.
-const BEFORE_US: u64 = 1_500_000;
+const LOOKBACK_US: u64 = 1_500_000;
 /// Maximum number of preceding events to list.
-const BEFORE_MAX: usize = 14;
+const PRECEDING_MAX: usize = 14;
 
 /// Writes the page header: the verdict, the scenario and the key facts.
-pub(super) fn header(page: &mut Markup, folder: &Folder) {
-    let run = &folder.run;
-    let class = format!("verdict {}", run.outcome.word());
+pub(super) fn header(page: &mut Markup, run_dir: &RunData) {
+    let run = &run_dir.run;
+    let class = format!("verdict {}", run.outcome.as_str());
     page.open("header", &[]);
     page.open("p", &[("class", &class)]);
     page.element("strong", &[], run.title());
-    if run.outcome == Outcome::Bug {
-        page.text(words::headline(run));
+    if run.outcome == RunOutcome::Bug {
+        page.text(rule_text::headline(run));
     }
     page.close("p");
     let name = if run.name.is_empty() {
@@ -50,7 +50,7 @@ pub(super) fn header(page: &mut Markup, folder: &Folder) {
     if run.ms > 0.0 {
         facts.push(format!("duration {:.1} s", run.ms / 1e3));
     }
-    facts.push(words::time(&run.started));
+    facts.push(rule_text::format_utc(&run.started));
     facts.retain(|fact| !fact.is_empty());
     page.element("p", &[("class", &"facts")], facts.join(" · "));
     page.close("header");
@@ -58,76 +58,82 @@ pub(super) fn header(page: &mut Markup, folder: &Folder) {
 
 /// Writes the failure and its evidence or, for a run that passed, a summary. Ends with the commands
 /// to reproduce the run.
-pub(super) fn what_went_wrong(
+pub(super) fn verdict_section(
     page: &mut Markup,
-    folder: &Folder,
-    story: &Story,
-    proofs: &[Proof],
-    fate: &Fate,
+    run_dir: &RunData,
+    timeline: &RunTimeline,
+    witness: &[WitnessEntry],
+    analysis: &RootCause,
 ) {
-    let run = &folder.run;
-    let class = format!("card {}", run.outcome.word());
+    let run = &run_dir.run;
+    let class = format!("card {}", run.outcome.as_str());
     page.open("section", &[("id", &"verdict"), ("class", &class)]);
-    if run.outcome == Outcome::Pass {
-        page.element("p", &[], passed(folder));
-        incomplete(page, folder);
+    if run.outcome == RunOutcome::Pass {
+        page.element("p", &[], pass_summary(run_dir));
+        warn_incomplete(page, run_dir);
     } else {
-        page.element("h2", &[], question(run.outcome));
-        message(page, folder);
-        incomplete(page, folder);
+        page.element("h2", &[], heading(run.outcome));
+        message(page, run_dir);
+        warn_incomplete(page, run_dir);
         let broken = run.failed_check().map_or(&run.rule, |check| &check.rule);
-        if let Some(meaning) = words::meaning(broken) {
-            said(page, "Guarantee", meaning.promise);
-            if fate.findings.iter().all(|finding| !finding.is_wrong) {
-                said(page, "Typical causes (not confirmed here)", meaning.cause);
+        if let Some(meaning) = rule_text::describe_rule(broken) {
+            labeled_paragraph(page, "Guarantee", meaning.guarantee);
+            if analysis
+                .findings
+                .iter()
+                .all(|finding| !finding.is_violation)
+            {
+                labeled_paragraph(page, "Typical causes (not confirmed here)", meaning.cause);
             }
         }
-        fate::findings(page, fate);
+        root_cause::findings(page, analysis);
         let proved = run
             .failed_check()
             .is_some_and(|check| !check.witness.is_empty());
-        proof(page, proofs, proved);
-        broken::others(page, folder, fate);
-        fate::table(page, fate);
-        around(page, folder, story, proofs, fate);
-        if !fate.steps.is_empty() {
-            fate::tale(page, &fate.steps);
+        evidence(page, witness, proved);
+        violations::further_violations(page, run_dir, analysis);
+        root_cause::table(page, analysis);
+        context(page, run_dir, timeline, witness, analysis);
+        if !analysis.steps.is_empty() {
+            root_cause::narrative(page, &analysis.steps);
         }
     }
-    commands(page, folder);
+    commands(page, run_dir);
     page.close("section");
 }
 
 /// Writes the verdict's message and the missed expectations.
-fn message(page: &mut Markup, folder: &Folder) {
-    let run = &folder.run;
+fn message(page: &mut Markup, run_dir: &RunData) {
+    let run = &run_dir.run;
     let missed = run.expects.iter().filter(|expect| !expect.ok);
-    let missed: Vec<String> = missed.map(words::missed).collect();
+    let missed: Vec<String> = missed.map(rule_text::describe_missed).collect();
     // The verdict's message would only repeat the missed expectations.
-    let has_all = run.outcome == Outcome::Missed && !missed.is_empty();
+    let has_all = run.outcome == RunOutcome::Missed && !missed.is_empty();
     // The check that is shown first may differ from the one that the verdict names.
-    let check = run.failed_check().filter(|_| run.outcome == Outcome::Bug);
+    let check = run
+        .failed_check()
+        .filter(|_| run.outcome == RunOutcome::Bug);
     let check = check.filter(|check| check.rule != run.rule);
-    let told = check.map_or_else(|| words::message(run), |check| check.message.clone());
-    if !told.is_empty() && !has_all {
-        page.element("p", &[("class", &"message")], capital(&told));
+    let summary = check.map_or_else(|| rule_text::message(run), |check| check.message.clone());
+    if !summary.is_empty() && !has_all {
+        page.element("p", &[("class", &"message")], capitalize(&summary));
     }
-    if run.outcome == Outcome::Inconclusive {
+    if run.outcome == RunOutcome::Inconclusive {
         return;
     }
     for text in &missed {
         if has_all {
-            page.element("p", &[("class", &"message")], capital(text));
+            page.element("p", &[("class", &"message")], capitalize(text));
         } else {
-            said(page, "Also not met", text);
+            labeled_paragraph(page, "Also not met", text);
         }
     }
 }
 
 /// Warns if the history is incomplete, because the missing part was not checked.
-fn incomplete(page: &mut Markup, folder: &Folder) {
-    if !folder.load.is_empty() && !folder.load.is_complete {
-        said(
+fn warn_incomplete(page: &mut Markup, run_dir: &RunData) {
+    if !run_dir.load.is_empty() && !run_dir.load.is_complete {
+        labeled_paragraph(
             page,
             "The history is incomplete",
             "the workload was interrupted, or the final state could not be read, so writes lost \
@@ -136,19 +142,19 @@ fn incomplete(page: &mut Markup, folder: &Folder) {
     }
 }
 
-fn question(outcome: Outcome) -> &'static str {
+fn heading(outcome: RunOutcome) -> &'static str {
     match outcome {
-        Outcome::Bug => "Consistency violation",
-        Outcome::Missed => "What failed",
-        Outcome::Inconclusive => "Why the result is inconclusive",
-        Outcome::Died => "Unexpected server exit",
-        Outcome::Interrupted => "Why there is no verdict",
+        RunOutcome::Bug => "Consistency violation",
+        RunOutcome::Missed => "What failed",
+        RunOutcome::Inconclusive => "Why the result is inconclusive",
+        RunOutcome::Died => "Unexpected server exit",
+        RunOutcome::Interrupted => "Why there is no verdict",
         _ => "Why the checks could not run",
     }
 }
 
-fn passed(folder: &Folder) -> String {
-    let run = &folder.run;
+fn pass_summary(run_dir: &RunData) -> String {
+    let run = &run_dir.run;
     let number = |count: usize, one: &str, more: &str| match count {
         0 => String::new(),
         1 => format!("1 {one}"),
@@ -165,26 +171,29 @@ fn passed(folder: &Folder) -> String {
         ),
     ];
     if let Some(load) = &run.load {
-        parts.push(format!("the clients ran {} operations", count(load.ops)));
+        parts.push(format!(
+            "the clients ran {} operations",
+            format_count(load.ops)
+        ));
         parts.push(format!(
             "the longest write pause was {}",
-            length((load.longest_gap_ms * 1e3) as u64)
+            format_duration((load.longest_gap_ms * 1e3) as u64)
         ));
     }
     parts.retain(|part| !part.is_empty());
-    format!("{}.", capital(&parts.join("; ")))
+    format!("{}.", capitalize(&parts.join("; ")))
 }
 
-fn said(page: &mut Markup, word: &str, text: &str) {
+fn labeled_paragraph(page: &mut Markup, label: &str, text: &str) {
     page.open("p", &[("class", &"meaning")]);
-    page.element("b", &[], format!("{word}:"));
+    page.element("b", &[], format!("{label}:"));
     page.text(" ").text(text);
     page.close("p");
 }
 
 /// Writes the operations that prove the violation, the offending one last.
-fn proof(page: &mut Markup, proofs: &[Proof], proved: bool) {
-    if proofs.is_empty() {
+fn evidence(page: &mut Markup, witness: &[WitnessEntry], proved: bool) {
+    if witness.is_empty() {
         return;
     }
     let title = if proved {
@@ -193,17 +202,17 @@ fn proof(page: &mut Markup, proofs: &[Proof], proved: bool) {
         "Writes involved"
     };
     page.element("h3", &[], title);
-    lines(page, proofs, proved);
+    witness_table(page, witness, proved);
 }
 
 /// Writes witness entries as a table.
-pub(super) fn lines(page: &mut Markup, proofs: &[Proof], proved: bool) {
+pub(super) fn witness_table(page: &mut Markup, witness: &[WitnessEntry], proved: bool) {
     let titles = [
         "", "source", "server", "request", "response", "zxid", "time",
     ];
     let mut table = Table::begin(page, "cards proof", titles);
-    for (index, proof) in proofs.iter().enumerate() {
-        let last = proved && index + 1 == proofs.len();
+    for (index, proof) in witness.iter().enumerate() {
+        let last = proved && index + 1 == witness.len();
         table.row(if last { "offending" } else { "" });
         table.cell("", &proof.name).rich("", |page| {
             page.text(&proof.who);
@@ -220,19 +229,25 @@ pub(super) fn lines(page: &mut Markup, proofs: &[Proof], proved: bool) {
 
 /// Writes the nodes' states and the active faults at the time of the violation, and the events
 /// before it.
-fn around(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof], fate: &Fate) {
-    let times = || proofs.iter().filter_map(|proof| proof.from_us);
+fn context(
+    page: &mut Markup,
+    run_dir: &RunData,
+    timeline: &RunTimeline,
+    witness: &[WitnessEntry],
+    analysis: &RootCause,
+) {
+    let times = || witness.iter().filter_map(|proof| proof.from_us);
     let (Some(first), Some(last)) = (times().min(), times().max()) else {
         return;
     };
-    let roles: Vec<String> = story
+    let roles: Vec<String> = timeline
         .lanes
         .iter()
-        .filter_map(|lane| Some(format!("{} {}", lane.node, lane.at(last)?.word())))
+        .filter_map(|lane| Some(format!("{} {}", lane.node, lane.at(last)?.as_str())))
         .collect();
-    let faults: Vec<String> = story
-        .standing(last)
-        .map(|fault| format!("{} (since {})", fault.text, moment(fault.from_us)))
+    let faults: Vec<String> = timeline
+        .active_faults(last)
+        .map(|fault| format!("{} (since {})", fault.text, format_time(fault.from_us)))
         .collect();
     let then = format!(
         "{}; {}",
@@ -243,25 +258,25 @@ fn around(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof], f
             format!("active faults: {}", faults.join(", "))
         }
     );
-    said(page, &format!("At {}", moment(last)), &then);
-    if !fate.steps.is_empty() {
+    labeled_paragraph(page, &format!("At {}", format_time(last)), &then);
+    if !analysis.steps.is_empty() {
         return;
     }
-    let begin = first.saturating_sub(BEFORE_US);
-    let before: Vec<&Event> = folder
+    let begin = first.saturating_sub(LOOKBACK_US);
+    let before: Vec<&RecordedEvent> = run_dir
         .events
         .iter()
-        .filter(|event| begin <= event.t_us && event.t_us <= last && tells(event))
+        .filter(|event| begin <= event.t_us && event.t_us <= last && is_notable(event))
         .collect();
     if before.is_empty() {
         return;
     }
     page.element("h3", &[], "Preceding events");
-    let told = together(&before);
+    let merged = merge_simultaneous(&before);
     page.open("ul", &[("class", &"before")]);
-    for (at_us, nodes, text) in &told[told.len().saturating_sub(BEFORE_MAX)..] {
+    for (at_us, nodes, text) in &merged[merged.len().saturating_sub(PRECEDING_MAX)..] {
         page.open("li", &[]);
-        page.element("time", &[], moment(*at_us));
+        page.element("time", &[], format_time(*at_us));
         page.text(" ");
         page.element("b", &[], nodes.join(" "));
         page.text(format!(" {text}"));
@@ -271,11 +286,11 @@ fn around(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof], f
 }
 
 /// Merges identical events of several nodes that occur within 50 ms.
-fn together(events: &[&Event]) -> Vec<(u64, Vec<String>, String)> {
-    let mut told: Vec<(u64, Vec<String>, String)> = Vec::new();
+fn merge_simultaneous(events: &[&RecordedEvent]) -> Vec<(u64, Vec<String>, String)> {
+    let mut merged: Vec<(u64, Vec<String>, String)> = Vec::new();
     for event in events {
-        let text = sentence(event);
-        let same = told
+        let text = describe_event(event);
+        let same = merged
             .iter_mut()
             .rev()
             .take_while(|(at_us, ..)| event.t_us - at_us < 50_000)
@@ -283,13 +298,13 @@ fn together(events: &[&Event]) -> Vec<(u64, Vec<String>, String)> {
         match same {
             Some((_, nodes, _)) if !nodes.contains(&event.node) => nodes.push(event.node.clone()),
             Some(_) => {}
-            None => told.push((event.t_us, vec![event.node.clone()], text)),
+            None => merged.push((event.t_us, vec![event.node.clone()], text)),
         }
     }
-    told
+    merged
 }
 
-fn tells(event: &Event) -> bool {
+fn is_notable(event: &RecordedEvent) -> bool {
     // Both ends report a synchronization, so keep only the leader's event.
     let sync = event.kind == "sync" && event.text("to") != event.node;
     sync || matches!(
@@ -308,7 +323,7 @@ fn tells(event: &Event) -> bool {
 }
 
 /// Describes an event in a short phrase.
-pub(super) fn sentence(event: &Event) -> String {
+pub(super) fn describe_event(event: &RecordedEvent) -> String {
     let text = |key: &str| event.text(key);
     match event.kind.as_str() {
         "fault.on" => format!("fault: {}", text("fault")),
@@ -333,28 +348,28 @@ pub(super) fn sentence(event: &Event) -> String {
         ),
         "host.stall" => format!(
             "the host stalled for {}",
-            length((event.rest["ms"].as_f64().unwrap_or_default() * 1e3) as u64)
+            format_duration((event.rest["ms"].as_f64().unwrap_or_default() * 1e3) as u64)
         ),
         kind => kind.replace('.', " "),
     }
 }
 
 /// Writes the commands that reproduce and minimize the run.
-fn commands(page: &mut Markup, folder: &Folder) {
-    let run = &folder.run;
+fn commands(page: &mut Markup, run_dir: &RunData) {
+    let run = &run_dir.run;
     let mut commands = vec![("Reproduce", &run.repro)];
-    if run.outcome != Outcome::Pass {
+    if run.outcome != RunOutcome::Pass {
         commands.push(("Minimize", &run.shrink));
     }
     if commands.iter().all(|(_, command)| command.is_empty()) {
         return;
     }
     page.open("dl", &[("class", &"commands")]);
-    for (word, command) in commands {
+    for (label, command) in commands {
         if command.is_empty() {
             continue;
         }
-        page.element("dt", &[], word);
+        page.element("dt", &[], label);
         page.open("dd", &[]).element("code", &[], command);
         page.close("dd");
     }

@@ -1,33 +1,33 @@
 //! Draws faults: a labeled bar above the lanes, and a band across the lanes of the affected nodes.
 
-use super::super::super::story::{Fault, Story};
-use super::super::canvas::{Canvas, Scale, bar, room};
-use super::super::moment;
+use super::super::canvas::{Canvas, TimeScale, bar, text_width};
+use super::super::format_time;
 use super::lanes;
+use crate::analysis::timeline::{FaultSpan, RunTimeline};
 
 const STEP: f64 = 18.0;
 const HEIGHT: f64 = 14.0;
 const ROWS_MAX: usize = 16;
 
 /// Assignment of faults to rows, so that neither bars nor labels overlap.
-pub(super) struct Packed {
+pub(super) struct FaultRows {
     rows: Vec<usize>,
     top: f64,
 }
 
 /// Returns true if the fault's label fits inside its bar.
-fn is_inside(fault: &Fault, scale: Scale) -> bool {
-    scale.width((fault.from_us, fault.to_us)) >= room(&fault.short_name())
+fn is_inside(fault: &FaultSpan, scale: TimeScale) -> bool {
+    scale.width((fault.from_us, fault.to_us)) >= text_width(&fault.short_name())
 }
 
-impl Packed {
-    pub(super) fn of(faults: &[Fault], scale: Scale, top: f64) -> Self {
+impl FaultRows {
+    pub(super) fn of(faults: &[FaultSpan], scale: TimeScale, top: f64) -> Self {
         let mut ends: Vec<f64> = Vec::new();
         let rows = faults.iter().map(|fault| {
             let begin = scale.x(fault.from_us);
             let mut end = scale.x(fault.to_us).max(begin + 1.5);
             if !is_inside(fault, scale) {
-                end += room(&fault.short_name()) + 4.0;
+                end += text_width(&fault.short_name()) + 4.0;
             }
             let free = ends.iter().position(|end| *end <= begin);
             let row = free.unwrap_or(ends.len()).min(ROWS_MAX - 1);
@@ -48,13 +48,13 @@ impl Packed {
         self.top + rows as f64 * STEP + if rows > 0 { 8.0 } else { 0.0 }
     }
 
-    pub(super) fn draw(&self, canvas: &mut Canvas, story: &Story, lanes_y: f64) {
-        if !story.faults.is_empty() {
+    pub(super) fn draw(&self, canvas: &mut Canvas, timeline: &RunTimeline, lanes_y: f64) {
+        if !timeline.faults.is_empty() {
             canvas.name("faults", self.top + 11.0);
         }
-        for (fault, row) in story.faults.iter().zip(&self.rows) {
+        for (fault, row) in timeline.faults.iter().zip(&self.rows) {
             let y = self.top + *row as f64 * STEP;
-            one(canvas, fault, y, story, lanes_y);
+            draw_fault(canvas, fault, y, timeline, lanes_y);
             // Faults in the last row may overlap, so they get only a tooltip.
             if row + 1 == ROWS_MAX {
                 continue;
@@ -63,7 +63,9 @@ impl Packed {
             let times = if is_inside(fault, canvas.scale) {
                 (fault.from_us, fault.to_us)
             } else {
-                let wide = canvas.scale.lasts(room(&fault.short_name()) + 4.0);
+                let wide = canvas
+                    .scale
+                    .duration_us(text_width(&fault.short_name()) + 4.0);
                 (fault.to_us, fault.to_us + wide)
             };
             canvas.label(("onpage", &fault.short_name()), times, y + 11.0);
@@ -71,16 +73,22 @@ impl Packed {
     }
 }
 
-fn one(canvas: &mut Canvas, fault: &Fault, y: f64, story: &Story, lanes_y: f64) {
+fn draw_fault(
+    canvas: &mut Canvas,
+    fault: &FaultSpan,
+    y: f64,
+    timeline: &RunTimeline,
+    lanes_y: f64,
+) {
     let until = if fault.stands {
         "to the end".to_owned()
     } else {
-        format!("to {}", moment(fault.to_us))
+        format!("to {}", format_time(fault.to_us))
     };
     let title = format!(
         "{}: from {} {until}{}{}",
         fault.name(),
-        moment(fault.from_us),
+        format_time(fault.from_us),
         listed("; nodes ", &fault.nodes),
         listed("; links ", &fault.links),
     );
@@ -91,21 +99,21 @@ fn one(canvas: &mut Canvas, fault: &Fault, y: f64, story: &Story, lanes_y: f64) 
         if matches!(fault.what.as_str(), "kill" | "pause") {
             return;
         }
-        for (index, lane) in story.lanes.iter().enumerate() {
-            if fault.hits(&lane.node) {
-                let place = lanes_y + index as f64 * lanes::STEP - 2.0;
-                let place = (place, lanes::HEIGHT + 4.0);
-                bar(chart, scale, "struck", span, place, &title);
+        for (index, lane) in timeline.lanes.iter().enumerate() {
+            if fault.affects(&lane.node) {
+                let top = lanes_y + index as f64 * lanes::STEP - 2.0;
+                let extent = (top, lanes::HEIGHT + 4.0);
+                bar(chart, scale, "struck", span, extent, &title);
             }
         }
     });
 }
 
-fn listed(word: &str, names: &[String]) -> String {
+fn listed(prefix: &str, names: &[String]) -> String {
     if names.is_empty() {
         String::new()
     } else {
-        format!("{word}{}", names.join(" "))
+        format!("{prefix}{}", names.join(" "))
     }
 }
 
@@ -114,17 +122,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_does_not_fit_stands_behind_its_fault_and_keeps_its_room() {
-        let scale = Scale {
+    fn wide_label_reserves_space_after_its_bar() {
+        let scale = TimeScale {
             from_us: 0,
             length_us: 1_000_000,
             zero_us: 0,
         };
-        let fault = |text: &str, from_us, to_us| Fault {
+        let fault = |text: &str, from_us, to_us| FaultSpan {
             text: text.to_owned(),
             from_us,
             to_us,
-            ..Fault::default()
+            ..FaultSpan::default()
         };
         let (long, short) = (
             fault("pause n1", 0, 400_000),
@@ -134,7 +142,7 @@ mod tests {
         // The short fault's label follows its bar, so a fault that starts there needs another row.
         let next = fault("pause n3", 450_000, 900_000);
         let late = fault("pause n1", 560_000, 900_000);
-        let packed = Packed::of(&[long, short, next, late], scale, 0.0);
+        let packed = FaultRows::of(&[long, short, next, late], scale, 0.0);
         assert_eq!(packed.rows, [0, 0, 1, 0]);
     }
 }

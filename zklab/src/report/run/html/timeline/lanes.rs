@@ -1,9 +1,9 @@
 //! Draws one lane per node with its states over time, the epochs below them, and host stalls in the
 //! background.
 
-use super::super::super::story::{Lane, LaneState, Stall, Story};
 use super::super::canvas::{Canvas, bar};
-use super::super::{length, moment};
+use super::super::{format_duration, format_time};
+use crate::analysis::timeline::{HostStall, LaneState, RunTimeline, TimelineLane};
 
 /// Height of a lane, and distance from one lane to the next.
 pub(super) const HEIGHT: f64 = 24.0;
@@ -11,7 +11,7 @@ pub(super) const STEP: f64 = 29.0;
 /// Shorter stalls appear only in the stall plot.
 const STALL_MIN_US: u64 = 20_000;
 
-pub(super) fn lane(canvas: &mut Canvas, lane: &Lane, y: f64) {
+pub(super) fn lane(canvas: &mut Canvas, lane: &TimelineLane, y: f64) {
     canvas.name(&lane.node, y + 16.0);
     canvas.zoomed(|chart, scale| {
         for span in &lane.spans {
@@ -19,12 +19,12 @@ pub(super) fn lane(canvas: &mut Canvas, lane: &Lane, y: f64) {
             let title = format_args!(
                 "{} {} for {}, from {} to {}",
                 lane.node,
-                span.state.word(),
-                length(span.to_us - span.from_us),
-                moment(span.from_us),
-                moment(span.to_us)
+                span.state.as_str(),
+                format_duration(span.to_us - span.from_us),
+                format_time(span.from_us),
+                format_time(span.to_us)
             );
-            let class = format!("lane {}", span.state.word());
+            let class = format!("lane {}", span.state.as_str());
             bar(chart, scale, &class, times, (y, HEIGHT), title);
         }
     });
@@ -34,25 +34,29 @@ pub(super) fn lane(canvas: &mut Canvas, lane: &Lane, y: f64) {
             LaneState::Down => "ondown",
             _ => "onlane",
         };
-        let text = (tone, span.state.word());
+        let text = (tone, span.state.as_str());
         canvas.label(text, (span.from_us, span.to_us), y + 16.0);
     }
 }
 
-pub(super) fn epochs(canvas: &mut Canvas, story: &Story, y: f64) {
-    if !story.epochs.is_empty() {
+pub(super) fn epochs(canvas: &mut Canvas, timeline: &RunTimeline, y: f64) {
+    if !timeline.epochs.is_empty() {
         canvas.name("epoch", y + 13.0);
     }
-    for (index, epoch) in story.epochs.iter().enumerate() {
-        let next = story.epochs.get(index + 1);
-        let span = (epoch.at_us, next.map_or(story.end_us, |next| next.at_us));
+    for (index, epoch) in timeline.epochs.iter().enumerate() {
+        let next = timeline.epochs.get(index + 1);
+        let span = (epoch.at_us, next.map_or(timeline.end_us, |next| next.at_us));
         let class = if index % 2 == 0 { "reign" } else { "reign odd" };
         let under = if epoch.leader.is_empty() {
             String::new()
         } else {
             format!(" led by {}", epoch.leader)
         };
-        let title = format!("epoch {}{under} from {}", epoch.epoch, moment(epoch.at_us));
+        let title = format!(
+            "epoch {}{under} from {}",
+            epoch.epoch,
+            format_time(epoch.at_us)
+        );
         canvas.zoomed(|chart, scale| bar(chart, scale, class, span, (y, 18.0), title));
         let text = format!("{}{under}", epoch.epoch);
         canvas.label(("onpage", &text), span, y + 13.0);
@@ -60,12 +64,12 @@ pub(super) fn epochs(canvas: &mut Canvas, story: &Story, y: f64) {
 }
 
 /// Draws long host stalls as gray bands across the whole timeline.
-pub(super) fn stalls(canvas: &mut Canvas, stalls: &[Stall], (top, end): (f64, f64)) {
+pub(super) fn stalls(canvas: &mut Canvas, stalls: &[HostStall], (top, end): (f64, f64)) {
     canvas.zoomed(|chart, scale| {
         for stall in stalls {
             let took = stall.to_us - stall.from_us;
             if took >= STALL_MIN_US {
-                let title = format_args!("the host stalled for {}", length(took));
+                let title = format_args!("the host stalled for {}", format_duration(took));
                 let span = (stall.from_us, stall.to_us);
                 bar(chart, scale, "stalled", span, (top, end - top), title);
             }

@@ -1,10 +1,10 @@
 //! Draws the markers that cross all lanes: elections, each with a number that links to its diagram,
 //! and the operations that prove the violation.
 
-use super::super::super::elections::{Election, End};
-use super::super::super::witness::Proof;
 use super::super::canvas::{Canvas, bar};
-use super::super::moment;
+use super::super::format_time;
+use crate::analysis::elections::{Election, ElectionOutcome};
+use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::px;
 
 /// Draws a line across all lanes for each election.
@@ -16,22 +16,24 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
     let scale = canvas.scale;
     for (index, election) in elections.iter().enumerate() {
         let number = index + 1;
-        let (word, class) = match &election.end {
-            End::Won { leader, epoch, .. } => (format!("{leader} leads epoch {epoch}"), "won"),
-            End::Joined => ("a node rejoined the existing leader".to_owned(), "joined"),
-            End::Lost => ("no leader was elected".to_owned(), "lost"),
+        let (outcome, class) = match &election.end {
+            ElectionOutcome::Won { leader, epoch, .. } => {
+                (format!("{leader} leads epoch {epoch}"), "won")
+            }
+            ElectionOutcome::Joined => ("a node rejoined the existing leader".to_owned(), "joined"),
+            ElectionOutcome::Lost => ("no leader was elected".to_owned(), "lost"),
         };
         let title = format!(
-            "election {number} at {}: {word}; click to see its messages",
-            moment(election.from_us)
+            "election {number} at {}: {outcome}; click to see its messages",
+            format_time(election.from_us)
         );
         let target = format!("#election-{number}");
         let class = format!("election {class}");
         let chart = &mut canvas.chart;
         chart.open("a", &[("href", &target), ("class", &class)]);
-        let place = format!("translate({},0)", px(scale.x(election.from_us)));
+        let transform = format!("translate({},0)", px(scale.x(election.from_us)));
         let at = scale.ms(election.from_us);
-        chart.open("g", &[("data-g", &at), ("transform", &place)]);
+        chart.open("g", &[("data-g", &at), ("transform", &transform)]);
         chart.empty(
             "line",
             &[
@@ -52,7 +54,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
 }
 
 /// Draws the operations that prove the violation. The last one is highlighted as the offender.
-pub(super) fn proofs(canvas: &mut Canvas, proofs: &[Proof], height: f64) {
+pub(super) fn proofs(canvas: &mut Canvas, proofs: &[WitnessEntry], height: f64) {
     for (index, proof) in proofs.iter().enumerate() {
         let Some(from_us) = proof.from_us else {
             continue;

@@ -7,37 +7,37 @@ mod marks;
 
 use serde_json::json;
 
-use self::faults::Packed;
-use super::super::story::{LaneState, Story};
-use super::super::witness::Proof;
-use super::canvas::{Canvas, Scale};
+use self::faults::FaultRows;
+use super::canvas::{Canvas, TimeScale};
 use super::plots::Plots;
+use crate::analysis::timeline::{LaneState, RunTimeline};
+use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::Markup;
-use crate::scenario::folder::read::Folder;
+use crate::scenario::artifacts::read::RunData;
 
 /// Y coordinate below the labels of the time axis.
 const TOP: f64 = 28.0;
 /// Height reserved at the top for the labels of the witness operations.
-const PROOFS: f64 = 34.0;
+const WITNESS_HEIGHT: f64 = 34.0;
 /// Height reserved for a run's heading in a comparison.
-const TITLE: f64 = 26.0;
+const TITLE_HEIGHT: f64 = 26.0;
 /// Height reserved for the election numbers.
-const MARKS: f64 = 26.0;
+const MARKS_HEIGHT: f64 = 26.0;
 
 /// Vertical positions of the parts of one run's timeline.
-struct Places {
-    faults: Packed,
+struct Layout {
+    faults: FaultRows,
     lanes: f64,
     epochs: f64,
     /// Y coordinate below the epochs.
     end: f64,
 }
 
-impl Places {
-    fn of(story: &Story, scale: Scale, top: f64) -> Self {
-        let faults = Packed::of(&story.faults, scale, top);
+impl Layout {
+    fn of(timeline: &RunTimeline, scale: TimeScale, top: f64) -> Self {
+        let faults = FaultRows::of(&timeline.faults, scale, top);
         let lanes = faults.end();
-        let epochs = lanes + story.lanes.len() as f64 * lanes::STEP + 4.0;
+        let epochs = lanes + timeline.lanes.len() as f64 * lanes::STEP + 4.0;
         Self {
             faults,
             lanes,
@@ -48,93 +48,102 @@ impl Places {
 }
 
 /// Draws the lanes, faults and epochs. Long host stalls are a gray background down to `end`.
-fn run(canvas: &mut Canvas, story: &Story, places: &Places, end: f64) {
-    lanes::stalls(canvas, &story.stalls, (places.lanes, end));
-    for (index, lane) in story.lanes.iter().enumerate() {
-        lanes::lane(canvas, lane, places.lanes + index as f64 * lanes::STEP);
+fn draw_run(canvas: &mut Canvas, timeline: &RunTimeline, layout: &Layout, end: f64) {
+    lanes::stalls(canvas, &timeline.stalls, (layout.lanes, end));
+    for (index, lane) in timeline.lanes.iter().enumerate() {
+        lanes::lane(canvas, lane, layout.lanes + index as f64 * lanes::STEP);
     }
-    places.faults.draw(canvas, story, places.lanes);
-    lanes::epochs(canvas, story, places.epochs);
+    layout.faults.draw(canvas, timeline, layout.lanes);
+    lanes::epochs(canvas, timeline, layout.epochs);
 }
 
 /// Writes the timeline of one run, with its legend.
-pub(super) fn draw(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof]) {
-    let scale = Scale {
+pub(super) fn draw(
+    page: &mut Markup,
+    run_dir: &RunData,
+    timeline: &RunTimeline,
+    witness: &[WitnessEntry],
+) {
+    let scale = TimeScale {
         from_us: 0,
-        length_us: story.end_us,
+        length_us: timeline.end_us,
         zero_us: 0,
     };
-    let top = if proofs.is_empty() { TOP } else { TOP + PROOFS };
-    let places = Places::of(story, scale, top);
-    let marks = if story.elections.is_empty() {
+    let top = if witness.is_empty() {
+        TOP
+    } else {
+        TOP + WITNESS_HEIGHT
+    };
+    let layout = Layout::of(timeline, scale, top);
+    let marks = if timeline.elections.is_empty() {
         0.0
     } else {
-        MARKS
+        MARKS_HEIGHT
     };
-    let plots = Plots::new(folder, story, places.end + marks);
+    let plots = Plots::new(run_dir, timeline, layout.end + marks);
     let height = plots.end() + 6.0;
-    legend(page, &[story], !story.elections.is_empty());
+    legend(page, &[timeline], !timeline.elections.is_empty());
     hint(page);
     let mut canvas = Canvas::new(scale, height);
-    run(&mut canvas, story, &places, height);
+    draw_run(&mut canvas, timeline, &layout, height);
     plots.draw(&mut canvas);
-    marks::elections(&mut canvas, &story.elections, (places.lanes, places.end));
-    marks::proofs(&mut canvas, proofs, height);
+    marks::elections(&mut canvas, &timeline.elections, (layout.lanes, layout.end));
+    marks::proofs(&mut canvas, witness, height);
     canvas.finish(
         page,
         "Node states over time, with faults, elections and charts",
     );
-    data(page, story, &plots, proofs);
+    data(page, timeline, &plots, witness);
 }
 
 /// Returns the end of the compared period: the end of the workload or of the last fault. The rest
 /// of a run is only waiting.
-fn end(folder: &Folder, story: &Story) -> u64 {
-    let faults = story.faults.iter().filter(|fault| !fault.stands);
+fn compared_end_us(run_dir: &RunData, timeline: &RunTimeline) -> u64 {
+    let faults = timeline.faults.iter().filter(|fault| !fault.stands);
     let last = faults.map(|fault| fault.to_us).max().unwrap_or_default();
-    match last.max(folder.load.end_us()) {
-        0 => story.end_us,
-        end => story.end_us.min(end + end / 50),
+    match last.max(run_dir.load.end_us()) {
+        0 => timeline.end_us,
+        end => timeline.end_us.min(end + end / 50),
     }
 }
 
 /// Writes the timelines of several runs, stacked and aligned at their first faults.
-pub(super) fn together(
+pub(super) fn draw_stacked(
     page: &mut Markup,
     titles: &[String],
-    folders: &[Folder],
-    stories: &[Story],
+    runs: &[RunData],
+    timelines: &[RunTimeline],
 ) {
-    let faults: Option<Vec<u64>> = stories.iter().map(Story::first_fault).collect();
+    let faults: Option<Vec<u64>> = timelines.iter().map(RunTimeline::first_fault).collect();
     // Cut off a slow server's extra startup time, which would compress the rest.
     let before_us = faults.iter().flatten().min().copied().unwrap_or(0);
     let begins: Vec<u64> = match &faults {
         Some(faults) => faults.iter().map(|fault| fault - before_us).collect(),
-        None => vec![0; stories.len()],
+        None => vec![0; timelines.len()],
     };
-    let ends = folders
+    let ends = runs
         .iter()
-        .zip(stories)
-        .map(|(folder, story)| end(folder, story));
+        .zip(timelines)
+        .map(|(folder, story)| compared_end_us(folder, story));
     let lengths = ends
         .zip(&begins)
         .map(|(end, begin)| end.saturating_sub(*begin));
     let length_us = lengths.max().unwrap_or(1).max(1);
-    let scale = |from_us: u64| Scale {
+    let scale = |from_us: u64| TimeScale {
         from_us,
         length_us,
         zero_us: before_us,
     };
     let mut y = TOP;
     let mut all = Vec::new();
-    for ((folder, story), from_us) in folders.iter().zip(stories).zip(&begins) {
-        let places = Places::of(story, scale(*from_us), y + TITLE);
+    for ((folder, story), from_us) in runs.iter().zip(timelines).zip(&begins) {
+        let places = Layout::of(story, scale(*from_us), y + TITLE_HEIGHT);
         let plots = Plots::of_load(folder, length_us, places.end + 4.0);
         let title_y = y + 12.0;
         y = plots.end() + 14.0;
         all.push((title_y, places, plots, *from_us));
     }
-    let stories_seen: Vec<&Story> = stories.iter().collect();
+    let stories_seen: Vec<&RunTimeline> = timelines.iter().collect();
     legend(page, &stories_seen, false);
     hint(page);
     if faults.is_some() {
@@ -145,30 +154,31 @@ pub(super) fn together(
         );
     }
     let mut canvas = Canvas::new(scale(0), y);
-    for ((title, story), (title_y, places, plots, from_us)) in titles.iter().zip(stories).zip(&all)
+    for ((title, story), (title_y, places, plots, from_us)) in
+        titles.iter().zip(timelines).zip(&all)
     {
         canvas.scale = scale(*from_us);
         canvas.heading(title, *title_y);
-        run(&mut canvas, story, places, plots.end());
+        draw_run(&mut canvas, story, places, plots.end());
         plots.draw(&mut canvas);
     }
     canvas.finish(page, "Node states over time, for each run");
 }
 
-fn legend(page: &mut Markup, stories: &[&Story], has_marks: bool) {
+fn legend(page: &mut Markup, timelines: &[&RunTimeline], has_marks: bool) {
     let seen = |state: LaneState| {
-        let lanes = stories.iter().flat_map(|story| &story.lanes);
+        let lanes = timelines.iter().flat_map(|story| &story.lanes);
         let mut spans = lanes.flat_map(|lane| &lane.spans);
         spans.any(|span| span.state == state)
     };
     let states = LaneState::ALL.into_iter().filter(|state| seen(*state));
     let mut entries: Vec<_> = states
-        .map(|state| (state.word(), state.word(), state.meaning()))
+        .map(|state| (state.as_str(), state.as_str(), state.description()))
         .collect();
-    if stories.iter().any(|story| !story.faults.is_empty()) {
+    if timelines.iter().any(|story| !story.faults.is_empty()) {
         entries.push(("struck", "fault", "injected; affected nodes are hatched"));
     }
-    if stories.iter().any(|story| !story.stalls.is_empty()) {
+    if timelines.iter().any(|story| !story.stalls.is_empty()) {
         entries.push(("stalled", "stall", "the host stalled"));
     }
     if has_marks {
@@ -195,26 +205,26 @@ fn hint(page: &mut Markup) {
 }
 
 /// Embeds the data that the script needs to show the state at the cursor.
-fn data(page: &mut Markup, story: &Story, plots: &Plots<'_>, proofs: &[Proof]) {
-    let lanes: Vec<_> = story
+fn data(page: &mut Markup, timeline: &RunTimeline, plots: &Plots<'_>, witness: &[WitnessEntry]) {
+    let lanes: Vec<_> = timeline
         .lanes
         .iter()
         .map(|lane| {
             let spans = lane
                 .spans
                 .iter()
-                .map(|span| json!([span.from_us / 1000, span.to_us / 1000, span.state.word()]));
+                .map(|span| json!([span.from_us / 1000, span.to_us / 1000, span.state.as_str()]));
             json!({"n": lane.node, "s": spans.collect::<Vec<_>>()})
         })
         .collect();
-    let times = || proofs.iter().filter_map(|proof| proof.from_us);
-    let ends = proofs.iter().filter_map(|proof| proof.to_us);
+    let times = || witness.iter().filter_map(|proof| proof.from_us);
+    let ends = witness.iter().filter_map(|proof| proof.to_us);
     let failure = times().min().map(|from| {
         let to = ends.chain(times()).max().unwrap_or(from);
         let around = (to - from).max(50_000);
         json!([
             from.saturating_sub(around) as f64 / 1e3,
-            (to + around).min(story.end_us) as f64 / 1e3
+            (to + around).min(timeline.end_us) as f64 / 1e3
         ])
     });
     let value = json!({"lanes": lanes, "load": plots.data(), "failure": failure});

@@ -1,0 +1,170 @@
+//! Sets up the server log: format, level filter and rate limiting.
+//!
+//! Invariant: logging never blocks the server, whether the reader of stderr stalls (`stderr`) or a
+//! peer triggers the same message repeatedly (`rate_limit`). A call site only needs a `peer` field,
+//! as in `tracing::warn!(%peer, …)`. Audit lines are the exception: they wait for the reader,
+//! because none may be lost.
+
+mod rate_limit;
+mod stderr;
+
+use std::io::{self, IsTerminal};
+use std::panic;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use nix::poll::PollTimeout;
+use parking_lot::Mutex;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+
+use self::rate_limit::{PeerMessage, RateLimiter};
+use self::stderr::{AuditWriter, Stderr};
+
+/// Interval between reports of suppressed and dropped lines.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Options for the server log on stderr.
+#[derive(Debug, Args)]
+pub(crate) struct LogArgs {
+    /// Format of the server log on stderr.
+    #[arg(long, value_enum, default_value_t = LogFormat::Human)]
+    pub(crate) log_format: LogFormat,
+
+    /// Log level: error, warn, info, debug, trace or off. Also accepts per-module levels, such as
+    /// info,zkd::election=debug.
+    #[arg(long, value_name = "LEVEL", default_value = "info", env = "ZKD_LOG")]
+    pub(crate) log: String,
+}
+
+/// Output format of the server log.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum LogFormat {
+    /// Human-readable text.
+    Human,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Handle to the process's logging. Dropping it reports the remaining suppressed and dropped lines.
+#[derive(Debug)]
+pub(super) struct Logger {
+    format: LogFormat,
+    stderr: Arc<Stderr>,
+    limiter: Arc<Mutex<RateLimiter>>,
+}
+
+impl Logger {
+    /// Installs the global log subscriber.
+    ///
+    /// # Errors
+    /// Fails if the level filter is invalid.
+    pub(super) fn start(args: &LogArgs) -> Result<Self, ParseError> {
+        let mut filter = EnvFilter::builder().parse(&args.log)?;
+        // `audit.enable=true` applies at every log level, unless the filter names the audit log.
+        if !args.log.contains("audit") {
+            filter = filter.add_directive("audit=info".parse()?);
+        }
+        let log = Self {
+            format: args.log_format,
+            stderr: Arc::new(Stderr::new()),
+            limiter: Arc::default(),
+        };
+        let stderr = Arc::clone(&log.stderr);
+        let writer = (move || AuditWriter(Arc::clone(&stderr)))
+            .with_filter(|metadata| metadata.target() == "audit")
+            .or_else(Arc::clone(&log.stderr));
+        let lines = tracing_subscriber::fmt::layer()
+            .with_writer(writer)
+            // Do not report write errors on stderr: if stderr is closed, that would panic.
+            .log_internal_errors(false)
+            .with_ansi(io::stderr().is_terminal());
+        let rate_limit = RateLimitLayer(Arc::clone(&log.limiter));
+        let layers = tracing_subscriber::registry().with(filter).with(rate_limit);
+        match args.log_format {
+            LogFormat::Human => layers.with(lines).init(),
+            LogFormat::Json => layers.with(lines.json().flatten_event(true)).init(),
+        }
+        let (stderr, repeats) = (Arc::clone(&log.stderr), Arc::clone(&log.limiter));
+        let builder = thread::Builder::new().name("log".to_owned());
+        let started = builder.spawn(move || {
+            loop {
+                thread::sleep(REPORT_INTERVAL);
+                log_suppressed(&repeats, false);
+                log_dropped(&stderr);
+            }
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, "failed to start the log reporting thread; suppressed messages will be reported \
+                 only at shutdown");
+        }
+        let default_hook = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            // A panic stops the server, and that must not block on a stalled reader either.
+            if stderr::poll_writable(PollTimeout::ZERO) {
+                default_hook(panic);
+            }
+        }));
+        Ok(log)
+    }
+
+    /// Reports a fatal error: as a plain `error:` line in the human format, or as a JSON log
+    /// record.
+    pub(super) fn report_fatal(&self, problem: &str) {
+        match self.format {
+            LogFormat::Human => self
+                .stderr
+                .write_line(format!("error: {problem}\n").as_bytes()),
+            LogFormat::Json => tracing::error!("{problem}"),
+        }
+    }
+}
+
+impl Drop for Logger {
+    fn drop(&mut self) {
+        log_suppressed(&self.limiter, true);
+        log_dropped(&self.stderr);
+    }
+}
+
+fn log_suppressed(limiter: &Mutex<RateLimiter>, all: bool) {
+    // Release the lock before logging, because logging takes it too.
+    let due = limiter.lock().take_summaries(Instant::now(), all);
+    for summary in due {
+        match summary.level {
+            Level::ERROR => tracing::error!("{}", summary.text),
+            Level::WARN => tracing::warn!("{}", summary.text),
+            _ => tracing::info!("{}", summary.text),
+        }
+    }
+}
+
+fn log_dropped(stderr: &Stderr) {
+    stderr.report_dropped(|lines| {
+        tracing::warn!(lines, "dropped log lines because stderr was not being read");
+    });
+}
+
+/// Tracing layer that suppresses rate-limited events.
+struct RateLimitLayer(Arc<Mutex<RateLimiter>>);
+
+impl<S: Subscriber> Layer<S> for RateLimitLayer {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        let metadata = event.metadata();
+        if *metadata.level() > Level::INFO {
+            return true;
+        }
+        let Some(line) = PeerMessage::from_event(event) else {
+            return true;
+        };
+        let callsite = (metadata.file().unwrap_or_default(), metadata.line());
+        let mut repeats = self.0.lock();
+        repeats.admit(callsite, *metadata.level(), line, Instant::now())
+    }
+}

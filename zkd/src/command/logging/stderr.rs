@@ -1,0 +1,173 @@
+//! Writer for stderr that does not block the server when the reader stalls.
+//!
+//! In a container, stderr is a pipe that holds 64 KiB. If its reader stops (a hung log driver, a
+//! paused terminal), a plain write would block forever, and so would every client. Each chunk is
+//! therefore written only if the pipe has space. A line that does not fit within a short timeout is
+//! dropped and counted, and the count is logged once the reader resumes. Audit lines are never
+//! dropped, so their writer blocks.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::stat::{SFlag, fstat};
+use parking_lot::Mutex;
+
+/// Maximum size of an atomic pipe write (`PIPE_BUF`). A writable pipe accepts this much without
+/// blocking.
+const CHUNK_MAX: usize = 4096;
+/// How long to wait for a slow reader, in ms. After one timeout, writes do not wait until the
+/// reader has caught up.
+const WRITE_TIMEOUT_MS: u8 = 50;
+
+/// Non-blocking stderr writer that counts the lines it drops.
+#[derive(Debug)]
+pub(super) struct Stderr(Mutex<WriterState>);
+
+#[derive(Debug, Default)]
+struct WriterState {
+    /// The stderr pipe, reopened in non-blocking mode. Setting `O_NONBLOCK` on the inherited
+    /// descriptor would affect every process that shares it.
+    pipe: Option<File>,
+    /// True while the reader is stalled. Writes then fail at once instead of waiting.
+    stuck: bool,
+    /// True if the last line was truncated, so a newline must precede the next one.
+    torn: bool,
+    /// Number of dropped lines that have not been reported yet.
+    dropped: u64,
+}
+
+impl Stderr {
+    /// Creates a writer for this process's stderr.
+    pub(super) fn new() -> Self {
+        let is_pipe = fstat(io::stderr().as_fd())
+            .is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode).contains(SFlag::S_IFIFO));
+        // A pipe owned by another user cannot be reopened. Polling before each write then suffices,
+        // unless another writer fills the pipe in between.
+        let mut options = File::options();
+        options.write(true).custom_flags(OFlag::O_NONBLOCK.bits());
+        Self(Mutex::new(WriterState {
+            pipe: is_pipe
+                .then(|| options.open("/proc/self/fd/2").ok())
+                .flatten(),
+            ..WriterState::default()
+        }))
+    }
+
+    /// Calls `report` with the number of dropped lines, if there are any and stderr is writable
+    /// again.
+    pub(super) fn report_dropped(&self, report: impl FnOnce(u64)) {
+        let count = self.0.lock().dropped;
+        if count == 0 || !poll_writable(PollTimeout::ZERO) {
+            return;
+        }
+        report(count);
+        let mut state = self.0.lock();
+        // If the report was dropped too, keep the count for the next attempt.
+        if state.dropped == count {
+            state.dropped = 0;
+        }
+    }
+
+    /// Writes a line, or as much of it as fits.
+    pub(super) fn write_line(&self, write_line: &[u8]) {
+        let state = &mut *self.0.lock();
+        if state.torn {
+            if !state.write(b"\n") {
+                state.dropped += 1;
+                return;
+            }
+            state.torn = false;
+        }
+        for (index, chunk) in write_line.chunks(CHUNK_MAX).enumerate() {
+            if !state.write(chunk) {
+                state.dropped += 1;
+                state.torn = index > 0;
+                return;
+            }
+        }
+    }
+}
+
+/// Writer for audit lines, which blocks until the reader accepts them.
+pub(super) struct AuditWriter(pub(super) Arc<Stderr>);
+
+impl Write for AuditWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let mut state = self.0.0.lock();
+        if std::mem::take(&mut state.torn) {
+            state.write_blocking(b"\n")?;
+        }
+        state.write_blocking(line)?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl WriterState {
+    /// Writes all of `bytes`. Fails only if the stream is closed or broken.
+    fn write_blocking(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            match io::stderr().write(bytes) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) => bytes = &bytes[count..],
+                // The inherited descriptor may be in non-blocking mode.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    poll_writable(PollTimeout::NONE);
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.stuck = false;
+        Ok(())
+    }
+
+    /// Writes one chunk. Returns false if there was no space. Errors from a closed or broken stream
+    /// are ignored and do not count as dropped lines.
+    fn write(&mut self, chunk: &[u8]) -> bool {
+        let timeout_ms = if self.stuck { 0 } else { WRITE_TIMEOUT_MS };
+        self.stuck = !poll_writable(timeout_ms.into());
+        if self.stuck {
+            return false;
+        }
+        let written = match &mut self.pipe {
+            Some(pipe) => pipe.write_all(chunk),
+            None => io::stderr().write_all(chunk),
+        };
+        self.stuck = written.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        !self.stuck
+    }
+}
+
+/// Returns true if a chunk can be written without blocking, now or within `timeout`.
+pub(super) fn poll_writable(timeout: PollTimeout) -> bool {
+    let stderr = io::stderr();
+    let mut polled = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
+    match poll(&mut polled, timeout) {
+        // The interrupting signal may be a shutdown request, so do not keep waiting.
+        Ok(0) | Err(Errno::EINTR) => false,
+        // On a stream error, the write fails without blocking.
+        _ => true,
+    }
+}
+
+/// The log subscriber passes one complete line per call.
+impl Write for &Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.write_line(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

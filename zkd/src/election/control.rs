@@ -1,0 +1,111 @@
+//! External inputs of the election: a new epoch, a new configuration, and a preferred leader.
+//!
+//! Votes are counted only in the committed configuration. Zab enforces that a pending
+//! reconfiguration also needs a quorum of the new configuration, as it enforces all other safety
+//! rules.
+
+use std::sync::Arc;
+
+use super::{Election, Reachability, Vote, VoterState};
+use crate::event::ServerState;
+use crate::ids::{Epoch, ServerId};
+use crate::quorum::View;
+use crate::time::Instant;
+
+impl Election {
+    /// Sets the established epoch in the advertised vote (Apache's `updateElectionVote`). All
+    /// servers under one leader then send matching votes, whenever they joined, so that a restarted
+    /// server can find a quorum among them (ZOOKEEPER-1732).
+    ///
+    /// A leader also notifies the LOOKING voters whose history is newer than the one it was elected
+    /// with. They could not join it until now ([`Self::completes_quorum`]), and their next
+    /// notification may be a minute away.
+    pub fn set_peer_epoch(&mut self, epoch: Epoch) {
+        let history = |vote: Vote| (vote.peer_epoch, vote.zxid);
+        let elected_with = history(self.winning_vote);
+        self.winning_vote.peer_epoch = epoch;
+        if self.state != ServerState::Leading {
+            return;
+        }
+        let voters_ahead = self.peers.iter().filter_map(|(&sid, peer)| {
+            let last = peer.last.as_ref()?;
+            (last.is_looking() && history(last.notification.vote) > elected_with).then_some(sid)
+        });
+        for sid in voters_ahead.collect::<Vec<_>>() {
+            self.notify(sid);
+        }
+    }
+
+    /// Switches to the configuration `view`. If that changes how votes are counted, a LOOKING
+    /// server must start a new round ([`Self::look_for_leader`]).
+    pub fn reconfigure(&mut self, view: &View) {
+        let voters = view.verifier().voters();
+        self.peers.retain(|sid, _| voters.contains(sid));
+        for &sid in voters.iter().filter(|&&sid| sid != self.config.my_id) {
+            self.peers.entry(sid).or_insert_with(VoterState::unknown);
+        }
+        self.config.is_participant = !view.is_observer(self.config.my_id);
+        self.config.verifier = view.verifier().clone();
+        self.config.config_text = Arc::clone(view.text());
+    }
+
+    /// Sets whether the oracle allows this server to form a quorum by itself in `view`.
+    pub fn set_oracle_grant(&mut self, view: &View, is_granted: bool) {
+        let rule = view.verifier();
+        self.config.verifier = if is_granted {
+            rule.granted_to(self.config.my_id)
+        } else {
+            rule.clone()
+        };
+    }
+
+    /// Sets the pending configuration. Its voters receive this server's votes too, because they may
+    /// be the only servers that know it was committed.
+    pub fn set_next_view(&mut self, next: Option<&View>) {
+        self.next_voters = next
+            .map(|next| next.verifier().voters().clone())
+            .unwrap_or_default();
+    }
+
+    /// Makes the next election start with a vote for `successor`, which must have this server's
+    /// history. This server is then not a candidate, so it cannot win back the leadership that it
+    /// transfers.
+    pub fn yield_to(&mut self, successor: ServerId) {
+        self.successor = Some(successor).filter(|heir| self.peers.contains_key(heir));
+    }
+
+    /// Enters a role without an election, because a reconfiguration has designated `leader`.
+    /// Returns this server's role. Apache counterpart: `QuorumPeer.updateVote`.
+    pub fn appoint(&mut self, now: Instant, leader: ServerId) -> ServerState {
+        self.now = now;
+        self.decided_at = now;
+        self.winning_vote = Vote {
+            leader,
+            ..self.winning_vote
+        };
+        // Earlier notifications describe the previous leadership, and could make the new leader
+        // appear lost.
+        for peer in self.peers.values_mut() {
+            *peer = VoterState {
+                reach: Reachability::Unknown,
+                has_reconnected: false,
+                last: None,
+                ..*peer
+            };
+        }
+        let state = self.state_under(leader);
+        self.enter_role(state);
+        state
+    }
+
+    /// Returns the role that this server has if `leader` leads.
+    pub(super) fn state_under(&self, leader: ServerId) -> ServerState {
+        if leader == self.config.my_id {
+            ServerState::Leading
+        } else if self.config.is_participant {
+            ServerState::Following
+        } else {
+            ServerState::Observing
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Election rules for a diverged server: one whose data tree failed the digest check against the
+//! leader's.
+//!
+//! A diverged server votes with peer epoch 0, so every intact history beats it, on Apache servers
+//! too. An empty server does not beat it, because a diverged tree is better than none.
+//!
+//! A quorum of such votes is not enough to win. An offline server may have an intact copy, and
+//! would have to replace it with the diverged tree on its return. A diverged server therefore leads
+//! only after every voter has agreed or abstained.
+//!
+//! No extra field marks these votes: only a diverged vote has a zxid from a later epoch than its
+//! peer epoch.
+
+use super::ballot::beats;
+use super::{Election, Vote};
+use crate::ids::{ServerId, Zxid};
+use crate::planted::{self, Planted};
+
+impl Vote {
+    /// Returns true if the candidate's data tree has diverged, which shows as a peer epoch below
+    /// the epoch of its zxid.
+    pub(super) fn is_diverged(&self) -> bool {
+        let epoch = self.zxid.epoch();
+        epoch.0 > 0 && self.peer_epoch < epoch
+    }
+}
+
+impl Election {
+    /// Returns true if this server should replace the vote `current` with `vote`.
+    ///
+    /// In addition to the usual order, a diverged server does not vote for an intact candidate that
+    /// lacks some of its transactions. Zab's discovery would reject it as ahead of that leader, and
+    /// the election would repeat forever.
+    pub(super) fn prefers(&self, vote: &Vote, current: &Vote) -> bool {
+        // A leader that transfers leadership cannot know that its successor has diverged, and votes
+        // for it as if it were intact.
+        let hides_divergence =
+            vote.leader == self.config.my_id && self.initial.is_diverged() && !vote.is_diverged();
+        !hides_divergence
+            && beats(&self.config.verifier, vote, current)
+            && (vote.is_diverged() || (vote.peer_epoch, vote.zxid) >= self.history)
+    }
+
+    /// Returns true if a quorum is enough to decide for the current proposal. It is not while a
+    /// diverged candidate lacks some voter's agreement, while this server is excluded, or while an
+    /// empty candidate would win without a voter that has data.
+    pub(super) fn may_win(&self) -> bool {
+        let is_trusted = !self.proposal.is_diverged()
+            || self.unconfirmed_voters().next().is_none()
+            || planted::is(Planted::DivergedLeads);
+        is_trusted && !self.is_excluded() && self.missing_voter_with_data().is_none()
+    }
+
+    /// Returns the voters that have neither agreed to the proposal nor abstained, and so may have a
+    /// better history.
+    fn unconfirmed_voters(&self) -> impl Iterator<Item = ServerId> {
+        let peers = self.peers.iter();
+        let others = peers.filter(|(sid, _)| self.config.verifier.weight(**sid) != 0);
+        let others = others.filter(|(_, peer)| {
+            !peer.last.as_ref().is_some_and(|heard| {
+                let vote = heard.notification.vote;
+                vote == self.proposal || heard.is_looking() && vote.zxid == Zxid::NONE
+            })
+        });
+        others.map(|(&sid, _)| sid)
+    }
+
+    /// Returns a warning with the remedy if the election is blocked because the server with the
+    /// newest history has diverged.
+    pub(super) fn divergence_warning(&self) -> Option<String> {
+        let latest = self.peers.values().filter_map(|peer| peer.last.as_ref());
+        let votes = latest.filter(|last| last.is_looking());
+        let votes = votes.map(|last| last.notification.vote);
+        let diverged = votes.chain([self.proposal]).find(Vote::is_diverged)?.leader;
+        let silent = self.unconfirmed_voters().filter(|sid| {
+            let peer = self.peers.get(sid);
+            *sid != diverged && peer.is_some_and(|peer| peer.last.is_none())
+        });
+        let silent: Vec<String> = silent.map(|sid| sid.to_string()).collect();
+        let advice = if silent.is_empty() {
+            "The other servers lack its last transactions. If no server has an intact copy"
+                .to_owned()
+        } else {
+            let silent = silent.join(", ");
+            format!(
+                "Start the servers that may have an intact copy ({silent}). If that is impossible"
+            )
+        };
+        Some(format!(
+            "no leader can be elected: server {diverged} has the newest transactions, but its data \
+             tree failed the digest check. {advice}, start server {diverged} once with \
+             history.trust.damaged=true"
+        ))
+    }
+}

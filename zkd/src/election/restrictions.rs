@@ -1,0 +1,114 @@
+//! Conditions under which a server does not join an established leader, or elect one.
+
+use std::collections::BTreeSet;
+
+use super::{Election, Notification, Vote};
+use crate::event::ServerState;
+use crate::ids::{Epoch, ServerId, Zxid};
+use crate::time::Instant;
+
+/// The conditions that currently keep this server from joining or electing a leader.
+#[derive(Debug, Default)]
+pub(super) struct Restrictions {
+    /// See [`Election::stay_out`].
+    pub(super) stays_out: bool,
+    /// See [`Election::set_excluded`].
+    is_excluded: bool,
+    /// See [`Election::pause_joining`].
+    join_paused_until: Instant,
+    /// The other voters that are known to have txns, even if they are unreachable now.
+    voters_with_data: BTreeSet<ServerId>,
+}
+
+impl Election {
+    /// Joins no established leader until an election is decided with this server's vote, because
+    /// this server has a history that the others lack.
+    pub fn stay_out(&mut self) {
+        self.restrictions.stays_out = true;
+    }
+
+    pub(super) fn is_excluded(&self) -> bool {
+        self.restrictions.is_excluded
+    }
+
+    /// Returns the member list for notifications. An excluded server sends its list with version 0,
+    /// because the list belongs to a history that the others must not adopt.
+    pub(super) fn advertised_config(&self) -> std::sync::Arc<str> {
+        let text = &self.config.config_text;
+        match text.rsplit_once("version=").filter(|_| self.is_excluded()) {
+            Some((members, _)) => format!("{members}version=0").into(),
+            None => text.clone(),
+        }
+    }
+
+    /// Elects no leader and joins none while `is_excluded` is true.
+    pub(crate) fn set_excluded(&mut self, is_excluded: bool) {
+        self.restrictions.is_excluded = is_excluded;
+    }
+
+    /// Joins no established leader before `until`. Voting is not affected.
+    pub(crate) fn pause_joining(&mut self, until: Instant) {
+        self.restrictions.join_paused_until = until;
+    }
+
+    /// Sets how long a quorum waits for voters that have not replied, in ms.
+    pub(crate) fn set_finalize_wait(&mut self, wait_ms: u64) {
+        self.config.finalize_wait_ms = wait_ms;
+    }
+
+    /// Records which voters have data, according to a notification. A candidate with a positive
+    /// zxid has data; a LOOKING voter that votes for zxid 0 has none.
+    pub(super) fn track_voters_with_data(&mut self, from: ServerId, notification: &Notification) {
+        let (vote, voters) = (notification.vote, &mut self.restrictions.voters_with_data);
+        if vote.zxid > Zxid::ZERO && self.peers.contains_key(&vote.leader) {
+            voters.insert(vote.leader);
+        } else if vote.zxid == Zxid::ZERO && notification.state == ServerState::Looking {
+            voters.remove(&from);
+        }
+    }
+
+    /// Returns a voter with data if the current proposal would start an empty history without it.
+    /// The election waits for that voter, because an empty leader would make it discard its data.
+    pub(super) fn missing_voter_with_data(&self) -> Option<ServerId> {
+        let is_empty = (self.proposal.peer_epoch, self.proposal.zxid) == (Epoch(0), Zxid::ZERO);
+        let mut voters = self.restrictions.voters_with_data.iter().copied();
+        voters.find(|sid| is_empty && self.peers.contains_key(sid))
+    }
+
+    /// Returns the log message for [`Self::missing_voter_with_data`].
+    pub(super) fn missing_data_warning(&self) -> Option<String> {
+        let sid = self.missing_voter_with_data()?;
+        Some(format!(
+            "waiting for server {sid}: it has data, and the servers that are voting have none. Start server \
+             {sid}; if its data is lost, restart the empty servers"
+        ))
+    }
+
+    /// Returns true if no restriction keeps this server from joining an established leader.
+    pub(super) fn may_join(&self) -> bool {
+        let restrictions = &self.restrictions;
+        !restrictions.stays_out
+            && !restrictions.is_excluded
+            && self.now >= restrictions.join_paused_until
+    }
+
+    /// Returns the vote of `sid` if it was LOOKING in its last notification. Unless the server
+    /// abstains, the history in that vote is at least as new as its own.
+    pub(crate) fn looking_vote_of(&self, sid: ServerId) -> Option<Vote> {
+        let last = self.peers.get(&sid)?.last.as_ref()?;
+        last.is_looking().then_some(last.notification.vote)
+    }
+
+    /// Returns true if every connected voter is LOOKING without any txn, and those voters form a
+    /// quorum with this server.
+    pub(crate) fn has_only_empty_peers(&self) -> bool {
+        let is_empty = |sid| {
+            self.looking_vote_of(sid)
+                .is_some_and(|vote| vote.zxid == Zxid::ZERO)
+        };
+        let mut connected = self.peers.iter().filter(|(_, peer)| peer.last.is_some());
+        let verifier = &self.config.verifier;
+        connected.all(|(&sid, _)| is_empty(sid))
+            && verifier.is_quorum(|sid| sid == self.config.my_id || is_empty(sid))
+    }
+}

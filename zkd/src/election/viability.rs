@@ -1,0 +1,166 @@
+//! Decides from election notifications whether a role that is not yet serving can still succeed.
+//!
+//! Without these checks, a failed election is noticed only by a timeout: Apache's learners wait for
+//! their leader until the connect limit or `initLimit` expires. Apache's counterpart for leaders is
+//! `leader.maxTimeToWaitForEpoch` (ZOOKEEPER-3109).
+
+use std::collections::BTreeSet;
+
+use super::ballot::{Ballot, beats};
+use super::{Election, ElectionPhase, REJOIN_DELAY_MS, Reachability};
+use crate::event::ServerState;
+use crate::ids::ServerId;
+
+/// Time in ms that an elected leader without a quorum waits for its voters while other servers are
+/// LOOKING. Live voters connect within a few ms.
+const QUORUM_WAIT_MS: u64 = 500;
+
+impl Election {
+    /// Returns true if a quorum has voted in this round and this server is the best candidate so
+    /// far. The other voters are about to elect it, and may connect before it has decided itself.
+    #[must_use]
+    pub fn is_winning(&self) -> bool {
+        self.phase == ElectionPhase::Looking
+            && self.proposal.leader == self.config.my_id
+            && self.may_win()
+            && self.config.verifier.is_quorum(|sid| {
+                let ballot = self.received.get(sid);
+                ballot.is_some_and(|ballot| ballot.state == ServerState::Looking)
+            })
+    }
+
+    /// Returns true if this server should join the leader in `candidate` because it would complete
+    /// that leader's quorum.
+    ///
+    /// A leader that has lost followers has too few of them left to confirm its leadership. Apache
+    /// servers then wait until it steps down, for up to `syncLimit` or `initLimit`.
+    ///
+    /// A leader with an older history than this server's would reject it. The leader's vote does
+    /// not always reveal that, because it combines the zxid at election time with the epoch
+    /// established later. Attempts are therefore [`REJOIN_DELAY_MS`] apart.
+    pub(super) fn completes_quorum(&self, candidate: &Ballot) -> bool {
+        let (my_id, theirs) = (self.config.my_id, &candidate.vote);
+        let (epoch, last_zxid) = self.history;
+        let leads_same_epoch =
+            theirs.peer_epoch == epoch && theirs.zxid.epoch() < theirs.peer_epoch;
+        let tried_recently = self
+            .completed_quorum_at
+            .is_some_and(|at| self.now.ms_since(at) < REJOIN_DELAY_MS);
+        theirs.leader != my_id
+            && !tried_recently
+            && (leads_same_epoch || (theirs.peer_epoch, theirs.zxid) >= (epoch, last_zxid))
+            && self.config.verifier.is_quorum(|sid| {
+                let ballot = self.out_of_election.get(sid);
+                sid == my_id || ballot.is_some_and(|told| told.matches(candidate))
+            })
+    }
+
+    /// Records a new connection to `sid`. Its earlier notifications may come from before a restart,
+    /// so they no longer count as received after the decision.
+    pub(super) fn on_new_connection(&mut self, sid: ServerId) {
+        if let Some(peer) = self.peers.get_mut(&sid) {
+            peer.has_reconnected = true;
+            if let Some(last) = &mut peer.last {
+                last.since_decision = false;
+            }
+        }
+    }
+
+    /// Returns true if the elected leader is known not to lead. For use by a learner that has not
+    /// joined it yet.
+    ///
+    /// That is the case if the leader is unreachable, or has shown since the decision that it votes
+    /// for another server, is in another round, or follows. Starting a new election at once saves
+    /// the connect timeout.
+    #[must_use]
+    pub fn is_leader_lost(&self) -> bool {
+        let leader = self.winning_vote.leader;
+        let Some(peer) = self.peers.get(&leader) else {
+            return false;
+        };
+        if self.phase != ElectionPhase::Decided || self.state == ServerState::Leading {
+            return false;
+        }
+        let Some(last) = &peer.last else {
+            return peer.reach == Reachability::Unreachable;
+        };
+        let vote = last.notification.vote;
+        match last.notification.state {
+            ServerState::Looking => {
+                // After a power loss the leader may reach the same round again. Only the new
+                // connection shows that it has restarted.
+                last.since_decision
+                    && (peer.has_reconnected
+                        || vote.leader != leader
+                        || vote.election_epoch != self.winning_vote.election_epoch)
+            }
+            ServerState::Leading => false,
+            // A notification after the decision counts in any round: the elected server may have
+            // joined an older leader and adopted that leader's round.
+            _ => last.since_decision || vote.election_epoch >= self.winning_vote.election_epoch,
+        }
+    }
+
+    /// Returns true if this elected leader should stop waiting for a quorum, because the connected
+    /// learners in `joined` and the voters that may still connect are too few.
+    ///
+    /// A voter is not expected if it is unreachable, follows another leader, or has shown since the
+    /// decision that it prefers another candidate or is in a later round. Starting a new election
+    /// at once saves the rest of `initLimit` (compare `leader.maxTimeToWaitForEpoch`,
+    /// ZOOKEEPER-3109).
+    #[must_use]
+    pub fn is_quorum_lost(&self, joined: &BTreeSet<ServerId>) -> bool {
+        if self.phase != ElectionPhase::Decided || self.state != ServerState::Leading {
+            return false;
+        }
+        let verifier = &self.config.verifier;
+        let has_joined = |sid| sid == self.config.my_id || joined.contains(&sid);
+        if !verifier.is_quorum(|sid| has_joined(sid) || self.may_still_join(sid)) {
+            return true;
+        }
+        // A voter in another round does not join on a single LEADING notification. If such voters
+        // would complete a quorum, a new election with them is better than waiting for a voter that
+        // may be dead.
+        self.now.ms_since(self.decided_at) >= QUORUM_WAIT_MS
+            && !verifier.is_quorum(has_joined)
+            && verifier.is_quorum(|sid| has_joined(sid) || self.is_still_looking(sid))
+    }
+
+    /// Returns true if the voter has sent a LOOKING notification since the decision, for another
+    /// candidate or round.
+    fn is_still_looking(&self, sid: ServerId) -> bool {
+        let last = self.peers.get(&sid).and_then(|peer| peer.last.as_ref());
+        last.is_some_and(|last| {
+            let vote = last.notification.vote;
+            last.is_looking()
+                && last.since_decision
+                && (vote.leader, vote.election_epoch)
+                    != (self.winning_vote.leader, self.winning_vote.election_epoch)
+        })
+    }
+
+    /// Returns true unless the voter is unreachable, or its last notification rules out that it
+    /// will follow this leader.
+    fn may_still_join(&self, sid: ServerId) -> bool {
+        let Some(peer) = self.peers.get(&sid) else {
+            return false;
+        };
+        if peer.reach == Reachability::Unreachable {
+            return false;
+        }
+        let Some(last) = &peer.last else {
+            return true;
+        };
+        let vote = last.notification.vote;
+        let mine = self.winning_vote;
+        if !last.is_looking() {
+            vote.leader == mine.leader || vote.election_epoch < mine.election_epoch
+        } else if last.since_decision {
+            vote.election_epoch < mine.election_epoch
+                || (vote.election_epoch == mine.election_epoch
+                    && !beats(&self.config.verifier, &vote, &mine))
+        } else {
+            true
+        }
+    }
+}

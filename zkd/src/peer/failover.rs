@@ -1,0 +1,99 @@
+//! Keeps client connections open during a failover, and resumes them under the next leader. Apache
+//! servers always close them.
+//!
+//! Invariant: connections are held only while this server sees every transaction. Each move of a
+//! session to another server is a transaction ([`crate::pipeline::session_move`]), so the server can
+//! detect that a held connection is stale. Otherwise an old write on that connection could be
+//! applied after the session's newer ones.
+//!
+//! Connections are therefore closed unless all of these are true:
+//! - The lost leader recorded session moves.
+//! - The lost leader granted leases, which keep running during the election.
+//! - The lost leader was not silent for `syncLimit`, which suggests that this server is
+//!   partitioned.
+//! - This server receives no SNAP, which would hide individual transactions.
+//! - No epoch lies between the old leader's and the new leader's.
+
+use super::{HistoryDefect, PeerCore};
+use crate::event::ServerState;
+use crate::ids::{Epoch, SessionId};
+use crate::pipeline::Delivery;
+use crate::time::Instant;
+
+/// Reserved session id that a learner revalidates to find out whether its leader records session
+/// moves. Such a leader responds "valid"; Apache leaders respond "invalid".
+pub(super) const MOVES_PROBE: SessionId = SessionId::NONE;
+
+/// Delay in ms before held connections are first checked for their failover timeout. Most failovers
+/// finish sooner.
+const FIRST_CHECK_MS: u64 = 20;
+
+/// A failover in progress, during which client connections are held for the next leader.
+#[derive(Clone, Copy)]
+pub(super) struct Failover {
+    /// The epoch in which the connections were last served.
+    pub(super) epoch: Epoch,
+    /// Next time to check whether a held connection has exceeded its failover timeout.
+    pub(super) check_at: Instant,
+}
+
+impl PeerCore {
+    /// Returns true if holding connections during a failover is enabled.
+    pub(super) fn keeps_connections(&self) -> bool {
+        self.server.options().modes.leader_gap_max_ms > 0
+    }
+
+    /// Stops serving clients, and either holds or closes their connections. `resumable_epoch` is
+    /// the epoch that was served, or `None` if its leader does not meet the conditions for holding
+    /// them.
+    pub(super) fn stop_serving(&mut self, resumable_epoch: Option<Epoch>) {
+        let can_hold = self.failover.is_none()
+            && self.defect == HistoryDefect::None
+            && self.keeps_connections();
+        let due = self.now.instant + FIRST_CHECK_MS;
+        self.failover = resumable_epoch.filter(|_| can_hold).map(|epoch| Failover {
+            epoch,
+            check_at: due,
+        });
+        if self.failover.is_some() {
+            self.server.pause_serving(ServerState::Looking);
+            self.out.deliver.push(Delivery::GapBegins);
+        } else {
+            self.server.stop_serving(ServerState::Looking);
+        }
+    }
+
+    /// Resumes the held connections, or closes them if this server has missed an epoch.
+    ///
+    /// Call this once the server has the history of `epoch` and none of its clients' earlier
+    /// requests is still in flight. If `hands_on` is true, writes that were lost are resubmitted;
+    /// otherwise their connections are closed.
+    pub(super) fn finish_failover(&mut self, epoch: Epoch, hands_on: bool) {
+        if self
+            .failover
+            .take_if(|failover| epoch == failover.epoch || epoch == failover.epoch.next())
+            .is_some()
+        {
+            self.out.deliver.push(Delivery::GapEnds { hands_on });
+        }
+        self.abort_failover("this server has missed an epoch");
+    }
+
+    /// Closes all held connections, if there are any.
+    pub(super) fn abort_failover(&mut self, reason: &'static str) {
+        if self.failover.take().is_some() {
+            self.server.close_waiting(reason);
+        }
+    }
+
+    /// Closes the held connections whose failover timeout has expired.
+    pub(super) fn on_failover_timeout(&mut self) {
+        let now = self.now.instant;
+        if let Some(failover) = self.failover.filter(|failover| failover.check_at <= now) {
+            self.failover = self.server.close_overdue(now).map(|due| Failover {
+                check_at: due,
+                ..failover
+            });
+        }
+    }
+}

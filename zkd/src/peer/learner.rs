@@ -1,0 +1,583 @@
+//! The FOLLOWING and OBSERVING roles: Zab's learner, and the forwarding of client requests to the
+//! leader.
+//!
+//! Writes and `sync` requests are forwarded; reads never reach this module. A write is matched to
+//! its transaction by session and cxid, and a `sync` to its response by order. Apache counterparts:
+//! `Learner`, `Follower`, `Observer`, `LearnerZooKeeperServer`, `LearnerSessionTracker`.
+
+mod observer_master;
+mod pending_requests;
+mod reconfig;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::event::{PeerEvent, ServerState};
+use crate::ids::{LinkId, ServerId, SessionId, Zxid};
+use crate::pipeline::Delivery;
+use crate::planted::{self, Planted};
+use crate::record::opcode::OpCode;
+use crate::record::txn::TxnRecord;
+use crate::storage::RecoveredData;
+use crate::time::Instant;
+use crate::tree::DataTree;
+use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
+use crate::zab::observer_master::ObserverMaster;
+use crate::zab::{BatchId, History, LearnerReady, Proposal, Write};
+
+use self::pending_requests::Requester;
+use super::looking::{NextRole, Reloading};
+use super::{
+    Control, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role, StartServing,
+    WriteBatch, connect_ms,
+};
+
+/// State of a follower or observer.
+pub(super) struct LearnerRole {
+    state: ServerState,
+    leader: ServerId,
+    zab: Learner,
+    link: LinkId,
+    connected: bool,
+    serving: bool,
+    first_commit_seen: bool,
+    /// Senders of the `sync` requests in flight, oldest first. Responses have no id and are matched
+    /// by order.
+    syncs: VecDeque<Requester>,
+    /// Senders of the REVALIDATE requests in flight, oldest first; `None` is a client of this
+    /// server.
+    revalidations: VecDeque<Option<Requester>>,
+    /// True if the leader records session moves and grants leases, so connections may be held when
+    /// it fails.
+    records_moves: bool,
+    /// Whether the leader grants session leases; `None` until it has responded to the probe.
+    has_leases: Option<bool>,
+    /// Senders of the LEASE packets in flight, oldest first: an observer, or `None` for this
+    /// server.
+    renewals: VecDeque<Option<LinkId>>,
+    /// The follower that this observer is connected to instead of the leader.
+    master: Option<ServerId>,
+    observers: ObserverMaster,
+    /// While this server is an observer master: the observer through which each session last
+    /// reconnected, or `None` for this server itself.
+    reconnected_via: BTreeMap<SessionId, Option<Requester>>,
+    /// Set while the tree in memory differs from the disk, during a TRUNC or SNAP.
+    disk_mismatch: Option<DiskMismatch>,
+    /// Why the connection to the leader is ending. Packets received earlier are processed first,
+    /// because the last one may designate the next leader.
+    close_reason: Option<String>,
+    /// The leader of the new configuration, if a reconfiguration ends this role.
+    designated: Option<ServerId>,
+}
+
+/// Why the tree in memory is not what a restart would load.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DiskMismatch {
+    /// The transaction log is being truncated. The reload that completes this has the given batch
+    /// id.
+    Truncating(BatchId),
+    /// The leader's snapshot is only in memory. Holds the id of the batch that writes it, once that
+    /// is known.
+    SnapshotUnwritten(Option<BatchId>),
+}
+
+impl LearnerRole {
+    pub(super) fn new(
+        core: &mut PeerCore,
+        history: History,
+        state: ServerState,
+        leader: ServerId,
+    ) -> Self {
+        let config = &core.config;
+        let kind = if state == ServerState::Observing {
+            LearnerKind::Observer
+        } else {
+            LearnerKind::Participant
+        };
+        let learner = LearnerConfig {
+            my_id: config.my_id.expect("a learner is a member of an ensemble"),
+            kind,
+            tick_time_ms: config.tick_time_ms,
+            init_limit: config.init_limit,
+            connect_ms: core.connect_ms + config.delay_max_ms(kind),
+            sync_limit: config.sync_limit,
+            config_version: config.view.version(),
+        };
+        let mut zab = Learner::new(learner, history, core.next_batch, core.now.instant);
+        if let Some(epoch) = core.snapshot_epoch {
+            zab.request_snapshot(epoch);
+        }
+        if core.defect == HistoryDefect::Content && !planted::is(Planted::DivergedVotes) {
+            zab.require_snapshot();
+        }
+        let link = LinkId(core.next_link);
+        core.next_link += 1;
+        let master = core.next_master(state, leader);
+        core.out.control.push(
+            master.map_or(Control::ConnectLeader(link, leader), |master| {
+                Control::ConnectMaster(link, master)
+            }),
+        );
+        Self {
+            state,
+            leader,
+            zab,
+            link,
+            connected: false,
+            serving: false,
+            first_commit_seen: false,
+            syncs: VecDeque::new(),
+            revalidations: VecDeque::new(),
+            records_moves: false,
+            has_leases: None,
+            renewals: VecDeque::new(),
+            master,
+            observers: ObserverMaster::default(),
+            reconnected_via: BTreeMap::new(),
+            disk_mismatch: None,
+            close_reason: None,
+            designated: None,
+        }
+    }
+
+    pub(super) fn state(&self) -> ServerState {
+        self.state
+    }
+
+    pub(super) fn zab(&self) -> &Learner {
+        &self.zab
+    }
+
+    pub(super) fn leader(&self) -> ServerId {
+        self.leader
+    }
+
+    pub(super) fn zab_state(&self) -> &'static str {
+        match (self.serving, self.connected) {
+            (true, _) => "broadcast",
+            (false, true) => "synchronization",
+            (false, false) => "discovery",
+        }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.zab.poll_timeout()
+    }
+
+    pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
+        let now = core.now.instant;
+        match input {
+            Input::LeaderConnected(link) if link == self.link => {
+                self.connected = true;
+                self.zab.step(now, LearnerInput::Connected);
+            }
+            Input::LeaderPacket(link, packet) if link == self.link => {
+                self.zab.step(now, LearnerInput::Packet(packet));
+            }
+            Input::SnapshotNeedsMemory(link) if link == self.link => self.discard_tree(core),
+            Input::LeaderSending(link) if link == self.link => {
+                self.zab.step(now, LearnerInput::Receiving);
+            }
+            Input::LeaderSnapshot(link, ..)
+                if link == self.link && !self.zab.expects_snapshot() =>
+            {
+                let reason = "unexpected SNAP from the leader".to_owned();
+                self.zab.step(now, LearnerInput::Closed(reason));
+            }
+            Input::LeaderSnapshot(link, _, tree)
+                if link == self.link
+                    && self.zab.has_standalone_history()
+                    && !shares_history(&core.server.tree().read(), &tree) =>
+            {
+                self.zab.reject_unrelated_leader();
+            }
+            Input::LeaderSnapshot(link, zxid, tree) if link == self.link => {
+                // From here on, memory differs from what a restart would load.
+                self.disk_mismatch = Some(DiskMismatch::SnapshotUnwritten(None));
+                if !planted::is(Planted::KeptThroughSnap) {
+                    core.abort_failover("a SNAP does not show which requests were committed");
+                }
+                core.server.replace_tree(*tree);
+                core.server.tree().write().set_last_processed_zxid(zxid);
+                self.zab.step(now, LearnerInput::SnapshotLoaded(zxid));
+            }
+            Input::LeaderClosed(link, reason) if link == self.link && self.serving => {
+                self.close_reason = Some(reason);
+            }
+            Input::LeaderClosed(link, reason) if link == self.link => {
+                self.zab.step(now, LearnerInput::Closed(reason));
+            }
+            Input::Wrote(batch_id) => {
+                if self.disk_mismatch == Some(DiskMismatch::SnapshotUnwritten(Some(batch_id))) {
+                    self.disk_mismatch = None;
+                }
+                self.zab.step(now, LearnerInput::Wrote(batch_id));
+            }
+            Input::Request(request) if self.serving => {
+                core.schedule_lease_if_new(&request);
+                self.on_request(request);
+            }
+            Input::Revalidate {
+                session,
+                timeout_ms,
+            } if self.serving => {
+                core.schedule_lease(timeout_ms);
+                self.revalidate(core, None, session, timeout_ms);
+            }
+            input => self.on_observer_input(core, input),
+        }
+    }
+
+    /// Abandons an elected leader that, according to the election, has died or changed its vote.
+    /// This applies only before LEADERINFO: an open connection does not prove that the server
+    /// leads, and the learner would otherwise wait for `initLimit`.
+    pub(super) fn on_leader_lost(&mut self, now: Instant) {
+        let waits = self.connected && planted::is(Planted::WaitsAtLooking);
+        if self.zab.awaits_leader() && !waits {
+            self.zab.step(
+                now,
+                LearnerInput::Closed("the elected leader is gone".to_owned()),
+            );
+        }
+    }
+
+    /// Frees the tree that an incoming SNAP will replace, as Apache does before every SNAP.
+    fn discard_tree(&mut self, core: &mut PeerCore) {
+        if self.zab.discard_tree() {
+            tracing::info!("freeing the data tree to make room for the leader's snapshot");
+            core.abort_failover("a SNAP does not show which requests were committed");
+            core.server.replace_tree(DataTree::new());
+        }
+    }
+
+    pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
+        let now = core.now.instant;
+        if self.zab.poll_timeout().is_some_and(|at| at <= now) {
+            self.zab.step(now, LearnerInput::Timeout);
+            // The leader has been silent for `syncLimit`, so this server is probably partitioned.
+            // It disconnects its clients now, as Apache ZooKeeper does.
+            self.records_moves = false;
+        }
+    }
+
+    /// Installs the database that remains after a TRUNC.
+    pub(super) fn on_reloaded(
+        &mut self,
+        core: &mut PeerCore,
+        mark: BatchId,
+        recovered: RecoveredData,
+    ) {
+        if self.disk_mismatch != Some(DiskMismatch::Truncating(mark)) {
+            return;
+        }
+        self.disk_mismatch = None;
+        let last_zxid = recovered.last_zxid;
+        let (tree, _) = RecoveredState::split(recovered);
+        core.server.replace_tree(tree);
+        self.zab.step(
+            core.now.instant,
+            LearnerInput::Truncated { mark, last_zxid },
+        );
+    }
+
+    /// Processes Zab's output. Returns the next role, and whether it differs from this one.
+    pub(super) fn collect(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
+        let ready = self.zab.ready();
+        for note in &ready.notes {
+            tracing::info!("{note}");
+        }
+        for warning in &ready.warnings {
+            tracing::warn!("{warning}");
+        }
+        core.out.events.extend(ready.events.iter().cloned());
+        if let Some((code, reason)) = ready.fatal {
+            core.out.exit = Some((code, reason));
+            return (Role::Learner(self), false);
+        }
+        if let Some(reason) = ready.failed {
+            return (self.fail(core, &reason), true);
+        }
+        match self.process_ready(core, ready) {
+            Ok(()) => self.check_role_end(core),
+            Err(reason) => {
+                core.out.exit = Some((13, reason));
+                (Role::Learner(self), false)
+            }
+        }
+    }
+
+    /// Ends the role if the connection has closed or the data tree has diverged.
+    ///
+    /// A diverged server reconnects and requests a SNAP, but only once per epoch. If the digests
+    /// differ again after a fresh copy, they are not comparable with this leader's, and further
+    /// copies would loop forever.
+    fn check_role_end(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
+        if let Some(reason) = self.close_reason.take() {
+            self.zab
+                .step(core.now.instant, LearnerInput::Closed(reason));
+        }
+        if self.zab.is_over() {
+            return self.collect(core);
+        }
+        let epoch = self.zab.epoch();
+        if !self.serving || !core.server.is_diverged() {
+            return (Role::Learner(self), false);
+        }
+        if core.repaired_epoch == Some(epoch) {
+            core.server.disregard_digests();
+            return (Role::Learner(self), false);
+        }
+        let reason =
+            "digest mismatch: this server's znodes differ from the leader's; requesting a snapshot";
+        self.zab.leave_for_snapshot(reason.to_owned());
+        let role = self.fail(core, reason);
+        core.repaired_epoch = Some(epoch);
+        (role, true)
+    }
+
+    /// Turns Zab's output into actions for the driver. Fails if a committed transaction cannot be
+    /// decoded.
+    fn process_ready(&mut self, core: &mut PeerCore, ready: LearnerReady) -> Result<(), String> {
+        self.apply_reconfigs(core, &ready);
+        let link = self.link;
+        core.out.send.extend(
+            ready
+                .send
+                .into_iter()
+                .map(|packet| Envelope::Leader(link, packet)),
+        );
+        if let Some(batch_id) = ready.mark {
+            self.track_mismatch(&ready.write, batch_id);
+            let after = ready
+                .send_after_write
+                .into_iter()
+                .map(|packet| Envelope::Leader(link, packet));
+            core.out.batches.push(WriteBatch {
+                write: ready.write,
+                mark: batch_id,
+                send_after_write: after.collect(),
+            });
+        }
+        // Interleave `sync` completions with commits, so that a session's `sync` gets its response
+        // before the session's next write.
+        let mut synced_after = ready.synced_after.into_iter().peekable();
+        for index in 0..=ready.committed.len() {
+            while synced_after.next_if(|before| *before <= index).is_some() {
+                self.on_synced(core);
+            }
+            if let Some(proposal) = ready.committed.get(index) {
+                self.commit(core, proposal, ready.designated)?;
+            }
+        }
+        for (session, valid) in ready.revalidated {
+            self.on_revalidated(core, session, valid);
+        }
+        for rejected in &ready.lease_responses {
+            self.on_lease_response(core, rejected);
+        }
+        if ready.ping {
+            self.observers.ping(&self.zab);
+            let mut touched = std::mem::take(&mut self.observers.touched);
+            // With leases, this server's own touches travel in LEASE packets.
+            if self.has_leases == Some(false) {
+                let touches = core.server.touches();
+                touches.drain(|session, timeout_ms, _| touched.push((session, timeout_ms)));
+            }
+            self.zab.send_ping_reply(&touched);
+        }
+        if ready.up_to_date {
+            self.serve(core);
+            self.probe_leader(core);
+        }
+        if ready.ping || ready.up_to_date {
+            let packets = self.zab.ready().send.into_iter();
+            core.out
+                .send
+                .extend(packets.map(|packet| Envelope::Leader(link, packet)));
+        }
+        self.flush_observers(core);
+        Ok(())
+    }
+
+    /// Records which batch will make the disk match memory again after a TRUNC or SNAP.
+    fn track_mismatch(&mut self, write: &[Write], batch_id: BatchId) {
+        for entry in write {
+            match entry {
+                Write::Truncate(_) => self.disk_mismatch = Some(DiskMismatch::Truncating(batch_id)),
+                Write::Snapshot(_) if self.disk_mismatch.is_some() => {
+                    self.disk_mismatch = Some(DiskMismatch::SnapshotUnwritten(Some(batch_id)));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Delivers a committed transaction to the tree, and forwards it to this server's observers.
+    fn commit(
+        &mut self,
+        core: &mut PeerCore,
+        proposal: &Proposal,
+        designated: Option<ServerId>,
+    ) -> Result<(), String> {
+        let record = TxnRecord::from_bytes(&proposal.txn).map_err(|error| {
+            format!(
+                "failed to decode transaction {} from the leader: {error}",
+                proposal.zxid
+            )
+        })?;
+        if self.serving && !self.first_commit_seen {
+            self.first_commit_seen = true;
+            core.out.events.push(PeerEvent::FirstCommit {
+                zxid: proposal.zxid.0,
+            });
+        }
+        let kind = record.header.kind;
+        self.observers.inform(
+            proposal,
+            designated.filter(|_| kind == OpCode::Reconfig.code()),
+        );
+        if kind == OpCode::CloseSession.code() {
+            self.reconnected_via.remove(&record.header.client_id);
+        }
+        core.out.deliver.push(Delivery::Txn(record));
+        Ok(())
+    }
+
+    /// Starts serving after UPTODATE. Only a SNAP clears a known history defect, because a DIFF or
+    /// TRUNC builds on the defective data.
+    fn serve(&mut self, core: &mut PeerCore) {
+        let epoch = self.zab.epoch();
+        core.set_election_epoch(epoch);
+
+        core.snapshot_epoch = None;
+        core.master_attempts.1 = 0;
+        core.connect_ms = connect_ms(&core.config);
+        if self.zab.received_snapshot() {
+            core.defect = HistoryDefect::None;
+        }
+        self.serving = true;
+        let zxid = Zxid::new(epoch, 0);
+        core.out.serve = Some(StartServing {
+            state: self.state,
+            zxid,
+        });
+        core.out.events.push(PeerEvent::Serving {
+            state: self.state,
+            epoch: epoch.0,
+            zxid: zxid.0,
+        });
+    }
+
+    /// Leaves the leader and returns the next role.
+    ///
+    /// Logged but uncommitted transactions enter the tree. If memory and disk differ, the database
+    /// is reloaded first, so that this server never votes with a history that a restart would lose.
+    fn fail(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
+        let Self {
+            state,
+            leader,
+            zab,
+            link,
+            connected,
+            serving,
+            disk_mismatch: unsettled,
+            designated,
+            records_moves,
+            observers,
+            ..
+        } = *self;
+        core.out.control.push(Control::CloseLeader(link));
+        core.out
+            .control
+            .extend(observers.links().map(Control::CloseLearner));
+        // The leader's snapshot and epoch are durable or queued, and replace the diverged tree. If
+        // the server stayed marked as diverged, its newer epoch could leave it without any
+        // acceptable candidate.
+        let is_copied =
+            zab.received_snapshot() && unsettled != Some(DiskMismatch::SnapshotUnwritten(None));
+        if is_copied && core.defect == HistoryDefect::Content {
+            core.defect = HistoryDefect::None;
+        }
+        if core.server.is_diverged() && core.repaired_epoch != Some(zab.epoch()) {
+            core.defect = core.defect.max(HistoryDefect::Content);
+        }
+        core.step_down(state, serving, records_moves.then(|| zab.epoch()), reason);
+        if zab.has_standalone_conflict() {
+            keep_standalone_data(core, leader);
+        }
+        let is_kept = planted::is(Planted::BrokenSnapKept) && zab.received_snapshot();
+        let must_reload = zab.must_reload() && !is_kept;
+        core.snapshot_epoch = zab.snapshot_epoch();
+        if !connected {
+            // Start with a short timeout, to abandon a dead leader quickly, and double it to
+            // tolerate a slow network.
+            core.connect_ms = (core.connect_ms * 2).min(core.config.connect_limit_ms());
+        }
+        let next_role = if let Some(leader) = designated {
+            NextRole::Designated(leader)
+        } else if zab.should_reconnect() {
+            NextRole::Reconnect(state, leader)
+        } else {
+            NextRole::Election(reason.to_owned())
+        };
+        let offered_epoch = zab.offered_epoch();
+        let (history, uncommitted, next_batch) = zab.into_history();
+        core.next_batch = next_batch;
+        if connected {
+            core.on_leader_left(leader, offered_epoch, &history);
+        }
+        match unsettled.filter(|_| !is_kept) {
+            // Replay only if the disk matches memory. Transactions applied after a TRUNC or SNAP
+            // are not durable until NEWLEADER is acknowledged.
+            None if !must_reload => {
+                for proposal in uncommitted {
+                    if let Ok(record) = TxnRecord::from_bytes(&proposal.txn) {
+                        core.out.replay.push(Delivery::Txn(record));
+                    }
+                }
+                core.start_next_role(history, next_role)
+            }
+            Some(DiskMismatch::Truncating(mark)) => {
+                Role::Reloading(Reloading::new(mark, next_role))
+            }
+            None | Some(DiskMismatch::SnapshotUnwritten(_)) => {
+                let batch_id = core.allocate_batch_id();
+                core.out.control.push(Control::Reload(batch_id));
+                Role::Reloading(Reloading::new(batch_id, next_role))
+            }
+        }
+    }
+}
+
+/// Stays out of an ensemble whose leader lacks the data that this server wrote while it was
+/// standalone. Following that leader would discard the only copy.
+fn keep_standalone_data(core: &mut PeerCore, leader: ServerId) {
+    let znodes = core.server.tree().read().node_count();
+    tracing::warn!(
+        "staying out of the ensemble: this server has {znodes} znodes from standalone operation, \
+         and the leader, server {leader}, lacks those writes; following it would discard them. To \
+         keep them: stop the other servers, remove the version-2 directories in their dataDir and \
+         dataLogDir, and start them again while this server runs; it will lead and they will copy \
+         its data. To discard them: remove the version-2 directories of this server"
+    );
+    if let Some(election) = &mut core.election {
+        election.stay_out();
+    }
+}
+
+/// Returns true if `theirs` may descend from `ours`: both have a top-level znode with the same
+/// czxid. Also true if `ours` has no user znodes, and thus nothing to lose.
+fn shares_history(ours: &DataTree, theirs: &DataTree) -> bool {
+    let Some(root) = ours.node("/") else {
+        return true;
+    };
+    let mut has_user_znodes = false;
+    for name in root.children().filter(|name| *name != "zookeeper") {
+        has_user_znodes = true;
+        let path = format!("/{name}");
+        let created = |tree: &DataTree| tree.node(&path).map(|node| node.stat().czxid);
+        if created(ours) == created(theirs) {
+            return true;
+        }
+    }
+    !has_user_znodes
+}

@@ -1,0 +1,137 @@
+//! Observer masters (`observerMasterPort`): how an observer chooses a follower, and how that
+//! follower forwards its requests.
+//!
+//! Invariant: the follower drops a write from a connection that its session has left. The leader
+//! sees a follower and all its observers as one server, so it cannot detect a move between them.
+//! Apache's follower does not make this check.
+
+use super::LearnerRole;
+use super::pending_requests::Requester;
+use crate::event::ServerState;
+use crate::ids::{LinkId, ServerId, SessionId};
+use crate::peer::lease::{LEASE_PROBE, probe_argument};
+use crate::peer::{Control, Envelope, Input, PeerCore};
+use crate::record::opcode::OpCode;
+use crate::zab::{LearnerMessage, LearnerRequest};
+
+impl PeerCore {
+    /// Returns the follower that this observer should try next, in round-robin order. Returns
+    /// `None`, meaning the leader, after every follower has failed or if observer masters do not
+    /// apply.
+    pub(super) fn next_master(&mut self, state: ServerState, leader: ServerId) -> Option<ServerId> {
+        let voters = self.config.view.verifier().voters().iter().copied();
+        let followers: Vec<_> = voters.filter(|sid| *sid != leader).collect();
+        let (attempt, failures) = self.master_attempts;
+        if state != ServerState::Observing
+            || !self.uses_observer_masters()
+            || failures >= followers.len()
+        {
+            self.master_attempts.1 = 0;
+            return None;
+        }
+        self.master_attempts = (attempt + 1, failures + 1);
+        let offset = usize::from(self.config.my_id?.0.to_le_bytes()[0]);
+        Some(followers[(offset + attempt) % followers.len()])
+    }
+
+    fn uses_observer_masters(&self) -> bool {
+        self.server.options().modes.observer_master_port != 0
+    }
+}
+
+impl LearnerRole {
+    pub(in crate::peer) fn accepts_observers(&self, core: &PeerCore) -> bool {
+        self.serving && self.state == ServerState::Following && core.uses_observer_masters()
+    }
+
+    /// Returns the follower that this observer is connected to instead of the leader, if any.
+    pub(in crate::peer) fn master(&self) -> Option<ServerId> {
+        self.master
+    }
+
+    /// Handles an input from the connection of an observer that uses this server as its master.
+    pub(super) fn on_observer_input(&mut self, core: &mut PeerCore, input: Input) {
+        let now = core.now.instant;
+        match input {
+            Input::LearnerConnected(link) if self.accepts_observers(core) => {
+                self.observers.on_connected(now, link)
+            }
+            Input::LearnerConnected(link) => core.out.control.push(Control::CloseLearner(link)),
+            Input::LearnerClosed(link) => self.observers.on_closed(link),
+            Input::SnapshotSent(link) => {
+                self.observers.on_activity(now, link);
+                self.observers
+                    .on_snapshot_sent(link, &self.zab, &core.config.view);
+            }
+            Input::LearnerPacket(link, packet) => {
+                self.observers.on_activity(now, link);
+                match self
+                    .observers
+                    .on_packet(link, packet, &self.zab, &core.config.view)
+                {
+                    Some(LearnerMessage::Request(request)) => self.forward(request),
+                    Some(LearnerMessage::Lease(link, entries)) => {
+                        self.send_renewal(Some(link), &entries)
+                    }
+                    Some(LearnerMessage::Revalidation(request))
+                        if request.session == LEASE_PROBE
+                            && request.timeout_ms == probe_argument(request.sid) =>
+                    {
+                        self.probe_leases(core, Requester::Observer(link));
+                    }
+                    Some(LearnerMessage::Revalidation(request)) => {
+                        core.server.close_session_connection(request.session);
+                        self.revalidate(
+                            core,
+                            Some(Requester::Observer(link)),
+                            request.session,
+                            request.timeout_ms,
+                        );
+                    }
+                    None => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Forwards an observer's request to the leader. A write is dropped if its session has moved
+    /// on.
+    fn forward(&mut self, request: LearnerRequest) {
+        let LearnerRequest {
+            link,
+            session,
+            cxid,
+            op,
+            payload,
+            ids,
+            ..
+        } = request;
+        if op == OpCode::Sync.code() {
+            self.syncs.push_back(Requester::Observer(link));
+        } else if self.has_moved_from(session, Some(link)) {
+            return;
+        }
+        self.zab.request(session, cxid, op, payload, &ids);
+    }
+
+    /// Returns true if the session last reconnected somewhere other than through `observer`, where
+    /// `None` is this server itself.
+    pub(super) fn has_moved_from(&self, session: SessionId, observer: Option<LinkId>) -> bool {
+        self.reconnected_via
+            .get(&session)
+            .is_some_and(|at| *at != observer.map(Requester::Observer))
+    }
+
+    /// Passes the observer master's pending packets and closes to the driver.
+    pub(super) fn flush_observers(&mut self, core: &mut PeerCore) {
+        let send = self.observers.send.drain(..);
+        core.out
+            .send
+            .extend(send.map(|(link, out)| Envelope::Learner(link, out)));
+        for (link, reason) in self.observers.close.drain(..) {
+            tracing::info!("closing an observer's connection: {reason}");
+            core.out.control.push(Control::CloseLearner(link));
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Requests that a learner sends to its leader, and the routing of the responses. Responses have no
+//! id, so each kind is matched to its requests by order.
+
+use super::LearnerRole;
+use crate::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
+use crate::peer::PeerCore;
+use crate::peer::failover::MOVES_PROBE;
+use crate::peer::lease::{LEASE_PROBE, probe_argument};
+use crate::pipeline::{Delivery, Origin, Request, SYNC_ROOT};
+use crate::planted::{self, Planted};
+use crate::record::opcode::OpCode;
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::zab::wire;
+
+/// The party that waits for a response from the leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requester {
+    Client(ConnId),
+    Observer(LinkId),
+    /// This server itself, for the probes and the `sync` that it sends when it starts serving.
+    Server,
+}
+
+impl LearnerRole {
+    /// Forwards a local write or `sync` request to the leader. A write is dropped if its session
+    /// has moved to one of this server's observers.
+    pub(super) fn on_request(&mut self, request: Request) {
+        let Request {
+            session,
+            cxid,
+            op,
+            payload,
+            ids,
+            origin,
+        } = request;
+        if op == OpCode::Sync
+            && let Origin::Local(conn) = origin
+        {
+            self.syncs.push_back(Requester::Client(conn));
+        } else if self.has_moved_from(session, None) {
+            return;
+        }
+        self.zab.request(session, cxid, op.code(), payload, &ids);
+    }
+
+    /// Sends REVALIDATE to check whether a session is alive. If `requester` is `None`, the response
+    /// goes to the local connection that resumes the session.
+    pub(super) fn revalidate(
+        &mut self,
+        core: &PeerCore,
+        requester: Option<Requester>,
+        session: SessionId,
+        timeout_ms: i32,
+    ) {
+        if self.accepts_observers(core) && session != LEASE_PROBE {
+            self.reconnected_via.insert(session, requester);
+        }
+        self.revalidations.push_back(requester);
+        self.zab.revalidate(session, timeout_ms);
+    }
+
+    /// Asks the leader whether it grants leases, for this server or for one of its observers.
+    pub(super) fn probe_leases(&mut self, core: &PeerCore, requester: Requester) {
+        let argument = probe_argument(core.server.options().server_id);
+        self.revalidate(core, Some(requester), LEASE_PROBE, argument);
+    }
+
+    /// Renews the leases of this server's clients.
+    pub(in crate::peer) fn renew_leases(&mut self, core: &mut PeerCore) {
+        if self.has_leases == Some(true) {
+            for entries in core.begin_renewal() {
+                self.send_renewal(None, &entries);
+            }
+        }
+    }
+
+    pub(super) fn send_renewal(&mut self, observer: Option<LinkId>, entries: &[(SessionId, i32)]) {
+        self.renewals.push_back(observer);
+        self.zab.renew_leases(entries);
+    }
+
+    pub(super) fn on_lease_response(&mut self, core: &mut PeerCore, rejected: &[(SessionId, i32)]) {
+        match self.renewals.pop_front() {
+            Some(Some(observer)) => self.observers.send_to(observer, wire::lease(rejected)),
+            Some(None) => core.finish_renewal(rejected),
+            None => {}
+        }
+    }
+
+    /// Probes a new leader for leases and session-move records, which determine whether connections
+    /// can be held when it fails. The responses also resume the connections that are held now.
+    pub(super) fn probe_leader(&mut self, core: &mut PeerCore) {
+        core.restart_leases();
+        self.probe_leases(core, Requester::Server);
+        // Moves between the observers of one master are not recorded.
+        if !core.keeps_connections() || self.master.is_some() {
+            return core.abort_failover("this observer is served by a follower now");
+        }
+        self.revalidate(core, Some(Requester::Server), MOVES_PROBE, 0);
+        if core
+            .failover
+            .is_some_and(|gap| gap.epoch == self.zab.epoch())
+            && !planted::is(Planted::DoubleWrite)
+        {
+            // Same leader as before: requests from the old connection may still be in flight. The
+            // leader no longer reads that connection, so they commit before this `sync` completes.
+            // Resuming earlier could submit a write twice.
+            self.syncs.push_back(Requester::Server);
+            self.zab.request(
+                SessionId::NONE,
+                Xid(0),
+                OpCode::Sync.code(),
+                SYNC_ROOT.into(),
+                &[],
+            );
+        }
+    }
+
+    /// Routes the leader's SYNC to the sender of the oldest `sync` request.
+    pub(super) fn on_synced(&mut self, core: &mut PeerCore) {
+        match self.syncs.pop_front() {
+            Some(Requester::Client(conn)) => core.out.deliver.push(Delivery::SyncDone(conn)),
+            Some(Requester::Server) => core.finish_failover(self.zab.epoch(), true),
+            Some(Requester::Observer(link)) => self
+                .observers
+                .send_to(link, QuorumPacket::bare(packet::SYNC, Zxid::ZERO)),
+            None => {}
+        }
+    }
+
+    /// Routes the leader's REVALIDATE response to the sender of the oldest request, or records the
+    /// result of a probe.
+    pub(super) fn on_revalidated(&mut self, core: &mut PeerCore, session: SessionId, valid: bool) {
+        if !valid {
+            self.reconnected_via.remove(&session);
+        }
+        match self.revalidations.pop_front().flatten() {
+            Some(Requester::Observer(link)) => self
+                .observers
+                .send_to(link, wire::revalidated(session, valid)),
+            Some(Requester::Server) if session == LEASE_PROBE => {
+                self.has_leases = Some(valid);
+                core.server.leases().set_enforced(valid);
+                core.renew_leases_now();
+            }
+            Some(Requester::Server) => {
+                self.records_moves = valid && self.has_leases == Some(true);
+                if self.syncs.front() != Some(&Requester::Server) {
+                    core.finish_failover(self.zab.epoch(), valid);
+                }
+            }
+            _ => core
+                .out
+                .deliver
+                .push(Delivery::Revalidated { session, valid }),
+        }
+    }
+}

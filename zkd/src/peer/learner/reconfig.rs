@@ -1,0 +1,95 @@
+//! Applies the reconfigurations that a learner receives from its leader.
+//!
+//! Apache counterparts: the reconfig cases of `Follower.processPacket`, `Observer.processPacket`
+//! and `Learner.syncWithLeader`.
+
+use std::sync::Arc;
+
+use super::LearnerRole;
+use crate::event::ServerState;
+use crate::ids::Zxid;
+use crate::jute::{Reader, Record};
+use crate::peer::PeerCore;
+use crate::peer::configuration::version_of;
+use crate::record::opcode::OpCode;
+use crate::record::txn::{Txn, TxnHeader, TxnRecord};
+use crate::zab::{LearnerReady, Proposal, Write};
+
+impl LearnerRole {
+    /// Updates the pending and the committed configuration from Zab's output. Ends the role if the
+    /// new configuration changes the leader or this server's role.
+    pub(super) fn apply_reconfigs(&mut self, core: &mut PeerCore, ready: &LearnerReady) {
+        if !self.serving && !ready.up_to_date {
+            // Transactions received during learner synchronization are committed only once a quorum
+            // has them. Until then, only the configuration in NEWLEADER counts, as pending.
+            if ready
+                .write
+                .iter()
+                .any(|write| matches!(write, Write::CurrentEpoch(_)))
+            {
+                core.set_next_view(
+                    self.offered_config()
+                        .and_then(|text| core.newer_view(&text)),
+                );
+            }
+            return;
+        }
+        let before = core.config.view.version();
+        if ready.up_to_date
+            && let Some(text) = self.offered_config()
+        {
+            // An Apache leader's NEWLEADER may name a change of this epoch that is not committed
+            // yet.
+            let committed = self
+                .zab
+                .last_committed()
+                .max(Zxid::new(self.zab.epoch(), 0));
+            let version = Zxid(version_of(&text).unwrap_or_default());
+            if version <= committed || version.epoch() != committed.epoch() {
+                core.on_committed_list(self.leader, &text);
+            }
+        }
+        for text in ready.committed.iter().filter_map(reconfig_text) {
+            core.on_committed_list(self.leader, &text);
+        }
+        for write in &ready.write {
+            if let Write::Txn(proposal) = write
+                && let Some(text) = reconfig_text(proposal)
+            {
+                core.set_next_view(core.newer_view(&text));
+            }
+        }
+        let view = &core.config.view;
+        if view.version() == before {
+            return;
+        }
+        let leader = ready.designated.unwrap_or(self.leader);
+        let observes = core.config.my_id.is_some_and(|me| view.is_observer(me));
+        let reason = if leader != self.leader || !view.may_lead(leader) {
+            "the new configuration has a different leader"
+        } else if observes != (self.state == ServerState::Observing) {
+            "this server has another role in the new configuration"
+        } else {
+            return;
+        };
+        self.designated = Some(leader);
+        self.close_reason = Some(reason.to_owned());
+    }
+
+    /// Returns the configuration text that NEWLEADER carried.
+    fn offered_config(&self) -> Option<Arc<str>> {
+        Some(str::from_utf8(&self.zab.leader_config()?).ok()?.into())
+    }
+}
+
+/// Returns the configuration text that a transaction sets, if it is a reconfiguration.
+fn reconfig_text(proposal: &Proposal) -> Option<Arc<str>> {
+    let header = TxnHeader::decode(&mut Reader::new(&proposal.txn)).ok()?;
+    if header.kind != OpCode::Reconfig.code() {
+        return None;
+    }
+    match TxnRecord::from_bytes(&proposal.txn).ok()?.txn {
+        Txn::SetData(set) => Some(str::from_utf8(&set.data?).ok()?.into()),
+        _ => None,
+    }
+}

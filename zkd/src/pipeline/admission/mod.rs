@@ -1,0 +1,5 @@
+//! Admission control: backpressure, throttling and load shedding for client requests.
+
+pub(crate) mod outstanding;
+pub(crate) mod shedding;
+pub(crate) mod throttle;

@@ -1,0 +1,325 @@
+//! Backpressure: enforces `globalOutstandingLimit` and tracks the memory of all client connections.
+//!
+//! Invariant: a connection without pending requests or output is always read. A blocked connection
+//! is woken only by its own progress, so an idle one would stay blocked forever.
+//!
+//! # Memory
+//!
+//! Unread responses and events, requests in flight and partly received requests share one limit.
+//! Above 50 % of it, the server stops reading from connections that have anything pending. Above
+//! 100 %, [`ZkServer`](crate::pipeline::ZkServer) aborts the connections that use the most. Usage is rounded
+//! down to multiples of [`ACCOUNTING_UNIT`], so small requests and responses need no update of the
+//! shared byte counters.
+//!
+//! # Fair shares
+//!
+//! At the limit, each busy connection gets an equal share of the outstanding requests. Without
+//! shares, as in Apache ZooKeeper, the connection that is woken first after a commit takes all the
+//! capacity every time, and the others get one request per round. With 256 clients of 64 writes
+//! each, the p99 latency was 9 times the mean.
+//!
+//! A share is at least [`MIN_SHARE`] small requests. Admitting them one at a time costs a wake-up
+//! and two system calls each, which halved the throughput of such clients.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::throttle::RequestQueue;
+use crate::pipeline::connection::state::ConnectionState;
+
+/// Number of small requests that any connection may have in flight, unless `globalOutstandingLimit`
+/// is lower.
+const MIN_SHARE: usize = 16;
+/// Maximum size in bytes of a small request. [`MIN_SHARE`] of them take at most 64 KiB, whereas one
+/// large request may take 1 MiB.
+const SMALL_REQUEST_MAX: usize = 4 << 10;
+
+/// Granularity in bytes of memory accounting. A connection that uses less is not counted.
+const ACCOUNTING_UNIT: usize = 16 << 10;
+/// Total size in bytes of requests in flight above which each connection gets only its share. It is
+/// enough to keep any disk busy, and bounds the copies in the leader and on its quorum links.
+const REQUEST_BYTES_MAX: usize = 32 << 20;
+/// Default memory limit in bytes for all connections together.
+const DEFAULT_MEMORY_MAX: usize = 1 << 30;
+
+/// Rounds `bytes` down to a multiple of [`ACCOUNTING_UNIT`].
+fn round_down(bytes: usize) -> usize {
+    bytes & !(ACCOUNTING_UNIT - 1)
+}
+
+/// One connection's contribution to the server-wide counters.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ConnectionUsage {
+    /// Number of pending requests.
+    pub(crate) pending: usize,
+    /// Whether further requests have arrived and are blocked by the limit.
+    pub(crate) is_blocked: bool,
+    /// Whether a response is ready and only needs space in the output buffer.
+    pub(crate) has_ready_response: bool,
+    /// Total size in bytes of the pending requests.
+    pub(crate) request_bytes: usize,
+    /// Total memory in bytes, including `request_bytes`.
+    pub(crate) total_bytes: usize,
+    /// Total size in bytes of the pending requests above `largeRequestThreshold`.
+    pub(crate) large_bytes: usize,
+}
+
+impl ConnectionUsage {
+    /// Returns true if this usage is too small to be counted.
+    pub(crate) fn is_negligible(self) -> bool {
+        self.pending == 0 && !self.is_blocked && self.total_bytes < ACCOUNTING_UNIT
+    }
+
+    fn busy_count(self) -> usize {
+        usize::from(self.pending > 0 || self.is_blocked)
+    }
+}
+
+/// Server-wide counters of outstanding requests and client memory.
+pub(crate) struct OutstandingTracker {
+    outstanding: AtomicUsize,
+    /// Number of connections with pending or blocked requests.
+    busy: AtomicUsize,
+    /// Number of connections that are blocked by the limit.
+    blocked: AtomicUsize,
+    /// Number of connections with a ready response that has not been encoded.
+    with_ready_response: AtomicUsize,
+    request_bytes: AtomicUsize,
+    total_bytes: AtomicUsize,
+    memory_max: AtomicUsize,
+    /// Number of connections that hold or wait for a time slice to produce or send large output.
+    slice_users: AtomicUsize,
+    /// Total size in bytes of the large requests in flight.
+    large_bytes: AtomicUsize,
+    /// Connections that wait for `request_throttle_max_requests`.
+    pub(crate) queue: RequestQueue,
+}
+
+impl Default for OutstandingTracker {
+    fn default() -> Self {
+        Self {
+            outstanding: AtomicUsize::default(),
+            busy: AtomicUsize::default(),
+            blocked: AtomicUsize::default(),
+            with_ready_response: AtomicUsize::default(),
+            request_bytes: AtomicUsize::default(),
+            total_bytes: AtomicUsize::default(),
+            memory_max: AtomicUsize::new(DEFAULT_MEMORY_MAX),
+            slice_users: AtomicUsize::default(),
+            large_bytes: AtomicUsize::default(),
+            queue: RequestQueue::default(),
+        }
+    }
+}
+
+impl OutstandingTracker {
+    /// Returns the number of pending requests of all connections.
+    pub(crate) fn outstanding(&self) -> usize {
+        self.outstanding.load(Ordering::Relaxed)
+    }
+
+    /// Updates the counters after one connection's usage changed from `before` to `after`.
+    pub(crate) fn update(&self, before: ConnectionUsage, after: ConnectionUsage) {
+        let adjust = |counter: &AtomicUsize, before: usize, after: usize| {
+            if after > before {
+                counter.fetch_add(after - before, Ordering::Relaxed);
+            } else if after < before {
+                counter.fetch_sub(before - after, Ordering::Relaxed);
+            }
+        };
+        adjust(&self.outstanding, before.pending, after.pending);
+        adjust(&self.busy, before.busy_count(), after.busy_count());
+        adjust(
+            &self.blocked,
+            before.is_blocked.into(),
+            after.is_blocked.into(),
+        );
+        adjust(
+            &self.with_ready_response,
+            before.has_ready_response.into(),
+            after.has_ready_response.into(),
+        );
+        // `request_bytes` is part of `total_bytes`, and usually both round down to 0.
+        if (before.total_bytes | after.total_bytes) >= ACCOUNTING_UNIT {
+            adjust(
+                &self.request_bytes,
+                round_down(before.request_bytes),
+                round_down(after.request_bytes),
+            );
+            adjust(
+                &self.total_bytes,
+                round_down(before.total_bytes),
+                round_down(after.total_bytes),
+            );
+        }
+        if (before.large_bytes | after.large_bytes) != 0 {
+            adjust(&self.large_bytes, before.large_bytes, after.large_bytes);
+        }
+    }
+
+    /// Returns the number of pending requests, including those that `state` has not reported yet.
+    pub(crate) fn outstanding_with(&self, state: &ConnectionState) -> usize {
+        self.outstanding() + state.usage().pending - state.reported.pending
+    }
+
+    /// Returns the size in bytes of the large requests in flight, including those that `state` has
+    /// not reported yet.
+    pub(crate) fn large_bytes_with(&self, state: &ConnectionState) -> usize {
+        self.large_bytes.load(Ordering::Relaxed) + state.usage().large_bytes
+            - state.reported.large_bytes
+    }
+
+    /// Returns true if any connection has a ready response that has not been encoded.
+    pub(crate) fn has_ready_responses(&self) -> bool {
+        self.with_ready_response.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns true if any connection holds or waits for a time slice.
+    pub(crate) fn has_slice_users(&self) -> bool {
+        self.slice_users.load(Ordering::Relaxed) > 0
+    }
+
+    /// Counts a connection that starts waiting for a time slice (`begins`), or that has finished
+    /// its slice.
+    pub(crate) fn set_slice_demand(&self, begins: bool) {
+        if begins {
+            self.slice_users.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.slice_users.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Sets the memory limit for all connections together.
+    pub(crate) fn set_memory_max(&self, bytes: usize) {
+        self.memory_max.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn memory_max(&self) -> usize {
+        self.memory_max.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if all connections together use more than `eighths` / 8 of the memory limit.
+    pub(crate) fn exceeds_eighths(&self, eighths: usize) -> bool {
+        self.total_bytes.load(Ordering::Relaxed) > self.memory_max() / 8 * eighths
+    }
+
+    /// Returns true if a connection with `usage` must wait before it submits another request of
+    /// size `bytes`.
+    ///
+    /// It must wait if it has its fair share and capacity is scarce: more than `limit` requests are
+    /// outstanding, or another connection is blocked. Requests above [`SMALL_REQUEST_MAX`] also
+    /// share a byte budget. `reported` is the part of `usage` that the counters already include.
+    pub(crate) fn must_wait(
+        &self,
+        usage: ConnectionUsage,
+        bytes: usize,
+        reported: ConnectionUsage,
+        limit: usize,
+    ) -> bool {
+        let pending = usage.pending;
+        if pending == 0 {
+            return false;
+        }
+        let is_over_limit = self.outstanding() + (pending - reported.pending) > limit;
+        let others_wait = self.blocked.load(Ordering::Relaxed) > usize::from(reported.is_blocked);
+        let busy = self.busy.load(Ordering::Relaxed) + 1 - reported.busy_count();
+        if bytes > SMALL_REQUEST_MAX {
+            let max = REQUEST_BYTES_MAX.min(self.memory_max() / 8);
+            let others =
+                self.request_bytes.load(Ordering::Relaxed) - round_down(reported.request_bytes);
+            if others + usage.request_bytes + bytes > max
+                && usage.request_bytes + bytes > max / busy
+            {
+                return true;
+            }
+        }
+        let min_share = if bytes <= SMALL_REQUEST_MAX {
+            MIN_SHARE.min(limit)
+        } else {
+            0
+        };
+        (is_over_limit || others_wait) && pending >= min_share.max(limit / busy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn usage_of(pending: usize, units: usize) -> ConnectionUsage {
+        let bytes = units * ACCOUNTING_UNIT;
+        ConnectionUsage {
+            pending,
+            request_bytes: bytes,
+            total_bytes: bytes,
+            ..ConnectionUsage::default()
+        }
+    }
+
+    fn tracker_with(usages: &[ConnectionUsage]) -> OutstandingTracker {
+        let load = OutstandingTracker::default();
+        load.set_memory_max(80 * ACCOUNTING_UNIT);
+        for &usage in usages {
+            load.update(ConnectionUsage::default(), usage);
+        }
+        load
+    }
+
+    #[test]
+    fn large_requests_get_only_their_share_above_an_eighth_of_memory() {
+        for (own, others, bytes, is_full) in [
+            (7, 2, ACCOUNTING_UNIT, false),
+            (7, 2, ACCOUNTING_UNIT + 1, true),
+            (4, 9, ACCOUNTING_UNIT, false),
+            (4, 9, ACCOUNTING_UNIT + 1, true),
+            (9, 9, SMALL_REQUEST_MAX, false),
+            (9, 9, SMALL_REQUEST_MAX + 1, true),
+        ] {
+            let usage = usage_of(1, own);
+            let load = tracker_with(&[usage, usage_of(1, others)]);
+            assert_eq!(
+                load.must_wait(usage, bytes, usage, 1000),
+                is_full,
+                "{own} {others} {bytes}"
+            );
+        }
+    }
+
+    #[test]
+    fn share_applies_once_another_connection_is_blocked() {
+        let waiter = ConnectionUsage {
+            is_blocked: true,
+            ..ConnectionUsage::default()
+        };
+        for (pending, other, is_full) in [
+            (90, usage_of(1, 0), false),
+            (49, waiter, false),
+            (50, waiter, true),
+        ] {
+            let usage = usage_of(pending, 0);
+            assert_eq!(
+                tracker_with(&[usage, other]).must_wait(usage, 10, usage, 100),
+                is_full,
+                "{pending}"
+            );
+        }
+    }
+
+    #[test]
+    fn memory_is_counted_in_units_and_compared_in_eighths() {
+        assert!(usage_of(0, 0).is_negligible() && !usage_of(0, 1).is_negligible());
+        let load = tracker_with(&[usage_of(0, 40)]);
+        assert!(load.exceeds_eighths(3) && !load.exceeds_eighths(4));
+    }
+
+    #[test]
+    fn request_bytes_are_updated_when_total_bytes_stay_equal() {
+        let pending = usage_of(1, 2);
+        let completed = ConnectionUsage {
+            request_bytes: 0,
+            ..pending
+        };
+        let load = tracker_with(&[pending]);
+        load.update(pending, completed);
+        assert_eq!(load.request_bytes.load(Ordering::Relaxed), 0);
+    }
+}

@@ -1,0 +1,92 @@
+//! Load shedding: rejects large requests that exceed their shared budget, and requests that were
+//! throttled for too long.
+//!
+//! Counterparts: `ZooKeeperServer.checkRequestSizeWhenMessageReceived`, `RequestThrottler`.
+
+use crate::config::ThrottleConfig;
+use crate::error::ErrorCode;
+use crate::metrics::Metrics;
+use crate::record::opcode::OpCode;
+use crate::time::Instant;
+
+use super::outstanding::OutstandingTracker;
+use super::throttle::take_wait_time;
+use crate::pipeline::connection::CloseReason;
+use crate::pipeline::connection::state::ConnectionState;
+use crate::pipeline::server::ZkServer;
+
+/// Size in bytes of a frame's length prefix.
+const PREFIX_LEN: usize = 4;
+
+/// Checker that rejects oversized and stale requests.
+pub(crate) struct LoadShedder<'a> {
+    config: &'a ThrottleConfig,
+    load: &'a OutstandingTracker,
+    metrics: &'a Metrics,
+}
+
+/// How a request is rejected.
+pub(crate) enum Rejection {
+    /// Close the request's connection.
+    Close(CloseReason),
+    /// Respond with this error.
+    Respond(ErrorCode),
+}
+
+impl<'a> LoadShedder<'a> {
+    /// Returns `None` if neither request throttling nor a large-request threshold is configured.
+    #[inline]
+    pub(crate) fn if_enabled(server: &'a ZkServer, load: &'a OutstandingTracker) -> Option<Self> {
+        let config = &server.options().load;
+        let is_enabled = config.requests_max != 0 || config.large_request_threshold.is_some();
+        is_enabled.then_some(Self {
+            config,
+            load,
+            metrics: server.metrics(),
+        })
+    }
+
+    /// Checks a connection's next request. Returns `None` if it may be processed.
+    pub(crate) fn check(
+        &self,
+        state: &mut ConnectionState,
+        frame: &[u8],
+        now: Instant,
+    ) -> Option<Rejection> {
+        let waited_ms = take_wait_time(&mut state.throttled, PREFIX_LEN + frame.len(), now);
+        if waited_ms > 0 {
+            let time = &self.metrics.request_throttle_queue_time_ms;
+            time.record_us(waited_ms * 1000);
+        }
+        let max = self.config.large_request_max_bytes;
+        if self
+            .config
+            .large_request_threshold
+            .is_some_and(|threshold| frame.len() > threshold)
+            && self.load.large_bytes_with(state) + frame.len() > max
+        {
+            return Some(Rejection::Close(CloseReason::Large(frame.len(), max)));
+        }
+        let timeout_ms = u64::try_from(state.timeout_ms).unwrap_or(0);
+        if self.config.stale_by_latency && waited_ms > timeout_ms {
+            if self.config.drops_stale {
+                return Some(Rejection::Close(CloseReason::Stale(waited_ms)));
+            }
+            self.metrics.stale_requests.increment();
+        }
+        let wait_ms = self.config.throttled_op_wait_ms;
+        (wait_ms != 0 && waited_ms > wait_ms && is_throttlable(frame))
+            .then_some(Rejection::Respond(ErrorCode::ThrottledOp))
+    }
+}
+
+/// Returns true if the request may be rejected with `ThrottledOp`. Requests that maintain,
+/// authenticate or close the session may not.
+fn is_throttlable(frame: &[u8]) -> bool {
+    let code = frame.get(4..8).and_then(|bytes| bytes.first_chunk::<4>());
+    let op = code.and_then(|code| OpCode::from_code(i32::from_be_bytes(*code)));
+    !matches!(
+        op,
+        Some(OpCode::Ping | OpCode::CloseSession | OpCode::Auth | OpCode::Sasl)
+    )
+}

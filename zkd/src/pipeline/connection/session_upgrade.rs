@@ -1,0 +1,65 @@
+//! Upgrades a local session to a global one when it creates its first ephemeral znode.
+//!
+//! The leader deletes ephemerals when their session expires, so it must know the session. Otherwise
+//! they would never be deleted. Counterpart: `QuorumZooKeeperServer.checkUpgradeSession`.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+
+use super::FrameProcessor;
+use crate::error::ErrorCode;
+use crate::ids::Xid;
+use crate::jute::{Record, Writer};
+use crate::pipeline::connection::state::{ConnectionState, PreparedResponse, SessionScope};
+use crate::pipeline::{Prep, Submit, reply};
+use crate::planted::{self, Planted};
+use crate::record::opcode::OpCode;
+use crate::record::proto::MultiHeader;
+
+impl FrameProcessor<'_, '_> {
+    /// Returns true if a write of a local session may go to the leader.
+    ///
+    /// If the write creates an ephemeral, this first submits a createSession request to upgrade the
+    /// session. If upgrades are disabled, it responds with `EphemeralOnLocalSession` and returns
+    /// false.
+    #[cold]
+    pub(super) fn admit_local_write(
+        &mut self,
+        state: &mut ConnectionState,
+        xid: Xid,
+        op: OpCode,
+        record: &Bytes,
+    ) -> bool {
+        let Some((position, count)) = Prep::first_ephemeral(op, record) else {
+            return true;
+        };
+        if self.server.options().modes.upgrades_sessions {
+            if !planted::is(Planted::UpgradedStaysLocal) {
+                self.server.local.lock().remove(state.session);
+            }
+            state.scope = SessionScope::Upgrading;
+            self.touch.begin_lease(self.now.instant);
+            self.submit
+                .push(Submit::Request(state.create_session(self.read_ctx.conn)));
+            return true;
+        }
+        let mut response = PreparedResponse::new(None, ErrorCode::EphemeralOnLocalSession);
+        if op == OpCode::Multi {
+            let mut body = Vec::new();
+            let mut out = Writer::new(&mut body);
+            for index in 0..count {
+                let err = match index.cmp(&position) {
+                    Ordering::Less => ErrorCode::Ok,
+                    Ordering::Equal => response.err,
+                    Ordering::Greater => ErrorCode::RuntimeInconsistency,
+                };
+                reply::multi_error(&mut out, err);
+            }
+            MultiHeader::END.encode(&mut out);
+            (response.err, response.body) = (ErrorCode::Ok, body.into());
+        }
+        self.respond(state, xid, op.code(), response);
+        false
+    }
+}

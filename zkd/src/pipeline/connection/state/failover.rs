@@ -1,0 +1,232 @@
+//! Keeps one client connection open during a leader change.
+//!
+//! Transactions are still applied during failover, first from the server's own log and then from
+//! learner synchronization. They complete requests and fire watches as usual.
+//!
+//! Invariant: the resulting output is held back until the failover ends, and is discarded if the
+//! connection closes first. These transactions may not be committed yet, and the new leader may
+//! truncate them. Sending the output early could acknowledge a write that is then lost.
+
+use std::sync::Arc;
+
+use super::{ConnectionPhase, ConnectionState, PendingRequest, SessionScope, is_completed_by};
+use crate::ids::ConnId;
+use crate::pipeline::{CloseReason, Origin, Request, Submit};
+use crate::planted::{self, Planted};
+use crate::record::opcode::OpCode;
+use crate::record::txn::TxnHeader;
+use crate::time::Instant;
+
+/// A connection waits for at most its session timeout divided by this number. Clients ping after
+/// 1/3 of the timeout and disconnect after 2/3, so the wait ends before they would.
+const TIMEOUT_DIVISOR: u64 = 5;
+
+const SESSION_MOVED: CloseReason = CloseReason::Gap("its session has moved to another server");
+
+/// State of a connection that waits for the next leader.
+pub(super) struct FailoverHold {
+    deadline: Instant,
+    /// Number of bytes at the front of the output buffer that predate the failover and may be sent.
+    sendable_len: usize,
+    /// Whether one of the connection's watches fired during the failover, even if an ACL suppressed
+    /// the event.
+    has_fired: bool,
+}
+
+impl FailoverHold {
+    #[cold]
+    pub(super) fn take_output(&mut self, from: &mut Vec<u8>, to: &mut Vec<u8>) {
+        if planted::is(Planted::GapLeaks) {
+            self.sendable_len = from.len();
+        }
+        to.extend(from.drain(..std::mem::take(&mut self.sendable_len)));
+    }
+}
+
+impl PendingRequest {
+    fn is_write(&self) -> bool {
+        matches!(self, Self::Submitted { op, .. } if *op != OpCode::Sync)
+    }
+}
+
+impl ConnectionState {
+    /// Starts holding the connection's output for up to `max_ms`, or closes the connection if it
+    /// cannot be kept.
+    ///
+    /// A connection is closed if it is still establishing its session, or if the session has moved
+    /// away. If `is_audited` is set, it is also closed if it has a write in flight, because the
+    /// audit log could not retract the line for a write that is truncated later.
+    pub(in crate::pipeline) fn begin_failover(
+        &mut self,
+        now: Instant,
+        max_ms: u64,
+        is_audited: bool,
+    ) {
+        let is_attaching = self.scope == SessionScope::Upgrading
+            || matches!(self.pending.front(), Some(PendingRequest::Attaching { .. }));
+        if self.phase != ConnectionPhase::Serving
+            || is_attaching
+            || is_audited && self.pending.iter().any(PendingRequest::is_write)
+        {
+            return self.shut_down();
+        }
+        if self.has_moved_away {
+            return self.close_with(SESSION_MOVED);
+        }
+        let syncs = self.pending.iter().filter(|pending| !pending.is_write());
+        self.syncs = syncs.filter_map(PendingRequest::serial).collect();
+        let wait_ms = max_ms.min(u64::from(self.timeout_ms.unsigned_abs()) / TIMEOUT_DIVISOR);
+        self.failover = Some(FailoverHold {
+            deadline: now + wait_ms,
+            sendable_len: self.out.len(),
+            has_fired: false,
+        });
+    }
+
+    /// Returns the deadline for the next leader, or `None` if the connection is not waiting for
+    /// one.
+    pub(in crate::pipeline) fn failover_deadline(&self) -> Option<Instant> {
+        self.failover.as_ref().map(|gap| gap.deadline)
+    }
+
+    /// Releases the held output and marks the pending requests for resending.
+    ///
+    /// Closes the connection instead if a pending request must not be resent: a write unless
+    /// `resend_writes` is set, a request that was already resent once, or a reconfiguration. The
+    /// new leader may have completed a reconfiguration without its transaction.
+    pub(in crate::pipeline) fn end_failover(&mut self, resend_writes: bool) {
+        let cannot_resend = |pending: &PendingRequest| {
+            pending.is_write() && !resend_writes
+                || matches!(
+                    pending,
+                    PendingRequest::Submitted {
+                        op: OpCode::Reconfig,
+                        ..
+                    }
+                )
+        };
+        self.failover = None;
+        self.needs_resend = true;
+        // A request that was lost twice may be what breaks the link, for example by its size.
+        let oldest = self.pending.iter().find_map(PendingRequest::serial);
+        if oldest.is_some_and(|serial| serial < self.resent_below) {
+            return self.close_with(CloseReason::Gap("a request of this client was lost twice"));
+        }
+        if self.pending.iter().any(cannot_resend) {
+            self.close_with(CloseReason::Gap(
+                "its pending write cannot be resent to the new leader",
+            ));
+        }
+    }
+
+    /// Returns false during a failover. Otherwise submits the requests that were lost with the old
+    /// leader, so that they precede new ones, and the `sync` request that checks for a session
+    /// move.
+    #[inline]
+    pub(in crate::pipeline) fn try_resume(
+        &mut self,
+        conn: ConnId,
+        submit: &mut Vec<Submit>,
+    ) -> bool {
+        if self.failover.is_some() {
+            return false;
+        }
+        if self.needs_resend {
+            self.resend_pending(conn, submit);
+        }
+        if std::mem::take(&mut self.needs_move_check) {
+            submit.push(Submit::Request(self.internal_sync(conn)));
+        }
+        true
+    }
+
+    #[cold]
+    fn resend_pending(&mut self, conn: ConnId, submit: &mut Vec<Submit>) {
+        self.needs_resend = false;
+        self.resent_below = self.next_serial;
+        for pending in &self.pending {
+            if let PendingRequest::Submitted {
+                xid,
+                op,
+                request_body: echo,
+                ids,
+                ..
+            } = pending
+            {
+                submit.push(Submit::Request(Request {
+                    session: self.session,
+                    cxid: *xid,
+                    op: *op,
+                    payload: echo.clone(),
+                    ids: Arc::clone(ids),
+                    origin: Origin::Local(conn),
+                }));
+            }
+        }
+    }
+
+    /// Returns true if, during a failover, a pending `sync` request precedes the write that the
+    /// transaction with `header` completes.
+    ///
+    /// The response to that `sync` request was lost, but the request is satisfied, because the
+    /// leader ordered the write after receiving it. It must be completed first. Otherwise the
+    /// transaction would not match the front of the queue, and the write would be resent and
+    /// applied twice.
+    pub(in crate::pipeline) fn has_sync_before(&self, header: &TxnHeader) -> bool {
+        self.failover.is_some()
+            && matches!(
+                self.pending.front(),
+                Some(PendingRequest::Submitted {
+                    op: OpCode::Sync,
+                    ..
+                })
+            )
+            && is_completed_by(
+                self.pending.iter().find(|pending| pending.is_write()),
+                header,
+            )
+            && !planted::is(Planted::SyncHidesWrite)
+    }
+
+    /// Records that the session has moved to this server (`is_here`) or to another one. In the
+    /// second case a connection that waits for a leader is closed, because its resent writes could
+    /// follow the session's newer ones.
+    pub(in crate::pipeline) fn on_move(&mut self, is_here: bool) {
+        self.has_moved_away = !is_here && !planted::is(Planted::LateWrite);
+        if self.has_moved_away && self.failover.is_some() {
+            self.close_with(SESSION_MOVED);
+        }
+    }
+
+    pub(in crate::pipeline) fn on_watch_fired(&mut self) {
+        if let Some(failover) = &mut self.failover {
+            failover.has_fired = true;
+        }
+    }
+
+    /// Handles a truncation of the history. Closes the connection if it produced output or used up
+    /// a watch during the failover, because the transaction that caused this may be gone.
+    pub(in crate::pipeline) fn on_truncated(&mut self) {
+        let is_affected = self
+            .failover
+            .as_ref()
+            .is_some_and(|gap| gap.has_fired || gap.sendable_len < self.out.len());
+        if is_affected && !planted::is(Planted::KeptThroughTrunc) {
+            self.close_with(CloseReason::Gap(
+                "the new leader lacks transactions that affect this connection",
+            ));
+        }
+    }
+
+    pub(in crate::pipeline) fn close_with(&mut self, reason: CloseReason) {
+        self.close_reason = Some(reason);
+        self.shut_down();
+    }
+
+    /// Leaves the failover state and discards the output that was held back.
+    pub(super) fn discard_held_output(&mut self) {
+        if let Some(failover) = self.failover.take() {
+            self.out.truncate(failover.sendable_len);
+        }
+    }
+}

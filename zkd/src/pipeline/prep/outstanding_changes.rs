@@ -1,0 +1,320 @@
+//! Outstanding changes: the state that the data tree will have once all prepared transactions are
+//! applied.
+//!
+//! The leader validates a request before earlier ones have committed. Against the tree alone, two
+//! creates of the same path would both succeed.
+//!
+//! Invariants:
+//! - The state of a path is its newest outstanding change, or else its state in the tree.
+//! - A change is removed exactly when its transaction has been applied. Removing it earlier would
+//!   expose the tree's stale state.
+//! - A failed multi restores the changes that it replaced, including those of earlier transactions.
+//!   Otherwise later requests would be validated as if those transactions did not exist
+//!   (ZOOKEEPER-1624).
+//!
+//! Counterpart: `ChangeRecord`, `outstandingChanges`, `outstandingChangesForPath`.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, LazyLock};
+
+use hashbrown::HashMap;
+
+use crate::ids::{SessionId, Zxid};
+use crate::planted::{self, Planted};
+use crate::record::data::{Acl, StatPersisted};
+use crate::tree::{DataTree, EphemeralKind, digest};
+
+/// State of one znode after the outstanding changes.
+#[derive(Clone, Debug)]
+pub(super) struct NodeState {
+    pub(super) stat: StatPersisted,
+    pub(super) child_count: i32,
+    /// Length of the data; 0 for null.
+    pub(super) data_len: i64,
+    /// CRC of the path and data, from which the znode's digest is continued.
+    crc: u32,
+    /// The changed ACL, or `None` if the ACL in the tree applies.
+    acl: Option<Arc<[Acl]>>,
+}
+
+impl NodeState {
+    /// Creates the state of a new znode.
+    pub(super) fn new(path: &str, data: Option<&[u8]>, stat: StatPersisted, acl: &[Acl]) -> Self {
+        Self {
+            stat,
+            child_count: 0,
+            data_len: data_len(data),
+            crc: digest::path_data_crc(path, data),
+            acl: Some(share_acl(acl)),
+        }
+    }
+
+    pub(super) fn set_data(&mut self, path: &str, data: Option<&[u8]>) {
+        self.data_len = data_len(data);
+        self.crc = digest::path_data_crc(path, data);
+    }
+
+    pub(super) fn set_acl(&mut self, acl: &[Acl]) {
+        self.acl = Some(share_acl(acl));
+    }
+
+    /// Calls `check` with the ACL of this znode, which is at `path`.
+    pub(super) fn with_acl<T>(
+        &self,
+        tree: &DataTree,
+        path: &str,
+        check: impl FnOnce(&[Acl]) -> T,
+    ) -> T {
+        match &self.acl {
+            Some(acl) => check(acl),
+            None => match tree.node(path) {
+                Some(node) => check(node.acl()),
+                None => check(&[]),
+            },
+        }
+    }
+
+    /// Returns the owner of an ephemeral, or [`SessionId::NONE`] for other znodes.
+    fn session(&self) -> SessionId {
+        EphemeralKind::of(self.stat.ephemeral_owner).visible_owner()
+    }
+
+    fn digest(&self, path: &str) -> i64 {
+        if digest::is_counted(path) {
+            digest::stat_digest(self.crc, &self.stat)
+        } else {
+            0
+        }
+    }
+}
+
+/// Copies `acl` into an `Arc`. The open ACL, which nearly every znode has, is allocated only once.
+fn share_acl(acl: &[Acl]) -> Arc<[Acl]> {
+    static OPEN: LazyLock<Arc<[Acl]>> = LazyLock::new(|| Acl::open().into());
+    if *acl == **OPEN {
+        Arc::clone(&OPEN)
+    } else {
+        acl.into()
+    }
+}
+
+fn data_len(data: Option<&[u8]>) -> i64 {
+    data.map_or(0, |data| data.len().cast_signed() as i64)
+}
+
+#[derive(Clone, Debug)]
+struct ChangeRecord {
+    zxid: Zxid,
+    /// The new state, or `None` if the znode is deleted.
+    state: Option<NodeState>,
+}
+
+/// Entry in the zxid-ordered list of changes.
+#[derive(Debug)]
+struct ChangeRef {
+    zxid: Zxid,
+    path: Arc<str>,
+    /// The owning session if the znode is ephemeral after the change, otherwise
+    /// [`SessionId::NONE`].
+    owner: SessionId,
+}
+
+/// Changes of all transactions that have been prepared but not applied.
+#[derive(Debug, Default)]
+pub(super) struct OutstandingChanges {
+    /// The newest change of each path.
+    by_path: HashMap<Arc<str>, ChangeRecord>,
+    /// Every change, oldest first.
+    order: VecDeque<ChangeRef>,
+    /// Paths of the changes to each session's ephemerals, oldest first. Without this index, closing
+    /// many sessions at once would scan all changes for each of them.
+    ephemerals: HashMap<SessionId, VecDeque<Arc<str>>>,
+    /// Digest of the tree after all outstanding changes.
+    digest: i64,
+    /// Undo log, present while a multi is being prepared.
+    undo: Option<UndoLog>,
+}
+
+/// Information needed to roll back the changes of a multi.
+#[derive(Debug)]
+struct UndoLog {
+    /// Each changed path with its previous outstanding change, oldest first.
+    replaced: Vec<(Arc<str>, Option<ChangeRecord>)>,
+    digest: i64,
+}
+
+impl OutstandingChanges {
+    pub(super) fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+
+    pub(super) fn set_digest(&mut self, digest: i64) {
+        self.digest = digest;
+    }
+
+    pub(super) fn digest(&self) -> i64 {
+        self.digest
+    }
+
+    /// Returns the state of `path` after all outstanding changes, or `None` if the znode will not
+    /// exist.
+    pub(super) fn state(&self, tree: &DataTree, path: &str) -> Option<NodeState> {
+        if let Some(change) = self.by_path.get(path) {
+            return change.state.clone();
+        }
+        // Reads accept the empty path as the root, but writes must not.
+        let node = tree.node(path).filter(|_| !path.is_empty())?;
+        let data = node.data();
+        Some(NodeState {
+            stat: node.stat_persisted(),
+            child_count: i32::try_from(node.child_count()).unwrap_or(i32::MAX),
+            data_len: data_len(data),
+            crc: node.path_data_crc(),
+            acl: None,
+        })
+    }
+
+    /// Records the state of `path` after the transaction `zxid`. `None` means deleted.
+    pub(super) fn set(
+        &mut self,
+        zxid: Zxid,
+        tree: &DataTree,
+        path: &str,
+        state: Option<NodeState>,
+    ) {
+        let before = match self.by_path.get(path) {
+            Some(change) => change.state.as_ref().map_or(0, |state| state.digest(path)),
+            None => self.state(tree, path).map_or(0, |state| state.digest(path)),
+        };
+        let after = state.as_ref().map_or(0, |state| state.digest(path));
+        let owner = state.as_ref().map_or(SessionId::NONE, NodeState::session);
+        self.digest = self.digest.wrapping_add(after.wrapping_sub(before));
+
+        let key: Arc<str> = match self.by_path.get_key_value(path) {
+            Some((key, _)) => Arc::clone(key),
+            None => path.into(),
+        };
+        let replaced = self
+            .by_path
+            .insert(Arc::clone(&key), ChangeRecord { zxid, state });
+        if let Some(undo) = &mut self.undo {
+            undo.replaced.push((Arc::clone(&key), replaced));
+        }
+        if owner != SessionId::NONE {
+            let paths = self.ephemerals.entry(owner).or_default();
+            paths.push_back(Arc::clone(&key));
+        }
+        self.order.push_back(ChangeRef {
+            zxid,
+            path: key,
+            owner,
+        });
+    }
+
+    /// Removes the changes of the transactions up to `zxid`, which have been applied.
+    pub(super) fn remove_through(&mut self, zxid: Zxid) {
+        while let Some(entry) = self.order.pop_front_if(|entry| entry.zxid <= zxid) {
+            if self
+                .by_path
+                .get(&entry.path)
+                .is_some_and(|change| change.zxid == entry.zxid)
+            {
+                self.by_path.remove(&entry.path);
+            }
+            self.unindex_ephemeral(entry.owner, VecDeque::pop_front);
+        }
+    }
+
+    /// Removes one change from the ephemeral index of `owner`, at the end that `pop` selects.
+    fn unindex_ephemeral(
+        &mut self,
+        owner: SessionId,
+        pop: impl FnOnce(&mut VecDeque<Arc<str>>) -> Option<Arc<str>>,
+    ) {
+        if owner == SessionId::NONE {
+            return;
+        }
+        if let Some(paths) = self.ephemerals.get_mut(&owner) {
+            pop(paths);
+            if paths.is_empty() {
+                self.ephemerals.remove(&owner);
+            }
+        }
+    }
+
+    /// Starts recording changes so that they can be rolled back.
+    pub(super) fn begin(&mut self) {
+        self.undo = Some(UndoLog {
+            replaced: Vec::new(),
+            digest: self.digest,
+        });
+    }
+
+    /// Keeps the changes made since [`Self::begin`].
+    pub(super) fn commit(&mut self) {
+        self.undo = None;
+    }
+
+    /// Undoes the changes made since [`Self::begin`].
+    pub(super) fn roll_back(&mut self) {
+        let Some(undo) = self.undo.take() else {
+            return;
+        };
+        self.digest = undo.digest;
+        for (path, replaced) in undo.replaced.into_iter().rev() {
+            if let Some(entry) = self.order.pop_back() {
+                self.unindex_ephemeral(entry.owner, VecDeque::pop_back);
+            }
+            match replaced.filter(|_| !planted::is(Planted::RollBackForgets)) {
+                Some(change) => self.by_path.insert(path, change),
+                None => self.by_path.remove(&path),
+            };
+        }
+    }
+
+    /// Returns the paths of the ephemerals that `session` will own. A path may appear more than
+    /// once.
+    pub(super) fn ephemerals(
+        &self,
+        tree: &DataTree,
+        session: SessionId,
+    ) -> impl Iterator<Item = String> {
+        let pending_state = |path: &str| self.by_path.get(path).map(|change| change.state.as_ref());
+        let is_owned =
+            move |state: Option<&NodeState>| state.is_some_and(|state| state.session() == session);
+        let existing = tree
+            .ephemerals(session)
+            .filter(move |path| pending_state(path).is_none_or(is_owned));
+        let pending = self.ephemerals.get(&session).into_iter().flatten();
+        let pending = pending
+            .filter(move |path| pending_state(path).is_some_and(is_owned))
+            .map(|path| path.to_string());
+        existing.chain(pending)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn applied_or_rolled_back_changes_leave_no_state() {
+        let stat = StatPersisted {
+            ephemeral_owner: 7,
+            ..StatPersisted::default()
+        };
+        for end in [OutstandingChanges::commit, OutstandingChanges::roll_back] {
+            let mut changes = OutstandingChanges::default();
+            changes.begin();
+            let state = NodeState::new("/e", None, stat, &Acl::open());
+            changes.set(Zxid(1), &DataTree::new(), "/e", Some(state));
+            end(&mut changes);
+            changes.remove_through(Zxid(1));
+            assert!(
+                changes.by_path.is_empty()
+                    && changes.ephemerals.is_empty()
+                    && changes.undo.is_none()
+            );
+        }
+    }
+}

@@ -1,0 +1,409 @@
+//! Applies committed transactions to the tree and delivers the results to clients. Counterpart:
+//! `FinalRequestProcessor`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::MutexGuard;
+
+use super::{BatchStats, ConnectionRegistry, ZkServer};
+use crate::event::ServerState;
+use crate::ids::{ConnId, SessionId, Zxid};
+use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
+use crate::pipeline::connection::{CloseReason, ServerCnxn};
+use crate::pipeline::read::ReadContext;
+use crate::pipeline::reply;
+use crate::pipeline::{audit, session_move};
+use crate::planted::{self, Planted};
+use crate::record::data::{Acl, perms};
+use crate::record::opcode::OpCode;
+use crate::record::txn::{Txn, TxnRecord};
+use crate::time::Instant;
+use crate::tree::{DataTree, EventKind, TriggerSink, digest};
+
+/// State of one call of [`ZkServer::apply`].
+pub(super) struct CommitBatch<'a> {
+    server: &'a ZkServer,
+    pub(super) registry: MutexGuard<'a, ConnectionRegistry>,
+    /// Connections to wake after the locks are released.
+    to_wake: Vec<Arc<ServerCnxn>>,
+    /// Reusable buffer for the watchers of one event.
+    watchers: Vec<ConnId>,
+    stats: BatchStats<'a>,
+    now: Instant,
+}
+
+impl TriggerSink for CommitBatch<'_> {
+    fn see_ttl_node(&mut self, is_created: bool) {
+        let metrics = &self.server.metrics;
+        let count = if is_created {
+            &metrics.ttl_node_created_count
+        } else {
+            &metrics.ttl_node_deleted_count
+        };
+        count.increment();
+    }
+
+    /// Queues an event for each watcher that may read the znode. A one-shot watch is used up even
+    /// if the ACL suppresses its event.
+    fn trigger(&mut self, kind: EventKind, path: &str, acl: &[Acl], zxid: Zxid) {
+        self.watchers.clear();
+        let mut watches = self.server.watches.lock();
+        watches.trigger(kind, path, &mut self.watchers);
+        drop(watches);
+        let metrics = &self.server.metrics;
+        metrics.record_watch_event(kind, self.watchers.len());
+        if planted::is(Planted::LostWatch) && zxid.counter().is_multiple_of(4) {
+            return;
+        }
+        for conn in &self.watchers {
+            let Some(cnxn) = self.registry.by_id.get(conn) else {
+                continue;
+            };
+            let mut state = cnxn.state().lock();
+            state.on_watch_fired();
+            let auth = &self.server.options.auth;
+            let may_read = auth.permits(acl, perms::READ, &state.ids)
+                || planted::is(Planted::EventWithoutRead);
+            if state.is_done() || !may_read {
+                continue;
+            }
+            state.push_event(|out| {
+                let before = out.len();
+                reply::event(out, kind, path, zxid);
+                metrics.watch_bytes.add((out.len() - before) as u64);
+            });
+            state.report_usage(&self.server.load);
+            self.stats.sent += 1;
+            cnxn.touch().record_output(self.now);
+            schedule_wake(&mut state, cnxn, &mut self.to_wake);
+        }
+    }
+}
+
+/// Returns true if `record` starts closing a session whose ephemerals do not fit into one
+/// transaction.
+fn is_close_marker(record: &TxnRecord) -> bool {
+    matches!(&record.txn, Txn::CreateSession(txn) if txn.timeout_ms == 0)
+}
+
+fn schedule_wake(
+    state: &mut ConnectionState,
+    cnxn: &Arc<ServerCnxn>,
+    to_wake: &mut Vec<Arc<ServerCnxn>>,
+) {
+    if state.mark_woken() {
+        to_wake.push(Arc::clone(cnxn));
+    }
+}
+
+impl<'a> CommitBatch<'a> {
+    pub(super) fn new(server: &'a ZkServer, now: Instant) -> Self {
+        Self {
+            server,
+            registry: server.registry.lock(),
+            to_wake: Vec::new(),
+            watchers: Vec::new(),
+            stats: BatchStats::new(&server.metrics),
+            now,
+        }
+    }
+
+    /// Releases the registry. Returns the connections to wake and the batch's statistics.
+    pub(super) fn finish(self) -> (Vec<Arc<ServerCnxn>>, BatchStats<'a>) {
+        (self.to_wake, self.stats)
+    }
+
+    /// Compares the tree's digest with the expected digest in `record`, if it has one.
+    ///
+    /// A mismatch is logged as an error and marks the tree as diverged. As in Apache ZooKeeper, it
+    /// does not stop the server: the difference predates this transaction. Mismatches are ignored
+    /// until the server leads or follows, because a tree from a fuzzy snapshot may still be
+    /// catching up.
+    fn compare_digest(&self, tree: &DataTree, record: &TxnRecord) {
+        let Some(expected) = record.digest.filter(|d| d.version == digest::VERSION) else {
+            return;
+        };
+        let found = tree.digest();
+        if found == expected.tree_digest
+            || !self.server.is_tree_committed()
+            || planted::is(Planted::DigestSkipped)
+        {
+            return;
+        }
+        self.server.diverged.store(true, Ordering::Relaxed);
+        let metrics = self.server.metrics();
+        if metrics.digest_mismatches_count.count() == 0 {
+            let consequence = if self.server.state() == ServerState::Leading {
+                "the leader's data tree differs from the digest it proposed; the next election \
+                 will prefer a server with an intact tree"
+            } else {
+                "this server's znodes differ from the leader's; it will copy the leader's data \
+                 tree"
+            };
+            tracing::error!(
+                zxid = %record.header.zxid,
+                found = format_args!("{found:x}"),
+                expected = format_args!("{:x}", expected.tree_digest),
+                "First digest mismatch on txn: {consequence} (later ones are only counted in \
+                 zk_digest_mismatches_count)"
+            );
+        }
+        metrics.digest_mismatches_count.increment();
+    }
+
+    /// Returns true if the planted bug [`Planted::DigestSkipped`] corrupts this transaction.
+    fn should_misapply(&self, record: &TxnRecord) -> bool {
+        planted::is(Planted::DigestSkipped)
+            && self.server.options.server_id.0 % 3 == 2
+            && record.header.zxid.counter().is_multiple_of(16)
+    }
+
+    /// Encodes all ready responses of a connection before its session's next transaction or `sync`
+    /// request completes. Otherwise a queued read would show a write that the client sent after it.
+    ///
+    /// If the responses need more than 1/8 of the client memory limit, the connection is aborted:
+    /// its client keeps sending requests without reading.
+    fn flush_ready(&mut self, tree: &DataTree, cnxn: &Arc<ServerCnxn>) {
+        let mut state = cnxn.state().lock();
+        if !state.has_ready_response() {
+            return;
+        }
+        let read_ctx = self.read_context(tree, cnxn.id());
+        let max = self.server.load.memory_max();
+        while state.has_ready_response() && state.out.len() < max / 8 {
+            state.respond_ready(&read_ctx, max / 8, self.now, &mut self.stats);
+        }
+        if state.has_ready_response() {
+            let bytes = state.usage().total_bytes;
+            state.abort(CloseReason::Memory(bytes, max));
+        }
+        state.report_usage(&self.server.load);
+        schedule_wake(&mut state, cnxn, &mut self.to_wake);
+    }
+
+    fn read_context<'t>(&self, tree: &'t DataTree, conn: ConnId) -> ReadContext<'t>
+    where
+        'a: 't,
+    {
+        ReadContext {
+            tree,
+            watches: &self.server.watches,
+            auth: &self.server.options.auth,
+            conn,
+        }
+    }
+
+    /// Records deletions that no client requested: ephemeral, container and TTL znodes.
+    fn audit_deletions(&self, tree: &DataTree, record: &TxnRecord) {
+        let Some(user) = &self.server.options.auth.audit else {
+            return;
+        };
+        if !self.server.is_tree_committed() {
+            return;
+        }
+        audit::log_reaped_znode(user, record);
+        if let Txn::CloseSession(close) = &record.txn {
+            let session = record.header.client_id;
+            let paths = close.paths.clone();
+            let paths = paths.unwrap_or_else(|| tree.ephemerals(session).collect());
+            audit::log_ephemeral_deletions(user, session, &paths);
+        }
+    }
+
+    /// Responds to the requests that precede the one that `record` completes, so that this request
+    /// is at the front of its queue.
+    fn flush_preceding(&mut self, tree: &DataTree, record: &TxnRecord) {
+        let Some(cnxn) = self
+            .registry
+            .by_session
+            .get(&record.header.client_id)
+            .cloned()
+        else {
+            return;
+        };
+        self.flush_ready(tree, &cnxn);
+        while cnxn.state().lock().has_sync_before(&record.header) {
+            self.on_sync_done(tree, cnxn.id());
+            self.flush_ready(tree, &cnxn);
+        }
+    }
+
+    /// Applies one transaction, queues its watch events, and responds if its session is connected
+    /// to this server.
+    pub(super) fn apply_txn(&mut self, tree: &mut DataTree, record: &TxnRecord) {
+        let session = record.header.client_id;
+        if self.server.load.has_ready_responses() || self.registry.in_failover {
+            self.flush_preceding(tree, record);
+        }
+        self.audit_deletions(tree, record);
+        let applied = if self.should_misapply(record) {
+            let mut stamped = record.clone();
+            stamped.header.time += 1;
+            tree.apply(&stamped, self)
+        } else {
+            tree.apply(record, self)
+        };
+        self.compare_digest(tree, record);
+        if let Some(audit) = &self.server.audit {
+            audit.on_txn(record, &applied);
+        }
+        let header = &record.header;
+        let Some(cnxn) = self.registry.by_session.get(&session).cloned() else {
+            return;
+        };
+        let mut state = cnxn.state().lock();
+        if let Some(is_here) = session_move::is_move_to(record, self.server.options.server_id) {
+            state.on_move(is_here);
+            state.report_usage(&self.server.load);
+            return schedule_wake(&mut state, &cnxn, &mut self.to_wake);
+        }
+        let closes = header.kind == OpCode::CloseSession.code();
+        if (closes || is_close_marker(record))
+            && matches!(state.phase, ConnectionPhase::Handshaking { .. })
+        {
+            // Report the session as expired now. The leader's response to the reconnect may be
+            // older than this transaction and still report it as alive.
+            drop(state);
+            return self.finish_handshake(&cnxn, false);
+        }
+        if is_close_marker(record) {
+            // A client must not use a session that has lost some of its ephemerals. A client that
+            // requested the close is already `Closing` and still gets its response.
+            if matches!(
+                state.phase,
+                ConnectionPhase::Serving | ConnectionPhase::Verifying(_)
+            ) {
+                state.close_with(CloseReason::Ended(session));
+                state.report_usage(&self.server.load);
+                schedule_wake(&mut state, &cnxn, &mut self.to_wake);
+            }
+            return;
+        }
+        if header.kind == OpCode::CreateSession.code() {
+            drop(state);
+            return self.on_session_created(&cnxn);
+        }
+        let read_ctx = self.read_context(tree, cnxn.id());
+        let matched = state.on_txn_applied(&read_ctx, record, &applied, self.now, &mut self.stats);
+        if closes {
+            if matches!(
+                state.phase,
+                ConnectionPhase::Serving | ConnectionPhase::Verifying(_)
+            ) {
+                state.close_reason = Some(CloseReason::Ended(session));
+            }
+            state.shut_down();
+        }
+        state.report_usage(&self.server.load);
+        if !matched && !closes {
+            return;
+        }
+        cnxn.touch().record_output(self.now);
+        schedule_wake(&mut state, &cnxn, &mut self.to_wake);
+        let is_closing = state.phase == ConnectionPhase::Closing;
+        drop(state);
+        if is_closing && closes {
+            self.registry.by_session.remove(&session);
+        }
+    }
+
+    pub(super) fn on_sync_done(&mut self, tree: &DataTree, conn: ConnId) {
+        if let Some(audit) = &self.server.audit {
+            audit.on_sync_done(conn);
+        }
+        let Some(cnxn) = self.registry.by_id.get(&conn).cloned() else {
+            return;
+        };
+        self.flush_ready(tree, &cnxn);
+        let read_ctx = self.read_context(tree, conn);
+        let mut state = cnxn.state().lock();
+        let progressed = state.on_sync_done(&read_ctx, self.now, &mut self.stats);
+        state.report_usage(&self.server.load);
+        if progressed {
+            cnxn.touch().record_output(self.now);
+            schedule_wake(&mut state, &cnxn, &mut self.to_wake);
+        }
+    }
+
+    pub(super) fn on_revalidated(&mut self, session: SessionId, valid: bool) {
+        let waiting = self.registry.revalidating.iter();
+        let Some(at) = waiting.into_iter().position(|(id, _)| *id == session) else {
+            return;
+        };
+        let (_, conn) = self
+            .registry
+            .revalidating
+            .remove(at)
+            .expect("the index was just found");
+        let Some(cnxn) = self.registry.by_id.get(&conn).cloned() else {
+            return;
+        };
+        if !matches!(
+            cnxn.state().lock().phase,
+            ConnectionPhase::Handshaking { reattach: true, .. }
+        ) {
+            return;
+        }
+        if valid {
+            self.server.metrics.connection_revalidate_count.increment();
+        }
+        self.finish_handshake(&cnxn, valid);
+    }
+
+    /// Handles a createSession transaction: a new session, an upgraded local one, or a new timeout.
+    fn on_session_created(&mut self, cnxn: &Arc<ServerCnxn>) {
+        let mut state = cnxn.state().lock();
+        let was_local =
+            std::mem::replace(&mut state.scope, SessionScope::Global) != SessionScope::Global;
+        let is_new = matches!(
+            state.phase,
+            ConnectionPhase::Handshaking {
+                reattach: false,
+                ..
+            }
+        );
+        drop(state);
+        if was_local {
+            cnxn.touch().set_local(false);
+            self.server.touches.touch(cnxn.touch(), self.now);
+        } else if is_new {
+            self.stats.metrics.operations.record(OpCode::CreateSession);
+            self.finish_handshake(cnxn, true);
+        }
+    }
+
+    /// Sends the connect response, which reports whether the session `exists`.
+    fn finish_handshake(&mut self, cnxn: &Arc<ServerCnxn>, exists: bool) {
+        let mut state = cnxn.state().lock();
+        let ConnectionPhase::Handshaking {
+            has_read_only: says_read_only,
+            ..
+        } = state.phase
+        else {
+            return;
+        };
+        let leases = &self.server.leases;
+        if exists && leases.has_ended(cnxn.touch(), self.now) {
+            // The leader's response is older than the lease, so the session may have expired since.
+            state.close_with(CloseReason::LeaseEnded);
+            state.report_usage(&self.server.load);
+        } else {
+            let session = if exists {
+                state.session
+            } else {
+                SessionId::NONE
+            };
+            state.send_connect_response(session, says_read_only, self.now);
+            self.stats.sent += 1;
+            if exists && leases.is_enforced() {
+                self.server.touches.touch(cnxn.touch(), self.now);
+            }
+        }
+        schedule_wake(&mut state, cnxn, &mut self.to_wake);
+        drop(state);
+        if !exists {
+            self.registry.unbind_session(cnxn);
+        }
+    }
+}

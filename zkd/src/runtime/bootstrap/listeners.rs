@@ -1,0 +1,310 @@
+//! Binds the server's client, quorum and election ports, and starts their accept loops.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use tokio::sync::{Semaphore, mpsc};
+
+use super::ServeError;
+use crate::config::{Config, JaasRole, ServerAddress, ServerSpec};
+use crate::event::{PeerEvent, ServerState};
+use crate::ids::ServerId;
+use crate::runtime::client_port::wakeup_limiter::WakeupLimiter;
+use crate::runtime::client_port::{ClientAcceptor, ClientPort, ClientThreads};
+use crate::runtime::driver::DriverSender;
+use crate::runtime::election_port::{ElectionEvent, ElectionPort};
+use crate::runtime::event_log::EventLog;
+use crate::runtime::kerberos::Kerberos;
+use crate::runtime::net::{self, BindError, BoundPort, HostPort, PeerHandshake, PortListener};
+use crate::runtime::os::fd_budget::{ClientSlots, FdBudget};
+use crate::runtime::quorum_port::QuorumLinks;
+use crate::runtime::status_source::StatusSource;
+use crate::runtime::tls::TlsMode;
+
+/// Upper bound on the default number of client threads. One driver feeds them all, so more threads
+/// only cost memory.
+const CLIENT_THREADS_MAX: usize = 8;
+/// Default listen backlog.
+const BACKLOG: i32 = 1024;
+
+/// Maximum number of election events queued for the driver. Beyond it the port is not read.
+const ELECTION_EVENTS_MAX: usize = 1024;
+
+/// Opens the election port and binds the quorum port, on which only a leader listens. A standalone
+/// server has neither.
+pub(crate) async fn open_ensemble_ports(
+    config: &Config,
+    my_id: Option<ServerId>,
+    handshake: PeerHandshake,
+    fd_budget: FdBudget,
+    links: &Arc<QuorumLinks>,
+    driver: &DriverSender,
+    event_log: &mut EventLog,
+) -> Result<(Option<ElectionPort>, Option<Arc<BoundPort>>), ServeError> {
+    let Some(my_id) = my_id else {
+        return Ok((None, None));
+    };
+    let spec = config.my_spec().ok_or_else(|| ServeError {
+        code: 2,
+        message: format!(
+            "My id {my_id} not in the peer list: there is no server.{my_id} in {}; check myid",
+            config.file
+        ),
+    })?;
+    let quorum = reserve_quorum_port(config, spec, config.election_port_bind_retry).await?;
+    let (election, events) =
+        ElectionPort::open_with_handshake(handshake, config, my_id, fd_budget.servers).await?;
+    emit_listening(event_log, "election", election.local_addresses());
+    forward_election_events(events, driver.clone(), Arc::clone(links));
+    Ok((Some(election), Some(Arc::new(quorum))))
+}
+
+/// Returns the hosts of `server`, each with the port that `port` selects.
+pub(crate) fn endpoints(
+    server: &ServerSpec,
+    port: impl Fn(&ServerAddress) -> u16,
+) -> Vec<HostPort> {
+    server
+        .addresses
+        .iter()
+        .map(|at| (at.host.clone(), port(at)))
+        .collect()
+}
+
+/// Returns the endpoints to bind so that other servers can reach this one at `advertised`.
+pub(crate) fn listen_endpoints(config: &Config, advertised: Vec<HostPort>) -> Vec<HostPort> {
+    if config.quorum_listen_on_all_ips {
+        net::on_all_addresses(&advertised)
+    } else {
+        advertised
+    }
+}
+
+/// Binds the quorum port without listening, with up to `attempts` attempts (0 means unlimited).
+pub(crate) async fn reserve_quorum_port(
+    config: &Config,
+    my_spec: &ServerSpec,
+    attempts: u32,
+) -> Result<BoundPort, BindError> {
+    let endpoints = listen_endpoints(config, endpoints(my_spec, |at| at.quorum_port));
+    if shares_quorum_port(config, my_spec) {
+        BoundPort::shared("quorum", &endpoints, BACKLOG).await
+    } else {
+        BoundPort::bind("quorum", &endpoints, BACKLOG, attempts).await
+    }
+}
+
+/// Prepares `observerMasterPort`, if it is set, on which this server accepts observers as a
+/// follower.
+pub(crate) async fn reserve_master_port(
+    config: &Config,
+) -> Result<Option<Arc<BoundPort>>, BindError> {
+    let port = config.modes.observer_master_port;
+    let Some(my_spec) = config.my_spec().filter(|_| port != 0) else {
+        return Ok(None);
+    };
+    let endpoints = listen_endpoints(config, endpoints(my_spec, |_| port));
+    Ok(Some(Arc::new(
+        BoundPort::shared("observer master", &endpoints, BACKLOG).await?,
+    )))
+}
+
+/// Returns true if another server has the same quorum address. Servers on one host can share it,
+/// because only the leader listens.
+fn shares_quorum_port(config: &Config, my_spec: &ServerSpec) -> bool {
+    let others = config.servers.servers.values();
+    let others = others.filter(|other| other.id != my_spec.id);
+    let mut theirs = others.flat_map(|other| &other.addresses);
+    theirs.any(|theirs| {
+        let mut mine = my_spec.addresses.iter();
+        mine.any(|mine| mine.host == theirs.host && mine.quorum_port == theirs.quorum_port)
+    })
+}
+
+/// Spawns a task that forwards the election port's events to the driver.
+fn forward_election_events(
+    mut events: mpsc::Receiver<ElectionEvent>,
+    driver: DriverSender,
+    links: Arc<QuorumLinks>,
+) {
+    let permits = Arc::new(Semaphore::new(ELECTION_EVENTS_MAX));
+    tokio::spawn(async move {
+        while let Some(event) = events.recv().await {
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            let permit = permit.expect("the semaphore is never closed");
+            let event = match event {
+                ElectionEvent::Notification { from, notification } => {
+                    if notification.state == ServerState::Leading {
+                        links.on_leading();
+                    }
+                    crate::election::Input::Notification { from, notification }
+                }
+                ElectionEvent::Reachable(sid) => crate::election::Input::Reachable(sid),
+                ElectionEvent::Unreachable(sid) => crate::election::Input::Unreachable(sid),
+            };
+            driver.send_with_permit(crate::peer::Input::Election(event), permit);
+        }
+    });
+}
+
+pub(crate) fn emit_listening(event_log: &mut EventLog, port: &str, addresses: &[SocketAddr]) {
+    for address in addresses {
+        event_log.emit(PeerEvent::Listening {
+            port: port.to_owned(),
+            address: address.to_string(),
+        });
+    }
+}
+
+pub(crate) async fn open_client_port(
+    status: &Arc<StatusSource>,
+    event_log: &mut EventLog,
+    connections_max: usize,
+    wakeup_limiter: Arc<WakeupLimiter>,
+) -> Result<(), ServeError> {
+    let config = &status.config;
+    let acceptor = ClientAcceptor::from_config(config).map_err(ServeError::from_tls)?;
+    let mut ports = Vec::new();
+    for kind in [ClientPortKind::Plain, ClientPortKind::Secure] {
+        let port = kind.open(config, 1).await?;
+        if let Some(port) = &port {
+            emit_listening(event_log, kind.name(), &port.addresses());
+        }
+        // Certificates are loaded at startup, so a reconfiguration can move a TLS port but not add
+        // one.
+        if port.is_some() || matches!(kind, ClientPortKind::Plain) {
+            ports.push((kind, port));
+        }
+    }
+    if ports.iter().all(|(_, port)| port.is_none()) {
+        event_log.set_no_client_port();
+    }
+    let threads = config
+        .client_threads
+        .map_or_else(default_client_threads, |count| count as usize);
+    let threads = ClientThreads::start(threads)
+        .map_err(|error| ServeError::unexpected("failed to start a client thread", &error))?;
+    let clients = ClientPort {
+        server: Arc::clone(&status.server),
+        driver: status.driver.clone(),
+        status: Arc::clone(status),
+        next_conn: AtomicU64::new(1),
+        threads,
+        wakeup_limiter,
+        acceptor,
+        kerberos: Kerberos::from_config(config, &config.auth.sasl_section, JaasRole::Accepts),
+    };
+    let clients = Arc::new(clients);
+    clients.start_sweeper();
+    let slots = ClientSlots::new(connections_max);
+    for (kind, port) in ports {
+        let (slots, clients) = (slots.clone(), Arc::clone(&clients));
+        tokio::spawn(kind.serve(port, slots, clients));
+    }
+    Ok(())
+}
+
+/// Kind of client port: `clientPort`, or the TLS-only `secureClientPort`.
+#[derive(Clone, Copy)]
+enum ClientPortKind {
+    Plain,
+    Secure,
+}
+
+impl ClientPortKind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "client",
+            Self::Secure => "secure client",
+        }
+    }
+
+    fn endpoint(self, config: &Config) -> Option<HostPort> {
+        let (host, port) = match self {
+            Self::Plain => config.client_address()?,
+            Self::Secure => (
+                config.tls.client_port_address.as_deref(),
+                config.tls.client_port?,
+            ),
+        };
+        Some((host.unwrap_or("0.0.0.0").to_owned(), port))
+    }
+
+    async fn open(self, config: &Config, attempts: u32) -> Result<Option<PortListener>, BindError> {
+        let Some(endpoint) = self.endpoint(config) else {
+            return Ok(None);
+        };
+        let backlog = config
+            .client_port_listen_backlog
+            .map_or(BACKLOG, |n| i32::try_from(n).unwrap_or(BACKLOG));
+        PortListener::open(self.name(), &[endpoint], backlog, attempts)
+            .await
+            .map(Some)
+    }
+
+    /// Accepts clients, and rebinds whenever a reconfiguration changes this port's address.
+    /// Existing connections stay open.
+    async fn serve(
+        self,
+        mut port: Option<PortListener>,
+        slots: ClientSlots,
+        clients: Arc<ClientPort>,
+    ) {
+        let mut current = clients.status.current_config.subscribe();
+        let mut config = Arc::clone(&clients.status.config);
+        let tls_mode = match self {
+            Self::Plain => config
+                .tls
+                .client_port_unification
+                .then_some(TlsMode::TlsOrPlain),
+            Self::Secure => Some(TlsMode::TlsOnly),
+        };
+        loop {
+            let accepting = async {
+                let port = match port.take() {
+                    None => self.open(&config, 0).await.ok().flatten(),
+                    open => open,
+                };
+                if let Some(port) = port {
+                    accept_clients(port, tls_mode, slots.clone(), Arc::clone(&clients)).await;
+                }
+                std::future::pending().await
+            };
+            let moved = current.wait_for(|now| self.endpoint(now) != self.endpoint(&config));
+            config = tokio::select! {
+                Ok(now) = moved => Arc::clone(&now),
+                never = accepting => never,
+            };
+            if let Some((host, port)) = self.endpoint(&config) {
+                tracing::info!(
+                    "reconfigured the {} port: binding to port {host}:{port}",
+                    self.name()
+                );
+            }
+        }
+    }
+}
+
+/// Accepts connections whenever a client slot is free.
+async fn accept_clients(
+    mut port: PortListener,
+    tls_mode: Option<TlsMode>,
+    mut slots: ClientSlots,
+    clients: Arc<ClientPort>,
+) {
+    loop {
+        let permit = slots.acquire().await;
+        let (stream, peer) = port.next_connection().await;
+        clients.spawn_connection(stream, peer, tls_mode, Some(permit));
+    }
+}
+
+/// Returns the default number of client threads. With up to 2 CPUs it is 0: the driver, the storage
+/// thread and the kernel already use both, and switching threads only slows a request down.
+fn default_client_threads() -> usize {
+    match std::thread::available_parallelism().map_or(1, usize::from) {
+        0..=2 => 0,
+        processors => (processors - 1).min(CLIENT_THREADS_MAX),
+    }
+}

@@ -1,0 +1,468 @@
+//! Server startup: opens the data directories, loads the database, binds the ports and runs the
+//! driver.
+
+pub(crate) mod listeners;
+pub(crate) mod validate;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant as StdInstant};
+
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use crate::auth::AuthConfig;
+use crate::auth::sasl::NonceKey;
+use crate::config::{Config, FeatureConfig, SnapshotCompression};
+use crate::event::{FeedTarget, PeerEvent};
+use crate::ids::ServerId;
+use crate::metrics::Metrics;
+use crate::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
+use crate::pipeline::audit::{self, Outcome};
+use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
+use crate::quorum::{ReconfigRules, View};
+use crate::storage::{Compression, RealDisk, RecoveredData, Storage, StorageError, StorageOptions};
+use crate::time::Instant;
+
+use self::listeners::{open_client_port, open_ensemble_ports, reserve_master_port};
+use super::admin;
+use super::driver::{DriverInput, DriverSender, InlineSyncPolicy, RuntimeDriver};
+use super::event_log::EventLog;
+use super::os::clock;
+use super::os::fd_budget::FdBudget;
+
+use self::validate::ValidatedConfig;
+use super::driver::metrics::DriverMetrics;
+use super::driver::oracle;
+use super::net::{BindError, PeerHandshake};
+use super::os::memory_budget::MemoryBudget;
+use super::os::memory_monitor;
+use super::os::pause_monitor;
+use super::quorum_port::{LinkLimits, QuorumLinks};
+use super::status_source::StatusSource;
+use super::storage::inline_sync::watchdog;
+use super::storage::{PurgeHandle, StorageThread};
+
+/// Command-line options of `zkd serve` that are not part of the configuration.
+#[derive(Clone, Debug, Default)]
+pub struct ServeOptions {
+    /// Destination of the event feed.
+    pub events: Option<FeedTarget>,
+}
+
+/// Error that prevented a server from starting, or made it stop.
+#[derive(Debug)]
+pub struct ServeError {
+    /// Exit status for the process.
+    pub code: u8,
+    /// Description of the failure and its remedy.
+    pub message: String,
+}
+
+impl fmt::Display for ServeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for ServeError {}
+
+impl From<StorageError> for ServeError {
+    fn from(error: StorageError) -> Self {
+        Self {
+            code: 3,
+            message: error.to_string(),
+        }
+    }
+}
+
+impl ServeError {
+    pub(super) fn unexpected(context: &str, error: &dyn fmt::Display) -> Self {
+        Self {
+            code: 1,
+            message: format!("{context}: {error}"),
+        }
+    }
+}
+
+impl ServeError {
+    /// Creates the error for TLS or SASL files that cannot be loaded.
+    pub(super) fn from_tls(message: String) -> Self {
+        Self { code: 2, message }
+    }
+}
+
+impl From<BindError> for ServeError {
+    fn from(error: BindError) -> Self {
+        Self {
+            code: 14,
+            message: error.to_string(),
+        }
+    }
+}
+
+/// Runs a server until it receives SIGTERM or SIGINT, or a fatal error occurs.
+///
+/// # Errors
+/// If startup fails or a fatal error occurs. The error carries the exit status.
+pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> {
+    let ValidatedConfig {
+        config,
+        members,
+        view,
+        ..
+    } = ValidatedConfig::new(config)?;
+    let config = &config;
+    let my_id = config.my_id;
+    MemoryBudget::from_config(&config.load).configure_allocator();
+    let peer = peer_config(config, view, members.next.clone());
+    let metrics = Arc::new(Metrics::default());
+    let mut event_log = EventLog::open(
+        my_id.map_or(0, |id| id.0),
+        options.events.as_ref(),
+        Arc::clone(&metrics),
+    )
+    .map_err(|error| ServeError {
+        code: 2,
+        message: format!(
+            "--events {}: {error}",
+            options
+                .events
+                .as_ref()
+                .map_or_else(String::new, ToString::to_string)
+        ),
+    })?;
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    event_log.emit(PeerEvent::Starting {
+        version,
+        pid: std::process::id(),
+    });
+    if config.emulate_353_ttl_nodes && config.extended_types_enabled {
+        crate::tree::emulate_353_ttl_nodes();
+    }
+    let begin = StdInstant::now();
+    let disk = RealDisk::open(
+        &config.data_dir,
+        &config.data_log_dir,
+        config.datadir_autocreate,
+    )?;
+    members.log_and_persist()?;
+    let open = if config.history_trust_damaged {
+        Storage::open_trusting_damaged
+    } else {
+        Storage::open
+    };
+    let (storage, recovered) = open(disk.clone(), storage_options(config, &disk))?;
+    disk.remove_initialize_marker()?;
+    metrics.startup_txns_loaded.record(recovered.replayed);
+    emit_recovered(&mut event_log, &recovered, begin);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| ServeError::unexpected("failed to start the async runtime", &error))?;
+    let started = runtime.block_on(start_services(
+        config, peer, disk, storage, recovered, event_log, metrics,
+    ));
+    run(runtime, started)
+}
+
+type StartupResult = Result<(RuntimeDriver, UnboundedReceiver<DriverInput>), ServeError>;
+
+fn run(runtime: Runtime, started: StartupResult) -> Result<(), ServeError> {
+    let (mut driver, inputs) = match started {
+        Ok(opened) => opened,
+        Err(error) => {
+            runtime.shutdown_background();
+            return Err(error);
+        }
+    };
+    let queue = driver.storage.queue.clone();
+    // Start the peer before any other task runs, so that a standalone server is already serving
+    // when it accepts the first waiting client.
+    let shutdown = runtime.block_on(async { driver.start() });
+    let driver = runtime.spawn(driver.run(shutdown, inputs));
+    let shutdown = watchdog::run_with_watchdog(runtime, driver, queue.inline_trigger(), || {
+        queue.run_inline()
+    })
+    .map_err(|error| ServeError::unexpected("failed to start the watchdog thread", &error))?;
+    if shutdown.code == 0 {
+        return Ok(());
+    }
+    Err(ServeError {
+        code: u8::try_from(shutdown.code).unwrap_or(1),
+        message: shutdown.reason,
+    })
+}
+
+fn emit_recovered(event_log: &mut EventLog, recovered: &RecoveredData, begin: StdInstant) {
+    for note in &recovered.notes {
+        tracing::warn!("{note}");
+    }
+    event_log.emit(PeerEvent::Recovered {
+        zxid: recovered.last_zxid.0,
+        znodes: recovered.tree.node_count() as u64,
+        took_us: u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX),
+    });
+}
+
+async fn start_services(
+    config: &Config,
+    peer_config: PeerConfig,
+    disk: RealDisk,
+    storage: Storage<RealDisk>,
+    recovered: RecoveredData,
+    mut event_log: EventLog,
+    metrics: Arc<Metrics>,
+) -> StartupResult {
+    let my_id = config.my_id;
+    let fd_budget = FdBudget::raise_and_divide(my_id.is_some());
+    let (sender, inputs) = DriverSender::new();
+    let server = new_zk_server(config, my_id, &metrics)?;
+    let (tree, state) = RecoveredState::split(recovered);
+    server.replace_tree(tree);
+
+    if my_id.is_some() {
+        let view = &peer_config.view;
+        server.set_config_node(view.text().to_string(), view.version(), clock::wall_ms());
+    }
+
+    let (limits, dir) = (link_limits(config, fd_budget), config.data_dir.clone());
+    let tls_sasl = PeerHandshake::from_config(config).map_err(ServeError::from_tls)?;
+    let links = QuorumLinks::new(
+        sender.clone(),
+        server.clone(),
+        limits,
+        tls_sasl.clone(),
+        dir,
+    );
+    let links = Arc::new(links);
+    let (election, quorum_port) = open_ensemble_ports(
+        config,
+        my_id,
+        tls_sasl,
+        fd_budget,
+        &links,
+        &sender,
+        &mut event_log,
+    )
+    .await?;
+    let storage = StorageThread::start(
+        storage,
+        Arc::clone(&server),
+        Arc::clone(&metrics),
+        sender.clone(),
+        Duration::from_millis(config.fsync_warning_threshold_ms),
+        links.backlog(),
+    )
+    .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
+    let peer = QuorumPeer::new(peer_config.clone(), Arc::clone(&server), state);
+    let status = StatusSource::new(&server, config, &metrics, &sender, &disk);
+    let status = Arc::new(status);
+    let limiter = Arc::default();
+    open_client_port(
+        &status,
+        &mut event_log,
+        fd_budget.clients,
+        Arc::clone(&limiter),
+    )
+    .await?;
+    admin::open(&status, &mut event_log, storage.snapshots()).await?;
+    start_autopurge(config, storage.purge_handle());
+    start_monitors(config, &server);
+    oracle::spawn_poller(config, sender.clone());
+    handle_signals(sender.clone(), config.auth.audit_user())?;
+    let driver = RuntimeDriver {
+        peer,
+        current_config: status.current_config.clone(),
+        addresses: config
+            .my_spec()
+            .map(|mine| mine.addresses.clone())
+            .unwrap_or_default(),
+        sender,
+        config: peer_config,
+        server,
+        storage,
+        links,
+        quorum_port,
+        master_port: reserve_master_port(config).await?,
+        open_port: None,
+        election,
+        event_log,
+        metrics: DriverMetrics::new(metrics),
+        inline_sync: InlineSyncPolicy::default(),
+        wakeup_limiter: limiter,
+        in_flight: std::collections::VecDeque::new(),
+        serving_since: Instant::default(),
+        leader_serves: config.leader_serves,
+    };
+    Ok((driver, inputs))
+}
+
+fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {
+    LinkLimits {
+        request_max: config.jute_max_buffer + config.jute_max_buffer_extra,
+        links_max: fd_budget.servers,
+        user_timeout: Duration::from_millis(config.init_limit_ms() + config.sync_limit_ms()),
+    }
+}
+
+/// Starts the pause monitor and the memory monitors.
+fn start_monitors(config: &Config, server: &Arc<ZkServer>) {
+    pause_monitor::spawn_monitor(&config.load);
+    super::os::malloc_trim::spawn_trimmer(Arc::clone(server));
+    if config.load.memory_soft_limit_bytes != Some(0) {
+        let soft_limit = MemoryBudget::from_config(&config.load).soft_limit;
+        memory_monitor::spawn_monitor(Arc::clone(server), soft_limit);
+    }
+}
+
+/// Purges old snapshots and transaction logs at startup and then at every purge interval.
+fn start_autopurge(config: &Config, storage: PurgeHandle) {
+    if config.purge_interval_ms == 0 {
+        return; // loading the configuration has warned about this
+    }
+    let interval = Duration::from_millis(config.purge_interval_ms);
+    let retain = usize::try_from(config.snap_retain_count).unwrap_or(usize::MAX);
+    tokio::spawn(async move {
+        let mut ticks = tokio::time::interval(interval);
+        loop {
+            ticks.tick().await;
+            storage.purge(retain);
+        }
+    });
+}
+
+/// Spawns the signal handler. If auditing is enabled, logs the server's start and stop with
+/// `auditor` as the user.
+fn handle_signals(driver: DriverSender, auditor: Option<String>) -> Result<(), ServeError> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let failed = |error: std::io::Error| {
+        ServeError::unexpected("failed to install the signal handlers", &error)
+    };
+    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+    let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
+    let mut step_down = signal(SignalKind::user_defined1()).map_err(failed)?;
+    if let Some(user) = &auditor {
+        audit::log_server_event(user, "serverStart", Outcome::Success);
+    }
+    tokio::spawn(async move {
+        loop {
+            tokio::select! {
+                _ = terminate.recv() => break,
+                _ = interrupt.recv() => break,
+                _ = step_down.recv() => {
+                    tracing::info!("received SIGUSR1; transferring leadership if this server is the leader");
+                    driver.send_input(Input::HandOver);
+                }
+                // SIGHUP comes from a closed terminal or a reload request, so it does not stop the
+                // server.
+                _ = hangup.recv() => tracing::info!(
+                    "received SIGHUP; reloading TLS certificates (zoo.cfg is read only at startup)"
+                ),
+            }
+        }
+        tracing::info!("Shutting down: received a stop signal; finishing the requests in flight");
+        if let Some(user) = &auditor {
+            audit::log_server_event(user, "serverStop", Outcome::Invoked);
+        }
+        driver.shutdown();
+    });
+    Ok(())
+}
+
+fn storage_options(config: &Config, disk: &RealDisk) -> StorageOptions {
+    StorageOptions {
+        prealloc_bytes: config.pre_alloc_size_bytes,
+        force_sync: config.force_sync,
+        compression: match config.snapshot_compression {
+            SnapshotCompression::None => Compression::None,
+            SnapshotCompression::Gz => Compression::Gzip,
+            SnapshotCompression::Snappy => Compression::Snappy,
+        },
+        digest_enabled: config.digest_enabled,
+        commit_log_count: config.commit_log_count,
+        snap_count: config.snap_count,
+        snap_size_limit_bytes: config.snap_size_limit_bytes,
+        log_size_max: config.load.txn_log_size_limit_bytes,
+        distributed: config.is_distributed(),
+        db_autocreate: config.db_autocreate,
+        initialize: disk.has_initialize_marker(),
+        trust_empty_snapshot: config.snapshot_trust_empty,
+        // Servers should not snapshot at the same time. The id varies the seed between servers, and
+        // the clock between restarts.
+        seed: clock::monotonic_us() ^ config.my_id.map_or(0, |id| id.0.cast_unsigned() << 48),
+    }
+}
+
+/// Creates the state that all client connections share, with a random key for SASL nonces.
+fn new_zk_server(
+    config: &Config,
+    my_id: Option<ServerId>,
+    metrics: &Arc<Metrics>,
+) -> Result<Arc<ZkServer>, ServeError> {
+    let started = Instant(clock::wall_ms().cast_unsigned());
+    let mut nonce_key = NonceKey::default();
+    getrandom::fill(&mut nonce_key.0).map_err(|error| {
+        ServeError::unexpected("failed to get random bytes from the system", &error)
+    })?;
+    let server = ZkServer::new(server_options(config, my_id), started)
+        .with_metrics(Arc::clone(metrics))
+        .with_nonce_key(nonce_key);
+    Ok(Arc::new(server))
+}
+
+fn server_options(config: &Config, my_id: Option<ServerId>) -> ServerOptions {
+    let voters = config.servers.voters().len();
+    let divisor = if voters > 2 { voters - 1 } else { 1 };
+    ServerOptions {
+        server_id: my_id.unwrap_or(ServerId(1)),
+        min_session_timeout_ms: config.min_session_timeout_ms,
+        max_session_timeout_ms: config.max_session_timeout_ms,
+        jute_max_buffer: config.jute_max_buffer,
+        max_client_cnxns: config.max_client_cnxns,
+        max_cnxns: config.max_cnxns,
+        global_outstanding_limit: (config.global_outstanding_limit as usize / divisor).max(1),
+        sessionless_timeout_ms: config.sessionless_timeout_ms,
+        auth: AuthConfig::from(config),
+        load: config.load.clone(),
+        modes: if my_id.is_some() {
+            config.modes.clone()
+        } else {
+            FeatureConfig::default()
+        },
+    }
+}
+
+fn peer_config(config: &Config, view: View, next_view: Option<View>) -> PeerConfig {
+    PeerConfig {
+        my_id: config.my_id,
+        view,
+        next_view,
+        tick_time_ms: config.tick_time_ms,
+        init_limit: config.init_limit,
+        sync_limit: config.sync_limit,
+        notification_interval_min_ms: config.min_notification_interval_ms,
+        notification_interval_max_ms: config.max_notification_interval_ms,
+        commit_log_count: config.commit_log_count,
+        epoch_txns_max: u32::MAX - 1,
+        container_check_interval_ms: config.container_check_interval_ms,
+        container_max_per_minute: config.container_max_per_minute as usize,
+        container_never_used_ms: config.container_max_never_used_ms.cast_signed(),
+        prep: PrepOptions {
+            auth: AuthConfig::from(config),
+            extended_types_enabled: config.extended_types_enabled,
+            enforce_quota: config.enforce_quota,
+            digest_enabled: config.digest_enabled,
+            close_session_txn_enabled: config.close_session_txn_enabled,
+            txn_max: config.jute_max_buffer + config.jute_max_buffer_extra,
+            local_sessions: config.my_id.is_some() && config.modes.local_sessions,
+            reconfig: config.reconfig_enabled.then_some(ReconfigRules {
+                standalone_enabled: config.standalone_enabled,
+                multi_address_enabled: config.multi_address_enabled,
+            }),
+            ..PrepOptions::default()
+        },
+        load: config.load.clone(),
+    }
+}

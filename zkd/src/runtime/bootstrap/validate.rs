@@ -1,0 +1,201 @@
+//! The validation that `zkd serve` runs before it starts, and that `zkd check` runs alone.
+//!
+//! Invariant: nothing here writes a file, takes a lock or opens a socket, so it is safe beside a
+//! running server. It does not replay the data and cannot know whether a port is in use.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use nix::unistd::{AccessFlags, access};
+
+use super::ServeError;
+use crate::config::{Config, MetricsProvider, canonical_host};
+use crate::ids::Zxid;
+use crate::quorum::View;
+use crate::runtime::driver::dynamic_config::MemberList;
+use crate::runtime::tls::{TlsReport, check_tls};
+use crate::storage::{Dir, Disk, LogReader, ReadOnlyDisk, RealDisk, StorageError, snapshot_names};
+
+/// Result of validating a configuration that a server can start with.
+#[derive(Clone, Debug)]
+pub struct ValidationReport {
+    /// Problems that do not stop the start.
+    pub warnings: Vec<String>,
+    /// The member list, the users and the certificates, as comment lines without secrets.
+    pub summary: String,
+}
+
+/// A configuration that has passed validation.
+pub(crate) struct ValidatedConfig {
+    /// The configuration with the member list applied.
+    pub(crate) config: Config,
+    pub(crate) members: MemberList,
+    pub(crate) view: View,
+    tls: TlsReport,
+}
+
+/// Validates `config` as [`serve`](crate::runtime::serve) does before it starts, without side effects.
+///
+/// # Errors
+/// The error that `serve` would return.
+pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
+    let ValidatedConfig {
+        config,
+        members,
+        tls,
+        ..
+    } = ValidatedConfig::new(config)?;
+    let list = &members.members;
+    let servers = list.member_lines().lines().map(str::to_owned).collect();
+    let title = format!(
+        "Member list (version {:x}) from {}",
+        list.version, members.source
+    );
+    let mut summary = String::new();
+    for (title, lines) in [
+        (title.as_str(), servers),
+        ("Users", config.user_lines()),
+        ("Certificates", tls.certificates),
+    ] {
+        if !lines.is_empty() {
+            let lines = lines.join("\n").replace(['\n', '\r'], "\n#   ");
+            write!(summary, "\n# {title}:\n#   {lines}\n")
+                .expect("writing to a String cannot fail");
+        }
+    }
+    let warnings = [members.warnings, tls.warnings, read_only_warnings(&config)].concat();
+    Ok(ValidationReport { warnings, summary })
+}
+
+impl ValidatedConfig {
+    pub(crate) fn new(config: &Config) -> Result<Self, ServeError> {
+        let members = MemberList::resolve(config).map_err(invalid)?;
+        let mut config = members.config();
+        if !config.is_distributed() {
+            // The only server of a list runs standalone, and then has no id.
+            config.my_id = None;
+        }
+        let view = View::new(members.members.clone())
+            .map_err(|error| invalid(format!("{}: {error}", members.source)))?;
+        if config.is_distributed() && !view.verifier().is_quorum(|_| true) {
+            return Err(invalid(format!(
+                "{}: these groups and weights allow no quorum even with all servers up; give \
+                 participants a weight above 0",
+                members.source
+            )));
+        }
+        if let Some(obstacle) = config.quorum_auth_problem() {
+            return Err(invalid(obstacle));
+        }
+        let tls = check_tls(&config).map_err(ServeError::from_tls)?;
+        validate_ports(&config)?;
+        validate_data(&config)?;
+        Ok(Self {
+            config,
+            members,
+            view,
+            tls,
+        })
+    }
+}
+
+fn invalid(message: String) -> ServeError {
+    ServeError { code: 2, message }
+}
+
+/// A port that the server opens: the key that sets it, its host (`None` is any) and its number.
+type Listener<'a> = (&'static str, Option<&'a str>, u16);
+
+/// Rejects two listeners of this server on one address and port.
+fn validate_ports(config: &Config) -> Result<(), ServeError> {
+    let listeners = listeners(config);
+    let address = |host: Option<&str>| {
+        let host = host.map(canonical_host);
+        host.filter(|host| host != "0.0.0.0")
+    };
+    for (index, &(key, host, port)) in listeners.iter().enumerate() {
+        let conflicts = |&&(other_key, other_host, other_port): &&Listener<'_>| {
+            let overlaps = address(host)
+                .zip(address(other_host))
+                .is_none_or(|(a, b)| a == b);
+            other_key != key && other_port == port && overlaps
+        };
+        if let Some((other, _, _)) = listeners[..index].iter().find(conflicts) {
+            return Err(ServeError {
+                code: 14,
+                message: format!(
+                    "{}: {other} and {key} both use port {port}; change one of them",
+                    config.file
+                ),
+            });
+        }
+    }
+    Ok(())
+}
+
+fn listeners(config: &Config) -> Vec<Listener<'_>> {
+    let (admin, tls) = (&config.admin, &config.tls);
+    let has_metrics = admin.metrics == MetricsProvider::Prometheus;
+    let optional = [
+        (
+            "clientPort",
+            config.client_port_address.as_deref(),
+            config.client_port,
+        ),
+        (
+            "secureClientPort",
+            tls.client_port_address.as_deref(),
+            tls.client_port,
+        ),
+        (
+            "admin.serverPort",
+            Some(&admin.address),
+            admin.enabled.then_some(admin.port),
+        ),
+        (
+            "metricsProvider.httpPort",
+            Some(&admin.metrics_address),
+            has_metrics.then_some(admin.metrics_port),
+        ),
+    ];
+    let open = optional.into_iter();
+    let open = open.filter_map(|(key, host, port)| Some((key, host, port?)));
+    let mut listeners: Vec<Listener<'_>> = open.collect();
+    for address in config.my_spec().iter().flat_map(|own| &own.addresses) {
+        let host = Some(address.host.as_str()).filter(|_| !config.quorum_listen_on_all_ips);
+        listeners.push(("the quorum port", host, address.quorum_port));
+        listeners.push(("the election port", host, address.election_port));
+    }
+    listeners
+}
+
+/// Warns about data directories from which the server can start, but to which it cannot write.
+fn read_only_warnings(config: &Config) -> Vec<String> {
+    let directories = [&config.data_dir, &config.data_log_dir].map(|dir| dir.join("version-2"));
+    let directories = BTreeSet::from(directories).into_iter();
+    let read_only =
+        directories.filter(|dir| dir.exists() && access(dir, AccessFlags::W_OK).is_err());
+    let advice = "not writable by this user; the server would stop when it creates a file there";
+    let warnings = read_only.map(|dir| format!("{}: {advice}", dir.display()));
+    warnings.collect()
+}
+
+/// Rejects unusable data directories, and transaction logs that have no snapshot.
+fn validate_data(config: &Config) -> Result<(), StorageError> {
+    let (data, logs) = (&config.data_dir, &config.data_log_dir);
+    RealDisk::validate(data, logs, config.datadir_autocreate)?;
+    let disk = ReadOnlyDisk::new(&data.join("version-2"), &logs.join("version-2"));
+    // A directory that does not exist yet has no files.
+    let has_snapshot = snapshot_names(&disk).is_ok_and(|names| !names.is_empty());
+    if has_snapshot || config.snapshot_trust_empty {
+        return Ok(());
+    }
+    match LogReader::new(&disk, Zxid::ZERO).and_then(|mut logs| logs.next_record()) {
+        Ok(Some(_)) => Err(StorageError::NoSnapshot {
+            path: disk.path(Dir::Snap, ""),
+            what: "No snapshot found, but there are log entries".to_owned(),
+        }),
+        // Recovery reports a corrupt log.
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,563 @@
+//! The event loop that drives the peer: it feeds inputs in and executes each `Ready` through
+//! [`dispatch`]. It makes no protocol decisions.
+
+pub(crate) mod dynamic_config;
+pub(crate) mod metrics;
+pub(crate) mod oracle;
+mod reconfig;
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant as StdInstant};
+
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+
+use hashbrown::HashMap;
+
+use crate::config::{Config, ServerAddress};
+use crate::event::{PeerEvent, ServerState};
+use crate::ids::{ServerId, SessionId, Zxid};
+use crate::peer::dispatch::{self, Driver, InFlight};
+use crate::peer::{Control, Envelope, Input, PeerConfig, QuorumPeer, RestoreState, StartServing};
+use crate::pipeline::{Delivery, Submit, ZkServer};
+use crate::prng::Prng;
+use crate::quorum::Views;
+use crate::status::{LeaderStatus, ZabPhase};
+use crate::storage::{RecoveredData, StorageError};
+use crate::time::Instant;
+use crate::zab::learner::LearnerKind;
+use crate::zab::{BatchId, Outgoing, Write};
+
+use super::os::clock;
+pub(super) use super::storage::inline_sync::policy::InlineSyncPolicy;
+
+use self::metrics::DriverMetrics;
+use super::client_port::wakeup_limiter::WakeupLimiter;
+use super::election_port::ElectionPort;
+use super::event_log::EventLog;
+use super::net::BoundPort;
+use super::quorum_port::QuorumLinks;
+use super::storage::{Job, StorageThread};
+
+/// Maximum number of inputs processed in one loop iteration before the `Ready` is executed.
+const INPUT_BATCH_MAX: usize = 512;
+/// A timer that fires this late means that the process was stalled (stopped, swapped out or starved
+/// of CPU). The sockets are then read before the timeout is processed.
+const STALL_THRESHOLD: Duration = Duration::from_millis(40);
+/// Time allowed for reading the sockets after a stall.
+const STALL_GRACE: Duration = Duration::from_millis(10);
+
+/// Maximum time that a stopping server waits for pending disk writes while learners keep it busy.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time for connections to flush their responses at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Message to the driver's event loop.
+pub(super) enum DriverInput {
+    /// Input for the peer.
+    Peer(Input),
+    /// Input for the peer from another server. The permit accounts for it in the sender's share of
+    /// the queue.
+    PeerWithPermit(Input, OwnedSemaphorePermit),
+    /// Writes and `sync` requests of one client connection, with their submission time in
+    /// microseconds.
+    Submits(Vec<Submit>, u64),
+    /// Status request. If the flag is true, the response includes the session deadlines.
+    Status(bool, oneshot::Sender<PeerStatus>),
+    /// A restored database is on disk. Its zxid is sent to the requester.
+    Restored(Box<RecoveredData>, oneshot::Sender<Result<Zxid, String>>),
+    /// The quorum port was bound to a new address.
+    QuorumPort(BoundPort),
+    /// A disk operation failed.
+    StorageFailed(StorageError),
+    /// Finishes the work in flight and stops the server.
+    Shutdown,
+}
+
+/// Status information that only the driver can provide.
+#[derive(Clone, Debug)]
+pub(super) struct PeerStatus {
+    /// The server's state, as ZooKeeper names it.
+    pub(super) state: ServerState,
+    /// The current Zab phase.
+    pub(super) phase: ZabPhase,
+    /// When the server started serving clients.
+    pub(super) serving_since: Instant,
+    /// Leader statistics; `None` unless this server is the leader.
+    pub(super) leader: Option<LeaderStatus>,
+    /// The current leader, if known.
+    pub(super) leader_id: Option<ServerId>,
+    /// The follower that this observer is connected to.
+    pub(super) master: Option<ServerId>,
+    /// The progress of the last restore on this server.
+    pub(super) restore: Option<RestoreState>,
+    /// Expiry time of each session. Present only if requested and if this server tracks session
+    /// expiry.
+    pub(super) deadlines: Option<HashMap<SessionId, Instant>>,
+}
+
+/// Sends inputs to the driver. The queue is unbounded because every sender is bounded: a client
+/// connection by its outstanding requests, the storage thread by its batches in flight, and quorum
+/// and election connections by a permit per input ([`DriverSender::send_with_permit`]).
+#[derive(Clone)]
+pub(super) struct DriverSender(mpsc::UnboundedSender<DriverInput>);
+
+impl DriverSender {
+    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<DriverInput>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (Self(sender), receiver)
+    }
+
+    /// Sends an input to the peer. The input is dropped if the driver has stopped.
+    pub(super) fn send_input(&self, input: Input) {
+        let _ = self.0.send(DriverInput::Peer(input));
+    }
+
+    /// Sends an input to the peer. `permit` is released when the driver dequeues the input.
+    pub(super) fn send_with_permit(&self, input: Input, permit: OwnedSemaphorePermit) {
+        let _ = self.0.send(DriverInput::PeerWithPermit(input, permit));
+    }
+
+    pub(super) fn storage_failed(&self, error: StorageError) {
+        let _ = self.0.send(DriverInput::StorageFailed(error));
+    }
+
+    pub(super) fn restored(
+        &self,
+        recovered: RecoveredData,
+        reply: oneshot::Sender<Result<Zxid, String>>,
+    ) {
+        let _ = self
+            .0
+            .send(DriverInput::Restored(Box::new(recovered), reply));
+    }
+
+    pub(super) fn shutdown(&self) {
+        let _ = self.0.send(DriverInput::Shutdown);
+    }
+
+    /// Requests the peer's status, optionally with session deadlines. Returns `None` if the driver
+    /// has stopped.
+    pub(super) async fn status(&self, with_deadlines: bool) -> Option<PeerStatus> {
+        let (reply, response) = oneshot::channel();
+        self.0
+            .send(DriverInput::Status(with_deadlines, reply))
+            .ok()?;
+        response.await.ok()
+    }
+}
+
+/// Sends the requests of one connection to the driver as a single input.
+impl Extend<Submit> for &DriverSender {
+    fn extend<T: IntoIterator<Item = Submit>>(&mut self, submits: T) {
+        let submits = submits.into_iter().collect();
+        let now_us = clock::monotonic_us();
+        let _ = self.0.send(DriverInput::Submits(submits, now_us));
+    }
+}
+
+/// Exit code and reason with which the driver stopped.
+#[derive(Debug)]
+pub(super) struct Shutdown {
+    pub(super) code: i32,
+    pub(super) reason: String,
+}
+
+/// Kind of port on which this server accepts learners.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LearnerPort {
+    Quorum,
+    Master,
+}
+
+/// The runtime's event loop, which owns the peer and its I/O resources.
+pub(super) struct RuntimeDriver {
+    pub(super) peer: QuorumPeer,
+    pub(super) config: PeerConfig,
+    /// The configuration with the current member list.
+    pub(super) current_config: watch::Sender<Arc<Config>>,
+    /// The addresses on which this server listens for other servers.
+    pub(super) addresses: Vec<ServerAddress>,
+    pub(super) sender: DriverSender,
+    pub(super) server: Arc<ZkServer>,
+    pub(super) storage: StorageThread,
+    pub(super) links: Arc<QuorumLinks>,
+    /// The bound quorum port; `None` on a standalone server.
+    pub(super) quorum_port: Option<Arc<BoundPort>>,
+    /// The bound `observerMasterPort`, on which a follower accepts observers.
+    pub(super) master_port: Option<Arc<BoundPort>>,
+    /// The learner port that is currently listening, if any.
+    pub(super) open_port: Option<LearnerPort>,
+    pub(super) election: Option<ElectionPort>,
+    pub(super) event_log: EventLog,
+    pub(super) metrics: DriverMetrics,
+    pub(super) inline_sync: InlineSyncPolicy,
+    pub(super) wakeup_limiter: Arc<WakeupLimiter>,
+    pub(super) in_flight: InFlight,
+    /// When the server began to serve in its role.
+    pub(super) serving_since: Instant,
+    /// `leaderServes`.
+    pub(super) leader_serves: bool,
+}
+
+impl RuntimeDriver {
+    /// Starts the peer. The result must be passed to [`Self::run`].
+    pub(super) fn start(&mut self) -> Option<Shutdown> {
+        self.apply_stored_views();
+        self.peer.start(clock::now());
+        self.execute_ready()
+    }
+
+    /// Runs the event loop until the peer exits or a shutdown is requested.
+    pub(super) async fn run(
+        mut self,
+        mut shutdown: Option<Shutdown>,
+        mut inputs: mpsc::UnboundedReceiver<DriverInput>,
+    ) -> Shutdown {
+        let mut batch = Vec::with_capacity(INPUT_BATCH_MAX);
+        let mut stop_deadline = None;
+        // Resetting a timer wakes the runtime with a system call, so it is reset only when the
+        // deadline changes.
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut deadline = None;
+        while shutdown.is_none() {
+            let is_transferring = || {
+                self.peer
+                    .leading()
+                    .is_some_and(|leader| leader.step_down_reason().is_some())
+            };
+            if let Some(by) = stop_deadline
+                && (self.in_flight.is_empty() && !is_transferring() || StdInstant::now() >= by)
+            {
+                shutdown = Some(Shutdown {
+                    code: 0,
+                    reason: "shutdown requested".to_owned(),
+                });
+                break;
+            }
+            let before = std::mem::replace(&mut deadline, self.peer.poll_timeout());
+            if let Some(at) = deadline.filter(|_| deadline != before || timer.is_elapsed()) {
+                timer.as_mut().reset(clock::tokio_deadline(at));
+            }
+            tokio::select! {
+                biased;
+                received = inputs.recv_many(&mut batch, INPUT_BATCH_MAX) => {
+                    if received == 0 {
+                        break;
+                    }
+                }
+                () = &mut timer, if deadline.is_some() => self.catch_up_after_stall(deadline, &mut inputs, &mut batch).await,
+            }
+            self.metrics
+                .record_queue_size(batch.len(), self.peer.state());
+            for input in batch.drain(..) {
+                // A stopping server accepts no new requests; otherwise a busy one would never stop.
+                if stop_deadline.is_some() && matches!(input, DriverInput::Submits(..)) {
+                    continue;
+                }
+                match self.handle_input(input) {
+                    InputOutcome::Continue => {}
+                    InputOutcome::BeginStop => {
+                        stop_deadline = Some(StdInstant::now() + STOP_TIMEOUT)
+                    }
+                    InputOutcome::Exit(why) => shutdown = Some(why),
+                }
+            }
+            if shutdown.is_none() {
+                self.fire_due_timeout();
+                shutdown = self.execute_ready();
+            }
+        }
+        let shutdown = shutdown.unwrap_or(Shutdown {
+            code: 1,
+            reason: "the driver's input channel closed".to_owned(),
+        });
+        self.shut_down(&shutdown).await;
+        shutdown
+    }
+
+    async fn shut_down(self, shutdown: &Shutdown) {
+        let Self {
+            server,
+            storage,
+            event_log: mut feed,
+            ..
+        } = self;
+        server.stop_serving(ServerState::Looking);
+        // Flush the ready responses before the process exits, unless a client does not read them.
+        let flush = async {
+            // Also flush the last commits and the vote of a leader that has transferred leadership.
+            tokio::task::yield_now().await;
+            while server.stats().connections > 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, flush).await;
+        storage.stop();
+        feed.emit(PeerEvent::Stopping {
+            reason: shutdown.reason.clone(),
+            code: shutdown.code,
+        });
+    }
+
+    /// After a process stall, collects the inputs that arrived meanwhile, so that they are
+    /// processed before the timeout.
+    async fn catch_up_after_stall(
+        &mut self,
+        deadline: Option<Instant>,
+        inputs: &mut mpsc::UnboundedReceiver<DriverInput>,
+        batch: &mut Vec<DriverInput>,
+    ) {
+        let Some(deadline) = deadline else { return };
+        let late = clock::now().instant.ms_since(deadline);
+        if u128::from(late) >= STALL_THRESHOLD.as_millis() {
+            self.metrics.record_stall(late);
+            tracing::warn!(
+                late_ms = late,
+                "this process was stalled; reading the sockets before checking timeouts"
+            );
+            tokio::time::sleep(STALL_GRACE).await;
+            // The pings of many idle clients may be queued in the wake-up limiter.
+            self.wakeup_limiter.wait().await;
+            while batch.len() < INPUT_BATCH_MAX
+                && let Ok(input) = inputs.try_recv()
+            {
+                batch.push(input);
+            }
+        }
+    }
+
+    fn fire_due_timeout(&mut self) {
+        let now = clock::now();
+        if self.peer.poll_timeout().is_some_and(|at| at <= now.instant) {
+            self.peer.step(now, Input::Timeout);
+        }
+    }
+
+    fn handle_input(&mut self, input: DriverInput) -> InputOutcome {
+        match input {
+            DriverInput::Peer(input) => self.step(input),
+            DriverInput::PeerWithPermit(input, permit) => {
+                drop(permit);
+                self.step(input);
+            }
+            DriverInput::Submits(submits, submitted_us) => {
+                self.inline_sync.record_submits(submits.len());
+                let dequeued = self.metrics.record_submits(submitted_us, &submits);
+                let now = clock::now();
+                for submit in submits {
+                    self.peer.step(now, submit.into());
+                }
+                self.metrics.record_prepared(&dequeued, self.peer.state());
+            }
+            DriverInput::Status(with_deadlines, reply) => {
+                let _ = reply.send(self.status(with_deadlines));
+            }
+            DriverInput::Restored(recovered, reply) => {
+                let zxid = recovered.last_zxid;
+                self.peer.restore(clock::now(), *recovered);
+                let _ = reply.send(Ok(zxid));
+            }
+            DriverInput::StorageFailed(error) => {
+                tracing::error!(%error, "Severe unrecoverable error: a disk operation failed; stopping the server");
+                self.metrics.record_failure();
+                return InputOutcome::Exit(Shutdown {
+                    code: 3,
+                    reason: error.to_string(),
+                });
+            }
+            DriverInput::QuorumPort(port) => {
+                let port = self.quorum_port.insert(Arc::new(port));
+                if self.open_port == Some(LearnerPort::Quorum) {
+                    self.links.open_port(port);
+                }
+            }
+            DriverInput::Shutdown => {
+                self.step(Input::HandOver);
+                return InputOutcome::BeginStop;
+            }
+        }
+        InputOutcome::Continue
+    }
+
+    fn step(&mut self, input: Input) {
+        dispatch::release(self, &input);
+        self.metrics.record_input(&input);
+        self.peer.step(clock::now(), input);
+    }
+
+    /// Executes the peer's pending `Ready`.
+    fn execute_ready(&mut self) -> Option<Shutdown> {
+        let ready = self.peer.ready();
+        let state = self.peer.state();
+        self.metrics.record_ready(&ready, state, clock::now());
+        for address in self.open_or_close_quorum_port() {
+            self.event_log.emit(PeerEvent::Listening {
+                port: "quorum".to_owned(),
+                address: address.to_string(),
+            });
+        }
+        dispatch::execute(self, ready).map(|(code, reason)| Shutdown { code, reason })
+    }
+
+    fn apply(&self, deliveries: &[Delivery]) {
+        if !deliveries.is_empty() {
+            let begin_us = clock::monotonic_us();
+            self.server.apply(deliveries, clock::now());
+            self.metrics.record_applied(deliveries, begin_us);
+        }
+    }
+
+    /// Opens or closes the learner port to match the role, and returns the addresses of a newly
+    /// opened quorum port. A leader opens its port before it announces itself. Other servers keep
+    /// theirs closed, so that a learner's connection attempt fails at once.
+    fn open_or_close_quorum_port(&mut self) -> Vec<SocketAddr> {
+        let wanted = if self.peer.accepts_learners() {
+            Some(LearnerPort::Quorum)
+        } else {
+            self.peer.accepts_observers().then_some(LearnerPort::Master)
+        };
+        if wanted == std::mem::replace(&mut self.open_port, wanted) {
+            return Vec::new();
+        }
+        self.links.close_port();
+        match (wanted, &self.quorum_port, &self.master_port) {
+            (Some(LearnerPort::Quorum), Some(reserved), _) => {
+                return self.links.open_port(reserved);
+            }
+            (Some(LearnerPort::Master), _, Some(reserved)) => {
+                let addresses = self.links.open_port(reserved);
+                tracing::info!(?addresses, "accepting observers on observerMasterPort");
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    /// Returns a random delay for an observer, so that not all observers connect to a new leader at
+    /// once.
+    fn connect_delay(&self) -> Duration {
+        let is_observer = self.peer.state() == ServerState::Observing;
+        let max_ms = if is_observer {
+            self.config.delay_max_ms(LearnerKind::Observer)
+        } else {
+            0
+        };
+        let mut prng = Prng::new(clock::monotonic_us());
+        Duration::from_millis(prng.below(max_ms + 1))
+    }
+
+    fn status(&self, with_deadlines: bool) -> PeerStatus {
+        let sessions = self.peer.sessions().filter(|_| with_deadlines);
+        PeerStatus {
+            deadlines: sessions.map(|sessions| sessions.deadlines().collect()),
+            state: self.peer.state(),
+            phase: super::status_source::parse_phase(self.peer.zab_state()),
+            serving_since: self.serving_since,
+            leader_id: self.peer.leader(),
+            master: self.peer.master(),
+            restore: self.peer.restore_state(),
+            leader: self.peer.leading().map(|leader| LeaderStatus {
+                uptime_ms: clock::now().instant.ms_since(self.serving_since),
+                proposal_sizes: self.metrics.proposal_sizes(),
+                ..super::status_source::leader_status(leader)
+            }),
+        }
+    }
+}
+
+impl Driver for RuntimeDriver {
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.in_flight
+    }
+
+    fn adopt(&mut self, views: Views) {
+        // The inherent method in `membership`.
+        Self::apply_views(self, views);
+    }
+
+    fn control(&mut self, control: Control) {
+        match control {
+            Control::ConnectLeader(link, leader) | Control::ConnectMaster(link, leader) => {
+                let config = self.current_config.borrow().clone();
+                let Some(spec) = config.servers.server(leader) else {
+                    tracing::warn!(%leader, "the elected leader is not a member");
+                    return;
+                };
+                let at = super::bootstrap::listeners::endpoints(spec, |at| match control {
+                    Control::ConnectMaster(..) => config.modes.observer_master_port,
+                    _ => at.quorum_port,
+                });
+                let budget = Duration::from_millis(self.config.connect_limit_ms());
+                self.links
+                    .dial(link, leader, at, budget, self.connect_delay());
+            }
+            Control::CloseLeader(link) | Control::CloseLearner(link) => self.links.close(link),
+            Control::Reload(mark) => self.storage.push(Job::Reload(mark)),
+            Control::ReadTxns {
+                link,
+                after,
+                until,
+                bytes_max,
+            } => self.storage.read_txns(link, after, until, bytes_max),
+        }
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        match envelope {
+            Envelope::Election(to, notification) => {
+                if let Some(election) = &self.election {
+                    election.send(to, &notification);
+                }
+            }
+            Envelope::Learner(link, outgoing) => self.links.send(link, &outgoing),
+            Envelope::Leader(link, packet) => self.links.send(link, &Outgoing::Packet(packet)),
+        }
+    }
+
+    fn store(&mut self, writes: Vec<Write>, mark: BatchId) {
+        let earlier = self.in_flight.len() - 1;
+        let received = self.server.stats().packets_received;
+        let is_uncontended =
+            self.inline_sync
+                .record_batch(&writes, earlier, received, clock::monotonic_us());
+        let job = Job::Batch(writes, mark, StdInstant::now());
+        if is_uncontended {
+            self.storage.queue.push_inline(job);
+        } else {
+            self.storage.push(job);
+        }
+    }
+
+    fn deliver(&mut self, deliveries: &[Delivery]) {
+        self.metrics.record_proposed();
+        self.apply(deliveries);
+    }
+
+    fn replay(&mut self, deliveries: &[Delivery]) {
+        self.apply(deliveries);
+    }
+
+    fn serve(&mut self, serving: StartServing) {
+        serving.execute(&self.server, self.leader_serves);
+        self.serving_since = clock::now().instant;
+        if let Some(election) = &self.election {
+            election.stop_redialing();
+        }
+    }
+
+    fn report(&mut self, event: PeerEvent) {
+        if let Some(leader) = self.peer.leading() {
+            self.metrics.record_learner_sync(&event, leader);
+        }
+        self.event_log.emit(event);
+    }
+}
+
+/// What the event loop does after an input.
+enum InputOutcome {
+    Continue,
+    BeginStop,
+    Exit(Shutdown),
+}

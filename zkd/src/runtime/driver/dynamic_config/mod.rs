@@ -1,0 +1,318 @@
+//! Which file holds the member list, and how a reconfiguration is stored.
+//!
+//! The rule is Apache ZooKeeper's: the list is the one in `zoo.cfg`, or in the dynamic file that
+//! `zoo.cfg` names. A reconfiguration writes a new dynamic file and points `zoo.cfg` to it. Other
+//! `zoo.cfg.dynamic.*` files are leftovers and never decide the list.
+//!
+//! If `zoo.cfg` cannot be rewritten, Apache forgets the reconfiguration, and servers that restart
+//! with the old list can form a second quorum. zkd stores the list in a [`StateFile`] in `dataDir`
+//! instead and behaves as if `zoo.cfg` had been rewritten: the stored list applies until the
+//! operator edits the configured list or turns `reconfigEnabled` off.
+//!
+//! Counterpart: `QuorumPeerConfig.parse`, `QuorumPeer.setQuorumVerifier`,
+//! `QuorumPeer.setLastSeenQuorumVerifier`.
+
+mod migration;
+mod paths;
+mod state_file;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use tracing::{info, warn};
+
+use self::paths::{NEXT_SUFFIX, beside_config, in_data_dir, read_list};
+use self::state_file::StateFile;
+pub(crate) use self::store::store;
+use crate::config::{Config, Membership};
+use crate::ids::Zxid;
+use crate::jute::{Reader, Record};
+use crate::quorum::View;
+use crate::record::opcode::OpCode;
+use crate::record::txn::TxnHeader;
+use crate::storage::{LogReader, ReadOnlyDisk, StorageError};
+
+/// The member list that a server starts with, and where it came from.
+#[derive(Debug)]
+pub(crate) struct MemberList {
+    /// The list in effect.
+    pub(crate) members: Membership,
+    /// A reconfiguration that was proposed and is not known to be committed.
+    pub(crate) next: Option<View>,
+    /// The file that holds the list, for messages.
+    pub(crate) source: String,
+    /// What the operator should know, such as a list that is ignored.
+    pub(crate) warnings: Vec<String>,
+    /// The configuration as it was loaded.
+    configured: Config,
+    origin: Origin,
+}
+
+/// How the list in effect relates to the list that the server stored last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// The configured list applies, and no stored list contradicts it.
+    Configured,
+    /// The configured list applies, and what is stored in `dataDir` is obsolete.
+    Superseding,
+    /// The stored list applies, because `zoo.cfg` could not be pointed to it.
+    Stored,
+    /// A list applies that an earlier release stored without pointing `zoo.cfg` to it.
+    Migrated,
+}
+
+impl MemberList {
+    /// Determines the member list for `config` as it was loaded. Writes and logs nothing.
+    ///
+    /// # Errors
+    /// If the stored list is unreadable or ambiguous, or the data belong to another ensemble.
+    pub(crate) fn resolve(config: &Config) -> Result<Self, String> {
+        let mut list = Self {
+            members: config.servers.clone(),
+            next: None,
+            source: configured_source(config),
+            warnings: Vec::new(),
+            configured: config.clone(),
+            origin: Origin::Configured,
+        };
+        if !config.reconfig_enabled || !config.is_distributed() {
+            migration::reject_outdated_pointer(config)?;
+            list.ignore_stored_lists();
+            return Ok(list);
+        }
+        if let Some(last) = migration::last_list(config)? {
+            list.migrate(&last)?;
+        } else if let Some(state) = StateFile::read(config)? {
+            list.compare_with(&state)?;
+        }
+        list.warn_of_leftover();
+        list.read_next();
+        Ok(list)
+    }
+
+    /// Returns the configuration with this list applied. A server that is not in the list keeps
+    /// the configured one, which has its own addresses.
+    pub(crate) fn config(&self) -> Config {
+        let configured = &self.configured;
+        let applied = (self.members != configured.servers)
+            .then(|| configured.clone().with_members(self.members.clone()).ok());
+        applied.flatten().unwrap_or_else(|| configured.clone())
+    }
+
+    /// Logs the list's source and the warnings, and updates the files so that the next start finds
+    /// the same list. The caller must hold the lock on the data directory.
+    ///
+    /// # Errors
+    /// If the list cannot be stored anywhere.
+    pub(crate) fn log_and_persist(&self) -> Result<(), StorageError> {
+        let config = &self.configured;
+        for warning in &self.warnings {
+            warn!("{warning}");
+        }
+        if config.is_distributed() {
+            let version = self.members.version;
+            info!(
+                "using the member list in {} (version {version:x})",
+                self.source
+            );
+        }
+        match self.origin {
+            Origin::Configured => {}
+            Origin::Superseding => store::remove_stored_list(config),
+            Origin::Stored | Origin::Migrated => {
+                let next = self.next.as_ref().map(View::members);
+                store(config, Some(&self.members), next)?;
+            }
+        }
+        migration::finish(config, self.origin == Origin::Configured);
+        Ok(())
+    }
+
+    /// Keeps the configured list of a server without `reconfigEnabled`, and warns if that undoes a
+    /// reconfiguration.
+    fn ignore_stored_lists(&mut self) {
+        let config = &self.configured;
+        let state = || Some(StateFile::read(config).ok()??.members);
+        let last = migration::last_list(config).ok().flatten().or_else(state);
+        let Some(last) = last else {
+            self.warn_of_leftover();
+            return;
+        };
+        self.supersede(&last, "reconfiguration is disabled");
+    }
+
+    /// Decides between the configured list and the one that this server stored last.
+    fn compare_with(&mut self, state: &StateFile) -> Result<(), String> {
+        let config = &self.configured;
+        if state.applies_to(&config.servers) {
+            self.adopt(
+                state.members.clone(),
+                &StateFile::path(config),
+                Origin::Stored,
+            );
+            return Ok(());
+        }
+        reject_foreign_data(config, &state.members, &state.earlier)?;
+        if state.members.version < config.servers.version {
+            // The configuration is ahead, for example because Apache ZooKeeper ran in between.
+            self.origin = Origin::Superseding;
+        } else if state.members.version > config.servers.version
+            || !state.members.has_same_servers(&config.servers)
+        {
+            self.supersede(&state.members, "the configuration was changed since");
+        }
+        Ok(())
+    }
+
+    /// Finds the list in the files of a release that always used the newest dynamic file.
+    fn migrate(&mut self, last: &Membership) -> Result<(), String> {
+        let config = &self.configured;
+        reject_foreign_data(config, last, &migration::earlier_lists(config))?;
+        match migration::newer_file_with(config, last)? {
+            Some((members, path)) => self.adopt(members, &path, Origin::Migrated),
+            None if last.has_same_servers(&config.servers) => {}
+            None => self.supersede(last, "the configuration was changed since"),
+        }
+        Ok(())
+    }
+
+    fn adopt(&mut self, members: Membership, path: &Path, origin: Origin) {
+        self.members = members.with_addresses_of(&self.configured.servers);
+        self.origin = origin;
+        let configured = std::mem::replace(&mut self.source, path.display().to_string());
+        let is_member = |id| self.members.server(id).is_some();
+        // The configuration of a server that is not a member differs by its own line.
+        if self.configured.my_id.is_none_or(is_member)
+            && !self.members.has_same_servers(&self.configured.servers)
+        {
+            self.warnings.push(format!(
+                "the member list in {configured} is out of date; using the reconfigured list in \
+                 {}. To set the list by hand, remove the files zoo.cfg.dynamic.* from dataDir",
+                self.source
+            ));
+        }
+    }
+
+    /// Keeps the configured list although this server last used `last`.
+    fn supersede(&mut self, last: &Membership, reason: &str) {
+        self.origin = Origin::Superseding;
+        if !last.has_same_servers(&self.members) {
+            self.warnings.push(format!(
+                "using the member list in {} because {reason}, but this server last used a \
+                 different list: {}. Servers with different lists can elect two leaders; if the \
+                 change is not intended, stop this server and configure that list",
+                self.source,
+                last.member_lines().trim_end().replace('\n', " ")
+            ));
+        }
+    }
+
+    /// Names the newest dynamic file if it has a higher version and other servers than this list.
+    fn warn_of_leftover(&mut self) {
+        let newest = paths::versioned_files(&self.configured).pop();
+        let Some((_, path)) = newest.filter(|(version, _)| *version > self.members.version) else {
+            return;
+        };
+        let leftover = read_list(&path).ok().flatten();
+        if leftover.is_none_or(|leftover| !leftover.has_same_servers(&self.members)) {
+            self.warnings.push(format!(
+                "ignoring {}: the member list is the one in {}. Remove the file if it is a \
+                 leftover, or name it in dynamicConfigFile if it is the current list",
+                path.display(),
+                self.source
+            ));
+        }
+    }
+
+    /// Reads the pending reconfiguration. As in Apache, a list in `zoo.cfg` itself has none.
+    fn read_next(&mut self) {
+        let config = &self.configured;
+        let (beside, stored) = (
+            beside_config(config, NEXT_SUFFIX),
+            in_data_dir(config, NEXT_SUFFIX),
+        );
+        let is_dynamic = config.dynamic_config_file.is_some();
+        let candidates: Vec<PathBuf> = match self.origin {
+            Origin::Stored => vec![stored],
+            Origin::Migrated => vec![stored, beside],
+            Origin::Configured if is_dynamic => vec![stored, beside],
+            Origin::Superseding if is_dynamic => vec![beside],
+            Origin::Configured | Origin::Superseding => Vec::new(),
+        };
+        for path in candidates {
+            let newest = self
+                .next
+                .as_ref()
+                .map_or(self.members.version, View::version);
+            match read_list(&path) {
+                Ok(Some(next)) if next.version <= newest => {}
+                Ok(Some(next)) if is_other_txn(config, Zxid(next.version)) => {
+                    self.warnings.push(format!(
+                        "ignoring {}: transaction 0x{:x} is not a reconfiguration",
+                        path.display(),
+                        next.version
+                    ));
+                }
+                Ok(Some(next)) => self.next = View::new(next).ok(),
+                Ok(None) => {}
+                Err(error) => self.warnings.push(format!("ignoring {error}")),
+            }
+        }
+    }
+}
+
+/// Describes where the configured list comes from, for messages.
+fn configured_source(config: &Config) -> String {
+    match &config.dynamic_config_file {
+        Some(path) => path.display().to_string(),
+        None if Path::new(&config.file).exists() => config.file.clone(),
+        None => "ZOO_SERVERS".to_owned(),
+    }
+}
+
+/// Returns true if the transaction log has a transaction `zxid` that is not a reconfiguration. The
+/// version of a list is the zxid of its transaction, so such a list is from another history.
+fn is_other_txn(config: &Config, zxid: Zxid) -> bool {
+    let logs = config.data_log_dir.join("version-2");
+    let reader = LogReader::new(&ReadOnlyDisk::new(&logs, &logs), zxid);
+    let Ok(Some(record)) = reader.and_then(|mut reader| reader.next_record()) else {
+        return false;
+    };
+    let header = TxnHeader::decode(&mut Reader::new(&record.txn));
+    record.zxid == zxid && header.is_ok_and(|header| header.kind != OpCode::Reconfig.code())
+}
+
+/// Rejects data whose member lists (`last` and `earlier`) share no address with any list in the
+/// configuration directory. Such data would be discarded, or would replace the ensemble's.
+fn reject_foreign_data(
+    config: &Config,
+    last: &Membership,
+    earlier: &[Membership],
+) -> Result<(), String> {
+    let configured = paths::lists_beside_config(config);
+    let configured = configured.iter().chain([&config.servers]);
+    let ours: Vec<String> = configured.flat_map(quorum_addresses).collect();
+    let mut theirs = earlier.iter().chain([last]).flat_map(quorum_addresses);
+    let last: Vec<String> = quorum_addresses(last).collect();
+    if last.is_empty() || theirs.any(|address| ours.contains(&address)) {
+        return Ok(());
+    }
+    Err(format!(
+        "{}: the data belong to another ensemble, with servers at {}; {} names none of them. If \
+         the data or the servers were moved on purpose, remove the files zoo.cfg.dynamic.* from \
+         that directory",
+        config.data_dir.display(),
+        last.join(", "),
+        configured_source(config)
+    ))
+}
+
+fn quorum_addresses(members: &Membership) -> impl Iterator<Item = String> {
+    let servers = members.servers.values();
+    servers
+        .flat_map(|server| &server.addresses)
+        .filter(|at| at.host != "0.0.0.0")
+        .map(|at| format!("{}:{}", at.host, at.quorum_port))
+}

@@ -1,0 +1,327 @@
+//! Records metrics from the peer's inputs and outputs: proposals, commits, their sizes and
+//! latencies.
+//!
+//! This module only observes, and never affects the peer. Counterparts: the counters in `Leader`,
+//! `Follower` and `CommitProcessor`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::event::{PeerEvent, ServerState, SyncMode};
+use crate::ids::Zxid;
+use crate::jute::{Reader, Record};
+use crate::metrics::{AckMeter, Metrics};
+use crate::peer::{Input, Ready};
+use crate::pipeline::{Delivery, Submit};
+use crate::record::opcode::OpCode;
+use crate::record::quorum::{LearnerInfo, packet};
+use crate::record::txn::TxnHeader;
+use crate::time::Now;
+use crate::zab::leader::Leader;
+use crate::zab::{BatchId, Write};
+
+use crate::runtime::os::clock;
+
+/// Recorder of the metrics that derive from the peer's inputs and outputs.
+#[derive(Debug)]
+pub(crate) struct DriverMetrics {
+    metrics: Arc<Metrics>,
+    /// This leader's uncommitted proposals: zxid, and proposal time in microseconds.
+    proposed: VecDeque<(Zxid, u64)>,
+    /// Sizes in bytes of the last, the smallest and the largest proposal of this epoch.
+    proposal_sizes: Option<[u64; 3]>,
+    /// Batches with transactions that are not yet durable.
+    pending_batches: VecDeque<PendingBatch>,
+    /// When the dispatch of the current proposals started, in microseconds.
+    proposing_since_us: Option<u64>,
+    /// Learners that this leader is synchronizing, with the synchronization mode.
+    syncing: Vec<(i64, SyncMode)>,
+    acks: AckMeter,
+}
+
+/// Batch that was submitted to storage and is not yet durable.
+#[derive(Debug)]
+struct PendingBatch {
+    batch_id: BatchId,
+    txns: u64,
+    since_us: u64,
+    /// On a follower, the timestamp of the batch's last transaction, by the leader's clock.
+    txn_time_ms: Option<i64>,
+}
+
+/// Statistics of one connection's requests, taken when the driver dequeues them.
+#[derive(Debug)]
+pub(crate) struct DequeuedRequests {
+    requests: u64,
+    session_closes: u64,
+    begin_us: u64,
+}
+
+impl DriverMetrics {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
+        Self {
+            metrics,
+            proposed: VecDeque::new(),
+            proposal_sizes: None,
+            pending_batches: VecDeque::new(),
+            proposing_since_us: None,
+            syncing: Vec::new(),
+            acks: AckMeter::default(),
+        }
+    }
+
+    /// Returns the sizes in bytes of the last, the smallest and the largest proposal, if there was
+    /// one.
+    pub(crate) fn proposal_sizes(&self) -> Option<[u64; 3]> {
+        self.proposal_sizes
+    }
+
+    /// Records the number of inputs dequeued in one iteration of the event loop.
+    pub(crate) fn record_queue_size(&self, count: usize, state: ServerState) {
+        let size = match state {
+            ServerState::Following | ServerState::Observing => {
+                &self.metrics.learner_request_processor_queue_size
+            }
+            _ => &self.metrics.prep_processor_queue_size,
+        };
+        size.record(count as u64);
+    }
+
+    /// Records the queueing time of requests that were submitted at `submitted_us`.
+    pub(crate) fn record_submits(&self, submitted_us: u64, submits: &[Submit]) -> DequeuedRequests {
+        let begin_us = clock::monotonic_us();
+        let time = &self.metrics.prep_processor_queue_time_ms;
+        time.record_us(begin_us.saturating_sub(submitted_us));
+        let requests = submits.len() as u64;
+        self.metrics.prep_processor_request_queued.add(requests);
+        let is_close = |submit: &&Submit| matches!(submit, Submit::Request(request) if request.op == OpCode::CloseSession);
+        DequeuedRequests {
+            requests,
+            session_closes: submits.iter().filter(is_close).count() as u64,
+            begin_us,
+        }
+    }
+
+    /// Records the time taken to turn the requests into transactions or reject them. Does nothing
+    /// on a learner, which only forwards them.
+    pub(crate) fn record_prepared(&self, dequeued: &DequeuedRequests, state: ServerState) {
+        if matches!(state, ServerState::Leading | ServerState::Standalone) {
+            let took_us = clock::monotonic_us().saturating_sub(dequeued.begin_us);
+            let each_us = took_us / dequeued.requests.max(1);
+            self.metrics.prep_process_time.record_us(each_us);
+            if dequeued.session_closes > 0 {
+                let time = &self.metrics.close_session_prep_time;
+                time.record_us_times(each_us, dequeued.session_closes);
+            }
+        }
+    }
+
+    /// Records that the pending proposals have been passed to the learners and to storage.
+    pub(crate) fn record_proposed(&mut self) {
+        if let Some(since_us) = self.proposing_since_us.take() {
+            let took_us = clock::monotonic_us().saturating_sub(since_us);
+            self.metrics.proposal_process_time.record_us(took_us);
+        }
+    }
+
+    /// Records the time since `begin_us` that it took to apply committed transactions and respond.
+    pub(crate) fn record_applied(&self, applied: &[Delivery], begin_us: u64) {
+        let is_txn = |delivery: &&Delivery| matches!(delivery, Delivery::Txn(_));
+        let txns = applied.iter().filter(is_txn).count() as u64;
+        if txns == 0 {
+            return;
+        }
+        let took_us = clock::monotonic_us().saturating_sub(begin_us);
+        let metrics = &self.metrics;
+        metrics.request_commit_queued.add(txns);
+        metrics.commit_commit_proc_req_queued.record(txns);
+        let batch = &metrics.write_batch_time_in_commit_processor;
+        batch.record_us(took_us);
+        metrics.commit_process_time.record_us(took_us / txns);
+        let each = &metrics.write_final_proc_time_ms;
+        each.record_us_times(took_us / txns, txns);
+    }
+
+    /// Records how many learner synchronizations are in progress when the leader starts one.
+    pub(crate) fn record_learner_sync(&mut self, event: &PeerEvent, leader: &Leader) {
+        let PeerEvent::Sync { learner, mode, .. } = event else {
+            return;
+        };
+        let learners = leader.learners();
+        self.syncing.retain(|(sid, _)| {
+            let mut same = learners.iter();
+            sid != learner && same.any(|learner| learner.sid.0 == *sid && !learner.synced)
+        });
+        self.syncing.push((*learner, *mode));
+        let is_snap = |mode: &SyncMode| *mode == SyncMode::Snap;
+        let alike = |(_, other): &&(i64, SyncMode)| is_snap(other) == is_snap(mode);
+        let count = self.syncing.iter().filter(alike).count() as u64;
+        let counted = if is_snap(mode) {
+            &self.metrics.inflight_snap_count
+        } else {
+            &self.metrics.inflight_diff_count
+        };
+        counted.record(count);
+    }
+
+    /// Records a stall of the whole process.
+    pub(crate) fn record_stall(&self, ms: u64) {
+        self.metrics.jvm_pause_time_ms.record_us(ms * 1000);
+    }
+
+    /// Records an unrecoverable error.
+    pub(crate) fn record_failure(&self) {
+        self.metrics.unrecoverable_error_count.increment();
+    }
+
+    /// Records an input to the peer.
+    pub(crate) fn record_input(&mut self, input: &Input) {
+        match input {
+            Input::Wrote(mark) => self.record_batch_durable(*mark),
+            Input::LeaderPacket(_, packet) => match packet.kind {
+                packet::PROPOSAL => {
+                    self.metrics.learner_proposal_received_count.increment();
+                    if let Ok(header) = TxnHeader::decode(&mut Reader::new(
+                        packet.data.as_deref().unwrap_or_default(),
+                    )) {
+                        let took_us = since_us(header.time, clock::now());
+                        self.metrics.proposal_latency.record_us(took_us);
+                    }
+                }
+                packet::COMMIT => self.metrics.learner_commit_received_count.increment(),
+                _ => {}
+            },
+            Input::LearnerPacket(link, packet) => match packet.kind {
+                packet::ACK => self
+                    .acks
+                    .record_ack(*link, packet.zxid, clock::monotonic_us),
+                packet::REVALIDATE => self.metrics.revalidate_count.increment(),
+                packet::FOLLOWERINFO => {
+                    let data = packet.data.as_deref().unwrap_or_default();
+                    if let Ok(info) = LearnerInfo::decode(&mut Reader::new(data)) {
+                        self.acks.add_follower(*link, info.sid, &self.metrics);
+                    }
+                }
+                _ => {}
+            },
+            Input::LearnerClosed(link) => self.acks.remove_follower(*link),
+            _ => {}
+        }
+    }
+
+    /// Records the batches and commits of a `Ready`. `state` is the peer's state after producing
+    /// it.
+    pub(crate) fn record_ready(&mut self, ready: &Ready, state: ServerState, now: Now) {
+        for batch in &ready.batches {
+            let txns = batch.write.iter();
+            let txns = txns.filter(|write| matches!(write, Write::Txn(_))).count() as u64;
+            if txns > 0 {
+                self.record_batch_submitted(
+                    batch.mark,
+                    txns,
+                    last_txn_time_ms(&batch.write, state),
+                );
+                if matches!(state, ServerState::Leading | ServerState::Standalone) {
+                    self.metrics.outstanding_changes_queued.add(txns);
+                    self.proposing_since_us = self.pending_batches.back().map(|last| last.since_us);
+                }
+            }
+        }
+        if state == ServerState::Leading {
+            let now_us = clock::monotonic_us();
+            for write in ready.batches.iter().flat_map(|batch| &batch.write) {
+                if let Write::Txn(proposal) = write {
+                    self.metrics.proposal_count.increment();
+                    self.proposed.push_back((proposal.zxid, now_us));
+                    self.acks.record_proposal(proposal.zxid, now_us);
+                    self.record_proposal_size(proposal.txn.len() as u64);
+                }
+            }
+        } else {
+            self.proposed.clear();
+            self.proposal_sizes = None;
+        }
+        for delivery in &ready.deliver {
+            if let Delivery::Txn(record) = delivery {
+                self.record_commit(record.header.zxid, record.header.time, state, now);
+            }
+        }
+    }
+
+    fn record_batch_submitted(&mut self, batch_id: BatchId, txns: u64, txn_time_ms: Option<i64>) {
+        let waiting = self.pending_batches.iter().map(|batch| batch.txns).sum();
+        self.metrics.sync_processor_queue_size.record(waiting);
+        self.metrics.sync_processor_request_queued.add(txns);
+        self.pending_batches.push_back(PendingBatch {
+            batch_id,
+            txns,
+            since_us: clock::monotonic_us(),
+            txn_time_ms,
+        });
+    }
+
+    fn record_batch_durable(&mut self, batch_id: BatchId) {
+        let now = clock::now();
+        while let Some(batch) = self
+            .pending_batches
+            .pop_front_if(|batch| batch.batch_id <= batch_id)
+        {
+            let took_us = clock::monotonic_us().saturating_sub(batch.since_us);
+            let time = &self.metrics.sync_processor_queue_and_flush_time_ms;
+            time.record_us_times(took_us, batch.txns);
+            if let Some(txn_time_ms) = batch.txn_time_ms {
+                let time = &self.metrics.proposal_ack_creation_latency;
+                time.record_us(since_us(txn_time_ms, now));
+            }
+        }
+    }
+
+    fn record_proposal_size(&mut self, size: u64) {
+        let [_, min, max] = self.proposal_sizes.unwrap_or([size; 3]);
+        self.proposal_sizes = Some([size, min.min(size), max.max(size)]);
+    }
+
+    fn record_commit(&mut self, zxid: Zxid, time_ms: i64, state: ServerState, now: Now) {
+        if matches!(state, ServerState::Leading | ServerState::Standalone) {
+            self.metrics.outstanding_changes_removed.increment();
+        }
+        match state {
+            ServerState::Leading => {
+                self.metrics.commit_count.increment();
+                while let Some(&(proposed, at_us)) = self.proposed.front()
+                    && proposed <= zxid
+                {
+                    self.proposed.pop_front();
+                    if proposed == zxid {
+                        let took_us = clock::monotonic_us().saturating_sub(at_us);
+                        self.metrics.quorum_ack_latency.record_us(took_us);
+                    }
+                }
+            }
+            ServerState::Following | ServerState::Observing => {
+                // A commit is applied in the same step in which it arrives.
+                let took_us = since_us(time_ms, now);
+                self.metrics.propagation_latency.record_us(took_us);
+                self.metrics.commit_propagation_latency.record_us(took_us);
+            }
+            ServerState::Looking | ServerState::Standalone => {}
+        }
+    }
+}
+
+/// Returns the timestamp of the last transaction in a follower's batch; `None` in other states.
+fn last_txn_time_ms(writes: &[Write], state: ServerState) -> Option<i64> {
+    let last = writes.iter().rev().find_map(|write| match write {
+        Write::Txn(proposal) => Some(&proposal.txn),
+        _ => None,
+    });
+    let txn = last.filter(|_| state == ServerState::Following)?;
+    let header = TxnHeader::decode(&mut Reader::new(txn));
+    header.ok().map(|header| header.time)
+}
+
+/// Returns the microseconds since a transaction's timestamp, or 0 if clock skew between the two
+/// hosts puts the timestamp in the future.
+fn since_us(time_ms: i64, now: Now) -> u64 {
+    u64::try_from(now.wall_ms.saturating_sub(time_ms)).map_or(0, |ms| ms.saturating_mul(1000))
+}

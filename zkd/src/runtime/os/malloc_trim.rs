@@ -1,0 +1,88 @@
+//! Returns free heap memory to the system, for example after many clients have disconnected.
+//!
+//! glibc keeps freed memory that lies below a live allocation: 45 MiB after 10,000 sessions.
+//! `malloc_trim` briefly blocks other threads' allocations, so it is called only when it is likely
+//! to free much.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::memory_budget::MemoryBudget;
+use super::memory_monitor::private_rss_bytes;
+use crate::pipeline::ZkServer;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Minimum growth, in bytes, that justifies a trim.
+const TRIM_BYTES_MIN: u64 = 8 << 20;
+/// Approximate memory use of one connection.
+const CONNECTION_BYTES: u64 = 8 << 10;
+/// Memory that one session pins until it ends, because its allocation lies between connection
+/// buffers.
+const SESSION_BYTES: u64 = 2 << 10;
+
+/// Spawns a task that trims the heap when memory use grows beyond what the clients account for.
+pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
+    tokio::spawn(async move {
+        // The minimum since the last trim of the memory that clients do not account for.
+        let mut baseline = private_rss_bytes().unwrap_or(0);
+        let budget = MemoryBudget::from_config(&server.options().load);
+        let mut trim_again = false;
+        let unexplained = || {
+            let sessions = server.tree().read().sessions().len() as u64;
+            let needed = server.stats().connections * CONNECTION_BYTES
+                + sessions * SESSION_BYTES
+                + server.watches().lock().bytes() as u64;
+            private_rss_bytes().unwrap_or(0).saturating_sub(needed)
+        };
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let now = unexplained();
+            baseline = baseline.min(now);
+            let is_significant = now > baseline + TRIM_BYTES_MIN;
+            let has_grown =
+                is_significant && (now > baseline + baseline / 4 || !budget.is_below_soft_limit());
+            // Trim once more at the next check, because the memory may still have been in use.
+            if std::mem::replace(&mut trim_again, has_grown) || has_grown {
+                let _ = tokio::task::spawn_blocking(trim).await;
+                baseline = unexplained();
+            }
+        }
+    });
+}
+
+/// Returns the allocator's free pages to the system.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "only the C library provides this call")]
+pub(crate) fn trim() {
+    // SAFETY: the call takes no pointer, locks what it touches, and releases only free memory.
+    unsafe { nix::libc::malloc_trim(0) };
+}
+
+/// Trades some speed for less free memory held by the allocator.
+///
+/// - All threads that start later share one arena. Otherwise a tree that one thread loaded and
+///   another overwrites would occupy its memory twice.
+/// - Large blocks always get their own mapping. Otherwise the 1 MiB buffers of a log replay leave
+///   holes between large znodes that no later znode fits into.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "only the C library has this call")]
+pub(crate) fn limit_fragmentation() {
+    use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, M_TRIM_THRESHOLD, mallopt};
+    for (parameter, value) in [
+        (M_ARENA_MAX, 1),
+        (M_MMAP_THRESHOLD, 512 << 10),
+        // Setting the previous one stops glibc from raising this one from 128 KiB by itself.
+        (M_TRIM_THRESHOLD, 2 << 20),
+    ] {
+        // SAFETY: the call takes no pointer, and sets a parameter under the allocator's own lock.
+        unsafe { mallopt(parameter, value) };
+    }
+}
+
+/// Other C libraries return memory by themselves.
+#[cfg(not(target_env = "gnu"))]
+pub(crate) fn trim() {}
+
+/// Other C libraries have no such parameters.
+#[cfg(not(target_env = "gnu"))]
+pub(crate) fn limit_fragmentation() {}

@@ -1,0 +1,120 @@
+//! Divides the process's memory between the data tree and the buffers of replication.
+//!
+//! The data may grow to the soft limit. Every buffer whose size depends on a peer or a disk gets a
+//! fixed share of the *reserve*, the memory above that limit. The shares add up to well under the
+//! reserve; the rest is for buffers of constant size, requests in flight and the page cache.
+
+use crate::config::ThrottleConfig;
+
+use super::malloc_trim;
+use super::memory_limit;
+use super::memory_monitor::private_rss_bytes;
+
+const MIB: u64 = 1 << 20;
+/// The default reserve of a small container, where 10 % would not hold the constant buffers.
+const RESERVE_WANTED: u64 = 32 * MIB;
+/// The shares are never computed from less, or an ordinary burst of writes would close links.
+const RESERVE_MIN: u64 = 16 * MIB;
+/// Below this reserve, free memory that the allocator holds could exhaust it.
+const TIGHT_RESERVE: u64 = 512 * MIB;
+
+/// Memory limits of this process, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemoryBudget {
+    /// `memorySoftLimitBytes`, or its default if that is unset or 0.
+    pub(crate) soft_limit: u64,
+    reserve: u64,
+}
+
+impl MemoryBudget {
+    /// Returns the budget for this configuration and the limits that the process has now.
+    pub(crate) fn from_config(load: &ThrottleConfig) -> Self {
+        Self::new(memory_limit::process_limit(), load.memory_soft_limit_bytes)
+    }
+
+    pub(crate) fn new(available: u64, configured: Option<u64>) -> Self {
+        let default_reserve = (available / 10).max(RESERVE_WANTED.min(available / 4));
+        let soft_limit = configured.filter(|&bytes| bytes != 0);
+        let soft_limit = soft_limit.unwrap_or(available - default_reserve);
+        let reserve = available.saturating_sub(soft_limit).min(soft_limit / 3);
+        Self {
+            soft_limit,
+            reserve: reserve.max(RESERVE_MIN),
+        }
+    }
+
+    /// Configures the allocator. Call it before any thread is started.
+    pub(crate) fn configure_allocator(self) {
+        if self.reserve < TIGHT_RESERVE {
+            malloc_trim::limit_fragmentation();
+        }
+    }
+
+    /// Bytes of transactions that may be read from the log files at once, as for a DIFF.
+    pub(crate) fn log_read_max(self) -> u64 {
+        self.reserve / 8
+    }
+
+    /// Bytes that may wait in memory on all quorum links together; the rest waits on disk.
+    pub(crate) fn send_queues_max(self) -> usize {
+        self.share(8)
+    }
+
+    /// Bytes that may pile up on one link while the disk is too slow to take them.
+    pub(crate) fn unspilled_max(self) -> usize {
+        self.share(2)
+    }
+
+    /// Bytes received on one link that may wait for the event loop.
+    pub(crate) fn link_input_max(self) -> usize {
+        self.share(16).min(16 << 20)
+    }
+
+    /// Bytes of transactions that may wait for the disk before a learner stops reading.
+    pub(crate) fn disk_backlog_max(self) -> usize {
+        self.share(16)
+    }
+
+    /// Returns whether the process is below the soft limit.
+    pub(crate) fn is_below_soft_limit(self) -> bool {
+        private_rss_bytes().is_none_or(|bytes| bytes < self.soft_limit)
+    }
+
+    /// Returns whether a tree that is being loaded may grow further. The margin lets an empty
+    /// server load a tree that another server filled up to the same soft limit.
+    pub(crate) fn can_load_more(self) -> bool {
+        private_rss_bytes()
+            .is_none_or(|bytes| bytes < self.soft_limit.saturating_add(self.reserve / 4))
+    }
+
+    /// Returns whether a second copy of the current tree would stay below the soft limit.
+    pub(crate) fn fits_second_tree(self) -> bool {
+        private_rss_bytes().is_none_or(|bytes| bytes < self.soft_limit / 2)
+    }
+
+    fn share(self, divisor: u64) -> usize {
+        usize::try_from(self.reserve / divisor).unwrap_or(usize::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_follows_the_available_memory_and_the_configured_limit() {
+        for (available, configured, soft_limit, reserve) in [
+            (64, None, 48, 16),
+            (128, None, 96, 32),
+            (128, Some(0), 96, 32),
+            (1000, None, 900, 100),
+            (1000, Some(300), 300, 100),
+            (1000, Some(950), 950, 50),
+            (1000, Some(2000), 2000, 16),
+        ] {
+            let budget = MemoryBudget::new(available * MIB, configured.map(|mib| mib * MIB));
+            let found = (budget.soft_limit / MIB, budget.reserve / MIB);
+            assert_eq!(found, (soft_limit, reserve), "{available} {configured:?}");
+        }
+    }
+}

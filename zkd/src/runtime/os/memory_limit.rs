@@ -1,0 +1,112 @@
+//! Determines the process's memory limit from physical memory, cgroups and resource limits.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use nix::sys::resource::{Resource, getrlimit};
+
+/// Limit in bytes that is assumed if none can be determined.
+const FALLBACK_BYTES: u64 = 4 << 30;
+
+/// Returns the maximum number of bytes that this process may use.
+pub(in crate::runtime) fn process_limit() -> u64 {
+    let rlimits = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA]
+        .into_iter()
+        .filter_map(|which| getrlimit(which).ok())
+        .map(|(soft, _)| soft);
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limits = limit_files(&groups, Path::new("/sys/fs/cgroup"));
+    let limits = limits
+        .iter()
+        .filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
+    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    parse_mem_total(&meminfo)
+        .into_iter()
+        .chain(rlimits)
+        .chain(limits)
+        .min()
+        .unwrap_or(FALLBACK_BYTES)
+}
+
+/// Parses `MemTotal` from the text of `/proc/meminfo`, and returns it in bytes.
+fn parse_mem_total(text: &str) -> Option<u64> {
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kib * 1024)
+}
+
+/// Returns the memory limit files of the cgroups in `groups` (the text of `/proc/PID/cgroup`) and
+/// of all their ancestors. In a container the path is often the host's, and only the root's file
+/// exists.
+fn limit_files(groups: &str, root: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for line in groups.lines() {
+        let mut fields = line.splitn(3, ':');
+        let (Some(_), Some(controllers), Some(path)) =
+            (fields.next(), fields.next(), fields.next())
+        else {
+            continue;
+        };
+        let (root, name) = if controllers.is_empty() {
+            (root.to_owned(), "memory.max")
+        } else if controllers
+            .split(',')
+            .any(|controller| controller == "memory")
+        {
+            (root.join("memory"), "memory.limit_in_bytes")
+        } else {
+            continue;
+        };
+        files.push(root.join(name));
+        let mut group = root;
+        for part in path
+            .split('/')
+            .filter(|part| !part.is_empty() && *part != "..")
+        {
+            group.push(part);
+            files.push(group.join(name));
+        }
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_mem_total_in_kib() {
+        let text = "MemTotal:       24682500 kB\nMemFree:          524288 kB\n";
+        assert_eq!(parse_mem_total(text), Some(24_682_500 * 1024));
+        assert_eq!(parse_mem_total("MemFree: 1 kB\n"), None);
+    }
+
+    #[test]
+    fn lists_limit_files_of_all_ancestor_cgroups() {
+        let files = |groups: &str| -> Vec<String> {
+            let files = limit_files(groups, Path::new("/g"));
+            files
+                .iter()
+                .map(|file| file.display().to_string())
+                .collect()
+        };
+        assert_eq!(
+            files("0::/system.slice/zkd.service\n"),
+            [
+                "/g/memory.max",
+                "/g/system.slice/memory.max",
+                "/g/system.slice/zkd.service/memory.max"
+            ]
+        );
+        assert_eq!(
+            files("5:cpu,memory:/docker/ab\n4:pids:/docker/ab\nnonsense\n"),
+            [
+                "/g/memory/memory.limit_in_bytes",
+                "/g/memory/docker/memory.limit_in_bytes",
+                "/g/memory/docker/ab/memory.limit_in_bytes"
+            ]
+        );
+    }
+}

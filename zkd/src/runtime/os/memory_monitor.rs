@@ -1,0 +1,161 @@
+//! Rejects creates before the process runs out of memory (`memorySoftLimitBytes`).
+//!
+//! After an OOM kill, a server reloads the same tree and is killed again, as are the other servers
+//! of its ensemble. A server that still accepts deletes lets the operator recover.
+
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::unistd::{SysconfVar, sysconf};
+
+use crate::pipeline::ZkServer;
+
+/// Bounds of the interval between two checks.
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// Interval between checks while creates are rejected.
+const INTERVAL_FULL: Duration = Duration::from_millis(50);
+/// Assumed maximum growth in bytes per ms. The next check comes before that could reach the limit.
+const GROWTH_PER_MS_MAX: u64 = 1 << 20;
+
+/// Spawns a task that compares the process's memory use with `limit`.
+pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64) {
+    tokio::spawn(async move {
+        let mut limit = SoftLimit {
+            limit,
+            data_at_limit: None,
+            is_full: false,
+        };
+        let mut pause = INTERVAL_MIN;
+        loop {
+            tokio::time::sleep(pause).await;
+            let Some(bytes) = private_rss_bytes() else {
+                return; // not Linux
+            };
+            let data = server.tree().read().approximate_data_size();
+            let is_full = limit.update(bytes, data.unsigned_abs());
+            pause = limit.interval(bytes);
+            if is_full != server.is_full() {
+                server.set_full(is_full);
+                log_change(is_full, bytes, limit.limit);
+            }
+        }
+    });
+}
+
+fn log_change(is_full: bool, bytes: u64, limit: u64) {
+    if is_full {
+        tracing::error!(
+            bytes,
+            limit,
+            "this process has reached memorySoftLimitBytes: while it leads or runs standalone, \
+             creates and writes that grow a znode beyond 1 KiB are rejected (-125, QuotaExceeded) \
+             until enough data is deleted"
+        );
+    } else {
+        tracing::warn!(
+            bytes,
+            limit,
+            "memory is available again (memorySoftLimitBytes); accepting creates"
+        );
+    }
+}
+
+/// Returns the process's resident memory in bytes, excluding file-backed pages.
+pub(crate) fn private_rss_bytes() -> Option<u64> {
+    let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
+    let statm = fs::read_to_string("/proc/self/statm").ok()?;
+    Some(private_pages(&statm)? * page.map_or(4096, i64::unsigned_abs))
+}
+
+/// Parses `/proc/self/statm`, and returns the resident pages that are not file-backed.
+fn private_pages(statm: &str) -> Option<u64> {
+    let mut fields = statm
+        .split(' ')
+        .skip(1)
+        .map(|field| field.parse::<u64>().ok());
+    let (resident, shared) = (fields.next()??, fields.next()??);
+    Some(resident.saturating_sub(shared))
+}
+
+#[derive(Debug)]
+struct SoftLimit {
+    limit: u64,
+    /// Bytes of data in the tree when the limit was reached.
+    data_at_limit: Option<u64>,
+    is_full: bool,
+}
+
+impl SoftLimit {
+    /// Returns the time until the next check of a process that has `bytes`.
+    fn interval(&self, bytes: u64) -> Duration {
+        if self.is_full {
+            return INTERVAL_FULL;
+        }
+        let ms = self.limit.saturating_sub(bytes) / GROWTH_PER_MS_MAX;
+        Duration::from_millis(ms).clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+
+    /// Updates and returns whether creates must be rejected. The allocator keeps and reuses freed
+    /// memory, so above the limit the size of the tree's `data` decides. It must first shrink by
+    /// 1/16; otherwise every delete would let one create through.
+    fn update(&mut self, bytes: u64, data: u64) -> bool {
+        if bytes < self.limit {
+            self.data_at_limit = None;
+            self.is_full = false;
+            return false;
+        }
+        let data_at_limit = *self.data_at_limit.get_or_insert(data);
+        let threshold = if self.is_full {
+            data_at_limit - data_at_limit / 16
+        } else {
+            data_at_limit
+        };
+        self.is_full = data >= threshold;
+        self.is_full
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn space_freed_by_deletes_can_be_reused() {
+        let mut limit = SoftLimit {
+            limit: 1000,
+            data_at_limit: None,
+            is_full: false,
+        };
+        for (bytes, data, is_full) in [
+            (900, 300, false),
+            (1000, 320, true),
+            (1000, 310, true),
+            (1000, 299, false),
+            (1010, 319, false),
+            (1010, 320, true),
+            (990, 320, false),
+            (1000, 400, true),
+        ] {
+            assert_eq!(limit.update(bytes, data), is_full, "{bytes} {data}");
+        }
+    }
+
+    #[test]
+    fn memory_is_checked_before_a_fast_client_can_reach_the_limit() {
+        let limit = SoftLimit {
+            limit: 2000 << 20,
+            data_at_limit: None,
+            is_full: false,
+        };
+        let intervals = [0, 1950, 2100].map(|mib| limit.interval(mib << 20).as_millis());
+        assert_eq!(intervals, [1000, 50, 10]);
+    }
+
+    #[test]
+    fn file_backed_pages_are_not_counted() {
+        assert_eq!(private_pages("1000 300 100 9 0 80 0\n"), Some(200));
+        assert_eq!(private_pages(""), None);
+    }
+}

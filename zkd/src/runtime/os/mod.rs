@@ -1,0 +1,10 @@
+//! Clocks, memory, file descriptors and other resources of the operating system.
+
+pub(crate) mod clock;
+pub(crate) mod fd_budget;
+pub(crate) mod malloc_trim;
+pub(crate) mod memory_budget;
+pub(crate) mod memory_limit;
+pub(crate) mod memory_monitor;
+pub(crate) mod pause_monitor;
+pub(crate) mod process_stats;

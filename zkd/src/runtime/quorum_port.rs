@@ -1,0 +1,586 @@
+//! Quorum connections (*links*), accepted from learners or dialed to a leader.
+//!
+//! The port listens only while this server leads or is about to. Otherwise the kernel refuses a
+//! learner's connection at once, even if this process is stalled, so no learner waits at the wrong
+//! server. A learner that dials before its leader listens retries immediately.
+//!
+//! Each link has one task. Memory is bounded in both directions: `outbox` moves a long send queue
+//! to disk, and a link is not read while too much of its input waits for the event loop or, on a
+//! learner, for the disk. TCP then slows the sender down.
+
+mod outbox;
+mod spill;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::task::AbortHandle;
+
+use crate::ids::{LinkId, ServerId, Zxid};
+use crate::jute::{Record, Writer};
+use crate::peer::{Input, LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
+use crate::pipeline::ZkServer;
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::record::txn::TXN_LEN_MAX;
+use crate::tree::SnapshotCursor;
+use crate::zab::Outgoing;
+
+use self::outbox::{Outbox, QueueLimits, Segment};
+use super::driver::DriverSender;
+use super::net::{
+    self, BoundPort, DialedConnection, HostPort, PeerHandshake, PortListener, ReadHalf, Stream,
+    WriteHalf,
+};
+use super::os::malloc_trim;
+use super::os::memory_budget::MemoryBudget;
+use super::storage::backlog::DiskBacklog;
+
+/// The read buffer grows by `READ_CHUNK` bytes whenever fewer than `READ_MIN` are free. Packets are
+/// slices of the buffer, so space that they still reference is not reused.
+const READ_CHUNK: usize = 64 << 10;
+const READ_MIN: usize = 4 << 10;
+/// Bytes of a SNAP that are loaded between two checks of the process's memory.
+const MEMORY_CHECK_BYTES: usize = 256 << 10;
+/// Bytes before the record in a learner's REQUEST (session, cxid, opcode and length), rounded up.
+const REQUEST_HEADER_LEN: usize = 24;
+/// Interval at which the driver is notified that a snapshot is still arriving. Far below any tick.
+const SNAP_PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
+/// Time allowed for flushing the send queue of a link that this server closes.
+const CLOSE_GRACE: Duration = Duration::from_millis(500);
+/// Number of znodes in a SNAP that are serialized per acquisition of the tree's read lock.
+const SNAPSHOT_CHUNK_NODES: usize = 512;
+/// Delays between attempts to dial a leader that is not listening yet, in ms. A learner is often
+/// early by less than 1 ms.
+const DIAL_PAUSES_MS: [u64; 10] = [1, 1, 1, 2, 2, 5, 10, 25, 50, 100];
+/// How long a learner retries refused connections. An elected leader listens within this time; one
+/// that does not has hung since before the election, or does not consider itself the leader.
+/// (Apache's learners give up after 5 refusals, 100 ms apart.)
+const REFUSED_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before retrying to listen on the quorum port.
+const OPEN_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Limits that apply to quorum connections.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LinkLimits {
+    /// Maximum size of the record in a learner's packet, in bytes. Any host can claim to be a
+    /// learner.
+    pub(super) request_max: usize,
+    /// Maximum number of open links.
+    pub(super) links_max: usize,
+    /// `TCP_USER_TIMEOUT` of each link. It exceeds every configured timeout: the peer enforces
+    /// those, and this one only closes connections that have been dead for longer.
+    pub(super) user_timeout: Duration,
+}
+
+/// Registry of the open quorum connections.
+pub(super) struct QuorumLinks {
+    driver: DriverSender,
+    server: Arc<ZkServer>,
+    outboxes: Arc<Mutex<BTreeMap<LinkId, Arc<Outbox>>>>,
+    /// TLS and SASL handshake that precedes a link's first packet.
+    handshake: PeerHandshake,
+    limits: LinkLimits,
+    budget: MemoryBudget,
+    /// Where send queues are spilled.
+    spill_dir: PathBuf,
+    backlog: Arc<DiskBacklog>,
+    /// Notified when a server announces that it leads, which implies that its port is open.
+    leader_announced: Notify,
+    /// Id of the next accepted link.
+    next_id: AtomicU64,
+    /// The task that accepts learners; `None` while the port is closed.
+    accept_task: Mutex<Option<AbortHandle>>,
+}
+
+impl QuorumLinks {
+    pub(super) fn new(
+        driver: DriverSender,
+        server: Arc<ZkServer>,
+        limits: LinkLimits,
+        handshake: PeerHandshake,
+        spill_dir: PathBuf,
+    ) -> Self {
+        let budget = MemoryBudget::from_config(&server.options().load);
+        Self {
+            budget,
+            spill_dir,
+            backlog: Arc::new(DiskBacklog::new(budget.disk_backlog_max())),
+            driver,
+            server,
+            handshake,
+            outboxes: Arc::default(),
+            limits,
+            leader_announced: Notify::new(),
+            next_id: AtomicU64::new(0),
+            accept_task: Mutex::default(),
+        }
+    }
+
+    /// Returns the gauge through which the storage thread pauses the link to the leader.
+    pub(super) fn backlog(&self) -> Arc<DiskBacklog> {
+        Arc::clone(&self.backlog)
+    }
+
+    /// Queues a packet on a link. If the link has ended, which is reported separately, the packet
+    /// is dropped.
+    pub(super) fn send(&self, link: LinkId, outgoing: &Outgoing) {
+        let outboxes = self.outboxes.lock();
+        if let Some(outbox) = outboxes.get(&link) {
+            let limits = QueueLimits {
+                spill_beyond: self.budget.send_queues_max() / outboxes.len(),
+                unspilled_max: self.budget.unspilled_max(),
+            };
+            outbox.push(outgoing, limits);
+        }
+    }
+
+    /// Closes a link after its queued packets have been written.
+    pub(super) fn close(&self, link: LinkId) {
+        if let Some(outbox) = self.outboxes.lock().remove(&link) {
+            outbox.close();
+        }
+    }
+
+    /// Starts accepting learners on a bound port, and returns the addresses that are listening.
+    pub(super) fn open_port(self: &Arc<Self>, bound: &Arc<BoundPort>) -> Vec<SocketAddr> {
+        let opened = bound.open();
+        let addresses = opened
+            .as_ref()
+            .map_or_else(|_| Vec::new(), PortListener::addresses);
+        let (links, reserved) = (Arc::clone(self), Arc::clone(bound));
+        let accepting = tokio::spawn(async move {
+            let mut port = links.retry_open(&reserved, opened).await;
+            loop {
+                let (stream, peer) = port.next_connection().await;
+                let link = LinkId(links.next_id.fetch_add(1, Ordering::Relaxed));
+                links.spawn_accepted(link, stream, peer);
+            }
+        });
+        if let Some(moved) = self.accept_task.lock().replace(accepting.abort_handle()) {
+            moved.abort();
+        }
+        addresses
+    }
+
+    /// Returns the listener in `opened`, or retries until the port can be opened.
+    async fn retry_open(
+        &self,
+        bound: &BoundPort,
+        mut retry_open: std::io::Result<PortListener>,
+    ) -> PortListener {
+        let mut has_logged = false;
+        loop {
+            match retry_open {
+                Ok(port) => return port,
+                Err(_) if std::mem::replace(&mut has_logged, true) => {}
+                Err(error) => {
+                    tracing::error!(%error, "Couldn't bind to the port for learners, so none can connect; retrying");
+                }
+            }
+            tokio::time::sleep(OPEN_RETRY_DELAY).await;
+            retry_open = bound.open();
+        }
+    }
+
+    /// Makes a pending dial retry at once, because a notification shows that its sender now leads.
+    pub(super) fn on_leading(&self) {
+        self.leader_announced.notify_one();
+    }
+
+    /// Stops accepting learners, and closes every link that was accepted.
+    pub(super) fn close_port(&self) {
+        if let Some(accepting) = self.accept_task.lock().take() {
+            accepting.abort();
+        }
+        self.outboxes.lock().retain(|_, outbox| {
+            let stays = outbox.side == LinkRole::Learner;
+            if !stays {
+                outbox.close();
+            }
+            stays
+        });
+    }
+
+    /// Dials the leader after `delay`, until it accepts, `timeout` elapses, or the link is closed.
+    pub(super) fn dial(
+        self: &Arc<Self>,
+        link: LinkId,
+        leader: ServerId,
+        addresses: Vec<HostPort>,
+        timeout: Duration,
+        delay: Duration,
+    ) {
+        let links = Arc::clone(self);
+        let outbox = Arc::new(Outbox::new(LinkRole::Learner));
+        links.outboxes.lock().insert(link, Arc::clone(&outbox));
+        tokio::spawn(async move {
+            let connecting = async {
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
+                let dialed = dial_until(&addresses, timeout, &links.leader_announced).await?;
+                let (address, host) = (dialed.address, dialed.host());
+                let mut stream = links.handshake.dial(dialed).await?;
+                links
+                    .handshake
+                    .authenticate_self(&mut stream, &host)
+                    .await?;
+                Ok::<_, std::io::Error>((stream, address))
+            };
+            let connected = tokio::select! {
+                connected = connecting => connected,
+                () = outbox.closing.notified() => return,
+            };
+            match connected {
+                Ok((stream, peer)) => {
+                    links.driver.send_input(Input::LeaderConnected(link));
+                    links.run(link, stream, peer, outbox).await;
+                }
+                Err(error) => {
+                    links.outboxes.lock().remove(&link);
+                    links.driver.send_input(Input::LeaderClosed(
+                        link,
+                        format!("Failed connect to server {leader}: {error}"),
+                    ));
+                }
+            }
+        });
+    }
+
+    fn spawn_accepted(self: &Arc<Self>, link: LinkId, stream: TcpStream, peer: SocketAddr) {
+        let outbox = Arc::new(Outbox::new(LinkRole::Leader));
+        {
+            let mut outboxes = self.outboxes.lock();
+            if outboxes.len() >= self.limits.links_max {
+                tracing::warn!(%peer, max = self.limits.links_max, "rejected a connection: too many connections on the quorum port");
+                return;
+            }
+            outboxes.insert(link, Arc::clone(&outbox));
+        }
+        let links = Arc::clone(self);
+        tokio::spawn(async move {
+            let opening = async {
+                let mut stream = links.handshake.accept(stream, peer).await?;
+                links.handshake.authenticate_peer(&mut stream).await?;
+                Ok(stream)
+            };
+            let opened = tokio::select! {
+                opened = opening => opened,
+                () = outbox.closing.notified() => return,
+            };
+            match opened {
+                Ok(stream) => {
+                    links.driver.send_input(Input::LearnerConnected(link));
+                    links.run(link, stream, peer, outbox).await;
+                }
+                Err(error) => {
+                    links.outboxes.lock().remove(&link);
+                    net::log_rejected("quorum", peer, &error);
+                }
+            }
+        });
+    }
+
+    /// Serves a link until it closes.
+    async fn run(&self, link: LinkId, stream: Stream, peer: SocketAddr, outbox: Arc<Outbox>) {
+        let side = outbox.side;
+        if let Err(error) = net::set_socket_options(stream.socket(), self.limits.user_timeout) {
+            tracing::debug!(%peer, %error, "failed to set socket options");
+        }
+        let (read, write) = stream.into_split();
+        let reading = self.read(link, side, read);
+        let writing = self.write_out(link, &outbox, write);
+        // The watcher rarely wakes, so it gets its own task instead of a poll for each packet.
+        let mut watcher = tokio::spawn(watch_outbox(Arc::clone(&outbox), self.spill_dir.clone()));
+        let end = tokio::select! {
+            end = reading => end,
+            end = writing => end,
+            end = &mut watcher => end.unwrap_or(CloseReason::ClosedLocally),
+        };
+        watcher.abort();
+        self.outboxes.lock().remove(&link);
+        self.driver.send_input(match side {
+            LinkRole::Leader => Input::LearnerClosed(link),
+            LinkRole::Learner => Input::LeaderClosed(link, end.to_string()),
+        });
+        match end {
+            CloseReason::Fault(reason) => {
+                tracing::warn!(%peer, "quorum connection closed: {reason}")
+            }
+            CloseReason::Lost(reason) => tracing::info!(%peer, "quorum connection lost: {reason}"),
+            // The code that closed the link has logged the reason.
+            CloseReason::ClosedLocally => tracing::debug!(%peer, "quorum connection closed"),
+        }
+    }
+
+    async fn read(&self, link: LinkId, side: LinkRole, mut read: ReadHalf) -> CloseReason {
+        let mut decoder = LinkDecoder::new(match side {
+            LinkRole::Leader => self.limits.request_max + REQUEST_HEADER_LEN,
+            // Accept any transaction size from the leader. The proposal is already in its log, so
+            // disconnecting would only repeat the election.
+            LinkRole::Learner => TXN_LEN_MAX,
+        });
+        let input_limit = InputLimit::new(self.budget.link_input_max());
+        let mut snapshot_memory = SnapshotMemory::default();
+        // Bytes read since a permit was last acquired.
+        let mut uncharged = 0;
+        let mut last_input = Instant::now();
+        loop {
+            if side == LinkRole::Learner && self.backlog.is_full() {
+                self.backlog.wait_for_capacity().await;
+            }
+            let buffer = decoder.buffer();
+            if buffer.capacity() - buffer.len() < READ_MIN {
+                buffer.reserve(READ_CHUNK);
+            }
+            let count = match read.read_buf(buffer).await {
+                Ok(0) => return CloseReason::Lost("closed by the peer".to_owned()),
+                Ok(count) => count,
+                Err(error) => return CloseReason::Lost(format!("failed to read: {error}")),
+            };
+            uncharged += count;
+            let mut last = None;
+            loop {
+                let input = match decoder.next_item() {
+                    Ok(Some(item)) => side.input(link, item),
+                    Ok(None) => break,
+                    Err(error) => Err(format!("invalid quorum packet: {error}")),
+                };
+                match input {
+                    Ok(input) => {
+                        if let Some(before) = last.replace(input) {
+                            self.driver.send_input(before);
+                        }
+                    }
+                    Err(reason) => {
+                        last.into_iter()
+                            .for_each(|input| self.driver.send_input(input));
+                        return CloseReason::Fault(reason);
+                    }
+                }
+            }
+            if last.is_none()
+                && decoder.in_snapshot()
+                && last_input.elapsed() >= SNAP_PROGRESS_INTERVAL
+            {
+                last = Some(Input::LeaderSending(link));
+            }
+            if let Some(input) = last {
+                last_input = Instant::now();
+                let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
+                self.driver.send_with_permit(input, permit);
+            }
+            if decoder.in_snapshot() {
+                if side == LinkRole::Leader {
+                    return CloseReason::Fault("a learner sent a snapshot".to_owned());
+                }
+                if snapshot_memory.count_and_check(count, self.budget) {
+                    self.free_old_tree(link, &input_limit).await;
+                }
+            }
+        }
+    }
+
+    /// Asks the peer to drop its tree in favour of the one that is arriving, and waits for that.
+    async fn free_old_tree(&self, link: LinkId, input_limit: &InputLimit) {
+        let all = input_limit.acquire(usize::MAX).await;
+        self.driver
+            .send_with_permit(Input::SnapshotNeedsMemory(link), all);
+        // The event loop runs on this thread, and handles an input before it yields again.
+        drop(input_limit.acquire(1).await);
+        let _ = tokio::task::spawn_blocking(malloc_trim::trim).await;
+    }
+
+    /// Writes the queued segments until the link is closed or fails.
+    async fn write_out(&self, link: LinkId, outbox: &Outbox, mut write: WriteHalf) -> CloseReason {
+        loop {
+            let (segment, closed) = outbox.pop();
+            let written = match segment {
+                Some(Segment::Buffer(bytes)) => write.send(&bytes).await,
+                Some(Segment::Shared(bytes)) => write.send(&bytes).await,
+                Some(Segment::Spilled(spilled)) => spilled.send(&mut write).await,
+                Some(Segment::Snapshot(zxid)) => {
+                    let written = write_snapshot(&self.server, outbox, zxid, &mut write).await;
+                    if written.is_ok() {
+                        self.driver.send_input(Input::SnapshotSent(link));
+                    }
+                    written
+                }
+                None if closed => return CloseReason::ClosedLocally,
+                None => {
+                    outbox.wake.notified().await;
+                    Ok(())
+                }
+            };
+            if let Err(error) = written {
+                return CloseReason::Lost(format!("failed to write: {error}"));
+            }
+        }
+    }
+}
+
+/// Limit on the bytes of one link that wait for the event loop.
+struct InputLimit {
+    permits: Arc<Semaphore>,
+    bytes_max: usize,
+}
+
+impl InputLimit {
+    fn new(bytes_max: usize) -> Self {
+        Self {
+            permits: Arc::new(Semaphore::new(bytes_max)),
+            bytes_max,
+        }
+    }
+
+    /// Waits until `bytes` more may be queued. More than the limit waits for an empty queue.
+    async fn acquire(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let count = u32::try_from(bytes.clamp(1, self.bytes_max)).expect("the limit fits");
+        let permit = Arc::clone(&self.permits).acquire_many_owned(count).await;
+        permit.expect("the semaphore is never closed")
+    }
+}
+
+/// Monitor of the process's memory while a SNAP is loaded beside the old tree.
+#[derive(Default)]
+struct SnapshotMemory {
+    bytes_until_check: usize,
+    is_reported: bool,
+}
+
+impl SnapshotMemory {
+    /// Counts `bytes` of the snapshot. Returns true once, when the soft limit is reached.
+    fn count_and_check(&mut self, bytes: usize, budget: MemoryBudget) -> bool {
+        self.bytes_until_check = self.bytes_until_check.saturating_sub(bytes);
+        if self.is_reported || self.bytes_until_check > 0 {
+            return false;
+        }
+        self.bytes_until_check = MEMORY_CHECK_BYTES;
+        self.is_reported = !budget.is_below_soft_limit();
+        self.is_reported
+    }
+}
+
+/// Why a link ended.
+enum CloseReason {
+    /// The peer violated the protocol, or the send queue could not be spilled.
+    Fault(String),
+    /// The peer closed the connection, or an I/O error occurred.
+    Lost(String),
+    /// This server closed it.
+    ClosedLocally,
+}
+
+impl fmt::Display for CloseReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fault(reason) | Self::Lost(reason) => write!(f, "the connection ended: {reason}"),
+            Self::ClosedLocally => write!(f, "the connection was closed by this server"),
+        }
+    }
+}
+
+/// Which side of the link this server is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LinkRole {
+    Leader,
+    Learner,
+}
+
+impl LinkRole {
+    fn input(self, link: LinkId, item: LinkItem) -> Result<Input, String> {
+        match (self, item) {
+            (Self::Leader, LinkItem::Packet(packet)) => Ok(Input::LearnerPacket(link, packet)),
+            (Self::Leader, LinkItem::Snapshot(..)) => Err("a learner sent a snapshot".to_owned()),
+            (Self::Learner, LinkItem::Packet(packet)) => Ok(Input::LeaderPacket(link, packet)),
+            (Self::Learner, LinkItem::Snapshot(zxid, tree)) => {
+                Ok(Input::LeaderSnapshot(link, zxid, tree))
+            }
+        }
+    }
+}
+
+/// Spills the link's send queue when needed. Returns when that fails, or when the link was closed
+/// here and the peer has not read the rest in time.
+async fn watch_outbox(outbox: Arc<Outbox>, spill_dir: PathBuf) -> CloseReason {
+    let closed = async {
+        outbox.closing.notified().await;
+        tokio::time::sleep(CLOSE_GRACE).await;
+    };
+    tokio::select! {
+        () = closed => CloseReason::ClosedLocally,
+        error = outbox.spill(&spill_dir) => CloseReason::Fault(format!(
+            "failed to move its send queue to a file in {}: {error}",
+            spill_dir.display()
+        )),
+    }
+}
+
+async fn dial_until(
+    addresses: &[HostPort],
+    timeout: Duration,
+    leader_announced: &Notify,
+) -> std::io::Result<DialedConnection> {
+    let deadline = tokio::time::Instant::now() + timeout;
+    let mut pauses = DIAL_PAUSES_MS.iter();
+    let mut pause = DIAL_PAUSES_MS[0];
+    let mut refused_since = None;
+    loop {
+        let left = deadline.saturating_duration_since(tokio::time::Instant::now());
+        let error = match net::connect_any(addresses, left).await {
+            Ok(reached) => return Ok(reached),
+            Err(error) => error,
+        };
+        pause = *pauses.next().unwrap_or(&pause);
+        let now = tokio::time::Instant::now();
+        refused_since =
+            (error.kind() == ErrorKind::ConnectionRefused).then(|| refused_since.unwrap_or(now));
+        if refused_since.is_some_and(|since| now - since >= REFUSED_TIMEOUT)
+            || now + Duration::from_millis(pause) >= deadline
+        {
+            return Err(error);
+        }
+        let _ =
+            tokio::time::timeout(Duration::from_millis(pause), leader_announced.notified()).await;
+    }
+}
+
+/// Sends a SNAP of the live tree. Stops if the link is closed: a role closes its links before
+/// uncommitted transactions are applied to the tree, and those must not be sent.
+async fn write_snapshot(
+    server: &ZkServer,
+    outbox: &Outbox,
+    zxid: Zxid,
+    write: &mut WriteHalf,
+) -> std::io::Result<()> {
+    let mut bytes = QuorumPacket::bare(packet::SNAP, zxid).to_vec();
+    let mut cursor = SnapshotCursor::new();
+    loop {
+        let done = {
+            let tree = server.tree().read();
+            if outbox.is_closed() || !cursor.belongs_to(&tree) {
+                return Err(std::io::Error::other("this server no longer leads"));
+            }
+            cursor.next_bounded_chunk(&tree, &mut bytes, SNAPSHOT_CHUNK_NODES)
+        };
+        write.send(&bytes).await?;
+        bytes.clear();
+        if done {
+            break;
+        }
+    }
+    Writer::new(&mut bytes).string(SNAPSHOT_SIGNATURE);
+    write.send(&bytes).await
+}

@@ -1,0 +1,293 @@
+//! The send queue of one quorum link.
+//!
+//! The event loop encodes packets straight into the queue, so whatever gathers while the link's
+//! task is writing leaves in one system call. Large payloads are shared between links, not copied.
+//!
+//! Invariant: a slow peer costs a bounded amount of memory. What exceeds the link's share is
+//! *spilled* to a temporary file and sent from there, in order. The link is closed if more than
+//! [`QUEUED_MAX`] waits or the disk cannot keep up; the learner then synchronizes again.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::LinkRole;
+use super::spill::{SpillWriter, Spilled};
+use crate::ids::Zxid;
+use crate::jute::{Record, Writer};
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::record::txn::TxnRecord;
+use crate::zab::Outgoing;
+
+/// Bytes that may wait on one link, in memory and on disk together.
+const QUEUED_MAX: usize = 256 << 20;
+/// A buffer of this length takes no more packets, so that it is freed soon after it is sent.
+const BUFFER_MAX: usize = 256 << 10;
+/// A payload of this length is worth a system call of its own to avoid a copy.
+const SHARED_MIN: usize = 64 << 10;
+
+/// Part of a send queue.
+pub(super) enum Segment {
+    /// Encoded packets.
+    Buffer(Vec<u8>),
+    /// The payload of one packet.
+    Shared(Bytes),
+    /// Encoded packets in a file.
+    Spilled(Spilled),
+    /// A SNAP packet, followed by the tree as it is when this segment is sent.
+    Snapshot(Zxid),
+}
+
+impl Segment {
+    fn memory_len(&self) -> usize {
+        match self {
+            Self::Buffer(bytes) => bytes.len(),
+            Self::Shared(bytes) => bytes.len(),
+            Self::Spilled(_) | Self::Snapshot(_) => 0,
+        }
+    }
+}
+
+/// Bytes that one link may hold in memory.
+#[derive(Clone, Copy)]
+pub(super) struct QueueLimits {
+    /// Beyond this the queue is spilled.
+    pub(super) spill_beyond: usize,
+    /// Beyond this the link is closed if the previous spill is still being written.
+    pub(super) unspilled_max: usize,
+}
+
+/// The outgoing side of a link.
+pub(super) struct Outbox {
+    pub(super) side: LinkRole,
+    queue: Mutex<Queue>,
+    /// Signals that there is data to write, or that the link is to be closed.
+    pub(super) wake: Notify,
+    /// Signals that the link is to be closed.
+    pub(super) closing: Notify,
+    overflow: Notify,
+}
+
+#[derive(Default)]
+struct Queue {
+    segments: VecDeque<Segment>,
+    memory_bytes: usize,
+    spilled_bytes: usize,
+    is_spilling: bool,
+    /// True between a queued SNAP and its NEWLEADER.
+    is_in_snap: bool,
+    is_closed: bool,
+}
+
+impl Outbox {
+    pub(super) fn new(side: LinkRole) -> Self {
+        Self {
+            side,
+            queue: Mutex::default(),
+            wake: Notify::new(),
+            closing: Notify::new(),
+            overflow: Notify::new(),
+        }
+    }
+
+    pub(super) fn push(&self, outgoing: &Outgoing, limits: QueueLimits) {
+        let mut queue = self.queue.lock();
+        if queue.is_closed {
+            return;
+        }
+        match outgoing {
+            Outgoing::Packet(sent) if queue.is_in_snap => {
+                queue.is_in_snap = sent.kind != packet::NEWLEADER;
+                queue.push_packet(without_digest(sent).as_ref().unwrap_or(sent));
+            }
+            Outgoing::Packet(sent) => queue.push_packet(sent),
+            Outgoing::Snapshot(zxid) => {
+                queue.is_in_snap = true;
+                queue.segments.push_back(Segment::Snapshot(*zxid));
+            }
+        }
+        let bytes = queue.memory_bytes + queue.spilled_bytes;
+        if bytes > QUEUED_MAX || queue.is_spilling && queue.memory_bytes > limits.unspilled_max {
+            tracing::warn!(
+                bytes,
+                "closing a quorum connection: the peer does not read as fast as packets are \
+                 queued for it; the learner will synchronize again"
+            );
+            *queue = Queue::default();
+            drop(queue);
+            return self.close();
+        }
+        if queue.memory_bytes > limits.spill_beyond {
+            self.overflow.notify_one();
+        }
+        drop(queue);
+        self.wake.notify_one();
+    }
+
+    /// Takes the oldest segment. The second value is whether the link is to be closed.
+    pub(super) fn pop(&self) -> (Option<Segment>, bool) {
+        let mut queue = self.queue.lock();
+        let segment = queue.segments.pop_front();
+        match &segment {
+            Some(Segment::Spilled(spilled)) => queue.spilled_bytes -= spilled.len(),
+            Some(segment) => queue.memory_bytes -= segment.memory_len(),
+            None => {}
+        }
+        (segment, queue.is_closed)
+    }
+
+    pub(super) fn close(&self) {
+        self.queue.lock().is_closed = true;
+        self.wake.notify_one();
+        self.closing.notify_one();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.queue.lock().is_closed
+    }
+
+    /// Moves the end of the queue to a file in `dir` whenever it overflows. Returns only if that
+    /// fails.
+    pub(super) async fn spill(&self, dir: &Path) -> io::Error {
+        let mut writer = SpillWriter::new(dir);
+        loop {
+            self.overflow.notified().await;
+            // The socket may take it all: a burst is queued before the link's task first runs.
+            tokio::task::yield_now().await;
+            let write = {
+                let mut queue = self.queue.lock();
+                let pieces = queue.take_tail();
+                if pieces.is_empty() {
+                    continue;
+                }
+                let (spilled, write) = writer.prepare(pieces);
+                queue.memory_bytes -= spilled.len();
+                queue.spilled_bytes += spilled.len();
+                queue.segments.push_back(Segment::Spilled(spilled));
+                queue.is_spilling = true;
+                write
+            };
+            if let Err(error) = write.run().await {
+                return error;
+            }
+            self.queue.lock().is_spilling = false;
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.queue.lock().memory_bytes
+    }
+}
+
+impl Queue {
+    fn push_packet(&mut self, packet: &QuorumPacket) {
+        match &packet.data {
+            Some(data) if data.len() >= SHARED_MIN && packet.authinfo.is_none() => {
+                self.encode(|out| {
+                    out.int(packet.kind);
+                    out.long(packet.zxid.0);
+                    out.int(i32::try_from(data.len()).expect("a payload is shorter than 2 GiB"));
+                });
+                self.memory_bytes += data.len();
+                self.segments.push_back(Segment::Shared(data.clone()));
+                // The null vector of identities.
+                self.encode(|out| out.int(-1));
+            }
+            _ => self.encode(|out| packet.encode(out)),
+        }
+    }
+
+    fn encode(&mut self, encode: impl FnOnce(&mut Writer<'_>)) {
+        let last = self.segments.back();
+        if !matches!(last, Some(Segment::Buffer(bytes)) if bytes.len() < BUFFER_MAX) {
+            self.segments.push_back(Segment::Buffer(Vec::new()));
+        }
+        let Some(Segment::Buffer(bytes)) = self.segments.back_mut() else {
+            unreachable!("a buffer was just put at the end")
+        };
+        let before = bytes.len();
+        encode(&mut Writer::new(bytes));
+        self.memory_bytes += bytes.len() - before;
+    }
+
+    /// Removes the segments after the last one that is not in memory, and returns them in order.
+    fn take_tail(&mut self) -> Vec<Bytes> {
+        let mut pieces = Vec::new();
+        while let Some(segment) = self.segments.pop_back() {
+            match segment {
+                Segment::Buffer(bytes) => pieces.push(bytes.into()),
+                Segment::Shared(bytes) => pieces.push(bytes),
+                other => {
+                    self.segments.push_back(other);
+                    break;
+                }
+            }
+        }
+        pieces.reverse();
+        pieces
+    }
+}
+
+/// Returns the packet without its transaction's optional digest, or `None` if it has none.
+///
+/// A learner replays the transactions between SNAP and NEWLEADER onto a fuzzy tree, whose digest
+/// cannot match yet. Apache 3.9.6 compares it all the same and reports a mismatch.
+fn without_digest(sent: &QuorumPacket) -> Option<QuorumPacket> {
+    let has_txn = matches!(sent.kind, packet::PROPOSAL | packet::INFORM);
+    let txn = sent.data.as_ref().filter(|_| has_txn)?;
+    let digest = TxnRecord::from_bytes(txn).ok()?.digest?.to_vec();
+    let len = txn.strip_suffix(&digest[..])?.len();
+    Some(QuorumPacket::with(sent.kind, sent.zxid, txn.slice(..len)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{SessionId, Xid};
+    use crate::record::opcode::OpCode;
+    use crate::record::txn::{ErrorTxn, Txn, TxnDigest, TxnHeader};
+
+    fn proposal(digest: Option<TxnDigest>) -> QuorumPacket {
+        let record = TxnRecord {
+            header: TxnHeader {
+                client_id: SessionId(1),
+                cxid: Xid(1),
+                zxid: Zxid(2),
+                time: 1,
+                kind: OpCode::Error.code(),
+            },
+            txn: Txn::Error(ErrorTxn { code: -5 }),
+            digest,
+        };
+        QuorumPacket::with(packet::PROPOSAL, Zxid(2), record.to_vec())
+    }
+
+    #[test]
+    fn only_transactions_between_snap_and_newleader_lose_their_digest() {
+        let outbox = Outbox::new(LinkRole::Leader);
+        let limits = QueueLimits {
+            spill_beyond: usize::MAX,
+            unspilled_max: usize::MAX,
+        };
+        let with_digest = proposal(Some(TxnDigest {
+            version: 2,
+            tree_digest: 7,
+        }));
+        let new_leader = QuorumPacket::bare(packet::NEWLEADER, Zxid(0));
+        outbox.push(&Outgoing::Snapshot(Zxid(1)), limits);
+        for sent in [&with_digest, &new_leader, &with_digest] {
+            outbox.push(&Outgoing::Packet(sent.clone()), limits);
+        }
+        assert!(matches!(outbox.pop().0, Some(Segment::Snapshot(_))));
+        let Some(Segment::Buffer(bytes)) = outbox.pop().0 else {
+            panic!("the packets follow the snapshot");
+        };
+        let expected = [proposal(None), new_leader, with_digest].map(|sent| sent.to_vec());
+        assert_eq!(bytes, expected.concat());
+    }
+}

@@ -1,0 +1,708 @@
+//! The storage thread: runs [`crate::storage::worker`] on the real disk.
+//!
+//! It submits all queued batches and then flushes once (group commit). This module adds what the
+//! worker leaves out: the job queue, the delay between fsyncs, metrics, and the threads for
+//! snapshots, purges and log reads. Any error of the worker stops the server.
+
+pub(crate) mod backlog;
+pub(crate) mod inline_sync;
+mod queue;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::oneshot;
+
+use crate::ids::{Epoch, LinkId, Zxid};
+use crate::metrics::Metrics;
+use crate::peer::Input;
+use crate::pipeline::ZkServer;
+use crate::storage::worker::{self, Completion, FuzzySnapshot, Host, SnapshotStep};
+use crate::storage::{
+    Compression, RealDisk, RecoveredData, SYNC_STEP, Storage, StorageError, purge, txns_between,
+};
+use crate::tree::DataTree;
+use crate::zab::{BatchId, Write};
+
+use self::backlog::DiskBacklog;
+use self::queue::JobQueue;
+use super::driver::DriverSender;
+use super::os::malloc_trim;
+use super::os::memory_budget::MemoryBudget;
+pub(super) use crate::storage::worker::WrittenSnapshot as Taken;
+
+/// Number of znodes that a snapshot serializes per acquisition of the tree's read lock.
+const SNAPSHOT_CHUNK_NODES: usize = 256;
+
+/// A snapshot of more than this many znodes is delayed by this long. The next write starts a new
+/// transaction log file, with 4 consecutive fsyncs, and should not compete for disk and CPU. A
+/// smaller snapshot finishes too soon to matter.
+const LARGE_SNAPSHOT_DELAY: (usize, Duration) = (10_000, Duration::from_millis(20));
+
+/// An fsync that covers more transactions than this indicates many concurrent writers.
+const GROUP_COMMIT_THRESHOLD: u64 = 4;
+/// Maximum group-commit delay: the pause between two fsyncs while many clients write concurrently.
+const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_micros(750);
+
+/// An fsync runs inline only if the last one was faster than this. Compared with a slower fsync,
+/// two context switches are negligible.
+const INLINE_FSYNC_MAX: Duration = Duration::from_millis(1);
+
+/// Minimum delay before a failed snapshot is retried.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
+
+/// Work item for the storage thread.
+pub(super) enum Job {
+    /// Writes that share one fsync, with their batch id and the time at which they were queued.
+    Batch(Vec<Write>, BatchId, Instant),
+    /// Reloads the database from disk.
+    Reload(BatchId),
+    /// Writes files outside the database that must be durable before any later job runs.
+    Barrier(Box<dyn FnOnce() -> Result<(), StorageError> + Send>),
+    /// Runs work on closed files in a background thread with this name. It starts once all earlier
+    /// jobs are durable and delays no write, and no file is truncated while it runs.
+    Background(&'static str, BackgroundWork),
+    /// Takes a snapshot now and sends the result.
+    Snapshot(SnapshotReply),
+    /// Replaces the database with this tree and returns its zxid. In an ensemble, this happens only
+    /// if no later epoch than this one has been accepted.
+    Restore(
+        Box<DataTree>,
+        Option<Epoch>,
+        oneshot::Sender<Result<Zxid, String>>,
+    ),
+    /// Flushes the pending writes and stops the thread.
+    Stop,
+}
+
+/// Channel on which the result of a requested snapshot is sent.
+type SnapshotReply = oneshot::Sender<Result<Taken, String>>;
+
+/// Handle for taking and restoring snapshots through the storage thread.
+pub(super) struct SnapshotHandle(JobQueue);
+
+impl SnapshotHandle {
+    /// Takes a new snapshot, or returns why that failed.
+    pub(super) async fn take(&self) -> Result<Taken, String> {
+        let (reply, result) = oneshot::channel();
+        self.0.push(Job::Snapshot(reply));
+        result
+            .await
+            .unwrap_or_else(|_| Err("the server is shutting down".to_owned()))
+    }
+
+    /// Runs `work` on closed files in a background thread. Returns `None` if the thread could not
+    /// be started.
+    pub(super) async fn run_in_background<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&RealDisk) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (reply, done) = oneshot::channel();
+        let work = move |disk: &RealDisk, _: &DriverSender| {
+            let _ = reply.send(work(disk));
+        };
+        self.0.push(Job::Background("backup", Box::new(work)));
+        done.await.ok()
+    }
+
+    /// Replaces this server's database with `tree`, and returns the database's new zxid.
+    pub(super) async fn restore(
+        &self,
+        tree: DataTree,
+        epoch: Option<Epoch>,
+    ) -> Result<Zxid, String> {
+        let (reply, restored) = oneshot::channel();
+        self.0.push(Job::Restore(Box::new(tree), epoch, reply));
+        restored
+            .await
+            .unwrap_or_else(|_| Err("the server is shutting down".to_owned()))
+    }
+}
+
+/// Closure that a background thread runs. It can send its result to the driver.
+type BackgroundWork = Box<dyn FnOnce(&RealDisk, &DriverSender) + Send>;
+
+/// Handle for requesting purges from the storage thread.
+pub(super) struct PurgeHandle(JobQueue);
+
+impl PurgeHandle {
+    /// Purges all but the newest `retain` snapshots. This runs in the background, because removing
+    /// the 17 files of a tree with 1,000,000 znodes has taken 0.6 s.
+    pub(super) fn purge(&self, retain: usize) {
+        self.0.push(Self::job(retain));
+    }
+
+    fn job(retain: usize) -> Job {
+        let purge = move |disk: &RealDisk, _: &DriverSender| match purge(disk, retain) {
+            Ok(removed) if removed.is_empty() => {}
+            Ok(removed) => {
+                let names = removed.join(", ");
+                tracing::info!(
+                    "Purge task completed: purged {} old files: {names}",
+                    removed.len()
+                );
+            }
+            // Leftover old files do not endanger the data.
+            Err(error) => tracing::warn!(
+                %error,
+                "Error occurred while purging; retrying at the next purge interval"
+            ),
+        };
+        Job::Background("purge", Box::new(purge))
+    }
+}
+
+/// Handle of the storage thread.
+pub(super) struct StorageThread {
+    pub(super) queue: JobQueue,
+    thread: std::thread::JoinHandle<()>,
+    budget: MemoryBudget,
+}
+
+impl StorageThread {
+    pub(super) fn start(
+        storage: Storage<RealDisk>,
+        server: Arc<ZkServer>,
+        metrics: Arc<Metrics>,
+        driver: DriverSender,
+        slow_sync: Duration,
+        backlog: Arc<DiskBacklog>,
+    ) -> std::io::Result<Self> {
+        let worker = Worker::new(storage, server, metrics, driver, slow_sync, backlog);
+        let budget = worker.host.budget;
+        let (queue, thread) = JobQueue::spawn(worker)?;
+        Ok(Self {
+            queue,
+            thread,
+            budget,
+        })
+    }
+
+    /// Reads the transactions in `after + 1..=until` for a learner's DIFF, and reports them as
+    /// [`Input::TxnsRead`]. If they exceed `bytes_max` or the memory budget, a SNAP is sent
+    /// instead.
+    pub(super) fn read_txns(&self, link: LinkId, after: Zxid, until: Zxid, bytes_max: u64) {
+        let bytes_max = bytes_max.min(self.budget.log_read_max());
+        let read = move |disk: &RealDisk, driver: &DriverSender| {
+            let txns = txns_between(disk, after, until, bytes_max).unwrap_or_else(|error| {
+                tracing::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
+                None
+            });
+            driver.send_input(Input::TxnsRead(link, txns));
+        };
+        self.push(Job::Background("history", Box::new(read)));
+    }
+
+    /// Queues a job. If the thread has stopped, it has already reported why, and the job is
+    /// dropped.
+    pub(super) fn push(&self, job: Job) {
+        self.queue.push(job);
+    }
+
+    /// Returns a handle for the purge task.
+    pub(super) fn purge_handle(&self) -> PurgeHandle {
+        PurgeHandle(self.queue.clone())
+    }
+
+    /// Returns a handle for taking and restoring snapshots.
+    pub(super) fn snapshots(&self) -> SnapshotHandle {
+        SnapshotHandle(self.queue.clone())
+    }
+
+    /// Finishes the queued jobs and stops the thread.
+    pub(super) fn stop(self) {
+        self.push(Job::Stop);
+        let _ = self.thread.join();
+    }
+}
+
+/// The batch executor with the runtime state that it needs.
+struct Worker {
+    batches: worker::Worker<RealDisk>,
+    host: ServerHost,
+    backlog: Arc<DiskBacklog>,
+    snapshotting: Arc<AtomicBool>,
+    /// When the last snapshot failed, if it did.
+    snapshot_failed: Arc<Mutex<Option<Instant>>>,
+}
+
+/// The batch executor's access to the running server.
+struct ServerHost {
+    server: Arc<ZkServer>,
+    metrics: Arc<Metrics>,
+    driver: DriverSender,
+    budget: MemoryBudget,
+    /// Held while old files are removed or read.
+    old_files: Arc<Mutex<()>>,
+    /// An fsync that takes longer is logged (`fsync.warningthresholdms`).
+    fsync_warning_threshold: Duration,
+    /// End of the current group-commit delay.
+    delay_until: Option<Instant>,
+    /// Duration of the last fsync that covered transactions.
+    last_fsync: Duration,
+}
+
+impl Host<RealDisk> for ServerHost {
+    fn tree(&self) -> &RwLock<DataTree> {
+        self.server.tree()
+    }
+
+    fn complete(&mut self, completion: Completion) {
+        self.driver.send_input(match completion {
+            Completion::Wrote(mark) => Input::Wrote(mark),
+            Completion::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
+        });
+    }
+
+    fn fsync(&mut self, storage: &mut Storage<RealDisk>, txns: u64) -> Result<(), StorageError> {
+        let begin = Instant::now();
+        let synced = storage.sync();
+        let took = begin.elapsed();
+        if txns > 0 {
+            self.last_fsync = took;
+            self.metrics.sync_processor_batch_size.record(txns);
+            let flushed = &self.metrics.sync_processor_queue_flush_time_ms;
+            flushed.record_us(micros(took));
+        }
+        // The delay is proportional to the fsync, so a fast disk is hardly delayed.
+        self.delay_until = (txns > GROUP_COMMIT_THRESHOLD)
+            .then(|| begin + took + (took * 2).min(GROUP_COMMIT_DELAY_MAX));
+        if !storage.options().force_sync {
+            return synced;
+        }
+        self.metrics.fsynctime.record_us(micros(took));
+        if took >= self.fsync_warning_threshold {
+            self.metrics.fsync_threshold_exceed_count.increment();
+            tracing::warn!(
+                took_ms = took.as_millis(),
+                "fsync-ing the write ahead log took too long, which will adversely effect \
+                 operation latency (fsync.warningthresholdms)"
+            );
+        }
+        synced
+    }
+
+    fn load(
+        &mut self,
+        load: impl FnOnce() -> Result<RecoveredData, StorageError>,
+    ) -> Result<RecoveredData, StorageError> {
+        let _old_files = self.old_files.lock();
+        if !self.budget.fits_second_tree() {
+            self.server
+                .close_waiting("this server is dropping its data tree to reload it");
+            self.server.replace_tree(DataTree::new());
+            malloc_trim::trim();
+        }
+        load()
+    }
+}
+
+impl Worker {
+    fn new(
+        storage: Storage<RealDisk>,
+        server: Arc<ZkServer>,
+        metrics: Arc<Metrics>,
+        driver: DriverSender,
+        slow_sync: Duration,
+        backlog: Arc<DiskBacklog>,
+    ) -> Self {
+        Self {
+            batches: worker::Worker::new(storage),
+            backlog,
+            host: ServerHost {
+                budget: MemoryBudget::from_config(&server.options().load),
+                server,
+                metrics,
+                driver,
+                old_files: Arc::default(),
+                fsync_warning_threshold: slow_sync,
+                delay_until: None,
+                last_fsync: Duration::ZERO,
+            },
+            snapshotting: Arc::default(),
+            snapshot_failed: Arc::default(),
+        }
+    }
+
+    /// Executes `first` and every job queued after it, with one fsync. Returns false after
+    /// [`Job::Stop`].
+    fn run_round(&mut self, first: Job, jobs: &Receiver<Job>) -> Result<bool, StorageError> {
+        let mut next = Some(first);
+        while let Some(job) = next {
+            if matches!(job, Job::Stop) {
+                self.flush()?;
+                return self.batches.storage_mut().close().map(|()| false);
+            }
+            self.execute(job)?;
+            next = match jobs.try_recv() {
+                Err(_) if self.wait_for_group_commit() => jobs.try_recv().ok(),
+                more => more.ok(),
+            };
+        }
+        self.flush().map(|()| true)
+    }
+
+    /// Returns true if the next fsync is likely to be fast enough to run inline.
+    fn is_fsync_fast(&self) -> bool {
+        self.host.last_fsync < INLINE_FSYNC_MAX && !self.snapshotting.load(Ordering::Acquire)
+    }
+
+    /// Sleeps for the rest of the group-commit delay, and returns true if any was left. With many
+    /// concurrent writers, a slightly later fsync covers more writes.
+    ///
+    /// Measured with 32 writers on 3 servers that share a disk: 0.17 fsyncs per write instead of
+    /// 0.30, 10 % more throughput, 10 % less CPU per write, and half the p99 latency, because a
+    /// disk that is fsynced without pause occasionally stalls for 17 ms.
+    fn wait_for_group_commit(&mut self) -> bool {
+        let left = self
+            .host
+            .delay_until
+            .take()
+            .map(|until| until.saturating_duration_since(Instant::now()));
+        let left = left.filter(|left| !left.is_zero());
+        if let Some(left) = left {
+            std::thread::sleep(left);
+        }
+        left.is_some()
+    }
+
+    fn execute(&mut self, job: Job) -> Result<(), StorageError> {
+        match job {
+            Job::Batch(writes, batch_id, since) => self.write_batch(writes, batch_id, since)?,
+            Job::Reload(batch_id) => self.batches.reload(batch_id, &mut self.host)?,
+            Job::Background(name, work) => {
+                self.flush()?;
+                self.spawn_background(name, work);
+            }
+            Job::Restore(_, Some(epoch), reply)
+                if self.batches.storage_mut().accepted_epoch() != epoch =>
+            {
+                let _ = reply.send(Err(format!("this server no longer leads epoch {epoch}")));
+            }
+            Job::Restore(tree, _, reply) => {
+                self.flush()?;
+                let _old_files = self.host.old_files.lock();
+                let last = self.host.tree().read().last_processed_zxid();
+                let restored = self.batches.storage_mut().restore(*tree, last)?;
+                self.host.driver.restored(restored, reply);
+            }
+            Job::Snapshot(reply) => {
+                self.flush()?;
+                self.take_snapshot(Some(reply));
+            }
+            Job::Barrier(work) => work()?,
+            Job::Stop => {}
+        }
+        Ok(())
+    }
+
+    fn write_batch(
+        &mut self,
+        writes: Vec<Write>,
+        batch_id: BatchId,
+        queued_at: Instant,
+    ) -> Result<(), StorageError> {
+        let begin = Instant::now();
+        let is_txn = |write: &&Write| matches!(write, Write::Txn(_));
+        let txns = writes.iter().filter(is_txn).count() as u64;
+        let queued = &self.host.metrics.sync_processor_queue_time_ms;
+        queued.record_us_times(micros(begin - queued_at), txns);
+        let weight = self.backlog.weight(&writes);
+        self.batches.submit(writes, batch_id, &mut self.host)?;
+        while self.batches.is_suspended() {
+            self.batches.resume(SNAPSHOT_CHUNK_NODES, &mut self.host)?;
+        }
+        self.backlog.remove(weight);
+        if let Some(each) = micros(begin.elapsed()).checked_div(txns) {
+            self.host.metrics.sync_process_time.record_us(each);
+        }
+        Ok(())
+    }
+
+    /// Flushes the submitted batches, then starts a snapshot if one is due.
+    fn flush(&mut self) -> Result<(), StorageError> {
+        if self.batches.flush(&mut self.host)?
+            && self.batches.storage().snapshot_due()
+            && self.host.server.can_snapshot()
+            && !self.is_snapshot_backing_off()
+        {
+            self.take_snapshot(None);
+        }
+        Ok(())
+    }
+
+    fn spawn_background(&self, name: &'static str, work: BackgroundWork) {
+        let (disk, driver) = (
+            self.batches.storage().disk().clone(),
+            self.host.driver.clone(),
+        );
+        let old_files = Arc::clone(&self.host.old_files);
+        let spawned = std::thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || {
+                let _old_files = old_files.lock();
+                work(&disk, &driver);
+            });
+        if let Err(error) = spawned {
+            tracing::warn!(%error, "failed to start the {name} thread; skipping this task");
+        }
+    }
+
+    /// Returns true if the last snapshot failed so recently that a retry would probably fail too.
+    fn is_snapshot_backing_off(&self) -> bool {
+        let failed = *self.snapshot_failed.lock();
+        failed.is_some_and(|at| at.elapsed() < SNAPSHOT_RETRY)
+    }
+
+    /// Rolls the transaction log and writes a snapshot on a separate thread while clients are
+    /// served. A failed snapshot loses no data, because the log has every write; it only makes
+    /// startup slower and keeps old logs from being purged.
+    fn take_snapshot(&mut self, reply: Option<SnapshotReply>) {
+        if self.snapshotting.load(Ordering::Acquire)
+            && let Some(reply) = reply
+        {
+            let _ = reply.send(Err("another snapshot is being written".to_owned()));
+            return;
+        }
+        self.batches.storage_mut().snapshot_started();
+        if self.snapshotting.swap(true, Ordering::AcqRel) {
+            tracing::warn!(
+                "Too busy to snap, skipping: the previous snapshot is still being written"
+            );
+            return;
+        }
+        let storage = self.batches.storage();
+        let (server, disk) = (Arc::clone(&self.host.server), storage.disk().clone());
+        let compression = storage.options().compression;
+        let (metrics, busy, failed) = (
+            Arc::clone(&self.host.metrics),
+            Arc::clone(&self.snapshotting),
+            Arc::clone(&self.snapshot_failed),
+        );
+        let spawned = std::thread::Builder::new()
+            .name("snapshot".to_owned())
+            .spawn(move || {
+                if server.tree().read().node_count() > LARGE_SNAPSHOT_DELAY.0 {
+                    std::thread::sleep(LARGE_SNAPSHOT_DELAY.1);
+                }
+                let begin = Instant::now();
+                let zxid = server.tree().read().last_processed_zxid();
+                let result = write_snapshot(&server, &disk, compression, zxid);
+                match &result {
+                    Ok(_) => {
+                        let took_ms =
+                            u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
+                        metrics.snapshottime.record_us(took_ms * 1000);
+                        tracing::info!(%zxid, took_ms, "Snapshot taken");
+                        *failed.lock() = None;
+                    }
+                    Err(error) => {
+                        metrics.snapshot_error_count.increment();
+                        tracing::error!(
+                            %error,
+                            "failed to take a snapshot; still serving, because the transaction \
+                             log has every write. Retrying with the first write after {} s",
+                            SNAPSHOT_RETRY.as_secs()
+                        );
+                        *failed.lock() = Some(Instant::now());
+                    }
+                }
+                busy.store(false, Ordering::Release);
+                if let Some(reply) = reply {
+                    let abandoned = "this server's data tree is being replaced";
+                    let taken = result.map_err(|error| error.to_string());
+                    let _ = reply.send(taken.and_then(|taken| taken.ok_or(abandoned.to_owned())));
+                }
+            });
+        if let Err(error) = spawned {
+            self.snapshotting.store(false, Ordering::Release);
+            tracing::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
+        }
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Writes a snapshot named after `zxid` while clients are served. Returns `None` if the tree was
+/// replaced meanwhile, or may contain transactions that are not committed.
+fn write_snapshot(
+    server: &ZkServer,
+    disk: &RealDisk,
+    compression: Compression,
+    zxid: Zxid,
+) -> Result<Option<Taken>, StorageError> {
+    let mut snapshot = FuzzySnapshot::begin(disk.clone(), zxid, compression)?;
+    loop {
+        let is_wanted = || server.can_snapshot();
+        match snapshot.step(server.tree(), SNAPSHOT_CHUNK_NODES, is_wanted)? {
+            SnapshotStep::InProgress => {}
+            SnapshotStep::Written(written) => return Ok(Some(written)),
+            SnapshotStep::Abandoned => return Ok(None),
+        }
+        let begin = Instant::now();
+        if snapshot.fsync_every(SYNC_STEP)? {
+            // The transaction log gets the disk for as long as this fsync may have blocked it.
+            std::thread::sleep(begin.elapsed());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::ServerState;
+    use crate::ids::{SessionId, Xid};
+    use crate::pipeline::ServerOptions;
+    use crate::record::opcode::OpCode;
+    use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
+    use crate::storage::StorageOptions;
+    use crate::zab::Proposal;
+
+    fn batch(first: i64) -> Job {
+        let writes = (first..first + 20).map(|zxid| {
+            Write::Txn(Proposal {
+                zxid: Zxid(zxid),
+                txn: bytes::Bytes::from_static(b"a txn"),
+            })
+        });
+        Job::Batch(
+            writes.collect(),
+            BatchId(first.cast_unsigned()),
+            Instant::now(),
+        )
+    }
+
+    fn worker(dir: &tempfile::TempDir) -> Worker {
+        let start = crate::time::Instant(0);
+        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+        let options = StorageOptions {
+            snap_count: 4,
+            prealloc_bytes: 0,
+            ..StorageOptions::default()
+        };
+        let (storage, _) = Storage::open(disk, options).unwrap();
+        let (driver, _inputs) = DriverSender::new();
+        let server = Arc::new(ZkServer::new(ServerOptions::default(), start));
+        Worker::new(
+            storage,
+            server,
+            Arc::default(),
+            driver,
+            Duration::from_secs(9),
+            Arc::new(DiskBacklog::new(1 << 20)),
+        )
+    }
+
+    /// A single writer is never delayed.
+    #[test]
+    fn group_commit_delay_follows_only_large_batches() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut worker = worker(&dir);
+        worker.execute(batch(1)).unwrap();
+        let before = Instant::now();
+        worker.flush().unwrap();
+        let until = worker
+            .host
+            .delay_until
+            .expect("20 transactions exceed the group-commit threshold");
+        assert!(until >= before && until <= Instant::now() + GROUP_COMMIT_DELAY_MAX);
+        worker.wait_for_group_commit();
+        assert!(
+            !worker.wait_for_group_commit() && Instant::now() >= until,
+            "the delay applies only once"
+        );
+        let single = Write::Txn(Proposal {
+            zxid: Zxid(21),
+            txn: bytes::Bytes::from_static(b"a txn"),
+        });
+        let single = Job::Batch(vec![single], BatchId(21), Instant::now());
+        worker.execute(single).unwrap();
+        worker.flush().unwrap();
+        assert!(worker.host.delay_until.is_none());
+    }
+
+    /// Regression test: after a restart with 1,000,000 znodes, the first session waited 0.6 s for a
+    /// purge.
+    #[test]
+    fn no_write_waits_for_a_purge() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut worker = worker(&dir);
+        let old_files = Arc::clone(&worker.host.old_files);
+        let guard = old_files.lock();
+        worker.execute(PurgeHandle::job(3)).unwrap();
+        worker.execute(batch(1)).unwrap();
+        worker.flush().unwrap();
+        assert_ne!(worker.host.last_fsync, Duration::ZERO, "written and synced");
+        drop(guard);
+    }
+
+    /// Regression test: commits that came with NEWLEADER waited for the whole snapshot of a large
+    /// tree, and so did the thread that responds to the leader's pings. The snapshot was also named
+    /// after those commits, although they were logged after it.
+    #[test]
+    fn snap_is_named_after_its_own_zxid_and_later_txns_are_logged() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut worker = worker(&dir);
+        worker.execute(batch(1)).unwrap();
+        worker.flush().unwrap();
+        let mut tree = DataTree::new();
+        let error = TxnRecord {
+            header: TxnHeader {
+                client_id: SessionId(1),
+                cxid: Xid(1),
+                zxid: Zxid(25),
+                time: 1,
+                kind: OpCode::Error.code(),
+            },
+            txn: Txn::Error(ErrorTxn { code: -5 }),
+            digest: None,
+        };
+        let _ = tree.apply(&error, &mut ());
+        // By now the driver has applied the transactions up to 25, which are logged after the
+        // snapshot at 21.
+        worker.host.server.replace_tree(tree);
+        let mut writes = vec![Write::Snapshot(Zxid(21))];
+        if let Job::Batch(txns, ..) = batch(21) {
+            writes.extend(txns);
+        }
+        worker
+            .execute(Job::Batch(writes, BatchId(99), Instant::now()))
+            .unwrap();
+        worker.flush().unwrap();
+        let names = |prefix| {
+            let names = std::fs::read_dir(dir.path().join("version-2")).unwrap();
+            let mut names: Vec<_> = names
+                .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+                .filter(|name| name.starts_with(prefix))
+                .collect();
+            names.sort();
+            names
+        };
+        assert_eq!(names("snapshot."), ["snapshot.0", "snapshot.15"]);
+        assert_eq!(names("log."), ["log.16"], "21 is in the snapshot");
+    }
+
+    /// After a restart, the tree may contain transactions that will be truncated. A snapshot taken
+    /// during learner synchronization would bring back what a TRUNC removed.
+    #[test]
+    fn no_snapshot_is_taken_before_the_tree_is_known_to_be_committed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut worker = worker(&dir);
+        worker.execute(batch(1)).unwrap();
+        worker.flush().unwrap();
+        assert!(
+            worker.batches.storage().snapshot_due(),
+            "due, and not begun"
+        );
+
+        worker.host.server.start_serving(ServerState::Following);
+        worker.execute(batch(21)).unwrap();
+        worker.flush().unwrap();
+        assert!(!worker.batches.storage().snapshot_due(), "begun");
+    }
+}

@@ -1,0 +1,120 @@
+//! Job queue of the storage worker. Jobs run on the storage thread or, for an uncontended write,
+//! inline on the event-loop thread.
+//!
+//! Invariant: there is one queue and one [`Worker`], so jobs run in order on either thread.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, JoinHandle, Thread};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{DiskBacklog, Job, Worker};
+
+/// Handle for submitting jobs to the storage worker.
+#[derive(Clone)]
+pub(in crate::runtime) struct JobQueue {
+    jobs: Sender<Job>,
+    shared: Arc<QueueState>,
+    thread: Thread,
+}
+
+struct QueueState {
+    /// `None` once the worker has stopped, on request or after reporting an error.
+    worker: Mutex<Option<(Worker, Receiver<Job>)>>,
+    inline_trigger: Notify,
+    backlog: Arc<DiskBacklog>,
+}
+
+impl JobQueue {
+    pub(super) fn spawn(worker: Worker) -> std::io::Result<(Self, JoinHandle<()>)> {
+        let (jobs, waiting) = channel();
+        let shared = Arc::new(QueueState {
+            backlog: Arc::clone(&worker.backlog),
+            worker: Mutex::new(Some((worker, waiting))),
+            inline_trigger: Notify::new(),
+        });
+        let theirs = Arc::clone(&shared);
+        let running = thread::Builder::new()
+            .name("storage".to_owned())
+            .spawn(move || {
+                loop {
+                    // Drain the queue before parking, because a wait inside a round may have
+                    // consumed the unpark token.
+                    while run_queued(&mut theirs.worker.lock()) {}
+                    if theirs.worker.lock().is_none() {
+                        return;
+                    }
+                    thread::park();
+                }
+            })?;
+        let thread = running.thread().clone();
+        Ok((
+            Self {
+                jobs,
+                shared,
+                thread,
+            },
+            running,
+        ))
+    }
+
+    pub(in crate::runtime) fn push(&self, job: Job) {
+        self.enqueue(job);
+        self.thread.unpark();
+    }
+
+    /// Queues an uncontended job. If the disk is idle and fast, notifies [`Self::inline_trigger`]
+    /// instead of waking the storage thread.
+    pub(in crate::runtime) fn push_inline(&self, job: Job) {
+        let idle = self.shared.worker.try_lock();
+        if !idle.is_some_and(|idle| {
+            idle.as_ref()
+                .is_some_and(|(worker, _)| worker.is_fsync_fast())
+        }) {
+            return self.push(job);
+        }
+        self.enqueue(job);
+        self.shared.inline_trigger.notify_one();
+    }
+
+    fn enqueue(&self, job: Job) {
+        if let Job::Batch(writes, ..) = &job {
+            let backlog = &self.shared.backlog;
+            backlog.add(backlog.weight(writes));
+        }
+        let _ = self.jobs.send(job);
+    }
+
+    /// Returns the signal on which the event-loop thread must call [`Self::run_inline`].
+    pub(in crate::runtime) fn inline_trigger(&self) -> &Notify {
+        &self.shared.inline_trigger
+    }
+
+    /// Runs the queued jobs on the calling thread, unless the storage thread is already working.
+    pub(in crate::runtime) fn run_inline(&self) {
+        match self.shared.worker.try_lock() {
+            Some(mut worker) => drop(run_queued(&mut worker)),
+            None => self.thread.unpark(),
+        }
+    }
+}
+
+/// Runs the queued jobs, and returns true if there were any.
+fn run_queued(slot: &mut Option<(Worker, Receiver<Job>)>) -> bool {
+    let Some((worker, jobs)) = slot else {
+        return false;
+    };
+    let Ok(first) = jobs.try_recv() else {
+        return false;
+    };
+    let is_running = worker.run_round(first, jobs).unwrap_or_else(|error| {
+        worker.host.driver.storage_failed(error);
+        false
+    });
+    if !is_running {
+        *slot = None;
+    }
+    true
+}

@@ -1,0 +1,78 @@
+//! Warnings about certificates and revocation lists that have expired or expire soon.
+
+use x509_parser::prelude::CertificateRevocationList;
+use x509_parser::time::ASN1Time;
+
+use super::certificate::Certificate;
+use super::subject;
+
+/// Maximum time before expiry at which warnings start: 14 days.
+const WARN_BEFORE_SECONDS: i64 = 14 * 24 * 3600;
+
+/// How much of a validity period remains.
+#[derive(Debug, PartialEq, Eq)]
+enum Validity {
+    Expired,
+    /// So little time remains that a renewal should already have happened.
+    ExpiresSoon,
+    Sufficient,
+}
+
+/// Classifies the remaining time. Short-lived certificates are usually renewed when 33 % of their
+/// lifetime remains, so the warning starts at 20 %.
+fn classify_validity(begin: ASN1Time, end: ASN1Time, now: ASN1Time) -> Validity {
+    let left = end.timestamp() - now.timestamp();
+    let soon = ((end.timestamp() - begin.timestamp()) / 5).min(WARN_BEFORE_SECONDS);
+    match left {
+        _ if left < 0 => Validity::Expired,
+        _ if left < soon => Validity::ExpiresSoon,
+        _ => Validity::Sufficient,
+    }
+}
+
+/// Returns a phrase if a certificate is not valid now or expires soon.
+pub(super) fn certificate_warning(certificate: &Certificate) -> Option<String> {
+    let (fields, now) = (certificate.fields(), ASN1Time::now());
+    let (begin, end) = (fields.validity().not_before, fields.validity().not_after);
+    let expires_soon = classify_validity(begin, end, now) == Validity::ExpiresSoon;
+    let invalid = certificate.check_validity(now).err();
+    invalid.or_else(|| expires_soon.then(|| format!("expires on {end}; renew it")))
+}
+
+/// Returns a sentence if a revocation list is out of date or soon will be.
+pub(super) fn crl_warning(list: &CertificateRevocationList<'_>) -> Option<String> {
+    let end = list.next_update()?;
+    let when = match classify_validity(list.last_update(), end, ASN1Time::now()) {
+        Validity::Sufficient => return None,
+        Validity::ExpiresSoon => "expires",
+        Validity::Expired => "expired",
+    };
+    Some(format!(
+        "the CRL of {} {when} on {end}; without a current one, all certificates of that CA are \
+         rejected",
+        subject::printable(&subject::format(list.issuer()))
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_starts_after_the_usual_renewal_time() {
+        let time = |days: i64| ASN1Time::from_timestamp(days * 24 * 3600).unwrap();
+        for (lifetime, now, expected) in [
+            (365, 340, Validity::Sufficient),
+            (365, 352, Validity::ExpiresSoon),
+            (365, 366, Validity::Expired),
+            (10, 7, Validity::Sufficient),
+            (10, 9, Validity::ExpiresSoon),
+        ] {
+            assert_eq!(
+                classify_validity(time(0), time(lifetime), time(now)),
+                expected,
+                "{now}"
+            );
+        }
+    }
+}

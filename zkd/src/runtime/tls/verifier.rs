@@ -1,0 +1,142 @@
+//! The adapter through which rustls calls the [`Validator`] and verifies handshake signatures.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+use x509_parser::time::ASN1Time;
+
+use super::certificate::CertificateRole;
+use super::signature;
+use super::validator::Validator;
+use crate::planted::{self, Planted};
+
+/// Verifier of the certificates of clients and servers.
+#[derive(Debug)]
+pub(super) struct PeerVerifier {
+    validator: Arc<Validator>,
+    /// The subjects of the trust store, by which clients choose their certificate.
+    subjects: Vec<DistinguishedName>,
+    is_mandatory: bool,
+}
+
+/// Reason for rejecting a certificate, wrapped so that rustls passes it on.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct RejectionError(String);
+
+impl PeerVerifier {
+    /// Creates a verifier. Unless `is_mandatory`, a client may present no certificate.
+    pub(super) fn new(validator: Arc<Validator>, is_mandatory: bool) -> Arc<Self> {
+        let trusted = validator.trusted().iter();
+        let subjects = trusted.map(|trusted| trusted.fields().subject().as_raw().to_vec().into());
+        Arc::new(Self {
+            subjects: subjects.collect(),
+            validator,
+            is_mandatory,
+        })
+    }
+}
+
+fn rejection(reason: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(RejectionError(reason)))).into()
+}
+
+fn verify_signature(
+    message: &[u8],
+    certificate: &[u8],
+    signed: &DigitallySignedStruct,
+    is_tls13: bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    if signature::is_valid(message, certificate, signed, is_tls13) {
+        return Ok(HandshakeSignatureValid::assertion());
+    }
+    let reason = "the handshake is not signed with the key of the presented certificate";
+    Err(rejection(reason.to_owned()))
+}
+
+/// The methods that both verifier traits have.
+macro_rules! signature_methods {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_signature(message, certificate, signed, false)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_signature(message, certificate, signed, true)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            signature::supported_schemes()
+        }
+    };
+}
+
+impl ClientCertVerifier for PeerVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory && !planted::is(Planted::NeedIsWant)
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if !planted::is(Planted::AnyCertificate) {
+            self.validator
+                .validate(
+                    leaf,
+                    intermediates,
+                    CertificateRole::Client,
+                    ASN1Time::now(),
+                )
+                .map_err(rejection)?;
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    signature_methods!();
+}
+
+impl ServerCertVerifier for PeerVerifier {
+    /// Validates the chain. The caller checks the host name after the handshake.
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.validator
+            .validate(
+                leaf,
+                intermediates,
+                CertificateRole::Server,
+                ASN1Time::now(),
+            )
+            .map_err(rejection)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    signature_methods!();
+}

@@ -1,0 +1,464 @@
+//! The simulated client port: client connections, their traffic, and the scheduling of client
+//! turns.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use super::client::{Client, Connection};
+use super::driver_bugs::Mutation;
+use super::profile::Feature;
+use super::server::{ConnWaker, ServedConnection};
+use super::world::{Event, World};
+use crate::ids::{ConnId, ServerId};
+use crate::pipeline::{Delivery, Request, Submit};
+use crate::record::opcode::OpCode;
+use crate::record::proto::xid;
+
+/// Input that reaches a server's host on a client connection. The kernel accepts it even while the
+/// process is paused.
+pub(super) enum ClientInput {
+    /// A new connection.
+    Open { client: usize, serial: u64 },
+    /// Data on the connection. An empty vector only makes the server process its buffered input.
+    Bytes(Vec<u8>),
+    /// The client closed the connection.
+    Close,
+}
+
+/// The longest pause between two turns of a client that is not stalled.
+const TURN_MAX_US: u64 = 300_000;
+
+impl World {
+    /// Runs one turn of a client, in which it connects, sends requests or pings.
+    pub(super) fn client_turn(&mut self, client: usize) {
+        // Occasionally a client stalls, possibly for longer than its session timeout.
+        let pause_us = if !self.healing && self.prng.one_in(150) {
+            self.prng.between(1_000_000, 25_000_000)
+        } else {
+            self.prng.between(1_000, TURN_MAX_US)
+        };
+        self.schedule(pause_us, Event::ClientTurn(client));
+        let is_finished = self.is_finishing && self.clients[client].has_removed_history();
+        if is_finished || self.clients[client].has_timed_out(self.now_us) {
+            self.drop_connection(client);
+        }
+        if self.clients[client].connection.is_none() {
+            if !self.is_finishing {
+                self.connect_client(client);
+            }
+            return;
+        }
+        if !self.clients[client].is_attached() {
+            return;
+        }
+        let turns = self.clients[client].turns_per_connection();
+        if !self.healing && self.prng.one_in(turns) {
+            self.switch_connection(client);
+            return;
+        }
+        let mut bytes = if self.is_finishing {
+            self.clients[client].close_session()
+        } else if self.clients[client].has_removed_history() {
+            self.clients[client].probe()
+        } else if self.clients[client].is_idle {
+            self.clients[client].compete_for_lock()
+        } else if self.profile.spares > 0 && !self.healing && self.prng.one_in(30) {
+            let change = self.draw_reconfig();
+            self.clients[client].reconfigure(&change)
+        } else if self.prng.one_in(4) {
+            self.clients[client].ping()
+        } else {
+            self.maybe_disrupt(client);
+            self.clients[client].next_requests()
+        };
+        if bytes.is_empty() && self.clients[client].is_ping_due(self.now_us, TURN_MAX_US) {
+            bytes = self.clients[client].ping();
+        }
+        self.send_from(client, bytes);
+    }
+
+    /// Reconnects a client while requests are in flight on its old connection; they may arrive
+    /// before or after the reconnect. Half of the time the server does not notice that the old
+    /// connection ended.
+    fn switch_connection(&mut self, client: usize) {
+        let bytes = self.clients[client].burst();
+        self.maybe_disrupt(client);
+        if self.prng.one_in(2) {
+            self.clients[client].upstream_us += self.prng.between(0, 200_000);
+        }
+        self.send_from(client, bytes);
+        if self.prng.one_in(2) {
+            self.drop_connection(client);
+        } else {
+            self.clients[client].on_disconnect();
+        }
+        self.connect_client(client);
+    }
+
+    /// In some runs, schedules the loss of a leader or link while the client has requests in
+    /// flight.
+    fn maybe_disrupt(&mut self, client: usize) {
+        let connection = self.clients[client].connection;
+        if let Some(at) = connection
+            .filter(|_| self.profile.brief_outages && !self.healing && self.prng.one_in(25))
+        {
+            let delay = self.network.delay_us() * 3;
+            self.schedule(delay, Event::LoseLeader(at.server));
+        }
+    }
+
+    /// Connects a client, half of the time to its previous server, as with a single address or a
+    /// load balancer.
+    fn connect_client(&mut self, client: usize) {
+        let ids: Vec<_> = self.servers.iter().map(|s| s.id).collect();
+        let any = *self.prng.pick(&ids);
+        let previous = self.clients[client].last_server();
+        let id = previous.filter(|_| self.prng.one_in(2)).unwrap_or(any);
+        if previous != Some(id) {
+            // A different server has a different network path, so new data may overtake earlier
+            // data.
+            self.clients[client].upstream_us = 0;
+        }
+        self.connect_to(client, id);
+    }
+
+    /// Connects a client to the given server, if that is running.
+    pub(super) fn connect_to(&mut self, client: usize, id: ServerId) {
+        let conn = self.next_conn_id();
+        let serial = self.clients[client].serial;
+        if !self.is_up(id) {
+            return;
+        }
+        let at = Connection { server: id, conn };
+        let bytes = self.clients[client].on_connect(at, self.now_us);
+        self.send_to_server(client, at, ClientInput::Open { client, serial });
+        self.send_from(client, bytes);
+    }
+
+    /// Sends a client's bytes to its server, preserving their order.
+    pub(super) fn send_from(&mut self, client: usize, bytes: Vec<u8>) {
+        let Some(at) = self.clients[client].connection else {
+            return;
+        };
+        if bytes.is_empty() {
+            return;
+        }
+        self.clients[client].times.sent_us = self.now_us;
+        self.clients[client].stamp_syncs(&self.checks);
+        self.send_to_server(client, at, ClientInput::Bytes(bytes));
+    }
+
+    fn send_to_server(&mut self, client: usize, at: Connection, input: ClientInput) {
+        let delay = self.network.delay_us();
+        let at_us = (self.now_us + delay).max(self.clients[client].upstream_us);
+        self.clients[client].upstream_us = at_us;
+        self.schedule_at(at_us, Event::ToServer { at, input });
+    }
+
+    /// Handles client input that arrives at a server's host.
+    pub(super) fn on_client_input(&mut self, at: Connection, input: ClientInput) {
+        let server = self.server(at.server);
+        if server.paused {
+            // The kernel queues all input, including new connections, for a paused process.
+            server.backlog.push_back((at, input));
+            return;
+        }
+        match input {
+            ClientInput::Open { client, serial } => self.accept_client(at, client, serial),
+            ClientInput::Bytes(bytes) => self.bytes_for_server(at, &bytes),
+            ClientInput::Close => {
+                if let Some(process) = &mut server.process {
+                    process.zk.close(at.conn);
+                    process.connections.remove(&at.conn);
+                }
+            }
+        }
+    }
+
+    fn accept_client(&mut self, at: Connection, client: usize, serial: u64) {
+        let now = self.now_at(at.server);
+        let server = self.server(at.server);
+        let opened = server.process.as_mut().and_then(|process| {
+            let waker = Arc::new(ConnWaker {
+                conn: at.conn,
+                wakes: Arc::clone(&process.wakes),
+            });
+            let peer = std::net::IpAddr::from([10, 0, 1, 1]);
+            let cnxn = process.zk.open(at.conn, peer, waker, now.instant).ok()?;
+            let served = ServedConnection {
+                cnxn,
+                client,
+                serial,
+                input: BytesMut::new(),
+                sessionless_sweeps: 0,
+            };
+            process.connections.insert(at.conn, served);
+            Some(())
+        });
+        if opened.is_none() {
+            self.disconnect_client(client, serial, 2_000);
+        }
+    }
+
+    fn bytes_for_server(&mut self, at: Connection, bytes: &[u8]) {
+        let id = at.server;
+        let Some(process) = &mut self.server(id).process else {
+            return;
+        };
+        let Some(served) = process.connections.get_mut(&at.conn) else {
+            // The process never had this connection or has closed it, so the client gets a reset.
+            let is_owner = |client: &Client| client.connection.is_some_and(|c| c.conn == at.conn);
+            if let Some(client) = self.clients.iter().position(is_owner) {
+                let serial = self.clients[client].serial;
+                self.disconnect_client(client, serial, 2_000);
+            }
+            return;
+        };
+        served.input.extend_from_slice(bytes);
+        let (client, serial) = (served.client, served.serial);
+        if !bytes.is_empty() && self.clients[client].serial == serial {
+            self.clients[client].times.server_read_us = self.now_us;
+        }
+        self.process_input(id, at.conn);
+        if !self.plan.scripted && self.prng.one_in(4) {
+            // A busy server processes further input before it executes its `Ready`.
+            let delay = self.prng.between(10, 1_000);
+            self.schedule(delay, Event::ExecuteReady(id));
+        } else {
+            self.execute_ready(id);
+        }
+    }
+
+    /// Runs each server's once-per-second sweep, which closes expired connections.
+    pub(super) fn sweep(&mut self) {
+        self.schedule(1_000_000, Event::Sweep);
+        for index in 0..self.servers.len() {
+            let id = self.servers[index].id;
+            let now = self.now_at(id).instant;
+            let server = &self.servers[index];
+            // After a pause, clients only appear idle: their data has not been read yet.
+            let awake = !server.paused && self.now_us > server.awake_since_us + 2_000_000;
+            if let Some(process) = server.process.as_ref().filter(|_| awake) {
+                process.zk.close_timed_out(now);
+                while process.zk.remove_more_watches() {}
+                self.checks.coverage.local_sessions += process.zk.local_sessions() as u64;
+                if self.profile.has(Feature::ReadOnly) {
+                    self.probe_read_only(id);
+                }
+                self.flush_clients(id);
+                self.check_connections(id);
+            }
+        }
+        if self.profile.has(Feature::Oracle) && !self.healing {
+            self.update_oracle();
+        }
+    }
+
+    /// Breaks a client's connection. The client notices within `within_us`.
+    fn disconnect_client(&mut self, client: usize, serial: u64, within_us: u64) {
+        let delay = self.prng.between(30, within_us);
+        self.schedule(delay, Event::ClientDisconnect { client, serial });
+    }
+
+    /// Makes every connection of a server process its buffered input.
+    pub(super) fn wake_clients_of(&mut self, server: ServerId) {
+        let process = self.server(server).process.iter();
+        let conns: Vec<_> = process
+            .flat_map(|process| process.connections.keys().copied())
+            .collect();
+        self.checks.coverage.kept_connections += conns.len() as u64;
+        for conn in conns {
+            let (at, input) = (Connection { server, conn }, ClientInput::Bytes(Vec::new()));
+            let delay = self.prng.below(2_000);
+            self.schedule(delay, Event::ToServer { at, input });
+        }
+    }
+
+    /// Processes the buffered input of a connection.
+    fn process_input(&mut self, id: ServerId, conn: ConnId) {
+        let now = self.now_at(id);
+        let local_sync = self.plan.mutation == Mutation::LocalSync;
+        let Some(process) = &mut self.server(id).process else {
+            return;
+        };
+        let Some(served) = process.connections.get_mut(&conn) else {
+            return;
+        };
+        let mut submits = Vec::new();
+        served
+            .cnxn
+            .on_bytes(&process.zk, &mut served.input, now, &mut submits);
+        for submit in submits {
+            match submit {
+                Submit::Request(Request {
+                    op: OpCode::Sync, ..
+                }) if local_sync => {
+                    process.zk.apply(&[Delivery::SyncDone(conn)], now);
+                }
+                submit => process.peer.step(now, submit.into()),
+            }
+        }
+        // Also flush the responses that were produced locally.
+        process.wakes.push(conn);
+    }
+
+    /// Sends the pending output of all woken connections of a server.
+    pub(super) fn flush_clients(&mut self, id: ServerId) {
+        loop {
+            let Some(process) = &mut self.server(id).process else {
+                return;
+            };
+            let woken = process.wakes.drain();
+            if woken.is_empty() {
+                return;
+            }
+            for conn in woken {
+                self.flush_client(id, conn);
+            }
+        }
+    }
+
+    fn flush_client(&mut self, id: ServerId, conn: ConnId) {
+        let Some(process) = &mut self.server(id).process else {
+            return;
+        };
+        let Some(served) = process.connections.get(&conn) else {
+            return;
+        };
+        let client = served.client;
+        let mut bytes = Vec::new();
+        let close = served.cnxn.take_output(&mut bytes).close;
+        let serial = served.serial;
+        let waiting = !close && !served.input.is_empty();
+        let fault = served.cnxn.take_close_reason();
+        let needless = close && fault.is_none() && process.zk.is_tree_committed();
+        if close {
+            process.zk.close(conn);
+            process.connections.remove(&conn);
+        }
+        if needless {
+            self.check_close(id, client, serial);
+        }
+        let bytes_was_empty = bytes.is_empty();
+        if self.plan.mutation == Mutation::LostWatchEvent {
+            self.lose_events(&mut bytes);
+        }
+        let delay = self.network.delay_us();
+        let at_us = (self.now_us + delay).max(self.clients[client].downstream_us);
+        self.clients[client].downstream_us = at_us;
+        if !bytes.is_empty() {
+            self.schedule_at(
+                at_us,
+                Event::ToClient {
+                    client,
+                    serial,
+                    sent_us: self.now_us,
+                    bytes,
+                },
+            );
+        }
+        if close {
+            self.schedule_at(at_us, Event::ClientDisconnect { client, serial });
+        }
+        if waiting && !bytes_was_empty {
+            // Process the frames that were held back while the session was being opened.
+            let at = Connection { server: id, conn };
+            let input = ClientInput::Bytes(Vec::new());
+            self.schedule(1, Event::ToServer { at, input });
+        }
+    }
+
+    /// Checks a connection that a serving server closed without giving a reason.
+    fn check_close(&mut self, id: ServerId, client: usize, serial: u64) {
+        if self.clients[client].relies_on(serial) {
+            self.checks.on_client_violation(super::Violation {
+                rule: "NeedlessClose",
+                evidence: format!(
+                    "server {id} closed the connection of client {client}, which is the newest \
+                     connection of a live session"
+                ),
+            });
+        }
+    }
+
+    /// Drops some watch events from `bytes`, to implement [`Mutation::LostWatchEvent`].
+    fn lose_events(&mut self, bytes: &mut Vec<u8>) {
+        let mut rest = std::mem::take(bytes);
+        while let Some(length) = rest.first_chunk::<4>() {
+            let length = 4 + u32::from_be_bytes(*length) as usize;
+            let frame: Vec<u8> = rest.drain(..length.min(rest.len())).collect();
+            let is_event = frame.get(4..8) == Some(&xid::NOTIFICATION.0.to_be_bytes());
+            if !is_event || !self.prng.one_in(10) {
+                bytes.extend(frame);
+            }
+        }
+        bytes.append(&mut rest);
+    }
+
+    pub(super) fn bytes_for_client(
+        &mut self,
+        client: usize,
+        serial: u64,
+        sent_us: u64,
+        bytes: &[u8],
+    ) {
+        if self.clients[client].serial != serial {
+            return;
+        }
+        self.clients[client].times.server_sent_us = sent_us;
+        let acked_before = self.checks.acked().len();
+        let is_open = self.clients[client].on_bytes(bytes, self.now_us, &mut self.checks);
+        if self.plan.scripted {
+            self.trace_responses(client, acked_before);
+        } else if self.checks.acked().len() > acked_before && self.prng.one_in(1_000) {
+            // Cut all power: the write that was just acknowledged must already be durable on a
+            // quorum.
+            self.schedule(0, Event::Blackout(1));
+        }
+        if !is_open {
+            self.drop_connection(client);
+        }
+        self.check_connected_client(client);
+        let bytes = self.clients[client].take_outbox();
+        self.send_from(client, bytes);
+    }
+
+    fn trace_responses(&mut self, client: usize, known: usize) {
+        let new: Vec<_> = self.checks.acked()[known..]
+            .iter()
+            .filter_map(|acked| Some((acked.zxid, acked.created.clone()?)))
+            .collect();
+        for (zxid, path) in new {
+            self.trace(format_args!(
+                "c{client} is told that {path} was created at {zxid}"
+            ));
+        }
+    }
+
+    pub(super) fn on_client_disconnected(&mut self, client: usize, serial: u64) {
+        if self.clients[client].serial == serial {
+            self.drop_connection(client);
+        }
+    }
+
+    /// Closes a client's connection. The server notices after the data that was sent before.
+    pub(super) fn drop_connection(&mut self, client: usize) {
+        let Some(connection) = self.clients[client].connection else {
+            return;
+        };
+        self.clients[client].on_disconnect();
+        self.send_to_server(client, connection, ClientInput::Close);
+    }
+
+    /// Breaks the connections of all clients of a server. They notice within `within_us`.
+    pub(super) fn disconnect_clients_of(&mut self, id: ServerId, within_us: u64) {
+        for client in 0..self.clients.len() {
+            let connection = self.clients[client].connection;
+            if connection.is_some_and(|connection| connection.server == id) {
+                let serial = self.clients[client].serial;
+                self.disconnect_client(client, serial, within_us);
+            }
+        }
+    }
+}

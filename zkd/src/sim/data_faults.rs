@@ -1,0 +1,188 @@
+//! Injects faults into a server's data: purges, bit flips, lost files and a diverged tree. Also
+//! simulates the operator who removes a corrupt database.
+
+use super::disk::FaultyDisk;
+use super::server::SimServer;
+use super::world::{Event, World};
+use crate::ids::{Epoch, ServerId, SessionId, Xid};
+use crate::pipeline::Delivery;
+use crate::prng::Prng;
+use crate::record::data::Acl;
+use crate::record::opcode::OpCode;
+use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
+use crate::storage::{self, Dir, Disk, StorageError};
+
+/// Znode that is injected to make a server's tree diverge from the leader's.
+pub(super) const DIVERGENT_ZNODE: &str = "/strange";
+
+impl World {
+    /// Purges the snapshots and logs that recovery no longer needs.
+    pub(super) fn purge(&mut self, id: ServerId) {
+        let Some(process) = &self.server(id).process else {
+            return;
+        };
+        match storage::purge(process.worker.storage().disk(), storage::RETAIN_MIN) {
+            Ok(removed) => self.checks.coverage.purged += removed.len() as u64,
+            Err(error) => self.trace(format_args!("n{id} cannot purge: {error}")),
+        }
+    }
+
+    /// Flips bits in a server's transaction log or removes a log file, and then restarts the
+    /// server.
+    pub(super) fn corrupt_log(&mut self, id: ServerId) {
+        let mut prng = self.prng.fork();
+        let server = self.server(id);
+        let Some(process) = &server.process else {
+            return;
+        };
+        // Unsynced writes can legitimately be lost without the server noticing.
+        if !process.in_flight.is_empty() || server.lost_its_data {
+            return;
+        }
+        let served = process.zk.tree().read().last_processed_zxid();
+        let served =
+            Some(served).filter(|served| process.zk.is_tree_committed() && served.counter() > 0);
+        let corruption = if prng.one_in(4) {
+            remove_random_log(&server.disk, &mut prng).map(|name| format!("{name} is gone"))
+        } else {
+            let location = server.disk.flip_bits(&mut prng);
+            location.map(|place| format!("bits turn in {place}"))
+        };
+        if let Some(corruption) = corruption {
+            server.is_corrupt = true;
+            server.expected_zxid = served;
+            self.trace(format_args!("n{id}: {corruption}"));
+            self.kill(id);
+        }
+    }
+
+    /// Makes a follower's tree diverge, just before it applies a transaction with the leader's
+    /// digest.
+    pub(super) fn diverge_tree(&mut self, id: ServerId) {
+        let now = self.now_at(id);
+        let server = self.server(id);
+        let Some(process) = &server.process else {
+            return;
+        };
+        let epoch = process.peer.epoch();
+        let follows = process.zk.is_tree_committed()
+            && process.peer.leading().is_none()
+            && epoch != server.diverged_epoch;
+        if !std::mem::replace(&mut server.will_diverge, !follows) || !follows {
+            return;
+        }
+        server.diverged_epoch = epoch;
+        server.has_diverged = true;
+        let last = process.zk.tree().read().last_processed_zxid();
+        let record = TxnRecord {
+            header: TxnHeader {
+                client_id: SessionId::NONE,
+                cxid: Xid(0),
+                zxid: last,
+                time: now.wall_ms,
+                kind: OpCode::Create.code(),
+            },
+            txn: Txn::Create(CreateTxn {
+                path: DIVERGENT_ZNODE.to_owned(),
+                data: None,
+                acl: Some(Acl::open()),
+                ephemeral: false,
+                parent_cversion: -1,
+            }),
+            digest: None,
+        };
+        process.zk.apply(&[Delivery::Txn(record)], now);
+        self.checks.coverage.diverged += 1;
+        self.trace(format_args!("n{id} has a znode that nobody made"));
+        if let (Some(late), Some(leader)) = (self.pending_late_server(), self.leader()) {
+            let strike_us = self.prng.below(5_000);
+            self.schedule(strike_us, Event::PowerCut(leader));
+            let start_us = self.prng.between(1_000, 300_000);
+            self.schedule(start_us, Event::Start(late));
+        }
+    }
+
+    /// Returns the server that starts late, if it has not started yet.
+    fn pending_late_server(&mut self) -> Option<ServerId> {
+        let late = self.profile.late?;
+        (self.server(late).incarnation == 0).then_some(late)
+    }
+
+    /// While the late server has not started, returns the follower whose tree should diverge first.
+    pub(super) fn next_to_diverge(&mut self, leader: Option<ServerId>) -> Option<ServerId> {
+        let (late, leader) = (self.pending_late_server()?, leader?);
+        if self.profile.late_loses_leader {
+            return None;
+        }
+        let chosen = |server: &SimServer| server.will_diverge || server.has_diverged;
+        if self.servers.iter().any(chosen) {
+            return None;
+        }
+        let voters = self.profile.view.members().voters();
+        voters.into_iter().find(|id| ![late, leader].contains(id))
+    }
+
+    /// Handles a server that found its history corrupt at startup and will copy its leader's.
+    /// Reports a violation if no fault explains that.
+    pub(super) fn on_corruption_detected(&mut self, id: ServerId, reason: &str) {
+        self.trace(format_args!("n{id} does not trust its files: {reason}"));
+        let server = self.server(id);
+        if !server.is_corrupt && !server.lost_its_data && server.diverged_epoch == Epoch(0) {
+            self.checks.on_client_violation(super::Violation {
+                rule: "NeedlessDoubt",
+                evidence: format!(
+                    "server {id} reports corruption, but its files were not modified: {reason}"
+                ),
+            });
+        }
+        self.checks.coverage.damage_told += 1;
+        let server = self.server(id);
+        server.is_corrupt = false;
+        server.lost_its_data = true;
+    }
+
+    /// Handles a server that cannot start from its corrupt files. The operator keeps the epoch
+    /// files and removes the rest, so the server must copy a leader's database before it may vote.
+    pub(super) fn remove_corrupt_data(&mut self, id: ServerId, error: &StorageError) {
+        self.trace(format_args!("n{id} refuses its damaged files: {error}"));
+        self.checks.coverage.damage_told += 1;
+        self.remove_data(id);
+    }
+
+    /// Cuts a host's power and restarts it without its database, possibly before the others notice.
+    pub(super) fn lose_data(&mut self, id: ServerId) {
+        if !self.is_up(id) || self.server(id).lost_its_data {
+            return;
+        }
+        self.power_cut(id);
+        self.trace(format_args!("n{id} has lost its database"));
+        self.remove_data(id);
+        let soon_us = self.prng.between(1_000, 500_000);
+        self.schedule(soon_us, Event::Start(id));
+    }
+
+    /// Removes the logs and snapshots of a server that is down, and keeps its epoch files.
+    pub(super) fn remove_data(&mut self, id: ServerId) {
+        let server = self.server(id);
+        server.is_corrupt = false;
+        server.expected_zxid = None;
+        server.lost_its_data = true;
+        server.disk.remove_files(is_data_file);
+    }
+}
+
+/// Returns whether a file is a transaction log or a snapshot.
+pub(super) fn is_data_file(name: &str) -> bool {
+    name.starts_with("log.") || name.starts_with("snapshot.")
+}
+
+/// Removes a random transaction log, and returns its name.
+fn remove_random_log(disk: &FaultyDisk, prng: &mut Prng) -> Option<String> {
+    let mut names = disk.list(Dir::Log).ok()?;
+    names.retain(|name| name.starts_with("log."));
+    let index = prng.below(names.len().max(1) as u64);
+    let name = names.get(usize::try_from(index).ok()?)?;
+    disk.remove(Dir::Log, name).ok()?;
+    disk.sync_dir(Dir::Log).ok()?;
+    Some(name.clone())
+}

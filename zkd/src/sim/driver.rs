@@ -1,0 +1,592 @@
+//! Drives the simulated servers with events, in place of the runtime's sockets and threads.
+
+use super::check::TxnDelivery;
+use super::data_faults::DIVERGENT_ZNODE;
+use super::driver_bugs::Mutation;
+use super::network::LinkEnd;
+use super::oracle::OracleGrant;
+use super::server::Process;
+use super::storage::{Job, JobResult};
+use super::world::{Event, World};
+use crate::event::PeerEvent;
+use crate::ids::{ServerId, Zxid};
+use crate::jute::Record;
+use crate::peer::dispatch::{self, Driver, InFlight};
+use crate::peer::{Control, Envelope, Input, QuorumPeer, StartServing};
+use crate::pipeline::Delivery;
+use crate::quorum::Views;
+use crate::record::quorum::packet;
+use crate::record::txn::TxnRecord;
+use crate::storage::StorageError;
+use crate::storage::worker::SnapshotStep;
+use crate::time::Instant;
+use crate::zab::{BatchId, Outgoing, Write};
+
+impl World {
+    pub(super) fn start(&mut self, id: ServerId) {
+        if self.is_up(id) || self.server(id).held_until_us > self.now_us {
+            return;
+        }
+        let (profile, mutation) = (self.profile.clone(), self.plan.mutation);
+        let seed = self.prng.next_u64();
+        // A server's session ids derive from the wall clock, so they differ between its restarts.
+        let started = Instant(self.now_at(id).wall_ms.cast_unsigned());
+        match self.server(id).start(&profile, started, seed, mutation) {
+            Ok(recovery) => {
+                let coverage = &mut self.checks.coverage;
+                coverage.snapshots_recovered += u64::from(recovery.from_snapshot);
+                coverage.torn_tails += u64::from(recovery.torn_tail);
+                let served = self.server(id).expected_zxid.take();
+                if let Some(why) = &recovery.untrusted {
+                    // A SNAP may contain later transactions. Until they are logged, the tree
+                    // legitimately differs from what the log produces.
+                    let server = self.server(id);
+                    server.is_corrupt |= recovery.last < server.snap_end_zxid;
+                    self.on_corruption_detected(id, why);
+                } else if served.is_some_and(|had| recovery.last < had) && recovery.ends_at_snapshot
+                {
+                    // A TRUNC by Apache ZooKeeper leaves the same files, so the server cannot
+                    // detect this loss. The operator must act on it.
+                    self.server(id).process = None;
+                    self.trace(format_args!("n{id} is given an empty database"));
+                    self.remove_data(id);
+                    self.schedule_restart(id);
+                    return;
+                } else if served.is_some_and(|had| recovery.last < had) {
+                    let evidence = format!(
+                        "server {id} had {served:?}, and starts at {}",
+                        recovery.last
+                    );
+                    let rule = "DamageUnnoticed";
+                    self.checks
+                        .on_client_violation(super::Violation { rule, evidence });
+                }
+            }
+            // A disk failure stops a starting server too. It has not acknowledged anything yet.
+            Err(error @ StorageError::Io { .. }) => {
+                self.trace(format_args!("n{id} stops at its start: {error}"));
+                self.checks.coverage.disk_stops += 1;
+                self.server(id).disk.process_died();
+                self.schedule_restart(id);
+                return;
+            }
+            Err(error) if self.server(id).is_corrupt => {
+                self.remove_corrupt_data(id, &error);
+                self.schedule_restart(id);
+                return;
+            }
+            Err(error) => {
+                self.checks.on_client_violation(super::Violation {
+                    rule: "Recovery",
+                    evidence: format!("server {id} cannot read its disk after a crash: {error}"),
+                });
+                return;
+            }
+        }
+        self.trace(format_args!("n{id} starts"));
+        let now = self.now_at(id);
+        if let Some(process) = &mut self.server(id).process {
+            process.peer.start(now);
+        }
+        if self.oracle == OracleGrant::Granted(id) {
+            self.step(id, Input::Oracle(true));
+        }
+        self.execute_ready(id);
+    }
+
+    /// Kills a server's process. Its connections break at once, and its files keep all written
+    /// data.
+    pub(super) fn kill(&mut self, id: ServerId) {
+        let server = self.server(id);
+        if server.process.take().is_none() {
+            return;
+        }
+        server.disk.process_died();
+        self.on_process_lost(id, Some(2_000));
+    }
+
+    /// Cuts a host's power. Unsynced data is lost, and peers notice late or never.
+    pub(super) fn power_cut(&mut self, id: ServerId) {
+        let mut prng = self.prng.fork();
+        let server = self.server(id);
+        if server.process.take().is_none() {
+            return;
+        }
+        server.disk.crash(&mut prng);
+        server.is_powered_off = true;
+        let delay_us = self.prng.between(1_000, 3_000_000);
+        let is_noticed = self.plan.scripted || self.prng.one_in(2);
+        self.on_process_lost(id, is_noticed.then_some(delay_us));
+    }
+
+    /// Cleans up after a dead process. Its peers notice within `notice_us`; if that is `None`, only
+    /// once they send to it.
+    fn on_process_lost(&mut self, id: ServerId, notice_us: Option<u64>) {
+        let server = self.server(id);
+        server.paused = false;
+        // A divergence in memory disappears with the process.
+        server.has_diverged = false;
+        server.is_restoring = false;
+        server.backlog.clear();
+        server.election_backlog.clear();
+        self.trace(format_args!("n{id} is down"));
+        self.liveness.on_loss(self.now_us);
+        self.network.drop_held_from(id);
+        for end in self.network.ends_of(id) {
+            if let Some(other) = self.network.disconnect(end) {
+                if self.server(id).is_powered_off || self.network.reaches(id, other.server) {
+                    self.lose_remote_end(other, id, notice_us);
+                } else {
+                    self.close_when_healed(other, id);
+                }
+            }
+        }
+        self.lose_election_conns(id, notice_us);
+        self.disconnect_clients_of(id, notice_us.unwrap_or(3_000_000));
+        self.schedule_restart(id);
+    }
+
+    /// Schedules the restart of a server that is down, except in a scripted run.
+    fn schedule_restart(&mut self, id: ServerId) {
+        if self.plan.scripted {
+            return;
+        }
+        let down_us = match self.healing {
+            true => 100_000,
+            // Some servers stay down for too long to catch up with a DIFF.
+            false if self.prng.one_in(5) => self.prng.between(8_000_000, 30_000_000),
+            false => self.prng.between(1_000, 8_000_000),
+        };
+        self.schedule(down_us, Event::Start(id));
+    }
+
+    pub(super) fn resume(&mut self, id: ServerId, incarnation: u64) {
+        let now_us = self.now_us;
+        let server = self.server(id);
+        if server.incarnation != incarnation || !server.paused {
+            return;
+        }
+        server.paused = false;
+        let backlog = std::mem::take(&mut server.backlog);
+        let election_events = std::mem::take(&mut server.election_backlog);
+        server.awake_since_us = now_us;
+        self.trace(format_args!("n{id} goes on"));
+        for event in election_events {
+            self.handle_server_event(event);
+        }
+        for (at, input) in backlog {
+            self.on_client_input(at, input);
+        }
+        // As in the runtime, pending socket input is processed before the timeout.
+        self.schedule(10_000, Event::Timer(id, incarnation));
+    }
+
+    pub(super) fn handle_server_event(&mut self, event: Event) {
+        match event {
+            Event::Timer(id, incarnation) => self.on_timer(id, incarnation),
+            Event::Storage(id, incarnation) => self.on_storage(id, incarnation),
+            Event::Snapshot(id, incarnation) => self.on_snapshot(id, incarnation),
+            Event::Election { to, from, bytes } => self.on_election(to, from, bytes),
+            Event::ElectionDial(ring) => self.on_connect_attempt(ring),
+            Event::ElectionConnected {
+                at,
+                peer,
+                conn: wire,
+            } => self.on_election_connected(at, peer, wire),
+            Event::ElectionRedial {
+                at,
+                incarnation,
+                peer,
+            } => self.on_redial(at, incarnation, peer),
+            Event::DialBackRequest {
+                at,
+                incarnation,
+                peer,
+            } => self.on_dial_back_request(at, incarnation, peer),
+            Event::ElectionLost {
+                at,
+                peer,
+                conn: wire,
+                timed_out: silent,
+            } => self.on_election_lost(at, peer, wire, silent),
+            Event::Dial(dial) => self.on_dial(dial),
+            Event::Accept { at, incarnation } => self.on_accept(at, incarnation),
+            Event::LinkBytes(from) => self.on_link_bytes(from),
+            Event::LinkEnded { at, incarnation } => self.on_link_ended(at, incarnation),
+            Event::Retransmit(sent) => self.on_retransmit(sent),
+            Event::SnapshotPart { at, incarnation } => self.on_snapshot_part(at, incarnation),
+            _ => unreachable!("`World::handle` handles the other events"),
+        }
+    }
+
+    /// Returns true if the server is running the process with this incarnation number.
+    pub(super) fn is_current(&mut self, id: ServerId, incarnation: u64) -> bool {
+        let server = self.server(id);
+        server.process.is_some() && server.incarnation == incarnation
+    }
+
+    pub(super) fn is_paused(&mut self, id: ServerId) -> bool {
+        self.server(id).paused
+    }
+
+    fn on_timer(&mut self, id: ServerId, incarnation: u64) {
+        if !self.is_current(id, incarnation) || self.is_paused(id) {
+            return;
+        }
+        let now = self.now_at(id);
+        let process = self
+            .server(id)
+            .process
+            .as_mut()
+            .expect("the process is current");
+        process.timer_us = None;
+        if process
+            .peer
+            .poll_timeout()
+            .is_some_and(|at| at <= now.instant)
+        {
+            process.peer.step(now, Input::Timeout);
+        }
+        self.execute_ready(id);
+    }
+
+    fn on_storage(&mut self, id: ServerId, incarnation: u64) {
+        if !self.is_current(id, incarnation) {
+            return;
+        }
+        if self.is_paused(id) {
+            self.schedule(20_000, Event::Storage(id, incarnation));
+            return;
+        }
+        let mutation = self.plan.mutation;
+        let process = self
+            .server(id)
+            .process
+            .as_mut()
+            .expect("the process is current");
+        process.storage_busy = false;
+        match process.run_storage(mutation) {
+            Ok(stored) => {
+                let snapshotting = process.snapshot.is_some();
+                if process.has_storage_work() {
+                    process.storage_busy = true;
+                    let pause_us = if mutation == Mutation::EpochBeforeHistory {
+                        300_000
+                    } else {
+                        2_000
+                    };
+                    self.schedule(pause_us, Event::Storage(id, incarnation));
+                }
+                for one in stored {
+                    if self.is_current(id, incarnation) {
+                        self.on_stored(id, one);
+                    }
+                }
+                if snapshotting {
+                    self.schedule(500, Event::Snapshot(id, incarnation));
+                }
+            }
+            Err(error) => self.stop_on_disk_error(id, &error.to_string()),
+        }
+    }
+
+    /// Stops a server whose disk failed. Usually only the process restarts, and then still reads
+    /// everything that was written, including data that never reached the disk.
+    fn stop_on_disk_error(&mut self, id: ServerId, reason: &str) {
+        self.trace(format_args!("n{id} stops: {reason}"));
+        self.checks.coverage.disk_stops += 1;
+        if self.server(id).disk.is_losing_power() || self.prng.one_in(3) {
+            self.power_cut(id);
+        } else {
+            self.kill(id);
+        }
+    }
+
+    fn on_stored(&mut self, id: ServerId, stored: JobResult) {
+        match stored {
+            JobResult::ViewsStored(views) => self.server(id).views = Some(*views),
+            JobResult::Input(input) => {
+                dispatch::release(&mut SimDriver { world: self, id }, &input);
+                self.step(id, input);
+            }
+            JobResult::Restored(recovered) => {
+                let now = self.now_at(id);
+                if let Some(process) = &mut self.server(id).process {
+                    process.peer.restore(now, *recovered);
+                }
+                self.server(id).is_restoring = true;
+                self.execute_ready(id);
+            }
+        }
+    }
+
+    fn on_snapshot(&mut self, id: ServerId, incarnation: u64) {
+        if !self.is_current(id, incarnation) {
+            return;
+        }
+        let process = self
+            .server(id)
+            .process
+            .as_mut()
+            .expect("the process is current");
+        match process.continue_snapshot() {
+            Ok(SnapshotStep::InProgress) => self.schedule(700, Event::Snapshot(id, incarnation)),
+            Ok(SnapshotStep::Written(_)) => self.checks.coverage.snapshots_taken += 1,
+            Ok(SnapshotStep::Abandoned) => {}
+            Err(error) => self.stop_on_disk_error(id, &error.to_string()),
+        }
+    }
+
+    /// Executes a peer's pending `Ready`.
+    pub(super) fn execute_ready(&mut self, id: ServerId) {
+        let Some(process) = &mut self.server(id).process else {
+            return;
+        };
+        let ready = process.peer.ready();
+        // The leadership checks need the tree as it is before this `Ready` changes it.
+        for event in &ready.events {
+            self.check_leadership(id, event);
+        }
+        let exit = dispatch::execute(&mut SimDriver { world: self, id }, ready);
+        if let Some((code, reason)) = exit {
+            self.trace(format_args!("n{id} exits: {reason}"));
+            // A server that loses its leadership during a restore exits in order to be restarted.
+            if !self.server(id).is_restoring {
+                self.checks.on_client_violation(super::Violation {
+                    rule: "CheckDuringAction",
+                    evidence: format!("server {id} wants to exit with code {code}: {reason}"),
+                });
+            }
+            self.kill(id);
+        }
+        self.flush_clients(id);
+        self.check_expiries();
+        self.check_restore_report(id);
+        self.arm_timer(id);
+    }
+
+    fn arm_timer(&mut self, id: ServerId) {
+        let now_us = self.now_us;
+        let server = self.server(id);
+        let incarnation = server.incarnation;
+        let Some(process) = &mut server.process else {
+            return;
+        };
+        let Some(at) = process.peer.poll_timeout() else {
+            return;
+        };
+        let at_us = (at.0 * 1000).max(now_us);
+        if process.timer_us.is_none_or(|armed| armed > at_us) {
+            process.timer_us = Some(at_us);
+            self.schedule_at(at_us, Event::Timer(id, incarnation));
+        }
+    }
+
+    fn control(&mut self, id: ServerId, control: Control) {
+        match control {
+            Control::ConnectLeader(link, leader) => {
+                if let Some(process) = &mut self.server(id).process {
+                    process.leader = Some(leader);
+                    process.has_leader_info = false;
+                }
+                self.dial(
+                    LinkEnd { server: id, link },
+                    leader,
+                    QuorumPeer::accepts_learners,
+                );
+            }
+            Control::ConnectMaster(link, master) => self.dial(
+                LinkEnd { server: id, link },
+                master,
+                QuorumPeer::accepts_observers,
+            ),
+            Control::CloseLeader(link) => {
+                if let Some(process) = &mut self.server(id).process {
+                    process.leader = None;
+                }
+                self.close_link(LinkEnd { server: id, link });
+            }
+            Control::CloseLearner(link) => self.close_link(LinkEnd { server: id, link }),
+            Control::Reload(mark) => self.queue_job(id, Job::Reload(mark)),
+            Control::ReadTxns {
+                link,
+                after,
+                until,
+                bytes_max,
+            } => {
+                self.queue_job(id, Job::ReadTxns(link, after, until, bytes_max));
+            }
+        }
+    }
+
+    fn record_proposals(&mut self, id: ServerId, writes: &[Write]) {
+        for write in writes {
+            if let Write::Txn(proposal) = write {
+                let record = TxnRecord::from_bytes(&proposal.txn).expect("our own txns decode");
+                self.checks.on_proposed(id, &record);
+                let leads = self.server(id).process.as_ref();
+                let leads = leads.is_some_and(|process| process.peer.leading().is_some());
+                if leads {
+                    self.record_expiry(id, &record);
+                }
+                if self.plan.mutation == Mutation::ReplyBeforeCommit && leads {
+                    self.deliver(id, &Delivery::Txn(record));
+                }
+            }
+        }
+    }
+
+    pub(super) fn queue_job(&mut self, id: ServerId, queue_job: Job) {
+        let mut delay = match self.plan.scripted {
+            true => 1_000,
+            false if self.prng.one_in(50) => 400_000,
+            false => self.prng.between(50, 8_000),
+        };
+        let now_us = self.now_us;
+        let server = self.server(id);
+        if server.slow_until_us > now_us {
+            delay = (delay * 30).min(900_000);
+        }
+        let incarnation = server.incarnation;
+        let Some(process) = &mut server.process else {
+            return;
+        };
+        process.jobs.push_back(queue_job);
+        if !process.storage_busy {
+            process.storage_busy = true;
+            self.schedule(delay, Event::Storage(id, incarnation));
+        }
+    }
+
+    fn send(&mut self, id: ServerId, envelope: Envelope) {
+        match envelope {
+            Envelope::Election(to, notification) => self.send_election(id, to, &notification),
+            Envelope::Leader(link, packet) => {
+                self.check_forward(id, &packet);
+                self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
+            }
+            Envelope::Learner(link, Outgoing::Packet(mut packet)) => {
+                if self.plan.mutation == Mutation::TruncOffByOne && packet.kind == packet::TRUNC {
+                    packet.zxid = Zxid(packet.zxid.0 + 1);
+                }
+                self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
+            }
+            Envelope::Learner(link, Outgoing::Snapshot(zxid)) => {
+                self.send_snapshot(LinkEnd { server: id, link }, zxid);
+            }
+        }
+    }
+
+    fn deliver(&mut self, id: ServerId, delivery: &Delivery) {
+        let now = self.now_at(id);
+        let has_digest = matches!(delivery, Delivery::Txn(record) if record.digest.is_some());
+        if self.server(id).will_diverge && has_digest {
+            self.diverge_tree(id);
+        }
+        let Some(process) = &mut self.server(id).process else {
+            return;
+        };
+        let zk = std::sync::Arc::clone(&process.zk);
+        let previous = zk.tree().read().last_processed_zxid();
+        if let Delivery::Txn(record) = delivery
+            && self.plan.mutation == Mutation::ReplyBeforeCommit
+            && record.header.zxid <= previous
+        {
+            return;
+        }
+        zk.apply(std::slice::from_ref(delivery), now);
+        if matches!(delivery, Delivery::GapEnds { .. }) {
+            self.wake_clients_of(id);
+        }
+        if let Delivery::Txn(record) = delivery {
+            let tree = zk.tree().read();
+            // Hide an injected divergence from the checkers: the server must detect it by itself.
+            let digest = match record.digest {
+                _ if tree.node(DIVERGENT_ZNODE).is_none() => tree.digest(),
+                Some(expected) => expected.tree_digest,
+                None => self.checks.digest_at(record.header.zxid),
+            };
+            drop(tree);
+            self.checks.on_delivered(&TxnDelivery {
+                server: id,
+                previous,
+                record,
+                digest,
+                tentative: !zk.is_tree_committed(),
+            });
+        }
+    }
+}
+
+/// The I/O of one running server. The driver's planted bugs are injected here.
+struct SimDriver<'a> {
+    world: &'a mut World,
+    id: ServerId,
+}
+
+impl SimDriver<'_> {
+    fn process(&mut self) -> &mut Process {
+        let process = self.world.server(self.id).process.as_mut();
+        process.expect("no process ends while its `Ready` is executed")
+    }
+}
+
+impl Driver for SimDriver<'_> {
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.process().in_flight
+    }
+
+    fn adopt(&mut self, views: Views) {
+        self.world.check_views(self.id, &views);
+        self.world.on_views(self.id, &views);
+        self.world
+            .queue_job(self.id, Job::StoreViews(Box::new(views)));
+    }
+
+    fn control(&mut self, control: Control) {
+        self.world.control(self.id, control);
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        self.world.send(self.id, envelope);
+    }
+
+    fn store(&mut self, writes: Vec<Write>, batch_id: BatchId) {
+        self.world.record_proposals(self.id, &writes);
+        if self.world.plan.mutation == Mutation::AckBeforeSync
+            && let Some((_, held)) = self.in_flight().back_mut()
+        {
+            for envelope in std::mem::take(held) {
+                self.send(envelope);
+            }
+        }
+        self.world.queue_job(self.id, Job::Batch(writes, batch_id));
+    }
+
+    fn deliver(&mut self, deliveries: &[Delivery]) {
+        for delivery in deliveries {
+            self.world.deliver(self.id, delivery);
+        }
+    }
+
+    fn replay(&mut self, deliveries: &[Delivery]) {
+        if !deliveries.is_empty() {
+            let now = self.world.now_at(self.id);
+            self.process().zk.apply(deliveries, now);
+        }
+    }
+
+    fn serve(&mut self, serving: StartServing) {
+        serving.execute(&self.process().zk, true);
+        let now_us = self.world.now_us;
+        let server = self.world.server(self.id);
+        server.serving_since_us = now_us;
+        server.served_epoch = serving.zxid.epoch();
+        server.lost_its_data = false;
+        server.has_diverged = false;
+    }
+
+    fn report(&mut self, event: PeerEvent) {
+        self.world.on_event(self.id, &event);
+    }
+}

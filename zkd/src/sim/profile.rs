@@ -1,0 +1,187 @@
+//! The randomized parameters of a run: the shape of its ensemble, and which rare faults it has.
+//!
+//! Each seed enables only some of them. A run with all at once would take long and exercise each
+//! one only a little.
+
+use crate::ids::ServerId;
+use crate::prng::Prng;
+use crate::quorum::View;
+
+/// Parameters of one run, drawn from its seed.
+#[derive(Clone, Debug)]
+pub(super) struct RunProfile {
+    /// The initial member list. The voters have the smallest ids.
+    pub(super) view: View,
+    /// Whether some clients restart their xids at 1 on each connection.
+    pub(super) resets_xids: bool,
+    /// Whether some clients send requests before their session is established, reconnect often, or
+    /// mostly read.
+    pub(super) eager_clients: bool,
+    /// Whether old snapshots and logs are purged while the servers run.
+    pub(super) purge: bool,
+    /// The only server whose disk and memory get corrupted. With two, a quorum could lose data.
+    pub(super) corruptible: Option<ServerId>,
+    /// A server whose first start is delayed until a critical moment.
+    pub(super) late: Option<ServerId>,
+    /// Selects that moment. If true, the leader loses its database while synchronizing the late
+    /// server. If false, one of the other two has just diverged, and the intact one loses power.
+    pub(super) late_loses_leader: bool,
+    /// Maximum number of transactions in an epoch.
+    pub(super) epoch_txns_max: u32,
+    /// Maximum number of ephemerals that one closeSession transaction deletes.
+    pub(super) close_at_once: usize,
+    /// Whether wall clocks are changed while the servers run.
+    pub(super) clocks_jump: bool,
+    /// Number of servers that run outside the member list. If there are any, the ensemble is
+    /// reconfigured repeatedly.
+    pub(super) spares: i64,
+    /// Whether leaders and links fail often and briefly.
+    pub(super) brief_outages: bool,
+    /// Whether observers connect to followers (observer masters).
+    pub(super) observer_masters: bool,
+    /// The optional feature that this run enables, if any.
+    pub(super) mode: Option<Feature>,
+}
+
+/// Optional feature that lets a server act without a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Feature {
+    LocalSessions,
+    ReadOnly,
+    Oracle,
+}
+
+impl RunProfile {
+    /// Draws a random profile.
+    pub(super) fn draw(prng: &mut Prng) -> Self {
+        let view = draw_view(prng);
+        let voters: Vec<_> = view.members().voters().into_iter().collect();
+        let can_lose_one = voters.len() > 2 && !view.members().is_hierarchical();
+        let rots = (can_lose_one && prng.one_in(4)).then(|| *prng.pick(&voters));
+        let can_be_late = rots.is_none() && can_lose_one && voters.len() == 3;
+        let late = (can_be_late && prng.one_in(6)).then(|| *prng.pick(&voters));
+        // An ensemble that may shrink to one server cannot tolerate any data loss.
+        let can_change = rots.is_none()
+            && late.is_none()
+            && voters.len() <= 5
+            && !view.members().is_hierarchical();
+        Self {
+            corruptible: rots,
+            late,
+            spares: if can_change && prng.one_in(3) {
+                *prng.pick(&[1, 2, 3])
+            } else {
+                0
+            },
+            late_loses_leader: prng.one_in(3),
+            view,
+            epoch_txns_max: match prng.below(10) {
+                0 => u32::try_from(prng.between(5, 400)).expect("a small number"),
+                _ => u32::MAX - 1,
+            },
+            resets_xids: true,
+            eager_clients: true,
+            observer_masters: prng.one_in(3),
+            brief_outages: prng.one_in(4),
+            purge: prng.one_in(3),
+            close_at_once: if prng.one_in(2) { 1 } else { usize::MAX },
+            clocks_jump: prng.one_in(4),
+            mode: None,
+        }
+    }
+
+    /// Enables an optional feature in some runs without reconfiguration. It uses a separate random
+    /// stream, so that the other choices of the seeds that tests rely on do not change.
+    pub(super) fn with_mode(mut self, seed: u64) -> Self {
+        self.mode = match Prng::new(!seed).below(8) {
+            _ if self.spares > 0 => None,
+            0 => Some(Feature::LocalSessions),
+            1 => Some(Feature::ReadOnly),
+            2 if self.corruptible.is_none() && self.late.is_none() => Some(Feature::Oracle),
+            _ => None,
+        };
+        if self.has(Feature::Oracle) {
+            self.view = ensemble(2, seed % 2, "");
+        }
+        self
+    }
+
+    pub(super) fn has(&self, mode: Feature) -> bool {
+        self.mode == Some(mode)
+    }
+
+    /// Returns the fault-free profile of a scripted run.
+    pub(super) fn fault_free(voters: u64) -> Self {
+        Self {
+            view: ensemble(voters, 0, ""),
+            corruptible: None,
+            late: None,
+            late_loses_leader: false,
+            epoch_txns_max: u32::MAX - 1,
+            resets_xids: false,
+            eager_clients: false,
+            purge: false,
+            close_at_once: usize::MAX,
+            clocks_jump: false,
+            spares: 0,
+            brief_outages: false,
+            observer_masters: false,
+            mode: None,
+        }
+    }
+
+    /// Returns true if a learner that missed only a few transactions gets a SNAP, so that SNAPs
+    /// coincide with clients that wait for a failover.
+    pub(super) fn prefers_snap(&self) -> bool {
+        self.brief_outages && self.purge && self.spares == 0
+    }
+
+    pub(super) fn voters(&self) -> usize {
+        self.view.verifier().voters().len()
+    }
+
+    pub(super) fn servers(&self) -> impl Iterator<Item = ServerId> {
+        (1..=self.view.members().servers.len() as i64 + self.spares).map(ServerId)
+    }
+}
+
+fn draw_view(prng: &mut Prng) -> View {
+    let observers = *prng.pick(&[0, 0, 1]);
+    match prng.below(24) {
+        0..=11 => ensemble(3, observers, ""),
+        12..=15 => ensemble(5, observers, ""),
+        16 => ensemble(1, observers, ""),
+        17 => ensemble(2, observers, ""),
+        18 => ensemble(4, observers, ""),
+        19 => ensemble(7, 0, ""),
+        20 => ensemble(9, 0, ""),
+        // Server 2 forms a quorum with any other weighted server, and server 4 has no weight.
+        21 => {
+            let weights = "group.1=1:2:3:4\nweight.1=1\nweight.2=2\nweight.3=1\nweight.4=0\n";
+            ensemble(4, observers, weights)
+        }
+        // One server is a quorum by itself.
+        22 => ensemble(3, observers, "group.1=1:2:3\nweight.2=3\n"),
+        // A quorum needs 2 of the 3 groups, each with 2 of its 3 servers.
+        _ => ensemble(9, 0, "group.1=1:2:3\ngroup.2=4:5:6\ngroup.3=7:8:9\n"),
+    }
+}
+
+/// Builds a member list with these numbers of voters and observers, and the extra lines in `more`.
+fn ensemble(voters: u64, observers: u64, more: &str) -> View {
+    let mut text = String::new();
+    for id in 1..=voters + observers {
+        text.extend([
+            server_line(ServerId(id.cast_signed()), id <= voters).as_str(),
+            "\n",
+        ]);
+    }
+    text.push_str(more);
+    View::parse(&text).expect("the simulated ensemble is well-formed")
+}
+
+/// Returns a server's line in the member list.
+pub(super) fn server_line(id: ServerId, votes: bool) -> String {
+    let role = if votes { "participant" } else { "observer" };
+    format!("server.{id}=10.0.0.{id}:2888:3888:{role};0.0.0.0:2181")
+}

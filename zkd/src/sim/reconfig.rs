@@ -1,0 +1,65 @@
+//! Draws random reconfigurations, and injects faults while they are in progress.
+
+use super::profile::server_line;
+use super::world::{Event, World};
+use crate::ids::ServerId;
+use crate::quorum::Views;
+use crate::record::proto::ReconfigRequest;
+
+impl World {
+    /// Draws a reconfig request that changes one server or replaces the whole member list.
+    pub(super) fn draw_reconfig(&mut self) -> ReconfigRequest {
+        let ids: Vec<_> = self.profile.servers().collect();
+        let one = *self.prng.pick(&ids);
+        let mut change = ReconfigRequest {
+            joining: None,
+            leaving: None,
+            new_members: None,
+            config_id: -1,
+        };
+        match self.prng.below(8) {
+            0 => change.leaving = Some(one.to_string()),
+            1 => change.leaving = Some(self.leader().unwrap_or(one).to_string()),
+            2 => change.joining = Some(server_line(one, false)),
+            3 | 4 => change.joining = Some(server_line(one, true)),
+            _ => {
+                let chosen = ids.into_iter().filter(|_| self.prng.one_in(2));
+                change.new_members = Some(
+                    chosen
+                        .map(|id| server_line(id, true))
+                        .collect::<Vec<_>>()
+                        .join(","),
+                );
+            }
+        }
+        change
+    }
+
+    /// Records that a server adopted a new member list, and sometimes injects a fault at that
+    /// moment.
+    pub(super) fn on_views(&mut self, id: ServerId, views: &Views) {
+        let (view, next) = (&views.view, views.next.as_ref());
+        let pending = next.map(|next| (next.version(), next.verifier().voters()));
+        self.trace(format_args!(
+            "n{id} goes by {:x} {:?}, next {pending:x?}",
+            view.version(),
+            view.verifier().voters()
+        ));
+        let is_first = self.liveness.on_view(view);
+        if self.healing || !(is_first || self.leader() == Some(id)) || !self.prng.one_in(6) {
+            return;
+        }
+        if self.prng.one_in(2) {
+            let delay = self.prng.below(15_000);
+            self.schedule(delay, Event::PowerCut(id));
+        } else {
+            // Partition the remaining members from those that leave, so that the latter miss the
+            // change.
+            let staying = next.unwrap_or(view).verifier().voters().iter().copied();
+            let mut side: Vec<_> = staying.collect();
+            side.extend(Some(id).filter(|_| self.prng.one_in(2)));
+            self.trace(format_args!("{side:?} are cut off"));
+            self.partition(&side, true, true);
+        }
+    }
+}

@@ -1,0 +1,346 @@
+//! Sync markers: the file `synced.<hex>` records how far the transaction log `log.<hex>` was
+//! fsynced.
+//!
+//! Recovery uses the marker to distinguish a torn write from corruption, and to detect a lost tail
+//! or a lost log.
+//!
+//! Invariant: a marker never claims more than is durable. Otherwise recovery would report an
+//! ordinary power failure as data loss. The marker is updated only after an fsync of the log has
+//! finished, and the update itself is not fsynced, so a crash can only leave an older value. It
+//! fits into one sector and has a checksum; an invalid marker is treated as missing.
+//!
+//! ```text
+//!  4 bytes   "ZKDS"
+//!  4 bytes   i32 version 1
+//!  8 bytes   i64 zxid of the last transaction before this log
+//!  8 bytes   i64 identity of the log file (inode and creation time)
+//!  8 bytes   i64 offset of the last fsynced batch
+//!  8 bytes   i64 offset of that batch's last record, or 0
+//!  8 bytes   i64 end offset of that batch; everything before it is fsynced
+//!  8 bytes   i64 zxid of the last fsynced transaction
+//!  8 bytes   i64 Adler-32 of the preceding bytes
+//! ```
+//!
+//! A trailer follows, which is written once and distinguishes a restore from a lost log (see
+//! [`is_replaced_by_copies`]). It is absent in markers of earlier builds.
+//!
+//! ```text
+//!  8 bytes   i64 identity of this file
+//!  8 bytes   i64 identity of the newest snapshot when this file was created
+//!  8 bytes   i64 Adler-32 of the trailer
+//! ```
+//!
+//! Programs that do not know markers also change logs. A log without a marker is classified by its
+//! contents alone. If the log is a copy, for example from a backup, the marker applies only if the
+//! copy contains the marker's last record; a backup of a running server may have copied the log
+//! before the marker. Apache ZooKeeper has no counterpart, and ignores these files because it only
+//! reads `log.*` and `snapshot.*`.
+
+use std::io;
+
+use super::StorageError;
+use super::corruption::record_at;
+use super::disk::{Dir, Disk, DiskFile, read_full};
+use super::snapshot;
+use super::txn_log::{self, FRAME_LEN, first_zxid};
+use crate::ids::Zxid;
+use crate::record::persistence::FileHeader;
+
+/// File name prefix of sync markers.
+const PREFIX: &str = "synced.";
+const MAGIC: [u8; 8] = *b"ZKDS\0\0\0\x01";
+const MARKER_LEN: usize = MAGIC.len() + 6 * 8 + 8;
+const TRAILER_LEN: usize = 3 * 8;
+
+/// Contents of one log's sync marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SyncMarker {
+    /// Zxid of the last transaction before this log, or [`Zxid::NONE`] if unknown.
+    pub prev_zxid: Zxid,
+    /// [`DiskFile::identity`] of the log file.
+    pub log_identity: u64,
+    /// Offset of the last fsynced batch, or `end` once the log is closed. A disk that acknowledges
+    /// fsync too early may lose the end of this batch in a power failure.
+    pub batch_start: u64,
+    /// Offset of the last fsynced record, or 0 if there is none or it is unknown.
+    pub record_start: u64,
+    /// Everything before this offset is fsynced.
+    pub end: u64,
+    /// Zxid of the last fsynced transaction, or `prev_zxid` if the log has none.
+    pub last: Zxid,
+}
+
+impl SyncMarker {
+    /// Creates the marker of a log that contains only its header.
+    pub(super) fn for_new_log(log: &impl DiskFile, prev_zxid: Zxid) -> io::Result<Self> {
+        Ok(Self {
+            prev_zxid,
+            log_identity: log.identity()?,
+            batch_start: FileHeader::LEN as u64,
+            record_start: 0,
+            end: FileHeader::LEN as u64,
+            last: prev_zxid,
+        })
+    }
+
+    fn to_bytes(self) -> [u8; MARKER_LEN] {
+        let mut bytes = [0; MARKER_LEN];
+        let fields = [
+            self.prev_zxid.0.to_be_bytes(),
+            self.log_identity.to_be_bytes(),
+            self.batch_start.to_be_bytes(),
+            self.record_start.to_be_bytes(),
+            self.end.to_be_bytes(),
+            self.last.0.to_be_bytes(),
+        ];
+        bytes[..MAGIC.len()].copy_from_slice(&MAGIC);
+        for (at, field) in fields.iter().enumerate() {
+            bytes[MAGIC.len() + at * 8..][..8].copy_from_slice(field);
+        }
+        let sum = i64::from(simd_adler32::adler32(&&bytes[..MARKER_LEN - 8]));
+        bytes[MARKER_LEN - 8..].copy_from_slice(&sum.to_be_bytes());
+        bytes
+    }
+
+    fn from_bytes(bytes: &[u8; MARKER_LEN]) -> Option<Self> {
+        let field = |at: usize| {
+            let at = MAGIC.len() + at * 8;
+            u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the slice has 8 bytes"))
+        };
+        let sum = u64::from(simd_adler32::adler32(&&bytes[..MARKER_LEN - 8]));
+        (bytes[..MAGIC.len()] == MAGIC && field(6) == sum).then(|| Self {
+            prev_zxid: Zxid(field(0).cast_signed()),
+            log_identity: field(1),
+            batch_start: field(2),
+            record_start: field(3),
+            end: field(4),
+            last: Zxid(field(5).cast_signed()),
+        })
+    }
+
+    /// Writes the marker without an fsync.
+    pub(super) fn write(self, into: &impl DiskFile) -> io::Result<()> {
+        into.write_at(0, &self.to_bytes())
+    }
+
+    /// Returns true if this marker describes `log`: it is the same file, or a copy that contains
+    /// the marker's last record.
+    fn describes(&self, log: &impl DiskFile) -> io::Result<bool> {
+        if log.identity()? == self.log_identity {
+            return Ok(true);
+        }
+        let length = self
+            .end
+            .saturating_sub(self.record_start + FRAME_LEN as u64);
+        let Some(length) = i32::try_from(length).ok().filter(|_| self.record_start > 0) else {
+            return Ok(false);
+        };
+        record_at(log, log.size()?, self.record_start, length).map(|zxid| zxid == Some(self.last))
+    }
+}
+
+/// Identities ([`DiskFile::identity`]) of a marker file and of the newest snapshot when the marker
+/// was created.
+struct Trailer {
+    marker_identity: u64,
+    snapshot_identity: u64,
+}
+
+impl Trailer {
+    fn for_marker<D: Disk>(disk: &D, marker: &D::File) -> Option<Self> {
+        let newest = snapshot::list(disk).ok()?.into_iter().next()?;
+        Some(Self {
+            marker_identity: marker.identity().ok()?,
+            snapshot_identity: identity_of(disk, Dir::Snap, &newest.name).ok()?,
+        })
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = [
+            self.marker_identity.to_be_bytes(),
+            self.snapshot_identity.to_be_bytes(),
+        ]
+        .concat();
+        bytes.extend(u64::from(simd_adler32::adler32(&&bytes[..])).to_be_bytes());
+        bytes
+    }
+
+    /// Reads the trailer of a log's marker. Returns `None` if there is none, or if the marker file
+    /// is a copy.
+    fn read_original<D: Disk>(disk: &D, log: &str) -> Option<Self> {
+        let file = disk.open(Dir::Log, &marker_name(log)).ok()?;
+        let mut bytes = [0; TRAILER_LEN];
+        read_full(&file, MARKER_LEN as u64, &mut bytes).ok()?;
+        let trailer = Self {
+            marker_identity: file.identity().ok()?,
+            snapshot_identity: u64::from_be_bytes(*bytes[8..].first_chunk()?),
+        };
+        (trailer.to_bytes() == bytes).then_some(trailer)
+    }
+}
+
+fn identity_of<D: Disk>(disk: &D, dir: Dir, name: &str) -> io::Result<u64> {
+    disk.open(dir, name)?.identity()
+}
+
+/// Returns true if the logs and snapshots were replaced with copies while the markers of the
+/// `missing` logs stayed, which is what a restore script written for Apache ZooKeeper does.
+///
+/// Any file that is still the server's original shows that the logs were lost instead. So does a
+/// marker that is itself a copy: the whole directory was copied, and a log was left out.
+pub(super) fn is_replaced_by_copies<D: Disk>(
+    disk: &D,
+    missing: &[String],
+) -> Result<bool, StorageError> {
+    let identity = |dir, name: &str| {
+        identity_of(disk, dir, name).map_err(|e| StorageError::io("open", &disk.path(dir, name), e))
+    };
+    let trailers = missing.iter().map(|log| Trailer::read_original(disk, log));
+    let Some(trailers) = trailers.collect::<Option<Vec<_>>>() else {
+        return Ok(false);
+    };
+    for file in snapshot::list(disk)? {
+        let found = identity(Dir::Snap, &file.name)?;
+        if trailers
+            .iter()
+            .any(|trailer| trailer.snapshot_identity == found)
+        {
+            return Ok(false);
+        }
+    }
+    for (_, log) in txn_log::list(disk)? {
+        let found = identity(Dir::Log, &log)?;
+        if read(disk, &log)?.is_some_and(|marker| marker.log_identity == found) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the file name of the marker for the log named `log`.
+pub(super) fn marker_name(log: &str) -> String {
+    format!("{PREFIX}{}", log.strip_prefix("log.").unwrap_or(log))
+}
+
+/// Returns the names of the logs that have a marker, in ascending order, whether or not the logs
+/// exist.
+fn list<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
+    let names = disk
+        .list(Dir::Log)
+        .map_err(|e| StorageError::io("list", &disk.path(Dir::Log, ""), e))?;
+    let mut logs: Vec<_> = names
+        .iter()
+        .filter_map(|name| Some(format!("log.{}", name.strip_prefix(PREFIX)?)))
+        .filter_map(|log| Some((first_zxid(&log)?, log)))
+        .collect();
+    logs.sort();
+    Ok(logs.into_iter().map(|(_, log)| log).collect())
+}
+
+/// Returns the names of the logs that are missing although their marker exists, in ascending order.
+pub(super) fn missing_logs<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
+    let logs = txn_log::list(disk)?;
+    let mut marked = list(disk)?;
+    marked.retain(|marked| logs.iter().all(|(_, log)| log != marked));
+    Ok(marked)
+}
+
+/// Removes the markers that are invalid or record transactions after `last`. Returns true if any
+/// was removed.
+pub(super) fn remove_after<D: Disk>(disk: &D, last: Zxid) -> Result<bool, StorageError> {
+    let mut any = false;
+    for log in list(disk)? {
+        if read(disk, &log)?.is_none_or(|marker| marker.last > last) {
+            any |= remove(disk, &log)?;
+        }
+    }
+    Ok(any)
+}
+
+/// Fsyncs all markers, so that evidence of missing transactions survives a power failure. Otherwise
+/// the server could later vote with an incomplete history.
+pub(super) fn fsync_all<D: Disk>(disk: &D) -> Result<(), StorageError> {
+    for log in list(disk)? {
+        let name = marker_name(&log);
+        let failed = |what, e| StorageError::io(what, &disk.path(Dir::Log, &name), e);
+        let file = disk.open(Dir::Log, &name).map_err(|e| failed("open", e))?;
+        file.sync().map_err(|e| failed("fsync", e))?;
+    }
+    disk.sync_dir(Dir::Log)
+        .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))
+}
+
+/// Creates and fsyncs the marker of a log. The caller must fsync the directory.
+pub(super) fn create<D: Disk>(
+    disk: &D,
+    log: &str,
+    marker: SyncMarker,
+) -> Result<D::File, StorageError> {
+    let name = marker_name(log);
+    let failed = |what, e| StorageError::io(what, &disk.path(Dir::Log, &name), e);
+    let file = (disk.create(Dir::Log, &name)).map_err(|e| failed("create", e))?;
+    let mut bytes = marker.to_bytes().to_vec();
+    // A marker without a trailer is still valid, so a failed snapshot volume does not stop the log.
+    bytes.extend(
+        Trailer::for_marker(disk, &file)
+            .iter()
+            .flat_map(Trailer::to_bytes),
+    );
+    file.write_at(0, &bytes).map_err(|e| failed("write", e))?;
+    file.sync().map_err(|e| failed("fsync", e))?;
+    Ok(file)
+}
+
+/// Removes the marker of a log, and returns true if there was one. The removal is durable only
+/// after [`Disk::sync_dir`].
+pub(super) fn remove<D: Disk>(disk: &D, log: &str) -> Result<bool, StorageError> {
+    let name = marker_name(log);
+    match disk.remove(Dir::Log, &name) {
+        Ok(()) => Ok(true),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(e) => Err(StorageError::io("remove", &disk.path(Dir::Log, &name), e)),
+    }
+}
+
+/// Reads the marker of a log, whether or not the log exists. Returns `None` if the marker is
+/// missing or invalid.
+pub(super) fn read<D: Disk>(disk: &D, log: &str) -> Result<Option<SyncMarker>, StorageError> {
+    let name = marker_name(log);
+    let failed = |e| StorageError::io("read", &disk.path(Dir::Log, &name), e);
+    let file = match disk.open(Dir::Log, &name) {
+        Ok(file) => file,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(e) => return Err(failed(e)),
+    };
+    let mut bytes = [0; MARKER_LEN];
+    read_full(&file, 0, &mut bytes).map_err(failed)?;
+    Ok(SyncMarker::from_bytes(&bytes))
+}
+
+/// Reads the marker of the open file `log`. Returns `None` if there is none that describes this
+/// file.
+pub(super) fn load<D: Disk>(
+    disk: &D,
+    name: &str,
+    log: &D::File,
+) -> Result<Option<SyncMarker>, StorageError> {
+    let Some(marker) = read(disk, name)? else {
+        return Ok(None);
+    };
+    let applies = marker
+        .describes(log)
+        .map_err(|e| StorageError::io("read", &disk.path(Dir::Log, name), e))?;
+    // A copy in place of this server's log may come from a server with other snapshots, where the
+    // same transactions follow another zxid.
+    let is_replaced = log.identity().is_ok_and(|file| file != marker.log_identity)
+        && Trailer::read_original(disk, name).is_some();
+    let prev_zxid = if is_replaced {
+        Zxid::NONE
+    } else {
+        marker.prev_zxid
+    };
+    Ok(applies.then_some(SyncMarker {
+        prev_zxid,
+        ..marker
+    }))
+}

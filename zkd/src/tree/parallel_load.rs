@@ -1,0 +1,453 @@
+//! Splits the loading of a large snapshot into two stages that can run in parallel: decoding znodes
+//! and building the tree.
+//!
+//! Servers write each znode once, in depth-first order. In such a file, a znode's payload location,
+//! checksums and slot number follow from the bytes alone. [`NodeDecoder`] computes them, and
+//! [`SnapshotLoader::add`] inserts the results into the slots and the index.
+//!
+//! Any other file is an error here, and must be read again from the start with
+//! [`SnapshotLoader::feed`]. This module starts no threads.
+
+use super::acl::AclTable;
+use super::arena::{NONE, NameHasher, Node, NodeId, ROOT, put_payload};
+use super::loader::{
+    LoadPhase, LoadProgress, PartialRecord, RecordError, SnapshotLoader, StoredNode,
+};
+use super::payload::PayloadStore;
+use super::{byte_count, digest};
+use crate::jute::{DecodeError, Reader};
+
+/// Maximum number of hash collisions between siblings that are kept for comparing names. Among 100
+/// million znodes, about 1 million share a hash, and very few of those also share a parent.
+const COLLISIONS_MAX: usize = 1 << 16;
+
+/// Decoder of a snapshot's znodes that needs no access to the tree.
+#[derive(Debug)]
+pub struct NodeDecoder {
+    partial: PartialRecord,
+    state: DecoderState,
+    done: bool,
+}
+
+#[derive(Debug)]
+struct DecoderState {
+    ancestors: Ancestors,
+    /// The slot of the next znode.
+    next: NodeId,
+    hasher: NameHasher,
+    payloads: PayloadStore,
+    acls: AclTable,
+    /// Amounts to add to the tree's digest and data size at the end.
+    digest: i64,
+    data_size: i64,
+}
+
+/// Reusable batch of decoded znodes that wait to be inserted into the tree.
+#[derive(Debug, Default)]
+pub struct DecodedNodes {
+    nodes: Vec<Node>,
+    hashes: Vec<u32>,
+}
+
+/// Path from the root to the most recently decoded znode.
+#[derive(Debug)]
+struct Ancestors {
+    path: String,
+    /// For each znode on that path, root first: the length of its path in `path`, and its slot.
+    levels: Vec<(usize, NodeId)>,
+}
+
+impl NodeDecoder {
+    /// Decodes the next chunk of input, and replaces the contents of `out` with its znodes.
+    ///
+    /// # Errors
+    /// The same as for [`SnapshotLoader::feed`], and also if the znodes are not in depth-first
+    /// order.
+    pub fn decode(
+        &mut self,
+        input: &[u8],
+        out: &mut DecodedNodes,
+    ) -> Result<LoadProgress, DecodeError> {
+        out.nodes.clear();
+        out.hashes.clear();
+        let progress = self.partial.feed(input, self.done, |record| {
+            let mut from = Reader::new(record);
+            let node = StoredNode::decode(&mut from)?;
+            let done = node.is_none();
+            if let Some(node) = node {
+                let decoded = self.state.decode_node(&node, out);
+                decoded.ok_or(RecordError::Invalid(IRREGULAR_ORDER))?;
+            }
+            Ok((record.len() - from.rest().len(), done))
+        })?;
+        self.done = progress.done;
+        Ok(progress)
+    }
+}
+
+const IRREGULAR_ORDER: DecodeError = DecodeError::Invalid {
+    what: "an out-of-order or duplicate znode",
+};
+
+impl DecoderState {
+    fn decode_node(&mut self, decode_node: &StoredNode<'_>, out: &mut DecodedNodes) -> Option<()> {
+        let id = self.next;
+        self.next = id.checked_add(1).filter(|&next| next != NONE)?;
+        let (parent, name) = self.ancestors.enter(&decode_node.path, id)?;
+        let mut crc = 0;
+        if digest::is_counted(&decode_node.path) {
+            crc = digest::path_data_crc(&decode_node.path, decode_node.data);
+        } else {
+            // `SnapshotLoader::add` adds every znode to the digest, so compensate for this one.
+            let digest = digest::stat_digest(crc, &decode_node.stat);
+            self.digest = self.digest.wrapping_sub(digest);
+        }
+        self.data_size += decode_node.path.len() as i64 + byte_count(decode_node.data);
+        let payload = put_payload(&mut self.payloads, name, decode_node.data);
+        let acl = self.acls.acquire_key(decode_node.acl_key);
+        let is_null = decode_node.data.is_none();
+        let decoded = Node::new(parent, is_null, payload, &decode_node.stat, acl, crc);
+        out.nodes.push(decoded);
+        out.hashes.push(self.hasher.hash(parent, name));
+        Some(())
+    }
+}
+
+impl Ancestors {
+    /// Advances to the next znode of the file. Returns its parent's slot and its name, or `None` if
+    /// it is out of order.
+    fn enter<'a>(&mut self, path: &'a str, id: NodeId) -> Option<(NodeId, &'a str)> {
+        let slash = path.bytes().rposition(|byte| byte == b'/')?;
+        while self.levels.last()?.0 > slash {
+            self.levels.pop();
+        }
+        let (end, parent) = *self.levels.last()?;
+        let name = &path[slash + 1..];
+        if end != slash || self.path[..end] != path[..end] || name.is_empty() {
+            return None;
+        }
+        self.path.truncate(end);
+        self.path.push_str(&path[end..]);
+        self.levels.push((path.len(), id));
+        Some((parent, name))
+    }
+}
+
+impl SnapshotLoader {
+    /// Splits off a decoder for the rest of the body. Pass its output to [`Self::add`], and finish
+    /// with [`Self::join`]. Returns `None` before the root has been read and after the end of the
+    /// body.
+    pub fn split(&mut self) -> Option<NodeDecoder> {
+        let tree = self
+            .tree
+            .as_mut()
+            .filter(|_| self.phase == LoadPhase::Nodes)?;
+        let next = tree.arena.next_slot();
+        let mut chain = Vec::new();
+        let mut at = next.checked_sub(1)?;
+        while at != ROOT {
+            chain.push(at);
+            at = tree.arena.get(at).parent;
+        }
+        let mut ancestors = Ancestors {
+            path: String::new(),
+            levels: vec![(0, ROOT)],
+        };
+        for &id in chain.iter().rev() {
+            ancestors.path.push('/');
+            ancestors.path.push_str(tree.arena.name(id));
+            ancestors.levels.push((ancestors.path.len(), id));
+        }
+        Some(NodeDecoder {
+            partial: std::mem::take(&mut self.partial),
+            state: DecoderState {
+                ancestors,
+                next,
+                hasher: tree.arena.name_hasher(),
+                payloads: std::mem::take(tree.arena.payloads_mut()),
+                acls: std::mem::replace(&mut tree.acls, AclTable::new()),
+                digest: 0,
+                data_size: 0,
+            },
+            done: false,
+        })
+    }
+
+    /// Inserts a batch of decoded znodes. Batches must be added in file order.
+    ///
+    /// # Errors
+    /// If too many znodes may be duplicates.
+    pub fn add(&mut self, decoded: &DecodedNodes) -> Result<(), DecodeError> {
+        let tree = self.tree.as_mut().ok_or(IRREGULAR_ORDER)?;
+        let first = tree.arena.next_slot();
+        for node in &decoded.nodes {
+            tree.digest = tree.digest.wrapping_add(node.digest());
+            let id = tree.arena.append(node.clone());
+            tree.index_by_owner(id, node.ephemeral_owner());
+        }
+        let pending = &mut self.pending_index;
+        tree.arena.index(first, &decoded.hashes, pending);
+        if pending.collisions.len() > COLLISIONS_MAX {
+            return Err(IRREGULAR_ORDER);
+        }
+        Ok(())
+    }
+
+    /// Takes back the decoder that [`Self::split`] returned, after all its output has been added.
+    ///
+    /// # Errors
+    /// If a path appears twice in the file.
+    pub fn join(&mut self, decoder: NodeDecoder) -> Result<(), DecodeError> {
+        let tree = self.tree.as_mut().ok_or(IRREGULAR_ORDER)?;
+        let DecoderState {
+            next,
+            payloads,
+            acls,
+            digest,
+            data_size,
+            ..
+        } = decoder.state;
+        *tree.arena.payloads_mut() = payloads;
+        tree.acls = acls;
+        tree.digest = tree.digest.wrapping_add(digest);
+        tree.data_size += data_size;
+        tree.arena.flush_index(&mut self.pending_index);
+        let same = |&(one, other)| tree.arena.name(one) == tree.arena.name(other);
+        if tree.arena.next_slot() != next || self.pending_index.collisions.iter().any(same) {
+            return Err(IRREGULAR_ORDER);
+        }
+        self.partial = decoder.partial;
+        if decoder.done {
+            self.phase = LoadPhase::Done;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{apply, create, delete};
+    use super::super::{DataTree, SnapshotCursor};
+    use super::*;
+    use crate::prng::Prng;
+    use crate::record::data::{Acl, perms};
+    use crate::record::opcode::OpCode;
+    use crate::record::txn::{CreateSessionTxn, CreateTtlTxn, CreateTxn, Txn};
+
+    fn body_of(tree: &DataTree) -> Vec<u8> {
+        let mut body = Vec::new();
+        assert!(SnapshotCursor::new().next_chunk(tree, &mut body, usize::MAX));
+        body
+    }
+
+    /// Returns a tree with every feature: long, short and null data, deep paths, ACLs, ephemerals,
+    /// TTL znodes and a quota.
+    fn sample_tree() -> DataTree {
+        let mut tree = DataTree::new();
+        let open = CreateSessionTxn { timeout_ms: 5000 };
+        apply(&mut tree, OpCode::CreateSession, Txn::CreateSession(open));
+        let mut deep = String::new();
+        for parent in 0..40 {
+            create(&mut tree, &format!("/p{parent}"), b"");
+            for child in 0..parent as usize {
+                let data = vec![7; child * 13];
+                create(&mut tree, &format!("/p{parent}/c{child}"), &data);
+            }
+            deep += &format!("/ä{parent}");
+            let txn = CreateTxn {
+                path: deep.clone(),
+                data: None,
+                acl: Some(vec![Acl::world(
+                    perms::READ | (perms::WRITE * (parent % 2)),
+                )]),
+                ephemeral: false,
+                parent_cversion: -1,
+            };
+            apply(&mut tree, OpCode::Create, Txn::Create(txn));
+            let txn = CreateTxn {
+                path: format!("/p{parent}/e"),
+                data: Some(b"mine".to_vec().into()),
+                acl: None,
+                ephemeral: true,
+                parent_cversion: -1,
+            };
+            apply(&mut tree, OpCode::Create, Txn::Create(txn));
+            let txn = CreateTtlTxn {
+                path: format!("{deep}/ttl"),
+                data: None,
+                acl: None,
+                parent_cversion: -1,
+                ttl: 10,
+            };
+            apply(&mut tree, OpCode::CreateTtl, Txn::CreateTtl(txn));
+        }
+        for path in ["/zookeeper/quota/p7", "/zookeeper/quota/p7/zookeeper_stats"] {
+            create(&mut tree, path, b"");
+        }
+        let limits = "/zookeeper/quota/p7/zookeeper_limits";
+        create(&mut tree, limits, b"count=99,bytes=-1");
+        tree
+    }
+
+    /// Loads a body chunk by chunk, and splits off the decoder as early as possible.
+    fn load_split(
+        mut next_chunk: impl FnMut() -> Option<Vec<u8>>,
+    ) -> Result<(DataTree, usize), DecodeError> {
+        let mut loader = SnapshotLoader::new();
+        let mut decoded = DecodedNodes::default();
+        let mut used = 0;
+        let mut decoder = None;
+        while let Some(chunk) = next_chunk() {
+            if decoder.is_none() {
+                decoder = loader.split();
+            }
+            let progress = match &mut decoder {
+                None => loader.feed(&chunk)?,
+                Some(decoder) => {
+                    let progress = decoder.decode(&chunk, &mut decoded)?;
+                    loader.add(&decoded)?;
+                    progress
+                }
+            };
+            used += progress.consumed;
+            if progress.done {
+                break;
+            }
+        }
+        if let Some(decoder) = decoder {
+            loader.join(decoder)?;
+        }
+        loader.finish().map(|tree| (tree, used))
+    }
+
+    /// Loads a body and splits after the `first` bytes, which must include the root.
+    fn load_after(first: usize, body: &[u8]) -> Result<DataTree, DecodeError> {
+        let mut chunks = [&body[first..], &body[..first]]
+            .map(<[u8]>::to_vec)
+            .to_vec();
+        load_split(|| chunks.pop()).map(|(tree, _)| tree)
+    }
+
+    #[test]
+    fn split_load_gives_the_same_tree() {
+        let tree = sample_tree();
+        let body = body_of(&tree);
+        let mut loader = SnapshotLoader::new();
+        assert!(loader.feed(&body).unwrap().done);
+        let sequential = loader.finish().unwrap();
+        let mut prng = Prng::new(3);
+        for longest in [1, 7, 50, 900, 20_000] {
+            let input = [&body[..], b"what follows"].concat();
+            let mut at = 0;
+            let (mut loaded, used) = load_split(|| {
+                let length = usize::try_from(prng.between(1, longest)).unwrap();
+                let from = at;
+                at = input.len().min(from + length);
+                Some(input[from..at].to_vec())
+            })
+            .unwrap();
+            assert_eq!(used, body.len(), "{longest}");
+            assert_eq!(loaded.digest(), tree.digest(), "{longest}");
+            assert_eq!(loaded.data_size, sequential.data_size, "{longest}");
+            assert_eq!(loaded.node_count(), tree.node_count(), "{longest}");
+            assert_eq!(loaded.ephemerals, sequential.ephemerals, "{longest}");
+            assert_eq!(loaded.ephemerals_count, 40);
+            assert_eq!(loaded.ttls, sequential.ttls, "{longest}");
+            assert_eq!(loaded.ttls.len(), 40);
+            let quota = |tree: &DataTree| tree.quota("/p7/c1").unwrap();
+            assert_eq!(quota(&loaded).used, quota(&sequential).used);
+            loaded.last_processed_zxid = tree.last_processed_zxid;
+            assert!(body_of(&loaded) == body, "{longest}");
+            // The znodes are in the index, and deleting one also updates the ephemeral index.
+            for path in ["/p39/c38", "/p39/e", "/p3/c1"] {
+                delete(&mut loaded, path);
+                assert!(loaded.node(path).is_none());
+            }
+            assert_eq!(loaded.ephemerals_count, 39);
+        }
+    }
+
+    #[test]
+    fn out_of_order_and_duplicate_znodes_are_rejected() {
+        let body = body_of(&sample_tree());
+        let half = body.len() / 2;
+        assert!(load_after(half, &body).is_ok());
+        assert!(
+            load_after(half, &body[..body.len() - 1]).is_err(),
+            "the terminator is truncated"
+        );
+        // The last znode in the body is /p39/e.
+        let end = body.len() - 5;
+        for (path, is_accepted) in [
+            ("/p39/new", true),
+            ("/p39/e/new", true),
+            ("/new", true),
+            ("/p39/c38", false),
+            ("/p39/e", false),
+            ("/p39", false),
+            ("/p38/new", false),
+            ("/nobody/new", false),
+            ("/p39/", false),
+            ("/p39//", false),
+            ("//new", false),
+            ("p39/new", false),
+            ("new", false),
+            ("", false),
+        ] {
+            let length = u8::try_from(path.len()).unwrap();
+            let data_and_key = [0xff; 4 + 8];
+            let record = [&[0, 0, 0, length], path.as_bytes(), &data_and_key, &[0; 60]].concat();
+            let body = [&body[..end], &record, &body[end..]].concat();
+            assert_eq!(load_after(half, &body).is_ok(), is_accepted, "{path}");
+        }
+        for (what, byte) in [
+            ("an oversized path length", 0x7f),
+            ("a negative length", 0xff),
+        ] {
+            let mut body = body.clone();
+            let last = body.windows(6).rposition(|at| at == b"/p39/e").unwrap();
+            body[last - 4] = byte;
+            assert!(load_after(half, &body).is_err(), "{what}");
+        }
+    }
+
+    #[test]
+    fn hash_collision_is_not_a_duplicate() {
+        let mut tree = DataTree::new();
+        for path in ["/a", "/b", "/c"] {
+            create(&mut tree, path, b"");
+        }
+        let body = body_of(&tree);
+        // The first chunk ends after the root.
+        let first = body.windows(10).position(|at| at == b"/zookeeper").unwrap() - 4;
+        for collides in [false, true] {
+            let mut loader = SnapshotLoader::new();
+            assert!(!loader.feed(&body[..first]).unwrap().done);
+            let mut decoder = loader.split().unwrap();
+            let mut decoded = DecodedNodes::default();
+            assert!(decoder.decode(&body[first..], &mut decoded).unwrap().done);
+            if collides {
+                let count = decoded.hashes.len();
+                decoded.hashes[count - 1] = decoded.hashes[count - 2];
+            }
+            loader.add(&decoded).unwrap();
+            loader.join(decoder).unwrap();
+            assert_eq!(loader.pending_index.collisions.len(), usize::from(collides));
+            let loaded = loader.finish().unwrap();
+            assert_eq!(loaded.digest(), tree.digest());
+            assert_eq!(loaded.node("/c").is_some(), !collides);
+            assert!(loaded.node("/b").is_some());
+        }
+    }
+
+    #[test]
+    fn split_works_only_between_root_and_end() {
+        let body = body_of(&DataTree::new());
+        let mut loader = SnapshotLoader::new();
+        assert!(loader.split().is_none());
+        assert!(!loader.feed(&body[..6]).unwrap().done);
+        assert!(loader.split().is_none(), "no root yet");
+        assert!(loader.feed(&body[6..]).unwrap().done);
+        assert!(loader.split().is_none(), "nothing left");
+    }
+}

@@ -1,0 +1,212 @@
+//! The leader's PINGs, which show whether a quorum still follows it.
+//!
+//! Invariants:
+//! - A reply proves that the follower was alive when the PING was sent, not when the reply is read.
+//!   Otherwise replies that sat in a socket while the leader was stalled would hide that its
+//!   followers have left. Apache counts each packet from the time at which it is read.
+//! - A `sync` request completes only after a quorum has responded to a packet that was sent after
+//!   the request arrived. Otherwise a partitioned leader would keep confirming stale state.
+//!   Apache's leader responds as soon as no proposal is outstanding.
+//!
+//! Learners, including Apache's (`Learner.ping`), echo the zxid field of a PING without using it,
+//! so that field carries the [`PingId`]. Apache counterparts: the main loop of `Leader.lead`,
+//! `LearnerHandler.ping`, `Leader.processSync`.
+
+use crate::ids::{LinkId, ServerId, Zxid};
+use crate::planted::{self, Planted};
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::time::Instant;
+
+use super::leader::{Leader, LeaderPhase};
+use super::learner::LearnerKind;
+use super::learner_handler::LinkPhase;
+use super::{Outgoing, StepDownReason};
+
+/// Number of low bits of a [`PingId`] that distinguish PINGs sent in the same millisecond.
+const SEQUENCE_BITS: u32 = 16;
+
+/// Identifier of a PING: its send time in ms, and a sequence number. Later PINGs have greater ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) struct PingId(i64);
+
+impl PingId {
+    /// Returns the first id of the millisecond `now`, or the id after `self` if that is greater.
+    fn next(self, now: Instant) -> Self {
+        Self((now.0 << SEQUENCE_BITS).cast_signed().max(self.0 + 1))
+    }
+
+    /// Returns the send time that the id encodes.
+    pub(super) fn sent_at(self) -> Instant {
+        Instant(self.0.cast_unsigned() >> SEQUENCE_BITS)
+    }
+
+    pub(super) fn packet(self) -> Outgoing {
+        Outgoing::Packet(QuorumPacket::bare(packet::PING, Zxid(self.0)))
+    }
+}
+
+/// The PINGs that one leader has sent and is waiting for.
+#[derive(Debug, Default)]
+pub(super) struct Heartbeats {
+    pub(super) newest: PingId,
+    /// The PING that the oldest unfinished quorum check waits for.
+    pub(super) for_check: Option<PingId>,
+    /// The PING that `sync` requests wait for, and the number of the newest request that it covers.
+    /// Only one is in flight; requests that arrive meanwhile share the next.
+    for_syncs: Option<(PingId, u64)>,
+}
+
+impl Leader {
+    /// Sends a PING to every learner that has received NEWLEADER. Only serving learners get a
+    /// [`PingId`]; for the others it is a keep-alive.
+    ///
+    /// A follower that has left a proposal unacknowledged for `syncLimit` is disconnected instead.
+    /// It could otherwise keep replying to PINGs with a stalled disk, and block all writes.
+    pub(super) fn ping_all(&mut self) {
+        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
+        let ids: Vec<LinkId> = self
+            .links
+            .iter()
+            .filter(|(_, link)| link.phase >= LinkPhase::Syncing)
+            .map(|(&id, _)| id)
+            .collect();
+        let ping = self.next_ping_id();
+        for id in ids {
+            let link = &self.links[&id];
+            let overdue = link
+                .unacked_since
+                .is_some_and(|(_, since)| self.now - since >= timeout_ms);
+            if overdue {
+                self.close(
+                    id,
+                    "Closing connection to peer due to transaction timeout: a proposal was not \
+                     acknowledged within syncLimit",
+                );
+            } else if link.phase == LinkPhase::Serving {
+                self.out.send.push((id, ping.packet()));
+            } else {
+                let last = self.proposals.last_proposed();
+                self.send(id, QuorumPacket::bare(packet::PING, last));
+            }
+        }
+    }
+
+    pub(super) fn next_ping_id(&mut self) -> PingId {
+        self.heartbeats.newest = self.heartbeats.newest.next(self.now);
+        self.heartbeats.newest
+    }
+
+    /// Sends a PING to one serving learner and returns its id.
+    pub(super) fn send_ping(&mut self, id: LinkId) -> PingId {
+        let ping = self.next_ping_id();
+        self.out.send.push((id, ping.packet()));
+        ping
+    }
+
+    /// Sends a PING to the followers to confirm this leader for the pending `sync` requests, unless
+    /// one is already in flight.
+    pub(super) fn ping_for_syncs(&mut self) {
+        if self.heartbeats.for_syncs.is_some() {
+            return;
+        }
+        let Some(newest) = self.proposals.unconfirmed_syncs() else {
+            return;
+        };
+        if planted::is(Planted::SyncWithoutQuorum) {
+            self.proposals.confirm_syncs(newest);
+            self.finish_syncs();
+            return;
+        }
+        let ping = self.next_ping_id();
+        self.heartbeats.for_syncs = Some((ping, newest));
+        for (&id, link) in &self.links {
+            if link.phase == LinkPhase::Serving && link.kind == LearnerKind::Participant {
+                self.out.send.push((id, ping.packet()));
+            }
+        }
+        // A leader that is a quorum by itself needs no reply.
+        self.check_sync_quorum();
+    }
+
+    /// Sends a PING to a learner that starts serving while a confirmation is pending, because the
+    /// quorum may depend on its reply.
+    pub(super) fn ping_if_awaited(&mut self, id: LinkId) {
+        if self.heartbeats.for_syncs.is_some() || self.heartbeats.for_check.is_some() {
+            self.send_ping(id);
+        }
+    }
+
+    /// Handles the reply to a PING. An id that was not sent yet is ignored, because it would
+    /// confirm future requests.
+    pub(super) fn on_ping_reply(&mut self, id: LinkId, echo: Zxid) {
+        let ping = PingId(echo.0);
+        let Some(link) = self.links.get_mut(&id) else {
+            return;
+        };
+        if link.phase != LinkPhase::Serving || ping > self.heartbeats.newest {
+            return;
+        }
+        link.acked_ping = link.acked_ping.max(ping);
+        self.check_sync_quorum();
+    }
+
+    /// Completes the `sync` requests whose PING a quorum has replied to, and sends the next PING
+    /// for those that arrived meanwhile.
+    pub(super) fn check_sync_quorum(&mut self) {
+        let Some((ping, newest)) = self.heartbeats.for_syncs else {
+            return;
+        };
+        let me = self.config.my_id;
+        let follows = |sid: ServerId| {
+            sid == me
+                || self.links.values().any(|link| {
+                    link.sid == sid
+                        && link.kind == LearnerKind::Participant
+                        && link.acked_ping >= ping
+                })
+        };
+        if self.rule.is_quorum(follows) {
+            self.heartbeats.for_syncs = None;
+            self.proposals.confirm_syncs(newest);
+            self.finish_syncs();
+            self.ping_for_syncs();
+        }
+    }
+
+    /// Steps down if the live followers and this server no longer form a quorum. Runs every tick
+    /// and whenever a connection closes, so that clients do not wait for writes that cannot commit.
+    pub(super) fn check_alive(&mut self) {
+        if self.phase != LeaderPhase::Broadcast || self.is_over() {
+            return;
+        }
+        let (me, now) = (self.config.my_id, self.now);
+        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
+        let alive = |sid| {
+            sid == me
+                || self.links.values().any(|link| {
+                    link.sid == sid
+                        && link.kind == LearnerKind::Participant
+                        && now <= link.alive_until.max(link.acked_ping.sent_at() + timeout_ms)
+                })
+        };
+        if self.rule.is_quorum(alive) {
+            return;
+        }
+        if matches!(self.step_down, Some(StepDownReason::Deposed(_))) {
+            self.finish_step_down();
+        } else {
+            self.fail(
+                "Not sufficient followers synced: the quorum of followers is lost".to_owned(),
+            );
+        }
+    }
+
+    /// Gives the followers one tick to reply after this process was stalled. It sent no PINGs
+    /// during the stall, and would otherwise step down although its quorum is intact.
+    pub(super) fn on_stall(&mut self) {
+        let until = self.now + self.config.tick_time_ms;
+        for link in self.links.values_mut() {
+            link.alive_until = link.alive_until.max(until);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Tracks the writes that a role has queued or submitted to storage.
+//!
+//! Invariant: the [`History`] reflects exactly the submitted writes, in order. A write that is
+//! still queued when its role ends is dropped. A submitted write completes before anything that the
+//! next role writes. The next role can therefore use the history without waiting for the disk.
+
+use std::collections::VecDeque;
+
+use super::{BatchId, History, Proposal, Write};
+use crate::ids::Zxid;
+use crate::planted::{self, Planted};
+
+/// A role's queued and submitted writes, and the history that results from them.
+#[derive(Debug)]
+pub(super) struct PendingWrites {
+    history: History,
+    /// Writes for the next batch.
+    queued: Vec<Write>,
+    /// Transactions submitted to the transaction log but not yet delivered as committed, oldest
+    /// first.
+    logged: VecDeque<Proposal>,
+    /// The newest zxid delivered to the tree. The driver applies it before the next step.
+    applied: Zxid,
+    next_batch: BatchId,
+}
+
+impl PendingWrites {
+    pub(super) fn new(history: History, first_batch: BatchId) -> Self {
+        Self {
+            applied: history.last_zxid,
+            history,
+            queued: Vec::new(),
+            logged: VecDeque::new(),
+            next_batch: first_batch,
+        }
+    }
+
+    pub(super) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Returns the newest zxid delivered to the tree.
+    pub(super) fn applied(&self) -> Zxid {
+        self.applied
+    }
+
+    /// Returns the id that the next batch will have.
+    pub(super) fn next_batch(&self) -> BatchId {
+        self.next_batch
+    }
+
+    pub(super) fn write(&mut self, write: Write) {
+        self.queued.push(write);
+    }
+
+    /// See [`super::committed_log::CommittedLog::keep_from`].
+    pub(super) fn keep_from(&mut self, zxid: Option<Zxid>) {
+        self.history.committed.keep_from(zxid);
+    }
+
+    /// Adds a transaction to the committed log, before it is delivered to the tree.
+    pub(super) fn commit(&mut self, proposal: Proposal) {
+        self.history.committed.push(proposal);
+    }
+
+    /// Records that a snapshot with this zxid has replaced the database.
+    pub(super) fn on_snapshot(&mut self, zxid: Zxid) {
+        self.history.last_zxid = zxid;
+        self.history.committed.clear();
+        self.applied = zxid;
+    }
+
+    /// Records that the transaction log was truncated after `zxid` and the database reloaded.
+    pub(super) fn on_truncated(&mut self, zxid: Zxid) {
+        self.history.last_zxid = zxid;
+        self.history.committed.truncate_after(zxid);
+        self.applied = zxid;
+    }
+
+    /// Returns the queued writes as one batch and records them in the history. A truncation is a
+    /// batch of its own, because it ends with a reload; later writes stay queued.
+    pub(super) fn take_batch(&mut self) -> (Vec<Write>, Option<BatchId>) {
+        if self.queued.is_empty() {
+            return (Vec::new(), None);
+        }
+        let first_truncation = self
+            .queued
+            .iter()
+            .position(|write| matches!(write, Write::Truncate(_)));
+        let batch = match first_truncation {
+            None => std::mem::take(&mut self.queued),
+            Some(0) => self.queued.drain(..1).collect(),
+            Some(index) => self.queued.drain(..index).collect(),
+        };
+        for write in &batch {
+            match write {
+                Write::Txn(proposal) => {
+                    self.history.last_zxid = proposal.zxid;
+                    self.logged.push_back(proposal.clone());
+                }
+                Write::Truncate(zxid) => {
+                    self.history.last_zxid = *zxid;
+                    self.history.committed.truncate_after(*zxid);
+                }
+                Write::Snapshot(zxid) => self.history.last_zxid = *zxid,
+                Write::AcceptedEpoch(epoch) => {
+                    assert!(
+                        *epoch >= self.history.accepted_epoch,
+                        "acceptedEpoch never decreases"
+                    );
+                    self.history.accepted_epoch = *epoch;
+                }
+                Write::CurrentEpoch(epoch) => {
+                    assert!(
+                        *epoch <= self.history.accepted_epoch,
+                        "an epoch is accepted before it is current"
+                    );
+                    self.history.current_epoch = *epoch;
+                }
+            }
+        }
+        let batch_id = self.next_batch;
+        self.next_batch = BatchId(batch_id.0 + 1);
+        (batch, Some(batch_id))
+    }
+
+    /// Records that `committed` was delivered to the tree. Call this after [`Self::take_batch`].
+    pub(super) fn on_delivered(&mut self, committed: &[Proposal]) {
+        let Some(last) = committed.last() else { return };
+        self.applied = self.applied.max(last.zxid);
+        while self.logged.front().is_some_and(|txn| txn.zxid <= last.zxid) {
+            self.logged.pop_front();
+        }
+    }
+
+    /// Drops the unsubmitted writes and undelivered commits of a role that has ended.
+    pub(super) fn abandon(&mut self) {
+        self.queued.clear();
+        self.history.committed.keep_from(None);
+        self.history.committed.truncate_after(self.applied);
+    }
+
+    /// Returns the history as it will be on disk, the logged transactions that the tree still
+    /// lacks, and the next unused batch id.
+    pub(super) fn into_parts(mut self) -> (History, Vec<Proposal>, BatchId) {
+        self.abandon();
+        for proposal in &self.logged {
+            self.history.committed.push(proposal.clone());
+        }
+        if planted::is(Planted::TailNotApplied) {
+            self.logged.clear();
+        }
+        (self.history, self.logged.into(), self.next_batch)
+    }
+}

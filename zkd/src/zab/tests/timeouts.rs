@@ -1,0 +1,203 @@
+//! Tests of the timeouts of leader and learner, and of what counts as a heartbeat.
+
+use super::scripted_peer::*;
+use super::*;
+use crate::ids::{LinkId, SessionId};
+use crate::record::quorum::packet;
+use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
+use crate::zab::learner::{Learner, LearnerInput};
+use crate::zab::{BatchId, Revalidation, wire};
+
+/// Advances up to `ticks` ticks, while the connections in `responsive` reply to every PING. Returns
+/// the first connection that is closed, and the elapsed ticks.
+fn first_closed(leader: &mut Leader, responsive: &[u64], ticks: u64) -> Option<(u64, u64)> {
+    let begin = leader.now;
+    (1..=2 * ticks).find_map(|half| {
+        let now = begin + half * TICK_MS / 2;
+        leader.step(now, LeaderInput::Timeout);
+        let ready = leader.ready();
+        for &link in responsive {
+            for (_, ping) in sent(&ready.send, link) {
+                leader.step(
+                    now,
+                    LeaderInput::Packet(LinkId(link), wire::ping_reply(ping, &[])),
+                );
+            }
+        }
+        ready.close.first().map(|link| (link.0, half / 2))
+    })
+}
+
+#[test]
+fn follower_that_pings_but_does_not_ack_times_out() {
+    for (acked, closed) in [(2, None), (1, Some((3, 5))), (9, Some((3, 5)))] {
+        let mut leader = serving_leader();
+        leader.propose(txn(z(2, 1)));
+        leader.propose(txn(z(2, 2)));
+        assert_eq!(
+            send_to_leader(&mut leader, 2, ack(z(2, 1))).committed.len(),
+            1
+        );
+        let _ = send_to_leader(&mut leader, 2, ack(z(2, 2)));
+        let _ = send_to_leader(&mut leader, 3, ack(z(2, acked)));
+        assert_eq!(first_closed(&mut leader, &[2, 3], 20), closed, "{acked}");
+    }
+}
+
+#[test]
+fn timeout_starts_after_the_snapshot_is_sent() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2]);
+    let _ = connect(&mut leader, 3, info(3, 0));
+    let _ = send_to_leader(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+    // The learner cannot acknowledge a proposal that is queued after the snapshot.
+    leader.propose(txn(z(2, 1)));
+    let _ = send_to_leader(&mut leader, 2, ack(z(2, 1)));
+    assert_eq!(first_closed(&mut leader, &[2], 30), None);
+    leader.step(leader.now, LeaderInput::SnapshotSent(LinkId(3)));
+    assert_eq!(first_closed(&mut leader, &[2], 30), Some((3, 10)));
+}
+
+#[test]
+fn status_lists_identified_learners_and_their_sync_state() {
+    let mut leader = serving_leader();
+    join(&mut leader, 4, 4);
+    leader.step(NOW, LeaderInput::Connected(LinkId(5)));
+    let shown: Vec<_> = leader
+        .learners()
+        .iter()
+        .map(|learner| learner.synced)
+        .collect();
+    assert_eq!(shown, [true, true, false]);
+    for link in [2, 3] {
+        leader.step(NOW, LeaderInput::Closed(LinkId(link)));
+    }
+    assert!(leader.ready().failed.is_some(), "4 has no vote");
+}
+
+#[test]
+fn reply_to_an_unsent_ping_confirms_no_sync() {
+    let mut leader = serving_leader();
+    leader.sync(SyncFrom::Learner(LinkId(2)));
+    let _ = send_to_leader(&mut leader, 2, wire::ping_reply(Zxid(i64::MAX), &[]));
+    assert_eq!(leader.pending_syncs(), 1);
+}
+
+#[test]
+fn later_epoch_of_a_non_voter_does_not_end_the_leadership() {
+    let ready = connect(&mut serving_leader(), 9, info(9, 7));
+    assert_eq!(
+        (ready.failed, sent(&ready.send, 9)),
+        (None, vec![(packet::LEADERINFO, z(2, 0))])
+    );
+}
+
+#[test]
+fn a_learner_waits_init_limit_until_newleader_and_sync_limit_from_then_on() {
+    let stages = [
+        learner(LearnerKind::Participant),
+        syncing_learner(),
+        serving_follower(),
+    ];
+    let waits = stages.map(|learner| (learner.awaits_leader(), learner.poll_timeout().unwrap().0));
+    assert_eq!(
+        waits,
+        [
+            (true, 10 * TICK_MS),
+            (false, 10 * TICK_MS),
+            (false, 5 * TICK_MS)
+        ]
+    );
+}
+
+#[test]
+fn stalled_leader_gives_followers_one_tick_to_reply() {
+    let mut leader = serving_leader();
+    assert_eq!(first_closed(&mut leader, &[2, 3], 20), None);
+    // The followers keep sending packets, but reply to no PING.
+    assert_eq!(first_closed(&mut leader, &[], 4), None);
+    for ms in [TICK_MS / 2, 3 * TICK_MS / 2] {
+        for link in [2, 3] {
+            leader.step(leader.now, LeaderInput::Packet(LinkId(link), ack(z(2, 0))));
+        }
+        leader.step(leader.now + ms, LeaderInput::Timeout);
+        assert_eq!(leader.ready().failed, None);
+    }
+}
+
+#[test]
+fn follower_keeps_its_id_only_by_its_own_ping_reply() {
+    for (responsive, closed) in [(2, 9), (3, 2)] {
+        let mut leader = serving_leader();
+        let _ = connect(&mut leader, 9, info(2, 2));
+        assert_eq!(
+            first_closed(&mut leader, &[responsive], 2).map(|(link, _)| link),
+            Some(closed)
+        );
+    }
+    let mut leader = serving_leader();
+    let _ = connect(&mut leader, 9, info(2, 2));
+    assert_eq!(
+        send_to_leader(&mut leader, 9, info(2, 2)).close,
+        [LinkId(9)],
+        "the second connection must wait for LEADERINFO"
+    );
+}
+
+/// Returns the number of silent ticks after which the leader steps down, and the reason.
+fn run_until_step_down(mut leader: Leader) -> (u64, String) {
+    let ended = (1..200).find_map(|half| {
+        leader.step(NOW + half * TICK_MS / 2, LeaderInput::Timeout);
+        Some((half / 2, leader.ready().failed?))
+    });
+    ended.unwrap()
+}
+
+#[test]
+fn follower_in_snap_counts_as_alive_for_init_plus_sync_limit() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2]);
+    let _ = connect(&mut leader, 3, info(3, 0));
+    let _ = send_to_leader(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+    assert_eq!(run_until_step_down(leader).0, 10 + 5 + 1);
+}
+
+#[test]
+fn timeout_message_names_the_phase() {
+    let stages = ["epoch from quorum", "epoch to be acked", "NEWLEADER"];
+    for (steps, stage) in stages.into_iter().enumerate() {
+        let mut leader = leader(3);
+        leader.step(NOW, LeaderInput::Connected(LinkId(2)));
+        for packet in [info(2, 1), ack_epoch()].into_iter().take(steps) {
+            let _ = send_to_leader(&mut leader, 2, packet);
+        }
+        let (_, why) = run_until_step_down(leader);
+        assert!(why.contains(stage), "{why}");
+    }
+}
+
+#[test]
+fn learner_has_a_separate_connect_timeout() {
+    let config = LearnerConfig {
+        connect_ms: 700,
+        ..learner_config(2, LearnerKind::Participant)
+    };
+    let mut learner = Learner::new(config, history(1, 1, &[]), BatchId(1), NOW);
+    learner.step(NOW + 700, LearnerInput::Timeout);
+    assert!(learner.ready().failed.unwrap().ends_with("for 700 ms"));
+}
+
+#[test]
+fn disconnected_learner_gets_no_revalidate_response() {
+    let mut leader = serving_leader();
+    for (link, responses) in [(2, 1), (9, 0)] {
+        let request = Revalidation {
+            link: LinkId(link),
+            sid: ServerId(2),
+            session: SessionId(7),
+            timeout_ms: 4000,
+        };
+        leader.send_revalidation(&request, true);
+        assert_eq!(leader.ready().send.len(), responses);
+    }
+}

@@ -1,0 +1,86 @@
+//! Tests clients that read their responses slowly or not at all, and their effect on other clients.
+
+use std::io::Read;
+use std::net::Shutdown;
+
+use zkd::jute::{Record, Writer};
+use zkd::record::opcode::OpCode;
+use zkd::record::proto::PathWatchRequest;
+
+use crate::client::{create_body, read_to_close};
+use crate::harness::Node;
+
+const LARGE: usize = 1_000_000;
+
+fn get_data_body(get_data_body: &str) -> Vec<u8> {
+    let request = PathWatchRequest {
+        path: get_data_body.to_owned(),
+        watch: false,
+    };
+    request.to_vec()
+}
+
+#[test]
+fn late_reader_receives_all_responses() {
+    let mut node = Node::standalone("forceSync=no\n");
+    node.start();
+    let mut client = node.connect();
+    assert_eq!(client.create("/large", &vec![b'x'; LARGE]).err, 0);
+    let mut late: Vec<_> = (0..8).map(|_| node.connect()).collect();
+    for client in &mut late {
+        // Some reads run immediately, and the others are queued after a write.
+        for _ in 0..5 {
+            client
+                .send(OpCode::GetData, &get_data_body("/large"))
+                .unwrap();
+        }
+        let write = create_body("/e-", b"", 3);
+        client.send(OpCode::Create, &write).unwrap();
+        for _ in 0..20 {
+            client
+                .send(OpCode::GetData, &get_data_body("/large"))
+                .unwrap();
+        }
+        client.send(OpCode::CloseSession, b"").unwrap();
+        client.stream.shutdown(Shutdown::Write).unwrap();
+    }
+    // Other clients are served in the meantime.
+    assert_eq!(client.set("/large", b"small").err, 0);
+    assert_eq!(client.get("/large").unwrap().0, b"small");
+    for client in &mut late {
+        for xid in 1..=27 {
+            let response = client.receive().unwrap();
+            assert_eq!((response.xid, response.err), (xid, 0));
+        }
+        assert!(read_to_close(&mut client.stream).is_empty());
+    }
+}
+
+#[test]
+fn stalled_client_is_disconnected_at_memory_limit() {
+    let mut node =
+        Node::standalone("forceSync=no\nsnapCount=10000000\nclientMemoryMaxBytes=16777216\n");
+    node.start();
+    let mut writer = node.connect();
+    let long = format!("/{}", "p".repeat(100_000));
+    assert_eq!(writer.create(&long, b"").err, 0);
+    let mut stuck = node.connect();
+    let mut watch = Vec::new();
+    let mut out = Writer::new(&mut watch);
+    out.string("/");
+    out.int(1);
+    assert_eq!(stuck.call(OpCode::AddWatch, &watch).unwrap().err, 0);
+    // Enough events to exceed the server's 16 MiB limit plus the socket buffers.
+    for _ in 0..800 {
+        assert_eq!(writer.set(&long, b"").err, 0);
+    }
+    let line = node.await_log("bytes waiting here");
+    assert!(line.contains("clientMemoryMaxBytes"), "{line}");
+    let mut rest = Vec::new();
+    let _ = stuck.stream.read_to_end(&mut rest);
+    assert!(
+        rest.len() < 800 * long.len(),
+        "the stalled client must be disconnected"
+    );
+    assert_eq!(writer.set(&long, b"").err, 0);
+}

@@ -1,0 +1,9 @@
+//! Analyzes a recorded run: its timeline, its elections, and the cause of a violation.
+//!
+//! Nothing here renders output; `report` does that.
+
+pub(crate) mod elections;
+pub(crate) mod root_cause;
+pub(crate) mod rule_text;
+pub(crate) mod timeline;
+pub(crate) mod witness;

@@ -1,0 +1,381 @@
+//! Findings about the clients involved in a violation: which responses and watch events they
+//! received, from which server, and which they missed.
+
+use serde_json::Value;
+use zkd::ids::Zxid;
+
+use super::findings::Finding;
+use super::{Evidence, path_of, request, zxid};
+use crate::analysis::rule_text::format_time;
+use crate::analysis::witness::WitnessEntry;
+use crate::report::capitalize;
+
+/// Maximum number of other clients to list.
+const NAMED_MAX: usize = 4;
+
+pub(super) fn all(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let found = match evidence.check.rule.as_str() {
+        "watches" => missing_watch_event(evidence),
+        "ephemerals" => leaked_ephemeral(evidence),
+        "multi" => partial_multi(evidence),
+        "session-fifo" => write_after_session_move(evidence),
+        "digest" => return diverged_trees(evidence),
+        _ => None,
+    };
+    found.into_iter().collect()
+}
+
+impl Evidence<'_> {
+    fn witness_entry(&self, line: &Value) -> WitnessEntry {
+        WitnessEntry::of(line, self.run_dir.run.lab_start_us, &self.run_dir.load)
+    }
+
+    /// Describes the client of a history entry, such as `client 3, connected to n2 (session 0x1)`.
+    fn describe_client(&self, line: &Value) -> String {
+        let server = self.server_of(line);
+        let server = server.map_or(String::new(), |server| format!(", connected to {server}"));
+        format!(
+            "client {}{server} (session {})",
+            line["c"],
+            line["s"].as_str().unwrap_or("?")
+        )
+    }
+}
+
+/// Explains diverged data trees: what differs, on which server, and whether the transaction logs
+/// agree.
+fn diverged_trees(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let checks = evidence.run_dir.run.checks.iter();
+    let mut logs = checks.filter(|check| check.rule == "logs" && check.verdict == "pass");
+    let logs = logs.next().map(|check| {
+        format!(
+            "the transaction logs of all servers agree ({} txns compared), so the servers applied \
+             the same writes with different results",
+            check.count
+        )
+    });
+    let at_us = evidence.write_time_us().unwrap_or(evidence.timeline.end_us);
+    let znodes = evidence
+        .check
+        .witness
+        .iter()
+        .filter(|line| line["k"] == "znode");
+    znodes
+        .filter_map(|line| {
+            let (node, path) = (line["node"].as_str()?, line["path"].as_str()?);
+            let by = zxid(&line["z"])?;
+            let txn = evidence.disks.txn(node, by);
+            let txn = txn.map_or(String::new(), |txn| format!(" ({})", txn.what));
+            let logs = logs
+                .as_ref()
+                .map_or(String::new(), |logs| format!("; {logs}"));
+            Some(Finding {
+                at_us,
+                node: node.to_owned(),
+                text: format!(
+                    "The data tree of {node} differs from that of {}: {path}: {}. The responsible \
+                     write is {by}{txn}{logs}",
+                    line["than"].as_str()?,
+                    line["differs"].as_str()?
+                ),
+                is_violation: true,
+            })
+        })
+        .collect()
+}
+
+/// Explains a missing watch event: whether it arrived late or never, and which other clients
+/// received it.
+fn missing_watch_event(evidence: &Evidence<'_>) -> Option<Finding> {
+    let lines = &evidence.check.witness;
+    let (watch_op, read_op) = (lines.first()?, lines.last()?);
+    if lines.len() < 2 || watch_op["c"] != read_op["c"] {
+        return None;
+    }
+    let change = evidence.write.as_ref()?.zxid;
+    let since = evidence
+        .since_start(&watch_op["t1"])
+        .or(evidence.since_start(&watch_op["t0"]))?;
+    let of_change = |event: &&Value| zxid(&event["z"]) == Some(change);
+    let events = || evidence.trace.events.iter().filter(of_change);
+    let own = events().find(|event| event["c"] == watch_op["c"]);
+    let client = watch_op["c"].as_u64();
+    let is_third_party =
+        client.is_some_and(|client| evidence.run_dir.load.foreign.contains(&client));
+    let others: Vec<String> = events()
+        .filter(|event| event["c"] != watch_op["c"])
+        .take(NAMED_MAX)
+        .map(|event| {
+            let at = evidence
+                .since_start(&event["at"])
+                .map(format_time)
+                .unwrap_or_default();
+            format!("{} at {at}", evidence.describe_client(event))
+        })
+        .collect();
+    let path = path_of(evidence.check);
+    let rest = if own.is_some() {
+        String::new()
+    } else {
+        format!(". {}", other_events(evidence, change))
+    };
+    let own = match own {
+        Some(event) => {
+            let at = evidence.since_start(&event["at"]);
+            format!(
+                "The notification arrived only at {}, after that response",
+                at.map(format_time)?
+            )
+        }
+        None if is_third_party => later_event(evidence, &path, watch_op),
+        None => "The notification had not arrived by the end of the run".to_owned(),
+    };
+    let others = if others.is_empty() {
+        "no other client received a notification with that zxid either".to_owned()
+    } else {
+        format!("other clients were notified: {}", others.join("; "))
+    };
+    let shown_at = evidence.since_start(&read_op["t1"])?;
+    Some(Finding {
+        at_us: shown_at,
+        node: evidence.server_of(watch_op).unwrap_or_default(),
+        text: format!(
+            "{} set its watch at {} ({}). The client saw the change {change} to {path} at {}, in \
+             the response to {} (zxid {}). {own}; {others}{rest}",
+            capitalize(&evidence.describe_client(watch_op)),
+            format_time(since),
+            evidence.witness_entry(watch_op).asked,
+            format_time(shown_at),
+            evidence.witness_entry(read_op).name,
+            read_op["z"].as_str().unwrap_or("?")
+        ),
+        is_violation: true,
+    })
+}
+
+/// Describes the next watch event for `path`. For a client library that does not report the zxids
+/// of events, it may be the missing one.
+fn later_event(evidence: &Evidence<'_>, path: &str, watch_op: &Value) -> String {
+    let mut events = evidence.trace.events.iter().filter(|event| {
+        event["c"] == watch_op["c"]
+            && event["path"] == path
+            && event["at"].as_u64() > watch_op["t1"].as_u64()
+    });
+    let next = events.find_map(|event| evidence.since_start(&event["at"]));
+    let next = next.map_or(
+        "none arrived before the end of the run".to_owned(),
+        |at_us| format!("the next one for {path} arrived at {}", format_time(at_us)),
+    );
+    format!("This client library does not report which change a notification belongs to; {next}")
+}
+
+/// Describes the watch's other events on the same connection, which show whether only one event was
+/// lost or the watch stopped firing.
+fn other_events(evidence: &Evidence<'_>, change: Zxid) -> String {
+    let named = |event: &Value| {
+        let field = |key: &str| event[key].as_str().unwrap_or_default().to_owned();
+        let at = evidence
+            .since_start(&event["at"])
+            .map(format_time)
+            .unwrap_or_default();
+        format!("{} {} {} at {at}", field("z"), field("path"), field("ev"))
+    };
+    let all = || {
+        let events = evidence.trace.watch_events.iter();
+        events.filter_map(|event| Some((zxid(&event["z"])?, event)))
+    };
+    let before = all().rfind(|(zxid, _)| *zxid < change);
+    let after = all().find(|(zxid, _)| *zxid > change);
+    match (before, after) {
+        (None, None) => "The watch delivered no other notification on that connection".to_owned(),
+        (Some((_, before)), None) => format!(
+            "On the same connection the watch reported an earlier change ({}), and none after that",
+            named(before)
+        ),
+        (None, Some((_, after))) => format!(
+            "On the same connection the watch reported a later change ({}), so only this \
+             notification was lost",
+            named(after)
+        ),
+        (Some((_, before)), Some((_, after))) => format!(
+            "On the same connection the watch reported the changes before and after ({}; {}), so \
+             it was active and only this notification was lost",
+            named(before),
+            named(after)
+        ),
+    }
+}
+
+/// Explains an ephemeral znode that outlived its session, using the znodes listed in the
+/// closeSession transaction.
+fn leaked_ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
+    let path = path_of(evidence.check);
+    let lines = evidence.check.witness.iter();
+    let close = lines.clone().find(|line| line["op"] == "close")?;
+    let at = zxid(&close["z"])?;
+    let mut text = format!(
+        "{} closed its session, and the close was acknowledged at {} (zxid {at})",
+        capitalize(&evidence.describe_client(close)),
+        evidence.since_start(&close["t1"]).map(format_time)?
+    );
+    if let Some(txn) = evidence.disks.txn("", at) {
+        let names = txn
+            .what
+            .split(' ')
+            .any(|word| word.trim_end_matches(',') == path);
+        let in_logs = if names {
+            format!(
+                ". In the transaction logs, {at} is a {}, so {path} should have been deleted",
+                txn.what
+            )
+        } else {
+            format!(
+                ". In the transaction logs, {at} is a {}. That does not include {path}, so no \
+                 server deleted it",
+                txn.what
+            )
+        };
+        text.push_str(&in_logs);
+    }
+    let last = evidence.trace.finals.first();
+    if let Some(last) = last {
+        let owner = last["owner"].as_str().unwrap_or_default();
+        let same = if last["owner"] == close["s"] {
+            ", the session that was closed"
+        } else {
+            ""
+        };
+        text.push_str(&format!(
+            ". At the end of the run {path} still exists, created at {} and owned by {owner}{same}",
+            last["cz"].as_str().unwrap_or("?")
+        ));
+    }
+    Some(Finding {
+        at_us: evidence.since_start(&close["t1"])?,
+        // No single server is to blame: the client's server only forwarded the request.
+        node: String::new(),
+        text,
+        is_violation: true,
+    })
+}
+
+/// Explains a rejected `multi` that was partially applied.
+fn partial_multi(evidence: &Evidence<'_>) -> Option<Finding> {
+    let [before, rejected, after] = evidence.check.witness.as_slice() else {
+        return None;
+    };
+    if rejected["out"] != "failed" {
+        return None;
+    }
+    let path = path_of(evidence.check);
+    let version = |line: &Value| {
+        let parts = line["parts"].as_array().into_iter().flatten();
+        let mut versions = parts.filter(|part| part["path"] == *path);
+        let of_part = versions.find_map(|part| part["ver"].as_i64());
+        of_part.or(line["ver"].as_i64())
+    };
+    let refused_at = zxid(&rejected["z"])?;
+    let between = |line: &&Value| {
+        let at = zxid(&line["z"]);
+        at > zxid(&before["z"])
+            && at < zxid(&after["z"])
+            && line["op"] != "get"
+            && line["op"] != "exists"
+    };
+    let between = || evidence.trace.ops.iter().filter(between);
+    let good = between().filter(|line| line["out"] == "ok").count();
+    let refusals = between()
+        .filter(|line| line["op"] == "multi" && line["out"] == "failed")
+        .count();
+    let alone = match (good, refusals) {
+        (0, 0 | 1) => {
+            "no other known write to it came between them, so part of the rejected multi was \
+             applied"
+                .to_owned()
+        }
+        (0, count) => format!(
+            "the only writes to it between them are {count} multis that were all rejected, so \
+             parts of rejected multis were applied"
+        ),
+        _ => "so part of the rejected multi was applied".to_owned(),
+    };
+    let (refusal, now) = (evidence.witness_entry(rejected), version(after)?);
+    let was = version(before)?;
+    if now <= was + 1 {
+        return None;
+    }
+    Some(Finding {
+        at_us: evidence.since_start(&rejected["t1"])?,
+        node: String::new(),
+        text: format!(
+            "{} sent a multi ({}) that was rejected at {} ({}) with zxid {refused_at}, so none of \
+             it should have been applied. However, {path} had version {was} before, and the next \
+             acknowledged write gave it version {now} instead of {}: {alone}",
+            capitalize(&evidence.describe_client(rejected)),
+            refusal.asked.trim_start_matches("multi "),
+            evidence.since_start(&rejected["t1"]).map(format_time)?,
+            refusal.answer.split(',').next().unwrap_or_default(),
+            was + 1
+        ),
+        is_violation: true,
+    })
+}
+
+/// Explains a write from a session's old connection that was applied after one from its new
+/// connection.
+fn write_after_session_move(evidence: &Evidence<'_>) -> Option<Finding> {
+    let [old, new] = evidence.check.witness.as_slice() else {
+        return None;
+    };
+    if old["s"] != new["s"] || old["conn"] == new["conn"] {
+        return None;
+    }
+    let opened =
+        evidence.trace.connection_changes.iter().find(|mark| {
+            mark["k"] == "open" && mark["s"] == new["s"] && mark["conn"] == new["conn"]
+        });
+    let moved_at = opened.and_then(|mark| evidence.since_start(&mark["at"]));
+    let (session, xid) = request(old)?;
+    let logged = evidence.disks.of_request(session, xid);
+    let after = zxid(&new["z"])?;
+    let late = logged.iter().find(|txn| txn.zxid > after)?;
+    let who: Vec<&str> = logged
+        .iter()
+        .filter(|txn| txn.zxid == late.zxid)
+        .map(|txn| txn.log.as_str())
+        .collect();
+    let (old_server, new_server) = (evidence.server_of(old)?, evidence.server_of(new)?);
+    let moved_at = moved_at.map_or(String::new(), |at_us| format!(" at {}", format_time(at_us)));
+    let sent_at = evidence.since_start(&old["t0"])?;
+    Some(Finding {
+        at_us: sent_at,
+        // Both servers only forwarded the requests. It is the leader that must reject the old one.
+        node: String::new(),
+        text: format!(
+            "Client {} sent request {} ({}) to {old_server} at {} and got no response. Its \
+             session {} then moved to {new_server}{moved_at}, where {} completed at {after}. \
+             From then on, the session's requests still pending on {old_server} should have been \
+             rejected (SessionMoved). Instead, the request became txn {} ({}), after {after}, \
+             and is in the transaction logs of {}",
+            old["c"],
+            xid.0,
+            evidence.witness_entry(old).asked,
+            format_time(sent_at),
+            session,
+            evidence.witness_entry(new).asked,
+            late.zxid,
+            late.what,
+            who.join(" ")
+        ),
+        is_violation: true,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn zxids_are_ordered() {
+        assert!(super::zxid(&"0x2".into()) > super::zxid(&"0x1".into()));
+        assert_eq!(super::zxid(&"x".into()), None);
+    }
+}

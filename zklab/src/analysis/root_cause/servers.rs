@@ -1,0 +1,325 @@
+//! Per-server part of the root-cause analysis: the messages about the write, the restarts and the
+//! synchronizations.
+
+use zkd::ids::Zxid;
+
+use super::disk::TxnPresence;
+use super::{Evidence, zxid};
+use crate::observe::txn_trace::TxnMessage;
+use crate::scenario::artifacts::read::RecordedEvent;
+
+/// History of the write on one server.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServerHistory {
+    /// Name of the server.
+    pub(crate) node: String,
+    /// The server's state and unreachable peers when the write was acknowledged or sent.
+    pub(crate) state_at_write: String,
+    /// Time and peer of each PROPOSAL that the server sent or received.
+    pub(crate) proposed: Vec<(u64, String)>,
+    /// Time and receiver of each ACK that the server sent.
+    pub(crate) acked: Vec<(u64, String)>,
+    /// Time and peer of each commit message that the server sent or received.
+    pub(crate) committed: Vec<(u64, String)>,
+    /// The lifetimes of the server's processes.
+    pub(crate) lifetimes: Vec<ProcessLifetime>,
+    /// The server's synchronizations as a learner.
+    pub(crate) syncs: Vec<LearnerSync>,
+    /// Whether the write is in the server's transaction log at the end of the run.
+    pub(crate) presence: Option<TxnPresence>,
+}
+
+/// One lifetime of a server process, from its start to its exit.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ProcessLifetime {
+    /// Time at which recovery finished, and the last zxid on disk.
+    pub(crate) recovered: Option<(u64, Zxid)>,
+    /// Time at which the process exited.
+    pub(crate) ended_us: Option<u64>,
+    /// Whether the process ended in a simulated power loss, which discards data that was not
+    /// fsynced.
+    pub(crate) power_cut: bool,
+    /// Time and value of the last applied zxid that the server reported before it exited.
+    pub(crate) last_applied: Option<(u64, Zxid)>,
+    /// The last zxid that the server acknowledged or proposed in a captured packet before it
+    /// exited.
+    pub(crate) last_on_wire: Option<Zxid>,
+}
+
+/// One learner synchronization.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LearnerSync {
+    pub(crate) at_us: u64,
+    pub(crate) leader: String,
+    pub(crate) learner: String,
+    /// Kind of synchronization: `DIFF`, `TRUNC` or `SNAP`.
+    pub(crate) mode: String,
+    pub(crate) from: Zxid,
+    pub(crate) to: Zxid,
+    /// Number of transactions sent.
+    pub(crate) txns: Option<u64>,
+    /// The accepted epoch that the learner reported to the leader when it connected.
+    pub(crate) accepted: Option<i64>,
+}
+
+impl LearnerSync {
+    /// Describes the synchronization, such as `DIFF from 0x5 to 0x9, 4 txns sent`.
+    pub(crate) fn describe(&self) -> String {
+        let txns = match self.txns {
+            Some(0) => ", nothing sent".to_owned(),
+            Some(1) => ", 1 txn sent".to_owned(),
+            Some(count) => format!(", {count} txns sent"),
+            None => String::new(),
+        };
+        let accepted = self.accepted.map_or(String::new(), |epoch| {
+            format!("; it had accepted epoch {epoch}")
+        });
+        match self.mode.as_str() {
+            "TRUNC" => format!(
+                "TRUNC to {} from its last zxid {}{txns}{accepted}",
+                self.to, self.from
+            ),
+            "SNAP" => format!(
+                "SNAP at {}, replacing its state at {}{accepted}",
+                self.to, self.from
+            ),
+            mode => format!("{mode} from {} to {}{txns}{accepted}", self.from, self.to),
+        }
+    }
+}
+
+/// Returns all learner synchronizations in time order. Uses decoded packets, which have more
+/// detail, or else the leaders' event feeds.
+pub(super) fn syncs(events: &[RecordedEvent]) -> Vec<LearnerSync> {
+    let all = || events.iter().filter(|event| event.kind == "sync");
+    let has_packets = all().any(|event| event.src == "wire");
+    let selected = all().filter(|event| {
+        (event.src == "wire") == has_packets
+            && !event.node.is_empty()
+            && event.text("to") != event.node
+    });
+    selected
+        .map(|event| LearnerSync {
+            at_us: event.t_us,
+            leader: event.node.clone(),
+            learner: event.text("to"),
+            mode: event.text("mode"),
+            from: zxid(&event.rest["from_zxid"]).unwrap_or_default(),
+            to: zxid(&event.rest["to_zxid"]).unwrap_or_default(),
+            txns: event.rest["txns"].as_u64(),
+            accepted: accepted_epoch(events, event),
+        })
+        .collect()
+}
+
+/// Returns the epoch in the FOLLOWERINFO or OBSERVERINFO that preceded this synchronization.
+fn accepted_epoch(events: &[RecordedEvent], sync: &RecordedEvent) -> Option<i64> {
+    let learner = sync.text("to");
+    let mut earlier = events.iter().rev().filter(|event| {
+        event.t_us <= sync.t_us
+            && event.kind == "wire.message"
+            && event.text("from") == learner
+            && event.text("to") == sync.node
+            && event.text("fate") == "delivered"
+    });
+    let info = earlier.find(|event| event.text("msg").ends_with("ERINFO"))?;
+    // The event has no epoch field for epoch 0.
+    Some(info.rest["epoch"].as_i64().unwrap_or_default())
+}
+
+pub(super) fn all(evidence: &Evidence<'_>) -> Vec<ServerHistory> {
+    let nodes = evidence.nodes.iter();
+    nodes.map(|node| server_history(evidence, node)).collect()
+}
+
+fn server_history(evidence: &Evidence<'_>, node: &str) -> ServerHistory {
+    let subject = evidence.write.as_ref();
+    let flow = evidence.flow();
+    let mut history = ServerHistory {
+        node: node.to_owned(),
+        lifetimes: evidence.lifetimes(node),
+        syncs: evidence
+            .syncs
+            .iter()
+            .filter(|sync| sync.learner == node)
+            .cloned()
+            .collect(),
+        presence: subject
+            .filter(|_| !evidence.disks.is_empty())
+            .map(|subject| evidence.disks.presence(node, subject.zxid)),
+        state_at_write: evidence
+            .write_time_us()
+            .map(|at_us| evidence.describe_state(node, at_us))
+            .unwrap_or_default(),
+        ..ServerHistory::default()
+    };
+    for note in flow {
+        let (from, to) = (note.from.to_string(), note.to.to_string());
+        let suffix = match note.fate {
+            crate::event::DeliveryStatus::Delivered => "",
+            _ => " (blocked by a fault)",
+        };
+        match note.msg.as_str() {
+            "ACK" if from == node => history.acked.push((note.t_us, format!("to {to}{suffix}"))),
+            "PROPOSAL" if to == node => {
+                history
+                    .proposed
+                    .push((note.t_us, format!("from {from}{suffix}")));
+            }
+            "PROPOSAL" if from == node => {
+                history
+                    .proposed
+                    .push((note.t_us, format!("proposed to {to}{suffix}")));
+            }
+            "COMMIT" | "INFORM" | "COMMITANDACTIVATE" | "INFORMANDACTIVATE" if to == node => {
+                history
+                    .committed
+                    .push((note.t_us, format!("from {from}{suffix}")));
+            }
+            "COMMIT" if from == node => {
+                history
+                    .committed
+                    .push((note.t_us, format!("sent to {to}{suffix}")));
+            }
+            _ => {}
+        }
+    }
+    for list in [&mut history.proposed, &mut history.committed] {
+        *list = merge_broadcasts(list);
+    }
+    history
+}
+
+/// Merges messages of one kind that were sent to several servers within 20 ms.
+fn merge_broadcasts(list: &[(u64, String)]) -> Vec<(u64, String)> {
+    let mut lines: Vec<(u64, String)> = Vec::new();
+    for (at_us, text) in list {
+        let name = text.rsplit(' ').next().unwrap_or_default();
+        let is_outgoing = text.starts_with("proposed to ") || text.starts_with("sent to ");
+        let last = lines.last_mut().filter(|(last_us, last)| {
+            let word = |text: &str| text.split(' ').next().map(ToOwned::to_owned);
+            is_outgoing && at_us - last_us < 20_000 && word(last) == word(text)
+        });
+        match last {
+            Some((_, last)) => last.push_str(&format!(" {name}")),
+            None => lines.push((*at_us, text.clone())),
+        }
+    }
+    lines
+}
+
+impl Evidence<'_> {
+    /// Returns the captured messages about the write.
+    pub(super) fn flow(&self) -> impl Iterator<Item = &TxnMessage> {
+        let zxid = self.write.as_ref().map(|subject| subject.zxid.0);
+        let notes = self.run_dir.flow.iter();
+        notes.filter(move |note| Some(note.zxid.0) == zxid)
+    }
+
+    /// Returns the time of the write: its acknowledgement, or else its first message, or else its
+    /// request.
+    pub(super) fn write_time_us(&self) -> Option<u64> {
+        let subject = self.write.as_ref()?;
+        let requested = || {
+            let lines = self.check.witness.iter().filter(|line| line["k"] == "op");
+            lines.filter_map(|line| self.since_start(&line["t0"])).min()
+        };
+        let acked = subject.acked.as_ref().map(|(at_us, ..)| *at_us);
+        let first = || self.flow().map(|note| note.t_us).min();
+        acked.or_else(first).or_else(requested)
+    }
+
+    /// Describes a server's state at `at_us` and the peers that it could not reach.
+    pub(super) fn describe_state(&self, node: &str, at_us: u64) -> String {
+        let lane = self.timeline.lanes.iter().find(|lane| lane.node == node);
+        let state = lane.and_then(|lane| lane.at(at_us));
+        let mut text = state.map_or("not seen", |state| state.as_str()).to_owned();
+        let (blocked_from, blocked_to) = self.blocked_peers(node, at_us);
+        if blocked_from == blocked_to && !blocked_from.is_empty() {
+            text.push_str(&format!(", partitioned from {}", blocked_from.join(" ")));
+        } else {
+            if !blocked_from.is_empty() {
+                text.push_str(&format!(", cannot receive from {}", blocked_from.join(" ")));
+            }
+            if !blocked_to.is_empty() {
+                text.push_str(&format!(", cannot send to {}", blocked_to.join(" ")));
+            }
+        }
+        text
+    }
+
+    /// Returns the peers from which `node` could not receive at `at_us` because of a partition, and
+    /// those to which it could not send.
+    pub(super) fn blocked_peers(&self, node: &str, at_us: u64) -> (Vec<String>, Vec<String>) {
+        let active = self.timeline.active_faults(at_us);
+        let cuts = active.filter(|fault| fault.what == "partition");
+        let (mut blocked_from, mut blocked_to) = (Vec::new(), Vec::new());
+        for (from, to) in cuts
+            .flat_map(|cut| &cut.links)
+            .filter_map(|l| l.split_once('>'))
+        {
+            if to == node {
+                blocked_from.push(from.to_owned());
+            } else if from == node {
+                blocked_to.push(to.to_owned());
+            }
+        }
+        for list in [&mut blocked_from, &mut blocked_to] {
+            list.sort();
+            list.dedup();
+        }
+        (blocked_from, blocked_to)
+    }
+
+    /// Returns the lifetimes of a server's processes.
+    pub(super) fn lifetimes(&self, node: &str) -> Vec<ProcessLifetime> {
+        let mut lifetimes: Vec<ProcessLifetime> = Vec::new();
+        for event in self
+            .run_dir
+            .events
+            .iter()
+            .filter(|event| event.node == node)
+        {
+            match event.kind.as_str() {
+                "node.spawned" => lifetimes.push(ProcessLifetime::default()),
+                "node.recovered" => {
+                    if lifetimes.is_empty() {
+                        lifetimes.push(ProcessLifetime::default());
+                    }
+                    if let Some(stay) = lifetimes.last_mut() {
+                        stay.recovered = zxid(&event.rest["zxid"]).map(|zxid| (event.t_us, zxid));
+                    }
+                }
+                "node.exited" => {
+                    if let Some(stay) = lifetimes.last_mut().filter(|stay| stay.ended_us.is_none())
+                    {
+                        self.record_exit(node, event.t_us, stay);
+                    }
+                }
+                _ => {}
+            }
+        }
+        lifetimes
+    }
+
+    fn record_exit(&self, node: &str, at_us: u64, lifetime: &mut ProcessLifetime) {
+        lifetime.ended_us = Some(at_us);
+        lifetime.power_cut = self.run_dir.deeds.iter().any(|deed| {
+            let words: Vec<&str> = deed.resolved.split(' ').collect();
+            words.contains(&"lose-unsynced")
+                && words.contains(&node)
+                && deed.t_us <= at_us
+                && at_us < deed.t_us + 500_000
+        });
+        let since = lifetime.recovered.map_or(0, |(found_us, _)| found_us);
+        let samples = self.run_dir.samples.iter().rev();
+        lifetime.last_applied = samples
+            .filter(|sample| sample.node == node && since <= sample.t_us && sample.t_us < at_us)
+            .find_map(|sample| Some((sample.t_us, sample.zxid?)));
+        let marks = self.run_dir.marks.iter();
+        lifetime.last_on_wire = marks
+            .filter(|mark| mark.node.to_string() == node && mark.until_us == at_us)
+            .find_map(|mark| mark.acked.max(mark.proposed))
+            .map(|zxid| Zxid(zxid.0));
+    }
+}

@@ -1,0 +1,336 @@
+//! Plain-language descriptions of rules and expectations, and formatting of times.
+
+use crate::scenario::ExpectationResult;
+use crate::scenario::artifacts::read::{RunJson, RunOutcome};
+
+/// Description of a rule: the guarantee, and what its violation means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RuleText {
+    /// Short name of the guarantee.
+    pub(crate) title: &'static str,
+    /// Headline for a violation.
+    pub(crate) violation: &'static str,
+    /// Full statement of the guarantee.
+    pub(crate) guarantee: &'static str,
+    /// Typical causes of a violation.
+    pub(crate) cause: &'static str,
+}
+
+/// Descriptions of the rules, by their current and former names.
+const RULE_TEXTS: [(&[&str], RuleText); 12] = [
+    (
+        &["zxid-order"],
+        RuleText {
+            title: "writes are linearizable",
+            violation: "writes are not linearizable",
+            guarantee: "Writes are totally ordered by zxid, and that order matches real time: a \
+                write sent after another was acknowledged is ordered after it. No two writes \
+                share a zxid.",
+            cause: "two leaders ordered writes at the same time, a server served \
+                clients before it had caught up, or a write was acknowledged without a quorum.",
+        },
+    ),
+    (
+        &["acked-writes"],
+        RuleText {
+            title: "acknowledged writes are durable",
+            violation: "an acknowledged write was lost",
+            guarantee: "An acknowledged write is never lost and is applied exactly once.",
+            cause: "a server acknowledged a write before fsync, a new leader \
+                lacked the write, or a transaction log was truncated at the wrong position.",
+        },
+    ),
+    (
+        &["reads"],
+        RuleText {
+            title: "reads are valid",
+            violation: "invalid read",
+            guarantee: "A read returns exactly the state at its zxid.",
+            cause: "a server skipped or repeated a write while catching up, or \
+                applied only part of one.",
+        },
+    ),
+    (
+        &["session-fifo"],
+        RuleText {
+            title: "sessions are FIFO and monotonic",
+            violation: "session order was violated",
+            guarantee: "A session receives responses in request order, and never sees an older \
+                state after a newer one, even if it moves to another server.",
+            cause: "a server accepted a session before it had caught up to the \
+                last zxid that the session had seen.",
+        },
+    ),
+    (
+        &["sync"],
+        RuleText {
+            title: "reads after a sync are fresh",
+            violation: "a read after a sync was stale",
+            guarantee: "A read after a sync request reflects every write that was acknowledged to \
+                any client before that request.",
+            cause: "a server responded to sync without contacting the leader, or \
+                a deposed leader responded.",
+        },
+    ),
+    (
+        &["watches"],
+        RuleText {
+            title: "watches fire correctly",
+            violation: "a watch notification was missing or wrong",
+            guarantee: "A watch fires once, for the first change after it was set, and before any \
+                response that reflects the change.",
+            cause: "a watch was lost when its session moved to another server, or \
+                it fired late or twice.",
+        },
+    ),
+    (
+        &["ephemerals"],
+        RuleText {
+            title: "ephemerals live as long as their session",
+            violation: "an ephemeral znode's lifetime did not match its session",
+            guarantee: "An ephemeral znode exists exactly as long as the session that created it.",
+            cause: "closing a session did not delete its ephemeral znodes, or \
+                deleted those of another session.",
+        },
+    ),
+    (
+        &["sequences"],
+        RuleText {
+            title: "sequence numbers increase",
+            violation: "a sequence number was repeated or decreased",
+            guarantee: "The numbers of sequential znodes are unique and increasing.",
+            cause: "a parent's counter was lost when a server restarted or caught \
+                up.",
+        },
+    ),
+    (
+        &["multi"],
+        RuleText {
+            title: "multis are atomic",
+            violation: "a multi was partially applied",
+            guarantee: "Either all operations of a multi are applied, or none.",
+            cause: "a server applied part of a multi, or did not roll back all of \
+                it.",
+        },
+    ),
+    (
+        &["digest", "divergence", "convergence"],
+        RuleText {
+            title: "data trees are identical",
+            violation: "the servers' data trees differ",
+            guarantee: "All servers have the same data tree at the same zxid.",
+            cause: "a server missed, repeated or altered a write while \
+                synchronizing with the leader.",
+        },
+    ),
+    (
+        &["logs"],
+        RuleText {
+            title: "transaction logs agree",
+            violation: "the servers' transaction logs differ",
+            guarantee: "If two servers have a transaction with the same zxid on disk, it is the \
+                same transaction.",
+            cause: "a server acknowledged a transaction before fsync and lost it \
+                in a crash, or failed to truncate its log when it joined a new leader.",
+        },
+    ),
+    (
+        &["split-brain", "split"],
+        RuleText {
+            title: "one leader at a time",
+            violation: "two leaders acknowledged writes at once",
+            guarantee: "At most one leader acknowledges writes at any time.",
+            cause: "a leader continued after it had lost its quorum.",
+        },
+    ),
+];
+
+/// Returns the description of a rule, or `None` for an unknown rule.
+#[must_use]
+pub(crate) fn describe_rule(rule: &str) -> Option<RuleText> {
+    let mut known = RULE_TEXTS.iter();
+    let found = known.find(|(names, _)| names.contains(&rule));
+    found.map(|(_, meaning)| *meaning)
+}
+
+/// Returns the heading for a rule.
+#[must_use]
+pub(crate) fn rule_title(name: &str) -> String {
+    describe_rule(name).map_or_else(
+        || name.replace(['-', '_'], " "),
+        |known| known.title.to_owned(),
+    )
+}
+
+/// Summarizes a run's verdict in a few words. Empty for a run that passed.
+#[must_use]
+pub(crate) fn headline(run: &RunJson) -> String {
+    let rule = run.failed_check().map_or(&run.rule, |check| &check.rule);
+    match (run.outcome, describe_rule(rule)) {
+        (RunOutcome::Pass, _) => String::new(),
+        (RunOutcome::Bug, Some(meaning)) => meaning.violation.to_owned(),
+        _ => message(run),
+    }
+}
+
+/// Returns the verdict's message without the leading rule name, and with expectation keys replaced
+/// by descriptions.
+#[must_use]
+pub(crate) fn message(run: &RunJson) -> String {
+    let head = format!("{}: ", run.rule);
+    let mut text = run
+        .message
+        .strip_prefix(&head)
+        .unwrap_or(&run.message)
+        .to_owned();
+    for expect in &run.expects {
+        // Runs recorded by earlier releases use "wanted".
+        for word in ["expected", "wanted"] {
+            let raw = format!("{} {}, {word} {}", expect.what, expect.got, expect.wanted);
+            text = text.replace(&raw, &describe_missed(expect));
+        }
+    }
+    explain_stall(&text).unwrap_or(text)
+}
+
+/// Rewrites a message of the form `host stall 300 ms > 100ms (…)` as a sentence.
+fn explain_stall(text: &str) -> Option<String> {
+    let (stall, rest) = text.strip_prefix("host stall ")?.split_once(" > ")?;
+    let (limit, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
+    let limit = format_amount(limit);
+    Some(format!(
+        "the host stalled for {stall}, and timings are unreliable after a stall of more than \
+         {limit}{rest}"
+    ))
+}
+
+/// Describes a missed expectation, with the actual and expected values.
+#[must_use]
+pub(crate) fn describe_missed(expect: &ExpectationResult) -> String {
+    format!(
+        "{}: {}, expected {}",
+        expectation(&expect.what),
+        format_amount(&expect.got),
+        format_amount(&expect.wanted)
+    )
+}
+
+/// Returns the description of an expectation's key.
+#[must_use]
+pub(crate) fn expectation(name: &str) -> String {
+    let known = match name {
+        "no_writes_max" => "longest write pause",
+        "p99_max" => "p99 latency",
+        "sessions_lost" => "sessions lost",
+        "epoch_bumps" => "new epochs",
+        "ops_min" => "successful operations",
+        "converge_within" => "time until all servers converged",
+        "quorum_regained_within" => "time until quorum was regained",
+        "core serves" => "time until the healed servers were serving",
+        "all serve" => "time until all servers were serving",
+        "digest equal" => "time until all data trees were equal",
+        other => return other.replace('_', " "),
+    };
+    known.to_owned()
+}
+
+/// Reformats the durations in `text`: `1219300us` and `1219ms` become `1.22 s`, and `4s` becomes `4
+/// s`. Other text is unchanged.
+#[must_use]
+pub(crate) fn format_amount(text: &str) -> String {
+    let words: Vec<String> = text.split(' ').map(quantity).collect();
+    words.join(" ")
+}
+
+fn quantity(word: &str) -> String {
+    let end = word.find(|c: char| !c.is_ascii_digit() && c != '.');
+    let Some((number, unit)) = end.map(|end| word.split_at(end)) else {
+        return word.to_owned();
+    };
+    let in_us = |factor: f64| {
+        number
+            .parse::<f64>()
+            .ok()
+            .map(|value| (value * factor) as u64)
+    };
+    match (unit, in_us(1.0), in_us(1e3)) {
+        ("us", Some(us), _) => format_duration(us),
+        ("ms", _, Some(us)) if us >= 1_000_000 => format_duration(us),
+        ("ms" | "s" | "m" | "h", Some(_), _) => {
+            let unit = if unit == "m" { "min" } else { unit };
+            format!("{number} {unit}")
+        }
+        _ => word.to_owned(),
+    }
+}
+
+/// Formats a duration in microseconds as `310 µs`, `16.7 ms` or `2.04 s`.
+#[must_use]
+pub(crate) fn format_duration(us: u64) -> String {
+    let ms = us as f64 / 1e3;
+    match us {
+        0..1_000 => format!("{us} µs"),
+        1_000..100_000 => format!("{ms:.1} ms"),
+        100_000..1_000_000 => format!("{ms:.0} ms"),
+        _ => format!("{:.2} s", ms / 1e3),
+    }
+}
+
+/// Formats microseconds since the start of the lab, such as `4.118 s`.
+#[must_use]
+pub(crate) fn format_time(us: u64) -> String {
+    format!("{:.3} s", us as f64 / 1e6)
+}
+
+/// Reformats a UTC timestamp: `2026-12-17T19:45:36Z` becomes `2026-12-17 19:45:36 UTC`.
+#[must_use]
+pub(crate) fn format_utc(stamp: &str) -> String {
+    match stamp.strip_suffix('Z') {
+        Some(time) => format!("{} UTC", time.replacen('T', " ", 1)),
+        None => stamp.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_get_readable_units() {
+        assert_eq!(format_amount("1219300us"), "1.22 s");
+        assert_eq!(format_amount("at most 800us"), "at most 800 µs");
+        assert_eq!(format_amount("1219ms"), "1.22 s");
+        assert_eq!(format_amount("3.8ms"), "3.8 ms");
+        assert_eq!(format_amount("at most 4s"), "at most 4 s");
+        assert_eq!(format_amount("within 1m 30s"), "within 1 min 30 s");
+        for text in ["focus", "1 to 2", "1213 ms", "us", "not in time"] {
+            assert_eq!(format_amount(text), text);
+        }
+    }
+
+    #[test]
+    fn verdict_message_has_no_keys() {
+        let expect = |what: &str| ExpectationResult {
+            what: what.to_owned(),
+            wanted: "at most 1s".to_owned(),
+            got: "1219ms".to_owned(),
+            ok: false,
+        };
+        let mut run = RunJson {
+            outcome: RunOutcome::Inconclusive,
+            message: "host stall 300 ms > 100ms (no_writes_max 1219ms, wanted at most 1s)"
+                .to_owned(),
+            expects: vec![expect("no_writes_max")],
+            ..RunJson::default()
+        };
+        assert_eq!(
+            headline(&run),
+            "the host stalled for 300 ms, and timings are unreliable after a stall of more than 100 ms \
+             (longest write pause: 1.22 s, expected at most 1 s)"
+        );
+        (run.outcome, run.rule) = (RunOutcome::Bug, "logs".to_owned());
+        run.message = "logs: at 0x5: they differ".to_owned();
+        assert_eq!(headline(&run), "the servers' transaction logs differ");
+        assert_eq!(message(&run), "at 0x5: they differ");
+    }
+}

@@ -1,0 +1,504 @@
+//! Reconstructs the timeline of a run from its events and samples: node states, active faults,
+//! epochs and host stalls.
+
+use super::elections::{self, Election};
+use crate::scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
+
+/// State of a node, as a timeline lane displays it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum LaneState {
+    /// The node is serving as the leader.
+    Leader,
+    /// The node is serving as a follower.
+    Follower,
+    /// The node is serving as an observer.
+    Observer,
+    /// The node takes part in an election.
+    Looking,
+    /// The node is not serving yet: it is recovering, establishing its leadership or synchronizing.
+    Joining,
+    /// The process is suspended with SIGSTOP.
+    Paused,
+    /// The process is not running.
+    Down,
+}
+
+impl LaneState {
+    /// All states, in the order of the legend.
+    pub const ALL: [Self; 7] = [
+        Self::Leader,
+        Self::Follower,
+        Self::Observer,
+        Self::Looking,
+        Self::Joining,
+        Self::Paused,
+        Self::Down,
+    ];
+
+    /// Returns the state's name, which is also its CSS class.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Observer => "observer",
+            Self::Looking => "looking",
+            Self::Joining => "joining",
+            Self::Paused => "paused",
+            Self::Down => "down",
+        }
+    }
+
+    /// Returns a short explanation for the legend.
+    #[must_use]
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::Leader => "orders all writes",
+            Self::Follower => "votes and serves clients",
+            Self::Observer => "serves clients but does not vote",
+            Self::Looking => "in leader election",
+            Self::Joining => "starting or synchronizing; not serving yet",
+            Self::Paused => "suspended with SIGSTOP",
+            Self::Down => "not running",
+        }
+    }
+
+    /// Returns the state that an event puts its node in, if any.
+    #[must_use]
+    pub fn of_event(event: &RecordedEvent) -> Option<Self> {
+        match event.kind.as_str() {
+            "node.spawned" | "node.not_serving" | "node.stepped_down" => Some(Self::Joining),
+            "election.started" => Some(Self::Looking),
+            "node.role" if event.text("role") == "looking" => Some(Self::Looking),
+            "node.role" => Some(Self::Joining),
+            "node.serving" => Some(Self::of_role(&event.text("role"))),
+            "leader.elected" if event.src == "wire" => Some(Self::Leader),
+            "node.exited" => Some(Self::Down),
+            _ => None,
+        }
+    }
+
+    fn of_role(role: &str) -> Self {
+        match role {
+            "leader" | "standalone" => Self::Leader,
+            "observer" => Self::Observer,
+            "looking" => Self::Looking,
+            _ => Self::Follower,
+        }
+    }
+}
+
+/// Interval during which a node was in one state. Times are in microseconds since the start of the
+/// lab.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StateSpan {
+    /// Start of the interval.
+    pub from_us: u64,
+    /// End of the interval.
+    pub to_us: u64,
+    /// State of the node.
+    pub state: LaneState,
+}
+
+/// The states of one node over time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimelineLane {
+    /// Name of the node.
+    pub node: String,
+    /// The node's states in time order, without gaps.
+    pub spans: Vec<StateSpan>,
+}
+
+impl TimelineLane {
+    /// Returns the node's state at `t_us`.
+    #[must_use]
+    pub fn at(&self, t_us: u64) -> Option<LaneState> {
+        let span = self
+            .spans
+            .iter()
+            .find(|span| span.from_us <= t_us && t_us < span.to_us);
+        span.map(|span| span.state)
+    }
+}
+
+/// A fault and the interval during which it was active.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FaultSpan {
+    /// Id of the fault, such as `f7`, or empty.
+    pub id: String,
+    /// Kind of the fault, such as partition, link, kill or pause.
+    pub what: String,
+    /// Description of the fault as it was requested.
+    pub text: String,
+    /// The affected nodes.
+    pub nodes: Vec<String>,
+    /// The affected links, such as `n1>n2`.
+    pub links: Vec<String>,
+    /// Time of the injection.
+    pub from_us: u64,
+    /// Time of the healing, or the end of the run.
+    pub to_us: u64,
+    /// Whether the fault was never healed.
+    pub stands: bool,
+}
+
+impl FaultSpan {
+    /// Creates a fault from its `fault.on` event. The fault is active until `end_us`.
+    #[must_use]
+    pub fn of(event: &RecordedEvent, end_us: u64) -> Self {
+        let text = event.text("fault");
+        let mut what = event.text("what");
+        if what.is_empty() {
+            what = kind_of(&text);
+        }
+        let mut nodes = event.names("nodes");
+        if nodes.is_empty() && !event.node.is_empty() {
+            nodes.push(event.node.clone());
+        }
+        let at_us = event.rest["effective_us"].as_u64();
+        Self {
+            id: event.text("id"),
+            what,
+            text,
+            nodes,
+            links: event.names("links"),
+            // The event is emitted after the fault took effect, so prefer `effective_us` if it is
+            // plausible.
+            from_us: at_us
+                .filter(|at| at.abs_diff(event.t_us) < 1_000_000)
+                .unwrap_or(event.t_us),
+            to_us: end_us.max(event.t_us),
+            stands: true,
+        }
+    }
+
+    /// Returns the fault's id, if it has one, and its description.
+    #[must_use]
+    pub fn name(&self) -> String {
+        if self.id.is_empty() {
+            self.text.clone()
+        } else {
+            format!("{} {}", self.id, self.text)
+        }
+    }
+
+    /// Returns the name without the details after the colon, which can be long.
+    #[must_use]
+    pub fn short_name(&self) -> String {
+        let name = self.name();
+        match name.split_once(": ") {
+            Some((short, _)) => short.to_owned(),
+            None => name,
+        }
+    }
+
+    /// Returns true if `event` ends the fault. A kill ends when the node is started again.
+    #[must_use]
+    pub fn is_ended_by(&self, event: &RecordedEvent) -> bool {
+        match event.kind.as_str() {
+            "fault.off" => {
+                let (id, text) = (event.text("id"), event.text("fault"));
+                if id.is_empty() {
+                    self.text == text || text.starts_with(&self.text)
+                } else {
+                    self.id == id
+                }
+            }
+            "node.spawned" => self.what == "kill" && self.nodes.contains(&event.node),
+            _ => false,
+        }
+    }
+
+    /// Returns true if the fault affects `node`. If the fault lists only links, that means that the
+    /// node lost at least half as many as the worst-hit node.
+    #[must_use]
+    pub fn affects(&self, node: &str) -> bool {
+        if !self.nodes.is_empty() {
+            return self.nodes.iter().any(|hit| hit == node);
+        }
+        let lost = |node: &str| {
+            let ends = self.links.iter().flat_map(|link| link.split('>'));
+            ends.filter(|end| *end == node).count()
+        };
+        let most = self.links.iter().flat_map(|link| link.split('>')).map(lost);
+        let own = lost(node);
+        own > 0 && own * 2 >= most.max().unwrap_or_default()
+    }
+}
+
+/// Start of an epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EpochStart {
+    /// Time at which the epoch started.
+    pub at_us: u64,
+    /// Number of the epoch.
+    pub epoch: i64,
+    /// Leader of the epoch, or empty if it is unknown.
+    pub leader: String,
+}
+
+/// Interval during which the host did not run the lab's processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostStall {
+    /// Start of the stall.
+    pub from_us: u64,
+    /// End of the stall.
+    pub to_us: u64,
+}
+
+/// A node's lag behind the leader over time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LagSeries {
+    /// Name of the node.
+    pub node: String,
+    /// Samples of time and lag in transactions.
+    pub points: Vec<(u64, u64)>,
+}
+
+/// Node states, faults, epochs, stalls and elections of one run over time.
+#[derive(Clone, Debug, Default)]
+pub struct RunTimeline {
+    /// End of the timeline, in microseconds since the start of the lab.
+    pub end_us: u64,
+    /// One lane per node.
+    pub lanes: Vec<TimelineLane>,
+    /// The faults, ordered by their start.
+    pub faults: Vec<FaultSpan>,
+    /// The epochs, in time order.
+    pub epochs: Vec<EpochStart>,
+    /// The host stalls, in time order.
+    pub stalls: Vec<HostStall>,
+    /// One series for each node that ever lagged.
+    pub lags: Vec<LagSeries>,
+    /// The elections, in time order.
+    pub elections: Vec<Election>,
+}
+
+impl RunTimeline {
+    /// Builds the timeline from a run directory.
+    #[must_use]
+    pub fn of(run_dir: &RunData) -> Self {
+        let end_us = end_of(run_dir);
+        let nodes = nodes_of(run_dir);
+        let lanes = nodes
+            .iter()
+            .map(|node| lane(run_dir, node, end_us))
+            .collect();
+        Self {
+            end_us,
+            lanes,
+            faults: faults(&run_dir.events, end_us),
+            epochs: epochs(&run_dir.events, &run_dir.samples),
+            stalls: stalls(&run_dir.events),
+            lags: lags(&run_dir.samples),
+            elections: elections::read(&run_dir.events),
+        }
+    }
+
+    /// Returns the time at which the first fault was injected.
+    #[must_use]
+    pub fn first_fault(&self) -> Option<u64> {
+        self.faults.iter().map(|fault| fault.from_us).min()
+    }
+
+    /// Returns the faults that were active at `t_us`.
+    pub fn active_faults(&self, t_us: u64) -> impl Iterator<Item = &FaultSpan> {
+        self.faults
+            .iter()
+            .filter(move |fault| fault.from_us <= t_us && t_us <= fault.to_us)
+    }
+}
+
+/// Returns the end of the timeline. It omits the teardown that follows the last operation and
+/// sample.
+fn end_of(run_dir: &RunData) -> u64 {
+    let seen = run_dir.samples.last().map_or(0, |sample| sample.t_us);
+    let done = run_dir.deeds.last().map_or(0, |deed| deed.t_us);
+    let work = seen.max(done).max(run_dir.load.end_us());
+    let last = run_dir.events.last().map_or(0, |event| event.t_us);
+    let end = if work == 0 {
+        last
+    } else {
+        work.max(last.min(work + 500_000))
+    };
+    (end + end / 200).max(1_000)
+}
+
+fn number_of(node: &str) -> u64 {
+    node.trim_start_matches('n').parse().unwrap_or(u64::MAX)
+}
+
+/// Returns all nodes that appear in the run, sorted by number.
+fn nodes_of(run_dir: &RunData) -> Vec<String> {
+    let of_events = run_dir.events.iter().map(|event| &event.node);
+    let of_samples = run_dir.samples.iter().map(|sample| &sample.node);
+    let named = of_events
+        .chain(of_samples)
+        .chain(run_dir.run.servers.keys());
+    let mut nodes: Vec<String> = named.filter(|node| !node.is_empty()).cloned().collect();
+    nodes.sort_by(|a, b| number_of(a).cmp(&number_of(b)).then_with(|| a.cmp(b)));
+    nodes.dedup();
+    nodes
+}
+
+fn state_of_sample(sample: &RecordedSample) -> Option<LaneState> {
+    match sample.state.as_str() {
+        "serving" => Some(LaneState::of_role(&sample.role)),
+        "looking" => Some(LaneState::Looking),
+        "paused" => Some(LaneState::Paused),
+        "down" => Some(LaneState::Down),
+        _ => None,
+    }
+}
+
+/// Builds a node's lane from its own event feed, which is exact, or else from packets and periodic
+/// samples.
+fn lane(run_dir: &RunData, node: &str, end_us: u64) -> TimelineLane {
+    let of_node = || run_dir.events.iter().filter(|event| event.node == node);
+    let has_feed = of_node().any(|event| event.src == "zkd" && event.kind == "node.serving");
+    let is_used = |event: &&RecordedEvent| !has_feed || event.src != "wire";
+    let mut changes: Vec<(u64, LaneState)> = of_node()
+        .filter(is_used)
+        .filter_map(|event| Some((event.t_us, LaneState::of_event(event)?)))
+        .collect();
+    if !has_feed {
+        let samples = run_dir.samples.iter().filter(|sample| sample.node == node);
+        changes.extend(samples.filter_map(|sample| Some((sample.t_us, state_of_sample(sample)?))));
+        changes.sort_by_key(|(t_us, _)| *t_us);
+    }
+    let mut pauses = pauses(&run_dir.events, node, end_us);
+    let mut spans: Vec<StateSpan> = Vec::new();
+    let mut add = |from_us: u64, to_us: u64, state: LaneState| {
+        if from_us >= to_us {
+            return;
+        }
+        match spans.last_mut() {
+            Some(last) if last.state == state && last.to_us == from_us => last.to_us = to_us,
+            _ => spans.push(StateSpan {
+                from_us,
+                to_us,
+                state,
+            }),
+        }
+    };
+    changes.push((end_us, LaneState::Down));
+    for pair in changes.windows(2) {
+        let (mut from, state) = pair[0];
+        let to = pair[1].0.min(end_us);
+        while let Some((begin, end)) = pauses.first().copied().filter(|pause| pause.0 < to) {
+            add(from, begin.max(from), state);
+            add(begin.max(from), end.min(to), LaneState::Paused);
+            from = end.min(to).max(from);
+            if end > to {
+                break;
+            }
+            pauses.remove(0);
+        }
+        add(from, to, state);
+    }
+    TimelineLane {
+        node: node.to_owned(),
+        spans,
+    }
+}
+
+/// Returns the intervals during which `node` was paused.
+fn pauses(events: &[RecordedEvent], node: &str, end_us: u64) -> Vec<(u64, u64)> {
+    let all = faults(events, end_us).into_iter();
+    all.filter(|fault| fault.what == "pause" && fault.affects(node))
+        .map(|fault| (fault.from_us, fault.to_us))
+        .collect()
+}
+
+/// Infers the kind of a fault from its description, for events that do not name it.
+fn kind_of(text: &str) -> String {
+    let first = text.split_whitespace().next().unwrap_or_default();
+    let kind = match first {
+        "pause" | "partition" | "link" | "drop" | "hold" | "disk" | "clock" | "restart" => first,
+        "isolate" | "halves" | "bridge" | "ring" | "majority" | "minority" | "one-way" | "flap" => {
+            "partition"
+        }
+        word if word.eq_ignore_ascii_case("kill") || word.starts_with("SIG") => "kill",
+        _ => "",
+    };
+    kind.to_owned()
+}
+
+/// Pairs the events that inject and end each fault.
+fn faults(events: &[RecordedEvent], end_us: u64) -> Vec<FaultSpan> {
+    let mut faults: Vec<FaultSpan> = Vec::new();
+    for event in events {
+        if event.kind == "fault.on" {
+            faults.push(FaultSpan::of(event, end_us));
+            continue;
+        }
+        let mut active = faults.iter_mut().rev().filter(|fault| fault.stands);
+        if let Some(fault) = active.find(|fault| fault.is_ended_by(event)) {
+            (fault.to_us, fault.stands) = (event.t_us, false);
+        }
+    }
+    faults
+}
+
+fn epochs(events: &[RecordedEvent], samples: &[RecordedSample]) -> Vec<EpochStart> {
+    let mut epochs: Vec<EpochStart> = Vec::new();
+    let mut add = |at_us: u64, epoch: i64, leader: &str| {
+        if epochs.last().is_none_or(|last| last.epoch < epoch) {
+            epochs.push(EpochStart {
+                at_us,
+                epoch,
+                leader: leader.to_owned(),
+            });
+        }
+    };
+    let mut starts: Vec<(u64, i64, &str)> = events
+        .iter()
+        .filter(|event| event.kind == "leader.elected")
+        .filter_map(|event| Some((event.t_us, event.rest["epoch"].as_i64()?, &event.node[..])))
+        .collect();
+    let leads = |sample: &&RecordedSample| sample.role == "leader" && sample.state == "serving";
+    starts.extend(
+        samples
+            .iter()
+            .filter(leads)
+            .filter_map(|sample| Some((sample.t_us, sample.epoch?, &sample.node[..]))),
+    );
+    starts.sort();
+    for (at_us, epoch, leader) in starts {
+        add(at_us, epoch, leader);
+    }
+    epochs
+}
+
+fn stalls(events: &[RecordedEvent]) -> Vec<HostStall> {
+    let stalls = events.iter().filter(|event| event.kind == "host.stall");
+    stalls
+        .map(|event| {
+            let length_us = event.rest["ms"].as_f64().unwrap_or_default() * 1000.0;
+            HostStall {
+                from_us: event.t_us.saturating_sub(length_us as u64),
+                to_us: event.t_us,
+            }
+        })
+        .collect()
+}
+
+fn lags(samples: &[RecordedSample]) -> Vec<LagSeries> {
+    let mut lags: Vec<LagSeries> = Vec::new();
+    for sample in samples {
+        let Some(lag) = sample.lag.and_then(|lag| u64::try_from(lag).ok()) else {
+            continue;
+        };
+        let point = (sample.t_us, lag);
+        match lags.iter_mut().find(|lag| lag.node == sample.node) {
+            Some(lag) => lag.points.push(point),
+            None => lags.push(LagSeries {
+                node: sample.node.clone(),
+                points: vec![point],
+            }),
+        }
+    }
+    lags.retain(|lag| lag.points.iter().any(|(_, lag)| *lag > 0));
+    lags.sort_by_key(|lag| number_of(&lag.node));
+    lags
+}

@@ -1,0 +1,278 @@
+//! Patches the vDSO of a stopped process.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::Skew;
+use super::stub::{JUMP_BYTES, build_stub, encode_jump};
+use super::vdso::{Vdso, vdso_range};
+use crate::error::{ErrorContext, Exit, LabError};
+
+/// Maximum time for a process to stop. A thread that waits for disk I/O stops only after the I/O
+/// completes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between two checks of whether the process can be patched.
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
+
+/// Patches the time functions of a process to return skewed time, or restores them if `skew` is
+/// `None`.
+pub(super) fn patch(pid: u32, vdso: &Vdso, skew: Option<Skew>) -> Result<(), LabError> {
+    let context = || format!("cannot set the clock of process {pid}");
+    let (begin, _) = vdso_range(&pid.to_string())?
+        .ok_or_else(|| LabError::environment(format!("{}: the process has no vDSO", context())))?;
+    let memory = File::options()
+        .read(true)
+        .write(true)
+        .open(format!("/proc/{pid}/mem"))
+        .doing(context)?;
+    let stopped = StopGuard::stop(pid)?;
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while let Some(reason) = stopped.patch_blocker(vdso, begin)? {
+        if Instant::now() > deadline {
+            return Err(LabError::new(
+                Exit::Missed,
+                format!("{}: {reason}", context()),
+            ));
+        }
+        stopped.run_briefly()?;
+    }
+    let write = |at: usize, bytes: &[u8]| {
+        let at = (begin + at) as u64;
+        let mut read = vec![0; bytes.len()];
+        memory
+            .write_all_at(bytes, at)
+            .and_then(|()| memory.read_exact_at(&mut read, at))
+            .doing(context)?;
+        if read == bytes {
+            return Ok(());
+        }
+        Err(LabError::environment(format!(
+            "{}: the patch could not be verified",
+            context()
+        )))
+    };
+    match skew {
+        Some(skew) => {
+            write(vdso.stub_offset, &build_stub(skew))?;
+            for (at, _, to) in vdso.functions() {
+                write(at, &encode_jump(at, vdso.stub_offset + to))?;
+            }
+        }
+        // Leave the stub in place, because a thread may be executing it.
+        None => {
+            for (at, original, _) in vdso.functions() {
+                write(at, original)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Guard that keeps a process stopped until it is dropped. A process that was already stopped stays
+/// stopped.
+struct StopGuard {
+    pid: Pid,
+    was_stopped: bool,
+}
+
+impl StopGuard {
+    fn stop(pid: u32) -> Result<Self, LabError> {
+        let guard = Self {
+            pid: Pid::from_raw(pid.cast_signed()),
+            was_stopped: read_state(Path::new(&format!("/proc/{pid}/stat"))) == Some('T'),
+        };
+        guard.signal(Signal::SIGSTOP)?;
+        Ok(guard)
+    }
+
+    fn signal(&self, signal: Signal) -> Result<(), LabError> {
+        kill(self.pid, signal).doing(|| format!("cannot send {signal} to process {}", self.pid))
+    }
+
+    /// Returns the reason why the process cannot be patched yet, if any.
+    fn patch_blocker(&self, vdso: &Vdso, begin: usize) -> Result<Option<String>, LabError> {
+        let dir = format!("/proc/{}/task", self.pid);
+        let threads = fs::read_dir(&dir).doing(|| format!("cannot read {dir}"))?;
+        // Once one thread has handled SIGSTOP, the stop is pending for all. Until then, a thread
+        // that is blocked in the kernel could return to user space.
+        let mut any_stopped = false;
+        for thread in threads.flatten() {
+            let path = thread.path();
+            any_stopped |= read_state(&path.join("stat")) == Some('T');
+            let Ok(call) = fs::read_to_string(path.join("syscall")) else {
+                // The thread has exited.
+                continue;
+            };
+            // A thread that is blocked in the kernel stops before it returns to user space.
+            let is_blocked = call
+                .split_whitespace()
+                .next()
+                .is_some_and(|word| word != "running");
+            if !is_blocked {
+                return Ok(Some("the process did not stop".to_owned()));
+            }
+            let pc = call
+                .split_whitespace()
+                .last()
+                .and_then(|word| usize::from_str_radix(word.trim_start_matches("0x"), 16).ok());
+            let inside = |at: usize| {
+                vdso.functions().any(|(entry, _, _)| {
+                    (begin + entry + 1..begin + entry + JUMP_BYTES).contains(&at)
+                })
+            };
+            if pc.is_some_and(inside) {
+                return Ok(Some(
+                    "the process is executing the code that must be patched".to_owned(),
+                ));
+            }
+        }
+        Ok((!any_stopped).then(|| "the process did not stop".to_owned()))
+    }
+
+    /// Lets the process run briefly, unless it was already stopped before this guard.
+    fn run_briefly(&self) -> Result<(), LabError> {
+        std::thread::sleep(POLL_INTERVAL);
+        if !self.was_stopped {
+            self.signal(Signal::SIGCONT)?;
+            std::thread::yield_now();
+            self.signal(Signal::SIGSTOP)?;
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for StopGuard {
+    fn drop(&mut self) {
+        if !self.was_stopped {
+            // The process may have exited.
+            let _ = kill(self.pid, Signal::SIGCONT);
+        }
+    }
+}
+
+/// Returns the one-letter state of a process or thread from its `stat` file.
+fn read_state(stat: &Path) -> Option<char> {
+    let stat = fs::read_to_string(stat).ok()?;
+    // The state follows the command name, which is in parentheses and may contain anything.
+    stat.rsplit_once(')')?.1.trim_start().chars().next()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::process::{Child, ChildStdout, Command, Stdio};
+    use std::time::{SystemTime, UNIX_EPOCH};
+
+    use super::super::set;
+    use super::*;
+
+    /// Child process that prints the results of `time` and `gettimeofday` on request.
+    struct ClockProcess {
+        child: Child,
+        stdout: BufReader<ChildStdout>,
+    }
+
+    impl ClockProcess {
+        fn new() -> Self {
+            let script = "while read -r _; do printf '%(%s)T %s\\n' -1 \"$EPOCHREALTIME\"; done";
+            let mut child = Command::new("bash")
+                .args(["-c", script])
+                .env("LC_ALL", "C")
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap();
+            let stdout = BufReader::new(child.stdout.take().unwrap());
+            let mut clock = Self { child, stdout };
+            // Wait for one reply, which proves that the child has executed bash.
+            clock.read_time();
+            clock
+        }
+
+        /// Returns the seconds since 1970 according to `time` and to `gettimeofday`.
+        fn read_time(&mut self) -> (i64, f64) {
+            writeln!(self.child.stdin.as_ref().unwrap()).unwrap();
+            let mut line = String::new();
+            self.stdout.read_line(&mut line).unwrap();
+            let (time, timeofday) = line.trim().split_once(' ').unwrap();
+            (time.parse().unwrap(), timeofday.parse().unwrap())
+        }
+    }
+
+    impl Drop for ClockProcess {
+        fn drop(&mut self) {
+            // Both calls fail harmlessly if the child was already reaped.
+            let _ = self.child.kill();
+            let _ = self.child.wait();
+        }
+    }
+
+    fn now() -> f64 {
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap()
+            .as_secs_f64()
+    }
+
+    /// Returns by how many seconds the child's time deviates from the real time plus `offset`.
+    fn clock_error(clock: &mut ClockProcess, offset: f64) -> f64 {
+        let before = now();
+        let (time, timeofday) = clock.read_time();
+        let after = now();
+        let outside = |shown: f64, slack: f64| {
+            let (low, high) = (before + offset - slack, after + offset);
+            (low - shown).max(shown - high).max(0.0)
+        };
+        // `time` truncates to seconds, and `gettimeofday` to microseconds.
+        outside(time as f64, 1.0).max(outside(timeofday, 2e-6))
+    }
+
+    #[test]
+    fn skews_and_restores_clock_of_running_process() {
+        let mut clock = ClockProcess::new();
+        let pid = clock.child.id();
+        assert_eq!(clock_error(&mut clock, 0.0), 0.0);
+        for (jump_us, offset) in [(3_600_000_000, 3600.0), (-7_200_000_000, -7200.0)] {
+            set(pid, Some(Skew::from_now(jump_us, 1.0).unwrap())).unwrap();
+            assert!(clock_error(&mut clock, offset) < 1e-6, "{jump_us}");
+        }
+        set(pid, Some(Skew::from_now(60_000_000, 0.0).unwrap())).unwrap();
+        let (first, second) = (clock.read_time(), clock.read_time());
+        assert_eq!(first, second);
+        assert!((first.1 - now() - 60.0).abs() < 30.0);
+        set(pid, None).unwrap();
+        assert_eq!(clock_error(&mut clock, 0.0), 0.0);
+    }
+
+    #[test]
+    fn stopped_process_stays_stopped() {
+        let mut clock = ClockProcess::new();
+        let pid = clock.child.id();
+        let raw = Pid::from_raw(pid.cast_signed());
+        let stat = format!("/proc/{pid}/stat");
+        kill(raw, Signal::SIGSTOP).unwrap();
+        while read_state(Path::new(&stat)) != Some('T') {
+            std::thread::yield_now();
+        }
+        set(pid, Some(Skew::from_now(3_600_000_000, 1.0).unwrap())).unwrap();
+        assert_eq!(read_state(Path::new(&stat)), Some('T'));
+        kill(raw, Signal::SIGCONT).unwrap();
+        assert!(clock_error(&mut clock, 3600.0) < 1e-6);
+    }
+
+    #[test]
+    fn error_names_exited_process() {
+        let mut clock = ClockProcess::new();
+        let pid = clock.child.id();
+        clock.child.kill().unwrap();
+        clock.child.wait().unwrap();
+        let message = set(pid, None).unwrap_err().to_string();
+        assert!(message.contains(&pid.to_string()), "{message}");
+    }
+}

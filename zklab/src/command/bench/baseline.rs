@@ -1,0 +1,180 @@
+//! Measures the baseline ("floor"), either on its own or next to another benchmark.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::load;
+use crate::bench::baseline::{RelayMode, Relays};
+use crate::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload};
+use crate::cli::bench::{BenchArgs, BenchMode};
+use crate::command::Context;
+use crate::command::up::data_location;
+use crate::error::{ErrorContext as _, LabError};
+use crate::report::bench::{BenchReport, Candidate, Metric, Round, Unit};
+use crate::report::terminal::progress::Progress;
+use crate::supervisor::lab_dir::RuntimeDir;
+
+/// Upper limits for the measurement and warm-up of each relay mode. A relay only has caches to warm
+/// up.
+const LENGTH_MAX: Duration = Duration::from_secs(1);
+const WARM_UP_MAX: Duration = Duration::from_millis(100);
+
+/// Name of the baseline's row in reports.
+const FLOOR: &str = "floor";
+const NOTE: &str = "The floor is a baseline: local processes that only relay and fsync each \
+    request, with no protocol, data tree or log format. Several I/O strategies are measured, and \
+    the best result is used for each metric.";
+
+/// Runs `bench floor`: measures sequential writes and reads in every relay mode.
+pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<BenchReport, LabError> {
+    let (mut candidates, mut floor) = (Vec::<Candidate>::new(), Candidate::new(FLOOR));
+    for _ in 0..args.rounds {
+        let mut modes = measure_all_modes(context, args, &sequential_plan(args, Workload::Write))?;
+        let reads = measure_all_modes(context, args, &sequential_plan(args, Workload::Read))?;
+        for ((_, round), (_, read)) in modes.iter_mut().zip(reads) {
+            round.put("read_p50", read.figures.get("p50").copied());
+            round.put("read_cpu", read.figures.get("cpu").copied());
+        }
+        floor.rounds.push(best(&modes));
+        let new = modes.iter().skip(candidates.len());
+        candidates.extend(new.map(|(way, _)| Candidate::new(way.name)));
+        for (side, (_, round)) in candidates.iter_mut().zip(modes) {
+            side.rounds.push(round);
+        }
+    }
+    candidates.push(floor);
+    let kinds = [
+        ("p50", "WRITE", "median write latency"),
+        ("p99", "P99", "p99 write latency"),
+        ("cpu", "CPU/WRITE", "CPU time per write"),
+        ("read_p50", "READ", "median read latency"),
+        ("read_cpu", "CPU/READ", "CPU time per read"),
+    ];
+    let kinds = kinds.map(|(key, head, name)| Metric::new(key, head, name, Unit::Micros));
+    let notes = vec![NOTE.to_owned()];
+    Ok(BenchReport::new(
+        args.describe(),
+        notes,
+        kinds.into(),
+        candidates,
+    ))
+}
+
+/// Returns true if relays can run the workload of this benchmark.
+pub(super) fn supports(mode: BenchMode) -> bool {
+    use BenchMode::{Children, Create, Mix, Multi, Read, Write};
+    matches!(mode, Read | Write | Create | Mix | Multi | Children)
+}
+
+/// Measures one baseline round with the workload of `plan`.
+pub(super) fn round(
+    context: &Context,
+    args: &BenchArgs,
+    plan: &BenchPlan,
+) -> Result<Round, LabError> {
+    Ok(best(&measure_all_modes(context, args, plan)?))
+}
+
+/// Adds the baseline's rounds to a report.
+pub(super) fn add_to_report(report: &mut BenchReport, rounds: Vec<Round>) {
+    report.notes.push(NOTE.to_owned());
+    report.set_floor(Candidate {
+        rounds,
+        ..Candidate::new(FLOOR)
+    });
+}
+
+/// Adds a baseline for benchmarks that relays cannot run, such as elections. Every time is compared
+/// with a single baseline write or, for idle sessions, a single read.
+pub(super) fn add_single_request_baseline(
+    context: &Context,
+    args: &BenchArgs,
+    report: &mut BenchReport,
+) -> Result<(), LabError> {
+    let (work, operation) = match args.mode {
+        BenchMode::Idle => (Workload::Read, "read"),
+        _ => (Workload::Write, "write"),
+    };
+    let one = round(context, args, &sequential_plan(args, work))?.figures;
+    let mut unit = Round::default();
+    for kind in report.kinds.iter().filter(|kind| kind.unit == Unit::Micros) {
+        unit.put(&kind.key, one.get(&kind.key).or(one.get("p50")).copied());
+    }
+    add_to_report(report, vec![unit; args.rounds as usize]);
+    let note = format!(
+        "The floor cannot run this workload, so its times are those of a single {operation}."
+    );
+    report.notes.push(note);
+    Ok(())
+}
+
+fn sequential_plan(args: &BenchArgs, work: Workload) -> BenchPlan {
+    BenchPlan {
+        clients: 1,
+        depth: 1,
+        keys: 1,
+        rate: None,
+        work,
+        ..load::plan(args, &[], 0)
+    }
+}
+
+fn measure_all_modes(
+    context: &Context,
+    args: &BenchArgs,
+    plan: &BenchPlan,
+) -> Result<Vec<(RelayMode, Round)>, LabError> {
+    let dir = dir(args)?;
+    let measure = |way: RelayMode| {
+        let _progress = Progress::start(&context.out, &format!("floor: {}", way.name));
+        let relays = Relays::start(way, args.server_count(), &dir, plan)?;
+        let plan = BenchPlan {
+            servers: relays.servers.clone(),
+            keys: 1,
+            length: plan.length.min(LENGTH_MAX),
+            warm_up: plan.warm_up.min(WARM_UP_MAX),
+            ..plan.clone()
+        };
+        let mut used = ResourceUsage::default();
+        let outcome = bench::run(&plan, &mut |edge| match edge {
+            Milestone::Ready => {}
+            Milestone::Begin | Milestone::End => {
+                used = ResourceUsage::of(&relays.pids()).since(&used)
+            }
+        })?;
+        if outcome.lost > 0 {
+            let cause = format!("a relay process ({}) lost its client connections", way.name);
+            return Err(LabError::environment(cause));
+        }
+        let mut round = Round::default();
+        // Without any response the latency would be 0, and would be picked as the best.
+        if outcome.ops > 0 {
+            load::put_outcome(&mut round, &outcome);
+            round.put("cpu", used.cpu_us as f64 / outcome.ops as f64);
+        }
+        Ok((way, round))
+    };
+    let ways = RelayMode::all_for(plan.work, &dir);
+    ways.into_iter().map(measure).collect()
+}
+
+/// Returns a directory on the same file system as the servers' data.
+fn dir(args: &BenchArgs) -> Result<PathBuf, LabError> {
+    let data = RuntimeDir::open()?.data_dir(&data_location(Some(&args.data)), FLOOR)?;
+    // The two innermost directories belong to labs, and the last lab to stop removes them.
+    let is_shared = matches!(args.data.as_str(), "tmpfs" | "disk");
+    let mut lasting = data.ancestors().skip(if is_shared { 2 } else { 0 });
+    let there = lasting.find(|dir| dir.exists()).unwrap_or(&data);
+    let dir = there.canonicalize();
+    dir.doing(|| format!("cannot find {}", data.display()))
+}
+
+fn best(modes: &[(RelayMode, Round)]) -> Round {
+    let mut best = Round::default();
+    for (key, &value) in modes.iter().flat_map(|(_, round)| &round.figures) {
+        let better = if key == "rate" { f64::max } else { f64::min };
+        let so_far = best.figures.get(key).copied().unwrap_or(value);
+        best.put(key, better(so_far, value));
+    }
+    best
+}

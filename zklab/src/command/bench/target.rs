@@ -1,0 +1,266 @@
+//! The ensembles under test: labs started for the benchmark, or servers that are already running.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process;
+
+use crate::cli::bench::{BenchArgs, BenchMode};
+use crate::command::up::data_location;
+use crate::command::{Context, call_supervisor};
+use crate::ensemble::status::Status;
+use crate::error::{Exit, LabError};
+use crate::id::NodeId;
+use crate::net::NetKind;
+use crate::node::ServerKind;
+use crate::report::terminal::progress::Progress;
+use crate::supervisor::client::Connection;
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{
+    ActionReport, DownReport, FailureMode, Fault, LabInfo, NodeInfo, Request, UpReport, UpRequest,
+};
+
+/// Startup timeout of an ensemble.
+const STARTUP_TIMEOUT_MS: u64 = 120_000;
+
+/// Source of the servers to benchmark.
+#[derive(Clone, Debug)]
+pub(super) enum ServerSource {
+    /// A server program to start in a new lab.
+    Program(ServerKind),
+    /// Addresses of servers that are already running.
+    External(Vec<SocketAddr>),
+}
+
+impl ServerSource {
+    /// Returns the sources that the command line specifies: one, two with `--against`, or none for
+    /// `bench floor`.
+    pub(super) fn from_args(args: &BenchArgs) -> Result<Vec<Self>, LabError> {
+        if args.mode == BenchMode::Floor {
+            if args.against.is_some() || args.server.is_some() || !args.servers.is_empty() {
+                return Err(
+                    LabError::usage("`bench floor` does not take a server").hint(
+                        "to compare a server with the floor: zklab bench write --clients 1 \
+                        --floor",
+                    ),
+                );
+            }
+            return Ok(Vec::new());
+        }
+        let mut all = vec![match args.servers.is_empty() {
+            true => Self::Program(ServerKind::find(args.server.as_deref())?),
+            false => Self::External(args.servers.clone()),
+        }];
+        if let Some(other) = &args.against {
+            let addresses: Result<Vec<SocketAddr>, _> = other
+                .split(',')
+                .map(|address| address.trim().parse())
+                .collect();
+            all.push(match addresses {
+                Ok(addresses) => Self::External(addresses),
+                Err(_) => Self::Program(ServerKind::find(Some(other))?),
+            });
+        }
+        let is_given = |origin: &Self| matches!(origin, Self::External(_));
+        if args.mode.needs_labs() && all.iter().any(is_given) {
+            return Err(LabError::usage(
+                "this benchmark starts and kills servers, so it cannot use servers that are \
+                 already running",
+            )
+            .hint("--server and --against take a zkd binary, `apache`, or `apache:DIR`"));
+        }
+        Ok(all)
+    }
+
+    /// Returns the name to show in reports.
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::Program(kind) => kind.name().to_owned(),
+            Self::External(addresses) => {
+                let names: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
+                names.join(",")
+            }
+        }
+    }
+}
+
+/// An ensemble under test.
+pub(super) struct BenchTarget {
+    pub(super) name: String,
+    pub(super) servers: Vec<SocketAddr>,
+    /// Process ids of the servers; empty for external servers.
+    pub(super) pids: Vec<u32>,
+    /// Whether the servers are known to be zkd, which has no JIT compiler to warm up.
+    pub(super) is_zkd: bool,
+    /// Time from the start command to the first acknowledged write; NaN for external servers.
+    pub(super) first_write_ms: f64,
+    /// Name and lease connection of the lab started for the benchmark. The lab stops when the
+    /// connection closes, for whatever reason.
+    lab: Option<(String, Connection)>,
+}
+
+impl BenchTarget {
+    /// Starts a lab, or refers to the external servers.
+    pub(super) fn new(
+        context: &Context,
+        args: &BenchArgs,
+        origin: &ServerSource,
+        nodes: u8,
+        number: usize,
+    ) -> Result<Self, LabError> {
+        match origin {
+            ServerSource::External(servers) => Ok(Self {
+                name: origin.name(),
+                servers: servers.clone(),
+                pids: Vec::new(),
+                is_zkd: false,
+                first_write_ms: f64::NAN,
+                lab: None,
+            }),
+            ServerSource::Program(kind) => {
+                let doing = format!("starting {nodes} × {}", kind.name());
+                let _progress = Progress::start(&context.out, &doing);
+                start_lab(
+                    args,
+                    kind,
+                    nodes,
+                    format!("bench-{}-{number}", process::id()),
+                )
+            }
+        }
+    }
+
+    /// Returns the name of the lab. Fails for external servers.
+    pub(super) fn lab(&self) -> Result<&str, LabError> {
+        let lab = self.lab.as_ref().map(|(lab, _)| lab.as_str());
+        lab.ok_or_else(|| LabError::usage("this benchmark must start its own servers"))
+    }
+
+    /// Returns the status of the lab.
+    pub(super) fn status(&self) -> Result<Status, LabError> {
+        call_supervisor(self.lab()?, &Request::Status)
+    }
+
+    /// Returns the client addresses, the leader first if it is known. A single client thus takes
+    /// the same path in every compared ensemble.
+    pub(super) fn leader_first(&self) -> Vec<SocketAddr> {
+        let mut servers = self.servers.clone();
+        if let Ok(Status { nodes, leader, .. }) = self.status() {
+            let place = nodes.iter().position(|node| Some(node.id) == leader);
+            servers.rotate_left(place.unwrap_or(0));
+        }
+        servers
+    }
+
+    /// Returns the addresses and file paths of the nodes.
+    pub(super) fn nodes(&self) -> Result<Vec<NodeInfo>, LabError> {
+        let info: LabInfo = call_supervisor(self.lab()?, &Request::Info)?;
+        Ok(info.nodes)
+    }
+
+    /// Kills `nodes` with SIGKILL.
+    pub(super) fn kill(&self, nodes: &[NodeId]) -> Result<(), LabError> {
+        let _: ActionReport = call_supervisor(
+            self.lab()?,
+            &Request::Fault(Fault::Kill {
+                nodes: nodes.iter().map(NodeId::to_string).collect(),
+                signal: 9,
+                restart_after_ms: None,
+                lose_unsynced: false,
+                torn: false,
+                death: FailureMode::Process,
+                wait: false,
+            }),
+        )?;
+        Ok(())
+    }
+
+    /// Starts nodes that are down and waits until they are serving.
+    pub(super) fn start(&mut self, nodes: &[NodeId]) -> Result<(), LabError> {
+        start(self.lab()?, nodes)?;
+        self.refresh_pids()
+    }
+
+    /// Refreshes the process ids after a restart.
+    pub(super) fn refresh_pids(&mut self) -> Result<(), LabError> {
+        let status = self.status()?;
+        self.pids = status.nodes.iter().filter_map(|node| node.pid).collect();
+        Ok(())
+    }
+
+    /// Stops the lab, if one was started for the benchmark.
+    pub(super) fn stop(self) -> Result<(), LabError> {
+        let Some((lab, _lease)) = self.lab else {
+            return Ok(());
+        };
+        let mut connection = Connection::open(&RuntimeDir::open()?, &lab)?;
+        let _: Option<DownReport> =
+            connection.call(&Request::Down { keep_data: false }, |_| true)?;
+        connection.wait_closed();
+        Ok(())
+    }
+}
+
+/// Starts nodes of `lab` that are down and waits until they are serving.
+pub(super) fn start(lab: &str, nodes: &[NodeId]) -> Result<(), LabError> {
+    let report: ActionReport = call_supervisor(
+        lab,
+        &Request::Fault(Fault::Start {
+            nodes: nodes.iter().map(NodeId::to_string).collect(),
+        }),
+    )?;
+    match report.exit {
+        Exit::Ok => Ok(()),
+        exit => {
+            let messages: Vec<String> = report.nodes.into_iter().map(|act| act.text).collect();
+            Err(LabError::new(
+                exit,
+                format!("a killed server failed to restart: {}", messages.join(", ")),
+            ))
+        }
+    }
+}
+
+/// Returns the node's `version-2` directory, which holds its transaction logs and snapshots.
+pub(super) fn version_2_dir(node: &NodeInfo) -> PathBuf {
+    let dir = node.config.parent().unwrap_or(&node.config);
+    dir.join("data").join("version-2")
+}
+
+fn start_lab(
+    args: &BenchArgs,
+    kind: &ServerKind,
+    nodes: u8,
+    lab: String,
+) -> Result<BenchTarget, LabError> {
+    let mut request = UpRequest {
+        data: data_location(Some(&args.data)),
+        timeout_ms: STARTUP_TIMEOUT_MS,
+        lease: true,
+        is_measured: true,
+        ..UpRequest::new(lab.clone(), nodes, kind.clone())
+    };
+    let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
+    let config = &mut request.settings.config;
+    config.extend(args.connections_on.map(threads));
+    // Use ZooKeeper's default. Other labs enable reconfiguration, which makes each server rewrite
+    // its `zoo.cfg` on first start.
+    config.push(("reconfigEnabled".to_owned(), "false".to_owned()));
+    let request = Request::Up(request);
+    let mut lease = Connection::launch_for_benchmark(NetKind::Loopback)?;
+    let report: UpReport = lease
+        .call(&request, |_| true)?
+        .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
+    let info: LabInfo = call_supervisor(&lab, &Request::Info)?;
+    let mut target = BenchTarget {
+        name: report.server,
+        servers: info.addresses()?,
+        pids: Vec::new(),
+        is_zkd: matches!(kind, ServerKind::Zkd(_)),
+        first_write_ms: report.first_write_ms,
+        lab: Some((lab, lease)),
+    };
+    // Only the status has the version of a server without an event feed.
+    target.name = target.status()?.server;
+    target.refresh_pids()?;
+    Ok(target)
+}

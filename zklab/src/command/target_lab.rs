@@ -1,0 +1,72 @@
+//! Selects the lab that a run targets: the one named on the command line, or else a new one.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+
+use serde_json::Value;
+
+use super::{Context, call_supervisor, delete_all};
+use crate::error::LabError;
+use crate::scenario::{Case, ExistingLab};
+use crate::supervisor::protocol::{LabInfo, Request};
+
+/// Returns the existing lab that `-L` names, or `None` if the run should start a new lab.
+///
+/// A lab named only by `ZKLAB_LAB` is not used, because the user may have forgotten an earlier
+/// `zklab env`; a note is printed instead. `new_lab_options` lists the options that conflict with
+/// `-L`, and whether each was given.
+pub(super) fn select(
+    context: &Context,
+    new_lab_options: &[(&str, bool)],
+) -> Result<Option<ExistingLab>, LabError> {
+    let name = &context.lab;
+    if !context.is_lab_explicit {
+        if std::env::var_os("ZKLAB_LAB").is_some_and(|lab| !lab.is_empty()) {
+            context.out.stderr_line(&format!(
+                "using a new lab; to use lab {name} (from ZKLAB_LAB), add -L {name}"
+            ));
+        }
+        return Ok(None);
+    }
+    if let Some((option, _)) = new_lab_options.iter().find(|(_, is_given)| *is_given) {
+        let cause =
+            format!("{option} applies only to a new lab, but -L {name} selects a running one");
+        return Err(LabError::usage(cause).hint("remove one of the two options"));
+    }
+    ExistingLab::inspect(name).map(Some)
+}
+
+/// Aborts a case: stops its activity and, if it ran on an existing lab, restores that lab.
+pub(super) fn abort(case: &Case) {
+    case.clean_up();
+    clean(case);
+}
+
+/// Deletes the workload's znodes if the case ran on an existing lab.
+pub(super) fn clean(case: &Case) {
+    let root = case
+        .on
+        .as_ref()
+        .and_then(|guest| Some((guest, workload_root(case)?)));
+    let Some((guest, root)) = root else { return };
+    let addresses =
+        call_supervisor::<LabInfo>(&guest.name, &Request::Info).and_then(|info| info.addresses());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    // If the lab has no quorum, the znodes remain.
+    if let (Ok(addresses), Ok(runtime)) = (addresses, runtime) {
+        runtime.block_on(delete_all::connect_and_delete(&addresses, &root));
+    }
+}
+
+/// Reads the workload's root znode from the header of the case's history.
+fn workload_root(case: &Case) -> Option<String> {
+    let history = File::open(case.folder.join("history.ndjson")).ok()?;
+    let mut first = String::new();
+    BufReader::new(history).read_line(&mut first).ok()?;
+    let header: Value = serde_json::from_str(&first).ok()?;
+    let root = header["root"].as_str()?;
+    // Never delete anything but a workload's znodes, whatever the file contains.
+    root.starts_with("/load-").then(|| root.to_owned())
+}

@@ -1,0 +1,482 @@
+//! State and key bindings of the live view. Independent of the terminal, the lab and the clock.
+
+use std::collections::VecDeque;
+
+use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+
+use super::feed::Update;
+use crate::ensemble::status::{NodeState, NodeStatus, Status};
+use crate::event::{LabEvent, Role};
+use crate::node::Membership;
+use crate::report::run::{FaultSpan, LaneState, RecordedEvent};
+use crate::supervisor::protocol::LabInfo;
+
+/// Maximum length of each history buffer. Older entries are dropped.
+const HISTORY_MAX: usize = 4_000;
+/// How long a status message stays visible.
+const MESSAGE_DURATION_US: u64 = 6_000_000;
+/// Time per column at each zoom level.
+const WIDTHS_US: [u64; 5] = [50_000, 100_000, 250_000, 500_000, 1_000_000];
+
+/// Action bound to a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum KeyAction {
+    /// Exit the live view.
+    Quit,
+    /// Apply this scenario step to the lab.
+    RunStep(String),
+    /// Save the applied actions as a scenario.
+    Save,
+}
+
+/// An action that the user applied to the lab.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct AppliedAction {
+    /// Time of the action on the monotonic clock.
+    pub(super) at_us: u64,
+    /// The step as it is saved in a scenario, with a role in place of the node where one applies.
+    pub(super) step: String,
+    /// The step as it was sent to the supervisor.
+    request: String,
+    /// Whether the action succeeded.
+    ok: bool,
+}
+
+/// State history of one node, displayed as one row.
+#[derive(Debug)]
+pub(super) struct NodeLane {
+    /// Name of the node.
+    pub(super) node: String,
+    voter: bool,
+    /// Whether the node has its own event feed. Otherwise its state comes from polling and packets.
+    has_feed: bool,
+    /// State changes with their times, oldest first.
+    states: VecDeque<(u64, LaneState)>,
+    /// Most recent status of the node.
+    pub(super) status: Option<NodeStatus>,
+}
+
+impl NodeLane {
+    fn put(&mut self, at_us: u64, state: LaneState) {
+        let index = self.states.partition_point(|(t, _)| *t <= at_us);
+        let before = index.checked_sub(1).map(|index| self.states[index].1);
+        if before != Some(state) {
+            self.states.insert(index, (at_us, state));
+        }
+        if self.states.len() > HISTORY_MAX {
+            self.states.pop_front();
+        }
+    }
+
+    /// Returns the state to display for an interval. LOOKING takes precedence, so that short
+    /// elections stay visible.
+    pub(super) fn between(&self, from_us: u64, to_us: u64) -> Option<LaneState> {
+        let end = self.states.partition_point(|(t, _)| *t < to_us);
+        let begin = self.states.partition_point(|(t, _)| *t <= from_us);
+        let all = self.states.range(begin.saturating_sub(1).min(end)..end);
+        let mut all = all.map(|(_, state)| *state);
+        let brief = |state: &LaneState| matches!(state, LaneState::Looking);
+        all.clone().find(brief).or_else(|| all.next_back())
+    }
+
+    /// Returns the current state.
+    pub(super) fn now(&self) -> Option<LaneState> {
+        self.states.back().map(|(_, state)| *state)
+    }
+}
+
+/// Everything that the live view displays.
+#[derive(Debug)]
+pub(super) struct ViewModel {
+    lab: String,
+    /// The current time and the lab's start time, on the monotonic clock.
+    now_us: u64,
+    start_us: Option<u64>,
+    pub(super) lanes: Vec<NodeLane>,
+    pub(super) faults: VecDeque<FaultSpan>,
+    pub(super) status: Option<Status>,
+    /// Recent events, oldest first.
+    pub(super) events: VecDeque<LabEvent>,
+    /// Write throughput samples: start, end and writes per second.
+    pub(super) rates: VecDeque<(u64, u64, f64)>,
+    last_zxid: Option<(u64, i64)>,
+    /// Probe samples: time and latency, or `None` while the write was pending.
+    pub(super) probes: VecDeque<(u64, Option<u64>)>,
+    pub(super) selected: Option<usize>,
+    pub(super) frozen_us: Option<u64>,
+    pub(super) help: bool,
+    zoom: usize,
+    actions: Vec<AppliedAction>,
+    message: Option<(u64, String, bool)>,
+}
+
+impl ViewModel {
+    /// Creates an empty model for the nodes of a lab.
+    pub(super) fn new(info: &LabInfo) -> Self {
+        let lanes = info.nodes.iter().map(|node| NodeLane {
+            node: node.id.to_string(),
+            voter: node.membership == Membership::Voter,
+            has_feed: false,
+            states: VecDeque::new(),
+            status: None,
+        });
+        Self {
+            lab: info.lab.clone(),
+            now_us: 0,
+            start_us: None,
+            lanes: lanes.collect(),
+            faults: VecDeque::new(),
+            status: None,
+            events: VecDeque::new(),
+            rates: VecDeque::new(),
+            last_zxid: None,
+            probes: VecDeque::new(),
+            selected: None,
+            frozen_us: None,
+            help: false,
+            zoom: 2,
+            actions: Vec::new(),
+            message: None,
+        }
+    }
+
+    /// Returns the lab's name.
+    pub(super) fn lab(&self) -> &str {
+        &self.lab
+    }
+
+    /// Returns the number of nodes.
+    pub(super) fn node_count(&self) -> usize {
+        self.lanes.len()
+    }
+
+    /// Returns the numbers of voters and observers.
+    pub(super) fn members(&self) -> (usize, usize) {
+        let voters = self.lanes.iter().filter(|lane| lane.voter).count();
+        (voters, self.lanes.len() - voters)
+    }
+
+    /// Returns the actions that succeeded.
+    pub(super) fn applied_actions(&self) -> Vec<&AppliedAction> {
+        self.actions.iter().filter(|deed| deed.ok).collect()
+    }
+
+    /// Returns the time at the right edge of the view, relative to the start of the lab.
+    pub(super) fn edge_us(&self) -> u64 {
+        let edge = self.frozen_us.unwrap_or(self.now_us);
+        edge.saturating_sub(self.start_us.unwrap_or(edge))
+    }
+
+    /// Returns the time that one column covers.
+    pub(super) fn column_us(&self) -> u64 {
+        WIDTHS_US[self.zoom]
+    }
+
+    /// Returns true if the probe's write is reported as pending.
+    pub(super) fn is_write_blocked(&self) -> bool {
+        matches!(self.probes.back(), Some((_, None)))
+    }
+
+    /// Returns the current status message, if any, and whether it reports success.
+    pub(super) fn message(&self) -> Option<(&str, bool)> {
+        let (until, text, good) = self.message.as_ref()?;
+        (self.now_us < *until).then_some((text.as_str(), *good))
+    }
+
+    /// Shows a status message for a few seconds.
+    pub(super) fn show_message(&mut self, now_us: u64, text: String, good: bool) {
+        self.message = Some((now_us + MESSAGE_DURATION_US, text, good));
+    }
+
+    /// Advances the current time.
+    pub(super) fn tick(&mut self, now_us: u64) {
+        self.now_us = now_us;
+    }
+
+    /// Applies an update that was received at `now_us` on the monotonic clock.
+    pub(super) fn apply(&mut self, now_us: u64, update: Update) {
+        match update {
+            Update::Event(event) => self.apply_event(event),
+            Update::Status(status) => self.apply_status(now_us, *status),
+            Update::Probe { at_us, took_us } => {
+                let at_us = at_us.saturating_sub(self.start_us.unwrap_or(at_us));
+                push_bounded(&mut self.probes, (at_us, took_us));
+            }
+            Update::Done {
+                step: words,
+                result,
+            } => {
+                let done = self
+                    .actions
+                    .iter_mut()
+                    .rev()
+                    .find(|deed| deed.request == words);
+                let (text, ok) = match result {
+                    Ok(text) => (format!("{words}: {text}"), true),
+                    Err(failure) => (failure.cause, false),
+                };
+                if let Some(deed) = done {
+                    deed.ok = ok;
+                }
+                self.show_message(now_us, text, ok);
+            }
+            Update::Ended(_) => {}
+        }
+    }
+
+    fn apply_event(&mut self, event: LabEvent) {
+        let Ok(value) = serde_json::to_value(&event) else {
+            return;
+        };
+        let parsed = RecordedEvent::from_json(value);
+        match parsed.kind.as_str() {
+            "fault.on" => self.fault_on(&parsed),
+            "fault.off" => self.fault_off(&parsed),
+            _ => {}
+        }
+        if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.node == parsed.node) {
+            lane.has_feed |= parsed.src == "zkd" && parsed.kind == "node.serving";
+            if let Some(state) = LaneState::of_event(&parsed)
+                && (parsed.src != "wire" || !lane.has_feed)
+            {
+                lane.put(parsed.t_us, state);
+            }
+        }
+        // Skip events decoded from packets if the server reports them itself.
+        let has_own_feed = |lane: &NodeLane| lane.has_feed && lane.node == parsed.node;
+        let is_duplicate = parsed.src == "wire" && self.lanes.iter().any(has_own_feed);
+        if !is_duplicate && is_listed(&parsed) {
+            let position = self
+                .events
+                .iter()
+                .rposition(|known| known.t_us <= event.t_us)
+                .map_or(0, |index| index + 1);
+            self.events.insert(position, event);
+            if self.events.len() > HISTORY_MAX {
+                self.events.pop_front();
+            }
+        }
+    }
+
+    fn fault_on(&mut self, event: &RecordedEvent) {
+        let fault = FaultSpan::of(event, u64::MAX);
+        if fault.what == "pause" {
+            self.update_affected(&fault, |lane| lane.put(event.t_us, LaneState::Paused));
+        }
+        push_bounded(&mut self.faults, fault);
+    }
+
+    fn fault_off(&mut self, event: &RecordedEvent) {
+        let Some(fault) = self
+            .faults
+            .iter_mut()
+            .rev()
+            .find(|fault| fault.stands && fault.is_ended_by(event))
+        else {
+            return;
+        };
+        (fault.to_us, fault.stands) = (event.t_us, false);
+        let fault = fault.clone();
+        if fault.what == "pause" {
+            self.update_affected(&fault, |lane| {
+                let before = lane
+                    .states
+                    .iter()
+                    .rev()
+                    .map(|(_, state)| *state)
+                    .find(|state| *state != LaneState::Paused);
+                lane.put(event.t_us, before.unwrap_or(LaneState::Joining));
+            });
+        }
+    }
+
+    fn update_affected(&mut self, fault: &FaultSpan, mut change: impl FnMut(&mut NodeLane)) {
+        for lane in self
+            .lanes
+            .iter_mut()
+            .filter(|lane| fault.affects(&lane.node))
+        {
+            change(lane);
+        }
+    }
+
+    fn apply_status(&mut self, now_us: u64, status: Status) {
+        // The response arrives after the lab read its clock, so the earliest estimate is the best.
+        let start_us = now_us.saturating_sub(status.up_ms * 1000);
+        let start_us = self.start_us.map_or(start_us, |known| known.min(start_us));
+        self.start_us = Some(start_us);
+        let at_us = status.up_ms * 1000;
+        for node in &status.nodes {
+            let name = node.id.to_string();
+            let lane = match self.lanes.iter().position(|lane| lane.node == name) {
+                Some(index) => &mut self.lanes[index],
+                None => {
+                    self.lanes.push(NodeLane {
+                        node: name,
+                        voter: node.membership == Membership::Voter,
+                        has_feed: false,
+                        states: VecDeque::new(),
+                        status: None,
+                    });
+                    self.lanes.last_mut().expect("a lane was just pushed")
+                }
+            };
+            if let Some(state) = state_of(node)
+                && (!lane.has_feed || matches!(state, LaneState::Down | LaneState::Paused))
+            {
+                lane.put(
+                    at_us.max(lane.states.back().map_or(0, |last| last.0)),
+                    state,
+                );
+            }
+            lane.status = Some(node.clone());
+        }
+        let zxids = status.nodes.iter().filter_map(|node| node.zxid);
+        if let Some(zxid) = zxids.map(|zxid| zxid.0).max() {
+            self.record_rate(at_us, zxid);
+        }
+        self.status = Some(status);
+    }
+
+    /// Derives the write rate from the newest zxid, whose counter is the number of writes in its
+    /// epoch.
+    fn record_rate(&mut self, at_us: u64, zxid: i64) {
+        let count = |zxid: i64| zxid & 0xffff_ffff;
+        if let Some((before_us, before)) = self.last_zxid
+            && before_us < at_us
+        {
+            let same = before >> 32 == zxid >> 32;
+            let writes = count(zxid) - if same { count(before) } else { 0 };
+            let rate = writes.max(0) as f64 / (at_us - before_us) as f64 * 1e6;
+            push_bounded(&mut self.rates, (before_us, at_us, rate));
+        }
+        self.last_zxid = Some((at_us, zxid));
+    }
+
+    /// Returns the node that keys act on: the selected one, or else the leader.
+    pub(super) fn target(&self) -> Option<&NodeLane> {
+        match self.selected {
+            Some(index) => self.lanes.get(index),
+            None => self.leader().and_then(|index| self.lanes.get(index)),
+        }
+    }
+
+    fn leader(&self) -> Option<usize> {
+        let leader = self.status.as_ref()?.leader?.to_string();
+        self.lanes.iter().position(|lane| lane.node == leader)
+    }
+
+    /// Handles a key press. Returns the action that the caller must perform, if any.
+    pub(super) fn on_key(&mut self, key: KeyEvent) -> Option<KeyAction> {
+        let control = key.modifiers.contains(KeyModifiers::CONTROL);
+        if self.help && !(control || key.code == KeyCode::Char('q')) {
+            self.help = false;
+            return None;
+        }
+        match key.code {
+            KeyCode::Char('c') if control => return Some(KeyAction::Quit),
+            KeyCode::Char('q') => return Some(KeyAction::Quit),
+            KeyCode::Char('?') => self.help = true,
+            KeyCode::Char(' ') => {
+                self.frozen_us = match self.frozen_us {
+                    Some(_) => None,
+                    None => Some(self.now_us),
+                };
+            }
+            KeyCode::Char('l') => self.selected = self.leader(),
+            KeyCode::Esc => self.selected = None,
+            KeyCode::Up => self.select(-1),
+            KeyCode::Down => self.select(1),
+            KeyCode::Char('+' | '=') => self.zoom = self.zoom.saturating_sub(1),
+            KeyCode::Char('-') => self.zoom = (self.zoom + 1).min(WIDTHS_US.len() - 1),
+            KeyCode::Char('s') => return Some(KeyAction::Save),
+            KeyCode::Char('h') => return Some(self.record_action("heal", "heal")),
+            KeyCode::Char(verb @ ('k' | 'p' | 'i')) => return self.on_node(verb),
+            _ => {}
+        }
+        None
+    }
+
+    fn select(&mut self, step: isize) {
+        let last = self.lanes.len().saturating_sub(1);
+        self.selected = Some(match self.selected {
+            Some(index) => index.saturating_add_signed(step).min(last),
+            None if step < 0 => last,
+            None => 0,
+        });
+    }
+
+    /// Returns the action that kills or starts, pauses or resumes, or isolates the target node.
+    fn on_node(&mut self, verb: char) -> Option<KeyAction> {
+        let Some(lane) = self.target() else {
+            let text = "there is no leader; select a node with the arrow keys".to_owned();
+            self.show_message(self.now_us, text, false);
+            return None;
+        };
+        let node = lane.node.clone();
+        let is_leader = lane.status.as_ref().is_some_and(NodeStatus::is_leader);
+        let (verb, is_undo) = match (verb, lane.now()) {
+            ('k', Some(LaneState::Down)) => ("start", true),
+            ('p', Some(LaneState::Paused)) => ("resume", true),
+            ('k', _) => ("kill", false),
+            ('p', _) => ("pause", false),
+            _ => ("isolate", false),
+        };
+        // Record the role instead of the node, because a replay may have a different leader.
+        let selector = match (is_leader, is_undo) {
+            (_, true) => "all",
+            (true, false) => "leader",
+            (false, false) => &node,
+        };
+        let request = format!("{verb} {node}");
+        Some(self.record_action(&request, &format!("{verb} {selector}")))
+    }
+
+    fn record_action(&mut self, request: &str, step: &str) -> KeyAction {
+        self.actions.push(AppliedAction {
+            at_us: self.now_us,
+            step: step.to_owned(),
+            request: request.to_owned(),
+            ok: false,
+        });
+        self.show_message(self.now_us, format!("{request} …"), true);
+        KeyAction::RunStep(request.to_owned())
+    }
+}
+
+fn push_bounded<T>(queue: &mut VecDeque<T>, item: T) {
+    queue.push_back(item);
+    if queue.len() > HISTORY_MAX {
+        queue.pop_front();
+    }
+}
+
+fn state_of(node: &NodeStatus) -> Option<LaneState> {
+    match (node.state, node.role) {
+        (NodeState::Serving, Some(Role::Leader | Role::Standalone)) => Some(LaneState::Leader),
+        (NodeState::Serving, Some(Role::Observer)) => Some(LaneState::Observer),
+        (NodeState::Serving, _) => Some(LaneState::Follower),
+        (NodeState::Looking, _) => Some(LaneState::Looking),
+        (NodeState::Paused, _) => Some(LaneState::Paused),
+        (NodeState::Down, _) => Some(LaneState::Down),
+        (NodeState::Silent, _) => None,
+    }
+}
+
+/// Returns true if the event belongs in the event list. Votes, ports and similar details are too
+/// frequent.
+fn is_listed(event: &RecordedEvent) -> bool {
+    let by_itself = event.kind == "sync" && event.text("to") == event.node;
+    !by_itself
+        && !matches!(
+            event.kind.as_str(),
+            "election.vote"
+                | "wire.message"
+                | "node.listening"
+                | "node.starting"
+                | "node.recovered"
+                | "epoch.proposed"
+                | "epoch.first_commit"
+                | "client.write_acked"
+        )
+}

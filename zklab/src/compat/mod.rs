@@ -1,0 +1,650 @@
+//! Old names of released public items, kept so that existing programs still compile.
+//!
+//! `in_a_b` holds the old names of the module `a::b`, which re-exports them. Do not use these names
+//! in new code.
+
+#![allow(
+    missing_docs,
+    reason = "each item is documented under its current name"
+)]
+
+mod methods;
+
+pub(crate) mod in_root {
+    pub mod failure {
+        pub use crate::error::ErrorContext as Context;
+        pub use crate::error::LabError as Failure;
+        pub use crate::error::closest_match as nearest;
+        pub use crate::error::*;
+    }
+    pub mod limits {
+        pub use crate::rlimit::original as before;
+        pub use crate::rlimit::restore as give_back;
+        pub use crate::rlimit::*;
+    }
+    pub mod calls {
+        pub use crate::syscall::WaitOutcome as Woken;
+        pub use crate::syscall::fd_path as link;
+        pub use crate::syscall::mapped_file as mapped_at;
+        pub use crate::syscall::read_path as path_at;
+        pub use crate::syscall::read_u64 as word_at;
+        pub use crate::syscall::receive_all as take;
+        pub use crate::syscall::*;
+        pub mod seccomp {
+            pub use crate::syscall::seccomp::FilterOptions as Wanted;
+            pub use crate::syscall::seccomp::PendingSyscall as Held;
+            pub use crate::syscall::seccomp::Syscall as Call;
+            pub use crate::syscall::seccomp::TimedWait as Wait;
+            pub use crate::syscall::seccomp::WriteCall as Write;
+            pub use crate::syscall::seccomp::WriteLength as Length;
+            pub use crate::syscall::seccomp::WriteOffset as Place;
+            pub use crate::syscall::seccomp::check_support as attempt;
+            pub use crate::syscall::seccomp::complete as answer;
+            pub use crate::syscall::seccomp::intercept as trap;
+            pub use crate::syscall::seccomp::is_pending as still_waits;
+            pub use crate::syscall::seccomp::receive as next;
+            pub use crate::syscall::seccomp::receive_listener as listener;
+            pub use crate::syscall::seccomp::resume as go_on;
+            pub use crate::syscall::seccomp::*;
+        }
+    }
+    pub mod wall {
+        pub use crate::clock_skew::TimedWaits as Waits;
+        pub use crate::clock_skew::parse_jump as jump;
+        pub use crate::clock_skew::*;
+    }
+}
+
+pub(crate) mod in_event {
+    pub use crate::event::DeliveryStatus as MessageFate;
+    pub use crate::event::EventSource as Source;
+    pub use crate::event::FaultDetails as FaultNote;
+    pub use crate::event::WireMessageDetails as WireNote;
+}
+
+pub(crate) mod in_history {
+    pub use crate::history::FinalZnode as Final;
+    pub use crate::history::HistoryLine as Line;
+    pub use crate::history::OpKind as Kind;
+    pub use crate::history::OpPart as Part;
+    pub use crate::history::ParseError as Malformed;
+    pub use crate::history::SessionLine as MarkLine;
+    pub use crate::history::WatchEvent as Event;
+    pub use crate::history::WatchEventType as Happened;
+}
+
+pub(crate) mod in_history_export {
+    pub use crate::history::export::RegisterOp as Call;
+}
+
+pub(crate) mod in_disk {
+    pub use crate::disk::DiskFaultConfig as Orders;
+    pub use crate::disk::FlipTarget as Flip;
+    pub use crate::disk::FlippedBit as Flipped;
+    pub use crate::disk::InterceptMode as Watch;
+    pub use crate::disk::PowerLossReport as CutReport;
+    pub mod room {
+        pub use crate::disk::free_space::check_headroom as is_enough;
+        pub use crate::disk::free_space::free_bytes as free;
+        pub use crate::disk::free_space::*;
+    }
+}
+
+pub(crate) mod in_net {
+    pub use crate::net::ForwardState as Gate;
+    pub use crate::net::NamespacePaths as Door;
+    pub use crate::net::NamespacedNetwork as Emulated;
+    pub use crate::net::PendingDial as Way;
+    pub mod wire {
+        pub use crate::net::dissect::CloseKind as Ending;
+        pub use crate::net::dissect::MessageRule as Rule;
+        pub use crate::net::dissect::MessageType as Name;
+        pub use crate::net::dissect::Observation as Sighting;
+        pub use crate::net::dissect::ObservationKind as What;
+        pub use crate::net::dissect::REPORT_DELAY_MAX as TOLD_WITHIN;
+        pub use crate::net::dissect::VoteState as Claim;
+        pub use crate::net::dissect::*;
+    }
+}
+
+pub(crate) mod in_net_capture {
+    pub use crate::net::capture::CaptureBatch as Batch;
+    pub use crate::net::capture::CaptureReceiver as Captured;
+    pub use crate::net::capture::CapturedPacket as Packet;
+    pub use crate::net::capture::Disposition as Passed;
+}
+
+pub(crate) mod in_net_emulator {
+    pub use crate::net::emulator::LinkTraffic as Traffic;
+}
+
+pub(crate) mod in_net_matrix {
+    pub use crate::net::matrix::FIRST_NON_NODE as GUESTS;
+    pub use crate::net::matrix::HOST_CLIENTS as CLIENTS;
+    pub use crate::net::matrix::LinkMatrix as Matrix;
+}
+
+pub(crate) mod in_net_pcapng {
+    pub use crate::net::pcapng::PcapngWriter as Writer;
+}
+
+pub(crate) mod in_node {
+    pub mod kin {
+        pub use crate::node::descendants::is_group_alive as is_left;
+        pub use crate::node::descendants::kill_all as end;
+        pub use crate::node::descendants::marker as mark;
+        pub use crate::node::descendants::*;
+    }
+}
+
+pub(crate) mod in_node_config {
+    pub use crate::node::config::CommonConfig as Shape;
+    pub use crate::node::config::startup_file as for_start;
+}
+
+pub(crate) mod in_node_process {
+    pub use crate::node::process::ExitReason as Ended;
+    pub use crate::node::process::ProcessHandle as Handle;
+    pub use crate::node::process::ShellCommand as Shell;
+    pub use crate::node::process::SpawnedServer as Spawned;
+}
+
+pub(crate) mod in_node_settings {
+    pub use crate::node::settings::parse_setting as setting;
+    pub use crate::node::settings::parse_variable as variable;
+}
+
+pub(crate) mod in_probe {
+    pub use crate::probe::ProbeResult as Answer;
+    pub use crate::probe::query as ask;
+    pub mod client {
+        pub use crate::probe::readiness::accepts_session as serves;
+        pub use crate::probe::readiness::*;
+    }
+    pub mod words {
+        pub use crate::probe::four_letter::parse_status as answer;
+        pub use crate::probe::four_letter::send as ask;
+        pub use crate::probe::four_letter::*;
+    }
+}
+
+pub(crate) mod in_probe_feed {
+    pub use crate::probe::feed::FeedReader as Feed;
+}
+
+pub(crate) mod in_probe_session {
+    pub use crate::probe::session::handshake as greet;
+}
+
+pub(crate) mod in_ensemble {
+    pub use crate::ensemble::ProcessExit as End;
+    pub use crate::ensemble::ReportedState as View;
+    pub mod journal {
+        pub use crate::ensemble::event_log::EventLog as Journal;
+        pub use crate::ensemble::event_log::*;
+    }
+}
+
+pub(crate) mod in_ensemble_apps {
+    pub use crate::ensemble::apps::AppState as AppView;
+    pub use crate::ensemble::apps::CLIENTS_SELECTOR as CLIENTS_WORD;
+    pub use crate::ensemble::apps::network_slot as place;
+}
+
+pub(crate) mod in_ensemble_select {
+    pub use crate::ensemble::select::find_node as among;
+    pub use crate::ensemble::select::is_node_selector as is_node_word;
+    pub use crate::ensemble::select::node_by_name as named;
+}
+
+pub(crate) mod in_ensemble_status {
+    pub use crate::ensemble::status::NodeState as State;
+}
+
+pub(crate) mod in_check {
+    pub use crate::check::RuleResult as Judged;
+    pub use crate::check::check_history as judge;
+}
+
+pub(crate) mod in_check_logs {
+    pub use crate::check::logs::OnDiskState as Kept;
+}
+
+pub(crate) mod in_check_trees {
+    pub use crate::check::trees::TreeCopy as Tree;
+    pub use crate::check::trees::TreeReaders as Readers;
+}
+
+pub(crate) mod in_load {
+    pub use crate::load::ClientKind as Via;
+    pub use crate::load::LoadConfig as Plan;
+    pub use crate::load::LoadHandle as Reins;
+    pub use crate::load::LoadSummary as Summary;
+    pub use crate::load::OpMix as Mix;
+    pub use crate::load::WorkloadOp as Work;
+    pub mod steady {
+        pub use crate::load::writers::AckedWrite as Ack;
+        pub use crate::load::writers::ClientImpact as Felt;
+        pub use crate::load::writers::WriterStats as Tally;
+        pub use crate::load::writers::Writers as Clients;
+        pub use crate::load::writers::*;
+    }
+}
+
+pub(crate) mod in_observe {
+    pub mod flow {
+        pub use crate::observe::txn_trace::ServerProgress as FlowMark;
+        pub use crate::observe::txn_trace::TraceCoverage as FlowScope;
+        pub use crate::observe::txn_trace::TxnMessage as FlowNote;
+        pub use crate::observe::txn_trace::TxnTrace as Flow;
+        pub use crate::observe::txn_trace::*;
+    }
+    pub mod wire {
+        pub use crate::observe::elections::InferredEvent as Told;
+        pub use crate::observe::elections::matches_message as fits;
+        pub use crate::observe::elections::*;
+    }
+}
+
+pub(crate) mod in_observe_waterfall {
+    pub use crate::observe::waterfall::AnalysisBySource as BySide;
+    pub use crate::observe::waterfall::LeaderKill as Kill;
+    pub use crate::observe::waterfall::PhaseAnalysis as PhasesTold;
+    pub use crate::observe::waterfall::PhaseNotes as Notes;
+    pub use crate::observe::waterfall::analyze as read;
+    pub use crate::observe::waterfall::analyze_by_source as read_both;
+    pub use crate::observe::waterfall::join_names as join;
+    pub use crate::observe::waterfall::leader_of_epoch as elected;
+}
+
+pub(crate) mod in_fault {
+    pub use crate::fault::ClientScope as Clients;
+    pub use crate::fault::LinkFaultSet as Board;
+    pub use crate::fault::LinkProfile as Profile;
+    pub use crate::fault::LinkTrace as Trace;
+    pub use crate::fault::PartitionStyle as Style;
+    pub mod acts {
+        pub use crate::fault::action::ActionReport as ActReport;
+        pub use crate::fault::action::AppAction as AppAct;
+        pub use crate::fault::action::NodeAction as Act;
+        pub use crate::fault::action::node_action as act;
+        pub use crate::fault::action::running_voters as running;
+        pub use crate::fault::action::select_nodes as choose;
+        pub use crate::fault::action::was_leader as led;
+        pub use crate::fault::action::*;
+    }
+    pub mod step {
+        pub use crate::fault::registry::FaultDescriptor as Row;
+        pub use crate::fault::registry::ParsedStep as Deed;
+        pub use crate::fault::registry::Requirements as Needs;
+        pub use crate::fault::registry::StepOptions as Options;
+        pub use crate::fault::registry::StepParseError as Wrong;
+        pub use crate::fault::registry::is_modifier as says_how;
+        pub use crate::fault::registry::*;
+    }
+}
+
+pub(crate) mod in_fault_heal {
+    pub use crate::fault::heal::HealScope as Scope;
+    pub use crate::fault::heal::heal_scope as scope;
+}
+
+pub(crate) mod in_fault_links {
+    pub use crate::fault::links::ClientScope as Clients;
+    pub use crate::fault::links::LinkFaultSet as Board;
+    pub use crate::fault::links::LinkProfile as Profile;
+    pub use crate::fault::links::LinkTrace as Trace;
+    pub use crate::fault::links::PartitionStyle as Style;
+    pub mod board {
+        pub use crate::fault::links::active::FaultLayer as Layer;
+        pub use crate::fault::links::active::HealOutcome as Healed;
+        pub use crate::fault::links::active::LinkEffect as Effect;
+        pub use crate::fault::links::active::LinkFaultSet as Board;
+        pub use crate::fault::links::active::*;
+    }
+    pub mod words {
+        pub use crate::fault::links::selector::SelectorResolver as Names;
+        pub use crate::fault::links::selector::link_name as name;
+        pub use crate::fault::links::selector::link_names as names;
+        pub use crate::fault::links::selector::*;
+    }
+}
+
+pub(crate) mod in_fault_links_change {
+    pub use crate::fault::links::change::format_duration as span;
+    pub use crate::fault::links::change::format_rate as bits;
+    pub use crate::fault::links::change::parse_burst as burst;
+    pub use crate::fault::links::change::parse_probability as chance;
+    pub use crate::fault::links::change::parse_rate as rate;
+    pub use crate::fault::links::change::parse_size as size;
+}
+
+pub(crate) mod in_fault_links_partition {
+    pub use crate::fault::links::partition::ClientScope as Clients;
+    pub use crate::fault::links::partition::LinkEnds as Pair;
+    pub use crate::fault::links::partition::PartitionStyle as Style;
+    pub use crate::fault::links::partition::complement as rest;
+    pub use crate::fault::links::partition::map_to_slots as among;
+}
+
+pub(crate) mod in_fault_links_profile {
+    pub use crate::fault::links::profile::LinkProfile as Profile;
+}
+
+pub(crate) mod in_fault_links_trace {
+    pub use crate::fault::links::trace::LinkTrace as Trace;
+}
+
+pub(crate) mod in_fault_members {
+    pub use crate::fault::members::is_add_step as adds;
+}
+
+pub(crate) mod in_fault_message {
+    pub use crate::fault::message::InterceptRules as Rules;
+    pub use crate::fault::message::InterceptedMessage as Catch;
+    pub use crate::fault::message::MessageFilter as Want;
+    pub use crate::fault::message::decoding_emulator as reader;
+    pub use crate::fault::message::parse_message_type as name;
+    pub use crate::fault::message::record_interception as on_catch;
+    pub use crate::fault::message::resolve_filter as want;
+}
+
+pub(crate) mod in_fault_network {
+    pub use crate::fault::network::FaultDuration as Span;
+    pub use crate::fault::network::LinkSpec as Wish;
+    pub use crate::fault::network::new_link_fault_set as board;
+    pub use crate::fault::network::record_healed as tell_healed;
+}
+
+pub(crate) mod in_fault_partition {
+    pub use crate::fault::partition::parse_style as style;
+}
+
+pub(crate) mod in_fault_process {
+    pub use crate::fault::process::FailureMode as Death;
+    pub use crate::fault::process::KillOptions as Way;
+    pub use crate::fault::process::SERVE_TIMEOUT as SERVE_PATIENCE;
+    pub use crate::fault::process::STOP_TIMEOUT as STOP_PATIENCE;
+    pub use crate::fault::process::check_failure_mode as check_death;
+    pub use crate::fault::process::terminate as end_with;
+}
+
+pub(crate) mod in_bench {
+    pub use crate::bench::BackgroundClients as Bystanders;
+    pub use crate::bench::BackgroundStats as Seen;
+    pub use crate::bench::BenchPlan as Plan;
+    pub use crate::bench::FailoverLoad as Pressure;
+    pub use crate::bench::HostLoad as Others;
+    pub use crate::bench::HostLoadMeter as Since;
+    pub use crate::bench::Measurement as Outcome;
+    pub use crate::bench::Milestone as Edge;
+    pub use crate::bench::MntrResponses as Monitored;
+    pub use crate::bench::PartialResult as Part;
+    pub use crate::bench::PendingMntr as Syncs;
+    pub use crate::bench::ResourceUsage as Usage;
+    pub use crate::bench::TimeSlice as Slice;
+    pub use crate::bench::Workload as Work;
+    pub use crate::bench::time_first_read as first_read;
+    pub mod floor {
+        pub use crate::bench::baseline::RELAY_MODES as WAYS;
+        pub use crate::bench::baseline::RelayMode as Way;
+        pub use crate::bench::baseline::*;
+    }
+}
+
+pub(crate) mod in_bench_contention {
+    pub use crate::bench::contention::speedup as growth;
+}
+
+pub(crate) mod in_bench_usage {
+    pub use crate::bench::usage::MntrResponses as Monitored;
+    pub use crate::bench::usage::PendingMntr as Syncs;
+    pub use crate::bench::usage::ResourceUsage as Usage;
+    pub use crate::bench::usage::reset_peaks as forget_peaks;
+}
+
+pub(crate) mod in_supervisor {
+    pub use crate::supervisor::ProgressSink as NewsSink;
+    pub mod guard {
+        pub use crate::supervisor::reaper::REAPER as GUARD;
+        pub use crate::supervisor::reaper::*;
+    }
+    pub mod home {
+        pub use crate::supervisor::lab_dir::CleanupList as Belongings;
+        pub use crate::supervisor::lab_dir::DataLocation as DataPlace;
+        pub use crate::supervisor::lab_dir::LabDir as Home;
+        pub use crate::supervisor::lab_dir::LabLock as Held;
+        pub use crate::supervisor::lab_dir::RuntimeDir as Root;
+        pub use crate::supervisor::lab_dir::*;
+    }
+    pub mod origin {
+        pub use crate::supervisor::import::ImportSource as Origin;
+        pub use crate::supervisor::import::*;
+    }
+    pub mod wire {
+        pub use crate::supervisor::packet_events::PacketEvents as Wire;
+        pub use crate::supervisor::packet_events::*;
+    }
+}
+
+pub(crate) mod in_supervisor_client {
+    pub use crate::supervisor::client::InterimMessage as Early;
+}
+
+pub(crate) mod in_supervisor_lifecycle {
+    pub use crate::supervisor::lifecycle::RestartOptions as Restart;
+    pub use crate::supervisor::lifecycle::namespace_paths as door;
+}
+
+pub(crate) mod in_supervisor_protocol {
+    pub use crate::supervisor::protocol::ActionReport as ActReport;
+    pub use crate::supervisor::protocol::AppAction as AppAct;
+    pub use crate::supervisor::protocol::AppInfo as InfoApp;
+    pub use crate::supervisor::protocol::FailureMode as Death;
+    pub use crate::supervisor::protocol::ImportedData as Beginning;
+    pub use crate::supervisor::protocol::InterceptedMessage as Catch;
+    pub use crate::supervisor::protocol::LabInfo as Info;
+    pub use crate::supervisor::protocol::NodeAction as Act;
+    pub use crate::supervisor::protocol::NodeInfo as InfoNode;
+    pub use crate::supervisor::protocol::ProgressMessage as News;
+    pub use crate::supervisor::protocol::StartupStep as Step;
+    pub use crate::supervisor::protocol::SyncDetails as Synced;
+}
+
+pub(crate) mod in_supervisor_up {
+    pub use crate::supervisor::up::LabParts as Design;
+    pub use crate::supervisor::up::build_parts as design;
+}
+
+pub(crate) mod in_scenario {
+    pub use crate::scenario::CheckResult as Check;
+    pub use crate::scenario::ExistingLab as Guest;
+    pub use crate::scenario::ExpectationResult as Expected;
+    pub use crate::scenario::HostMonitor as HostMeter;
+    pub use crate::scenario::RunDir as Folder;
+    pub use crate::scenario::ServerSelection as Servers;
+    pub use crate::scenario::UserCommand as Subject;
+    pub use crate::scenario::shell_join as typed;
+    pub use crate::scenario::utc_timestamp as stamp;
+    pub mod chaos {
+        pub use crate::scenario::spec::chaos::ChaosSpec as Chaos;
+        pub use crate::scenario::spec::chaos::*;
+    }
+    pub mod condition {
+        pub use crate::scenario::spec::condition::AfterTrigger as After;
+        pub use crate::scenario::spec::condition::MessageTrigger as MessageWish;
+        pub use crate::scenario::spec::condition::*;
+    }
+    pub mod expect {
+        pub use crate::scenario::spec::expect::EnabledChecks as Checks;
+        pub use crate::scenario::spec::expect::ExpectationResult as Expected;
+        pub use crate::scenario::spec::expect::Expectations as Expect;
+        pub use crate::scenario::spec::expect::*;
+    }
+    pub mod file {
+        pub use crate::scenario::spec::DEFAULT_MIX as MIX;
+        pub use crate::scenario::spec::FinalCondition as Demand;
+        pub use crate::scenario::spec::FinalHeal as Healing;
+        pub use crate::scenario::spec::*;
+    }
+    pub mod find {
+        pub use crate::scenario::spec::discover::*;
+    }
+    pub mod folder {
+        pub use crate::scenario::artifacts::RunDir as Folder;
+        pub use crate::scenario::artifacts::*;
+        pub mod load {
+            pub use crate::scenario::artifacts::load_series::LoadSeries as Load;
+            pub use crate::scenario::artifacts::load_series::TimeBucket as Column;
+            pub use crate::scenario::artifacts::load_series::WriteGap as Gap;
+            pub use crate::scenario::artifacts::load_series::*;
+        }
+        pub mod read {
+            pub use crate::scenario::artifacts::read::DiscardedRuns as Gone;
+            pub use crate::scenario::artifacts::read::RecordedAction as Deed;
+            pub use crate::scenario::artifacts::read::RecordedEvent as Event;
+            pub use crate::scenario::artifacts::read::RecordedSample as Sample;
+            pub use crate::scenario::artifacts::read::RunData as Folder;
+            pub use crate::scenario::artifacts::read::RunOutcome as Outcome;
+            pub use crate::scenario::artifacts::read::discarded_runs as gone;
+            pub use crate::scenario::artifacts::read::*;
+        }
+    }
+    pub mod host {
+        pub use crate::scenario::runner::host_monitor::HostMonitor as HostMeter;
+        pub use crate::scenario::runner::host_monitor::IntervalStart as Mark;
+        pub use crate::scenario::runner::host_monitor::describe_host as machine;
+        pub use crate::scenario::runner::host_monitor::*;
+    }
+    pub mod program {
+        pub use crate::scenario::runner::program::kill_all as end_all;
+        pub use crate::scenario::runner::program::*;
+    }
+    pub mod record {
+        pub use crate::scenario::artifacts::record::CheckResult as Check;
+        pub use crate::scenario::artifacts::record::ProgramResult as Ran;
+        pub use crate::scenario::artifacts::record::*;
+    }
+    pub mod schema {
+        pub use crate::scenario::spec::schema::*;
+    }
+    pub mod shipped {
+        pub use crate::scenario::spec::builtin::BuiltinScenario as Shipped;
+        pub use crate::scenario::spec::builtin::by_name as called;
+        pub use crate::scenario::spec::builtin::*;
+    }
+    pub mod shrink {
+        pub use crate::scenario::plan::shrink::ShrinkResult as Shrunk;
+        pub use crate::scenario::plan::shrink::*;
+    }
+}
+
+pub(crate) mod in_scenario_plan {
+    pub use crate::scenario::plan::PlannedStep as Step;
+}
+
+pub(crate) mod in_report {
+    pub use crate::report::Printer as Out;
+    pub use crate::report::check_written as is_written;
+    pub use crate::report::format_bytes as bytes;
+    pub use crate::report::format_ms as time;
+    pub use crate::report::format_uptime as age;
+    pub mod apps {
+        pub use crate::report::terminal::apps::print_actions as acted;
+        pub use crate::report::terminal::apps::*;
+    }
+    pub mod beside {
+        pub use crate::report::terminal::test::print_result as ended;
+        pub use crate::report::terminal::test::print_start as begins;
+        pub use crate::report::terminal::test::*;
+    }
+    pub mod cases {
+        pub use crate::report::terminal::cases::comparison as side_by_side;
+        pub use crate::report::terminal::cases::*;
+    }
+    pub mod election {
+        pub use crate::report::terminal::election::print_result as killed;
+        pub use crate::report::terminal::election::table_row as one_line;
+        pub use crate::report::terminal::election::*;
+    }
+    pub mod ensemble {
+        pub use crate::report::terminal::ensemble::format_action as act;
+        pub use crate::report::terminal::ensemble::membership_changed as changed;
+        pub use crate::report::terminal::ensemble::print_actions as acted;
+        pub use crate::report::terminal::ensemble::*;
+    }
+    pub mod history {
+        pub use crate::report::terminal::history::format_count as count;
+        pub use crate::report::terminal::history::print_verdict as judged;
+        pub use crate::report::terminal::history::*;
+    }
+    pub mod network {
+        pub use crate::report::terminal::network::*;
+    }
+    pub mod paint {
+        pub use crate::report::terminal::color::Colorizer as Paint;
+        pub use crate::report::terminal::color::is_color_allowed as is_wanted;
+        pub use crate::report::terminal::color::*;
+    }
+    pub mod progress {
+        pub use crate::report::terminal::progress::*;
+    }
+}
+
+pub(crate) mod in_report_bench {
+    pub use crate::report::bench::BenchReport as Report;
+    pub use crate::report::bench::Candidate as Side;
+    pub use crate::report::bench::Chart as Picture;
+    pub use crate::report::bench::Metric as Kind;
+    pub use crate::report::bench::UsagePerOp as Used;
+    pub use crate::report::bench::charts as pictures;
+}
+
+pub(crate) mod in_report_bench_goals {
+    pub use crate::report::bench::goals::GoalResult as Line;
+    pub use crate::report::bench::goals::chart as picture;
+}
+
+pub(crate) mod in_report_run {
+    pub use crate::report::run::CaseEntry as Case;
+    pub use crate::report::run::ComparisonRow as Compared;
+    pub use crate::report::run::DiagramRow as Row;
+    pub use crate::report::run::DiscardedRuns as Gone;
+    pub use crate::report::run::ElectionOutcome as End;
+    pub use crate::report::run::EpochStart as Epoch;
+    pub use crate::report::run::FaultSpan as Fault;
+    pub use crate::report::run::HostStall as Stall;
+    pub use crate::report::run::InconclusiveMapping as Doubt;
+    pub use crate::report::run::LagSeries as Lag;
+    pub use crate::report::run::LoadSeries as Load;
+    pub use crate::report::run::RecordedAction as Deed;
+    pub use crate::report::run::RecordedEvent as Event;
+    pub use crate::report::run::RecordedSample as Sample;
+    pub use crate::report::run::RowKind as Tone;
+    pub use crate::report::run::RunData as Folder;
+    pub use crate::report::run::RunIndex as Index;
+    pub use crate::report::run::RunOutcome as Outcome;
+    pub use crate::report::run::RunTimeline as Story;
+    pub use crate::report::run::StateSpan as Span;
+    pub use crate::report::run::TimeBucket as Column;
+    pub use crate::report::run::TimelineLane as Lane;
+    pub use crate::report::run::WitnessEntry as Proof;
+    pub use crate::report::run::WriteGap as Gap;
+    pub use crate::report::run::comparison_markdown as compared;
+    pub use crate::report::run::discarded_runs as gone;
+}
+
+pub(crate) mod in_cli {
+    pub use crate::cli::GlobalArgs as Global;
+    pub mod wire {
+        pub use crate::cli::message::*;
+    }
+}
+
+pub(crate) mod in_cli_bench {
+    pub use crate::cli::bench::BenchMode as Mode;
+}
+
+pub(crate) mod in_cli_run {
+    pub use crate::cli::run::KeepPolicy as Keep;
+}

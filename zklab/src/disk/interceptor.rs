@@ -1,0 +1,365 @@
+//! Handles a server's intercepted calls: performs fsyncs on its behalf, and allows or rejects
+//! writes.
+
+use std::fs::{self, File};
+use std::io;
+use std::ops::Range;
+use std::os::fd::{OwnedFd, RawFd};
+use std::os::unix::fs::MetadataExt;
+use std::sync::mpsc;
+use std::thread::sleep;
+use std::time::Duration;
+
+use nix::libc;
+use nix::poll::PollFlags;
+use nix::unistd::{Whence, lseek, syncfs};
+
+use super::NodeDisk;
+use super::durable_state::SyncCapture;
+use crate::clock_skew::TimedWaits;
+use crate::syscall::seccomp::{self, PendingSyscall, Syscall, WriteCall, WriteLength, WriteOffset};
+use crate::syscall::{WaitOutcome, fd_path, mapped_file, read_path, read_u64, receive_all, wait};
+
+/// Upper bound for the granularity of file modification times.
+const MTIME_GRANULARITY: Duration = Duration::from_millis(11);
+/// Number of times to check whether a file that is being opened exists yet.
+const OPEN_POLL_ATTEMPTS: u32 = 50;
+/// Delay between two such checks.
+const OPEN_POLL_INTERVAL: Duration = Duration::from_micros(100);
+/// Maximum number of `iovec` entries that count toward the length of a write.
+const IOVECS_MAX: u64 = 1024;
+
+/// Target of an fsync, with its state at the start of the call.
+struct FsyncTarget {
+    /// File to fsync.
+    file: File,
+    /// State that becomes durable if the fsync succeeds.
+    captures: Vec<SyncCapture>,
+}
+
+impl NodeDisk {
+    /// Handles calls until all processes that use the filter have exited.
+    ///
+    /// If writes are intercepted, fsyncs are handled on a second thread, so that a slow fsync does
+    /// not block other threads' writes, which may be to sockets.
+    pub(super) fn serve(&self, listener: &OwnedFd, writes: bool, waits: &TimedWaits) {
+        let (sender, syncs) = mpsc::channel();
+        std::thread::scope(|scope| {
+            if !writes {
+                return receive_all(listener, |pending| match pending.call {
+                    Syscall::Wait(wait) => waits.handle(scope, listener, pending, wait),
+                    _ => self.handle_durable_call(listener, pending),
+                });
+            }
+            scope.spawn(move || {
+                for pending in syncs {
+                    self.handle_durable_call(listener, pending);
+                }
+            });
+            receive_all(listener, |pending| match pending.call {
+                Syscall::Wait(wait) => waits.handle(scope, listener, pending, wait),
+                Syscall::Write(write) if !write.through => {
+                    self.handle_write(listener, pending, write)
+                }
+                // The fsync thread exits once the sender is dropped.
+                _ => drop(sender.send(pending)),
+            });
+            drop(sender);
+        });
+    }
+
+    fn handle_durable_call(&self, listener: &OwnedFd, pending: PendingSyscall) {
+        match pending.call {
+            Syscall::Write(write) => self.handle_dsync_write(listener, pending, write),
+            Syscall::OpenThrough { dir, path } => {
+                self.handle_dsync_open(listener, pending, dir, path)
+            }
+            _ => self.handle_fsync(listener, pending),
+        }
+    }
+
+    /// Lets the kernel execute a write, or fails it with ENOSPC if the disk is full.
+    fn handle_write(&self, listener: &OwnedFd, pending: PendingSyscall, handle_write: WriteCall) {
+        let (full, has_lost) = {
+            let inner = self.inner();
+            (inner.faults.full, inner.durable.has_lost_data())
+        };
+        let mut rejected = false;
+        // A write whose target cannot be determined is allowed.
+        if (full || has_lost)
+            && let Ok(Some((file, range))) = self.write_target(pending, handle_write)
+        {
+            rejected = full && needs_allocation(&file, &range).unwrap_or(false);
+            if !rejected && let Ok(metadata) = file.metadata() {
+                self.inner().durable.record_write(metadata.ino(), &range);
+            }
+        }
+        let result = if rejected {
+            self.inner().failed = true;
+            seccomp::complete(listener, pending, Err(libc::ENOSPC))
+        } else {
+            seccomp::resume(listener, pending)
+        };
+        // Ignore errors: a caller that was killed needs no response.
+        let _ = result;
+    }
+
+    /// Handles a write with `RWF_DSYNC` or `RWF_SYNC`. The kernel performs both the write and the
+    /// flush.
+    fn handle_dsync_write(&self, listener: &OwnedFd, pending: PendingSyscall, write: WriteCall) {
+        let Ok(fails) = self.inject_faults(listener) else {
+            return;
+        };
+        if fails {
+            self.inner().failed = true;
+            // Ignore errors: a caller that was killed needs no response.
+            let _ = seccomp::complete(listener, pending, Err(libc::EIO));
+            return;
+        }
+        match self.write_target(pending, write) {
+            Ok(Some((file, range))) => {
+                if let Ok(metadata) = file.metadata() {
+                    let durable = &mut self.inner().durable;
+                    durable.record_write(metadata.ino(), &range);
+                    durable.record_dsync_write(metadata.ino(), range);
+                }
+            }
+            Ok(None) => {}
+            Err(error) => self.set_tracking_error(&error),
+        }
+        self.handle_write(listener, pending, write);
+    }
+
+    /// Handles an open with `O_DSYNC`. The file's entire final contents count as durable.
+    fn handle_dsync_open(
+        &self,
+        listener: &OwnedFd,
+        pending: PendingSyscall,
+        dir: RawFd,
+        path: u64,
+    ) {
+        let path = read_path(pending.thread, dir, path);
+        // Ignore errors: a caller that was killed needs no response.
+        let _ = seccomp::resume(listener, pending);
+        let Ok(path) = path else { return };
+        if !path.starts_with(&self.inner().durable.root) {
+            return;
+        }
+        for _ in 0..OPEN_POLL_ATTEMPTS {
+            if let Ok(metadata) = fs::metadata(&path) {
+                if metadata.is_file() {
+                    let durable = &mut self.inner().durable;
+                    durable.record_dsync_write(metadata.ino(), 0..u64::MAX);
+                }
+                return;
+            }
+            sleep(OPEN_POLL_INTERVAL);
+        }
+    }
+
+    fn handle_fsync(&self, listener: &OwnedFd, pending: PendingSyscall) {
+        let done = match self.perform_fsync(listener, pending) {
+            Ok(result) => seccomp::complete(listener, pending, result),
+            Err(error) if seccomp::is_pending(listener, pending) => {
+                self.set_tracking_error(&error);
+                seccomp::resume(listener, pending)
+            }
+            Err(_) => return,
+        };
+        // Ignore errors: a caller that was killed needs no response.
+        let _ = done;
+    }
+
+    fn set_tracking_error(&self, error: &io::Error) {
+        self.inner().tracking_error = Some(format!("failed to track an fsync: {error}"));
+    }
+
+    /// Performs the fsync on behalf of the caller. The inner result is returned to the caller; the
+    /// outer error means that the call could not be tracked.
+    fn perform_fsync(
+        &self,
+        listener: &OwnedFd,
+        pending: PendingSyscall,
+    ) -> io::Result<Result<(), i32>> {
+        let target = self.fsync_target(pending)?;
+        // If the call is no longer pending, its thread id may belong to another process.
+        if !seccomp::is_pending(listener, pending) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let result = if self.inject_faults(listener)? {
+            Err(io::Error::from_raw_os_error(libc::EIO))
+        } else {
+            match pending.call {
+                Syscall::SyncAll(_) => syncfs(&target.file).map_err(Into::into),
+                Syscall::Sync(_) => target.file.sync_all(),
+                _ => target.file.sync_data(),
+            }
+        };
+        let Err(error) = result else {
+            let durable = &mut self.inner().durable;
+            target
+                .captures
+                .into_iter()
+                .for_each(|seen| durable.record_fsync(seen));
+            return Ok(Ok(()));
+        };
+        {
+            let mut inner = self.inner();
+            inner.failed = true;
+            let failed = target.captures.into_iter();
+            failed.for_each(|capture| inner.durable.record_failed_fsync(capture));
+        }
+        // Ensure that any later write gets a different mtime than the lost data.
+        sleep(MTIME_GRANULARITY);
+        Ok(Err(error.raw_os_error().unwrap_or(libc::EIO)))
+    }
+
+    /// Opens the target of an fsync and captures its current state.
+    fn fsync_target(&self, pending: PendingSyscall) -> io::Result<FsyncTarget> {
+        let inner = self.inner();
+        let durable = &inner.durable;
+        let (file, path) = match pending.call {
+            Syscall::SyncAll(fd) => {
+                let root = File::open(&durable.root)?;
+                let file = match fd {
+                    Some(fd) => File::open(fd_path(pending.thread, fd))?,
+                    None => root.try_clone()?,
+                };
+                let same_device = file.metadata()?.dev() == root.metadata()?.dev();
+                let captures = if same_device {
+                    durable.capture_all()?
+                } else {
+                    Vec::new()
+                };
+                return Ok(FsyncTarget { file, captures });
+            }
+            Syscall::Sync(fd) | Syscall::DataSync(fd) => {
+                let link = fd_path(pending.thread, fd);
+                (File::open(&link)?, fs::read_link(&link)?)
+            }
+            Syscall::SyncMap(at) => {
+                let path = mapped_file(pending.thread, at)?;
+                (File::open(&path)?, path)
+            }
+            Syscall::Write(_) | Syscall::OpenThrough { .. } | Syscall::Wait(_) => {
+                return Err(io::ErrorKind::InvalidInput.into());
+            }
+        };
+        let captures = if path.starts_with(&durable.root) {
+            vec![durable.capture(&file, &path)?]
+        } else {
+            Vec::new()
+        };
+        Ok(FsyncTarget { file, captures })
+    }
+
+    /// Applies the configured fsync delay. Returns true if this fsync must fail.
+    fn inject_faults(&self, listener: &OwnedFd) -> io::Result<bool> {
+        let (slow, fails) = {
+            let mut inner = self.inner();
+            inner.fsync_count += 1;
+            let faults = inner.faults;
+            let fails =
+                faults.fail_every > 0 && inner.fsync_count.is_multiple_of(faults.fail_every);
+            (faults.slow, fails)
+        };
+        if !slow.is_zero()
+            && matches!(
+                wait(listener, PollFlags::empty(), Some(slow))?,
+                WaitOutcome::Over
+            )
+        {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(fails)
+    }
+
+    /// Returns the file and byte range of a write, or `None` if the file is outside the data
+    /// directory.
+    fn write_target(
+        &self,
+        pending: PendingSyscall,
+        write: WriteCall,
+    ) -> io::Result<Option<(File, Range<u64>)>> {
+        let link = fd_path(pending.thread, write.fd);
+        if !fs::read_link(&link)?.starts_with(&self.inner().durable.root) {
+            return Ok(None);
+        }
+        let file = File::open(&link)?;
+        let begin = match write.place {
+            WriteOffset::At(at) => at,
+            WriteOffset::Here => current_offset(&file, pending.thread, write.fd)?,
+            WriteOffset::Pointed(at) => read_u64(pending.thread, at)?,
+        };
+        let length = match write.length {
+            WriteLength::Bytes(length) => length,
+            // Each `iovec` is an 8-byte address followed by an 8-byte length.
+            WriteLength::Parts { at, count } => (0..count.min(IOVECS_MAX))
+                .map(|part| read_u64(pending.thread, at + 16 * part + 8))
+                .sum::<io::Result<u64>>()?,
+        };
+        Ok(Some((file, begin..begin.saturating_add(length))))
+    }
+}
+
+/// Returns true if a write needs space that is not yet allocated to the file.
+fn needs_allocation(file: &File, range: &Range<u64>) -> io::Result<bool> {
+    if range.is_empty() {
+        return Ok(false);
+    }
+    let metadata = file.metadata()?;
+    let (allocated, block) = (metadata.blocks() * 512, metadata.blksize().max(1));
+    let required = metadata.len().div_ceil(block) * block;
+    // Space reserved with `fallocate` looks like a hole until it is written.
+    let capacity = if allocated > required {
+        allocated
+    } else {
+        metadata.len()
+    };
+    if allocated >= required && range.end <= capacity {
+        return Ok(false);
+    }
+    // A write needs new blocks if it reaches a hole. `SEEK_HOLE` also reports the end of the file
+    // as a hole, which covers appends.
+    let begin = i64::try_from(range.start).unwrap_or(i64::MAX);
+    let hole = lseek(file, begin, Whence::SeekHole);
+    Ok(hole.map_or(true, |hole| u64::try_from(hole).unwrap_or(0) < range.end))
+}
+
+/// Returns the offset of the next write on `fd`: the file position, or the end of the file with
+/// `O_APPEND`.
+fn current_offset(file: &File, thread: u32, fd: RawFd) -> io::Result<u64> {
+    let info = fs::read_to_string(format!("/proc/{thread}/fdinfo/{fd}"))?;
+    let number = |key: &str, radix| {
+        let text = info.lines().find_map(|line| line.strip_prefix(key))?;
+        u64::from_str_radix(text.trim(), radix).ok()
+    };
+    let appends = number("flags:", 8).is_some_and(|flags| flags & libc::O_APPEND as u64 != 0);
+    if appends {
+        return Ok(file.metadata()?.len());
+    }
+    number("pos:", 10).ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+
+    #[test]
+    fn only_writes_outside_allocated_space_need_allocation() {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(b"begun", 0).unwrap();
+        file.sync_all().unwrap();
+        let needs = |range: Range<u64>| needs_allocation(&file, &range).unwrap();
+        assert!(!needs(0..5) && !needs(2..3) && !needs(7..7));
+        assert!(needs(5..13), "even a small append needs space");
+        let all = nix::fcntl::FallocateFlags::empty();
+        nix::fcntl::fallocate(&file, all, 0, 1 << 16).unwrap();
+        assert!(!needs(5..1 << 16));
+        assert!(needs(1 << 16..(1 << 16) + 1));
+        file.set_len(1 << 20).unwrap();
+        assert!(needs(1 << 17..1 << 18), "a hole");
+    }
+}

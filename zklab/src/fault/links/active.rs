@@ -1,0 +1,434 @@
+//! The set of a lab's active link faults. All changes to links go through it.
+//!
+//! Each fault is a [`FaultLayer`] that lists its effect on each link. The link state is recomputed
+//! from all layers after every change, so faults can be injected and healed in any order. Link
+//! settings (delay, loss, …) are applied first, in order of injection, and partitions after them.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+use tokio::sync::oneshot;
+use zkd::prng::Prng;
+
+use super::change::LinkChange;
+use super::partition::{ClientScope, LinkEnds, PartitionStyle};
+use super::profile::LinkProfile;
+use crate::clock::now_us;
+use crate::id::NodeId;
+use crate::net::link::LinkFaults;
+use crate::net::matrix::LinkMatrix;
+use crate::net::{ForwardState, Network};
+
+/// Effect of a fault on one link.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum LinkEffect {
+    /// Changes the link's delay, loss or other settings.
+    Set(LinkChange),
+    /// Partitions the link, in the given style.
+    Block(PartitionStyle, ClientScope),
+}
+
+impl LinkEffect {
+    fn is_block(&self) -> bool {
+        matches!(self, Self::Block(..))
+    }
+
+    fn apply(&self, link: &mut LinkFaults) {
+        match self {
+            Self::Set(change) => change.apply(link),
+            Self::Block(style, clients) => style.apply(*clients, link),
+        }
+    }
+}
+
+/// The effects of one fault on links and on outside clients.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FaultLayer {
+    /// The fault's id, such as `f1`.
+    pub id: String,
+    /// The effect on each affected link.
+    pub links: Vec<(LinkEnds, LinkEffect)>,
+    /// Port forwarding state for each node whose outside clients are affected.
+    pub clients: Vec<(NodeId, ForwardState)>,
+    /// Whether the layer currently applies. A flapping partition toggles this.
+    pub is_on: bool,
+    /// Whether the fault heals after a set time. Such a fault neither replaces another nor is
+    /// replaced.
+    pub is_passing: bool,
+}
+
+impl FaultLayer {
+    /// Creates a layer with the same effect on all these links.
+    #[must_use]
+    pub fn new(id: String, links: &[LinkEnds], effect: LinkEffect) -> Self {
+        Self {
+            id,
+            links: links.iter().map(|pair| (*pair, effect)).collect(),
+            clients: Vec::new(),
+            is_on: true,
+            is_passing: false,
+        }
+    }
+
+    /// Returns true if `other` overrides every setting of this layer.
+    fn is_replaced_by(&self, other: &Self) -> bool {
+        let covers = |(pair, effect): &(LinkEnds, LinkEffect)| {
+            other.links.iter().any(|(known, new)| match (effect, new) {
+                (LinkEffect::Set(old), LinkEffect::Set(new)) => known == pair && new.covers(old),
+                _ => false,
+            })
+        };
+        !self.is_passing && !other.is_passing && self.links.iter().all(covers)
+    }
+}
+
+/// Result of removing link faults.
+#[derive(Debug)]
+pub struct HealOutcome {
+    /// Ids of the faults that were removed completely.
+    pub gone: Vec<String>,
+    /// Ids of the partly healed faults, with their remaining links.
+    pub smaller: Vec<(String, Vec<LinkEnds>)>,
+    /// Links that are no longer blocked.
+    pub opened: Vec<LinkEnds>,
+    /// Yields the time at which the change took effect.
+    pub in_force: oneshot::Receiver<u64>,
+}
+
+/// The active link faults of a lab, from which the state of each link is computed.
+#[derive(Debug)]
+pub struct LinkFaultSet {
+    state: Mutex<LayerStack>,
+}
+
+#[derive(Debug)]
+struct LayerStack {
+    /// The link settings without any fault.
+    base: LinkMatrix,
+    layers: Vec<FaultLayer>,
+    /// Port forwarding state of the nodes whose outside clients are affected.
+    forward_states: BTreeMap<NodeId, ForwardState>,
+    prng: Prng,
+}
+
+impl LayerStack {
+    /// Computes the state of all links from the base settings and the enabled layers.
+    fn compose(&self) -> LinkMatrix {
+        let mut matrix = self.base.clone();
+        for is_block in [false, true] {
+            let layers = self.layers.iter().filter(|layer| layer.is_on);
+            let all = layers.flat_map(|layer| &layer.links);
+            for ((from, to), effect) in all.filter(|(_, effect)| effect.is_block() == is_block) {
+                effect.apply(matrix.link_mut(*from, *to));
+            }
+        }
+        matrix
+    }
+
+    /// Computes the most severe port forwarding state of each affected node.
+    fn compose_forward_states(&self) -> BTreeMap<NodeId, ForwardState> {
+        let mut gates = BTreeMap::new();
+        for layer in self.layers.iter().filter(|layer| layer.is_on) {
+            for (node, gate) in &layer.clients {
+                let worst = gates.entry(*node).or_insert(*gate);
+                *worst = (*worst).max(*gate);
+            }
+        }
+        gates
+    }
+
+    fn apply(&mut self, net: &dyn Network) -> oneshot::Receiver<u64> {
+        let composed = self.compose();
+        let gates = self.compose_forward_states();
+        let before = std::mem::replace(&mut self.forward_states, gates.clone());
+        for node in before.keys().chain(gates.keys()) {
+            net.set_gate(*node, gates.get(node).copied().unwrap_or_default());
+        }
+        if let Some(emulator) = net.links() {
+            return emulator.change(|matrix| *matrix = composed);
+        }
+        let (sender, receiver) = oneshot::channel();
+        // Cannot fail: the receiver is still in scope.
+        let _ = sender.send(now_us());
+        receiver
+    }
+}
+
+impl LinkFaultSet {
+    /// Creates an empty set over the link settings `base`. Random choices derive from `seed`.
+    #[must_use]
+    pub fn new(base: LinkMatrix, seed: u64) -> Self {
+        Self {
+            state: Mutex::new(LayerStack {
+                base,
+                layers: Vec::new(),
+                forward_states: BTreeMap::new(),
+                prng: Prng::new(seed),
+            }),
+        }
+    }
+
+    /// Adds the links of a new node, with the base settings from `profile`. The network must
+    /// already have these links.
+    pub fn add_node(&self, net: &dyn Network, node: NodeId, profile: Option<&LinkProfile>) {
+        let mut state = self.lock();
+        let slot = node.index();
+        state.base.join(slot);
+        if let Some(profile) = profile {
+            profile.apply(&mut state.base, |from, to| from == slot || to == slot);
+        }
+        // No need to wait: this takes effect before the node's server starts.
+        drop(state.apply(net));
+    }
+
+    /// Removes a node's links and outside clients from all faults. Returns the faults that were
+    /// removed or reduced as a result.
+    pub fn remove_node(&self, net: &dyn Network, node: NodeId) -> HealOutcome {
+        {
+            let mut state = self.lock();
+            for layer in &mut state.layers {
+                layer.clients.retain(|(id, _)| *id != node);
+            }
+        }
+        let slot = node.index();
+        self.remove_effects(net, |_| true, |(from, to), _| *from == slot || *to == slot)
+    }
+
+    /// Calls `draw` with the seeded random generator.
+    pub fn with_prng<T>(&self, with_prng: impl FnOnce(&mut Prng) -> T) -> T {
+        with_prng(&mut self.lock().prng)
+    }
+
+    /// Adds a fault and removes the earlier ones that it overrides completely. Returns their ids,
+    /// and a receiver for the time at which the change took effect.
+    pub fn inject(
+        &self,
+        net: &dyn Network,
+        layer: FaultLayer,
+    ) -> (Vec<String>, oneshot::Receiver<u64>) {
+        let mut state = self.lock();
+        let (replaced, kept) = std::mem::take(&mut state.layers)
+            .into_iter()
+            .partition(|old| old.is_replaced_by(&layer));
+        state.layers = kept;
+        state.layers.push(layer);
+        (ids(replaced), state.apply(net))
+    }
+
+    /// Modifies an active fault. Returns `None` if the fault is no longer active.
+    pub fn modify(
+        &self,
+        net: &dyn Network,
+        id: &str,
+        alter: impl FnOnce(&mut FaultLayer),
+    ) -> Option<oneshot::Receiver<u64>> {
+        let mut state = self.lock();
+        alter(state.layers.iter_mut().find(|layer| layer.id == id)?);
+        Some(state.apply(net))
+    }
+
+    /// Heals the faults whose ids `is_selected` accepts.
+    pub fn heal(&self, net: &dyn Network, is_selected: impl Fn(&str) -> bool) -> HealOutcome {
+        self.remove_effects(net, |layer| is_selected(&layer.id), |_, _| true)
+    }
+
+    /// Heals the selected faults on the links between the `core` nodes. They stay active on all
+    /// other links.
+    pub fn heal_core(
+        &self,
+        net: &dyn Network,
+        core: &[usize],
+        is_selected: impl Fn(&str) -> bool,
+    ) -> HealOutcome {
+        let inside = |(from, to): &LinkEnds| core.contains(from) && core.contains(to);
+        self.remove_effects(net, |layer| is_selected(&layer.id), |pair, _| inside(pair))
+    }
+
+    /// Removes all link settings from these links. Partitions stay.
+    pub fn reset(&self, net: &dyn Network, links: &[LinkEnds]) -> HealOutcome {
+        let is_set =
+            |pair: &LinkEnds, effect: &LinkEffect| links.contains(pair) && !effect.is_block();
+        self.remove_effects(net, |_| true, is_set)
+    }
+
+    /// Returns true if the fault with this id is active.
+    #[must_use]
+    pub fn contains(&self, id: &str) -> bool {
+        self.lock().layers.iter().any(|layer| layer.id == id)
+    }
+
+    /// Removes the effects that `should_remove` accepts from the layers that `is_selected` accepts.
+    fn remove_effects(
+        &self,
+        net: &dyn Network,
+        is_selected: impl Fn(&FaultLayer) -> bool,
+        should_remove: impl Fn(&LinkEnds, &LinkEffect) -> bool,
+    ) -> HealOutcome {
+        let mut state = self.lock();
+        let before = state.compose();
+        let mut reduced = Vec::new();
+        for layer in state.layers.iter_mut().filter(|layer| is_selected(layer)) {
+            let count = layer.links.len();
+            layer
+                .links
+                .retain(|(pair, effect)| !should_remove(pair, effect));
+            if layer.links.len() < count && !layer.links.is_empty() {
+                let left = layer.links.iter().map(|(pair, _)| *pair).collect();
+                reduced.push((layer.id.clone(), left));
+            }
+        }
+        let (removed, kept) = std::mem::take(&mut state.layers)
+            .into_iter()
+            .partition(|layer| layer.links.is_empty());
+        state.layers = kept;
+        let now = state.compose();
+        let opened = now
+            .pairs()
+            .filter(|(a, b)| before.link(*a, *b).is_blocked() && !now.link(*a, *b).is_blocked())
+            .collect();
+        HealOutcome {
+            gone: ids(removed),
+            smaller: reduced,
+            opened,
+            in_force: state.apply(net),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LayerStack> {
+        self.state
+            .lock()
+            .expect("the link faults mutex is not poisoned")
+    }
+}
+
+fn ids(layers: Vec<FaultLayer>) -> Vec<String> {
+    layers.into_iter().map(|layer| layer.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::Loopback;
+
+    fn delay(us: u64) -> LinkEffect {
+        LinkEffect::Set(LinkChange {
+            delay_us: Some(us),
+            ..LinkChange::default()
+        })
+    }
+
+    fn layer(id: &str, links: &[LinkEnds], effect: LinkEffect) -> FaultLayer {
+        FaultLayer::new(id.to_owned(), links, effect)
+    }
+
+    fn link(board: &LinkFaultSet, pair: LinkEnds) -> LinkFaults {
+        *board.lock().compose().link(pair.0, pair.1)
+    }
+
+    #[test]
+    fn partitions_apply_over_link_settings() {
+        let net = Loopback::claim(&[]).unwrap();
+        let board = LinkFaultSet::new(LinkMatrix::clean(3), 1);
+        let one = [(0, 1)];
+        board.inject(
+            &net,
+            layer(
+                "f1",
+                &one,
+                LinkEffect::Block(PartitionStyle::Drop, ClientScope::Between),
+            ),
+        );
+        board.inject(
+            &net,
+            layer(
+                "f2",
+                &one,
+                LinkEffect::Block(PartitionStyle::Slow, ClientScope::Between),
+            ),
+        );
+        board.inject(&net, layer("l3", &one, delay(7)));
+        let both = link(&board, (0, 1));
+        assert!(both.cut && both.delay_us > 7);
+        let healed = board.heal(&net, |id| id == "f1");
+        assert_eq!(
+            (healed.gone, healed.opened),
+            (vec!["f1".to_owned()], vec![(0, 1)])
+        );
+        assert!(!link(&board, (0, 1)).cut);
+        board.heal(&net, |id| id == "f2");
+        assert_eq!(link(&board, (0, 1)).delay_us, 7);
+        assert!(board.contains("l3") && !board.contains("f2"));
+    }
+
+    #[test]
+    fn covering_change_replaces_earlier_one() {
+        let net = Loopback::claim(&[]).unwrap();
+        let board = LinkFaultSet::new(LinkMatrix::clean(3), 1);
+        let loss = LinkEffect::Set(LinkChange {
+            loss: Some(0.5),
+            ..LinkChange::default()
+        });
+        board.inject(&net, layer("l1", &[(0, 1), (1, 0)], delay(7)));
+        board.inject(&net, layer("l2", &[(0, 1), (1, 0)], loss));
+        let (gone, _) = board.inject(&net, layer("l3", &[(0, 1)], delay(8)));
+        assert!(gone.is_empty(), "l1 still delays the reverse direction");
+        let (gone, _) = board.inject(&net, layer("l4", &[(1, 0), (0, 1), (1, 2)], delay(9)));
+        assert_eq!(gone, ["l1", "l3"]);
+        let mut temporary = layer("l5", &[(1, 0), (0, 1), (1, 2)], delay(10));
+        temporary.is_passing = true;
+        assert!(
+            board.inject(&net, temporary).0.is_empty(),
+            "a temporary fault replaces nothing"
+        );
+        board.heal(&net, |id| id == "l5");
+        assert_eq!(link(&board, (0, 1)).delay_us, 9);
+        assert_eq!(link(&board, (1, 0)).loss, 0.5);
+    }
+
+    #[test]
+    fn removing_node_removes_its_link_faults() {
+        let net = Loopback::claim(&[]).unwrap();
+        let board = LinkFaultSet::new(LinkMatrix::clean(3), 1);
+        let block = LinkEffect::Block(PartitionStyle::Drop, ClientScope::Between);
+        let mut isolated = layer("f1", &[(0, 2), (2, 0)], block);
+        isolated.clients = vec![(NodeId(3), ForwardState::Shut)];
+        board.inject(&net, isolated);
+        board.inject(&net, layer("l2", &[(0, 2), (0, 1)], delay(7)));
+        let healed = board.remove_node(&net, NodeId(3));
+        assert_eq!(healed.gone, ["f1"]);
+        assert_eq!(healed.smaller, [("l2".to_owned(), vec![(0, 1)])]);
+        assert!(board.lock().forward_states.is_empty());
+        board.add_node(&net, NodeId(4), None);
+        assert!(link(&board, (3, 0)).is_clean());
+        assert_eq!(link(&board, (0, 1)).delay_us, 7);
+    }
+
+    #[test]
+    fn core_heal_is_partial_and_reset_keeps_partitions() {
+        let net = Loopback::claim(&[]).unwrap();
+        let board = LinkFaultSet::new(LinkMatrix::clean(3), 1);
+        let all: Vec<LinkEnds> = LinkMatrix::clean(3).pairs().collect();
+        board.inject(
+            &net,
+            layer(
+                "f1",
+                &all,
+                LinkEffect::Block(PartitionStyle::Drop, ClientScope::Between),
+            ),
+        );
+        board.inject(&net, layer("l2", &[(0, 1), (1, 0)], delay(7)));
+        let healed = board.heal_core(&net, &[0, 1], |_| true);
+        assert_eq!(healed.gone, ["l2"]);
+        assert_eq!(healed.smaller.len(), 1);
+        assert_eq!(healed.smaller[0].1.len(), 4);
+        assert!(link(&board, (0, 1)).is_clean() && link(&board, (0, 2)).cut);
+        board.inject(&net, layer("l3", &all, delay(7)));
+        let healed = board.reset(&net, &[(0, 2)]);
+        assert_eq!(healed.smaller[0].0, "l3");
+        let both = link(&board, (0, 2));
+        assert!(both.cut && both.delay_us == 0);
+        let flapping = board.modify(&net, "f1", |layer| layer.is_on = false);
+        assert!(flapping.is_some() && !link(&board, (0, 2)).cut);
+        assert!(board.modify(&net, "f9", |_| ()).is_none());
+    }
+}

@@ -1,0 +1,185 @@
+//! Generates a client's next request from its random generator and the versions that it has seen.
+
+use std::collections::HashMap;
+
+use zkd::prng::Prng;
+
+use super::mix::WorkloadOp;
+use super::request::{LoadRequest, RequestPart};
+use crate::history::OpKind;
+
+/// Number of registers, which are created during setup and never deleted.
+pub(super) const REGISTERS: u64 = 16;
+/// Number of znode pairs, which are only ever written together in a multi.
+pub(super) const PAIRS: u64 = 4;
+/// Number of paths for znodes that are repeatedly created and deleted, and likewise for ephemerals.
+const SLOTS: u64 = 8;
+
+/// Number of registers that are reserved for persistent watches.
+const PERSISTENT_ONLY: u64 = 4;
+
+/// Returns the parent znode on which this client sets only persistent watches.
+fn persistent_dir(number: u32) -> &'static str {
+    ["r", "e", "s", "n"][number as usize % 4]
+}
+
+/// Request generator of one client.
+#[derive(Debug)]
+pub(super) struct OpGenerator {
+    pub(super) prng: Prng,
+    root: String,
+    /// Last version seen of each znode, for compare-and-set.
+    versions: HashMap<String, i32>,
+    /// The client's number, if it uses persistent watches.
+    persistent_client: Option<u32>,
+}
+
+impl OpGenerator {
+    pub(super) fn new(prng: Prng, root: String) -> Self {
+        Self {
+            prng,
+            root,
+            versions: HashMap::new(),
+            persistent_client: None,
+        }
+    }
+
+    /// Enables persistent watches for the client with this number.
+    pub(super) fn with_persistent_watches(mut self, number: u32) -> Self {
+        self.persistent_client = Some(number);
+        self
+    }
+
+    /// Records the version that a response returned for a znode.
+    pub(super) fn record_version(&mut self, path: String, version: i32) {
+        self.versions.insert(path, version);
+    }
+
+    fn pick_path(&mut self, dir: &str, count: u64) -> String {
+        format!("{}/{dir}/{}", self.root, self.prng.below(count))
+    }
+
+    pub(super) fn register(&mut self) -> String {
+        self.pick_path("r", REGISTERS)
+    }
+
+    /// Picks a random znode to read.
+    fn pick_readable(&mut self) -> String {
+        match self.prng.below(8) {
+            0 => self.pick_path("n", SLOTS),
+            1 => self.pick_path("e", SLOTS),
+            2 => {
+                let half = *self.prng.pick(&["a", "b"]);
+                format!("{}-{half}", self.pick_path("m", PAIRS))
+            }
+            _ => self.register(),
+        }
+    }
+
+    pub(super) fn generate(&mut self, work: WorkloadOp) -> LoadRequest {
+        match work {
+            WorkloadOp::Set if self.prng.one_in(4) => {
+                LoadRequest::new(OpKind::Set, self.pick_path("n", SLOTS))
+            }
+            WorkloadOp::Set => LoadRequest::new(OpKind::Set, self.register()),
+            WorkloadOp::Cas => {
+                let mut request = LoadRequest::new(OpKind::Set, self.register());
+                request.expected = self.versions.get(&request.path).copied().unwrap_or(0);
+                request
+            }
+            WorkloadOp::Get => LoadRequest::new(OpKind::Get, self.pick_readable()),
+            WorkloadOp::Watch => self.watch(),
+            WorkloadOp::Create => LoadRequest::new(OpKind::Create, self.pick_path("n", SLOTS)),
+            WorkloadOp::Delete => {
+                let dir = if self.prng.one_in(4) { "e" } else { "n" };
+                LoadRequest::new(OpKind::Delete, self.pick_path(dir, SLOTS))
+            }
+            // A sequential create can be verified in the final state even if its response is lost.
+            WorkloadOp::Seq | WorkloadOp::Move => {
+                let mut request = LoadRequest::new(OpKind::Create, format!("{}/s/q-", self.root));
+                request.sequential = true;
+                request
+            }
+            WorkloadOp::Ephemeral => {
+                let mut request = LoadRequest::new(OpKind::Create, self.pick_path("e", SLOTS));
+                request.ephemeral = true;
+                request
+            }
+            WorkloadOp::Multi => self.multi(),
+            WorkloadOp::Sync => LoadRequest::new(OpKind::Sync, self.root.clone()),
+        }
+    }
+
+    /// Generates a request that sets a random kind of watch.
+    ///
+    /// Apache ZooKeeper before 3.9 keeps only one kind of watch per znode and connection, so a
+    /// one-shot watch removes a persistent one (ZOOKEEPER-4466). The two kinds therefore use
+    /// different znodes: the last registers get only persistent watches, and so does one parent
+    /// znode, which depends on the client.
+    fn watch(&mut self) -> LoadRequest {
+        let own_dir = self.persistent_client.map(persistent_dir);
+        let kind = match (self.prng.below(9), own_dir) {
+            (0, Some(_)) => OpKind::Persistent,
+            (1, Some(_)) => OpKind::Recursive,
+            (0..4, _) => OpKind::Children,
+            (4..6, _) => OpKind::Exists,
+            _ => OpKind::Get,
+        };
+        let path = match kind {
+            OpKind::Persistent => {
+                let index = REGISTERS - self.prng.below(PERSISTENT_ONLY) - 1;
+                format!("{}/r/{index}", self.root)
+            }
+            OpKind::Recursive => format!("{}/{}", self.root, own_dir.unwrap_or("r")),
+            OpKind::Children => {
+                let dir = *self.prng.pick(&["n", "e"]);
+                format!("{}/{dir}", self.root)
+            }
+            OpKind::Exists => {
+                let dir = *self.prng.pick(&["n", "e"]);
+                self.pick_path(dir, SLOTS)
+            }
+            _ => self.pick_readable(),
+        };
+        let mut request = LoadRequest::new(kind, path);
+        request.watch = !self.is_persistent_only(&request) && kind.is_read();
+        request
+    }
+
+    /// Returns true if the request reads a znode that is reserved for persistent watches.
+    fn is_persistent_only(&self, request: &LoadRequest) -> bool {
+        let Some(number) = self.persistent_client else {
+            return false;
+        };
+        let inside = request.path.strip_prefix(&self.root).unwrap_or_default();
+        match request.kind {
+            OpKind::Children => inside.strip_prefix('/') == Some(persistent_dir(number)),
+            _ => inside
+                .strip_prefix("/r/")
+                .and_then(|index| index.parse::<u64>().ok())
+                .is_some_and(|index| index >= REGISTERS - PERSISTENT_ONLY),
+        }
+    }
+
+    fn multi(&mut self) -> LoadRequest {
+        let pair = self.pick_path("m", PAIRS);
+        let part = |kind, path: String, expected| RequestPart {
+            kind,
+            path,
+            expected,
+            version: -1,
+        };
+        let mut request = LoadRequest::new(OpKind::Multi, "");
+        request.parts = vec![
+            part(OpKind::Set, format!("{pair}-a"), -1),
+            part(OpKind::Set, format!("{pair}-b"), -1),
+        ];
+        if self.prng.one_in(4) {
+            // No register ever has this version, so the whole multi must fail.
+            request
+                .parts
+                .push(part(OpKind::Check, self.register(), i32::MAX));
+        }
+        request
+    }
+}

@@ -1,0 +1,539 @@
+//! Clients that write continuously and track exactly which writes were acknowledged.
+//!
+//! Each client owns an ephemeral znode and sets it to 1, 2, 3 and so on, with one write in flight.
+//! Like an application's client, it moves its session to another server as soon as the connection
+//! breaks, and does not resolve unknown outcomes.
+//!
+//! Invariants, on every node and across leader changes: the znode's version lies between the
+//! numbers of acknowledged and attempted writes, and the znode exists as long as the session does.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use zkd::client::SessionState;
+use zkd::ids::Zxid;
+
+use crate::clock::{ms, now_us};
+use crate::ensemble::Ensemble;
+use crate::event::HexZxid;
+use crate::id::NodeId;
+use crate::probe::session::{Session, SessionError};
+
+/// Session timeout, chosen to be much longer than an election.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
+/// Time to wait for a response before dropping the connection.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Delay between two writes of one client.
+const WRITE_INTERVAL: Duration = Duration::from_millis(4);
+/// Maximum time to wait for a lab event before retrying, when no server accepts a connection.
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// Maximum number of writers. More would only add load.
+const CLIENTS_MAX: usize = 5;
+
+/// Acknowledged write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AckedWrite {
+    /// Time at which the response arrived, on the monotonic clock.
+    pub at_us: u64,
+    /// Zxid of the write.
+    pub zxid: HexZxid,
+    /// Node that sent the response.
+    pub node: NodeId,
+}
+
+/// Counters of the continuous writers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriterStats {
+    /// Number of clients.
+    pub clients: u64,
+    /// Number of acknowledged writes.
+    pub acked: u64,
+    /// Number of writes with an unknown outcome.
+    pub unknown: u64,
+    /// Number of reconnects.
+    pub reconnects: u64,
+    /// Number of error responses.
+    pub errors: u64,
+    /// Number of sessions that expired although their client was running.
+    pub sessions_lost: u64,
+}
+
+impl WriterStats {
+    /// Returns the change in the counters since `earlier`.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Self {
+        Self {
+            clients: self.clients,
+            acked: self.acked - earlier.acked,
+            unknown: self.unknown - earlier.unknown,
+            reconnects: self.reconnects - earlier.reconnects,
+            errors: self.errors - earlier.errors,
+            sessions_lost: self.sessions_lost - earlier.sessions_lost,
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.clients += other.clients;
+        self.acked += other.acked;
+        self.unknown += other.unknown;
+        self.reconnects += other.reconnects;
+        self.errors += other.errors;
+        self.sessions_lost += other.sessions_lost;
+    }
+}
+
+/// Effect of a server's failure on the clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClientImpact {
+    /// Number of clients of the failed server, which lost their connection.
+    pub its_own: u64,
+    /// Number of clients of other servers that lost their connection.
+    pub others: u64,
+    /// Highest write latency among the clients that stayed connected, if any did.
+    pub longest_wait_ms: Option<f64>,
+}
+
+/// State of one writer, shared with [`Writers`].
+#[derive(Debug, Default)]
+struct WriterState {
+    stats: WriterStats,
+    /// Number of acknowledged writes to the current znode.
+    acked: i32,
+    attempted: i32,
+    /// The first acknowledgement of each epoch, in order.
+    first_acks: Vec<AckedWrite>,
+    /// Node that sent the last acknowledgement.
+    node: Option<NodeId>,
+    /// The writer must reconnect to its home node.
+    must_return_home: bool,
+    /// First node to which the connection was lost since the last `spread`.
+    lost_node: Option<NodeId>,
+    /// Highest write latency since the last `spread`.
+    longest_wait_us: u64,
+}
+
+/// The continuous writers of one experiment.
+#[derive(Debug)]
+pub struct Writers {
+    lab: Arc<Ensemble>,
+    clients: Vec<(String, Arc<Mutex<WriterState>>)>,
+    tasks: Vec<JoinHandle<Option<Session>>>,
+    stop: watch::Sender<bool>,
+    /// Counts acknowledgements, to wake up waiting tasks.
+    ack_count: watch::Sender<u64>,
+    pause: Arc<Mutex<WriteGap>>,
+}
+
+/// Tracks the longest interval in which no write of any client was acknowledged.
+#[derive(Clone, Copy, Debug, Default)]
+struct WriteGap {
+    last_us: u64,
+    longest_us: u64,
+}
+
+impl Writers {
+    /// Starts one writer for each serving node, up to 5.
+    #[must_use]
+    pub fn start(lab: &Arc<Ensemble>) -> Self {
+        let stop = watch::Sender::new(false);
+        let ack_count = watch::Sender::new(0);
+        let pause = Arc::new(Mutex::new(WriteGap::default()));
+        let mut clients = Vec::new();
+        let mut tasks = Vec::new();
+        let serving = lab.views().into_iter().filter(|(_, view)| view.serving);
+        // Use unique paths, because an earlier experiment's ephemerals remain until their sessions
+        // expire.
+        let begin_us = now_us();
+        for (home, _) in serving.take(CLIENTS_MAX) {
+            let path = format!("/zklab-client-{home}-{begin_us}");
+            let record = Arc::new(Mutex::new(WriterState::default()));
+            clients.push((path.clone(), Arc::clone(&record)));
+            let client = Writer {
+                lab: Arc::clone(lab),
+                home,
+                path,
+                record,
+                stop: stop.subscribe(),
+                ack_count: ack_count.clone(),
+                pause: Arc::clone(&pause),
+                session_state: None,
+            };
+            tasks.push(tokio::spawn(client.run()));
+        }
+        Self {
+            lab: Arc::clone(lab),
+            clients,
+            tasks,
+            stop,
+            ack_count,
+            pause,
+        }
+    }
+
+    /// Waits until every client has had a write acknowledged.
+    pub async fn wait_for_first_acks(&self, deadline: Instant) -> bool {
+        self.wait_until(deadline, |clients| {
+            clients.records().all(|record| record.stats.acked > 0)
+        })
+        .await
+    }
+
+    /// Waits until one more write is acknowledged.
+    pub async fn wait_for_next_ack(&self, deadline: Instant) {
+        let _ = tokio::time::timeout_at(deadline, self.ack_count.subscribe().changed()).await;
+    }
+
+    /// Moves every client back to its home node, so that each node has one. [`Self::impact`] counts
+    /// from then on.
+    pub async fn spread(&self, deadline: Instant) {
+        for mut record in self.records() {
+            record.must_return_home = true;
+        }
+        self.wait_until(deadline, |clients| {
+            clients
+                .records()
+                .all(|record| !record.must_return_home && record.node.is_some())
+        })
+        .await;
+        for mut record in self.records() {
+            (record.lost_node, record.longest_wait_us) = (None, 0);
+        }
+    }
+
+    /// Returns how the failure of `victim` has affected the clients.
+    #[must_use]
+    pub fn impact(&self, victim: NodeId) -> ClientImpact {
+        let mut impact = ClientImpact::default();
+        for record in self.records() {
+            match record.lost_node {
+                Some(node) if node == victim => impact.its_own += 1,
+                Some(_) => impact.others += 1,
+                None => {
+                    impact.longest_wait_ms =
+                        Some(ms(record.longest_wait_us).max(impact.longest_wait_ms.unwrap_or(0.0)))
+                }
+            }
+        }
+        impact
+    }
+
+    /// Waits for and returns the first acknowledged write of an epoch greater than `epoch`.
+    pub async fn first_ack_above(&self, epoch: i64, deadline: Instant) -> Option<AckedWrite> {
+        let find = |clients: &Self| {
+            clients
+                .records()
+                .flat_map(|record| record.first_acks.clone())
+                .filter(|ack| Zxid(ack.zxid.0).epoch().0 > epoch)
+                .min_by_key(|ack| ack.at_us)
+        };
+        self.wait_until(deadline, |clients| find(clients).is_some())
+            .await;
+        find(self)
+    }
+
+    /// Waits until every client has had a write acknowledged in an epoch above `epoch`.
+    pub async fn wait_for_all_above(&self, epoch: i64, deadline: Instant) -> bool {
+        self.wait_until(deadline, |clients| {
+            clients.records().all(|record| {
+                let newest = record.first_acks.last();
+                newest.is_some_and(|ack| Zxid(ack.zxid.0).epoch().0 > epoch)
+            })
+        })
+        .await
+    }
+
+    async fn wait_until(&self, deadline: Instant, condition: impl Fn(&Self) -> bool) -> bool {
+        let mut acks = self.ack_count.subscribe();
+        loop {
+            if condition(self) {
+                return true;
+            }
+            if tokio::time::timeout_at(deadline, acks.changed())
+                .await
+                .is_err()
+            {
+                return condition(self);
+            }
+        }
+    }
+
+    fn records(&self) -> impl Iterator<Item = std::sync::MutexGuard<'_, WriterState>> {
+        self.clients.iter().map(|(_, record)| lock(record))
+    }
+
+    /// Returns the longest interval between two acknowledged writes of any clients, in
+    /// microseconds.
+    ///
+    /// # Panics
+    /// Panics if the lock is poisoned.
+    #[must_use]
+    pub fn longest_pause_us(&self) -> u64 {
+        self.pause
+            .lock()
+            .expect("the write gap lock is not poisoned")
+            .longest_us
+    }
+
+    /// Returns the counters summed over all clients.
+    #[must_use]
+    pub fn stats(&self) -> WriterStats {
+        let mut sum = WriterStats::default();
+        for record in self.records() {
+            sum.add(&record.stats);
+        }
+        sum
+    }
+
+    /// Stops the writers, verifies every client's znode on every serving node, and closes the
+    /// sessions. Returns the counters and one line per violation.
+    pub async fn finish(mut self) -> (WriterStats, Vec<String>) {
+        self.stop.send_replace(true);
+        let lab = Arc::clone(&self.lab);
+        let clients = std::mem::take(&mut self.clients);
+        let tasks = std::mem::take(&mut self.tasks);
+        let mut sessions = Vec::new();
+        for task in tasks {
+            sessions.push(task.await.ok().flatten());
+        }
+        let mut findings = Vec::new();
+        let serving = lab.views().into_iter().filter(|(_, view)| view.serving);
+        for (node, _) in serving {
+            match verify(&clients, lab.net.client(node)).await {
+                Ok(found) => findings.extend(found.into_iter().map(|f| format!("{node}: {f}"))),
+                Err(error) => {
+                    tracing::warn!(%node, %error, "failed to read the writers' znodes for verification")
+                }
+            }
+        }
+        for session in sessions.into_iter().flatten() {
+            // If the close fails, the znode is deleted when the session expires.
+            let _ = session.close().await;
+        }
+        let mut sum = WriterStats::default();
+        for (_, record) in &clients {
+            sum.add(&lock(record).stats);
+        }
+        (sum, findings)
+    }
+}
+
+impl Drop for Writers {
+    fn drop(&mut self) {
+        // Stop the writers of an abandoned experiment.
+        self.stop.send_replace(true);
+    }
+}
+
+fn lock(record: &Mutex<WriterState>) -> std::sync::MutexGuard<'_, WriterState> {
+    record
+        .lock()
+        .expect("the writer state lock is not poisoned")
+}
+
+/// Checks the clients' znodes on one node against the acknowledged and attempted writes.
+async fn verify(
+    clients: &[(String, Arc<Mutex<WriterState>>)],
+    address: SocketAddr,
+) -> Result<Vec<String>, SessionError> {
+    let mut session = Session::open(address, SESSION_TIMEOUT, None, RESPONSE_TIMEOUT).await?;
+    session.sync("/").await?;
+    let mut findings = Vec::new();
+    for (path, record) in clients {
+        let (acked, attempted) = {
+            let record = lock(record);
+            (record.acked, record.attempted)
+        };
+        if attempted == 0 {
+            continue;
+        }
+        match session.get(path).await {
+            Ok(found) => {
+                let version = found.stat.version;
+                if version < acked {
+                    findings.push(format!(
+                        "{path} has version {version}, but {acked} writes were acknowledged"
+                    ));
+                } else if version > attempted {
+                    findings.push(format!(
+                        "{path} has version {version}, but only {attempted} writes were tried"
+                    ));
+                }
+            }
+            Err(SessionError::Refused(code)) => findings.push(format!(
+                "{path} is missing (error {code}) although its session is alive"
+            )),
+            Err(error) => return Err(error),
+        }
+    }
+    // The session has no ephemerals, so it can simply expire if the close fails.
+    let _ = session.close().await;
+    Ok(findings)
+}
+
+/// One continuous writer.
+#[derive(Debug)]
+struct Writer {
+    lab: Arc<Ensemble>,
+    /// Node to which the writer prefers to connect.
+    home: NodeId,
+    path: String,
+    record: Arc<Mutex<WriterState>>,
+    stop: watch::Receiver<bool>,
+    ack_count: watch::Sender<u64>,
+    pause: Arc<Mutex<WriteGap>>,
+    session_state: Option<SessionState>,
+}
+
+impl Writer {
+    /// Writes until stopped. Returns the session if the writer is connected at that point.
+    async fn run(mut self) -> Option<Session> {
+        lock(&self.record).stats.clients = 1;
+        let mut connected = false;
+        while !*self.stop.borrow() {
+            let Some((node, mut session)) = self.connect().await else {
+                continue;
+            };
+            if std::mem::replace(&mut connected, true) {
+                lock(&self.record).stats.reconnects += 1;
+            }
+            let error = self.write(node, &mut session).await;
+            self.session_state = Some(session.session_state());
+            if error.is_some() {
+                lock(&self.record).lost_node.get_or_insert(node);
+            }
+            match error {
+                None if *self.stop.borrow() => return Some(session),
+                None => connected = false,
+                Some(SessionError::Expired) => self.on_session_expired(),
+                Some(SessionError::Refused(_) | SessionError::Garbled(_)) => {
+                    lock(&self.record).stats.errors += 1;
+                }
+                Some(SessionError::Broken(_) | SessionError::Silent) => {}
+            }
+        }
+        None
+    }
+
+    /// Sets the znode repeatedly. Returns the error that ended the connection, or `None` if the
+    /// writer must stop or return to its home node.
+    async fn write(&mut self, node: NodeId, session: &mut Session) -> Option<SessionError> {
+        if lock(&self.record).attempted == 0 && lock(&self.record).stats.acked == 0 {
+            match session.create_ephemeral(&self.path, b"0").await {
+                Ok(zxid) => self.record_ack(node, zxid, false),
+                Err(SessionError::Refused(code)) if code == NODE_EXISTS => {}
+                Err(error) => return Some(error),
+            }
+        }
+        while !*self.stop.borrow() {
+            let value = {
+                let mut record = lock(&self.record);
+                if std::mem::take(&mut record.must_return_home)
+                    && node != self.home
+                    && self.lab.view(self.home).serving
+                {
+                    record.node = None;
+                    return None;
+                }
+                record.attempted += 1;
+                record.attempted
+            };
+            let begin_us = now_us();
+            match session.set(&self.path, value.to_string().as_bytes()).await {
+                Ok((zxid, _)) => {
+                    let mut record = lock(&self.record);
+                    record.longest_wait_us = record.longest_wait_us.max(now_us() - begin_us);
+                    drop(record);
+                    self.record_ack(node, zxid, true);
+                }
+                Err(error) => {
+                    lock(&self.record).stats.unknown += 1;
+                    return Some(error);
+                }
+            }
+            tokio::time::sleep(WRITE_INTERVAL).await;
+        }
+        None
+    }
+
+    fn record_ack(&self, node: NodeId, zxid: Zxid, is_set_data: bool) {
+        let ack = AckedWrite {
+            at_us: now_us(),
+            zxid: HexZxid(zxid.0),
+            node,
+        };
+        let mut record = lock(&self.record);
+        record.stats.acked += 1;
+        record.node = Some(node);
+        record.acked += i32::from(is_set_data);
+        let newest = record.first_acks.last().map(|ack| Zxid(ack.zxid.0).epoch());
+        if newest != Some(zxid.epoch()) {
+            record.first_acks.push(ack);
+        }
+        drop(record);
+        let mut pause = self
+            .pause
+            .lock()
+            .expect("the write gap lock is not poisoned");
+        if pause.last_us > 0 {
+            let length_us = ack.at_us.saturating_sub(pause.last_us);
+            pause.longest_us = pause.longest_us.max(length_us);
+        }
+        pause.last_us = ack.at_us;
+        drop(pause);
+        self.ack_count.send_modify(|count| *count += 1);
+    }
+
+    /// Resets the counts after the session has expired, which deleted the znode.
+    fn on_session_expired(&mut self) {
+        self.session_state = None;
+        let mut record = lock(&self.record);
+        record.stats.sessions_lost += 1;
+        record.acked = 0;
+        record.attempted = 0;
+        record.stats.acked = 0;
+    }
+
+    /// Connects to a serving node, preferably the home node. If none accepts, waits briefly for a
+    /// lab event and returns `None`.
+    async fn connect(&mut self) -> Option<(NodeId, Session)> {
+        let mut events = self.lab.journal.subscribe();
+        for node in self.candidates() {
+            let address = self.lab.net.client(node);
+            let opened = Session::open(
+                address,
+                SESSION_TIMEOUT,
+                self.session_state.as_ref(),
+                RESPONSE_TIMEOUT,
+            )
+            .await;
+            match opened {
+                Ok(session) => return Some((node, session)),
+                Err(SessionError::Expired) => self.on_session_expired(),
+                Err(_) => {}
+            }
+        }
+        // The caller retries whether or not an event arrives.
+        let _ = tokio::time::timeout(RETRY_INTERVAL, events.changed()).await;
+        None
+    }
+
+    fn candidates(&self) -> Vec<NodeId> {
+        let mut serving: Vec<NodeId> = self
+            .lab
+            .views()
+            .into_iter()
+            .filter(|(_, view)| view.serving)
+            .map(|(id, _)| id)
+            .collect();
+        serving.sort_by_key(|id| *id != self.home);
+        serving
+    }
+}
+
+/// `KeeperException.NodeExists`.
+const NODE_EXISTS: i32 = -110;

@@ -1,0 +1,127 @@
+//! Decodes the election port: the initiator's handshake (`InitialMessage`), then framed
+//! notifications. See Apache ZooKeeper's `QuorumCnxManager` and `FastLeaderElection`.
+
+use super::scan::{MessageHeader, ScanError, ScanItem, ScanStep, int, long};
+use super::{Ballot, MessageType, ObservationKind, VoteState};
+
+/// Maximum frame length that Apache ZooKeeper accepts.
+const FRAME_MAX: i32 = 524_288;
+/// Maximum length of the address in the handshake.
+const ADDRESS_MAX: i32 = 2048;
+/// Length of a notification up to its configuration.
+const VOTE_BYTES: usize = 44;
+/// Length of the shortest notification, that of version 3.4.
+const VOTE_BYTES_MIN: i32 = 28;
+
+/// Parser state for the election port: what the next bytes are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ElectionState {
+    /// The protocol version, or just the sid in the legacy handshake.
+    Handshake,
+    /// The sid and the length of the address.
+    Address,
+    /// The end of the handshake, after the address has been skipped.
+    HandshakeEnd,
+    /// The length of a frame.
+    Frame,
+    /// A notification, in a frame of this length.
+    Vote(u32),
+    /// The end of the frame, after its remainder has been skipped.
+    FrameEnd(Option<Ballot>),
+}
+
+impl ElectionState {
+    pub(super) fn initial(is_initiator: bool) -> Self {
+        if is_initiator {
+            Self::Handshake
+        } else {
+            Self::Frame
+        }
+    }
+
+    pub(super) fn bytes_needed(self) -> usize {
+        match self {
+            Self::Handshake => 8,
+            _ => 4,
+        }
+    }
+
+    pub(super) fn awaits_header(self) -> bool {
+        matches!(self, Self::Frame | Self::Vote(_))
+    }
+
+    pub(super) fn on_bytes(&mut self, bytes: &[u8]) -> Result<ScanStep, ScanError> {
+        match *self {
+            Self::Handshake if long(bytes, 0) >= 0 => Ok(self.on_end(None)),
+            Self::Handshake => {
+                *self = Self::Address;
+                Ok(ScanStep::skip_and_want(0, 12))
+            }
+            Self::Address => match int(bytes, 8) {
+                length @ 1..=ADDRESS_MAX => {
+                    *self = Self::HandshakeEnd;
+                    Ok(ScanStep::skip_and_want(length.unsigned_abs().into(), 0))
+                }
+                _ => Err("invalid address length in an election handshake"),
+            },
+            Self::HandshakeEnd => Ok(self.on_end(None)),
+            Self::Frame => match int(bytes, 0) {
+                length @ VOTE_BYTES_MIN..=FRAME_MAX => {
+                    let length = length.unsigned_abs();
+                    *self = Self::Vote(length);
+                    Ok(ScanStep::skip_and_want(
+                        0,
+                        (length as usize).min(VOTE_BYTES),
+                    ))
+                }
+                _ => Err("invalid election notification length"),
+            },
+            Self::Vote(length) => {
+                let ballot = parse_ballot(bytes)?;
+                *self = Self::FrameEnd(Some(ballot));
+                Ok(ScanStep {
+                    item: ScanItem::Header(MessageHeader {
+                        message_type: MessageType::Vote,
+                        zxid: ballot.zxid,
+                    }),
+                    skip: u64::from(length) - bytes.len() as u64,
+                    want: 0,
+                })
+            }
+            Self::FrameEnd(ballot) => Ok(self.on_end(ballot)),
+        }
+    }
+
+    fn on_end(&mut self, ballot: Option<Ballot>) -> ScanStep {
+        *self = Self::Frame;
+        ScanStep {
+            item: ScanItem::End(ballot.map(ObservationKind::Vote)),
+            skip: 0,
+            want: 4,
+        }
+    }
+}
+
+/// Parses a notification up to its configuration. The shortest form has no epoch, so that of the
+/// zxid is used.
+fn parse_ballot(bytes: &[u8]) -> Result<Ballot, ScanError> {
+    let state = match int(bytes, 0) {
+        0 => VoteState::Looking,
+        1 => VoteState::Following,
+        2 => VoteState::Leading,
+        3 => VoteState::Observing,
+        _ => return Err("unknown state in an election notification"),
+    };
+    let zxid = long(bytes, 12);
+    Ok(Ballot {
+        claim: state,
+        leader: long(bytes, 4),
+        zxid,
+        round: long(bytes, 20),
+        epoch: if bytes.len() >= 36 {
+            long(bytes, 28)
+        } else {
+            zxid >> 32
+        },
+    })
+}

@@ -1,0 +1,268 @@
+//! Network backend with a namespace per node, addresses 127.77.LAB.NODE, and links that support
+//! faults.
+//!
+//! These are loopback addresses, and the host forwards the same ones on its own loopback interface.
+//! An address therefore identifies the same node inside the lab, outside it, and in
+//! `/zookeeper/config`, which some clients follow. No packet to it can leave the host.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
+use serde::{Deserialize, Serialize};
+use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
+
+use super::emulator::Emulator;
+use super::loopback::claim_name;
+use super::matrix::{FIRST_NON_NODE, HOST_CLIENTS};
+use super::namespace::NamespaceWorker;
+use super::port_forward::{PortForwarder, tcp_socket};
+use super::socket_destroy::destroy_connections;
+use super::{ForwardState, NetKind, Network, PendingDial};
+use crate::error::LabError;
+use crate::id::NodeId;
+
+/// First two octets of node addresses.
+pub(super) const NODE_PREFIX: [u8; 2] = [127, 77];
+/// First two octets of the addresses of applications and clients.
+pub(super) const NON_NODE_PREFIX: [u8; 2] = [127, 76];
+
+/// Paths of a node's namespaces, which any process of the same user can open while the lab runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamespacePaths {
+    /// User namespace that owns the other namespaces, or `None` if root created the lab.
+    pub user: Option<PathBuf>,
+    /// Network namespace of the node.
+    pub net: PathBuf,
+    /// PID namespace of the lab. Processes in it are killed when the lab stops.
+    pub pid: PathBuf,
+}
+
+/// Network of nodes in separate namespaces, connected by an [`Emulator`].
+#[derive(Debug)]
+pub struct NamespacedNetwork {
+    kind: NetKind,
+    nodes: Vec<NodeId>,
+    port_forwarder: Option<PortForwarder>,
+    emulator: Emulator,
+    namespaces: Arc<NamespaceWorker>,
+    runtime: Option<Handle>,
+    /// Third octet of this lab's addresses.
+    subnet: SubnetClaim,
+}
+
+/// Reservation of a lab number, the third octet of its addresses. It is unique on the host until
+/// dropped.
+#[derive(Debug)]
+struct SubnetClaim {
+    number: u8,
+    _claim: UnixListener,
+}
+
+impl SubnetClaim {
+    fn claim() -> Result<Self, LabError> {
+        for number in 1..=254 {
+            if let Some(claim) = claim_name(&format!("zklab-net-127.77.{number}"))? {
+                return Ok(Self {
+                    number,
+                    _claim: claim,
+                });
+            }
+        }
+        Err(
+            LabError::environment("all 254 networks 127.77.N.0 are in use by labs")
+                .hint("stop some with `zklab down`; `zklab ls` lists them"),
+        )
+    }
+
+    /// Returns the address of an endpoint.
+    fn address(&self, endpoint: usize) -> Ipv4Addr {
+        let ([a, b], index) = match endpoint.checked_sub(FIRST_NON_NODE) {
+            None => (NODE_PREFIX, endpoint),
+            Some(offset) => (NON_NODE_PREFIX, offset),
+        };
+        let last = u8::try_from(index + 1).expect("a subnet has at most 254 endpoints");
+        Ipv4Addr::new(a, b, self.number, last)
+    }
+}
+
+impl NamespacedNetwork {
+    /// Creates the namespaces, with fault-free links between them. No ports are forwarded yet.
+    ///
+    /// # Errors
+    /// Fails, with a hint, if the host does not allow it.
+    ///
+    /// # Panics
+    /// Panics if `kind` has no namespaces, or the nodes are not n1, n2 and so on.
+    pub fn create(kind: NetKind, nodes: &[NodeId], seed: u64) -> Result<Self, LabError> {
+        assert!(
+            kind.has_namespaces(),
+            "{kind} is not an emulated network type"
+        );
+        let is_in_order = |(index, node): (usize, &NodeId)| node.index() == index;
+        assert!(
+            nodes.iter().enumerate().all(is_in_order),
+            "nodes must be numbered n1, n2, …"
+        );
+        let subnet = SubnetClaim::claim()?;
+        let addresses = nodes.iter().map(|node| subnet.address(node.index()));
+        let addresses: Vec<Ipv4Addr> = addresses.collect();
+        let (namespaces, devices) = NamespaceWorker::start(kind, addresses.clone())?;
+        Ok(Self {
+            kind,
+            nodes: nodes.to_vec(),
+            port_forwarder: None,
+            emulator: Emulator::start(devices, &addresses, seed)?,
+            namespaces: Arc::new(namespaces),
+            runtime: Handle::try_current().ok(),
+            subnet,
+        })
+    }
+
+    /// Makes the nodes reachable from the host, at their own addresses and on consecutive ports of
+    /// 127.0.0.1. These start at `base_port`, or at the first free range. Must be called inside a
+    /// tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if a port is in use.
+    pub fn forward_ports(&mut self, base_port: Option<u16>) -> Result<(), LabError> {
+        let addresses: Vec<Ipv4Addr> = self
+            .nodes
+            .iter()
+            .map(|node| self.subnet.address(node.index()))
+            .collect();
+        self.admit(HOST_CLIENTS)?;
+        self.port_forwarder = Some(PortForwarder::start(
+            base_port,
+            &addresses,
+            &self.namespaces,
+        )?);
+        Ok(())
+    }
+
+    /// Creates a socket in the network namespace of `node`.
+    ///
+    /// # Errors
+    /// Fails if the namespace cannot be entered or the socket cannot be created.
+    pub fn socket(&self, node: NodeId, kind: SockType) -> io::Result<OwnedFd> {
+        self.namespaces.run_in(node.index(), move || {
+            let flags = SockFlag::SOCK_CLOEXEC;
+            Ok(socket(AddressFamily::Inet, kind, flags, None)?)
+        })
+    }
+}
+
+impl Network for NamespacedNetwork {
+    fn kind(&self) -> NetKind {
+        self.kind
+    }
+
+    fn address(&self, node: NodeId) -> Ipv4Addr {
+        self.subnet.address(node.index())
+    }
+
+    fn client_port(&self) -> u16 {
+        let forwarder = self.port_forwarder.as_ref();
+        forwarder.map_or(super::CLIENT_PORT, PortForwarder::client_port)
+    }
+
+    fn client(&self, node: NodeId) -> SocketAddr {
+        let requested = self
+            .port_forwarder
+            .as_ref()
+            .and_then(|all| all.requested_address(node.index()));
+        requested.unwrap_or_else(|| (self.address(node), self.client_port()).into())
+    }
+
+    fn way(&self, node: NodeId) -> io::Result<PendingDial> {
+        let socket = tcp_socket(&self.namespaces, node.index())?;
+        let to = (self.address(node), self.client_port()).into();
+        Ok(PendingDial { socket, to })
+    }
+
+    fn spawn(&self, endpoint: usize, mut command: Command) -> io::Result<Child> {
+        let runtime = self
+            .runtime
+            .clone()
+            .ok_or_else(|| io::Error::other("cannot start a process outside an async runtime"))?;
+        self.namespaces.run_in(endpoint, move || {
+            let _inside = runtime.enter();
+            command.spawn()
+        })
+    }
+
+    fn ends_processes(&self) -> bool {
+        true
+    }
+
+    fn links(&self) -> Option<&Emulator> {
+        Some(&self.emulator)
+    }
+
+    fn join(&self, node: NodeId) -> Result<(), LabError> {
+        let (endpoint, address) = (node.index(), self.address(node));
+        // Bind the ports first, because that is the step most likely to fail.
+        let forwarder = self.port_forwarder.as_ref();
+        let listener = forwarder
+            .map(|known| known.bind_node(endpoint, address))
+            .transpose()?;
+        let device = self.namespaces.join(endpoint, address)?;
+        if let (Some(forwarder), Some(listener)) = (forwarder, listener)
+            && let Err(failure) = forwarder.join(endpoint, listener, address)
+        {
+            self.namespaces.leave(endpoint);
+            return Err(failure);
+        }
+        // No need to wait: the change takes effect before the node's server starts.
+        drop(self.emulator.join(endpoint, device, address));
+        Ok(())
+    }
+
+    fn leave(&self, node: NodeId) {
+        if let Some(forwarder) = &self.port_forwarder {
+            forwarder.leave(node.index());
+        }
+        drop(self.emulator.leave(node.index()));
+        self.namespaces.leave(node.index());
+    }
+
+    fn admit(&self, endpoint: usize) -> Result<(), LabError> {
+        let address = self.subnet.address(endpoint);
+        let device = self.namespaces.join(endpoint, address)?;
+        // No need to wait: the change takes effect before the endpoint sends anything.
+        drop(self.emulator.join(endpoint, device, address));
+        Ok(())
+    }
+
+    fn guest(&self, endpoint: usize) -> Option<Ipv4Addr> {
+        Some(self.subnet.address(endpoint))
+    }
+
+    fn set_gate(&self, node: NodeId, state: ForwardState) {
+        if let Some(forwarder) = &self.port_forwarder {
+            forwarder.set_state(node.index(), state);
+        }
+    }
+
+    fn forget(&self, node: NodeId) -> io::Result<()> {
+        self.namespaces.run_in(node.index(), destroy_connections)
+    }
+
+    fn door(&self, endpoint: usize) -> Option<NamespacePaths> {
+        let own_pid = std::process::id();
+        let netns = self.namespaces.netns_fd(endpoint)?;
+        let init = self.namespaces.init_pid();
+        // A privileged supervisor creates no user namespace.
+        let is_rootless = super::is_in_own_user_namespace();
+        Some(NamespacePaths {
+            user: is_rootless.then(|| format!("/proc/{own_pid}/ns/user").into()),
+            net: format!("/proc/{own_pid}/fd/{netns}").into(),
+            pid: format!("/proc/{init}/ns/pid").into(),
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! Checks readiness by opening a session. Creating a session is a write, so it succeeds only if a
+//! quorum acknowledges it.
+//!
+//! A server's own report can be stale: a partitioned leader and its followers keep their roles
+//! until `syncLimit` ticks have passed without contact.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::session::Session;
+
+/// Requested session timeout. It is short, so that an abandoned probe session expires soon.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time to wait for a server before also trying the next one.
+const NEXT_SERVER_DELAY: Duration = Duration::from_millis(200);
+
+/// Returns true if the server creates a session within the timeout.
+pub async fn accepts_session(address: SocketAddr, time_limit: Duration) -> bool {
+    match Session::open(address, SESSION_TIMEOUT, None, time_limit).await {
+        Ok(session) => {
+            // The session was created, so a failure to close it does not matter.
+            let _ = session.close().await;
+            true
+        }
+        Err(_) => false,
+    }
+}
+
+/// Returns the first server that creates a session. Attempts are staggered, so a healthy ensemble
+/// gets only one session.
+pub async fn first_to_serve(servers: &[SocketAddr], time_limit: Duration) -> Option<SocketAddr> {
+    let mut waiting = servers.iter().copied();
+    let mut attempts = JoinSet::new();
+    loop {
+        match waiting.next() {
+            Some(server) => {
+                attempts.spawn(async move {
+                    accepts_session(server, time_limit).await.then_some(server)
+                });
+            }
+            None if attempts.is_empty() => return None,
+            None => {}
+        }
+        if let Ok(Some(Ok(Some(server)))) = timeout(NEXT_SERVER_DELAY, attempts.join_next()).await {
+            return Some(server);
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Compares several runs, such as one scenario on different servers, or before and after a change.
+
+use super::{end, format_duration, timeline};
+use crate::analysis::elections::ElectionOutcome;
+use crate::analysis::rule_text;
+use crate::analysis::timeline::RunTimeline;
+use crate::report::markup::Markup;
+use crate::report::page::{self, Table};
+use crate::report::terminal::history::format_count;
+use crate::scenario::LoadRecord;
+use crate::scenario::artifacts::read::{RunData, RunOutcome};
+
+/// One row of a comparison: a property and its value in each run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ComparisonRow {
+    /// Stable key of the row, for scripts.
+    pub key: String,
+    /// Display name of the row.
+    pub title: String,
+    /// The value in each run.
+    pub cells: Vec<String>,
+}
+
+/// Returns a title for each run: its server and seed, and its directory if those are not unique.
+#[must_use]
+pub(in crate::report::run) fn titles(runs: &[RunData]) -> Vec<String> {
+    let title = |folder: &RunData| {
+        let run = &folder.run;
+        let parts = [run.server.as_str(), run.seed.as_str()].into_iter();
+        let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
+        parts.join(" · ")
+    };
+    let names: Vec<String> = runs.iter().map(title).collect();
+    let is_unique = |name: &String| names.iter().filter(|other| *other == name).count() == 1;
+    let all = runs.iter().zip(&names);
+    all.map(|(folder, name)| match folder.dir.file_name() {
+        Some(dir) if !is_unique(name) => format!("{name} ({})", dir.to_string_lossy()),
+        _ => name.clone(),
+    })
+    .collect()
+}
+
+/// Builds the rows of the comparison.
+#[must_use]
+pub(in crate::report::run) fn rows(
+    runs: &[RunData],
+    timelines: &[RunTimeline],
+) -> Vec<ComparisonRow> {
+    let mut rows: Vec<ComparisonRow> = Vec::new();
+    let mut row = |what: &str, of: &dyn Fn(&RunData, &RunTimeline) -> String| {
+        let cells = runs.iter().zip(timelines);
+        let (key, title) = what.split_once('=').unwrap_or((what, what));
+        rows.push(ComparisonRow {
+            key: key.to_owned(),
+            title: title.to_owned(),
+            cells: cells.map(|(folder, story)| of(folder, story)).collect(),
+        });
+    };
+    row("scenario", &|folder, _| folder.run.name.clone());
+    row("verdict", &|folder, _| {
+        let run = &folder.run;
+        match run.outcome {
+            RunOutcome::Bug => format!("{}: {}", run.title(), run.rule),
+            _ => run.title().to_owned(),
+        }
+    });
+    if runs
+        .iter()
+        .any(|folder| folder.run.outcome != RunOutcome::Pass)
+    {
+        row("what happened=reason", &|folder, _| {
+            rule_text::headline(&folder.run)
+        });
+    }
+    row("operations", &|folder, _| {
+        of_load(folder, |load| format_count(load.ops))
+    });
+    row("never answered=no response", &|folder, _| {
+        of_load(folder, |load| format_count(load.unknown))
+    });
+    row("median latency", &|folder, _| {
+        of_load(folder, |load| format!("{:.1} ms", load.p50_ms))
+    });
+    row("99th percentile=p99 latency", &|folder, _| {
+        of_load(folder, |load| format!("{:.1} ms", load.p99_ms))
+    });
+    // The part before `=` is the key that scripts rely on, and the rest is the title.
+    row(
+        "longest time without a write=longest write pause",
+        &|folder, _| {
+            of_load(folder, |load| {
+                format_duration((load.longest_gap_ms * 1e3) as u64)
+            })
+        },
+    );
+    row("elections with a new leader", &|_, story| {
+        election_times(story).len().to_string()
+    });
+    row(
+        "time to a leader, median=median election time",
+        &|_, story| quantile(election_times(story), 50),
+    );
+    row(
+        "time to a leader, longest=longest election time",
+        &|_, story| quantile(election_times(story), 100),
+    );
+    row("epochs", &|_, story| story.epochs.len().to_string());
+    row(
+        "machine stood still, longest=longest host stall",
+        &|folder, _| format!("{:.0} ms", folder.run.host_stall_max_ms),
+    );
+    add_check_rows(runs, &mut rows);
+    rows
+}
+
+/// Removes duplicates, keeping the first occurrence of each name.
+fn unique<'f>(names: impl Iterator<Item = &'f String>) -> Vec<&'f str> {
+    let mut found: Vec<&str> = Vec::new();
+    for name in names {
+        if !found.contains(&name.as_str()) {
+            found.push(name);
+        }
+    }
+    found
+}
+
+/// Appends a row for every expectation and check that any of the runs has.
+fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
+    let mut row = |key: String, title: String, of: &dyn Fn(&RunData) -> Option<String>| {
+        let cells = runs.iter().map(of);
+        rows.push(ComparisonRow {
+            key,
+            title,
+            cells: cells
+                .map(|cell| cell.unwrap_or_else(|| "–".to_owned()))
+                .collect(),
+        });
+    };
+    let expects = runs.iter().flat_map(|folder| &folder.run.expects);
+    for what in unique(expects.map(|expect| &expect.what)) {
+        let name = format!("expected: {}", rule_text::expectation(what));
+        row(name.clone(), name, &|folder| {
+            let mut expects = folder.run.expects.iter();
+            let expect = expects.find(|expect| expect.what == what)?;
+            let mark = if expect.ok { "" } else { " (NOT MET)" };
+            let got = rule_text::format_amount(&expect.got);
+            Some(format!(
+                "{got}, {}{mark}",
+                rule_text::format_amount(&expect.wanted)
+            ))
+        });
+    }
+    let checks = runs.iter().flat_map(|folder| &folder.run.checks);
+    for rule in unique(checks.map(|check| &check.rule)) {
+        let title = format!("guarantee: {}", rule_text::rule_title(rule));
+        row(format!("check: {rule}"), title, &|folder| {
+            let check = folder.run.checks.iter().find(|check| check.rule == rule)?;
+            Some(format!(
+                "{} ({} cases)",
+                check.verdict,
+                format_count(check.count)
+            ))
+        });
+    }
+}
+
+fn of_load(folder: &RunData, of: impl Fn(&LoadRecord) -> String) -> String {
+    folder.run.load.as_ref().map_or("–".to_owned(), of)
+}
+
+/// Returns the sorted durations of the elections that produced a leader, except the initial one.
+fn election_times(timeline: &RunTimeline) -> Vec<u64> {
+    let mut times: Vec<u64> = timeline
+        .elections
+        .iter()
+        .filter_map(|election| match election.end {
+            ElectionOutcome::Won { at_us, .. } => Some(at_us.saturating_sub(election.from_us)),
+            _ => None,
+        })
+        .skip(1)
+        .collect();
+    times.sort_unstable();
+    times
+}
+
+fn quantile(times: Vec<u64>, percent: usize) -> String {
+    let rank = (times.len() * percent).div_ceil(100);
+    let time = times.get(rank.saturating_sub(1));
+    time.map_or("–".to_owned(), |us| format_duration(*us))
+}
+
+/// Renders the HTML comparison of several runs.
+#[must_use]
+pub fn compare(runs: &[RunData]) -> String {
+    let timelines: Vec<RunTimeline> = runs.iter().map(RunTimeline::of).collect();
+    let titles = titles(runs);
+    let mut page = Markup::default();
+    let names = unique(runs.iter().map(|folder| &folder.run.name)).join(", ");
+    page::begin(&mut page, &format!("{names}: {}", titles.join(" and ")), "");
+    page.open("header", &[]);
+    page.element("h1", &[], format!("{names}, side by side"));
+    page.open("ul", &[("class", &"verdicts")]);
+    for (folder, title) in runs.iter().zip(&titles) {
+        let run = &folder.run;
+        let class = format!("verdict {}", run.outcome.as_str());
+        page.open("li", &[]).element("b", &[], title).text(" ");
+        page.open("span", &[("class", &class)]);
+        page.element("strong", &[], run.title());
+        page.text(rule_text::headline(run))
+            .close("span")
+            .close("li");
+    }
+    page.close("ul").close("header");
+    page.open("section", &[("id", &"timeline")]);
+    page.element("h2", &[], "Timeline");
+    timeline::draw_stacked(&mut page, &titles, runs, &timelines);
+    page.close("section");
+    page.open("section", &[("id", &"differences")]);
+    page.element("h2", &[], "Differences");
+    let heads = std::iter::once("").chain(titles.iter().map(String::as_str));
+    let mut table = Table::begin(&mut page, "compare", heads);
+    for row in rows(runs, &timelines) {
+        let differs = row.cells.iter().any(|cell| *cell != row.cells[0]);
+        table.row(if differs { "" } else { "same" }).head(row.title);
+        for cell in row.cells {
+            let is_bad = cell.contains("NOT MET")
+                || cell.starts_with("fail")
+                || cell.starts_with(RunOutcome::Bug.title());
+            table.cell(if is_bad { "fail" } else { "" }, cell);
+        }
+    }
+    table.end();
+    page.close("section");
+    end(&mut page);
+    page.finish()
+}

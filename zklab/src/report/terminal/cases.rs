@@ -1,0 +1,171 @@
+//! Terminal output for scenario runs: one result per case, and a summary.
+
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::report::run::{self, LoadSeries, RunData, WitnessEntry};
+use crate::report::{Printer, format_ms};
+use crate::scenario::artifacts::record::Summary;
+use crate::scenario::{Plan, RunRecord, Verdict};
+
+/// Maximum number of faults listed for a failed case. The run directory has all of them.
+const FAULTS_SHOWN_MAX: usize = 6;
+
+/// Prints the result of a case.
+pub fn case(out: &Printer, record: &RunRecord) {
+    let broken = || record.checks.iter().filter(|check| check.verdict == "fail");
+    let ids = broken().flat_map(|check| check.witness.iter().filter_map(|line| line.get("id")));
+    let witness: Vec<_> = ids.collect();
+    let proof: Vec<String> = broken()
+        .take(1)
+        .flat_map(|check| &check.witness)
+        .map(|line| WitnessEntry::of(line, record.lab_start_us, &LoadSeries::default()).line())
+        .collect();
+    let cause = (record.verdict == Verdict::Bug)
+        .then(|| run::cause(Path::new(&record.folder)))
+        .flatten();
+    out.json(&json!({
+        "v": 1,
+        "kind": "case",
+        "name": record.name,
+        "file": record.file,
+        "seed": record.seed,
+        "server": record.server,
+        "verdict": record.verdict,
+        "exit": record.exit,
+        "rule": record.rule,
+        "message": record.message,
+        "cause": cause,
+        "witness": witness,
+        "proof": proof,
+        "faults": record.faults,
+        "ops": record.load.ops,
+        "worst_gap_ms": record.load.longest_gap_ms,
+        "host_stall_max_ms": record.host_stall_max_ms,
+        "ms": record.ms,
+        "folder": record.folder,
+        "repro": record.repro,
+    }));
+    let paint = out.paint;
+    let mut label = record.label();
+    if record.server_word != "zkd" {
+        label = format!("{label} on {}", record.server);
+    }
+    match record.verdict {
+        Verdict::Pass => out.line(&format!(
+            "  {} {label}  {}  {} {}, {} ops, longest write pause {}",
+            paint.green("PASS"),
+            format_ms(record.ms),
+            record.faults,
+            if record.faults == 1 {
+                "fault"
+            } else {
+                "faults"
+            },
+            record.load.ops,
+            format_ms(record.load.longest_gap_ms),
+        )),
+        Verdict::Inconclusive => out.line(&format!(
+            "  {} {label}  {}",
+            paint.yellow("SKIP"),
+            record.message
+        )),
+        _ => failed(out, record, &label, cause.as_deref(), &proof),
+    }
+}
+
+/// Prints a failed case: the reason, the evidence, the injected faults and the run directory.
+fn failed(out: &Printer, record: &RunRecord, label: &str, cause: Option<&str>, proof: &[String]) {
+    let why = match record.verdict {
+        Verdict::Environment => format!("environment: {}", record.message),
+        _ => record.message.clone(),
+    };
+    out.line(&format!("  {} {label}  {why}", out.paint.red("FAIL")));
+    if let Some(cause) = cause {
+        out.line(&format!("       cause: {cause}"));
+    }
+    for line in proof {
+        out.line(&format!("       {line}"));
+    }
+    for ran in record.programs.iter().filter(|ran| !ran.ok) {
+        out.line(&format!(
+            "       {}: {} ({})",
+            ran.step, ran.command, ran.end
+        ));
+        for line in &ran.tail {
+            out.line(&format!("         {line}"));
+        }
+    }
+    let mut faults = record.story.clone();
+    let more = faults.len().saturating_sub(FAULTS_SHOWN_MAX);
+    faults.truncate(FAULTS_SHOWN_MAX);
+    if more > 0 {
+        faults.push(format!("{more} more"));
+    }
+    if !faults.is_empty() {
+        out.line(&format!("       faults: {}", faults.join(" · ")));
+    }
+    out.line(&format!(
+        "       directory: {}     reproduce: zklab replay {}",
+        record.folder, record.folder
+    ));
+}
+
+/// Prints the summary of all cases.
+pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
+    let stall = summary
+        .cases
+        .iter()
+        .map(|case| case.host_stall_max_ms)
+        .fold(0.0, f64::max);
+    out.json(&json!({
+        "v": 1,
+        "kind": "summary",
+        "cases": summary.cases.len(),
+        "passed": summary.passed,
+        "failed": summary.failed,
+        "skipped": summary.skipped,
+        "left_out": summary.left_out,
+        "host_stall_max_ms": stall,
+        "ms": summary.ms,
+    }));
+    let count = summary.cases.len();
+    out.line(&format!(
+        "{count} {} in {}, {jobs} {}, host stall max {}",
+        if count == 1 { "case" } else { "cases" },
+        format_ms(summary.ms),
+        if jobs == 1 { "job" } else { "jobs" },
+        format_ms(stall),
+    ));
+    let left_out = match summary.left_out {
+        0 => String::new(),
+        count => format!(", {count} not started (time budget)"),
+    };
+    out.line(&format!(
+        "{} passed, {} failed, {} skipped{left_out}",
+        summary.passed, summary.failed, summary.skipped
+    ));
+}
+
+/// Prints the comparison of one plan on several servers, and the path of the HTML report.
+pub fn comparison(out: &Printer, folders: &[RunData], page: &Path) {
+    for line in run::table(folders).lines() {
+        out.line(line);
+    }
+    out.line(&format!("  comparison: {}", page.display()));
+}
+
+/// Prints the plan that a seed produces from a scenario.
+pub fn plan(out: &Printer, plan: &Plan) {
+    out.json(&json!({
+        "v": 1,
+        "kind": "plan",
+        "name": plan.name,
+        "file": plan.file,
+        "seed": plan.seed,
+        "scenario": plan.to_toml(),
+    }));
+    out.line(plan.to_toml().trim_end());
+    out.line("");
+}

@@ -1,0 +1,482 @@
+//! Terminal output for ensembles: `up`, `status`, `ls`, and actions on nodes.
+
+use tabled::builder::Builder;
+use tabled::settings::object::{Columns, Rows};
+use tabled::settings::{Alignment, Modify, Padding, Style};
+
+use super::apps;
+use crate::ensemble::status::{DigestStatus, NodeState, NodeStatus, Status};
+use crate::error::Exit;
+use crate::event::Role;
+use crate::node::Membership;
+use crate::observe::waterfall::join_names;
+use crate::report::{Printer, format_bytes, format_ms, format_uptime};
+use crate::supervisor::protocol::{
+    ActionReport, DownReport, ImportedData, MemberReport, StartupStep, StepNode, UpReport,
+};
+
+/// Formats a borderless table with two spaces between columns. The columns in `right` are
+/// right-aligned.
+#[must_use]
+pub fn table(head: &[&str], rows: Vec<Vec<String>>, right: &[usize]) -> String {
+    let mut builder = Builder::default();
+    builder.push_record(head.iter().copied());
+    for row in rows {
+        builder.push_record(row);
+    }
+    let mut table = builder.build();
+    table
+        .with(Style::empty())
+        .with(Padding::new(1, 1, 0, 0))
+        .with(Modify::new(Rows::first()).with(Alignment::left()));
+    for column in right {
+        table.with(Modify::new(Columns::one(*column)).with(Alignment::right()));
+    }
+    table.to_string()
+}
+
+/// Prints the result of `up`.
+pub fn up(out: &Printer, report: &UpReport) {
+    out.json(report);
+    let paint = out.paint;
+    let count = report.nodes.len();
+    let mut net = format!("net {}", report.net);
+    if report.rootless {
+        net.push_str(" (rootless)");
+    }
+    if report.net.has_namespaces() {
+        net.push_str(&format!("  seed {}", report.seed));
+    }
+    out.line(&format!(
+        "lab {}  {count} × {}  {net}  data {}",
+        paint.bold(&report.lab),
+        report.server,
+        report.data
+    ));
+    if let Some(why) = &report.no_links {
+        out.line(&format!(
+            "  network faults are unavailable: {why}; `zklab doctor` suggests a fix"
+        ));
+    }
+    for warning in &report.doubts {
+        out.line(&format!("  {} {warning}", paint.yellow("zoo.cfg:")));
+    }
+    if let Some(from) = &report.from {
+        out.line(&format!("  {}", describe_import(from)));
+    }
+    let width = report.nodes.iter().map(|n| n.addr.len()).max().unwrap_or(0);
+    for row in report.nodes.chunks((out.width / (width + 25)).clamp(1, 3)) {
+        let mut line = String::new();
+        for node in row {
+            let mut label = node.role.map_or("?".to_owned(), |role| role.to_string());
+            if node.id == report.leader && label == "leader" {
+                label = format!("leader  epoch {}", report.epoch);
+            }
+            let pad = " ".repeat(16_usize.saturating_sub(label.len()));
+            let label = if node.id == report.leader {
+                paint.green(&label)
+            } else {
+                label
+            };
+            line.push_str(&format!(
+                "  {:<3} {:<width$}  {label}{pad}",
+                node.id, node.addr
+            ));
+        }
+        out.line(line.trim_end());
+    }
+    apps::up(out, report);
+    let serving = paint.bold(&format_ms(report.serving_ms));
+    if report.steps.is_empty() {
+        let phases: Vec<String> = report
+            .phases
+            .iter()
+            .map(|(name, ms)| format!("{} {}", name.trim_start_matches("first "), short_ms(*ms)))
+            .collect();
+        let text = format!("serving in {serving} ({})", phases.join(", "));
+        out.line(&out.wrap(&text, 2));
+    } else {
+        out.line(&format!("serving in {serving}, one by one"));
+    }
+}
+
+/// Describes the data that was imported with `up --from`.
+fn describe_import(from: &ImportedData) -> String {
+    let logs = match &from.logs {
+        Some(logs) => format!(", transaction logs from {}", logs.display()),
+        None if from.has_logs => String::new(),
+        None => "; no transaction logs were found with the snapshots (use --from-logs for a \
+            separate dataLogDir)"
+            .to_owned(),
+    };
+    format!(
+        "copied from {}: {} znodes, last zxid {}{logs}",
+        from.dir.display(),
+        from.znodes,
+        from.zxid
+    )
+}
+
+/// Formats milliseconds without a unit, with one decimal below 10.
+fn short_ms(ms: f64) -> String {
+    if ms < 10.0 {
+        format!("{ms:.1}")
+    } else {
+        format!("{ms:.0}")
+    }
+}
+
+/// Formats one step of `up --one-by-one` as a line.
+#[must_use]
+pub fn step(out: &Printer, step: &StartupStep) -> String {
+    let paint = out.paint;
+    let names = |keep: &dyn Fn(&StepNode) -> bool| -> String {
+        let names: Vec<String> = step
+            .running
+            .iter()
+            .filter(|n| keep(n))
+            .map(|n| n.id.to_string())
+            .collect();
+        names.join(" ")
+    };
+    let took = format_ms(crate::clock::ms(step.took_us));
+    let me = step.running.iter().find(|node| node.id == step.node);
+    let text = match (step.leader, me) {
+        (Some(leader), Some(me)) if me.id == leader => format!(
+            "{}: {} votes, {} needed, epoch {}; followers {}",
+            paint.green("LEADING"),
+            step.running.len(),
+            step.need,
+            step.epoch.unwrap_or(0),
+            names(&|node| node.state == Role::Follower)
+        ),
+        (Some(leader), Some(me)) => {
+            let state = match me.state {
+                Role::Follower => "FOLLOWING",
+                Role::Observer => "OBSERVING",
+                _ => "LOOKING",
+            };
+            let why = if me.id > leader && me.state == Role::Follower {
+                " despite its higher id, because a leader with a quorum keeps its role"
+            } else {
+                ""
+            };
+            format!("{state} {leader}{why}")
+        }
+        _ => {
+            let vote = me
+                .and_then(|node| node.vote.as_ref())
+                .map(|vote| format!(", {} would elect {vote}", names(&|_| true)))
+                .unwrap_or_default();
+            format!(
+                "{}: {} of {} required votes{vote}",
+                paint.yellow("LOOKING"),
+                step.running.len(),
+                step.need
+            )
+        }
+    };
+    format!(
+        "{} started, {text}  ({took})",
+        paint.bold(&step.node.to_string())
+    )
+}
+
+/// Prints the status of an ensemble. `serves` is the result of `--check`, if it was given.
+pub fn status(out: &Printer, status: &Status, wide: bool, serves: Option<bool>) {
+    if let Ok(mut value) = serde_json::to_value(status) {
+        if let Some(serves) = serves {
+            value["serves"] = serves.into();
+        }
+        out.json(&value);
+    }
+    let mut head = vec![
+        "NODE", "STATE", "ROLE", "EPOCH", "ZXID", "LAG", "SESS", "UP", "PID",
+    ];
+    let has_sync_times = status.nodes.iter().any(|node| node.fsync_p99_ms.is_some());
+    if has_sync_times && wide {
+        head.push("FSYNC p99");
+    }
+    if wide {
+        head.extend(["MEMORY", "ADDRESS", "VERSION"]);
+    }
+    let rows = status
+        .nodes
+        .iter()
+        .map(|node| status_row(node, wide, has_sync_times))
+        .collect();
+    // Faults and notes can be long, so they go on a separate line below their node.
+    let mut remarks = status.nodes.iter().map(remark);
+    for (number, line) in table(&head, rows, &[]).lines().enumerate() {
+        out.line(out.paint.states(line).trim_end());
+        if number > 0
+            && let Some(Some(remark)) = remarks.next()
+        {
+            let text = format!("{}{remark}", " ".repeat(REMARK_COLUMN));
+            out.line(&out.wrap(&text, REMARK_COLUMN));
+        }
+    }
+    out.line(&quorum_line(out, status, serves));
+    if let Some(digest) = &status.digest {
+        out.line(&out.wrap(&digest_line(out, digest), 2));
+    }
+    apps::status(out, &status.apps);
+}
+
+/// Start of the second column of the status table, where remarks are aligned.
+const REMARK_COLUMN: usize = 7;
+
+/// Returns a node's active faults and its note, if it has any.
+fn remark(node: &NodeStatus) -> Option<String> {
+    let remarks = node.faults.iter().chain(&node.note);
+    let remarks: Vec<&str> = remarks.map(String::as_str).collect();
+    (!remarks.is_empty()).then(|| remarks.join(", "))
+}
+
+fn status_row(node: &NodeStatus, wide: bool, sync_times: bool) -> Vec<String> {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "–".to_owned());
+    let role = match (node.role, node.membership) {
+        (Some(role), _) => Some(role.to_string()),
+        (None, Membership::Observer) => Some("(observer)".to_owned()),
+        (None, Membership::Voter) => None,
+    };
+    let mut row = vec![
+        node.id.to_string(),
+        node.state.to_string(),
+        or_dash(role),
+        or_dash(node.epoch.map(|epoch| epoch.to_string())),
+        or_dash(node.zxid.map(|zxid| zxid.to_string())),
+        or_dash(node.lag.map(|lag| lag.to_string())),
+        or_dash(node.sessions.map(|count| count.to_string())),
+        or_dash(node.up_ms.map(format_uptime)),
+        or_dash(node.pid.map(|pid| pid.to_string())),
+    ];
+    if wide && sync_times {
+        row.push(or_dash(node.fsync_p99_ms.map(|ms| format!("{ms:.1} ms"))));
+    }
+    if wide {
+        let megabytes = node
+            .rss
+            .map(|bytes| format!("{} MB", bytes.div_ceil(1 << 20)));
+        row.extend([
+            or_dash(megabytes),
+            node.addr.clone(),
+            or_dash(node.version.clone()),
+        ]);
+    }
+    row
+}
+
+fn quorum_line(out: &Printer, status: &Status, serves: Option<bool>) -> String {
+    let paint = out.paint;
+    let leader = match (status.leader, status.epoch) {
+        (Some(leader), Some(epoch)) => format!("leader {leader}, epoch {epoch}"),
+        _ => "no leader".to_owned(),
+    };
+    let (have, need, voters) = (status.have, status.need, status.voters);
+    if status.quorum && serves != Some(false) {
+        return format!("quorum {have}/{voters} · {leader}");
+    }
+    let why = if have < need {
+        format!("{have} of {voters} voters serving, {need} needed")
+    } else if status.quorum {
+        format!("{leader}, but no session can be opened")
+    } else {
+        // The voters still follow a leader that does not respond.
+        let unresponsive = status.nodes.iter().filter(|node| {
+            node.membership == Membership::Voter
+                && matches!(node.state, NodeState::Paused | NodeState::Silent)
+        });
+        let unresponsive: Vec<String> = unresponsive
+            .map(|node| format!("{} {}", node.id, node.state))
+            .collect();
+        let unresponsive = if unresponsive.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", unresponsive.join(", "))
+        };
+        format!("no leader{unresponsive}")
+    };
+    format!("{}: {why}", paint.red("no quorum"))
+}
+
+fn digest_line(out: &Printer, digest: &DigestStatus) -> String {
+    let names = join_names(&digest.nodes);
+    match &digest.value {
+        Some(value) => format!(
+            "digest equal at {} ({}) on {names}",
+            digest.zxid,
+            abbreviate(value)
+        ),
+        None => format!(
+            "{} at {} on {names}",
+            out.paint.red("digest DIFFERS"),
+            digest.zxid
+        ),
+    }
+}
+
+/// Abbreviates a long digest to its first and last digits, without leading zeros.
+fn abbreviate(value: &str) -> String {
+    let value = value.trim_start_matches('0');
+    if value.len() <= 10 {
+        return value.to_owned();
+    }
+    let head = value.get(..4).unwrap_or(value);
+    let tail = value.get(value.len() - 2..).unwrap_or_default();
+    format!("{head}…{tail}")
+}
+
+/// Prints the running labs.
+pub fn labs(out: &Printer, labs: &[Status]) {
+    if labs.is_empty() {
+        out.line("no lab is running; start one with `zklab up`");
+        return;
+    }
+    let rows = labs
+        .iter()
+        .map(|lab| {
+            let running = lab.nodes.iter().filter(|node| node.pid.is_some()).count();
+            vec![
+                lab.lab.clone(),
+                format!("{running}/{}", lab.nodes.len()),
+                if lab.quorum { "yes" } else { "no" }.to_owned(),
+                lab.leader.map_or("–".to_owned(), |id| id.to_string()),
+                lab.server.clone(),
+                lab.net.clone(),
+                format_uptime(lab.up_ms),
+                lab.faults.len().to_string(),
+            ]
+        })
+        .collect();
+    let head = [
+        "NAME", "NODES", "QUORUM", "LEADER", "SERVER", "NET", "UP", "FAULTS",
+    ];
+    for line in table(&head, rows, &[]).lines() {
+        out.line(line.trim_end());
+    }
+}
+
+/// Formats the result of an action on one node.
+#[must_use]
+pub fn format_action(
+    out: &Printer,
+    format_action: &crate::supervisor::protocol::NodeAction,
+) -> String {
+    let leader = if format_action.leader {
+        " (leader)"
+    } else {
+        ""
+    };
+    let took = format_action
+        .ms
+        .map(|ms| format!(", {}", format_ms(ms)))
+        .unwrap_or_default();
+    format!(
+        "{}{leader} {}{took}",
+        out.paint.bold(&format_action.id.to_string()),
+        format_action.text
+    )
+}
+
+/// Prints the result of an action on nodes. `has_printed` is true if the per-node lines were
+/// already printed.
+pub fn print_actions(out: &Printer, report: &ActionReport, has_printed: bool) {
+    out.json(report);
+    if !has_printed {
+        for one in &report.nodes {
+            out.line(&format_action(out, one));
+        }
+    }
+    apps::print_actions(out, &report.apps);
+    if let Some(paused) = report.writes_paused_ms {
+        out.line(&format!("longest write pause {}", format_ms(paused)));
+    }
+    if !report.quorum {
+        let text = format!(
+            "{}: {} of the {} required voters are running; `zklab start all` starts the others",
+            out.paint.red("no quorum"),
+            report.have,
+            report.need
+        );
+        out.line(&out.wrap(&text, 2));
+    } else if report.exit == Exit::Missed {
+        out.line(
+            &out.paint
+                .red("not every node is serving; see `zklab status`"),
+        );
+    }
+}
+
+/// Prints the result of `add` or `rm`. Restarts of other nodes were printed earlier.
+pub fn membership_changed(out: &Printer, report: &MemberReport) {
+    out.json(report);
+    out.line(&changed_line(out, report));
+    if let Some(paused) = report.writes_paused_ms {
+        out.line(&format!(
+            "{} voters, quorum size {}; longest write pause {}",
+            report.voters,
+            report.need,
+            format_ms(paused)
+        ));
+    }
+}
+
+/// Formats a membership change, such as `n6 10.77.0.6 observer, synchronized by SNAP 1.2 MB in 14
+/// ms, serving after 31 ms`.
+fn changed_line(out: &Printer, report: &MemberReport) -> String {
+    let id = out.paint.bold(&report.id.to_string());
+    let took = format_ms(report.ms);
+    let role = report.role.map(|role| role.to_string());
+    let Some(addr) = &report.addr else {
+        let was = role.unwrap_or_else(|| report.membership.to_string());
+        return format!("{id} ({was}) removed in {took}");
+    };
+    let role = role.unwrap_or_else(|| report.membership.to_string());
+    let synced = report.synced.as_ref().map_or_else(String::new, |synced| {
+        let mode = format!("{:?}", synced.mode).to_uppercase();
+        let amount = match synced.bytes {
+            Some(count) => format_bytes(count),
+            None if synced.txns == 1 => "of 1 txn".to_owned(),
+            None => format!("of {} txns", synced.txns),
+        };
+        format!(
+            ", synchronized by {mode} {amount} in {}",
+            format_ms(synced.ms)
+        )
+    });
+    format!("{id} {addr} {role}{synced}, serving after {took}")
+}
+
+/// Prints the result of `down --if-up` for a lab that is not running.
+pub fn not_up(out: &Printer, lab: &str) {
+    out.json(&DownReport {
+        v: 1,
+        cmd: "down".to_owned(),
+        lab: lab.to_owned(),
+        nodes: 0,
+        ms: 0.0,
+        kept: None,
+    });
+    out.line(&format!("lab {lab} is not running; nothing to do"));
+}
+
+/// Prints the result of `down`.
+pub fn down(out: &Printer, report: &DownReport, is_named: bool) {
+    out.json(report);
+    let left = match &report.kept {
+        Some(dir) => format!("data kept in {}", dir.display()),
+        None => "nothing left".to_owned(),
+    };
+    let s = if report.nodes == 1 { "" } else { "s" };
+    let name = if is_named {
+        format!("{}: ", report.lab)
+    } else {
+        String::new()
+    };
+    out.line(&format!(
+        "{name}down: {} node{s}, {}, {left}",
+        report.nodes,
+        format_ms(report.ms)
+    ));
+}

@@ -1,0 +1,213 @@
+//! Terminal output for workloads, history checks and transaction log comparisons.
+
+use serde_json::json;
+
+use crate::check::Verdict;
+use crate::check::logs::LogsVerdict;
+use crate::load::LoadSummary;
+use crate::report::{Printer, format_ms};
+
+/// Formats a number with thousands separators, such as `19,884`.
+#[must_use]
+pub fn format_count(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// Prints the summary of a workload. `znodes_remain` is true if its znodes were not deleted.
+pub fn load(out: &Printer, seed: u64, name: &str, summary: &LoadSummary, znodes_remain: bool) {
+    let ops = summary.ok + summary.failed + summary.unknown;
+    out.json(&json!({
+        "v": 1,
+        "cmd": "load",
+        "seed": format!("{seed:#x}"),
+        "history": name,
+        "root": summary.root,
+        "clients": summary.clients,
+        "clients_via_crate": summary.foreign,
+        "ops": ops,
+        "ok": summary.ok,
+        "failed": summary.failed,
+        "refused": summary.refused,
+        "unknown": summary.unknown,
+        "ms": {
+            "p50": summary.p50_ms,
+            "p99": summary.p99_ms,
+            "longest_gap": summary.longest_gap_ms,
+        },
+        "end_zxid": summary.end.map(|zxid| zxid.to_string()),
+        "left": znodes_remain,
+    }));
+    out.line(&format!(
+        "{} ops: {} ok, {} conflicts, {} failed, {} unknown",
+        format_count(ops),
+        format_count(summary.ok),
+        format_count(summary.refused),
+        format_count(summary.failed - summary.refused),
+        format_count(summary.unknown),
+    ));
+    out.line(&format!(
+        "p50 {}  p99 {}  longest write pause {}  → {name}",
+        format_ms(summary.p50_ms),
+        format_ms(summary.p99_ms),
+        format_ms(summary.longest_gap_ms),
+    ));
+    if summary.foreign > 0 {
+        out.line(&format!(
+            "{} of {} clients used the zookeeper-client crate",
+            summary.foreign, summary.clients
+        ));
+    }
+    if summary.end.is_none() {
+        out.line("note: the final state was not read because no server was serving");
+    }
+    if znodes_remain {
+        let root = &summary.root;
+        out.line(&format!(
+            "the workload's znodes are under {root}; `zklab cli delete -r {root}` deletes them"
+        ));
+    }
+}
+
+/// Prints the result of a history check.
+pub fn print_verdict(out: &Printer, name: &str, op_count: usize, ms: f64, verdict: &Verdict) {
+    let rules: Vec<_> = verdict
+        .rules
+        .iter()
+        .map(|result| {
+            json!({"rule": result.rule.name(), "cases": result.cases, "broken": result.broken})
+        })
+        .collect();
+    let violations: Vec<_> = verdict
+        .violations
+        .iter()
+        .map(|found| {
+            json!({
+                "rule": found.rule.name(),
+                "what": found.what,
+                "witness": found.witness,
+                "ops": found.lines,
+            })
+        })
+        .collect();
+    out.json(&json!({
+        "v": 1,
+        "cmd": "check",
+        "history": name,
+        "ops": op_count,
+        "ms": ms,
+        "verdict": if verdict.is_clean() { "pass" } else { "bug" },
+        "rules": rules,
+        "violations": violations,
+        "notes": verdict.notes,
+    }));
+    let paint = out.paint;
+    out.line(&format!(
+        "{name}: {} ops checked in {ms:.0} ms",
+        format_count(op_count as u64)
+    ));
+    for result in &verdict.rules {
+        let state = match result.broken {
+            0 => paint.green("ok"),
+            broken => paint.red(&format!("FAIL: {} violated", format_count(broken))),
+        };
+        out.line(&format!(
+            "  {:<13} {state} ({} cases)",
+            result.rule,
+            format_count(result.cases)
+        ));
+    }
+    for found in &verdict.violations {
+        out.line(&format!(
+            "{} {}: {}",
+            paint.red("FAIL"),
+            paint.bold(found.rule.name()),
+            found.what
+        ));
+        for line in &found.lines {
+            out.line(&format!("    {line}"));
+        }
+    }
+    for note in &verdict.notes {
+        out.line(&format!("note: {note}"));
+    }
+}
+
+/// Prints the result of comparing the servers' transaction logs.
+pub fn logs(out: &Printer, verdict: &LogsVerdict) {
+    let dirs: Vec<_> = verdict
+        .dirs
+        .iter()
+        .map(|dir| {
+            json!({
+                "dir": dir.name,
+                "txns": dir.count,
+                "first": dir.first.map(|zxid| zxid.to_string()),
+                "last": dir.last.map(|zxid| zxid.to_string()),
+            })
+        })
+        .collect();
+    let violation = verdict.violation.as_ref().map(|found| {
+        let proof = found.proof.each_ref().map(
+            |txn| json!({"dir": txn.log, "zxid": txn.zxid.to_string(), "txn": txn.to_string()}),
+        );
+        json!({"rule": "logs", "zxid": found.zxid.to_string(), "what": found.what, "proof": proof})
+    });
+    out.json(&json!({
+        "v": 1,
+        "cmd": "check",
+        "verdict": if violation.is_none() { "pass" } else { "bug" },
+        "compared": verdict.compared,
+        "dirs": dirs,
+        "violation": violation,
+    }));
+    let paint = out.paint;
+    for dir in &verdict.dirs {
+        let span = match (dir.first, dir.last) {
+            (Some(first), Some(last)) => format!("{first} … {last}"),
+            _ => "empty".to_owned(),
+        };
+        out.line(&format!(
+            "  {:>9} txns  {span}  {}",
+            format_count(dir.count),
+            dir.name
+        ));
+    }
+    match &verdict.violation {
+        None => out.line(&format!(
+            "logs {}: no differences, {} txns compared",
+            paint.green("ok"),
+            format_count(verdict.compared)
+        )),
+        Some(found) => {
+            out.line(&format!(
+                "{} {}: the transaction logs diverge at {}",
+                paint.red("FAIL"),
+                paint.bold("logs"),
+                found.zxid
+            ));
+            for txn in &found.proof {
+                out.line(&format!("    {}  {}  {txn}", txn.log, txn.zxid));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_have_thousands_separators() {
+        assert_eq!(format_count(7), "7");
+        assert_eq!(format_count(1_234), "1,234");
+        assert_eq!(format_count(1_234_567), "1,234,567");
+    }
+}

@@ -1,0 +1,11 @@
+//! Formats results for the terminal.
+
+pub mod apps;
+pub mod cases;
+pub mod color;
+pub mod election;
+pub mod ensemble;
+pub mod history;
+pub mod network;
+pub mod progress;
+pub mod test;

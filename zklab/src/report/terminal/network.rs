@@ -1,0 +1,252 @@
+//! Terminal output for network faults.
+
+use super::ensemble::table;
+use crate::error::Exit;
+use crate::fault::links::change::{format_duration, format_rate, percent};
+use crate::report::{Printer, format_bytes, format_ms};
+use crate::supervisor::protocol::{
+    FaultReport, HealReport, LinkReport, LinksReport, PcapReport, WithholdReport,
+};
+
+use std::io::Write as _;
+use std::path::Path;
+
+/// Maximum number of links to list. Longer lists are abbreviated.
+const LISTED_MAX: usize = 6;
+
+/// Prints the result of injecting a network fault or resetting links.
+pub fn fault(out: &Printer, report: &FaultReport) {
+    out.json(report);
+    let id = report
+        .id
+        .as_deref()
+        .map_or(String::new(), |id| format!("{id} "));
+    let mut listed = report.links.clone();
+    if listed.len() > LISTED_MAX {
+        listed.truncate(LISTED_MAX - 1);
+        listed.push("…".to_owned());
+    }
+    let done = if report.cmd == "link reset" {
+        "clean"
+    } else {
+        &report.done
+    };
+    out.line(&format!(
+        "{id}{}: {} ({} of {} links {done}, took effect in {})",
+        report.what,
+        listed.join(" "),
+        report.links.len(),
+        report.of,
+        format_us(report.effective_us)
+    ));
+    if let Some(healed) = &report.healed {
+        heal_line(out, healed);
+    }
+}
+
+/// Prints the result of `drop` or `hold`.
+pub fn withheld(out: &Printer, report: &WithholdReport, hold: bool) {
+    out.json(report);
+    let armed = format!("{} armed: {}", report.id, report.what);
+    if report.caught.is_empty() {
+        let wait = if report.exit == Exit::Ok {
+            format!("; `zklab heal {}` removes it", report.id)
+        } else {
+            "; no message matched".to_owned()
+        };
+        out.line(&format!("{armed}{wait}"));
+    }
+    for (number, catch) in report.caught.iter().enumerate() {
+        let lead = if number == 0 {
+            format!("{armed}; ")
+        } else {
+            "  ".to_owned()
+        };
+        let end = match (&report.healed, hold) {
+            (Some(_), _) => String::new(),
+            (None, true) => format!(", held; `zklab heal {}` releases it", report.id),
+            (None, false) => {
+                format!(
+                    ", dropped; `zklab heal {}` resets the connection",
+                    report.id
+                )
+            }
+        };
+        out.line(&format!("{lead}{catch}{end}"));
+    }
+    if let Some(healed) = &report.healed {
+        heal_line(out, healed);
+    }
+}
+
+/// Prints the summary of a capture, to stderr if the packets went to stdout.
+pub fn captured(out: &Printer, report: &PcapReport, file: &Path) {
+    out.json(report);
+    let text = captured_line(report, file);
+    if file != Path::new("-") {
+        out.line(&text);
+    } else if !out.quiet {
+        // Ignore errors: the terminal may have been closed.
+        let _ = writeln!(std::io::stderr().lock(), "{text}");
+    }
+}
+
+fn captured_line(report: &PcapReport, file: &Path) -> String {
+    let mut text = format!(
+        "{} packets, {} in {}",
+        report.packets,
+        format_bytes(report.bytes),
+        format_ms(report.ms as f64)
+    );
+    if file != Path::new("-") {
+        text = format!("{}: {text}", file.display());
+    }
+    if report.marked > 0 {
+        text.push_str(&format!(
+            "; {} affected by faults (see the packet comments)",
+            report.marked
+        ));
+    }
+    if report.left_out > 0 {
+        text.push_str(&format!(
+            "; {} skipped because the file could not be written fast enough",
+            report.left_out
+        ));
+    }
+    text
+}
+
+/// Prints the result of `heal`.
+pub fn heal(out: &Printer, report: &HealReport) {
+    out.json(report);
+    heal_line(out, report);
+}
+
+fn heal_line(out: &Printer, report: &HealReport) {
+    if report.healed.is_empty() {
+        return out.line("nothing to heal: no fault is active");
+    }
+    let mut line = format!("healed {}", report.healed.join(" "));
+    if let Some(first) = report.first_delivery_ms {
+        line.push_str(&format!("; first delivery +{}", format_ms(first)));
+    }
+    line.push_str(&format!(
+        ", {}/{} voters serving",
+        report.serving, report.voters
+    ));
+    if let Some(after) = report.serving_ms {
+        line.push_str(&format!(" +{}", format_ms(after)));
+    }
+    out.line(&line);
+}
+
+/// Prints the settings and counters of links. In JSON mode each link is one line.
+pub fn links(out: &Printer, report: &LinksReport) {
+    for link in &report.links {
+        out.json(link);
+    }
+    let head = [
+        "LINK", "STATE", "DELAY", "JITTER", "LOSS", "RATE", "SENT", "DROPPED", "HELD",
+    ];
+    let rows = report.links.iter().map(row).collect();
+    let mut others = report.links.iter().map(extra_faults);
+    for (number, line) in table(&head, rows, &[6, 7, 8]).lines().enumerate() {
+        out.line(line.trim_end());
+        if number > 0
+            && let Some(Some(other)) = others.next()
+        {
+            out.line(&format!("{:EXTRA_COLUMN$}{other}", ""));
+        }
+    }
+}
+
+/// Start of the second column of the link table, where the rarer faults are aligned.
+const EXTRA_COLUMN: usize = 9;
+
+/// Formats the faults of a link that have no column of their own.
+fn extra_faults(link: &LinkReport) -> Option<String> {
+    let faults = &link.faults;
+    let mut others = Vec::new();
+    for (name, probability) in [
+        ("dup", faults.duplicate),
+        ("reorder", faults.reorder),
+        ("corrupt", faults.corrupt),
+    ] {
+        if probability > 0.0 {
+            others.push(format!("{name} {}", percent(probability)));
+        }
+    }
+    if faults.burst > 1.0 {
+        others.push(format!("burst {}", faults.burst));
+    }
+    (!others.is_empty()).then(|| others.join(", "))
+}
+
+fn row(link: &LinkReport) -> Vec<String> {
+    let faults = &link.faults;
+    let state = match () {
+        () if faults.cut => "cut",
+        () if faults.jam => "jam",
+        () if faults.cut_servers => "cut servers",
+        () if faults.jam_servers => "jam servers",
+        () => "up",
+    };
+    vec![
+        link.link.clone(),
+        state.to_owned(),
+        or_dash(faults.delay_us, format_duration),
+        or_dash(faults.jitter_us, format_duration),
+        if faults.loss > 0.0 {
+            percent(faults.loss)
+        } else {
+            "–".to_owned()
+        },
+        or_dash(faults.rate_bps, format_rate),
+        link.traffic.sent.to_string(),
+        link.traffic.dropped.to_string(),
+        link.traffic.held.to_string(),
+    ]
+}
+
+fn or_dash(value: u64, shown: impl Fn(u64) -> String) -> String {
+    if value == 0 {
+        "–".to_owned()
+    } else {
+        shown(value)
+    }
+}
+
+fn format_us(us: u64) -> String {
+    if us < 1000 {
+        format!("{us} µs")
+    } else {
+        format_ms(crate::clock::ms(us))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::emulator::LinkTraffic;
+    use crate::net::link::LinkFaults;
+
+    #[test]
+    fn link_settings_use_command_line_units() {
+        let link = LinkReport {
+            v: 1,
+            link: "n1>n2".to_owned(),
+            faults: LinkFaults {
+                delay_us: 20_000,
+                jitter_us: 1_500,
+                loss: 0.01,
+                rate_bps: 10_000_000,
+                corrupt: 0.0025,
+                ..LinkFaults::default()
+            },
+            traffic: LinkTraffic::default(),
+        };
+        let shown = row(&link).join(" ");
+        assert_eq!(shown, "n1>n2 up 20ms 1500µs 1% 10mbit 0 0 0");
+        assert_eq!(extra_faults(&link).unwrap(), "corrupt 0.25%");
+    }
+}

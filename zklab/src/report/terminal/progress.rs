@@ -1,0 +1,84 @@
+//! Progress indicator on stderr, which is cleared when it is dropped.
+
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::report::Printer;
+
+/// A spinner or progress bar. It does nothing if progress output is disabled.
+#[derive(Debug)]
+pub struct Progress {
+    bar: Option<ProgressBar>,
+}
+
+impl Progress {
+    /// Starts a spinner with the message `text`.
+    #[must_use]
+    pub fn start(out: &Printer, text: &str) -> Self {
+        let bar = out.progress.then(|| {
+            let bar = ProgressBar::new_spinner();
+            if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} {elapsed:.dim}") {
+                bar.set_style(style);
+            }
+            bar.set_message(text.to_owned());
+            bar.enable_steady_tick(Duration::from_millis(80));
+            bar
+        });
+        Self { bar }
+    }
+
+    /// Starts a progress bar with `length` steps.
+    #[must_use]
+    pub fn bar(out: &Printer, length: u64) -> Self {
+        let bar = out.progress.then(|| {
+            let bar = ProgressBar::new(length);
+            let template = "{bar:30} {pos}/{len}  {msg}  {elapsed:.dim}";
+            if let Ok(style) = ProgressStyle::with_template(template) {
+                bar.set_style(style);
+            }
+            bar.enable_steady_tick(Duration::from_millis(200));
+            bar
+        });
+        Self { bar }
+    }
+
+    /// Advances the bar by one step and sets its message.
+    pub fn step(&self, text: &str) {
+        if let Some(bar) = &self.bar {
+            bar.inc(1);
+            bar.set_message(text.to_owned());
+        }
+    }
+
+    /// Hides the indicator while `print` writes output.
+    pub fn line_with(&self, print: impl FnOnce()) {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
+    /// Replaces the message.
+    pub fn set_message(&self, text: &str) {
+        if let Some(bar) = &self.bar {
+            bar.set_message(text.to_owned());
+        }
+    }
+
+    /// Prints a line of output without garbling the indicator.
+    pub fn line(&self, out: &Printer, text: &str) {
+        match &self.bar {
+            Some(bar) => bar.suspend(|| out.line(text)),
+            None => out.line(text),
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if let Some(bar) = &self.bar {
+            bar.finish_and_clear();
+        }
+    }
+}

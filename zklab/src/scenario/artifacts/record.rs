@@ -1,0 +1,288 @@
+//! The records that a run writes: `run.json`, `summary.json`, and the lines of `schedule.ndjson`
+//! and `samples.ndjson`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::error::Exit;
+use crate::event::{HexZxid, Role};
+use crate::id::NodeId;
+use crate::scenario::spec::expect::ExpectationResult;
+use crate::supervisor::protocol::HexSeed;
+
+/// Result of a case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// All checks passed and all expectations were met.
+    Pass,
+    /// A checker found a violation of a guarantee.
+    Bug,
+    /// No guarantee was violated, but an expectation was missed.
+    Missed,
+    /// No conclusion is possible, typically because the host was stalled or overloaded.
+    Inconclusive,
+    /// The lab could not be started or never formed a quorum, or the host ran out of a resource.
+    Environment,
+    /// A server exited unexpectedly.
+    Died,
+    /// A user program failed, although the ensemble violated no guarantee.
+    Failed,
+    /// The run was interrupted.
+    Interrupted,
+}
+
+impl Verdict {
+    /// Returns the exit status for this verdict.
+    #[must_use]
+    pub fn exit(self) -> Exit {
+        match self {
+            Self::Pass => Exit::Ok,
+            Self::Bug => Exit::Bug,
+            Self::Missed => Exit::Missed,
+            Self::Inconclusive => Exit::Inconclusive,
+            Self::Environment => Exit::Environment,
+            Self::Died => Exit::NodeDied,
+            Self::Failed => Exit::Program,
+            Self::Interrupted => Exit::Interrupted,
+        }
+    }
+
+    /// Returns the precedence among several verdicts; the highest determines the exit status. By
+    /// exit code: 1 > 6 > 7 > 3 > 5 > 4 > 0.
+    #[must_use]
+    pub fn rank(self) -> u8 {
+        match self {
+            Self::Pass => 0,
+            Self::Inconclusive => 1,
+            Self::Environment => 2,
+            Self::Missed => 3,
+            Self::Failed => 4,
+            Self::Died => 5,
+            Self::Bug => 6,
+            Self::Interrupted => 7,
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Pass => "pass",
+            Self::Bug => "bug",
+            Self::Missed => "missed",
+            Self::Inconclusive => "inconclusive",
+            Self::Environment => "environment",
+            Self::Died => "died",
+            Self::Failed => "failed",
+            Self::Interrupted => "interrupted",
+        })
+    }
+}
+
+/// Result of one check.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CheckResult {
+    /// Name of the rule.
+    pub rule: String,
+    /// `pass`, `fail` or `skipped`.
+    pub verdict: String,
+    /// Number of instances that were checked.
+    pub count: u64,
+    /// How long the checker took, in milliseconds.
+    pub ms: f64,
+    /// Description of the violation, or the reason for skipping the check.
+    pub message: String,
+    /// The history lines that demonstrate the violation.
+    pub witness: Vec<Value>,
+}
+
+/// Statistics of a run's workload.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LoadRecord {
+    /// Number of clients.
+    #[serde(default)]
+    pub clients: u32,
+    /// Number of clients that used the zookeeper-client crate.
+    #[serde(default)]
+    pub foreign: u32,
+    /// Total number of operations.
+    pub ops: u64,
+    /// Number of successful operations.
+    pub ok: u64,
+    /// Number of operations that returned an error. Many errors are expected in a normal mix.
+    pub failed: u64,
+    /// Number of operations without a response.
+    pub unknown: u64,
+    /// Median latency, in milliseconds.
+    pub p50_ms: f64,
+    /// 99th percentile of the latency, in milliseconds.
+    pub p99_ms: f64,
+    /// The longest time without an acknowledged write, in milliseconds.
+    pub longest_gap_ms: f64,
+}
+
+/// Result of a user program that ran against the ensemble.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ProgramResult {
+    /// Id of the step, or empty for the user's test command.
+    pub step: String,
+    /// The command line.
+    pub command: String,
+    /// How the program ended, such as `exit code 1`.
+    pub end: String,
+    /// Whether the program succeeded.
+    pub ok: bool,
+    /// Duration of the program, in milliseconds.
+    pub ms: f64,
+    /// The last lines of its output. The complete output is in the run directory.
+    pub tail: Vec<String>,
+}
+
+/// Result of a case, as saved in `run.json`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RunRecord {
+    /// Version of this format, 1.
+    pub v: u32,
+    /// The scenario's name.
+    pub name: String,
+    /// Path of the scenario file.
+    pub file: String,
+    /// The seed that determined all random choices.
+    pub seed: HexSeed,
+    /// Start time of the run, in UTC.
+    pub started: String,
+    /// Total duration of the run, in milliseconds.
+    pub ms: f64,
+    /// Time on the system's monotonic clock to which event times (`t_us`) are relative.
+    pub lab_start_us: u64,
+    /// Name and version of the server program.
+    pub server: String,
+    /// The server version of each node.
+    pub servers: BTreeMap<NodeId, String>,
+    /// The `--server` value, for reproducing the run.
+    pub server_word: String,
+    /// The kind of network.
+    pub net: String,
+    /// Number of voters.
+    pub nodes: u8,
+    /// Number of observers.
+    pub observers: u8,
+    /// The verdict.
+    pub verdict: Verdict,
+    /// The exit code for the verdict.
+    pub exit: u8,
+    /// Name of the violated rule, if any.
+    pub rule: Option<String>,
+    /// One-line reason for the verdict.
+    pub message: String,
+    /// Results of the checks.
+    pub checks: Vec<CheckResult>,
+    /// Results of the expectations.
+    pub expects: Vec<ExpectationResult>,
+    /// The longest host stall, in milliseconds.
+    pub host_stall_max_ms: f64,
+    /// A host stall longer than this, in milliseconds, makes a missed expectation inconclusive.
+    pub host_stall_limit_ms: f64,
+    /// Percentage of the time in which some task waited for a CPU.
+    #[serde(default)]
+    pub host_busy_percent: Option<u64>,
+    /// Statistics of the workload.
+    pub load: LoadRecord,
+    /// Results of the user's programs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub programs: Vec<ProgramResult>,
+    /// Number of injected faults.
+    pub faults: usize,
+    /// Short descriptions of the executed steps.
+    pub story: Vec<String>,
+    /// The command that reproduces the run.
+    pub repro: String,
+    /// The command that shrinks the failing case.
+    pub shrink: String,
+    /// Path of the run directory.
+    #[serde(default)]
+    pub folder: String,
+    /// Versions of the tools that produced the verdict.
+    pub versions: BTreeMap<String, String>,
+    /// Description of the host.
+    pub machine: String,
+}
+
+impl RunRecord {
+    /// Returns the case's label: the scenario's file stem and the seed, such as
+    /// `leader-kill-loop/8f21c0`.
+    #[must_use]
+    pub fn label(&self) -> String {
+        let stem = std::path::Path::new(&self.file).file_stem().map_or_else(
+            || self.name.clone(),
+            |stem| stem.to_string_lossy().into_owned(),
+        );
+        format!("{stem}/{}", self.seed)
+    }
+}
+
+/// A line of `schedule.ndjson`: one action that the runner executed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ScheduleLine {
+    /// Start time, in microseconds since the lab was started.
+    pub t_us: u64,
+    /// Id of the step.
+    pub step: String,
+    /// The action as the plan specifies it.
+    #[serde(rename = "do")]
+    pub do_: String,
+    /// The action with its selectors resolved to nodes.
+    pub resolved: String,
+    /// Whether the action succeeded.
+    pub ok: bool,
+    /// Description of the result.
+    pub text: String,
+}
+
+/// A line of `samples.ndjson`: one node's probed state at one time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    /// Time of the probe, in microseconds since the lab was started.
+    pub t_us: u64,
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's state, such as `serving` or `down`.
+    pub state: String,
+    /// The node's role.
+    pub role: Option<Role>,
+    /// The node's epoch.
+    pub epoch: Option<i64>,
+    /// The node's last zxid.
+    pub zxid: Option<HexZxid>,
+    /// Number of transactions by which the node lagged behind the leader.
+    pub lag: Option<i64>,
+    /// Number of client connections.
+    pub sessions: Option<u64>,
+}
+
+/// Summary of several cases, as saved in `summary.json`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Summary {
+    /// Version of this format, 1.
+    pub v: u32,
+    /// The record of each case, without its checks.
+    pub cases: Vec<RunRecord>,
+    /// Number of cases that passed.
+    pub passed: usize,
+    /// Number of cases that failed.
+    pub failed: usize,
+    /// Number of inconclusive cases.
+    pub skipped: usize,
+    /// Number of cases that were not run because the time budget was used up.
+    #[serde(default)]
+    pub left_out: usize,
+    /// Total duration, in milliseconds.
+    pub ms: f64,
+    /// Whether the invocation was interrupted. `cases` then lists only the completed ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
+}

@@ -1,0 +1,152 @@
+//! Draws a plan's random faults from the seed: their kinds, targets, start times and durations.
+
+use zkd::prng::Prng;
+
+use super::{Plan, PlannedStep};
+use crate::fault::registry::StepOptions;
+use crate::scenario::spec::{FaultModel, Scenario};
+
+/// Time in microseconds for which a killed or paused node still counts as down after its fault
+/// ends, while it recovers.
+const RECOVERY_US: u64 = 100_000;
+
+/// Draws the random faults of a plan, in order of their start times.
+pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<PlannedStep> {
+    let mut steps = Vec::new();
+    let minority = usize::from(plan.nodes.saturating_sub(1) / 2);
+    // The end time of each process fault.
+    let mut down: Vec<u64> = Vec::new();
+    let mut at = scenario.pace.draw_time(prng);
+    while at < plan.duration_us {
+        let model = pick(&scenario.faults, prng);
+        let hold = model.hold.draw_time(prng);
+        let target = target(model, plan, prng);
+        let style = if model.style.is_empty() {
+            None
+        } else {
+            Some(prng.pick(&model.style).clone())
+        };
+        let text = match model.kind.as_str() {
+            "link" => link(model, &target, prng),
+            _ => compose(model, prng.pick::<String>(&model.do_), &target),
+        };
+        let is_process = model.kind == "process";
+        down.retain(|until| *until > at);
+        // A skipped fault still draws all its values, so that skipping does not change later
+        // faults.
+        let is_allowed = !is_process || !model.keeps_quorum || down.len() < minority;
+        if is_allowed {
+            if is_process {
+                down.push(at + hold + RECOVERY_US);
+            }
+            let is_kill = text.starts_with("kill");
+            steps.push(PlannedStep {
+                id: format!("x{}", steps.len() + 1),
+                do_: text,
+                options: StepOptions {
+                    style,
+                    for_us: (!is_kill).then_some(hold),
+                    restart_after_us: is_kill.then_some(hold),
+                    ..StepOptions::default()
+                },
+                at_us: Some(at),
+                after: None,
+                when: None,
+                optional: true,
+            });
+        }
+        at += scenario.pace.draw_time(prng).max(1);
+    }
+    steps
+}
+
+/// Returns the action with a placeholder target, for validation.
+pub(crate) fn sample(model: &FaultModel, text: &str) -> String {
+    let target = if text == "one-way" { "leader>n1" } else { "n1" };
+    compose(model, text, target)
+}
+
+/// Combines an action with its target node or link into the text of a step.
+fn compose(model: &FaultModel, text: &str, target: &str) -> String {
+    match (model.kind.as_str(), text.split_once(' ')) {
+        ("process", Some((verb, rest))) => format!("{verb} {target} {rest}"),
+        ("process", None) => format!("{text} {target}"),
+        ("disk" | "clock", _) => format!("{} {target} {text}", model.kind),
+        ("partition", _) if text == "one-way" => {
+            let link = if target.contains('>') {
+                target.to_owned()
+            } else {
+                format!("leader>{target}")
+            };
+            format!("one-way {link}")
+        }
+        ("partition", _) if text == "isolate" => {
+            let node = target.split('>').next().unwrap_or(target);
+            format!("isolate {node}")
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// Draws a kind of fault, with a probability proportional to its weight.
+fn pick<'a>(faults: &'a [FaultModel], prng: &mut Prng) -> &'a FaultModel {
+    let sum: u64 = faults.iter().map(|fault| fault.weight).sum();
+    let mut remaining = prng.below(sum.max(1));
+    for fault in faults {
+        if remaining < fault.weight {
+            return fault;
+        }
+        remaining -= fault.weight;
+    }
+    &faults[0]
+}
+
+/// Draws a fault's target from the scenario's `on` list, or else a node or link that suits its
+/// kind.
+fn target(model: &FaultModel, plan: &Plan, prng: &mut Prng) -> String {
+    if !model.on.is_empty() {
+        return prng.pick(&model.on).clone();
+    }
+    let node = |prng: &mut Prng| format!("n{}", prng.between(1, u64::from(plan.total_nodes())));
+    let voter = format!("n{}", prng.between(1, u64::from(plan.nodes)));
+    match (model.kind.as_str(), prng.below(3)) {
+        ("link", 0) => "all".to_owned(),
+        ("link", 1) => node(prng),
+        ("link", _) => {
+            let (a, b) = two_nodes(plan.total_nodes(), prng);
+            format!("n{a}:n{b}")
+        }
+        ("partition", 0) => {
+            let (a, b) = two_nodes(plan.total_nodes(), prng);
+            format!("n{a}>n{b}")
+        }
+        ("process", 0) => "leader".to_owned(),
+        _ => voter,
+    }
+}
+
+/// Draws two different node ids, or the same one twice if there is only one node.
+fn two_nodes(count: u8, prng: &mut Prng) -> (u64, u64) {
+    let count = u64::from(count);
+    let a = prng.between(1, count);
+    let step = if count > 1 {
+        prng.between(1, count - 1)
+    } else {
+        0
+    };
+    (a, (a - 1 + step) % count + 1)
+}
+
+/// Draws a link action such as `link n1:n2 delay 13ms loss 2%`.
+fn link(model: &FaultModel, target: &str, prng: &mut Prng) -> String {
+    let mut text = format!("link {target}");
+    for (key, unit, choice) in &model.settings {
+        let amount = match key.as_str() {
+            "delay" | "jitter" => choice.draw_time(prng),
+            // Round probabilities down to 0.01 %.
+            _ => choice.draw(prng) / 100 * 100,
+        };
+        text.push_str(&format!(" {key} {}", unit.render(amount)));
+    }
+    text
+}

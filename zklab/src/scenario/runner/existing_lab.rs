@@ -1,0 +1,289 @@
+//! Runs scenarios on an existing lab, and restores its initial state afterwards.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::{Case, ServerSelection};
+use crate::disk::InterceptMode;
+use crate::ensemble::status::{NodeState, Status};
+use crate::error::{Exit, LabError};
+use crate::event::{LabEvent, LabEventKind};
+use crate::fault::amount::Choice;
+use crate::id::{Membership, NodeId};
+use crate::net::NetKind;
+use crate::node::ServerKind;
+use crate::scenario::plan::Plan;
+use crate::scenario::spec::Scenario;
+use crate::supervisor::client::Connection;
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
+
+/// An already running lab, and its state before the run.
+#[derive(Clone, Debug)]
+pub struct ExistingLab {
+    /// Name of the lab.
+    pub name: String,
+    /// The kind of network that the lab uses.
+    pub net: NetKind,
+    /// Name and version of the server program.
+    pub(crate) server: String,
+    /// Time on the system clock to which the lab's event times are relative.
+    pub(crate) start_us: u64,
+    /// Ids of the lab's nodes.
+    pub(crate) nodes: Vec<NodeId>,
+    /// Parent of the nodes' directories.
+    pub(crate) data_dir: PathBuf,
+    observers: u8,
+    disks: InterceptMode,
+    clocks: bool,
+    /// Nodes that were running before the run.
+    pub(crate) running_nodes: Vec<NodeId>,
+    /// Ids of the faults that were active before the run.
+    faults: Vec<String>,
+}
+
+impl ExistingLab {
+    /// Queries the lab with this name and records its current state.
+    ///
+    /// # Errors
+    /// Fails if there is no such lab.
+    pub fn inspect(name: &str) -> Result<Self, LabError> {
+        let (info, status): (LabInfo, Status) = (call(name, &Request::Info)?, status(name)?);
+        let observers = info.nodes.iter();
+        let observers = observers.filter(|node| node.membership == Membership::Observer);
+        // A node's server log is in the node's directory.
+        let logs = info.nodes.iter().map(|node| &node.log);
+        let data_dir = logs.filter_map(|log| log.ancestors().nth(2)).next();
+        let up = status.nodes.iter();
+        let up = up.filter(|node| !matches!(node.state, NodeState::Down | NodeState::Paused));
+        Ok(Self {
+            name: name.to_owned(),
+            net: status.net.parse().unwrap_or(NetKind::Loopback),
+            server: status.server.clone(),
+            start_us: info.start_us,
+            observers: u8::try_from(observers.count()).unwrap_or(u8::MAX),
+            nodes: info.nodes.iter().map(|node| node.id).collect(),
+            data_dir: data_dir.map(Path::to_owned).unwrap_or_default(),
+            disks: info.disks,
+            clocks: info.clocks,
+            running_nodes: up.map(|node| node.id).collect(),
+            faults: status.faults.iter().map(|fault| fault.id.clone()).collect(),
+        })
+    }
+
+    /// Overrides the scenario's node counts, network and link profile to match this lab.
+    pub fn adapt_scenario(&self, scenario: &mut Scenario) {
+        // Ids can have gaps if nodes were removed.
+        let last = self.nodes.iter().map(|node| node.0).max().unwrap_or(1);
+        let lab = &mut scenario.lab;
+        lab.nodes = Choice::fixed(u64::from(last.saturating_sub(self.observers)));
+        lab.observers = Choice::fixed(u64::from(self.observers));
+        lab.net = self.net.to_string();
+        lab.profile.clear();
+    }
+
+    /// Builds the case that runs a plan on this lab.
+    ///
+    /// # Errors
+    /// Fails like [`Self::check_support`].
+    pub fn case(&self, plan: Plan, stall_limit_us: u64) -> Result<Case, LabError> {
+        self.check_support(&plan)?;
+        Ok(Case {
+            plan,
+            servers: self.servers(),
+            net: self.net,
+            folder: PathBuf::new(),
+            stall_limit_us,
+            on: Some(self.clone()),
+            subject: None,
+        })
+    }
+
+    /// Returns the lab's kind of server, which selects the expectations. The paths in it are empty.
+    #[must_use]
+    pub fn servers(&self) -> ServerSelection {
+        let (word, server) = if self.server.starts_with("zkd") {
+            ("zkd", ServerKind::Zkd(PathBuf::new()))
+        } else {
+            ("apache", ServerKind::Apache(String::new()))
+        };
+        ServerSelection {
+            word: word.to_owned(),
+            server,
+            other: None,
+        }
+    }
+
+    /// Checks that the lab supports every step of the plan.
+    ///
+    /// # Errors
+    /// Fails with the first unsupported step, and a hint on how to start a suitable lab.
+    pub fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
+        let links = plan.needs_links().filter(|_| self.net == NetKind::Loopback);
+        let (step, what, option) = if let Some(step) = links {
+            (step, "network namespaces", "--net auto")
+        } else if let Some(step) = plan.needs_clocks().filter(|_| !self.clocks) {
+            (step, "clock faults", "")
+        } else if let Some(step) = plan
+            .needs_disks()
+            .filter(|_| plan.intercept_mode() > self.disks)
+        {
+            let option = match plan.intercept_mode() {
+                InterceptMode::Writes => "--disk-writes",
+                _ => "--disk-faults",
+            };
+            (step, "disk faults", option)
+        } else {
+            return Ok(());
+        };
+        let (file, name) = (&plan.file, &self.name);
+        let cause = format!(
+            "{file}: step {:?} ({}) needs {what}, which lab {name} does not support; nothing was \
+             changed",
+            step.id,
+            step.text()
+        );
+        let up = format!("zklab up {option}");
+        Err(LabError::usage(cause).hint(format!("start the lab with `{}`", up.trim_end())))
+    }
+
+    /// Returns the requests that restore the lab's initial state, each with its description.
+    pub(crate) fn restore_requests(&self, now: &Status) -> Vec<(String, Request)> {
+        let mut requests = Vec::new();
+        let new = now.faults.iter();
+        for fault in new.filter(|fault| !self.faults.contains(&fault.id)) {
+            let heal = NetworkRequest::Heal {
+                what: Some(fault.id.clone()),
+                core: Vec::new(),
+                wait: false,
+            };
+            requests.push((
+                format!("heal {}", fault.id),
+                Request::Fault(Fault::Network(heal)),
+            ));
+        }
+        let in_state = |state: NodeState| -> Vec<String> {
+            let nodes = now.nodes.iter().filter(|node| node.state == state);
+            let ours = nodes.filter(|node| self.running_nodes.contains(&node.id));
+            ours.map(|node| node.id.to_string()).collect()
+        };
+        let (paused, down) = (in_state(NodeState::Paused), in_state(NodeState::Down));
+        if !paused.is_empty() {
+            let text = format!("resume {}", paused.join(" "));
+            requests.push((text, Request::Fault(Fault::Resume { nodes: paused })));
+        }
+        if !down.is_empty() {
+            let text = format!("start {}", down.join(" "));
+            requests.push((text, Request::Fault(Fault::Start { nodes: down })));
+        }
+        requests
+    }
+
+    /// Restores the lab's initial state after an interrupted run.
+    ///
+    /// # Errors
+    /// Fails if the lab does not respond.
+    pub fn restore(&self) -> Result<(), LabError> {
+        for (_, request) in self.restore_requests(&status(&self.name)?) {
+            // Ignore the error: the fault may have just healed on its own.
+            let _ = call::<Value>(&self.name, &request);
+        }
+        Ok(())
+    }
+}
+
+fn status(lab: &str) -> Result<Status, LabError> {
+    call(lab, &Request::Status)
+}
+
+fn call<T: serde::de::DeserializeOwned>(lab: &str, request: &Request) -> Result<T, LabError> {
+    let mut connection = Connection::open(&RuntimeDir::open()?, lab)?;
+    connection
+        .call(request, |_| true)?
+        .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))
+}
+
+/// Reduces past events to those that describe the current state, and sets their times to 0.
+pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
+    let mut current: Vec<LabEvent> = Vec::new();
+    for mut event in past {
+        let node = event.node;
+        match &event.kind {
+            // A process start or exit invalidates the node's earlier events.
+            LabEventKind::NodeSpawned { .. } | LabEventKind::NodeExited { .. } => {
+                current.retain(|other| other.node != node || node.is_none());
+            }
+            LabEventKind::NodeServing { .. }
+            | LabEventKind::LeaderElected { .. }
+            | LabEventKind::EpochBumped { .. } => {
+                current
+                    .retain(|other| other.node != node || other.kind_name() != event.kind_name());
+            }
+            LabEventKind::QuorumLost { .. } | LabEventKind::QuorumRegained { .. } => {
+                current.retain(|other| {
+                    !matches!(
+                        other.kind,
+                        LabEventKind::QuorumLost { .. } | LabEventKind::QuorumRegained { .. }
+                    )
+                });
+            }
+            _ => continue,
+        }
+        if !matches!(event.kind, LabEventKind::NodeExited { .. }) {
+            event.t_us = 0;
+            current.push(event);
+        }
+    }
+    current
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::{EventSource, HexZxid, Role};
+
+    #[test]
+    fn keeps_only_events_that_describe_current_state() {
+        let mut seq = 0;
+        let mut event = |node: Option<u8>, kind: LabEventKind| {
+            seq += 1;
+            LabEvent {
+                v: 1,
+                seq,
+                t_us: seq * 1000,
+                lab: "x".to_owned(),
+                node: node.map(NodeId),
+                src: EventSource::Zkd,
+                kind,
+            }
+        };
+        let spawned = |pid| LabEventKind::NodeSpawned { pid };
+        let serving = |epoch| LabEventKind::NodeServing {
+            role: Role::Leader,
+            epoch,
+            zxid: HexZxid(0),
+        };
+        let exited = LabEventKind::NodeExited {
+            code: Some(3),
+            signal: None,
+            expected: false,
+        };
+        let past = vec![
+            event(Some(1), spawned(10)),
+            event(Some(1), serving(1)),
+            event(None, LabEventKind::EpochBumped { from: 0, to: 1 }),
+            event(Some(1), exited.clone()),
+            event(Some(1), spawned(11)),
+            event(Some(2), spawned(12)),
+            event(Some(2), serving(2)),
+            event(None, LabEventKind::EpochBumped { from: 1, to: 2 }),
+            event(Some(3), spawned(13)),
+            event(Some(3), exited),
+        ];
+        let left = current_state_events(past);
+        let seqs: Vec<u64> = left.iter().map(|event| event.seq).collect();
+        assert_eq!(seqs, [5, 6, 7, 8]);
+        assert!(left.iter().all(|event| event.t_us == 0));
+    }
+}

@@ -1,0 +1,90 @@
+//! Measures host stalls and CPU pressure during a run.
+//!
+//! Stalls are measured as the wake-up delay of a sleeping thread. CPU pressure is the share of time
+//! in which some task waited for a CPU (Linux PSI, where available). A missed time limit counts
+//! only if both were low.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use crate::clock::now_us;
+use crate::observe::stall::StallMeter;
+
+/// Process-wide monitor of host stalls and CPU pressure. It starts on first use.
+#[derive(Clone, Debug)]
+pub struct HostMonitor {
+    stalls: StallMeter,
+}
+
+/// Start of a measurement interval.
+#[derive(Clone, Copy, Debug)]
+pub struct IntervalStart {
+    at_us: u64,
+    waited_us: Option<u64>,
+}
+
+/// Host stalls and CPU pressure measured over an interval.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct HostReading {
+    /// The longest stall, in microseconds.
+    pub stall_us: u64,
+    /// When the longest stall ended, in microseconds on the system clock.
+    pub stall_end_us: u64,
+    /// Percentage of the time in which some task waited for a CPU, if the kernel reports it.
+    pub busy_percent: Option<u64>,
+}
+
+impl HostMonitor {
+    /// Returns the monitor, starting it if necessary.
+    #[must_use]
+    pub fn start() -> Self {
+        static METER: OnceLock<StallMeter> = OnceLock::new();
+        let stalls = METER
+            .get_or_init(|| StallMeter::start(Duration::MAX, |_, _| {}))
+            .clone();
+        Self { stalls }
+    }
+
+    /// Starts a measurement interval.
+    #[must_use]
+    pub fn mark(&self) -> IntervalStart {
+        IntervalStart {
+            at_us: now_us(),
+            waited_us: cpu_wait_us(),
+        }
+    }
+
+    /// Returns the measurements since `mark`.
+    #[must_use]
+    pub fn since(&self, mark: IntervalStart) -> HostReading {
+        let now = now_us();
+        let length = now.saturating_sub(mark.at_us).max(1);
+        let busy_percent = match (mark.waited_us, cpu_wait_us()) {
+            (Some(before), Some(after)) => {
+                Some((after.saturating_sub(before) * 100 / length).min(100))
+            }
+            _ => None,
+        };
+        let (stall_end_us, stall_us) = self.stalls.longest(mark.at_us, now).unwrap_or((now, 0));
+        HostReading {
+            stall_us,
+            stall_end_us,
+            busy_percent,
+        }
+    }
+}
+
+/// Returns the total microseconds since boot in which some task waited for a CPU.
+fn cpu_wait_us() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/pressure/cpu").ok()?;
+    let line = text.lines().find(|line| line.starts_with("some"))?;
+    line.rsplit_once("total=")?.1.trim().parse().ok()
+}
+
+/// Returns a short description of the host, such as `Linux 6.18.44, 2 CPUs`.
+#[must_use]
+pub fn describe_host() -> String {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let count = std::thread::available_parallelism().map_or(1, usize::from);
+    format!("Linux {}, {count} CPUs", release.trim())
+}

@@ -1,0 +1,236 @@
+//! Client for the lab of one case, which is either created for the case or already running. It uses
+//! the same requests as the commands.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use super::existing_lab::{ExistingLab, current_state_events};
+use crate::clock::now_us;
+use crate::ensemble::status::Status;
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::event::LabEvent;
+use crate::id::NodeId;
+use crate::net::NetKind;
+use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::protocol::{Request, UpReport, UpRequest};
+
+/// Time after which a supervisor that has not responded is considered hung.
+const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The events received from a lab, in order of arrival.
+#[derive(Debug, Default)]
+pub(crate) struct ReceivedEvents {
+    events: Mutex<Vec<LabEvent>>,
+    count: watch::Sender<usize>,
+}
+
+impl ReceivedEvents {
+    fn push(&self, event: LabEvent) {
+        let mut events = self.lock();
+        events.push(event);
+        let count = events.len();
+        drop(events);
+        self.count.send_replace(count);
+    }
+
+    /// Returns a receiver that is notified of every new event.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<usize> {
+        self.count.subscribe()
+    }
+
+    /// Calls `read` with all events so far.
+    pub(crate) fn with<T>(&self, read: impl FnOnce(&[LabEvent]) -> T) -> T {
+        read(&self.lock())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<LabEvent>> {
+        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Handle of a case's lab. Dropping it makes the supervisor stop a lab that was created for the
+/// case.
+#[derive(Debug)]
+pub(crate) struct Lab {
+    root: RuntimeDir,
+    pub(crate) name: String,
+    /// Time on the system clock to which event times are relative.
+    pub(crate) start_us: u64,
+    /// Name and version of the server program.
+    pub(crate) server: String,
+    /// The kind of network that the lab uses.
+    pub(crate) net: NetKind,
+    /// Ids of the nodes at the start of the run.
+    pub(crate) nodes: Vec<NodeId>,
+    /// Parent of the nodes' directories.
+    data_dir: PathBuf,
+    /// The lab's events.
+    pub(crate) events: Arc<ReceivedEvents>,
+    /// The supervisor stops the lab when this connection closes. `None` for an existing lab.
+    lease: Option<Connection>,
+    /// The initial state, if the lab was already running.
+    pub(crate) existing: Option<ExistingLab>,
+}
+
+impl Lab {
+    /// Starts a new lab.
+    ///
+    /// # Errors
+    /// Fails if the lab cannot be started.
+    pub(crate) fn up(request: UpRequest) -> Result<Self, LabError> {
+        let root = RuntimeDir::open()?;
+        let (name, net, start_us) = (request.name.clone(), request.net, request.asked_us);
+        let mut lease = Connection::launch(net)?;
+        let report: UpReport = lease
+            .call(&Request::Up(request), |_| true)?
+            .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
+        Ok(Self {
+            events: follow_events(&root, &name, Vec::new(), 0)?,
+            root,
+            name,
+            start_us,
+            server: report.server,
+            net: report.net,
+            nodes: report.nodes.iter().map(|node| node.id).collect(),
+            data_dir: report.data_dir,
+            lease: Some(lease),
+            existing: None,
+        })
+    }
+
+    /// Attaches to an existing lab. Event times are relative to now.
+    ///
+    /// # Errors
+    /// Fails if the lab is no longer running.
+    pub(crate) fn attach(existing: &ExistingLab) -> Result<Self, LabError> {
+        let (root, name, start_us) = (RuntimeDir::open()?, existing.name.clone(), now_us());
+        let mut past = Vec::new();
+        Connection::open(&root, &name)?.call::<u64>(
+            &Request::Events { follow: false },
+            |message| {
+                if let InterimMessage::Event(event) = message {
+                    past.push(event);
+                }
+                true
+            },
+        )?;
+        let offset_us = start_us.saturating_sub(existing.start_us);
+        Ok(Self {
+            events: follow_events(&root, &name, past, offset_us)?,
+            root,
+            name,
+            start_us,
+            server: existing.server.clone(),
+            net: existing.net,
+            nodes: existing.nodes.clone(),
+            data_dir: existing.data_dir.clone(),
+            lease: None,
+            existing: Some(existing.clone()),
+        })
+    }
+
+    /// Sends one request to the supervisor and returns its response.
+    ///
+    /// # Errors
+    /// Fails with the supervisor's error, or if it does not respond in time.
+    pub(crate) async fn call<T>(&self, request: Request) -> Result<T, LabError>
+    where
+        T: DeserializeOwned + Send + 'static,
+    {
+        let (root, name) = (self.root.clone(), self.name.clone());
+        let task = tokio::task::spawn_blocking(move || {
+            Connection::open(&root, &name)?
+                .call(&request, |_| true)?
+                .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))
+        });
+        match tokio::time::timeout(SUPERVISOR_TIMEOUT, task).await {
+            Ok(done) => done.doing(|| "failed to send a request to the supervisor".to_owned())?,
+            Err(_) => Err(LabError::environment("the supervisor is not responding")),
+        }
+    }
+
+    /// Returns the current status of all nodes.
+    ///
+    /// # Errors
+    /// Fails if the supervisor returns an error or does not respond.
+    pub(crate) async fn status(&self) -> Result<Status, LabError> {
+        self.call(Request::Status).await
+    }
+
+    /// Returns the current time on the event timeline, in microseconds.
+    pub(crate) fn now(&self) -> u64 {
+        self.since_start(now_us())
+    }
+
+    /// Converts a time on the system clock to the event timeline.
+    pub(crate) fn since_start(&self, at_us: u64) -> u64 {
+        at_us.saturating_sub(self.start_us)
+    }
+
+    /// Returns a node's directory.
+    pub(crate) fn node_dir(&self, id: NodeId) -> PathBuf {
+        self.data_dir.join(id.to_string())
+    }
+
+    /// Stops the lab and waits until it is cleaned up. An existing lab keeps running.
+    ///
+    /// # Errors
+    /// Fails if the cleanup fails or the supervisor does not respond.
+    pub(crate) async fn down(self) -> Result<(), LabError> {
+        if self.existing.is_some() {
+            return Ok(());
+        }
+        let task = tokio::task::spawn_blocking(move || {
+            let mut connection = Connection::open(&self.root, &self.name)?;
+            let request = Request::Down { keep_data: false };
+            let ended = connection.call::<serde_json::Value>(&request, |_| true);
+            connection.wait_closed();
+            drop(self.lease);
+            ended.map(drop)
+        });
+        match tokio::time::timeout(SUPERVISOR_TIMEOUT, task).await {
+            Ok(done) => done.doing(|| "failed to stop the lab".to_owned())?,
+            Err(_) => Err(LabError::environment("the supervisor is not responding")),
+        }
+    }
+}
+
+/// Starts a thread that collects a lab's new events, after those in `past` that describe its
+/// current state. `offset_us` is subtracted from each new event's time.
+fn follow_events(
+    root: &RuntimeDir,
+    lab: &str,
+    past: Vec<LabEvent>,
+    offset_us: u64,
+) -> Result<Arc<ReceivedEvents>, LabError> {
+    let events = Arc::new(ReceivedEvents::default());
+    let last_seq = past.last().map_or(0, |event| event.seq);
+    current_state_events(past)
+        .into_iter()
+        .for_each(|event| events.push(event));
+    let mut connection = Connection::open(root, lab)?;
+    let log = Arc::clone(&events);
+    thread::Builder::new()
+        .name("events".to_owned())
+        .spawn(move || {
+            let request = Request::Events { follow: true };
+            // The call returns when the lab stops.
+            let _ = connection.call::<u64>(&request, |message| {
+                if let InterimMessage::Event(mut event) = message
+                    && event.seq > last_seq
+                {
+                    event.t_us = event.t_us.saturating_sub(offset_us);
+                    log.push(event);
+                }
+                true
+            });
+        })
+        .doing(|| "cannot start a thread".to_owned())?;
+    Ok(events)
+}

@@ -1,0 +1,17 @@
+//! Builds the request with which a step waits for a message between servers.
+
+use crate::scenario::spec::condition::MessageTrigger;
+use crate::supervisor::protocol::{MessageRequest, Request};
+
+/// Returns the request that completes when a matching message has been observed.
+pub(crate) fn watch_request(trigger: &MessageTrigger) -> Request {
+    let selectors = |node: &Option<String>| node.iter().cloned().collect();
+    Request::Watch(MessageRequest {
+        message: trigger.message.clone(),
+        from: selectors(&trigger.from),
+        to: selectors(&trigger.to),
+        zxid: None,
+        nth: u32::try_from(trigger.nth).unwrap_or(u32::MAX),
+        count: 1,
+    })
+}

@@ -1,0 +1,796 @@
+//! Runs one case: starts a lab, executes the plan, computes the verdict and writes the run
+//! directory.
+
+pub(crate) mod converge;
+pub(crate) mod executor;
+pub(crate) mod existing_lab;
+pub mod host_monitor;
+pub(crate) mod lab;
+pub(crate) mod message;
+pub mod program;
+pub(crate) mod user_command;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::converge::{Convergence, TreeComparison};
+use self::executor::Executor;
+use self::existing_lab::ExistingLab;
+use self::host_monitor::{HostMonitor, HostReading, describe_host};
+use self::lab::Lab;
+use self::program::ProgramRunner;
+use self::user_command::UserCommand;
+use super::artifacts::evidence;
+use super::artifacts::record::{
+    CheckResult, LoadRecord, ProgramResult, RunRecord, ScheduleLine, Verdict,
+};
+use super::artifacts::timestamp;
+use super::artifacts::{RunDir, copy_tree};
+use super::plan::Plan;
+use super::spec::builtin;
+use super::spec::expect::{self, ExpectationResult, Measurements};
+use super::verdict::resource_exhaustion;
+use super::verdict::{self, VerdictInputs};
+use crate::check::logs;
+use crate::clock::{ms, now_us};
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::event::{EventSource, LabEvent, LabEventKind};
+use crate::fault::LinkProfile;
+use crate::id::NodeId;
+use crate::load::{self, LoadHandle, LoadSummary, OpMix};
+use crate::net::NetKind;
+use crate::node::ServerKind;
+use crate::supervisor::lab_dir::DataLocation;
+use crate::supervisor::protocol::{FailureMode, Fault, LabInfo, Request, UpRequest};
+
+/// Startup timeout for zkd servers, generous enough for a busy host.
+const ZKD_STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Startup timeout for Apache ZooKeeper servers.
+const APACHE_STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum time to wait for the workload's first writes.
+const WARMUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of acknowledged writes after which the steps start.
+const WARMUP_WRITES: u64 = 20;
+/// Upper bound on the duration of the workload.
+const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Maximum time to wait for the workload to stop.
+const LOAD_STOP_TIMEOUT: Duration = Duration::from_secs(90);
+/// Shortest host stall that is added to the events, in microseconds.
+const STALL_EVENT_MIN_US: u64 = 20_000;
+/// Maximum number of characters quoted from the last log line of an exited node.
+const LOG_LINE_MAX: usize = 500;
+/// Default time to wait for all data trees to reach the same zxid.
+const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The server programs that the nodes of a case run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerSelection {
+    /// The `--server` value: `zkd`, `apache`, `mixed` or a path.
+    pub word: String,
+    /// The program that the nodes run by default.
+    pub server: ServerKind,
+    /// In a mixed ensemble, the program that the even-numbered nodes run.
+    pub other: Option<ServerKind>,
+}
+
+impl ServerSelection {
+    /// Locates the servers for a `--server` value. The default is the zkd next to this program.
+    ///
+    /// # Errors
+    /// Fails if a server is not found.
+    pub fn find(word: Option<&str>) -> Result<Self, LabError> {
+        let word = word.unwrap_or("zkd");
+        let (server, other) = match word {
+            "zkd" => (ServerKind::find(None)?, None),
+            "mixed" => (
+                ServerKind::find(None)?,
+                Some(ServerKind::find(Some("apache"))?),
+            ),
+            path => (ServerKind::find(Some(path))?, None),
+        };
+        Ok(Self {
+            word: word.to_owned(),
+            server,
+            other,
+        })
+    }
+
+    /// Returns true if any node runs Apache ZooKeeper.
+    #[must_use]
+    pub fn has_apache(&self) -> bool {
+        let all = [Some(&self.server), self.other.as_ref()];
+        all.into_iter().flatten().any(|kind| !kind.has_feed())
+    }
+}
+
+/// One run of a scenario with one seed, and the environment that it runs in.
+#[derive(Clone, Debug)]
+pub struct Case {
+    /// The plan to execute.
+    pub plan: Plan,
+    /// The server programs to test.
+    pub servers: ServerSelection,
+    /// The kind of network to use.
+    pub net: NetKind,
+    /// Path of the run directory.
+    pub folder: PathBuf,
+    /// A host stall longer than this, in microseconds, makes a missed expectation inconclusive.
+    pub stall_limit_us: u64,
+    /// If set, the case runs on this existing lab instead of a new one.
+    pub on: Option<ExistingLab>,
+    /// If set, the steps repeat for as long as this user command runs.
+    pub subject: Option<UserCommand>,
+}
+
+impl Case {
+    /// Cleans up after an interrupt: kills the user's programs and restores an existing lab to its
+    /// initial state.
+    pub fn clean_up(&self) {
+        program::kill_all(&self.folder);
+        if let Some(existing) = &self.on {
+            // Ignore the error: a lab that does not respond has already stopped.
+            let _ = existing.restore();
+        }
+    }
+
+    /// Returns the inconclusive record for a case that this host cannot run.
+    #[must_use]
+    pub fn skipped_record(&self, reason: &str) -> RunRecord {
+        RunRecord {
+            verdict: Verdict::Inconclusive,
+            exit: Verdict::Inconclusive.exit().code(),
+            message: reason.to_owned(),
+            folder: String::new(),
+            shrink: String::new(),
+            ..initial_record(self, now_us())
+        }
+    }
+
+    /// Returns the command that reproduces the case. A scenario that is neither a file nor built in
+    /// can only be replayed from the run directory.
+    fn repro_command(&self) -> String {
+        let plan = &self.plan;
+        if !Path::new(&plan.file).exists() && builtin::by_name(&plan.file).is_none() {
+            return format!("zklab replay {}", self.folder.display());
+        }
+        let server = if self.servers.word == "zkd" {
+            String::new()
+        } else {
+            format!(" --server {}", self.servers.word)
+        };
+        let on = self.on.as_ref();
+        let on = on.map_or_else(String::new, |guest| format!(" -L {}", guest.name));
+        format!("zklab{on} run {} --seed {}{server}", plan.file, plan.seed)
+    }
+}
+
+/// Results of executing a plan, before the checks.
+struct Execution {
+    executor: Arc<Executor>,
+    convergence: Convergence,
+    load: Result<LoadSummary, LabError>,
+    /// Whether the user interrupted the run, in which case nothing is checked.
+    is_interrupted: bool,
+}
+
+/// Runs a case and writes its run directory.
+///
+/// # Errors
+/// Fails if the run directory cannot be written or the user's command cannot be started. Failures
+/// of the lab are reported in the verdict instead.
+pub fn run(case: &Case) -> Result<RunRecord, LabError> {
+    let run_dir = RunDir::create(&case.folder)?;
+    run_dir.write("scenario.toml", &case.plan.to_toml())?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .doing(|| "cannot start clients".to_owned())?;
+    let meter = HostMonitor::start();
+    let mark = meter.mark();
+    let start_us = now_us();
+    let mut record = initial_record(case, start_us);
+    let lab = match &case.on {
+        Some(guest) => Lab::attach(guest),
+        None => Lab::up(up_request(case, start_us)),
+    };
+    match lab {
+        Ok(lab) => {
+            record.lab_start_us = lab.start_us;
+            record.server.clone_from(&lab.server);
+            record.net = lab.net.to_string();
+            runtime.block_on(run_on_lab(case, lab, &run_dir, &mut record, || {
+                meter.since(mark)
+            }))?;
+        }
+        Err(failure) => {
+            (record.verdict, record.message) = match failure.exit {
+                Exit::NodeDied => (Verdict::Died, failure.cause),
+                _ => (Verdict::Environment, failure.cause),
+            };
+            record_host_load(&mut record, meter.since(mark));
+        }
+    }
+    record.exit = record.verdict.exit().code();
+    record.ms = ms(now_us() - start_us);
+    run_dir.write_json("run.json", &record)?;
+    Ok(record)
+}
+
+/// Returns a lab name that is unique on this host.
+fn lab_name(case: &Case) -> String {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    format!("run-{}-{}-{number}", case.plan.seed, std::process::id())
+}
+
+fn up_request(case: &Case, start_us: u64) -> UpRequest {
+    let plan = &case.plan;
+    let others = case.servers.other.iter().flat_map(|other| {
+        let even = (2..=plan.total_nodes()).step_by(2);
+        even.map(|number| (NodeId(number), other.clone()))
+    });
+    let startup_timeout = if case.servers.has_apache() {
+        APACHE_STARTUP_TIMEOUT
+    } else {
+        ZKD_STARTUP_TIMEOUT
+    };
+    UpRequest {
+        observers: plan.observers,
+        version_of: others.collect(),
+        tick_ms: (plan.tick_us / 1000).max(1),
+        net: case.net,
+        data: if plan.data == "disk" {
+            DataLocation::Disk
+        } else {
+            DataLocation::Tmpfs
+        },
+        seed: plan.seed.0,
+        timeout_ms: u64::try_from(startup_timeout.as_millis()).unwrap_or(u64::MAX),
+        disks: plan.intercept_mode(),
+        clocks: plan.needs_clocks().is_some(),
+        asked_us: start_us,
+        lease: true,
+        settings: plan.own.settings.clone(),
+        apps: plan.own.apps.clone(),
+        // The profile was validated when the scenario was parsed.
+        profile: plan
+            .profile
+            .as_deref()
+            .and_then(|word| LinkProfile::open(word).ok())
+            .map(Box::new),
+        ..UpRequest::new(lab_name(case), plan.nodes, case.servers.server.clone())
+    }
+}
+
+/// Returns the initial record of a case, before it runs.
+fn initial_record(case: &Case, start_us: u64) -> RunRecord {
+    let plan = &case.plan;
+    let (repro, shrink) = match &case.subject {
+        // The case cannot be replayed or shrunk without the user's command.
+        Some(subject) => (subject.again.clone(), String::new()),
+        None => (
+            case.repro_command(),
+            format!("zklab shrink {}", case.folder.display()),
+        ),
+    };
+    RunRecord {
+        v: 1,
+        name: plan.name.clone(),
+        file: plan.file.clone(),
+        seed: plan.seed,
+        started: timestamp::utc_timestamp(),
+        ms: 0.0,
+        lab_start_us: start_us,
+        server: case.servers.server.name().to_owned(),
+        servers: BTreeMap::new(),
+        server_word: case.servers.word.clone(),
+        net: case.net.to_string(),
+        nodes: plan.nodes,
+        observers: plan.observers,
+        verdict: Verdict::Pass,
+        exit: 0,
+        rule: None,
+        message: String::new(),
+        checks: Vec::new(),
+        expects: Vec::new(),
+        host_stall_max_ms: 0.0,
+        host_stall_limit_ms: ms(case.stall_limit_us),
+        host_busy_percent: None,
+        load: LoadRecord::default(),
+        programs: Vec::new(),
+        faults: 0,
+        story: Vec::new(),
+        repro,
+        shrink,
+        folder: case.folder.display().to_string(),
+        versions: BTreeMap::from([("zklab".to_owned(), env!("CARGO_PKG_VERSION").to_owned())]),
+        machine: describe_host(),
+    }
+}
+
+fn record_host_load(record: &mut RunRecord, host: HostReading) {
+    record.host_stall_max_ms = ms(host.stall_us);
+    record.host_busy_percent = host.busy_percent;
+}
+
+/// Executes the plan on a started lab, checks and saves the results, and stops the lab.
+async fn run_on_lab(
+    case: &Case,
+    lab: Lab,
+    run_dir: &RunDir,
+    record: &mut RunRecord,
+    host: impl Fn() -> HostReading,
+) -> Result<(), LabError> {
+    let nodes = lab.nodes.clone();
+    let owns_lab = lab.existing.is_none();
+    record.servers = server_versions(&lab).await;
+    let oom_kills = resource_exhaustion::oom_kill_count();
+    let info: LabInfo = lab.call(Request::Info).await?;
+    let execution = match execute(case, lab, &info, run_dir).await {
+        Ok(played) => played,
+        Err((stage, failure)) => {
+            tear_down(stage).await?;
+            return Err(failure);
+        }
+    };
+    let mut reading = host();
+    let stage = &execution.executor;
+    // Steps may have added or removed nodes.
+    let current = server_versions(&stage.lab).await;
+    let nodes = if current.is_empty() {
+        nodes
+    } else {
+        current.keys().copied().collect()
+    };
+    for (node, version) in current {
+        record.servers.entry(node).or_insert(version);
+    }
+    // Copy the events now, because the teardown that follows is not part of the run.
+    let mut events: Vec<LabEvent> = stage.lab.events.with(<[LabEvent]>::to_vec);
+    merge_host_stalls(&stage.lab, &mut reading, &mut events);
+    let log_check = if case.plan.check.logs && !execution.is_interrupted {
+        let found = kill_servers(&stage.lab)
+            .await
+            .and_then(|()| compare_logs(&stage.lab, &nodes));
+        Some(verdict::logs_check(found, &run_dir.file("history.ndjson")))
+    } else {
+        None
+    };
+    let machine = (reading, oom_kills);
+    evaluate(
+        case, run_dir, record, &execution, log_check, &events, machine,
+    );
+    record_host_load(record, reading);
+    save_records(stage, run_dir, &events)?;
+    if owns_lab {
+        evidence::save_txn_trace(stage, run_dir, &record.checks, &events).await?;
+    }
+    for node in &nodes {
+        let saved = save_node_files(stage, run_dir, *node, record.verdict);
+        // An existing lab keeps running, so its files can vanish during the copy.
+        if owns_lab {
+            saved?;
+        }
+    }
+    tear_down(execution.executor).await
+}
+
+/// Kills all servers so that their transaction logs can be checked. On failure, returns the reason
+/// for skipping that check.
+async fn kill_servers(lab: &Lab) -> Result<(), String> {
+    if lab.existing.is_some() {
+        return Err("skipped because the lab keeps running".to_owned());
+    }
+    let kill = Fault::Kill {
+        nodes: vec!["all".to_owned()],
+        signal: nix::sys::signal::Signal::SIGKILL as i32,
+        restart_after_ms: None,
+        lose_unsynced: false,
+        torn: false,
+        death: FailureMode::Process,
+        wait: false,
+    };
+    let killed = lab.call::<Value>(Request::Fault(kill)).await;
+    killed.map(drop).map_err(|failure| failure.cause)
+}
+
+/// Stops the lab and kills the processes that step programs left running.
+async fn tear_down(executor: Arc<Executor>) -> Result<(), LabError> {
+    // Processes that the user's test command leaves behind, such as a build daemon, keep running.
+    if !executor
+        .plan
+        .steps
+        .iter()
+        .all(|step| step.program().is_none())
+    {
+        executor.programs.kill_leftovers();
+    }
+    match Arc::into_inner(executor) {
+        Some(stage) => stage.lab.down().await,
+        None => Ok(()),
+    }
+}
+
+/// Merges the host stalls measured by this process and by the supervisor. The verdict uses the
+/// longest one, which is added to `events` if it is missing there.
+fn merge_host_stalls(lab: &Lab, reading: &mut HostReading, events: &mut Vec<LabEvent>) {
+    let stalls = events.iter().filter_map(|event| match event.kind {
+        LabEventKind::HostStall { ms } => Some(ms * 1000),
+        _ => None,
+    });
+    let longest_us = stalls.max().unwrap_or(0);
+    if longest_us >= reading.stall_us {
+        reading.stall_us = longest_us;
+        return;
+    }
+    let t_us = lab.since_start(reading.stall_end_us);
+    // An overlapping event is the same stall, as the supervisor measured it.
+    let is_recorded = events.iter().any(|event| match event.kind {
+        LabEventKind::HostStall { ms } => {
+            event.t_us + reading.stall_us >= t_us && event.t_us <= t_us + ms * 1000
+        }
+        _ => false,
+    });
+    if is_recorded || reading.stall_us < STALL_EVENT_MIN_US {
+        return;
+    }
+    let index = events.partition_point(|event| event.t_us <= t_us);
+    let seq = events.last().map_or(1, |event| event.seq + 1);
+    let event = LabEvent {
+        v: 1,
+        seq,
+        t_us,
+        lab: lab.name.clone(),
+        node: None,
+        src: EventSource::Host,
+        kind: LabEventKind::HostStall {
+            ms: reading.stall_us / 1000,
+        },
+    };
+    events.insert(index, event);
+}
+
+/// Returns the server version of each node.
+async fn server_versions(lab: &Lab) -> BTreeMap<NodeId, String> {
+    let Ok(status) = lab.status().await else {
+        return BTreeMap::new();
+    };
+    status
+        .nodes
+        .into_iter()
+        .map(|node| (node.id, node.version.unwrap_or_default()))
+        .collect()
+}
+
+/// Runs the workload, the steps and the convergence phase.
+///
+/// # Errors
+/// Fails if the user's command cannot be started.
+async fn execute(
+    case: &Case,
+    lab: Lab,
+    info: &LabInfo,
+    run_dir: &RunDir,
+) -> Result<Execution, (Arc<Executor>, LabError)> {
+    let handle = LoadHandle::default();
+    let load = start_load(case, info, run_dir, &handle);
+    warm_up(&handle, load.as_ref()).await;
+    let programs = ProgramRunner::new(info, run_dir.path());
+    let stage = Arc::new(Executor::new(lab, case.plan.clone(), handle, programs));
+    let sampler = tokio::spawn(Arc::clone(&stage).sample_periodically());
+    let outcome = match &case.subject {
+        None => {
+            stage.run_plan().await;
+            Ok(None)
+        }
+        Some(subject) => user_command::run_with_faults(&stage, subject)
+            .await
+            .map(Some),
+    };
+    let is_interrupted = matches!(&outcome, Ok(Some(told)) if told.is_interrupted);
+    let (ending, load) = if is_interrupted || outcome.is_err() {
+        stage.restore_existing_lab().await;
+        let interrupted = LabError::new(Exit::Interrupted, "interrupted");
+        (
+            Convergence::default(),
+            Err(load.map_or_else(
+                |failure| failure,
+                |load| {
+                    load.abort();
+                    interrupted
+                },
+            )),
+        )
+    } else {
+        finish(case, &stage, load).await
+    };
+    sampler.abort();
+    // Wait until the aborted task has released its reference to the executor.
+    let _ = sampler.await;
+    match outcome {
+        Err(failure) => return Err((stage, failure)),
+        Ok(Some(outcome)) => stage.records().programs.push((outcome.result, true)),
+        Ok(None) => {}
+    }
+    Ok(Execution {
+        executor: stage,
+        convergence: ending,
+        load,
+        is_interrupted,
+    })
+}
+
+/// Heals all faults, stops the workload and compares the data trees.
+async fn finish(
+    case: &Case,
+    executor: &Arc<Executor>,
+    load: Result<LoadTask, LabError>,
+) -> (Convergence, Result<LoadSummary, LabError>) {
+    let mut convergence = executor.converge().await;
+    executor.load.stop();
+    let load = match load {
+        Ok(load) => join_load(load).await,
+        Err(failure) => Err(failure),
+    };
+    if case.plan.check.digest && convergence.trees == TreeComparison::Unknown {
+        convergence.trees = executor.compare_trees(TREE_COMPARE_TIMEOUT).await;
+    }
+    (convergence, load)
+}
+
+type LoadTask = JoinHandle<Result<LoadSummary, LabError>>;
+
+fn start_load(
+    case: &Case,
+    info: &LabInfo,
+    run_dir: &RunDir,
+    handle: &LoadHandle,
+) -> Result<LoadTask, LabError> {
+    let plan = load::LoadConfig {
+        lab: info.lab.clone(),
+        addresses: info.addresses()?,
+        clients: case.plan.clients,
+        via: case.plan.via,
+        rate: case.plan.rate,
+        mix: OpMix::parse(&case.plan.mix)?,
+        for_: LOAD_MAX,
+        session_timeout: Duration::from_micros(case.plan.session_timeout_us),
+        history: run_dir.file("history.ndjson"),
+        seed: case.plan.load_seed(),
+    };
+    let handle = handle.clone();
+    Ok(tokio::spawn(async move { load::run(&plan, &handle).await }))
+}
+
+/// Waits until the workload has completed its first writes.
+async fn warm_up(handle: &LoadHandle, load: Result<&LoadTask, &LabError>) {
+    let deadline = Instant::now() + WARMUP_TIMEOUT;
+    while handle.writes() < WARMUP_WRITES
+        && Instant::now() < deadline
+        && load.is_ok_and(|load| !load.is_finished())
+    {
+        sleep(Duration::from_millis(2)).await;
+    }
+}
+
+async fn join_load(mut load: LoadTask) -> Result<LoadSummary, LabError> {
+    match timeout(LOAD_STOP_TIMEOUT, &mut load).await {
+        Ok(done) => done.doing(|| "the workload crashed".to_owned())?,
+        Err(_) => {
+            load.abort();
+            Err(LabError::new(Exit::Missed, "the workload did not stop"))
+        }
+    }
+}
+
+fn compare_logs(lab: &Lab, nodes: &[NodeId]) -> Result<logs::LogsVerdict, String> {
+    let dirs: Vec<(String, PathBuf)> = nodes
+        .iter()
+        .map(|node| (node.to_string(), lab.node_dir(*node).join("data")))
+        .collect();
+    logs::compare(&dirs).map_err(|failure| failure.cause)
+}
+
+/// Runs the checks, evaluates the expectations, and stores them in `record` with the verdict.
+fn evaluate(
+    case: &Case,
+    run_dir: &RunDir,
+    record: &mut RunRecord,
+    execution: &Execution,
+    log_check: Option<CheckResult>,
+    events: &[LabEvent],
+    (host, oom_kills): (HostReading, u64),
+) {
+    let stage = &execution.executor;
+    let file = run_dir.file("history.ndjson");
+    record.faults = count_faults(events, stage.begin_us);
+    record.story = executed_steps(&stage.records().schedule);
+    if execution.is_interrupted {
+        record.verdict = Verdict::Interrupted;
+        "the run was interrupted before the checks".clone_into(&mut record.message);
+        record.programs = stage
+            .records()
+            .programs
+            .iter()
+            .map(|(ran, _)| ran.clone())
+            .collect();
+        return;
+    }
+    record.checks = verdict::check_history(&file, &case.plan.check);
+    if case.plan.check.digest {
+        record
+            .checks
+            .push(verdict::digest_check(&execution.convergence.trees));
+    }
+    record.checks.extend(log_check);
+    if let Ok(summary) = &execution.load {
+        record.load = LoadRecord {
+            clients: summary.clients,
+            foreign: summary.foreign,
+            ops: summary.ok + summary.failed + summary.unknown,
+            ok: summary.ok,
+            failed: summary.failed,
+            unknown: summary.unknown,
+            p50_ms: summary.p50_ms,
+            p99_ms: summary.p99_ms,
+            longest_gap_ms: summary.longest_gap_ms,
+        };
+    }
+    let us = |ms: f64| (ms * 1000.0).round() as u64;
+    let measured = Measurements {
+        longest_gap: us(record.load.longest_gap_ms),
+        p99: us(record.load.p99_ms),
+        sessions_lost: sessions_lost(&file),
+        epoch_bumps: verdict::epoch_bumps(events, stage.begin_us),
+        converged: execution.convergence.converged_us,
+        quorum_regained: verdict::quorum_regained(events, stage.begin_us),
+        ops_ok: record.load.ok,
+    };
+    let expect = case.plan.expect.for_server(case.servers.has_apache());
+    record.expects = expect::evaluate(&expect, &measured);
+    record
+        .expects
+        .extend(execution.convergence.conditions.clone());
+    record.expects.extend(implicit_expectations(execution));
+    let ran = stage.records().programs.clone();
+    record
+        .expects
+        .extend(ran.iter().filter_map(program_expectation));
+    let has_failed = ran.iter().any(|(ran, matters)| *matters && !ran.ok);
+    record.programs = ran.into_iter().map(|(ran, _)| ran).collect();
+    let inputs = VerdictInputs {
+        checks: &record.checks,
+        expects: &record.expects,
+        program_failed: has_failed,
+        events,
+        host,
+        stall_limit_us: case.stall_limit_us,
+        ops_ok: record.load.ok,
+        last_log_line: &|node| last_log_line(&stage.lab.node_dir(node).join("server.log")),
+    };
+    (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
+    let may_be_host_fault = !matches!(record.verdict, Verdict::Pass | Verdict::Bug);
+    let dirs = record.servers.keys();
+    let dirs = dirs.map(|node| (*node, stage.lab.node_dir(*node)));
+    if may_be_host_fault && let Some(why) = resource_exhaustion::detect(dirs, events, oom_kills) {
+        let text = format!("{why} ({})", record.message);
+        (record.verdict, record.rule, record.message) = (Verdict::Environment, None, text);
+    }
+}
+
+/// Returns the last line of a server log that is not an indented continuation line.
+fn last_log_line(log: &Path) -> Option<String> {
+    let log = std::fs::read(log).ok()?;
+    let log = String::from_utf8_lossy(&log);
+    let mut lines = log.lines().rev();
+    let last = lines.find(|line| line.starts_with(|first: char| !first.is_whitespace()))?;
+    Some(last.chars().take(LOG_LINE_MAX).collect())
+}
+
+/// Returns the unmet implicit expectations of a run: all steps succeed, all nodes recover, and the
+/// final state is readable.
+fn implicit_expectations(execution: &Execution) -> Vec<ExpectationResult> {
+    let missed = |what: String, wanted: &str, got: String| ExpectationResult {
+        what,
+        wanted: wanted.to_owned(),
+        got,
+        ok: false,
+    };
+    let mut found: Vec<ExpectationResult> = Vec::new();
+    for (step, why) in &execution.executor.records().failed_steps {
+        found.push(missed(format!("step {step}"), "done", why.clone()));
+    }
+    if execution.convergence.is_fully_healed && execution.convergence.converged_us.is_none() {
+        found.push(missed(
+            "all serve".to_owned(),
+            "after the heal",
+            "never".to_owned(),
+        ));
+    }
+    match &execution.load {
+        Err(failure) => found.push(missed(
+            "load".to_owned(),
+            "completion",
+            failure.cause.clone(),
+        )),
+        Ok(summary) if summary.end.is_none() => {
+            let got = "unavailable".to_owned();
+            found.push(missed("end state".to_owned(), "readable", got));
+        }
+        Ok(_) => {}
+    }
+    found
+}
+
+/// Returns the expectation that a user program exits with status 0, unless the program is optional.
+fn program_expectation((result, is_required): &(ProgramResult, bool)) -> Option<ExpectationResult> {
+    is_required.then(|| ExpectationResult {
+        what: match result.step.as_str() {
+            "" => "your command".to_owned(),
+            step => format!("step {step}"),
+        },
+        wanted: "exit code 0".to_owned(),
+        got: result.end.clone(),
+        ok: result.ok,
+    })
+}
+
+/// Counts the session expirations in the history.
+fn sessions_lost(history: &Path) -> u64 {
+    let text = std::fs::read_to_string(history).unwrap_or_default();
+    let lost = text
+        .lines()
+        .filter(|line| line.starts_with("{\"k\":\"expired\""));
+    lost.count() as u64
+}
+
+/// Counts the faults injected since `begin_us`.
+fn count_faults(events: &[LabEvent], begin_us: u64) -> usize {
+    let later = events.iter().filter(|event| event.t_us >= begin_us);
+    later
+        .filter(|event| matches!(event.kind, LabEventKind::FaultOn { .. }))
+        .count()
+}
+
+/// Returns the resolved text of each step that succeeded.
+fn executed_steps(schedule: &[ScheduleLine]) -> Vec<String> {
+    let done = schedule.iter().filter(|line| line.ok);
+    done.map(|line| line.resolved.clone()).collect()
+}
+
+fn save_records(
+    executor: &Executor,
+    run_dir: &RunDir,
+    events: &[LabEvent],
+) -> Result<(), LabError> {
+    let mut notes = executor.records();
+    notes.schedule.sort_by_key(|line| line.t_us);
+    run_dir.write_ndjson("schedule.ndjson", &notes.schedule)?;
+    run_dir.write_ndjson("samples.ndjson", &notes.samples)?;
+    run_dir.write_ndjson("events.ndjson", events)
+}
+
+/// Saves a node's server log, and its data directory if the verdict is a bug or an unexpected exit.
+fn save_node_files(
+    executor: &Executor,
+    run_dir: &RunDir,
+    node: NodeId,
+    verdict: Verdict,
+) -> Result<(), LabError> {
+    let from = executor.lab.node_dir(node);
+    let to = run_dir.file(&node.to_string());
+    std::fs::create_dir_all(&to).doing(|| format!("cannot create {}", to.display()))?;
+    // Ignore the error: a node that was never started has no log.
+    let _ = std::fs::copy(from.join("server.log"), to.join("log"));
+    if matches!(verdict, Verdict::Bug | Verdict::Died) {
+        copy_tree(&from.join("data"), &to.join("data"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,178 @@
+//! Runs the user's programs against an ensemble: passes them its addresses, waits for them, and
+//! kills their descendants.
+//!
+//! Each program gets an environment marker that is unique to the run and is inherited by its
+//! children. The marker identifies leftover processes when the run ends.
+
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use nix::sys::signal::{SigSet, Signal, killpg};
+use nix::unistd::Pid;
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use crate::clock::{ms, now_us};
+use crate::node::descendants;
+use crate::node::process::ExitReason;
+use crate::scenario::artifacts::record::ProgramResult;
+use crate::supervisor::protocol::LabInfo;
+
+/// Default timeout of an `exec` step.
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between SIGTERM and SIGKILL for a program that has timed out.
+const GRACE: Duration = Duration::from_secs(2);
+/// Number of bytes read from the end of a program's output.
+const TAIL_BYTES: u64 = 4096;
+/// Maximum number of output lines kept in the result.
+const TAIL_LINES: usize = 10;
+/// Prefix of a plan action that runs a program.
+const EXEC_PREFIX: &str = "exec ";
+
+/// Returns the shell command of an `exec` action, or `None` for any other action.
+#[must_use]
+pub(crate) fn exec_command(action: &str) -> Option<&str> {
+    action.trim_start().strip_prefix(EXEC_PREFIX).map(str::trim)
+}
+
+/// Returns the plan action that runs this shell command.
+#[must_use]
+pub(crate) fn exec_action(command: &str) -> String {
+    format!("{EXEC_PREFIX}{}", command.trim())
+}
+
+/// Returns the environment variables that point a program to the ensemble, as in `zklab env`.
+#[must_use]
+pub fn variables(info: &LabInfo) -> [(&'static str, String); 2] {
+    let hosts: Vec<&str> = info.nodes.iter().map(|node| node.addr.as_str()).collect();
+    [
+        ("ZKLAB_LAB", info.lab.clone()),
+        ("ZK_HOSTS", hosts.join(",")),
+    ]
+}
+
+/// Kills all leftover processes of the programs of the run in this directory.
+pub fn kill_all(run_dir: &Path) {
+    descendants::kill_all(std::process::id(), run_dir);
+}
+
+/// Launcher of a run's user programs.
+#[derive(Clone, Debug)]
+pub(crate) struct ProgramRunner {
+    variables: Vec<(&'static str, String)>,
+    run_dir: PathBuf,
+}
+
+impl ProgramRunner {
+    pub(crate) fn new(info: &LabInfo, run_dir: &Path) -> Self {
+        Self {
+            variables: variables(info).into(),
+            run_dir: run_dir.to_owned(),
+        }
+    }
+
+    /// Runs the command of an `exec` step in a shell. Its output goes to a file in the run
+    /// directory.
+    pub(crate) async fn run_step(&self, id: &str, text: &str, within: Duration) -> ProgramResult {
+        let start_us = now_us();
+        let log = self.run_dir.join(format!("{}.log", id.replace('/', "_")));
+        let (end, succeeded) = match self
+            .spawn_shell(text, &log)
+            .map(|child| wait_or_kill(child, within))
+        {
+            Ok(exit) => match exit.await {
+                Some(status) => (ExitReason::from(status).to_string(), status.success()),
+                None => (format!("timed out after {within:?}"), false),
+            },
+            Err(error) => (format!("failed to start: {error}"), false),
+        };
+        ProgramResult {
+            step: id.to_owned(),
+            command: text.to_owned(),
+            end,
+            ok: succeeded,
+            ms: ms(now_us() - start_us),
+            tail: tail(&log),
+        }
+    }
+
+    fn spawn_shell(&self, text: &str, log: &Path) -> std::io::Result<Child> {
+        let log = File::create(log)?;
+        let mut command = Command::new("/bin/sh");
+        command
+            .args(["-c", text])
+            .process_group(0)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        self.configure(&mut command);
+        command.spawn()
+    }
+
+    /// Sets the ensemble's variables and the run's marker for a command, and unblocks its signals.
+    pub(crate) fn configure(&self, command: &mut Command) {
+        let (marker, value) = descendants::marker(std::process::id(), &self.run_dir);
+        command.envs(self.variables.iter().map(|(name, value)| (name, value)));
+        command.env(marker, value);
+        unblock_signals(command);
+    }
+
+    /// Kills the processes that the programs have left running.
+    pub(crate) fn kill_leftovers(&self) {
+        kill_all(&self.run_dir);
+    }
+}
+
+/// Waits for a process group leader to exit. On timeout, terminates the group and returns `None`.
+async fn wait_or_kill(mut child: Child, within: Duration) -> Option<ExitStatus> {
+    if let Ok(status) = timeout(within, child.wait()).await {
+        return status.ok();
+    }
+    signal_group(&child, Signal::SIGTERM);
+    let _ = timeout(GRACE, child.wait()).await;
+    signal_group(&child, Signal::SIGKILL);
+    let _ = child.wait().await;
+    None
+}
+
+/// Sends a signal to the process group that the child leads.
+pub(crate) fn signal_group(child: &Child, signal: Signal) {
+    let group = child.id().and_then(|id| i32::try_from(id).ok());
+    if let Some(group) = group {
+        // Ignore the error: the group may have just exited.
+        let _ = killpg(Pid::from_raw(group), signal);
+    }
+}
+
+/// Returns the last lines of a program's output.
+fn tail(log: &Path) -> Vec<String> {
+    let read = || -> std::io::Result<Vec<u8>> {
+        let mut file = File::open(log)?;
+        let length = file.metadata()?.len();
+        file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
+        let mut end = Vec::new();
+        file.take(TAIL_BYTES).read_to_end(&mut end)?;
+        Ok(end)
+    };
+    let end = read().unwrap_or_default();
+    let text = String::from_utf8_lossy(&end);
+    let lines: Vec<&str> = text.trim_end().lines().collect();
+    let from = lines.len().saturating_sub(TAIL_LINES);
+    lines[from..]
+        .iter()
+        .map(|line| (*line).to_owned())
+        .collect()
+}
+
+/// Clears the child's signal mask. It would otherwise inherit the signals that this process blocks,
+/// and could not be terminated gracefully.
+#[expect(unsafe_code, reason = "pre_exec runs code between fork and exec")]
+fn unblock_signals(command: &mut Command) {
+    let prepare = || -> std::io::Result<()> { Ok(SigSet::empty().thread_set_mask()?) };
+    // SAFETY: the closure makes one system call and neither allocates nor takes a lock, so it may
+    // run in the child of a fork.
+    unsafe { command.pre_exec(prepare) };
+}

@@ -1,0 +1,335 @@
+//! Step triggers: another step, an event, or a state of the lab.
+
+use super::StepModel;
+use super::reader::{self, Value};
+use crate::error::LabError;
+use crate::event::{EventSource, LabEvent, LabEventKind, Role};
+use crate::fault::amount::{Choice, Unit};
+use crate::fault::registry as words;
+use crate::fault::registry::StepOptions;
+use crate::id::NodeId;
+
+/// Kinds of events that a step can wait for.
+pub const EVENTS: [&str; 22] = [
+    "node.spawned",
+    "node.starting",
+    "node.listening",
+    "node.recovered",
+    "node.role",
+    "node.serving",
+    "node.not_serving",
+    "node.stopping",
+    "node.exited",
+    "node.stepped_down",
+    "election.started",
+    "election.vote",
+    "election.ended",
+    "epoch.proposed",
+    "epoch.acked",
+    "epoch.first_commit",
+    "epoch.bumped",
+    "leader.elected",
+    "quorum.lost",
+    "quorum.regained",
+    "fault.on",
+    "fault.off",
+];
+
+/// Node states that a step can wait for.
+const STATES: [&str; 6] = [
+    "serving", "down", "looking", "leader", "follower", "observer",
+];
+
+/// The `after` trigger of a step: another step has completed, or an event has occurred during the
+/// run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AfterTrigger {
+    /// Start after another step has completed.
+    Step {
+        /// Id of the other step.
+        id: String,
+        /// Additional delay, in microseconds.
+        later: Choice,
+    },
+    /// Start after the first event of a kind.
+    Event {
+        /// Name of the event kind.
+        kind: String,
+        /// Additional delay, in microseconds.
+        later: Choice,
+    },
+}
+
+/// The `when` trigger of a step: a condition that must hold before the step starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// A number of matching events have occurred since the step started waiting.
+    Event {
+        /// Name of the event kind.
+        kind: String,
+        /// If set, only this node's events count.
+        node: Option<NodeId>,
+        /// Required number of events.
+        nth: u64,
+    },
+    /// A node is in a given state.
+    State {
+        /// The node to observe.
+        node: NodeId,
+        /// The required state, such as `serving` or `leader`.
+        state: String,
+    },
+    /// The ensemble has a quorum (`true`) or has none (`false`).
+    Quorum(bool),
+    /// The ensemble has reached at least this epoch.
+    Epoch(i64),
+    /// At least this many workload writes have been acknowledged.
+    Writes(u64),
+    /// A matching message between servers has been observed.
+    Wire(MessageTrigger),
+}
+
+/// Message between servers that a step waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MessageTrigger {
+    /// The message type, such as `ACKEPOCH`.
+    pub message: String,
+    /// Selector of the sender.
+    pub from: Option<String>,
+    /// Selector of the receiver.
+    pub to: Option<String>,
+    /// Wait for the n-th match, counted from when the step started waiting.
+    pub nth: u64,
+}
+
+/// Parses an `after` value such as `kill`, `kill+500ms` or `leader.elected+1s`.
+///
+/// # Errors
+/// Fails if the delay is invalid.
+pub(crate) fn parse_after(value: &Value<'_>) -> Result<AfterTrigger, LabError> {
+    let text = value.text()?;
+    let (word, later) = match text.split_once('+') {
+        Some((word, later)) => (
+            word.trim(),
+            Choice::parse(later.trim(), Unit::Time).map_err(|why| value.error(why))?,
+        ),
+        None => (text.trim(), Choice::fixed(0)),
+    };
+    let word = word.to_owned();
+    Ok(if EVENTS.contains(&word.as_str()) {
+        AfterTrigger::Event { kind: word, later }
+    } else {
+        // The step id is validated after all steps have been parsed.
+        AfterTrigger::Step { id: word, later }
+    })
+}
+
+const KEYS: [&str; 11] = [
+    "event",
+    "node",
+    "nth",
+    "state",
+    "quorum",
+    "epoch",
+    "writes",
+    "wire",
+    "from",
+    "to",
+    "zxid_count",
+];
+
+/// Returns the number in a `when` table such as `{ zxid_count = 3 }`, if that key is present.
+///
+/// # Errors
+/// Fails if the value is not a table or has an unknown key.
+pub(crate) fn zxid_count(value: &Value<'_>) -> Result<Option<u64>, LabError> {
+    let section = value.section("when", &KEYS)?;
+    let count = section.get("zxid_count");
+    count.map(|v| v.amount(Unit::Count)).transpose()
+}
+
+/// Parses a `when` table such as `{ event = "leader.elected", nth = 2 }`.
+///
+/// # Errors
+/// Fails if a key or value is invalid.
+pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<Condition, LabError> {
+    let section = value.section("when", &KEYS)?;
+    let node = match section.get("node") {
+        None => None,
+        Some(node) => {
+            let word = node.text()?;
+            let known = word.parse::<NodeId>().ok();
+            words::parse(
+                &format!("pause {word}"),
+                &StepOptions::default(),
+                node_count,
+            )
+            .ok()
+            .and(known)
+            .map(Some)
+            .ok_or_else(|| {
+                node.error(format!("unknown node {word:?}"))
+                    .hint(format!("the nodes are n1 to n{node_count}"))
+            })?
+        }
+    };
+    let number = |key| section.get(key).map(|v| v.amount(Unit::Count)).transpose();
+    let kinds: Vec<&str> = ["event", "state", "quorum", "epoch", "writes", "wire"]
+        .into_iter()
+        .filter(|key| section.get(key).is_some())
+        .collect();
+    let [kind] = kinds[..] else {
+        return Err(section
+            .error("\"when\" needs exactly one of event, state, quorum, epoch, writes, wire"));
+    };
+    match kind {
+        "event" => Ok(Condition::Event {
+            kind: section.require("event")?.keyword(&EVENTS)?,
+            node,
+            nth: number("nth")?.unwrap_or(1).max(1),
+        }),
+        "state" => Ok(Condition::State {
+            state: section.require("state")?.keyword(&STATES)?,
+            node: node.ok_or_else(|| section.error("\"state\" needs a \"node\""))?,
+        }),
+        "wire" => {
+            let value = section.require("wire")?;
+            let node = |key| -> Result<Option<String>, LabError> {
+                let Some(value) = section.get(key) else {
+                    return Ok(None);
+                };
+                let word = value.text()?;
+                words::parse(
+                    &format!("pause {word}"),
+                    &StepOptions::default(),
+                    node_count,
+                )
+                .map_err(|wrong| value.error(wrong.cause))?;
+                Ok(Some(word))
+            };
+            Ok(Condition::Wire(MessageTrigger {
+                message: crate::fault::message::parse_message_type(&value.text()?)
+                    .map_err(|wrong| value.error(wrong.cause))?,
+                from: node("from")?,
+                to: node("to")?,
+                nth: number("nth")?.unwrap_or(1).max(1),
+            }))
+        }
+        "quorum" => Ok(Condition::Quorum(section.require("quorum")?.boolean()?)),
+        "epoch" => {
+            let epoch = number("epoch")?.unwrap_or(0);
+            Ok(Condition::Epoch(i64::try_from(epoch).unwrap_or(i64::MAX)))
+        }
+        _ => Ok(Condition::Writes(number("writes")?.unwrap_or(1))),
+    }
+}
+
+/// State of the lab, derived from its events so far.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ObservedLab {
+    nodes: Vec<(NodeId, String)>,
+    quorum: bool,
+    epoch: i64,
+}
+
+impl ObservedLab {
+    /// Updates the state from an event.
+    pub(crate) fn observe(&mut self, event: &LabEvent) {
+        match &event.kind {
+            LabEventKind::QuorumLost { .. } => self.quorum = false,
+            LabEventKind::QuorumRegained { .. } => self.quorum = true,
+            LabEventKind::EpochBumped { to, .. } => self.epoch = self.epoch.max(*to),
+            _ => {}
+        }
+        let Some(node) = event.node else { return };
+        let state = match &event.kind {
+            LabEventKind::NodeSpawned { .. } => "starting".to_owned(),
+            LabEventKind::ElectionStarted { .. } => "looking".to_owned(),
+            LabEventKind::NodeServing { role, .. } => match role {
+                Role::Standalone => Role::Leader.to_string(),
+                role => role.to_string(),
+            },
+            LabEventKind::NodeExited { .. } => "down".to_owned(),
+            LabEventKind::NodeNotServing { .. } | LabEventKind::SteppedDown { .. } => {
+                "looking".to_owned()
+            }
+            _ => return,
+        };
+        match self.nodes.iter_mut().find(|(id, _)| *id == node) {
+            Some((_, known)) => *known = state,
+            None => self.nodes.push((node, state)),
+        }
+    }
+
+    fn is_in(&self, node: NodeId, wanted: &str) -> bool {
+        let known = self.nodes.iter().find(|(id, _)| *id == node);
+        known.is_some_and(|(_, state)| {
+            state == wanted
+                || (wanted == "serving"
+                    && matches!(state.as_str(), "leader" | "follower" | "observer"))
+        })
+    }
+
+    /// Returns true if the condition holds, given the events since the step started waiting and the
+    /// number of acknowledged writes.
+    pub(crate) fn holds(&self, condition: &Condition, since: &[LabEvent], writes: u64) -> bool {
+        match condition {
+            Condition::Event { kind, node, nth } => {
+                let matching = since.iter().filter(|event| {
+                    (node.is_none() || event.node == *node) && event.kind_name() == *kind
+                });
+                // A server and the packet decoder can report the same event, so do not add their
+                // counts.
+                let all = matching.clone().count();
+                let wire = matching
+                    .filter(|event| event.src == EventSource::Wire)
+                    .count();
+                wire.max(all - wire) as u64 >= *nth
+            }
+            Condition::State { node, state } => self.is_in(*node, state),
+            Condition::Quorum(wanted) => self.quorum == *wanted,
+            Condition::Epoch(epoch) => self.epoch >= *epoch,
+            Condition::Writes(wanted) => writes >= *wanted,
+            // Most messages produce no event, so the executor waits for them with a supervisor
+            // request.
+            Condition::Wire(_) => false,
+        }
+    }
+}
+
+/// Rejects steps that wait for each other in a cycle.
+pub(crate) fn reject_cycles(
+    source: &reader::SourceFile,
+    steps: &[StepModel],
+) -> Result<(), LabError> {
+    for first in steps {
+        let mut current = first;
+        for _ in 0..=steps.len() {
+            let Some(AfterTrigger::Step { id, .. }) = &current.after else {
+                break;
+            };
+            let Some(next) = steps.iter().find(|step| step.id == *id) else {
+                break;
+            };
+            if next.id == first.id {
+                let what = format!("step {:?} waits for itself", first.id);
+                return Err(source.error_at_line(first.line, what));
+            }
+            current = next;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EVENTS;
+    use crate::event::KINDS;
+
+    #[test]
+    fn trigger_events_are_known_kinds() {
+        for kind in EVENTS {
+            assert!(KINDS.contains(&kind), "{kind}");
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! A scenario's expectations, and the guarantees that it checks.
+//!
+//! An expectation is a limit on a time or a count, and can be missed without any guarantee being
+//! violated. A check verifies a safety guarantee. Only a failed check counts as a bug.
+
+use serde::{Deserialize, Serialize};
+
+use super::reader::{Section, Value};
+use crate::check::Rule;
+use crate::error::LabError;
+use crate::fault::amount::{Choice, Unit};
+
+/// The expectations of a scenario. Times are in microseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expectations {
+    /// Maximum time without an acknowledged write.
+    pub no_writes_max: Option<u64>,
+    /// Maximum 99th percentile of the request latency.
+    pub p99_max: Option<u64>,
+    /// Maximum number of sessions that expire while their client is running.
+    pub sessions_lost: Option<u64>,
+    /// Allowed number of newly established epochs, that is, of leader changes.
+    pub epoch_bumps: Option<Choice>,
+    /// Maximum time from the final heal until all nodes serve and have caught up.
+    pub converge_within: Option<u64>,
+    /// Maximum time to regain a lost quorum, counted from the last heal or node start.
+    pub quorum_regained_within: Option<u64>,
+    /// Minimum number of successful operations.
+    pub ops_min: Option<u64>,
+    /// Overrides for ensembles that include Apache ZooKeeper.
+    pub apache: Option<Box<Self>>,
+}
+
+const KEYS: [&str; 7] = [
+    "no_writes_max",
+    "p99_max",
+    "sessions_lost",
+    "epoch_bumps",
+    "converge_within",
+    "quorum_regained_within",
+    "ops_min",
+];
+
+/// Parses the `expect` table.
+///
+/// # Errors
+/// Fails if a key or value is invalid.
+pub(crate) fn parse_expectations(value: Option<Value<'_>>) -> Result<Expectations, LabError> {
+    let Some(value) = value else {
+        return Ok(Expectations::default());
+    };
+    let keys: Vec<&str> = KEYS.iter().copied().chain(["apache"]).collect();
+    let section = value.section("expect", &keys)?;
+    let mut expect = parse_limits(&section)?;
+    if let Some(apache) = section.get("apache") {
+        let section = apache.section("expect.apache", &KEYS)?;
+        expect.apache = Some(Box::new(parse_limits(&section)?));
+    }
+    Ok(expect)
+}
+
+fn parse_limits(section: &Section<'_>) -> Result<Expectations, LabError> {
+    let amount = |key, unit| section.get(key).map(|v| v.amount(unit)).transpose();
+    Ok(Expectations {
+        no_writes_max: amount("no_writes_max", Unit::Time)?,
+        p99_max: amount("p99_max", Unit::Time)?,
+        sessions_lost: amount("sessions_lost", Unit::Count)?,
+        epoch_bumps: section
+            .get("epoch_bumps")
+            .map(|v| v.choice(Unit::Count))
+            .transpose()?,
+        converge_within: amount("converge_within", Unit::Time)?,
+        quorum_regained_within: amount("quorum_regained_within", Unit::Time)?,
+        ops_min: amount("ops_min", Unit::Count)?,
+        apache: None,
+    })
+}
+
+impl Expectations {
+    /// Returns the effective expectations, with the `apache` overrides applied if `is_apache` is
+    /// set.
+    #[must_use]
+    pub fn for_server(&self, is_apache: bool) -> Self {
+        let (Some(apache), true) = (&self.apache, is_apache) else {
+            return Self {
+                apache: None,
+                ..self.clone()
+            };
+        };
+        Self {
+            no_writes_max: apache.no_writes_max.or(self.no_writes_max),
+            p99_max: apache.p99_max.or(self.p99_max),
+            sessions_lost: apache.sessions_lost.or(self.sessions_lost),
+            epoch_bumps: apache.epoch_bumps.clone().or(self.epoch_bumps.clone()),
+            converge_within: apache.converge_within.or(self.converge_within),
+            quorum_regained_within: apache
+                .quorum_regained_within
+                .or(self.quorum_regained_within),
+            ops_min: apache.ops_min.or(self.ops_min),
+            apache: None,
+        }
+    }
+}
+
+/// The enabled checks. All are enabled unless the scenario disables them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EnabledChecks {
+    /// Rules that are checked on the client history.
+    pub rules: Vec<Rule>,
+    /// Whether to check that all data trees are equal at the same zxid.
+    pub digest: bool,
+    /// Whether to check that the transaction logs agree.
+    pub logs: bool,
+}
+
+impl Default for EnabledChecks {
+    fn default() -> Self {
+        Self {
+            rules: Rule::ALL.to_vec(),
+            digest: true,
+            logs: true,
+        }
+    }
+}
+
+/// Returns a rule's key in the `check` table: its name with underscores.
+#[must_use]
+pub fn rule_key(rule: Rule) -> String {
+    rule.name().replace('-', "_")
+}
+
+/// Parses the `check` table.
+///
+/// # Errors
+/// Fails if a key or value is invalid.
+pub(crate) fn parse_checks(value: Option<Value<'_>>) -> Result<EnabledChecks, LabError> {
+    let mut checks = EnabledChecks::default();
+    let Some(value) = value else {
+        return Ok(checks);
+    };
+    let names: Vec<String> = Rule::ALL.into_iter().map(rule_key).collect();
+    let others = ["sessions", "digest", "logs"];
+    let keys: Vec<&str> = names.iter().map(String::as_str).chain(others).collect();
+    let section = value.section("check", &keys)?;
+    for entry in section.entries() {
+        let is_on = match entry.key() {
+            "digest" if !entry.is_boolean() => {
+                entry.keyword(&["every-zxid"])?;
+                true
+            }
+            _ => entry.boolean()?,
+        };
+        match entry.key() {
+            "digest" => checks.digest = is_on,
+            "logs" => checks.logs = is_on,
+            key => {
+                let key = if key == "sessions" {
+                    "session_fifo"
+                } else {
+                    key
+                };
+                checks.rules.retain(|rule| is_on || rule_key(*rule) != key);
+            }
+        }
+    }
+    Ok(checks)
+}
+
+/// Result of evaluating one expectation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectationResult {
+    /// Name of the expectation.
+    pub what: String,
+    /// The required value, as text.
+    pub wanted: String,
+    /// The measured value, as text.
+    pub got: String,
+    /// Whether the expectation was met.
+    pub ok: bool,
+}
+
+/// Measurements of a run that the expectations refer to. Times are in microseconds.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Measurements {
+    pub(crate) longest_gap: u64,
+    pub(crate) p99: u64,
+    pub(crate) sessions_lost: u64,
+    pub(crate) epoch_bumps: u64,
+    /// Time to converge, or `None` if the nodes never converged.
+    pub(crate) converged: Option<u64>,
+    /// Longest time to regain a quorum, or `None` if it was never regained.
+    pub(crate) quorum_regained: Option<u64>,
+    pub(crate) ops_ok: u64,
+}
+
+/// Evaluates each expectation that is set against the measurements.
+pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<ExpectationResult> {
+    let mut results = Vec::new();
+    let mut record = |what: &str, wanted: String, got: String, ok: bool| {
+        results.push(ExpectationResult {
+            what: what.to_owned(),
+            wanted,
+            got,
+            ok,
+        });
+    };
+    let time = |us: u64| match us {
+        ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
+        _ => Unit::Time.render(us / 1000 * 1000),
+    };
+    let mut at_most = |what: &str, limit: Option<u64>, got: Option<u64>| {
+        if let Some(limit) = limit {
+            let shown = got.map_or_else(|| "never".to_owned(), &time);
+            let wanted = format!("at most {}", Unit::Time.render(limit));
+            record(what, wanted, shown, got.is_some_and(|got| got <= limit));
+        }
+    };
+    at_most(
+        "no_writes_max",
+        expect.no_writes_max,
+        Some(measured.longest_gap),
+    );
+    at_most("p99_max", expect.p99_max, Some(measured.p99));
+    at_most(
+        "converge_within",
+        expect.converge_within,
+        measured.converged,
+    );
+    at_most(
+        "quorum_regained_within",
+        expect.quorum_regained_within,
+        measured.quorum_regained,
+    );
+    if let Some(limit) = expect.sessions_lost {
+        let got = measured.sessions_lost;
+        record(
+            "sessions_lost",
+            format!("at most {limit}"),
+            got.to_string(),
+            got <= limit,
+        );
+    }
+    if let Some(wanted) = &expect.epoch_bumps {
+        let got = measured.epoch_bumps;
+        let (low, high) = (wanted.smallest(), wanted.largest());
+        let text = if low == high {
+            low.to_string()
+        } else {
+            format!("{low} to {high}")
+        };
+        record(
+            "epoch_bumps",
+            text,
+            got.to_string(),
+            (low..=high).contains(&got),
+        );
+    }
+    if let Some(least) = expect.ops_min {
+        let got = measured.ops_ok;
+        record(
+            "ops_min",
+            format!("at least {least}"),
+            got.to_string(),
+            got >= least,
+        );
+    }
+    results
+}

@@ -1,0 +1,823 @@
+//! The scenario model and its parser. The model keeps the lists and ranges that a seed later
+//! resolves.
+//!
+//! Parsing has no side effects. All errors in a file are reported here with their line, before a
+//! lab is created: unknown keys, units, nodes, roles and kinds, and references to unknown steps.
+
+pub(crate) mod ast;
+pub mod builtin;
+pub mod chaos;
+pub mod condition;
+pub mod discover;
+pub mod expect;
+pub(crate) mod reader;
+pub mod schema;
+pub(crate) mod setup;
+
+use std::path::Path;
+
+use self::condition::{AfterTrigger, Condition};
+use self::expect::{EnabledChecks, Expectations};
+use self::reader::{Section, SourceFile, Value};
+use self::setup::LabSetup;
+use super::runner::program;
+use crate::error::LabError;
+use crate::fault::LinkProfile;
+use crate::fault::amount::{Choice, Unit};
+use crate::fault::members::is_add_step;
+use crate::fault::registry as words;
+use crate::fault::registry::{StepOptions, StepParseError, random_kinds};
+use crate::load::{ClientKind, OpMix};
+
+/// A parsed scenario file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scenario {
+    /// Name shown in reports.
+    pub name: String,
+    /// One-line description; the name by default.
+    pub about: String,
+    /// The file name without its extension.
+    pub stem: String,
+    /// The file's path, as the user gave it.
+    pub file: String,
+    /// Default number of seeds to run.
+    pub seeds: Option<u64>,
+    /// Minimum duration of a run, in microseconds.
+    pub duration: Choice,
+    /// The lab to create.
+    pub lab: LabModel,
+    /// The workload.
+    pub load: LoadModel,
+    /// The explicit steps.
+    pub steps: Vec<StepModel>,
+    /// The random faults that run in addition to the steps.
+    pub faults: Vec<FaultModel>,
+    /// Time between the starts of two random faults, in microseconds.
+    pub pace: Choice,
+    /// The convergence phase (the `final` table).
+    pub finale: FinalModel,
+    /// The expectations.
+    pub expect: Expectations,
+    /// The enabled checks.
+    pub check: EnabledChecks,
+}
+
+/// The `lab` table of a scenario.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LabModel {
+    /// Number of voters.
+    pub nodes: Choice,
+    /// Number of observers.
+    pub observers: Choice,
+    /// The servers' `tickTime`, in microseconds.
+    pub tick: Choice,
+    /// The kind of network; `auto` by default.
+    pub net: String,
+    /// Candidate locations of the data: `tmpfs` or `disk`.
+    pub data: Vec<String>,
+    /// Candidate link profiles; empty means no added latency.
+    pub profile: Vec<String>,
+    /// Additional server settings and applications.
+    pub own: LabSetup,
+}
+
+/// The `load` table of a scenario, which defines the workload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadModel {
+    /// Number of clients.
+    pub clients: Choice,
+    /// Candidate client implementations; the seed picks one.
+    pub via: Vec<ClientKind>,
+    /// Operations per second, summed over all clients.
+    pub rate: Choice,
+    /// The operations and their weights, such as `set=4,get=1`.
+    pub mix: String,
+    /// The requested session timeout, in microseconds.
+    pub session_timeout: Choice,
+}
+
+/// One step of a scenario, before the seed has resolved its choices.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StepModel {
+    /// The step's id.
+    pub id: String,
+    /// Line of the step in the scenario file.
+    pub line: usize,
+    /// Names of the applications that the step may refer to.
+    pub apps: Vec<String>,
+    /// Candidate actions; the seed picks one.
+    pub do_: Vec<String>,
+    /// For `kill`: candidate failure modes, `process` or `host`.
+    pub as_: Vec<String>,
+    /// For partitions: candidate styles.
+    pub style: Vec<String>,
+    /// Heal the fault after this time.
+    pub for_: Option<Choice>,
+    /// For `kill`: restart the node after this time.
+    pub restart_after: Option<Choice>,
+    /// For `exec`: the program's timeout.
+    pub within: Option<Choice>,
+    /// Earliest start time.
+    pub at: Option<Choice>,
+    /// The step or event to wait for.
+    pub after: Option<AfterTrigger>,
+    /// The condition to wait for.
+    pub when: Option<Condition>,
+    /// Number of times that the step runs.
+    pub repeat: Choice,
+    /// Time between two repetitions.
+    pub every: Choice,
+    /// Whether a failure of the step is ignored.
+    pub optional: bool,
+}
+
+/// Definition of one kind of random faults.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FaultModel {
+    /// Line of the definition in the scenario file.
+    pub line: usize,
+    /// The kind: `partition`, `process`, `link`, `disk` or `clock`.
+    pub kind: String,
+    /// Candidate actions.
+    pub do_: Vec<String>,
+    /// For partitions: candidate styles.
+    pub style: Vec<String>,
+    /// Candidate node selectors. The default depends on the kind.
+    pub on: Vec<String>,
+    /// Probability of this kind, relative to the others.
+    pub weight: u64,
+    /// How long each fault stays active.
+    pub hold: Choice,
+    /// For `process`: whether at most a minority of the voters may be down at once.
+    pub keeps_quorum: bool,
+    /// For `link`: the name, unit and range of each link setting.
+    pub settings: Vec<(String, Unit, Choice)>,
+}
+
+/// The `final` table of a scenario, which defines the convergence phase.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FinalModel {
+    /// The faults to heal first.
+    pub heal: FinalHeal,
+    /// The conditions and actions that follow, in order.
+    pub then: Vec<FinalCondition>,
+}
+
+/// Which faults are healed at the start of the convergence phase.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FinalHeal {
+    /// Heal all faults.
+    All,
+    /// Heal a quorum of nodes that the seed chooses. The other nodes keep their faults.
+    RandomCore,
+    /// Heal only these nodes, which form a quorum.
+    Core(Vec<String>),
+}
+
+/// One condition or action of the convergence phase.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FinalCondition {
+    /// The healed core nodes elect a leader and serve within this many microseconds.
+    CoreServes(u64),
+    /// Heal all remaining faults.
+    HealAll,
+    /// All nodes serve within this many microseconds.
+    AllServe(u64),
+    /// All data trees are equal within this many microseconds.
+    DigestEqual(u64),
+}
+
+/// Top-level keys of a scenario.
+pub(super) const KEYS: [&str; 14] = [
+    "$schema", "name", "about", "seeds", "duration", "pace", "lab", "load", "step", "fault",
+    "final", "expect", "check", "v",
+];
+const LAB_KEYS: [&str; 10] = [
+    "nodes",
+    "observers",
+    "tick",
+    "net",
+    "data",
+    "profile",
+    setup::KEYS[0],
+    setup::KEYS[1],
+    setup::KEYS[2],
+    setup::KEYS[3],
+];
+/// Keys of the `load` table.
+pub(super) const LOAD_KEYS: [&str; 5] = ["clients", "via", "rate", "mix", "session_timeout"];
+/// Keys of a step.
+pub(super) const STEP_KEYS: [&str; 21] = [
+    "id",
+    "do",
+    "exec",
+    "within",
+    "as",
+    "style",
+    "for",
+    "restart_after",
+    "at",
+    "after",
+    "when",
+    "repeat",
+    "every",
+    "optional",
+    "lose_unsynced",
+    "torn",
+    "from",
+    "to",
+    "nth",
+    "count",
+    "zxid",
+];
+const FAULT_KEYS: [&str; 14] = [
+    "kind", "do", "style", "on", "weight", "hold", "max_down", "delay", "jitter", "loss", "dup",
+    "reorder", "corrupt", "as",
+];
+const NETS: [&str; 4] = ["auto", "tun", "packet", "loopback"];
+/// The default operation mix of the workload.
+pub const DEFAULT_MIX: &str =
+    "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1";
+
+impl Scenario {
+    /// Reads and parses a scenario file.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or invalid.
+    pub fn open(path: &Path) -> Result<Self, LabError> {
+        let name = path.display().to_string();
+        let bytes = std::fs::read(path)
+            .map_err(|error| LabError::usage(format!("cannot read {name}: {error}")))?;
+        Self::parse(&name, &bytes)
+    }
+
+    /// Parses the contents of a scenario file in any supported format and encoding. Error messages
+    /// start with `name`.
+    ///
+    /// # Errors
+    /// Fails if the scenario is invalid.
+    pub fn parse(name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Self, LabError> {
+        let source = &SourceFile::decode(name, text.as_ref())?;
+        let table = source.parse()?;
+        let top = Section::new(source, &table, 0, "a scenario", &KEYS)?;
+        let lab = parse_lab(&top)?;
+        let count = u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
+        let steps = parse_steps(source, &top, count, &lab.own.app_names())?;
+        let faults = parse_faults(source, &top, count)?;
+        let duration = match top.get("duration") {
+            Some(value) => value.choice(Unit::Time)?,
+            None if faults.is_empty() => Choice::fixed(0),
+            None => Choice::fixed(2_000_000),
+        };
+        let pace = match top.get("pace") {
+            Some(value) => value.choice(Unit::Time)?,
+            None => Choice::Between(150_000, 500_000),
+        };
+        if !faults.is_empty() && pace.smallest() < 1_000 {
+            return Err(top.require("pace")?.error("pace must be at least 1ms"));
+        }
+        let name = top.require("name")?.text()?;
+        Ok(Self {
+            about: match top.get("about") {
+                Some(about) => about.text()?,
+                None => name.clone(),
+            },
+            name,
+            stem: stem(&source.name),
+            file: source.name.clone(),
+            seeds: top
+                .get("seeds")
+                .map(|v| v.amount(Unit::Count))
+                .transpose()?,
+            duration,
+            lab,
+            load: parse_load(source, &top)?,
+            steps,
+            faults,
+            pace,
+            finale: parse_final(&top, count)?,
+            expect: expect::parse_expectations(top.get("expect"))?,
+            check: expect::parse_checks(top.get("check"))?,
+        })
+    }
+
+    /// Returns true if a step, a random fault or a link profile requires emulated links.
+    #[must_use]
+    pub fn needs_links(&self) -> bool {
+        let any_step = self.steps.iter().any(|step| {
+            let options = step.first_options();
+            step.do_
+                .iter()
+                .any(|text| words::parse(text, &options, u8::MAX).is_ok_and(|d| d.needs.links))
+        });
+        any_step
+            || !self.lab.profile.is_empty()
+            || self.faults.iter().any(|fault| fault.kind != "process")
+    }
+}
+
+impl StepModel {
+    /// Returns representative options for validation: the first of each list and the maximum of
+    /// each range.
+    fn first_options(&self) -> StepOptions {
+        StepOptions {
+            as_: self.as_.first().cloned(),
+            style: self.style.first().cloned(),
+            for_us: self.for_.as_ref().map(Choice::largest),
+            restart_after_us: self.restart_after.as_ref().map(Choice::largest),
+            within_us: self.within.as_ref().map(Choice::largest),
+            apps: self.apps.clone(),
+        }
+    }
+}
+
+/// Returns the file name without its directory and extension.
+fn stem(name: &str) -> String {
+    let path = Path::new(name);
+    path.file_stem().map_or_else(
+        || "scenario".to_owned(),
+        |stem| stem.to_string_lossy().into_owned(),
+    )
+}
+
+fn parse_lab(top: &Section<'_>) -> Result<LabModel, LabError> {
+    let mut model = LabModel {
+        nodes: Choice::fixed(5),
+        observers: Choice::fixed(0),
+        tick: Choice::fixed(200_000),
+        net: "auto".to_owned(),
+        data: vec!["tmpfs".to_owned()],
+        profile: Vec::new(),
+        own: LabSetup::default(),
+    };
+    let Some(value) = top.get("lab") else {
+        return Ok(model);
+    };
+    let lab = value.section("lab", &LAB_KEYS)?;
+    model.own = LabSetup::parse(&lab)?;
+    if let Some(nodes) = lab.get("nodes") {
+        model.nodes = bounded_choice(&nodes, Unit::Count, 1, 25)?;
+    }
+    if let Some(observers) = lab.get("observers") {
+        model.observers = bounded_choice(&observers, Unit::Count, 0, 25)?;
+    }
+    if let Some(tick) = lab.get("tick") {
+        model.tick = bounded_choice(&tick, Unit::Time, 1_000, 60_000_000)?;
+    }
+    if let Some(net) = lab.get("net") {
+        model.net = net.keyword(&NETS)?;
+    }
+    if let Some(data) = lab.get("data") {
+        model.data = data.keywords(&["tmpfs", "disk"])?;
+    }
+    if let Some(profile) = lab.get("profile") {
+        model.profile = profile.texts()?;
+        for (item, word) in profile.items().iter().zip(&model.profile) {
+            LinkProfile::open(word).map_err(|failure| LabError {
+                hint: failure.hint,
+                ..item.error(failure.cause)
+            })?;
+        }
+    }
+    Ok(model)
+}
+
+/// Parses a choice and checks that all its values are between `low` and `high`.
+fn bounded_choice(value: &Value<'_>, unit: Unit, low: u64, high: u64) -> Result<Choice, LabError> {
+    let choice = value.choice(unit)?;
+    if choice.smallest() < low || choice.largest() > high {
+        return Err(value.error(format!(
+            "{} must be between {} and {}",
+            value.key(),
+            unit.render(low),
+            unit.render(high)
+        )));
+    }
+    Ok(choice)
+}
+
+fn parse_load(source: &SourceFile, top: &Section<'_>) -> Result<LoadModel, LabError> {
+    let mut model = LoadModel {
+        clients: Choice::fixed(4),
+        via: vec![ClientKind::default()],
+        rate: Choice::fixed(400),
+        mix: DEFAULT_MIX.to_owned(),
+        session_timeout: Choice::fixed(4_000_000),
+    };
+    let Some(value) = top.get("load") else {
+        return Ok(model);
+    };
+    let load = value.section("load", &LOAD_KEYS)?;
+    if let Some(clients) = load.get("clients") {
+        model.clients = bounded_choice(&clients, Unit::Count, 1, 1000)?;
+    }
+    if let Some(via) = load.get("via") {
+        let words = via.keywords(&ClientKind::names())?;
+        model.via = words
+            .iter()
+            .map(|word| ClientKind::parse(word))
+            .collect::<Result<_, _>>()?;
+    }
+    if let Some(rate) = load.get("rate") {
+        model.rate = bounded_choice(&rate, Unit::Count, 1, 1_000_000)?;
+    }
+    if let Some(timeout) = load.get("session_timeout") {
+        model.session_timeout = bounded_choice(&timeout, Unit::Time, 10_000, 600_000_000)?;
+    }
+    if let Some(mix) = load.get("mix") {
+        model.mix = parse_mix(source, &mix)?;
+    }
+    Ok(model)
+}
+
+/// Parses an operation mix, written as `"set=4,get"` or `{ set = 4, get = 1 }`.
+fn parse_mix(source: &SourceFile, mix: &Value<'_>) -> Result<String, LabError> {
+    let known = OpMix::op_names();
+    let text = if let Ok(text) = mix.text() {
+        text
+    } else {
+        let parts = mix.section("mix", &known)?;
+        let mut words = Vec::new();
+        for part in parts.entries() {
+            words.push(format!("{}={}", part.key(), part.amount(Unit::Count)?));
+        }
+        words.join(",")
+    };
+    OpMix::parse(&text).map_err(|failure| LabError {
+        cause: source.error_at_line(mix.line(), &failure.cause).cause,
+        ..failure
+    })?;
+    Ok(text)
+}
+
+fn parse_steps(
+    source: &SourceFile,
+    top: &Section<'_>,
+    mut node_count: u8,
+    apps: &[String],
+) -> Result<Vec<StepModel>, LabError> {
+    let Some(value) = top.get("step") else {
+        return Ok(Vec::new());
+    };
+    let mut steps = Vec::new();
+    for (index, item) in value.items().iter().enumerate() {
+        let section = item.section("a step", &STEP_KEYS)?;
+        let step = parse_step(&section, index, node_count, apps)?;
+        if steps.iter().any(|other: &StepModel| other.id == step.id) {
+            return Err(section.error(format!("duplicate step id {:?}", step.id)));
+        }
+        node_count =
+            node_count.saturating_add(step.do_.iter().any(|text| is_add_step(text)).into());
+        steps.push(step);
+    }
+    let ids: Vec<&str> = steps.iter().map(|step| step.id.as_str()).collect();
+    for step in &steps {
+        if let Some(AfterTrigger::Step { id, .. }) = &step.after
+            && (!ids.contains(&id.as_str()) || *id == step.id)
+        {
+            let known: Vec<&str> = ids
+                .iter()
+                .copied()
+                .filter(|other| *other != step.id)
+                .chain(condition::EVENTS)
+                .collect();
+            return Err(source.unknown(step.line, "step or event in after", id, &known));
+        }
+    }
+    condition::reject_cycles(source, &steps)?;
+    Ok(steps)
+}
+
+/// The candidate actions of a step, with their source value and the step's `when` trigger.
+struct StepActions<'a> {
+    value: Value<'a>,
+    texts: Vec<String>,
+    /// Whether the actions run programs instead of injecting faults.
+    are_programs: bool,
+    when: Option<Value<'a>>,
+}
+
+fn parse_actions<'a>(section: &Section<'a>) -> Result<StepActions<'a>, LabError> {
+    let mut when = section.get("when");
+    if let Some((value, words)) = parse_exec(section)? {
+        return Ok(StepActions {
+            value,
+            texts: words,
+            are_programs: true,
+            when,
+        });
+    }
+    let value = section.require("do")?;
+    let mut words = value.texts()?;
+    let mut add = |word: &str| {
+        words
+            .iter_mut()
+            .for_each(|text| *text = format!("{text} {word}"));
+    };
+    for (key, word) in [("lose_unsynced", "lose-unsynced"), ("torn", "torn")] {
+        if section.get(key).map_or(Ok(false), |v| v.boolean())? {
+            add(word);
+        }
+    }
+    for key in ["from", "to", "nth", "count", "zxid"] {
+        if let Some(value) = section.get(key) {
+            add(&format!("{key} {}", value.scalar()?));
+        }
+    }
+    // `when = { zxid_count = 3 }` selects the third matching message.
+    if let Some(value) = when
+        && let Some(nth) = condition::zxid_count(&value)?
+    {
+        add(&format!("nth {nth}"));
+        when = None;
+    }
+    Ok(StepActions {
+        value,
+        texts: words,
+        are_programs: false,
+        when,
+    })
+}
+
+/// Parses and validates one step.
+fn parse_step(
+    section: &Section<'_>,
+    index: usize,
+    node_count: u8,
+    apps: &[String],
+) -> Result<StepModel, LabError> {
+    let time = |key| section.get(key).map(|v| v.choice(Unit::Time)).transpose();
+    let texts = |key| section.get(key).map_or(Ok(Vec::new()), |v| v.texts());
+    let id = match section.get("id") {
+        Some(id) => id.text()?,
+        None => format!("s{}", index + 1),
+    };
+    let actions = parse_actions(section)?;
+    let step = StepModel {
+        id,
+        line: section.line(),
+        apps: apps.to_vec(),
+        do_: actions.texts,
+        as_: texts("as")?,
+        style: texts("style")?,
+        for_: time("for")?,
+        restart_after: time("restart_after")?,
+        within: time("within")?,
+        at: time("at")?,
+        after: section
+            .get("after")
+            .map(|v| condition::parse_after(&v))
+            .transpose()?,
+        when: actions
+            .when
+            .map(|v| condition::parse_when(&v, node_count))
+            .transpose()?,
+        repeat: match section.get("repeat") {
+            Some(repeat) => bounded_choice(&repeat, Unit::Count, 1, 10_000)?,
+            None => Choice::fixed(1),
+        },
+        every: time("every")?.unwrap_or_else(|| Choice::fixed(500_000)),
+        optional: section.get("optional").map_or(Ok(false), |v| v.boolean())?,
+    };
+    if actions.are_programs {
+        return Ok(step);
+    }
+    let options = step.first_options();
+    for (item, text) in actions.value.items().iter().zip(&step.do_) {
+        words::parse(text, &options, node_count).map_err(|wrong| error_at(item, wrong))?;
+    }
+    for (key, words) in [("as", &step.as_), ("style", &step.style)] {
+        for (index, word) in words.iter().enumerate() {
+            let mut options = options.clone();
+            match key {
+                "as" => options.as_ = Some(word.clone()),
+                _ => options.style = Some(word.clone()),
+            }
+            let item = section.require(key)?.items()[index];
+            words::parse(&step.do_[0], &options, node_count)
+                .map_err(|wrong| error_at(&item, wrong))?;
+        }
+    }
+    Ok(step)
+}
+
+/// Returns the `exec` value of a step and its commands as plan actions, or `None` for a fault step.
+fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String>)>, LabError> {
+    let Some(exec) = section.get("exec") else {
+        return match section.get("within") {
+            Some(within) => Err(within
+                .error("\"within\" applies only to a step with \"exec\"")
+                .hint("use \"for\" to limit the duration of a fault")),
+            None => Ok(None),
+        };
+    };
+    const EXEC_KEYS: [&str; 9] = [
+        "id", "exec", "within", "at", "after", "when", "repeat", "every", "optional",
+    ];
+    let mut entries = section.entries().into_iter();
+    if let Some(unexpected) = entries.find(|entry| !EXEC_KEYS.contains(&entry.key())) {
+        let key = unexpected.key();
+        return Err(unexpected.error(format!("a step with \"exec\" does not accept {key:?}")));
+    }
+    if let Some(when) = section.get("when")
+        && condition::zxid_count(&when)?.is_some()
+    {
+        return Err(when.error("\"zxid_count\" applies only to drop and hold steps"));
+    }
+    let texts = exec.texts()?;
+    if texts.iter().any(|text| text.trim().is_empty()) {
+        return Err(exec.error("\"exec\" has no command"));
+    }
+    let words = texts
+        .iter()
+        .map(|text| program::exec_action(text))
+        .collect();
+    Ok(Some((exec, words)))
+}
+
+/// Converts a step parse error to an error at the value's position in the file.
+fn error_at(value: &Value<'_>, error: StepParseError) -> LabError {
+    LabError {
+        hint: error.hint,
+        ..value.error(error.cause)
+    }
+}
+
+fn parse_faults(
+    source: &SourceFile,
+    top: &Section<'_>,
+    node_count: u8,
+) -> Result<Vec<FaultModel>, LabError> {
+    let Some(value) = top.get("fault") else {
+        return Ok(Vec::new());
+    };
+    let items = value.items();
+    let faults: Result<Vec<_>, _> = items
+        .iter()
+        .map(|item| parse_fault(source, item, node_count))
+        .collect();
+    let faults = faults?;
+    if faults.iter().all(|fault| fault.weight == 0) {
+        return Err(value.error("every fault has weight 0, so none can be chosen"));
+    }
+    Ok(faults)
+}
+
+fn parse_fault(
+    source: &SourceFile,
+    item: &Value<'_>,
+    node_count: u8,
+) -> Result<FaultModel, LabError> {
+    let section = item.section("a fault", &FAULT_KEYS)?;
+    let kind = section.require("kind")?.keyword(&random_kinds())?;
+    let check_key = |key: &'static str, is_allowed: bool| match section.get(key) {
+        Some(value) if !is_allowed => {
+            Err(value.error(format!("a {kind} fault does not accept {key:?}")))
+        }
+        _ => Ok(()),
+    };
+    check_key("do", kind != "link")?;
+    check_key("style", kind == "partition")?;
+    check_key("max_down", kind == "process")?;
+    for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
+        check_key(key, kind == "link")?;
+    }
+    let mut settings = Vec::new();
+    for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
+        let unit = if matches!(key, "delay" | "jitter") {
+            Unit::Time
+        } else {
+            Unit::Chance
+        };
+        if let Some(value) = section.get(key) {
+            settings.push((key.to_owned(), unit, value.choice(unit)?));
+        }
+    }
+    if kind == "link" && settings.is_empty() {
+        return Err(section.error(
+            "a link fault needs at least one of delay, jitter, loss, dup, reorder and \
+                corrupt",
+        ));
+    }
+    let model = FaultModel {
+        line: section.line(),
+        do_: section.get("do").map_or(Ok(Vec::new()), |v| v.texts())?,
+        style: section.get("style").map_or(Ok(Vec::new()), |v| v.texts())?,
+        on: section.get("on").map_or(Ok(Vec::new()), |v| v.texts())?,
+        weight: section
+            .get("weight")
+            .map_or(Ok(1), |v| v.amount(Unit::Count))?,
+        hold: match section.get("hold") {
+            Some(hold) => bounded_choice(&hold, Unit::Time, 1_000, 3_600_000_000)?,
+            None => Choice::Between(50_000, 800_000),
+        },
+        keeps_quorum: match section.get("max_down") {
+            Some(value) => value.keyword(&["minority", "all"])? == "minority",
+            None => true,
+        },
+        kind,
+        settings,
+    };
+    if model.kind != "link" && model.do_.is_empty() {
+        return Err(section.error(format!("a {} fault needs \"do\"", model.kind)));
+    }
+    check_random(source, &section, &model, node_count)?;
+    Ok(model)
+}
+
+/// Validates the targets, actions and styles of a random fault before the run starts.
+fn check_random(
+    _source: &SourceFile,
+    section: &Section<'_>,
+    model: &FaultModel,
+    node_count: u8,
+) -> Result<(), LabError> {
+    for target in section.get("on").iter().flat_map(Value::items) {
+        words::parse(
+            &format!("pause {}", target.text()?),
+            &StepOptions::default(),
+            node_count,
+        )
+        .map_err(|wrong| error_at(&target, wrong))?;
+    }
+    for item in section.get("do").iter().flat_map(Value::items) {
+        let text = super::plan::random_faults::sample(model, &item.text()?);
+        for style in model.style.iter().map(Some).chain([None]) {
+            let options = StepOptions {
+                style: style.cloned(),
+                ..StepOptions::default()
+            };
+            words::parse(&text, &options, node_count).map_err(|wrong| error_at(&item, wrong))?;
+        }
+    }
+    Ok(())
+}
+
+fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalModel, LabError> {
+    let mut model = FinalModel {
+        heal: FinalHeal::All,
+        then: Vec::new(),
+    };
+    let Some(value) = top.get("final") else {
+        return Ok(model);
+    };
+    let section = value.section("final", &["heal", "then"])?;
+    if let Some(heal) = section.get("heal") {
+        let text = heal.text()?;
+        model.heal = match text.split_whitespace().collect::<Vec<_>>()[..] {
+            ["all"] => FinalHeal::All,
+            ["random", "core"] | ["random", "core", "quorum"] => FinalHeal::RandomCore,
+            ["core", nodes] => {
+                words::parse(
+                    &format!("pause {nodes}"),
+                    &StepOptions::default(),
+                    node_count,
+                )
+                .map_err(|wrong| error_at(&heal, wrong))?;
+                FinalHeal::Core(nodes.split(',').map(str::to_owned).collect())
+            }
+            _ => {
+                return Err(heal
+                    .error(format!("invalid value for heal: {text:?}"))
+                    .hint("one of \"all\", \"random core quorum\", \"core n1,n2,n3\""));
+            }
+        };
+    }
+    for item in section.get("then").iter().flat_map(Value::items) {
+        model.then.push(parse_final_condition(&item)?);
+    }
+    Ok(model)
+}
+
+fn parse_final_condition(item: &Value<'_>) -> Result<FinalCondition, LabError> {
+    const KNOWN: [&str; 4] = [
+        "core serves within",
+        "all serve within",
+        "digest equal within",
+        "heal all",
+    ];
+    let text = item.text()?;
+    let text = text.trim();
+    if text == "heal all" {
+        return Ok(FinalCondition::HealAll);
+    }
+    let Some((what, within)) = text.rsplit_once(' ') else {
+        return Err(item.error(format!("unknown final step {text:?}")));
+    };
+    let time = || Unit::Time.parse(within).map_err(|why| item.error(why));
+    match what {
+        "core serves within" => Ok(FinalCondition::CoreServes(time()?)),
+        "all serve within" => Ok(FinalCondition::AllServe(time()?)),
+        "digest equal within" => Ok(FinalCondition::DigestEqual(time()?)),
+        _ => {
+            let guess = crate::error::closest_match(what, KNOWN)
+                .map(|near| format!("; did you mean {near:?}?"))
+                .unwrap_or_default();
+            Err(item
+                .error(format!("unknown final step {text:?}{guess}"))
+                .hint(
+                    "core serves within 2s, all serve within 2s, digest equal within 3s, heal all",
+                ))
+        }
+    }
+}

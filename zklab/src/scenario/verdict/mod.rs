@@ -1,0 +1,486 @@
+//! Computes the verdict from the checks, the expectations and the host's condition.
+
+pub(crate) mod resource_exhaustion;
+pub(crate) mod tree_diff;
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::artifacts::record::{CheckResult, Verdict};
+use super::runner::converge::TreeComparison;
+use super::runner::host_monitor::HostReading;
+use super::spec::expect::{EnabledChecks, ExpectationResult};
+use crate::check;
+use crate::check::logs::{LoggedTxn, LogsVerdict};
+use crate::clock::{ms, now_us};
+use crate::event::{FaultKind, LabEvent, LabEventKind};
+use crate::fault::amount::Unit;
+use crate::history::History;
+use crate::id::NodeId;
+
+/// CPU pressure, in percent, above which timing results are inconclusive.
+const CPU_PRESSURE_MAX: u64 = 75;
+
+/// Checks the workload's history against the enabled rules.
+pub(super) fn check_history(file: &Path, checks: &EnabledChecks) -> Vec<CheckResult> {
+    let start_us = now_us();
+    let skipped = |why: &str| {
+        let rules = checks.rules.iter();
+        rules.map(|rule| skipped(rule.name(), why)).collect()
+    };
+    let history = match History::open(file) {
+        Ok(history) if history.ops.is_empty() => return skipped("there were no operations"),
+        Ok(history) => history,
+        Err(failure) => return skipped(&failure.cause),
+    };
+    let verdict = check::check_history(&history, &checks.rules);
+    let took = ms(now_us() - start_us);
+    let lines = witnesses(file, &verdict);
+    verdict
+        .rules
+        .iter()
+        .map(|result| {
+            let mut found = verdict.violations.iter().filter(|v| v.rule == result.rule);
+            let first = found.next();
+            CheckResult {
+                rule: result.rule.name().to_owned(),
+                verdict: if result.broken == 0 { "pass" } else { "fail" }.to_owned(),
+                count: result.cases,
+                ms: took,
+                message: first.map(|v| v.what.clone()).unwrap_or_default(),
+                witness: first
+                    .iter()
+                    .flat_map(|violation| &violation.witness)
+                    .filter_map(|id| lines.get(id).cloned())
+                    .collect(),
+            }
+        })
+        .collect()
+}
+
+/// Returns the history lines that the violations cite as witnesses, by operation id.
+fn witnesses(file: &Path, verdict: &check::Verdict) -> BTreeMap<u32, Value> {
+    let wanted: Vec<u32> = verdict
+        .violations
+        .iter()
+        .flat_map(|violation| violation.witness.clone())
+        .collect();
+    let mut lines = BTreeMap::new();
+    let Ok(open) = std::fs::File::open(file) else {
+        return lines;
+    };
+    if wanted.is_empty() {
+        return lines;
+    }
+    for line in BufReader::new(open).lines().map_while(Result::ok) {
+        let Ok(value) = serde_json::from_str::<Value>(&line) else {
+            continue;
+        };
+        let id = value["id"].as_u64().and_then(|id| u32::try_from(id).ok());
+        if let Some(id) = id.filter(|id| value["k"] == "op" && wanted.contains(id)) {
+            lines.insert(id, value);
+        }
+    }
+    lines
+}
+
+fn skipped(rule: &str, why: &str) -> CheckResult {
+    CheckResult {
+        rule: rule.to_owned(),
+        verdict: "skipped".to_owned(),
+        count: 0,
+        ms: 0.0,
+        message: why.to_owned(),
+        witness: Vec::new(),
+    }
+}
+
+/// Converts the comparison of the data trees to the result of the `digest` check.
+pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
+    let check = |verdict: &str, count: usize, message: String| CheckResult {
+        verdict: verdict.to_owned(),
+        count: count as u64,
+        message,
+        ..skipped("digest", "")
+    };
+    match trees {
+        TreeComparison::Unknown => {
+            skipped("digest", "no two nodes reported a digest at the same zxid")
+        }
+        TreeComparison::Equal(zxid, count) => check("pass", *count, format!("equal at {zxid}")),
+        TreeComparison::Different(zxid, digests, znodes) => {
+            let text = format!("the data trees differ at {zxid}: {}", digests.join(", "));
+            CheckResult {
+                witness: znodes.clone(),
+                ..check("fail", digests.len(), text)
+            }
+        }
+    }
+}
+
+/// Converts the comparison of the transaction logs to the result of the `logs` check. The witness
+/// lists the client operations involved, and then the two conflicting transactions.
+pub(super) fn logs_check(found: Result<LogsVerdict, String>, history: &Path) -> CheckResult {
+    let verdict = match found {
+        Err(why) => return skipped("logs", &why),
+        Ok(verdict) => verdict,
+    };
+    let violation = verdict.violation.as_ref();
+    let message = violation.map(|found| format!("at {}: {}", found.zxid, found.what));
+    let txns = violation.map_or(&[][..], |found| &found.proof);
+    let mut witness = causing_operations(history, txns);
+    witness.extend(txns.iter().map(txn_witness));
+    CheckResult {
+        verdict: if message.is_some() { "fail" } else { "pass" }.to_owned(),
+        count: verdict.compared,
+        message: message.unwrap_or_default(),
+        witness,
+        ..skipped("logs", "")
+    }
+}
+
+/// Formats a logged transaction as a witness line.
+fn txn_witness(txn: &LoggedTxn) -> Value {
+    let mut line = json!({
+        "k": "txn",
+        "node": txn.log,
+        "z": txn.zxid.to_string(),
+        "txn": txn.what,
+        "s": txn.session.to_string(),
+        "xid": txn.request.0,
+        "time": txn.time_ms,
+    });
+    if let Some(digest) = txn.digest {
+        line["digest"] = format!("{digest:#x}").into();
+    }
+    line
+}
+
+/// Returns the history operations that caused these transactions. They are matched by session and
+/// xid and, because xids restart on each connection, also by zxid if there was a response.
+fn causing_operations(history: &Path, txns: &[LoggedTxn]) -> Vec<Value> {
+    let mut found: BTreeMap<u64, Value> = BTreeMap::new();
+    let Ok(open) = std::fs::File::open(history) else {
+        return Vec::new();
+    };
+    if txns.is_empty() {
+        return Vec::new();
+    }
+    let sessions: Vec<String> = txns
+        .iter()
+        .map(|txn| format!("\"s\":\"{}\"", txn.session))
+        .collect();
+    for line in BufReader::new(open).lines().map_while(Result::ok) {
+        if !sessions.iter().any(|session| line.contains(session)) {
+            continue;
+        }
+        let Ok(op) = serde_json::from_str::<Value>(&line) else {
+            continue;
+        };
+        let matches_op = |txn: &LoggedTxn| {
+            let zxid = op["z"].as_str();
+            op["s"] == txn.session.to_string()
+                && op["xid"] == txn.request.0
+                && zxid.is_none_or(|zxid| zxid == txn.zxid.to_string())
+        };
+        let id = op["id"].as_u64().filter(|_| op["k"] == "op");
+        if let Some(id) = id.filter(|_| txns.iter().any(matches_op)) {
+            found.insert(id, op);
+        }
+    }
+    found.into_values().collect()
+}
+
+/// The inputs from which the verdict is computed.
+pub(super) struct VerdictInputs<'a> {
+    pub(super) checks: &'a [CheckResult],
+    pub(super) expects: &'a [ExpectationResult],
+    /// Whether a required user program failed.
+    pub(super) program_failed: bool,
+    pub(super) events: &'a [LabEvent],
+    pub(super) host: HostReading,
+    /// A host stall longer than this, in microseconds, makes a missed expectation inconclusive.
+    pub(super) stall_limit_us: u64,
+    /// Number of successful operations.
+    pub(super) ops_ok: u64,
+    /// Returns the last line of a node's server log.
+    pub(super) last_log_line: &'a dyn Fn(NodeId) -> Option<String>,
+}
+
+/// Returns the verdict, the violated rule if any, and a one-line reason.
+pub(super) fn verdict(inputs: &VerdictInputs<'_>) -> (Verdict, Option<String>, String) {
+    if let Some(failed) = first_failed(inputs.checks) {
+        let text = format!("{}: {}", failed.rule, failed.message);
+        return (Verdict::Bug, Some(failed.rule.clone()), text);
+    }
+    if let Some(text) = unexpected_exit(inputs.events, inputs.last_log_line) {
+        return (Verdict::Died, None, text);
+    }
+    let missed: Vec<String> = inputs
+        .expects
+        .iter()
+        .filter(|expected| !expected.ok)
+        .map(|expected| {
+            format!(
+                "{} {}, expected {}",
+                expected.what, expected.got, expected.wanted
+            )
+        })
+        .collect();
+    let host_problem = describe_host_problem(inputs);
+    // A failed user program fails the case even on an overloaded host, but the overload is
+    // mentioned as a possible cause.
+    if inputs.program_failed {
+        let meanwhile =
+            host_problem.map_or_else(String::new, |why| format!(" (possible cause: {why})"));
+        let text = format!("{}{meanwhile}", missed.join("; "));
+        return (Verdict::Failed, None, text);
+    }
+    if !missed.is_empty() {
+        return match host_problem {
+            Some(why) => {
+                let text = format!("{why} ({})", missed.join("; "));
+                (Verdict::Inconclusive, None, text)
+            }
+            None => (Verdict::Missed, None, missed.join("; ")),
+        };
+    }
+    if inputs.ops_ok == 0 {
+        let text = "no operation succeeded, so nothing was tested".to_owned();
+        return (Verdict::Inconclusive, None, text);
+    }
+    (Verdict::Pass, None, String::new())
+}
+
+/// Returns the failed check that is closest to the root cause.
+fn first_failed(checks: &[CheckResult]) -> Option<&CheckResult> {
+    let failed = checks.iter().filter(|check| check.verdict == "fail");
+    failed.min_by_key(|check| rank(&check.rule))
+}
+
+/// Ranks a violated rule by its distance from the root cause; lower is closer.
+///
+/// Diverging transaction logs cause wrong responses, partial multis and differing trees, so they
+/// rank first. Otherwise a partial multi is a sufficient explanation. A missing watch event often
+/// only follows from an invalid state, so watches rank last.
+#[must_use]
+pub fn rank(rule: &str) -> u8 {
+    match rule {
+        "logs" => 0,
+        rule if rule == check::Rule::Multi.name() => 1,
+        rule if rule == check::Rule::Watches.name() => 4,
+        "digest" => 3,
+        _ => 2,
+    }
+}
+
+/// Returns why the host makes timing results unreliable, if it does.
+fn describe_host_problem(inputs: &VerdictInputs<'_>) -> Option<String> {
+    let HostReading {
+        stall_us,
+        busy_percent,
+        ..
+    } = inputs.host;
+    if stall_us > inputs.stall_limit_us {
+        let limit = Unit::Time.render(inputs.stall_limit_us);
+        return Some(format!("host stall {} ms > {limit}", stall_us / 1000));
+    }
+    busy_percent
+        .filter(|percent| *percent > CPU_PRESSURE_MAX)
+        .map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
+}
+
+/// Describes the first unexpected server exit, with the node's last log line unless it has
+/// restarted since. A server with a failing or full disk is expected to exit.
+fn unexpected_exit(
+    events: &[LabEvent],
+    last_log_line: &dyn Fn(NodeId) -> Option<String>,
+) -> Option<String> {
+    let may_exit = |node: Option<NodeId>| {
+        events.iter().any(|event| match &event.kind {
+            LabEventKind::FaultOn(note) => {
+                note.what == FaultKind::Disk
+                    && (note.fault.contains("fail") || note.fault.contains("full"))
+                    && node.is_some_and(|node| note.nodes.contains(&node))
+            }
+            _ => false,
+        })
+    };
+    let has_restarted = |node: Option<NodeId>, at: usize| {
+        let later = events[at..].iter().filter(|event| event.node == node);
+        let mut kinds = later.map(|event| &event.kind);
+        kinds.any(|kind| matches!(kind, LabEventKind::NodeSpawned { .. }))
+    };
+    let mut indexed = events.iter().enumerate();
+    indexed.find_map(|(at, event)| match &event.kind {
+        LabEventKind::NodeExited {
+            code,
+            signal,
+            expected: false,
+        } if signal.is_some() || !may_exit(event.node) => {
+            let node = event.node.map(|node| node.to_string()).unwrap_or_default();
+            let status = match (code, signal) {
+                (Some(code), _) => format!("exit code {code}"),
+                (None, Some(signal)) => format!("signal {signal}"),
+                (None, None) => "unknown exit status".to_owned(),
+            };
+            let words = event.node.filter(|_| !has_restarted(event.node, at));
+            let words = words.and_then(last_log_line);
+            let words = words.map_or_else(String::new, |words| format!(": {words}"));
+            Some(format!("{node} exited unexpectedly ({status}){words}"))
+        }
+        _ => None,
+    })
+}
+
+/// Counts the epochs established since `begin_us`.
+pub(super) fn epoch_bumps(events: &[LabEvent], begin_us: u64) -> u64 {
+    let later = events.iter().filter(|event| event.t_us >= begin_us);
+    let bumps = later.filter(|event| matches!(event.kind, LabEventKind::EpochBumped { .. }));
+    bumps.count() as u64
+}
+
+/// Returns the longest time to regain a lost quorum, counted from the loss or from the last heal or
+/// node start after it. Returns `None` if a quorum was never regained.
+pub(super) fn quorum_regained(events: &[LabEvent], begin_us: u64) -> Option<u64> {
+    let mut since: Option<u64> = None;
+    let mut longest = 0;
+    for event in events.iter().filter(|event| event.t_us >= begin_us) {
+        match &event.kind {
+            LabEventKind::QuorumLost { .. } => since = Some(event.t_us),
+            LabEventKind::FaultOff { .. } | LabEventKind::NodeSpawned { .. } => {
+                since = since.map(|_| event.t_us);
+            }
+            LabEventKind::QuorumRegained { .. } => {
+                if let Some(from) = since.take() {
+                    longest = longest.max(event.t_us.saturating_sub(from));
+                }
+            }
+            _ => {}
+        }
+    }
+    match since {
+        Some(_) => None,
+        None => Some(longest),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use zkd::ids::{SessionId, Xid, Zxid};
+
+    use super::*;
+    use crate::check::logs::LogsViolation;
+    use crate::event::EventSource;
+
+    #[test]
+    fn exit_message_has_last_log_line_unless_restarted() {
+        let event = |kind| LabEvent {
+            v: 1,
+            seq: 0,
+            t_us: 0,
+            lab: String::new(),
+            node: "n1".parse().ok(),
+            src: EventSource::Proc,
+            kind,
+        };
+        let exited = LabEventKind::NodeExited {
+            code: Some(3),
+            signal: None,
+            expected: false,
+        };
+        let mut events = vec![event(LabEventKind::NodeSpawned { pid: 1 }), event(exited)];
+        let words = |node: NodeId| Some(format!("the log of {node} is damaged"));
+        let text = unexpected_exit(&events, &words).unwrap();
+        assert_eq!(
+            text,
+            "n1 exited unexpectedly (exit code 3): the log of n1 is damaged"
+        );
+        events.push(event(LabEventKind::NodeSpawned { pid: 2 }));
+        let text = unexpected_exit(&events, &words).unwrap();
+        assert_eq!(text, "n1 exited unexpectedly (exit code 3)");
+        assert_eq!(unexpected_exit(&events[..1], &words), None);
+    }
+
+    #[test]
+    fn failed_checks_are_ranked_by_root_cause() {
+        let check = |rule: &str, verdict: &str| CheckResult {
+            verdict: verdict.to_owned(),
+            ..skipped(rule, "")
+        };
+        let name = |checks: &[CheckResult]| first_failed(checks).map(|check| check.rule.clone());
+        let watches = check("watches", "fail");
+        let mut checks = vec![check("reads", "pass"), watches, check("digest", "pass")];
+        assert_eq!(name(&checks).as_deref(), Some("watches"));
+        checks.push(check("ephemerals", "fail"));
+        assert_eq!(name(&checks).as_deref(), Some("ephemerals"));
+        checks.insert(0, check("zxid-order", "fail"));
+        assert_eq!(name(&checks).as_deref(), Some("zxid-order"));
+        checks.insert(0, check("digest", "fail"));
+        assert_eq!(name(&checks).as_deref(), Some("zxid-order"));
+        checks.push(check("multi", "fail"));
+        assert_eq!(name(&checks).as_deref(), Some("multi"));
+        checks.push(check("logs", "fail"));
+        assert_eq!(name(&checks).as_deref(), Some("logs"));
+        assert_eq!(name(&[]), None);
+    }
+
+    #[test]
+    fn log_divergence_cites_client_operations() {
+        let dir = tempfile::tempdir().unwrap();
+        let history = dir.path().join("history.ndjson");
+        let lines = [
+            r#"{"k":"op","id":4,"c":1,"s":"0x100","conn":1,"xid":9,"op":"set","path":"/b","t0":1,"out":"ok","t1":2,"z":"0x6"}"#,
+            r#"{"k":"op","id":5,"c":1,"s":"0x100","conn":2,"xid":9,"op":"set","path":"/a","t0":3,"out":"ok","t1":4,"z":"0x7"}"#,
+            r#"{"k":"op","id":6,"c":2,"s":"0x200","conn":1,"xid":3,"op":"delete","path":"/a","t0":3,"out":"unknown"}"#,
+            r#"{"k":"op","id":7,"c":2,"s":"0x200","conn":1,"xid":4,"op":"delete","path":"/a","t0":3,"out":"unknown"}"#,
+            r#"{"k":"event","c":2,"s":"0x200","conn":1,"at":5,"ev":"changed","path":"/a"}"#,
+        ];
+        std::fs::write(&history, lines.join("\n")).unwrap();
+        let txn = |log: &str, what: &str, session, request| LoggedTxn {
+            log: log.to_owned(),
+            zxid: Zxid(7),
+            what: what.to_owned(),
+            session: SessionId(session),
+            request: Xid(request),
+            time_ms: 5,
+            digest: None,
+        };
+        let found = LogsViolation {
+            zxid: Zxid(7),
+            what: "they differ".to_owned(),
+            proof: [
+                txn("n1", "setData /a version 1, 1 bytes \"x\"", 0x100, 9),
+                txn("n3", "delete /a", 0x200, 3),
+            ],
+        };
+        let verdict = |violation| {
+            Ok(LogsVerdict {
+                dirs: Vec::new(),
+                compared: 12,
+                violation,
+            })
+        };
+        let check = logs_check(verdict(Some(found)), &history);
+        assert_eq!(
+            (check.verdict.as_str(), check.message.as_str()),
+            ("fail", "at 0x7: they differ")
+        );
+        let shown: Vec<&Value> = check
+            .witness
+            .iter()
+            .map(|line| match &line["id"] {
+                Value::Null => &line["node"],
+                id => id,
+            })
+            .collect();
+        assert_eq!(shown, [&json!(5), &json!(6), &json!("n1"), &json!("n3")]);
+        assert_eq!(check.witness[3]["txn"], "delete /a");
+        let check = logs_check(verdict(None), &history);
+        assert_eq!((check.verdict.as_str(), check.count), ("pass", 12));
+        assert!(check.witness.is_empty());
+    }
+}

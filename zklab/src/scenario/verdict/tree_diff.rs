@@ -1,0 +1,172 @@
+//! Finds the znodes in which the servers' data trees differ. The trees are read through client
+//! sessions and compared with the most common one.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::check::trees::{Difference, TreeCopy, TreeReaders};
+use crate::ensemble::status::{NodeState, NodeStatus, Status};
+use crate::event::HexZxid;
+use crate::scenario::runner::converge::TreeComparison;
+
+/// Timeout for each request to a server.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns one witness line for each deviating server: the first znode in which its tree differs
+/// from the most common tree. Empty if a tree cannot be read.
+pub(crate) async fn find_differences(status: &Status) -> Vec<Value> {
+    compare(&read_trees(status).await)
+}
+
+/// Compares the trees by reading all znodes, for ensembles in which some servers (Apache's) report
+/// no digest. Returns `None` if a tree cannot be read or is still changing.
+pub(crate) async fn compare_by_reading(status: &Status) -> Option<TreeComparison> {
+    verdict(read_trees(status).await)
+}
+
+fn verdict(mut trees: Vec<(String, TreeCopy)>) -> Option<TreeComparison> {
+    let zxid = trees.first()?.1.to;
+    let are_stable = trees
+        .iter()
+        .all(|(_, tree)| tree.is_consistent() && tree.to == zxid);
+    if trees.len() < 2 || !are_stable {
+        return None;
+    }
+    sort_majority_first(&mut trees, |(_, tree)| Some(tree.digest().to_string()));
+    let znodes = compare(&trees);
+    if znodes.is_empty() {
+        return Some(TreeComparison::Equal(HexZxid(zxid.0), trees.len()));
+    }
+    let digests = trees
+        .iter()
+        .map(|(name, tree)| format!("{name} {:016x}", tree.digest()));
+    Some(TreeComparison::Different(
+        HexZxid(zxid.0),
+        digests.collect(),
+        znodes,
+    ))
+}
+
+/// Reads the tree of each serving node, with the node's name. Nodes with the most common digest
+/// come first.
+async fn read_trees(status: &Status) -> Vec<(String, TreeCopy)> {
+    let serving = status
+        .nodes
+        .iter()
+        .filter(|node| node.state == NodeState::Serving);
+    let mut nodes: Vec<(&NodeStatus, SocketAddr)> = serving
+        .filter_map(|node| Some((node, node.addr.parse().ok()?)))
+        .collect();
+    sort_majority_first(&mut nodes, |(node, _)| {
+        node.digest.as_ref().map(|digest| digest.value.clone())
+    });
+    let addresses: Vec<SocketAddr> = nodes.iter().map(|(_, address)| *address).collect();
+    let Ok(mut readers) = TreeReaders::open(&addresses, REQUEST_TIMEOUT).await else {
+        return Vec::new();
+    };
+    let trees = readers.read().await;
+    readers.close().await;
+    let names = nodes.iter().map(|(node, _)| node.id.to_string());
+    names.zip(trees.unwrap_or_default()).collect()
+}
+
+/// Sorts the nodes with the most common digest to the front.
+fn sort_majority_first<T>(nodes: &mut [T], digest: impl Fn(&T) -> Option<String>) {
+    let mut counts: BTreeMap<Option<String>, usize> = BTreeMap::new();
+    for node in nodes.iter() {
+        *counts.entry(digest(node)).or_default() += 1;
+    }
+    nodes.sort_by_key(|node| std::cmp::Reverse(counts.get(&digest(node)).copied()));
+}
+
+fn compare(trees: &[(String, TreeCopy)]) -> Vec<Value> {
+    let Some(((most, reference), others)) = trees.split_first() else {
+        return Vec::new();
+    };
+    let found = others.iter().filter_map(|(name, tree)| {
+        let (path, what) = tree.first_difference(reference)?;
+        let (description, is_creation_field) = match what {
+            Difference::OnlyFirst(_) => (format!("exists on {name} but not on {most}"), false),
+            Difference::OnlySecond(_) => (format!("exists on {most} but not on {name}"), false),
+            Difference::Data => (format!("its data on {name} differs from that on {most}"), false),
+            Difference::Stat(number, here, there) => (
+                format!("its {number} is {here:#x} on {name} and {there:#x} on {most}"),
+                matches!(number, "ctime" | "czxid"),
+            ),
+        };
+        let znode = tree.znodes.get(&path).or_else(|| reference.znodes.get(&path))?;
+        let zxid = if is_creation_field {
+            znode.stat.czxid
+        } else {
+            znode.stat.mzxid
+        };
+        Some(json!({"k": "znode", "node": name, "than": most, "path": path, "differs": description, "z": zxid.to_string()}))
+    });
+    found.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use zkd::ids::Zxid;
+    use zkd::record::data::Stat;
+
+    use super::*;
+    use crate::check::trees::Znode;
+
+    #[test]
+    fn trees_are_compared_with_majority() {
+        let tree = |data: &'static str, ctime: i64| TreeCopy {
+            from: Zxid(9),
+            to: Zxid(9),
+            znodes: BTreeMap::from([(
+                "/a".to_owned(),
+                Znode {
+                    data: Some(Bytes::from_static(data.as_bytes())),
+                    stat: Stat {
+                        czxid: Zxid(3),
+                        mzxid: Zxid(7),
+                        ctime,
+                        ..Stat::default()
+                    },
+                },
+            )]),
+        };
+        let mut trees = [
+            ("n1".to_owned(), tree("x", 5)),
+            ("n2".to_owned(), tree("y", 1)),
+            ("n3".to_owned(), tree("x", 1)),
+            ("n4".to_owned(), tree("x", 1)),
+        ];
+        sort_majority_first(&mut trees, |(_, tree)| Some(tree.digest().to_string()));
+        let found = compare(&trees);
+        let differences: Vec<(&str, &str, &str)> = found
+            .iter()
+            .map(|line| {
+                let word = |key: &str| line[key].as_str().unwrap();
+                (word("node"), word("differs"), word("z"))
+            })
+            .collect();
+        assert_eq!(
+            differences,
+            [
+                ("n1", "its ctime is 0x5 on n1 and 0x1 on n3", "0x3"),
+                ("n2", "its data on n2 differs from that on n3", "0x7"),
+            ]
+        );
+        assert_eq!(compare(&trees[..2]), [Value::Null; 0]);
+        let [three, four, one, two] = trees;
+        let alike = verdict(vec![three.clone(), four.clone()]);
+        assert!(matches!(alike, Some(TreeComparison::Equal(HexZxid(9), 2))));
+        let different = verdict(vec![one, three, four]);
+        assert!(
+            matches!(different, Some(TreeComparison::Different(_, who, znodes)) if who.len() == 3 && znodes.len() == 1)
+        );
+        let (name, mut tree) = two;
+        tree.to = Zxid(10);
+        assert!(verdict(vec![(name, tree.clone()), ("n5".to_owned(), tree)]).is_none());
+    }
+}

@@ -1,0 +1,707 @@
+//! Lab directories: one per lab, under a per-user root directory, and locked by the lab's
+//! supervisor.
+//!
+//! The lock is a `flock` on the directory itself, so it is released however the supervisor exits.
+//! An unlocked directory belongs to a dead supervisor, whose servers die with it, and is removed by
+//! its reaper or by the next command. Claiming and removing happen under a lock on the root
+//! directory. The data directory is locked too, so that labs under different roots
+//! (`ZKLAB_RUNTIME_DIR`) never share files.
+//!
+//! The root directory is the same for a login shell, cron and `docker exec`. `XDG_RUNTIME_DIR` is
+//! not used, because it does not always exist and is removed when the login session ends.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use nix::unistd::{Pid, Uid, User, getuid};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{ErrorContext, LabError, closest_match};
+use crate::id::NodeId;
+use crate::node::descendants;
+
+/// Overrides the root directory, for tests.
+pub const ROOT_VARIABLE: &str = "ZKLAB_RUNTIME_DIR";
+
+/// Maximum length of a lab name. The path of the lab's socket must fit in 108 bytes.
+const NAME_MAX: usize = 40;
+
+/// Path prefix of a user's root directory; the uid is appended.
+const ROOT_PREFIX: &str = "/tmp/zklab-";
+
+/// Parent directories of lab data: on tmpfs, and on disk.
+const DATA_BASES: [&str; 2] = ["/dev/shm", "/var/tmp"];
+
+/// Maximum time to wait for the servers of a dead supervisor to exit.
+const SERVER_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Polling interval while waiting for those servers.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The directory that contains the lab directories of the current user.
+#[derive(Clone, Debug)]
+pub struct RuntimeDir {
+    path: PathBuf,
+    /// Appended to data directory names to keep those of different roots apart. Empty for the
+    /// default root.
+    suffix: String,
+}
+
+/// The runtime directory of one lab, with its socket and logs.
+#[derive(Clone, Debug)]
+pub struct LabDir {
+    dir: PathBuf,
+}
+
+/// Locks on a lab's directory and data directory. A process owns the lab while it holds them.
+#[derive(Debug)]
+pub struct LabLock {
+    _dir: File,
+    /// `None` if the file system does not support locks.
+    _data: Option<File>,
+}
+
+/// What has to be removed with a lab. It is saved in `lab.json` before the nodes are created.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CleanupList {
+    /// Parent of the nodes' directories.
+    pub data_dir: PathBuf,
+    /// The nodes whose directories are removed.
+    pub nodes: Vec<NodeId>,
+    /// Whether to keep the data.
+    pub keep_data: bool,
+    /// Process id of the supervisor that owns the lab.
+    #[serde(default)]
+    pub supervisor: u32,
+}
+
+/// Where a lab stores its data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataLocation {
+    /// On tmpfs, where fsync costs nothing.
+    Tmpfs,
+    /// In a temporary directory on disk.
+    Disk,
+    /// In a directory chosen by the user, which `zklab down` keeps.
+    Dir(PathBuf),
+}
+
+impl RuntimeDir {
+    /// Opens the root directory, and creates it if necessary.
+    ///
+    /// # Errors
+    /// Fails if it cannot be created, belongs to another user or is writable by others.
+    pub fn open() -> Result<Self, LabError> {
+        let root = Self::locate();
+        private_dir(&root.path)?;
+        Ok(root)
+    }
+
+    /// Determines the path of the root directory without creating it.
+    fn locate() -> Self {
+        if let Some(path) = std::env::var_os(ROOT_VARIABLE) {
+            let hash = path
+                .as_encoded_bytes()
+                .iter()
+                .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+                    (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+                });
+            return Self {
+                path: path.into(),
+                suffix: format!("-{hash:016x}"),
+            };
+        }
+        Self {
+            path: PathBuf::from(format!("{ROOT_PREFIX}{}", getuid())),
+            suffix: String::new(),
+        }
+    }
+
+    /// Returns the path of the root directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the directory of the lab with this name, which may not exist.
+    ///
+    /// # Errors
+    /// Fails if the name is invalid.
+    pub fn lab_dir(&self, name: &str) -> Result<LabDir, LabError> {
+        let is_valid = !name.is_empty()
+            && name.len() <= NAME_MAX
+            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+        if is_valid {
+            Ok(LabDir {
+                dir: self.path.join(name),
+            })
+        } else {
+            Err(LabError::usage(format!("invalid lab name {name:?}")).hint(format!(
+                "use up to {NAME_MAX} letters, digits, '-', '_' and '.', starting with a letter \
+                 or digit"
+            )))
+        }
+    }
+
+    /// Returns the names of the running labs, and removes the leftovers of dead supervisors.
+    ///
+    /// # Errors
+    /// Fails if the root directory cannot be read or leftovers cannot be removed.
+    pub fn labs(&self) -> Result<Vec<String>, LabError> {
+        let lock = self.lock()?;
+        let mut names = Vec::new();
+        for (name, lab_dir) in self.lab_dirs()? {
+            if lab_dir.is_locked()? {
+                names.push(name);
+            } else {
+                lab_dir.remove_stale()?;
+            }
+        }
+        names.sort();
+        self.unlock(lock);
+        Ok(names)
+    }
+
+    fn lab_dirs(&self) -> Result<Vec<(String, LabDir)>, LabError> {
+        let context = || format!("cannot read {}", self.path.display());
+        let mut dirs = Vec::new();
+        for entry in fs::read_dir(&self.path).doing(context)? {
+            let name = entry.doing(context)?.file_name();
+            let name = name.to_string_lossy().into_owned();
+            if let Ok(home) = self.lab_dir(&name) {
+                dirs.push((name, home));
+            }
+        }
+        Ok(dirs)
+    }
+
+    /// Removes the leftovers of a supervisor that has just exited. Creates no directory.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be removed.
+    pub fn sweep_after(supervisor: Pid) -> Result<(), LabError> {
+        let root = Self::locate();
+        // A child that the supervisor had just forked may hold the lab's lock for a moment.
+        let deadline = Instant::now() + SERVER_EXIT_TIMEOUT;
+        loop {
+            let swept = root.sweep(supervisor);
+            if swept.as_ref().is_ok_and(|done| *done) || Instant::now() >= deadline {
+                remove_bases();
+                return swept.map(drop);
+            }
+            sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Removes all unlocked labs. Returns true if no lab of this supervisor remains.
+    fn sweep(&self, supervisor: Pid) -> Result<bool, LabError> {
+        let Some(lock) = self.lock_if_exists()? else {
+            return Ok(true);
+        };
+        let mut is_done = true;
+        for (_, lab_dir) in self.lab_dirs()? {
+            if !lab_dir.is_locked()? {
+                lab_dir.remove_stale()?;
+            } else if lab_dir
+                .cleanup_list()
+                .is_some_and(|of| of.is_held_by(supervisor))
+            {
+                is_done = false;
+            }
+        }
+        self.unlock(lock);
+        Ok(is_done)
+    }
+
+    /// Creates and locks the directory of a new lab.
+    ///
+    /// # Errors
+    /// Fails if the lab is already running, or another lab uses the same data directory. Nothing is
+    /// written in these cases.
+    pub fn claim(&self, name: &str, cleanup: &CleanupList) -> Result<(LabDir, LabLock), LabError> {
+        let lab_dir = self.lab_dir(name)?;
+        let _lock = self.lock()?;
+        if lab_dir.dir.exists() {
+            if lab_dir.is_locked()? {
+                return Err(LabError::usage(format!("lab {name} is already running")).hint(format!(
+                    "inspect it with `zklab status -L {name}`, stop it with `zklab down {name}`, \
+                     or use another name: `zklab up OTHER`"
+                )));
+            }
+            lab_dir.remove_stale()?;
+        }
+        let data = cleanup.claim_data()?;
+        let context = || format!("cannot create {}", lab_dir.dir.display());
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&lab_dir.dir)
+            .doing(context)?;
+        let held = File::open(&lab_dir.dir).doing(context)?;
+        held.try_lock().doing(context)?;
+        lab_dir.save_cleanup_list(cleanup)?;
+        self.remove_startup_logs(name);
+        let held = LabLock {
+            _dir: held,
+            _data: data,
+        };
+        Ok((lab_dir, held))
+    }
+
+    /// Removes a lab's directory and everything in its cleanup list.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be removed.
+    pub fn remove(&self, lab_dir: &LabDir) -> Result<(), LabError> {
+        let lock = self.lock()?;
+        lab_dir.remove_with(lab_dir.cleanup_list())?;
+        self.unlock(lock);
+        Ok(())
+    }
+
+    /// Returns the data directory of a lab.
+    ///
+    /// # Errors
+    /// Fails if the user's private parent directory cannot be created.
+    pub fn data_dir(&self, location: &DataLocation, lab: &str) -> Result<PathBuf, LabError> {
+        let base = match location {
+            DataLocation::Dir(dir) => return Ok(dir.clone()),
+            DataLocation::Tmpfs => DATA_BASES[0],
+            DataLocation::Disk => DATA_BASES[1],
+        };
+        let shared = shared_dir(base);
+        private_dir(&shared)?;
+        Ok(shared.join(format!("{lab}{}", self.suffix)))
+    }
+
+    /// Returns the directory that keeps the server logs of a lab that failed to start.
+    ///
+    /// # Errors
+    /// Fails if its parent directory cannot be created.
+    pub fn startup_logs_dir(&self, lab: &str) -> Result<PathBuf, LabError> {
+        let all = self.startup_logs_root();
+        private_dir(&all)?;
+        Ok(all.join(lab))
+    }
+
+    fn startup_logs_root(&self) -> PathBuf {
+        let name = self.path.file_name().unwrap_or_default().to_string_lossy();
+        self.path.with_file_name(format!("{name}-logs"))
+    }
+
+    /// Removes the logs of an earlier failed startup of the lab with this name.
+    fn remove_startup_logs(&self, lab: &str) {
+        let all = self.startup_logs_root();
+        // Ignore errors: usually these directories do not exist.
+        let _ = fs::remove_dir_all(all.join(lab));
+        let _ = fs::remove_dir(all);
+    }
+
+    /// Returns the error for an unknown lab name, with a hint on the labs that are running.
+    ///
+    /// # Errors
+    /// Always fails.
+    pub fn unknown_lab<T>(&self, name: &str) -> Result<T, LabError> {
+        let labs = self.labs()?;
+        let guess = closest_match(name, labs.iter().map(String::as_str))
+            .map(|other| format!("; did you mean {other}?"))
+            .unwrap_or_default();
+        let failure = LabError::usage(format!("there is no lab {name:?}{guess}"));
+        let others = other_users_with_labs();
+        let logs_dir = self.startup_logs_root().join(name);
+        if logs_dir.is_dir() {
+            return Err(failure.hint(format!(
+                "the lab failed to start; see the server logs: {}/n*/server.log",
+                logs_dir.display()
+            )));
+        }
+        Err(if labs.is_empty() && !others.is_empty() {
+            failure.hint(format!(
+                "you have no running lab, but {} has one; only the user who started a lab can use \
+                 it (sudo -u …)",
+                others.join(" and ")
+            ))
+        } else if labs.is_empty() {
+            failure.hint("no lab is running; start one with `zklab up`")
+        } else {
+            failure.hint(format!("running labs: {}", labs.join(" ")))
+        })
+    }
+
+    fn lock(&self) -> Result<File, LabError> {
+        loop {
+            private_dir(&self.path)?;
+            // Retry if a lab that is stopping has just removed the directory.
+            if let Some(lock) = self.lock_if_exists()? {
+                return Ok(lock);
+            }
+        }
+    }
+
+    /// Locks the root directory. Returns `None` if it does not exist.
+    fn lock_if_exists(&self) -> Result<Option<File>, LabError> {
+        let context = || format!("cannot lock {}", self.path.display());
+        loop {
+            let file = match File::open(&self.path) {
+                Ok(file) => file,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+                Err(error) => return Err(error).doing(context),
+            };
+            file.lock().doing(context)?;
+            let held = file.metadata().doing(context)?;
+            check_private(&self.path, &held)?;
+            let current = fs::symlink_metadata(&self.path);
+            if current.is_ok_and(|there| there.ino() == held.ino()) {
+                return Ok(Some(file));
+            }
+        }
+    }
+
+    /// Releases the lock, and removes the root directory if it is empty and the user did not choose
+    /// it.
+    fn unlock(&self, lock: File) {
+        if self.suffix.is_empty() {
+            // This fails while the directory still contains labs.
+            let _ = fs::remove_dir(&self.path);
+        }
+        drop(lock);
+    }
+}
+
+impl LabDir {
+    /// Returns the path of the supervisor's socket.
+    #[must_use]
+    pub fn socket(&self) -> PathBuf {
+        self.dir.join("socket")
+    }
+
+    /// Returns the path of the supervisor's log.
+    #[must_use]
+    pub fn log_file(&self) -> PathBuf {
+        self.dir.join("supervisor.log")
+    }
+
+    /// Returns the path of an application's log.
+    #[must_use]
+    pub fn app_log(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("app-{name}.log"))
+    }
+
+    fn cleanup_file(&self) -> PathBuf {
+        self.dir.join("lab.json")
+    }
+
+    fn cleanup_list(&self) -> Option<CleanupList> {
+        let text = fs::read(self.cleanup_file()).ok()?;
+        serde_json::from_slice(&text).ok()
+    }
+
+    /// Saves the cleanup list, replacing the previous one atomically.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn save_cleanup_list(&self, cleanup: &CleanupList) -> Result<(), LabError> {
+        let context = || format!("cannot write {}", self.cleanup_file().display());
+        let text = serde_json::to_vec(cleanup).doing(context)?;
+        let new = self.dir.join("lab.json.new");
+        fs::write(&new, text).doing(context)?;
+        fs::rename(new, self.cleanup_file()).doing(context)
+    }
+
+    /// Returns true if a supervisor holds the directory's lock.
+    fn is_locked(&self) -> Result<bool, LabError> {
+        let dir = File::open(&self.dir).doing(|| format!("cannot read {}", self.dir.display()))?;
+        Ok(dir.try_lock().is_err())
+    }
+
+    /// Removes the leftovers of a dead supervisor, once its servers have exited.
+    fn remove_stale(&self) -> Result<(), LabError> {
+        let mut cleanup = self.cleanup_list();
+        if let Some(cleanup) = &mut cleanup {
+            descendants::kill_all(cleanup.supervisor, &cleanup.data_dir);
+            cleanup.wait_unused();
+            // Another lab may have claimed the data directory in the meantime.
+            cleanup.keep_data |= cleanup.is_claimed();
+        }
+        self.remove_with(cleanup)
+    }
+
+    fn remove_with(&self, cleanup: Option<CleanupList>) -> Result<(), LabError> {
+        if let Some(cleanup) = cleanup.filter(|of| !of.keep_data) {
+            for dir in cleanup.dirs() {
+                ignore_not_found(fs::remove_dir_all(dir))?;
+            }
+            // This fails if the directory contains other files, in which case it must stay.
+            let _ = fs::remove_dir(&cleanup.data_dir);
+            if let Some(shared) = cleanup.data_dir.parent() {
+                let _ = fs::remove_dir(shared);
+            }
+        }
+        ignore_not_found(fs::remove_dir_all(&self.dir))
+    }
+}
+
+impl CleanupList {
+    fn is_held_by(&self, process: Pid) -> bool {
+        i64::from(self.supervisor) == i64::from(process.as_raw())
+    }
+
+    /// Creates the data directory if necessary, and locks it.
+    fn claim_data(&self) -> Result<Option<File>, LabError> {
+        let dir = &self.data_dir;
+        let context = || format!("cannot create {}", dir.display());
+        fs::create_dir_all(dir).doing(context)?;
+        let data = File::open(dir).doing(context)?;
+        match data.try_lock() {
+            Ok(()) => Ok(Some(data)),
+            Err(TryLockError::WouldBlock) => Err(LabError::usage(format!(
+                "another lab is using {} for its data; nothing was changed",
+                dir.display()
+            ))
+            .hint("stop that lab, or use a different name or --data")),
+            Err(TryLockError::Error(_)) => Ok(None),
+        }
+    }
+
+    /// Returns true if a lab currently holds the lock on the data directory.
+    fn is_claimed(&self) -> bool {
+        let data = File::open(&self.data_dir);
+        data.is_ok_and(|data| matches!(data.try_lock(), Err(TryLockError::WouldBlock)))
+    }
+
+    /// Returns the nodes' directories.
+    fn dirs(&self) -> impl Iterator<Item = PathBuf> {
+        let nodes = self.nodes.iter();
+        nodes.map(|node| self.data_dir.join(node.to_string()))
+    }
+
+    /// Waits until no server runs in the nodes' directories. The kernel kills a dead supervisor's
+    /// servers shortly after releasing its lock.
+    fn wait_unused(&self) {
+        // A server's working directory is its node directory. A missing directory has no server.
+        let dirs = self.dirs().filter_map(|dir| dir.canonicalize().ok());
+        let dirs: Vec<PathBuf> = dirs.collect();
+        let deadline = Instant::now() + SERVER_EXIT_TIMEOUT;
+        while is_any_cwd_in(&dirs) && Instant::now() < deadline {
+            sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// Returns the names of the other users on this host who have labs.
+fn other_users_with_labs() -> Vec<String> {
+    let Some((dir, prefix)) = ROOT_PREFIX.rsplit_once('/') else {
+        return Vec::new();
+    };
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let users = entries.filter_map(|entry| {
+        let name = entry.file_name();
+        let number: u32 = name.to_str()?.strip_prefix(prefix)?.parse().ok()?;
+        let is_theirs = entry
+            .metadata()
+            .is_ok_and(|dir| dir.is_dir() && dir.uid() == number);
+        let user = Uid::from_raw(number);
+        let name = User::from_uid(user).ok().flatten().map(|user| user.name);
+        (is_theirs && user != getuid()).then(|| name.unwrap_or_else(|| format!("user {number}")))
+    });
+    users.collect()
+}
+
+/// Returns true if a process of this user has one of these directories as its working directory.
+fn is_any_cwd_in(dirs: &[PathBuf]) -> bool {
+    let Ok(processes) = fs::read_dir("/proc") else {
+        return false;
+    };
+    let cwds = processes.flatten().map(|entry| entry.path().join("cwd"));
+    cwds.filter_map(|place| fs::read_link(place).ok())
+        .any(|place| dirs.contains(&place))
+}
+
+/// Returns the parent of this user's data directories under `base`.
+fn shared_dir(base: &str) -> PathBuf {
+    Path::new(base).join(format!("zklab-{}", getuid()))
+}
+
+/// Removes this user's data parent directories if they are empty.
+fn remove_bases() {
+    for base in DATA_BASES {
+        let _ = fs::remove_dir(shared_dir(base));
+    }
+}
+
+/// Converts the result of a removal, treating a missing file as success.
+fn ignore_not_found(result: io::Result<()>) -> Result<(), LabError> {
+    match result {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(LabError::environment(
+            format!("cannot remove the lab's files: {error}"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Creates a directory that only this user can access, or validates the existing one.
+fn private_dir(path: &Path) -> Result<(), LabError> {
+    let made = DirBuilder::new().mode(0o700).create(path);
+    if let Err(error) = made
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(LabError::environment(format!(
+            "cannot create {}: {error}",
+            path.display()
+        )));
+    }
+    let found = fs::symlink_metadata(path).doing(|| format!("cannot read {}", path.display()))?;
+    check_private(path, &found)
+}
+
+/// Checks that the path is a directory that this user owns and no other user can write to.
+fn check_private(path: &Path, found: &fs::Metadata) -> Result<(), LabError> {
+    if found.is_dir() && found.uid() == getuid().as_raw() && found.mode() & 0o022 == 0 {
+        return Ok(());
+    }
+    Err(LabError::environment(format!(
+        "{} must be a directory that only you can write to",
+        path.display()
+    ))
+    .hint(format!(
+        "remove it, or set {ROOT_VARIABLE} to another directory"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn root(dir: &tempfile::TempDir) -> RuntimeDir {
+        RuntimeDir {
+            path: dir.path().to_owned(),
+            suffix: String::new(),
+        }
+    }
+
+    #[test]
+    fn cleanup_removes_only_files_of_dead_lab() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = tempfile::tempdir().unwrap();
+        let root = root(&dir);
+        let belongings = CleanupList {
+            data_dir: data.path().to_owned(),
+            nodes: vec![NodeId(1)],
+            keep_data: false,
+            supervisor: std::process::id(),
+        };
+        fs::create_dir_all(data.path().join("n1/data")).unwrap();
+        fs::write(data.path().join("precious"), "").unwrap();
+        let (_, held) = root.claim("a", &belongings).unwrap();
+        let again = root.claim("a", &belongings).unwrap_err();
+        assert_eq!(again.exit.code(), 2);
+        assert_eq!(root.labs().unwrap(), ["a"]);
+        drop(held);
+        assert!(root.labs().unwrap().is_empty());
+        assert!(!data.path().join("n1").exists());
+        assert!(data.path().join("precious").exists());
+        assert!(!dir.path().join("a").exists());
+    }
+
+    #[test]
+    fn cleanup_waits_for_exiting_server() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = tempfile::tempdir().unwrap();
+        let node = data.path().join("n1");
+        fs::create_dir(&node).unwrap();
+        let root = root(&dir);
+        let belongings = CleanupList {
+            data_dir: data.path().to_owned(),
+            nodes: vec![NodeId(1)],
+            keep_data: false,
+            supervisor: 0,
+        };
+        drop(root.claim("a", &belongings).unwrap());
+        let mut server = std::process::Command::new("cat")
+            .current_dir(&node)
+            .stdin(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        let (sender, swept) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(root.sweep(Pid::this()).unwrap()));
+        let silence = Duration::from_millis(200);
+        assert!(swept.recv_timeout(silence).is_err() && node.exists());
+        drop(server.stdin.take());
+        server.wait().unwrap();
+        assert!(swept.recv().unwrap());
+        assert!(!node.exists());
+    }
+
+    #[test]
+    fn reaper_waits_for_own_lab_and_keeps_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = tempfile::tempdir().unwrap();
+        let root = root(&dir);
+        let of = |supervisor| CleanupList {
+            data_dir: data.path().to_owned(),
+            nodes: vec![NodeId(1)],
+            keep_data: false,
+            supervisor,
+        };
+        let node = data.path().join("n1");
+        fs::create_dir(&node).unwrap();
+        let (_, held) = root.claim("a", &of(7)).unwrap();
+        assert!(
+            !root.sweep(Pid::from_raw(7)).unwrap(),
+            "the lab is still locked"
+        );
+        drop(held);
+        // A new lab with the same name was created before the reaper ran.
+        let (_, held) = root.claim("a", &of(8)).unwrap();
+        fs::create_dir_all(&node).unwrap();
+        assert!(root.sweep(Pid::from_raw(7)).unwrap());
+        assert_eq!(root.labs().unwrap(), ["a"]);
+        assert!(node.exists());
+        drop(held);
+        assert!(root.sweep(Pid::from_raw(8)).unwrap());
+        assert!(!node.exists() && !dir.path().exists());
+        assert!(
+            root.sweep(Pid::from_raw(8)).unwrap(),
+            "the root directory does not exist"
+        );
+        assert!(!dir.path().exists(), "the sweep must not create it");
+    }
+
+    #[test]
+    fn labs_under_different_roots_never_share_data() {
+        let data = tempfile::tempdir().unwrap();
+        let belongings = CleanupList {
+            data_dir: data.path().to_owned(),
+            nodes: vec![NodeId(1)],
+            keep_data: false,
+            supervisor: 0,
+        };
+        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let [one, two] = [root(&dirs[0]), root(&dirs[1])];
+        drop(one.claim("a", &belongings).unwrap());
+        let (_, held) = two.claim("a", &belongings).unwrap();
+        fs::create_dir(data.path().join("n1")).unwrap();
+        // The first lab's data directory now belongs to the second lab.
+        assert!(one.labs().unwrap().is_empty());
+        assert!(data.path().join("n1").exists());
+        let refused = one.claim("b", &belongings).unwrap_err();
+        assert_eq!(refused.exit.code(), 2, "{refused}");
+        assert!(one.labs().unwrap().is_empty());
+        drop(held);
+        drop(one.claim("b", &belongings).unwrap());
+    }
+
+    #[test]
+    fn rejects_names_that_could_escape_root() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["", "..", "a/b", ".a", "-x", "ä", &"x".repeat(41)] {
+            assert!(root(&dir).lab_dir(name).is_err(), "{name:?}");
+        }
+    }
+}

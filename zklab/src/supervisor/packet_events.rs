@@ -1,0 +1,254 @@
+//! Converts decoded packets to lab events, and serves requests that wait for a message.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use super::protocol::{FlowReport, FlowRequest, Frame, MessageRequest};
+use super::{CommandConnection, Lab};
+use crate::ensemble::Ensemble;
+use crate::error::LabError;
+use crate::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, WireMessageDetails};
+use crate::fault::message::{
+    InterceptRules, MessageFilter, decoding_emulator, record_interception, resolve_filter,
+};
+use crate::id::NodeId;
+use crate::net::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
+use crate::net::emulator::Emulator;
+use crate::node::NodeSpec;
+use crate::observe::elections::{WireObserver, matches_message};
+use crate::observe::txn_trace::TxnTrace;
+
+/// Shared state of the packet observer: waiting requests, intercept rules and the transaction
+/// trace.
+#[derive(Debug, Default)]
+pub struct PacketEvents {
+    waiters: Mutex<Vec<MessageWaiter>>,
+    /// Whether there may be waiters. Checked first, to avoid taking the lock.
+    has_waiters: AtomicBool,
+    /// The active rules that drop or hold messages.
+    pub rules: Arc<InterceptRules>,
+    /// The recorded messages about each transaction.
+    flow: Mutex<TxnTrace>,
+}
+
+/// A request that waits for matching messages.
+#[derive(Debug)]
+struct MessageWaiter {
+    filter: MessageFilter,
+    /// Number of matching messages so far, by link.
+    matches: Vec<((usize, usize), u32)>,
+    nth: u32,
+    remaining: u32,
+    sender: mpsc::UnboundedSender<LabEvent>,
+}
+
+impl PacketEvents {
+    fn waiters(&self) -> MutexGuard<'_, Vec<MessageWaiter>> {
+        self.waiters
+            .lock()
+            .expect("the waiters mutex is not poisoned")
+    }
+
+    fn flow(&self) -> MutexGuard<'_, TxnTrace> {
+        self.flow
+            .lock()
+            .expect("the transaction trace mutex is not poisoned")
+    }
+}
+
+/// Starts converting decoded packets to events in the lab's event log.
+///
+/// # Errors
+/// Fails if the decoder thread cannot be started.
+pub(super) fn listen(lab: &Arc<Ensemble>, wire: &Arc<PacketEvents>) -> Result<(), LabError> {
+    let Some(emulator) = lab.net.links() else {
+        return Ok(());
+    };
+    let mut nodes = lab.nodes();
+    let mut observer = WireObserver::new(&voters(&nodes));
+    // The lab owns the emulator, so a strong reference from its callback would form a cycle.
+    let lab: Weak<Ensemble> = Arc::downgrade(lab);
+    let wire = Arc::clone(wire);
+    emulator.start_dissector(move |batch| {
+        let Some(lab) = lab.upgrade() else {
+            return;
+        };
+        let current = lab.nodes();
+        if !Arc::ptr_eq(&current, &nodes) {
+            observer.set_nodes(&voters(&current));
+            nodes = current;
+        }
+        // Add the whole batch to the trace before emitting any event for it.
+        let mut flow = wire.flow();
+        for one in batch {
+            flow.record(one, wire.rules.outcome(one).0);
+        }
+        drop(flow);
+        for one in batch {
+            on_observation(&lab, &wire, &mut observer, one);
+        }
+    })
+}
+
+/// Returns, for each network slot, whether it holds a voter.
+fn voters(nodes: &[NodeSpec]) -> Vec<bool> {
+    let count = nodes.last().map_or(0, |node| node.id.index() + 1);
+    let mut voters = vec![false; count];
+    for node in nodes {
+        voters[node.id.index()] = node.is_voter();
+    }
+    voters
+}
+
+fn on_observation(
+    lab: &Ensemble,
+    wire: &PacketEvents,
+    observer: &mut WireObserver,
+    observed: &Observation,
+) {
+    let from = NodeId::from_index(observed.from);
+    let pid = match observed.what {
+        ObservationKind::Vote(_) => lab.view(from).process.map(|process| process.pid()),
+        ObservationKind::Missed => {
+            tracing::warn!(?observed, "some messages were not captured");
+            None
+        }
+        ObservationKind::Unreadable(why) => {
+            tracing::warn!(?observed, why, "cannot decode a connection");
+            None
+        }
+        _ => None,
+    };
+    let (fate, rule) = wire.rules.outcome(observed);
+    let has_waiters = wire.has_waiters.load(Ordering::Relaxed) && fate == DeliveryStatus::Delivered;
+    let is_always_logged = WireObserver::is_election_message(observed) || rule.is_some();
+    if (is_always_logged || has_waiters)
+        && let Some(note) = observer.message_note(observed, fate)
+    {
+        if let Some(rule) = rule {
+            record_interception(lab, &wire.rules, rule, observed, &note);
+        }
+        let is_awaited = has_waiters && notify_waiters(lab, wire, observed, &note);
+        if is_always_logged || is_awaited {
+            let kind = LabEventKind::WireMessage(note);
+            lab.journal
+                .push(observed.at_us, Some(from), EventSource::Wire, kind);
+        }
+    }
+    for (at_us, node, kind) in observer.on_observation(observed, pid) {
+        lab.record(at_us, node, EventSource::Wire, kind);
+    }
+}
+
+/// Sends the message to the requests that wait for it. Returns true if there was one.
+fn notify_waiters(
+    lab: &Ensemble,
+    wire: &PacketEvents,
+    observed: &Observation,
+    note: &WireMessageDetails,
+) -> bool {
+    let mut notified = false;
+    let mut waiters = wire.waiters();
+    for waiter in waiters.iter_mut() {
+        let filter = &waiter.filter;
+        let is_match = matches_message(observed, filter.name, filter.zxid)
+            && filter.from.contains(&observed.from)
+            && filter.to.contains(&observed.to);
+        if !is_match || waiter.remaining == 0 {
+            continue;
+        }
+        let link = (observed.from, observed.to);
+        let index = waiter.matches.iter().position(|(other, _)| *other == link);
+        let index = index.unwrap_or_else(|| {
+            waiter.matches.push((link, 0));
+            waiter.matches.len() - 1
+        });
+        waiter.matches[index].1 += 1;
+        if waiter.matches[index].1 < waiter.nth {
+            continue;
+        }
+        waiter.remaining -= 1;
+        notified = true;
+        // Ignore the error: the waiting command may have disconnected.
+        let _ = waiter.sender.send(LabEvent {
+            v: 1,
+            seq: lab.journal.last_seq() + 1,
+            t_us: lab.journal.since_start(observed.at_us),
+            lab: lab.spec.name.clone(),
+            node: Some(note.from),
+            src: EventSource::Wire,
+            kind: LabEventKind::WireMessage(note.clone()),
+        });
+    }
+    notified
+}
+
+/// Returns the messages about the requested writes, and the servers' progress at the requested
+/// times.
+pub(super) async fn flow(lab: &Lab, request: &FlowRequest) -> FlowReport {
+    // Wait until the decoder has reported the packets that were just delivered.
+    sleep(REPORT_DELAY_MAX).await;
+    let count = lab.ensemble.slots().last().map_or(0, |last| last + 1);
+    let nodes: Vec<NodeId> = (0..count).map(NodeId::from_index).collect();
+    let start_us = lab.ensemble.start_us;
+    let flow = lab.wire.flow();
+    let marks = request.marks.iter().filter_map(|(node, until_us)| {
+        let slot = nodes.iter().position(|known| known == node)?;
+        Some(flow.progress_at(slot, *node, *until_us, start_us))
+    });
+    let is_decoded = lab
+        .ensemble
+        .net
+        .links()
+        .is_some_and(Emulator::has_dissector);
+    FlowReport {
+        scope: is_decoded.then(|| flow.coverage(start_us)),
+        marks: marks.collect(),
+        messages: flow.messages_for(&request.zxids, &nodes, start_us),
+    }
+}
+
+/// Streams each matching message as an event, until the requested count is reached.
+pub(super) async fn watch(lab: &Arc<Lab>, request: MessageRequest, connection: CommandConnection) {
+    let ready = resolve_filter(&lab.ensemble, &request).await;
+    let ready = ready.and_then(|want| decoding_emulator(&lab.ensemble).map(|_| want));
+    let filter = match ready {
+        Ok(want) => want,
+        Err(failure) => return connection.finish(Err::<u32, _>(failure)).await,
+    };
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    {
+        let mut waiters = lab.wire.waiters();
+        waiters.retain(|one| one.remaining > 0 && !one.sender.is_closed());
+        waiters.push(MessageWaiter {
+            filter,
+            matches: Vec::new(),
+            nth: request.nth,
+            remaining: request.count,
+            sender,
+        });
+        lab.wire.has_waiters.store(true, Ordering::Relaxed);
+    }
+    let frames = connection.frames.clone();
+    let work = async {
+        for _ in 0..request.count {
+            let Some(event) = receiver.recv().await else {
+                break;
+            };
+            // Ignore the error: the command may have disconnected.
+            let _ = frames.send(Frame::Event(event).into());
+        }
+        receiver.close();
+        Ok(request.count)
+    };
+    connection.finish_or_cancel(work).await;
+    drop(receiver);
+    let mut waiters = lab.wire.waiters();
+    waiters.retain(|one| one.remaining > 0 && !one.sender.is_closed());
+    lab.wire
+        .has_waiters
+        .store(!waiters.is_empty(), Ordering::Relaxed);
+}

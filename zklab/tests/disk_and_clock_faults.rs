@@ -1,0 +1,122 @@
+//! Tests clock skew, full disks and bit flips on real servers.
+
+mod fixture;
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use fixture::LabFixture;
+
+const HOUR_MS: i64 = 3_600_000;
+/// Tolerance in milliseconds for the time between a write and its check, generous enough for a slow
+/// host.
+const TOLERANCE_MS: i64 = 600_000;
+
+/// Creates a znode and returns how far its ctime is ahead of the real time, in milliseconds.
+fn clock_offset(lab: &LabFixture, path: &str) -> i64 {
+    lab.expect(0, &format!("cli create {path} x"));
+    let output = lab.expect(0, &format!("cli stat {path}"));
+    let ctime = output
+        .lines()
+        .find_map(|line| line.strip_prefix("ctime = "));
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    ctime.unwrap().parse::<i64>().unwrap() - i64::try_from(now.as_millis()).unwrap()
+}
+
+#[test]
+fn clock_skew_persists_across_restarts_until_healed() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms");
+    assert!(clock_offset(&lab, "/a").abs() < TOLERANCE_MS);
+    let output = lab.expect(0, "clock all --jump +1h");
+    assert_eq!(output.matches("wall clock +1h").count(), 3, "{output}");
+    assert!((clock_offset(&lab, "/b") - HOUR_MS).abs() < TOLERANCE_MS);
+    lab.expect(0, "restart all --rolling");
+    assert!((clock_offset(&lab, "/c") - HOUR_MS).abs() < TOLERANCE_MS);
+    assert!(lab.expect(0, "status").contains("clock +1h"));
+    let healed = lab.expect(0, "heal clock --wait");
+    assert!(healed.contains("3/3 voters serving"), "{healed}");
+    assert!(clock_offset(&lab, "/d").abs() < TOLERANCE_MS);
+    lab.expect(0, "restart all --rolling");
+    assert!(clock_offset(&lab, "/e").abs() < TOLERANCE_MS);
+    lab.expect(0, "digest");
+}
+
+#[test]
+fn server_exits_on_full_disk_and_recovers_after_heal() {
+    let lab = LabFixture::new();
+    let history = lab.dir.path().join("history.ndjson");
+    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms --disk-writes");
+    let output = lab.expect(0, "disk any-follower --full");
+    assert!(output.contains("d1 full"), "{output}");
+    let load = format!("load --for 1s --rate 4000 --history {}", history.display());
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !lab.expect(0, "status").contains("quorum 2/3") {
+        assert!(
+            Instant::now() < deadline,
+            "the server with the full disk never exited"
+        );
+        lab.expect(0, &load);
+    }
+    let dead = output.split_whitespace().next().unwrap();
+    let log = lab.expect(0, &format!("logs {dead}"));
+    assert!(log.contains("No space left on device"), "{log}");
+    lab.expect(0, "heal disk");
+    lab.expect(0, "start all");
+    let digest = lab.expect(0, "digest");
+    assert!(digest.contains("n1 n2 n3"), "{digest}");
+}
+
+#[test]
+fn bit_flip_never_causes_a_diverged_tree() {
+    let lab = LabFixture::new();
+    let history = lab.dir.path().join("history.ndjson");
+    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms");
+    lab.expect(2, "disk n2 --bitflip log");
+    lab.expect(
+        0,
+        &format!("load --for 500ms --history {}", history.display()),
+    );
+    lab.expect(0, "kill n2");
+    let flip_output = lab.expect(0, "disk n2 --bitflip log");
+    assert!(
+        flip_output.contains("in log.") && flip_output.contains("flipped bit"),
+        "{flip_output}"
+    );
+    let started = lab.command("start n2").output().unwrap();
+    let start_output = String::from_utf8_lossy(&started.stdout).into_owned();
+    // Recovery detects a flipped bit in any record but the last. There it looks like a torn write,
+    // and the leader supplies the lost transaction.
+    assert!(
+        start_output.contains("n2 failed to start") || start_output.contains("n2 serving"),
+        "{start_output}"
+    );
+    lab.expect(0, "digest");
+    if start_output.contains("n2 failed to start") {
+        let log = lab.expect(0, "logs n2");
+        assert!(log.contains("at offset"), "{flip_output}{log}");
+    }
+}
+
+#[test]
+fn invalid_clock_and_disk_faults_are_rejected() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1 --net loopback --disk-faults");
+    for args in [
+        "clock n1",
+        "clock n1 --jump 1",
+        "clock n1 --jump -1000000h",
+        "clock n1 --rate 5000",
+        "clock n2 --freeze",
+        "clock n1 --reset --jump +1h",
+        "disk n1 --bitflip logs",
+        "disk n1 --bitflip log --full",
+    ] {
+        lab.expect(2, args);
+    }
+    let output = lab.expect(2, "disk n1 --full");
+    assert!(output.contains("`zklab up --disk-writes`"), "{output}");
+    let status: serde_json::Value = serde_json::from_str(&lab.expect(0, "--json status")).unwrap();
+    assert_eq!(status["faults"], serde_json::json!([]), "{status}");
+    let output = lab.expect(2, "heal clocks");
+    assert!(output.contains("did you mean clock?"), "{output}");
+}

@@ -1,0 +1,523 @@
+//! Tests the lifecycle of a lab with real processes. Each test starts its own lab in its own
+//! runtime directory, and most check at the end that everything was cleaned up.
+
+mod fixture;
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use fixture::LabFixture;
+
+/// A [`LabFixture`] with helpers for JSON output and status polling.
+struct LifecycleFixture {
+    fixture: LabFixture,
+}
+
+impl LifecycleFixture {
+    fn new() -> Self {
+        Self {
+            fixture: LabFixture::new(),
+        }
+    }
+
+    #[track_caller]
+    fn expect(&self, code: i32, args: &str) -> String {
+        self.fixture.expect(code, args)
+    }
+
+    /// Runs a command with `--json`, asserts that it succeeds, and returns its output.
+    #[track_caller]
+    fn json(&self, args: &str) -> Value {
+        let text = self.expect(0, &format!("--json {args}"));
+        let value: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
+        assert_eq!(value["v"], 1, "{text}");
+        value
+    }
+
+    /// Polls the status until `wanted` returns true, because replication to the last follower takes
+    /// a moment.
+    #[track_caller]
+    fn status_until(&self, condition: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+        let deadline = Instant::now() + Duration::from_secs(20);
+        loop {
+            let status = self.json("status");
+            if wanted(&status) {
+                return status;
+            }
+            assert!(
+                Instant::now() < deadline,
+                "timed out waiting for the state \"{condition}\": {status}"
+            );
+        }
+    }
+
+    #[track_caller]
+    fn assert_nothing_left(&self) {
+        // Stopping the last lab also removes the directory that contains all labs.
+        let left: Vec<_> = std::fs::read_dir(self.fixture.dir.path().join("run"))
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
+        assert!(left.is_empty(), "{left:?}");
+    }
+}
+
+fn nodes(status: &Value) -> &Vec<Value> {
+    status["nodes"].as_array().unwrap()
+}
+
+fn with_role<'a>(status: &'a Value, role: &str) -> Vec<&'a str> {
+    nodes(status)
+        .iter()
+        .filter(|node| node["role"] == role)
+        .map(|node| node["id"].as_str().unwrap())
+        .collect()
+}
+
+fn digests_are_equal_on(count: usize) -> impl Fn(&Value) -> bool {
+    move |status| {
+        let digest = &status["digest"];
+        digest["equal"] == true && digest["nodes"].as_array().is_some_and(|n| n.len() == count)
+    }
+}
+
+fn is_alive(pid: u64) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    // A zombie counts as dead, even if its new parent has not reaped it yet.
+    stat.rsplit_once(')')
+        .is_some_and(|(_, rest)| !rest.trim_start().starts_with(['Z', 'X']))
+}
+
+#[test]
+fn five_servers_elect_one_leader_and_survive_failover() {
+    let lab = LifecycleFixture::new();
+    let up = lab.json("up --nodes 5");
+    assert_eq!(nodes(&up).len(), 5);
+    let status = lab.status_until("equal digests on all five", digests_are_equal_on(5));
+    assert_eq!(with_role(&status, "leader").len(), 1);
+    assert_eq!(with_role(&status, "follower").len(), 4);
+    assert!(
+        nodes(&status)
+            .iter()
+            .all(|node| node["epoch"] == up["epoch"])
+    );
+    lab.expect(0, "cli n1 create /a hello");
+
+    let kill = lab.json("kill-leader");
+    assert_eq!(kill["victim"], up["leader"]);
+    assert_eq!(kill["verdict"], "pass", "{kill}");
+    assert_eq!(kill["findings"].as_array().unwrap().len(), 0);
+    let epochs = kill["new_epoch"].as_i64().unwrap() - kill["old_epoch"].as_i64().unwrap();
+    let explained = kill["failed_attempts"].as_array().unwrap().len();
+    assert_eq!(usize::try_from(epochs).unwrap(), 1 + explained, "{kill}");
+    let ms = |phase: &str| kill["ms"][phase].as_f64().unwrap();
+    let sum: f64 = ["detect", "elect", "epoch", "sync", "serve"]
+        .map(ms)
+        .iter()
+        .sum();
+    assert!((sum - ms("no_writes")).abs() < 0.05, "{kill}");
+    assert_ne!(kill["new_leader"], kill["victim"]);
+    assert_eq!(lab.expect(0, "cli get /a").trim(), "hello");
+    let output = lab.expect(0, "kill-leader");
+    let (_, after_totals) = output.split_once(" lost\n").unwrap();
+    let line = after_totals.lines().next().unwrap();
+    assert!(line.contains(" on the killed server)"), "{output}");
+    lab.expect(0, "down");
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn minority_rejects_writes_and_recovers_all_data() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 5");
+    lab.expect(0, "cli create /a one");
+    lab.json("kill n1 n2");
+    lab.expect(0, "cli set /a two");
+    let killed = lab.json("kill n3");
+    assert_eq!(killed["quorum"], false);
+    lab.status_until("without a quorum", |status| status["quorum"] == false);
+    let error = lab.expect(3, "cli set /a three");
+    assert!(error.contains("zklab status"), "{error}");
+    let error = lab.expect(3, "kill-leader");
+    assert!(error.contains("no leader"), "{error}");
+    lab.json("start n2");
+    lab.status_until("with a quorum again", |status| status["quorum"] == true);
+    assert_eq!(lab.expect(0, "cli get /a").trim(), "two");
+    lab.json("start all");
+    lab.status_until("equal digests on all five", digests_are_equal_on(5));
+    lab.expect(0, "down");
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn repeated_leader_kills_lose_no_acknowledged_write() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 3");
+    let report = lab.json("kill-leader --times 4");
+    assert_eq!(report["kills"].as_array().unwrap().len(), 4);
+    assert_eq!(report["verdict"], "pass", "{report}");
+    assert_eq!(report["read_on"].as_array().unwrap().len(), 3, "{report}");
+    for kill in report["kills"].as_array().unwrap() {
+        let rise = kill["new_epoch"].as_i64().unwrap() - kill["old_epoch"].as_i64().unwrap();
+        let explained = kill["failed_attempts"].as_array().unwrap().len();
+        assert_eq!(usize::try_from(rise).unwrap(), 1 + explained, "{kill}");
+    }
+    lab.expect(0, "down");
+}
+
+#[test]
+fn sequential_start_elects_third_of_five_servers() {
+    let lab = LifecycleFixture::new();
+    let up = lab.json("up --nodes 5 --one-by-one");
+    let steps = up["steps"].as_array().unwrap();
+    let leaders: Vec<&Value> = steps.iter().map(|step| &step["leader"]).collect();
+    assert_eq!(
+        leaders,
+        [
+            &Value::Null,
+            &Value::Null,
+            &"n3".into(),
+            &"n3".into(),
+            &"n3".into()
+        ]
+    );
+    assert_eq!(steps[1]["running"][1]["state"], "looking");
+    assert_eq!(steps[1]["running"][0]["vote"], "n2");
+    let status = lab.json("status");
+    assert_eq!(with_role(&status, "follower"), ["n1", "n2", "n4", "n5"]);
+    lab.expect(0, "down");
+}
+
+#[test]
+fn the_newer_history_wins_over_the_higher_id() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 3");
+    lab.json("kill n3");
+    lab.status_until("with a leader", |status| status["quorum"] == true);
+    lab.expect(0, "cli create /newer x");
+    lab.status_until("in sync", digests_are_equal_on(2));
+    lab.json("kill n1 n2");
+    lab.json("start n1 n3");
+    let status = lab.status_until("with a quorum", |status| status["quorum"] == true);
+    assert_eq!(status["leader"], "n1");
+    lab.expect(0, "down");
+}
+
+#[test]
+fn observer_serves_but_does_not_count_toward_quorum() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 3 --observers 1");
+    let status = lab.json("status");
+    assert_eq!(with_role(&status, "observer"), ["n4"]);
+    assert_eq!(status["voters"], 3);
+    lab.expect(0, "cli n4 create /through-the-observer x");
+    let events = lab.expect(0, "events --kind quorum --json");
+    assert!(events.contains(r#""need":2"#), "{events}");
+    lab.expect(0, "down");
+}
+
+#[test]
+fn single_node_lab_is_standalone() {
+    let lab = LifecycleFixture::new();
+    let up = lab.json("up alone --nodes 1");
+    assert_eq!(up["nodes"][0]["role"], "standalone");
+    lab.expect(0, "-L alone cli create /a x");
+    lab.expect(3, "-L alone kill-leader");
+    lab.json("-L alone restart n1");
+    assert_eq!(lab.expect(0, "-L alone cli get /a").trim(), "x");
+    lab.expect(0, "down alone");
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn a_rolling_restart_never_stops_the_service_for_long() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 3");
+    let report = lab.json("restart all --rolling");
+    let last = nodes(&report).last().unwrap();
+    assert_eq!(last["leader"], true, "the leader goes last: {report}");
+    let status = lab.json("status");
+    assert_eq!(status["quorum"], true);
+    assert!(nodes(&status).iter().all(|node| node["state"] == "serving"));
+    lab.expect(0, "down");
+}
+
+#[test]
+fn paused_node_is_shown_as_paused_and_resumes() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 3");
+    lab.json("pause n1");
+    let status = lab.json("status");
+    assert_eq!(status["nodes"][0]["state"], "paused");
+    lab.json("resume n1");
+    lab.status_until("all serving", |status| {
+        nodes(status).iter().all(|node| node["state"] == "serving")
+    });
+    lab.expect(0, "down");
+}
+
+/// Kills the supervisor of the running lab with SIGKILL, and returns its process id.
+fn kill_supervisor(lab: &LifecycleFixture) -> u64 {
+    let supervisor = lab.json("env")["supervisor_pid"].as_u64().unwrap();
+    let killed = Command::new("kill")
+        .args(["-9", &supervisor.to_string()])
+        .status()
+        .unwrap();
+    assert!(killed.success());
+    supervisor
+}
+
+/// Returns the process id of the running lab's reaper (`__guard`), which is the supervisor's
+/// parent.
+fn reaper_pid(lab: &LifecycleFixture) -> u64 {
+    let supervisor = &lab.json("env")["supervisor_pid"];
+    let stat = std::fs::read_to_string(format!("/proc/{supervisor}/stat")).unwrap();
+    let parent = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(1);
+    let reaper = parent.unwrap().parse().unwrap();
+    let line = std::fs::read_to_string(format!("/proc/{reaper}/cmdline")).unwrap();
+    assert_eq!(line.split('\0').nth(1), Some("__guard"));
+    reaper
+}
+
+#[track_caller]
+fn wait_until(condition: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while !holds() {
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting until {condition}"
+        );
+        std::thread::yield_now();
+    }
+}
+
+#[test]
+fn killed_supervisor_leaves_no_processes_or_files() {
+    let lab = LifecycleFixture::new();
+    let up = lab.json("up --nodes 3");
+    let pids: Vec<u64> = nodes(&up)
+        .iter()
+        .map(|node| node["pid"].as_u64().unwrap())
+        .collect();
+    let data = Path::new(up["data_dir"].as_str().unwrap());
+    assert!(pids.iter().all(|pid| is_alive(*pid)));
+    let lab_dir = lab.fixture.dir.path().join("run/default");
+    assert!(lab_dir.join("socket").exists() && data.exists());
+    let reaper = reaper_pid(&lab);
+    let supervisor = kill_supervisor(&lab);
+    // The reaper collects the supervisor's exit status, so this does not depend on the host's init
+    // process.
+    wait_until("the supervisor is reaped", || {
+        !Path::new(&format!("/proc/{supervisor}")).exists()
+    });
+    wait_until("the servers have exited", || {
+        !pids.iter().any(|pid| is_alive(*pid))
+    });
+    wait_until("the files are removed", || {
+        !lab_dir.exists() && !data.exists()
+    });
+    wait_until("the reaper has exited", || !is_alive(reaper));
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn reaper_holds_no_files_and_ignores_signals() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 1");
+    let reaper = reaper_pid(&lab);
+    let open = || -> Vec<String> {
+        let files = std::fs::read_dir(format!("/proc/{reaper}/fd")).unwrap();
+        let files = files.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+        let names = files.map(|file| file.display().to_string());
+        names.filter(|name| name != "/dev/null").collect()
+    };
+    assert!(open().is_empty(), "{:?}", open());
+    let stat = std::fs::read_to_string(format!("/proc/{reaper}/stat")).unwrap();
+    let session = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(3);
+    assert_eq!(session, Some(reaper.to_string().as_str()));
+    for signal in ["-INT", "-TERM", "-HUP"] {
+        let sent = Command::new("kill")
+            .args([signal, &reaper.to_string()])
+            .status();
+        assert!(sent.unwrap().success());
+    }
+    // The reaper survives the signals, and has exited by the time `down` returns.
+    assert_eq!(reaper_pid(&lab), reaper);
+    lab.expect(0, "down");
+    assert!(!is_alive(reaper));
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn lab_can_be_recreated_right_after_supervisor_kill() {
+    let lab = LifecycleFixture::new();
+    lab.json("up --nodes 3");
+    lab.expect(0, "cli create /old x");
+    let reaper = reaper_pid(&lab);
+    kill_supervisor(&lab);
+    let up = lab.json("up --nodes 3");
+    wait_until("the old reaper has exited", || !is_alive(reaper));
+    // The old reaper must not have removed the new lab's files.
+    assert!(Path::new(up["data_dir"].as_str().unwrap()).exists());
+    lab.expect(3, "cli get /old");
+    lab.expect(0, "cli create /new x");
+    lab.expect(0, "down");
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn unknown_names_are_reported_with_suggestions() {
+    let lab = LifecycleFixture::new();
+    let text = lab.expect(2, "status");
+    assert!(text.contains("no lab is running"), "{text}");
+    lab.json("up life --nodes 1");
+    let text = lab.expect(2, "-L live status");
+    assert!(text.contains("did you mean life?"), "{text}");
+    let text = lab.expect(2, "-L life kill n2");
+    assert!(text.contains("its nodes are n1"), "{text}");
+    let text = lab.expect(2, "-L life events --kind electoin");
+    assert!(text.contains("did you mean election?"), "{text}");
+    let text = lab.expect(2, "up life");
+    assert!(text.contains("is already running"), "{text}");
+    let text = lab.expect(5, "up other --server /no/such/zkd");
+    assert!(text.contains("/no/such/zkd"), "{text}");
+    lab.expect(2, "up a/b");
+    lab.expect(3, "-L life cli get /missing");
+    lab.expect(0, "down life");
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn server_exit_during_startup_tears_down_the_lab() {
+    let lab = LifecycleFixture::new();
+    let text = lab.expect(6, "up --server /bin/false");
+    assert!(text.contains("exited while the lab was starting"), "{text}");
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn user_data_directory_outlives_the_lab() {
+    let lab = LifecycleFixture::new();
+    let data = tempfile::tempdir().unwrap();
+    let up = format!("up --nodes 3 --data {}", data.path().display());
+    lab.json(&up);
+    lab.expect(0, "cli create /kept x");
+    lab.expect(0, "down");
+    lab.json(&up);
+    assert_eq!(lab.expect(0, "cli get /kept").trim(), "x");
+    lab.expect(0, "down");
+}
+
+#[test]
+fn without_a_terminal_there_are_no_escape_codes() {
+    let lab = LifecycleFixture::new();
+    let mut text = lab.expect(0, "up --nodes 3");
+    for args in [
+        "status",
+        "kill-leader",
+        "events",
+        "ls",
+        "logs -n 3",
+        "doctor",
+        "down",
+    ] {
+        text += &lab.expect(0, args);
+    }
+    assert!(!text.contains('\u{1b}'), "{text:?}");
+}
+
+#[test]
+fn the_demo_shows_an_election_and_leaves_nothing() {
+    let lab = LifecycleFixture::new();
+    let output = lab.expect(0, "demo");
+    let steps = output.matches("\n$ zklab -L demo-").count();
+    assert_eq!(steps, 7, "{output}");
+    for expected in [
+        "without a leader",
+        "\nhello\n",
+        "on n1 n2 n3 n4 n5",
+        "nothing left",
+    ] {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+    lab.assert_nothing_left();
+}
+
+/// Writes a typical start script, which runs the server as a child and waits for it. Returns the
+/// paths of the script and of the server's pid file.
+fn write_start_script(lab: &LifecycleFixture) -> (std::path::PathBuf, std::path::PathBuf) {
+    use std::os::unix::fs::PermissionsExt;
+    let dir = lab.fixture.dir.path();
+    let (script, pid_file) = (dir.join("start"), dir.join("number"));
+    let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let text = format!(
+        "#!/bin/sh\n'{}' \"$@\" &\necho $! >'{}'\nwait\n",
+        zkd.display(),
+        pid_file.display()
+    );
+    std::fs::write(&script, text).unwrap();
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+    (script, pid_file)
+}
+
+#[test]
+fn children_of_start_script_stop_with_their_node() {
+    let lab = LifecycleFixture::new();
+    let (script, pid_file) = write_start_script(&lab);
+    let is_running = || {
+        let pid = std::fs::read_to_string(&pid_file).unwrap();
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.trim()));
+        // An exited process may remain a zombie until its new parent reaps it.
+        stat.is_ok_and(|stat| !stat.contains(") Z "))
+    };
+    let up = format!("up --nodes 1 --net loopback --server {}", script.display());
+    lab.expect(0, &up);
+    assert!(is_running());
+    lab.expect(0, "kill n1");
+    assert!(!is_running(), "the server survived `kill`");
+    lab.expect(0, "start n1");
+    assert!(is_running());
+    lab.expect(0, "down");
+    assert!(!is_running(), "the server survived `down`");
+    lab.expect(0, &up);
+    let supervisor = lab.json("env")["supervisor_pid"].to_string();
+    let killed = Command::new("kill").args(["-9", &supervisor]).status();
+    assert!(killed.unwrap().success());
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while is_running() {
+        assert!(
+            Instant::now() < deadline,
+            "the server outlived its supervisor"
+        );
+    }
+    lab.expect(0, "ls");
+    lab.assert_nothing_left();
+}
+
+#[test]
+fn attached_lab_stops_when_its_command_is_killed() {
+    let lab = LifecycleFixture::new();
+    let mut up = lab
+        .fixture
+        .command("up --nodes 1 --net loopback --attach")
+        .stdout(std::process::Stdio::null())
+        .spawn()
+        .unwrap();
+    let is_up = || {
+        let status = lab.fixture.command("status").output().unwrap();
+        status.status.success()
+    };
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !is_up() {
+        assert!(Instant::now() < deadline, "the lab never started");
+    }
+    up.kill().unwrap();
+    up.wait().unwrap();
+    while is_up() {
+        assert!(Instant::now() < deadline, "the lab is still running");
+    }
+}
