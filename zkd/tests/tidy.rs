@@ -67,6 +67,41 @@ const PARALLEL_LOAD_FILE: &str = "storage/snapshot/read/parallel.rs";
 /// The only file below the driver layer that may read the environment, and only in test builds.
 const PLANTED_FILE: &str = "planted.rs";
 
+/// The module that holds the old names of released items. It is in no layer, because it refers to
+/// every layer and contains no logic.
+const ALIAS_MODULE: &str = "compat";
+
+/// Modules whose children must not import each other in a cycle, each with its source directory.
+const ACYCLIC_MODULES: [(&str, &str); 3] = [
+    ("zkd/src", "runtime"),
+    ("zkd/src", "pipeline"),
+    ("zklab/src", "scenario"),
+];
+
+/// Words that the wording rules in CONTRIBUTING.md exclude, each with what to write instead.
+const RETIRED_WORDS: [(&str, &str); 9] = [
+    ("whoever", "name the subject"),
+    ("nobody", "name the subject, as in \"no client\""),
+    ("somebody", "name the subject"),
+    ("anew", "write \"again\""),
+    ("under way", "write \"in flight\" or \"in progress\""),
+    ("on its way", "write \"in flight\""),
+    ("passed over", "write \"skipped\" or \"ignored\""),
+    ("law kept", "write \"invariant\""),
+    ("patience", "write \"timeout\""),
+];
+
+/// Places where a retired word is correct: the start of a file's path, and the word, or an empty
+/// string for all words.
+const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 4] = [
+    ("zkd/tests/tidy.rs", ""),
+    // Released names.
+    ("zklab/src/compat/", "patience"),
+    ("zklab/tests/released_api/", "patience"),
+    // The Unix user.
+    ("zkd/src/storage/disk.rs", "nobody"),
+];
+
 /// Maximum number of lines per file, excluding tests.
 const LINES_MAX: usize = 800;
 
@@ -90,10 +125,16 @@ impl SourceFile {
         first.strip_suffix(".rs").unwrap_or(first)
     }
 
+    /// Returns the module's path below the crate root.
+    fn module_path(&self) -> Segments {
+        let parts = self.crate_path.split('/').filter(|part| *part != "mod.rs");
+        let names = parts.map(|part| part.trim_end_matches(".rs").to_owned());
+        names.collect()
+    }
+
     /// Returns the module's nesting depth below the crate root.
     fn depth(&self) -> usize {
-        let parts = self.crate_path.split('/').filter(|part| *part != "mod.rs");
-        parts.count()
+        self.module_path().len()
     }
 
     /// Returns the non-test lines with their line numbers, without comments.
@@ -217,62 +258,134 @@ fn layer_of(module: &str) -> Option<(usize, usize)> {
     })
 }
 
-/// Returns the top-level modules that the code refers to (`crate::x`, `crate::{x, y::z}`), with
-/// line numbers.
-fn imports(source: &SourceFile) -> Vec<(usize, String)> {
+/// A path in the code, split into its segments.
+type Segments = Vec<String>;
+
+/// Returns the paths that begin with `start`, with line numbers. Groups are expanded: `a::{b, c}`
+/// yields `a::b` and `a::c`.
+fn paths_starting_with(source: &SourceFile, start: &str) -> Vec<(usize, Segments)> {
+    let text: String = source.code().flat_map(|(_, line)| [line, "\n"]).collect();
     let mut found = Vec::new();
-    let mut group: Option<i32> = None;
-    for (number, line) in source.code() {
-        let mut rest = line;
-        if let Some(depth) = &mut group {
-            if group_members(rest, depth, number, &mut found) {
-                group = None;
-            }
+    for (at, _) in text.match_indices(start) {
+        if text[..at].ends_with(|c| is_ident_char(c) || c == ':') {
             continue;
         }
-        while let Some(at) = rest.find("crate::") {
-            rest = &rest[at + "crate::".len()..];
-            if let Some(inner) = rest.strip_prefix('{') {
-                let mut depth = 0;
-                if !group_members(inner, &mut depth, number, &mut found) {
-                    group = Some(depth);
-                }
-                break;
-            }
-            let name: String = rest.chars().take_while(|c| is_ident_char(*c)).collect();
-            found.push((number, name));
-        }
+        let number = text[..at].matches('\n').count() + 1;
+        let mut paths = Vec::new();
+        let rest = &text[at..];
+        expand(rest.strip_prefix("use ").unwrap_or(rest), &[], &mut paths);
+        found.extend(paths.into_iter().map(|path| (number, path)));
     }
     found
 }
 
-/// Parses the members of `crate::{…}` on one line. Returns true if the group ends on that line.
-fn group_members(
-    line: &str,
-    depth: &mut i32,
-    number: usize,
-    found: &mut Vec<(usize, String)>,
-) -> bool {
-    let mut name = String::new();
-    let mut starts = true;
-    for c in line.chars().chain([' ']) {
-        if is_ident_char(c) {
-            name.push(c);
-            continue;
-        }
-        if *depth == 0 && starts && !name.is_empty() {
-            found.push((number, name.clone()));
-        }
-        starts = (starts && name.is_empty() && c != ':') || c == ',';
-        name.clear();
-        match c {
-            '{' => *depth += 1,
-            '}' if *depth == 0 => return true,
-            '}' => *depth -= 1,
-            _ => {}
+/// Parses the path or group at the start of `text` into `paths`, and returns the remaining text.
+fn expand<'a>(text: &'a str, prefix: &[String], paths: &mut Vec<Segments>) -> &'a str {
+    let text = text.trim_start();
+    if let Some(mut rest) = text.strip_prefix('{') {
+        loop {
+            rest = expand(rest, prefix, paths);
+            let end = rest.find([',', '}']).expect("a group ends with a brace");
+            if rest[end..].starts_with('}') {
+                return &rest[end + 1..];
+            }
+            rest = &rest[end + 1..];
         }
     }
-    false
+    let (name, rest) = text.split_at(text.find(|c| !is_ident_char(c)).unwrap_or(text.len()));
+    let path = [prefix, &[name.to_owned()]].concat();
+    if let Some(rest) = rest.strip_prefix("::") {
+        return expand(rest, &path, paths);
+    }
+    // The name is empty before a `*`, and after the trailing comma of a group.
+    if !name.is_empty() || !rest.starts_with('}') {
+        paths.push(path);
+    }
+    rest
+}
+
+/// Returns the top-level modules that the code refers to (`crate::x`, `crate::{x, y::z}`), with
+/// line numbers.
+fn imports(source: &SourceFile) -> Vec<(usize, String)> {
+    let paths = paths_starting_with(source, "crate::").into_iter();
+    let mut found: Vec<_> = paths.map(|(at, path)| (at, path[1].clone())).collect();
+    found.dedup();
+    found
+}
+
+/// Returns the `crate::` and `super::` paths of a file, relative to the crate root.
+fn absolute_paths(source: &SourceFile) -> Vec<(usize, Segments)> {
+    let mut found = paths_starting_with(source, "crate::");
+    found.extend(paths_starting_with(source, "super::"));
+    for (_, path) in &mut found {
+        let levels = path.iter().take_while(|name| *name == "super").count();
+        let mut base = source.module_path();
+        base.truncate(if levels == 0 { 0 } else { base.len() - levels });
+        path.splice(..levels.max(1), base);
+    }
+    found
+}
+
+/// For each child of a module, the siblings that it imports, each with the location of one import.
+type ImportGraph = BTreeMap<String, BTreeMap<String, String>>;
+
+/// Returns the imports among the children of the top-level module `parent`. An item that `parent`
+/// re-exports counts for the child that defines it.
+fn sibling_imports(sources: &[SourceFile], parent: &str) -> ImportGraph {
+    let mut child_by_name = BTreeMap::new();
+    let files = || sources.iter().filter(|source| source.module() == parent);
+    for source in files().filter(|source| source.depth() == 1) {
+        for (_, mut path) in paths_starting_with(source, "use ") {
+            path.retain(|name| name != "self");
+            child_by_name.insert(path[path.len() - 1].clone(), path[0].clone());
+        }
+    }
+    let children = || files().filter_map(|file| Some((file.module_path().get(1)?.clone(), file)));
+    child_by_name.extend(children().map(|(child, _)| (child.clone(), child)));
+    let mut graph = ImportGraph::new();
+    for (child, source) in children() {
+        for (number, path) in absolute_paths(source) {
+            let name = path.get(1).filter(|_| path[0] == parent);
+            let sibling = name.and_then(|name| child_by_name.get(name));
+            if let Some(sibling) = sibling.filter(|sibling| **sibling != child) {
+                let edges = graph.entry(child.clone()).or_default();
+                edges.insert(sibling.clone(), format!("{}:{number}", source.name));
+            }
+        }
+    }
+    graph
+}
+
+/// Returns true if a chain of imports leads from `from` to `to`.
+fn is_reachable(graph: &ImportGraph, from: &str, to: &str) -> bool {
+    let mut reached = vec![from];
+    let mut next = 0;
+    while let Some(module) = reached.get(next) {
+        for import in graph.get(*module).into_iter().flat_map(BTreeMap::keys) {
+            if !reached.contains(&import.as_str()) {
+                reached.push(import);
+            }
+        }
+        next += 1;
+    }
+    reached.contains(&to)
+}
+
+/// Returns one line for each import among the children of `parent` that is part of a cycle.
+fn cyclic_imports(sources: &[SourceFile], parent: &str) -> Vec<String> {
+    let graph = sibling_imports(sources, parent);
+    let mut found = Vec::new();
+    for (child, edges) in &graph {
+        for (sibling, location) in edges {
+            if is_reachable(&graph, sibling, child) {
+                found.push(format!(
+                    "{location}: {child} imports {sibling}, which leads back to {child}: move the \
+                     shared item to a module of its own"
+                ));
+            }
+        }
+    }
+    found
 }
 
 fn is_ident_char(c: char) -> bool {
@@ -289,7 +402,7 @@ fn every_module_has_a_layer() {
     let mut violations = Vec::new();
     for source in sources("zkd/src") {
         let module = source.module().to_owned();
-        if module != "lib" && layer_of(&module).is_none() {
+        if module != "lib" && module != ALIAS_MODULE && layer_of(&module).is_none() {
             violations.push(format!(
                 "{}: module {module} is in no layer: add it to LAYERS in zkd/tests/tidy.rs and to \
                  ARCHITECTURE.md",
@@ -351,7 +464,9 @@ fn modules_import_only_from_lower_layers() {
 fn only_drivers_do_io() {
     let mut violations = Vec::new();
     for source in sources("zkd/src") {
-        let layer = layer_of(source.module()).map_or(0, |(layer, _)| layer);
+        let Some((layer, _)) = layer_of(source.module()) else {
+            continue;
+        };
         for (number, line) in source.code() {
             let may_use_tokio = matches!(source.module(), "runtime" | "main" | "cli");
             if line.contains("tokio::") && !may_use_tokio {
@@ -488,23 +603,79 @@ fn no_unfinished_code_markers() {
 }
 
 #[test]
-fn import_parser_finds_top_level_modules() {
-    let source = |text: &str| {
-        let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        SourceFile {
-            name: "x".into(),
-            crate_path: "zab/leader.rs".into(),
-            code_lines: code_lines(&lines),
-            lines,
-            is_test: false,
+fn sibling_modules_form_no_import_cycles() {
+    let violations = ACYCLIC_MODULES.map(|(root, parent)| cyclic_imports(&sources(root), parent));
+    assert_none(&violations.concat());
+}
+
+#[test]
+fn no_retired_words() {
+    let mut violations = Vec::new();
+    for source in ["zkd/src", "zkd/tests", "zklab/src", "zklab/tests"]
+        .into_iter()
+        .flat_map(sources)
+    {
+        let is_checked = |word: &str| {
+            !RETIRED_WORD_EXCEPTIONS.iter().any(|(path, allowed)| {
+                source.name.starts_with(path) && ["", word].contains(allowed)
+            })
+        };
+        let words: Vec<_> = RETIRED_WORDS.iter().filter(|w| is_checked(w.0)).collect();
+        for (index, line) in source.lines.iter().enumerate() {
+            let line = line.to_ascii_lowercase();
+            for (word, advice) in words.iter().filter(|(word, _)| has_word(&line, word)) {
+                violations.push(format!("{}:{}: {word}: {advice}", source.name, index + 1));
+            }
         }
-    };
+    }
+    assert_none(&violations);
+}
+
+/// Returns true if `word` occurs in `line` with no letter directly before or after it.
+fn has_word(line: &str, word: &str) -> bool {
+    line.contains(word)
+        && line.match_indices(word).any(|(at, _)| {
+            !line[..at].ends_with(char::is_alphabetic)
+                && !line[at + word.len()..].starts_with(char::is_alphabetic)
+        })
+}
+
+fn example_source(crate_path: &str, text: &str) -> SourceFile {
+    let lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    SourceFile {
+        name: crate_path.into(),
+        crate_path: crate_path.into(),
+        code_lines: code_lines(&lines),
+        lines,
+        is_test: false,
+    }
+}
+
+#[test]
+fn cycle_check_follows_super_paths_and_re_exports() {
+    let sources = [
+        example_source("m/mod.rs", "pub use a::{A, inner::Inner};"),
+        example_source("m/a/inner.rs", "use super::super::{b::B, d};"),
+        example_source("m/b.rs", "fn f(c: crate::m::c::C) {}"),
+        example_source("m/c.rs", "\nuse super::Inner;"),
+        example_source("m/d.rs", "use crate::other::a;"),
+    ];
+    let found = cyclic_imports(&sources, "m");
+    let locations = found.iter().map(|line| line.split(": ").next().unwrap());
+    assert_eq!(
+        locations.collect::<Vec<_>>(),
+        ["m/a/inner.rs:1", "m/b.rs:1", "m/c.rs:2"]
+    );
+}
+
+#[test]
+fn import_parser_finds_top_level_modules() {
     let text = "use crate::ids::Zxid; // crate::tree\n\
                 use crate::{jute, record::{data, tree}, error::E};\n\
                 use crate::{\n    time::Now,\n    prng::{\n        self, path,\n    },\n    event,\n};\n\
                 fn f(x: crate::quorum::Q) -> crate::auth::A {}\n\
                 #[cfg(test)]\nmod tests {\n    use crate::sim::World;\n}\n";
-    let source = source(text);
+    let source = example_source("zab/leader.rs", text);
     let names: Vec<String> = imports(&source).into_iter().map(|(_, name)| name).collect();
     assert_eq!(
         names,

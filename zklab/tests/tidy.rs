@@ -6,14 +6,22 @@ use std::path::{Path, PathBuf};
 
 /// The layers, lowest first, each with its modules in dependency order.
 const LAYERS: [&[&str]; 8] = [
-    &["clock", "limits", "id", "event", "failure"],
+    &["clock", "rlimit", "id", "event", "error"],
     &["history"],
-    &["calls", "net", "wall", "disk", "node", "probe"],
+    &[
+        "syscall",
+        "net",
+        "clock_skew",
+        "disk",
+        "node",
+        "probe",
+        "relay",
+    ],
     &["ensemble"],
     &["load", "check", "observe", "fault", "bench"],
-    &["supervisor", "scenario"],
-    &["report"],
-    &["cli", "command"],
+    &["supervisor", "scenario", "sweep"],
+    &["analysis", "report"],
+    &["cli", "command", "testing"],
 ];
 
 fn layer_of(module: &str) -> Option<(usize, usize)> {
@@ -104,7 +112,8 @@ fn modules_import_only_from_lower_layers() {
         let inside = file.strip_prefix(&root).unwrap();
         let first = inside.components().next().unwrap().as_os_str();
         let module = first.to_string_lossy().trim_end_matches(".rs").to_owned();
-        if module == "lib" || module == "main" {
+        // `compat` holds the old names of released items from every layer.
+        if ["lib", "main", "compat"].contains(&module.as_str()) {
             continue;
         }
         let own = layer_of(&module).unwrap_or_else(|| {

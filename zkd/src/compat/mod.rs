@@ -3,10 +3,7 @@
 //! `in_a_b` holds the old names of the module `a::b`, which re-exports them. Do not use these names
 //! in new code.
 
-#![allow(
-    missing_docs,
-    reason = "each item is documented under its current name"
-)]
+#![doc(hidden)]
 
 mod methods;
 
