@@ -105,6 +105,8 @@ struct WriterState {
     /// Number of acknowledged writes to the current znode.
     acked: i32,
     attempted: i32,
+    /// The current session has created the znode.
+    has_znode: bool,
     /// The first acknowledgement of each epoch, in order.
     first_acks: Vec<AckedWrite>,
     /// Node that sent the last acknowledgement.
@@ -115,6 +117,14 @@ struct WriterState {
     lost_node: Option<NodeId>,
     /// Highest write latency since the last `spread`.
     longest_wait_us: u64,
+}
+
+impl WriterState {
+    /// Forgets the znode, which the session's expiry has deleted. The statistics keep growing.
+    fn on_session_expired(&mut self) {
+        self.stats.sessions_lost += 1;
+        (self.acked, self.attempted, self.has_znode) = (0, 0, false);
+    }
 }
 
 /// The continuous writers of one experiment.
@@ -422,12 +432,13 @@ impl Writer {
     /// Sets the znode repeatedly. Returns the error that ended the connection, or `None` if the
     /// writer must stop or return to its home node.
     async fn write(&mut self, node: NodeId, session: &mut Session) -> Option<SessionError> {
-        if lock(&self.record).attempted == 0 && lock(&self.record).stats.acked == 0 {
+        if !lock(&self.record).has_znode {
             match session.create_ephemeral(&self.path, b"0").await {
                 Ok(zxid) => self.record_ack(node, zxid, false),
                 Err(SessionError::Refused(code)) if code == NODE_EXISTS => {}
                 Err(error) => return Some(error),
             }
+            lock(&self.record).has_znode = true;
         }
         while !*self.stop.borrow() {
             let value = {
@@ -488,14 +499,9 @@ impl Writer {
         self.ack_count.send_modify(|count| *count += 1);
     }
 
-    /// Resets the counts after the session has expired, which deleted the znode.
     fn on_session_expired(&mut self) {
         self.session_state = None;
-        let mut record = lock(&self.record);
-        record.stats.sessions_lost += 1;
-        record.acked = 0;
-        record.attempted = 0;
-        record.stats.acked = 0;
+        lock(&self.record).on_session_expired();
     }
 
     /// Connects to a serving node, preferably the home node. If none accepts, waits briefly for a
@@ -537,3 +543,19 @@ impl Writer {
 
 /// `KeeperException.NodeExists`.
 const NODE_EXISTS: i32 = -110;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statistics_do_not_decrease_when_a_session_expires() {
+        let mut state = WriterState::default();
+        (state.stats.acked, state.acked, state.has_znode) = (7, 6, true);
+        let before = state.stats;
+        state.on_session_expired();
+        let change = state.stats.since(&before);
+        assert_eq!((change.acked, change.sessions_lost), (0, 1));
+        assert_eq!((state.acked, state.has_znode), (0, false));
+    }
+}
