@@ -153,7 +153,7 @@ def test_standalone_data_joins_an_empty_ensemble(t):
     connect(ensemble[1]).made("/new")
     write_snapshot(ensemble[3], 0x500)
     if t.kind == "zkd":
-        wait_for_log(ensemble[3].start(), "this server stays out")
+        wait_for_log(ensemble[3].start(), "znodes from standalone operation")
         same("its mode", ensemble[3].mode(), "")
     else:
         assert starts(ensemble[3])

@@ -196,8 +196,8 @@ def test_what_is_wrong_is_told_and_costs_a_login(t):
     hasty = kdc.write("hasty.conf", kdc.configuration("clockskew = -1"))
     for case, keytab, conf, told in (
             ("old key", old, kdc.conf, "put the newest key of this principal into the keytab"),
-            ("no file", kdc.at("nowhere"), kdc.conf, "nobody can log in at this server by Kerberos"),
-            ("other keys", kdc.at("users"), kdc.conf, "nobody can log in at this server by Kerberos"),
+            ("no file", kdc.at("nowhere"), kdc.conf, "Kerberos authentication to this server will fail"),
+            ("other keys", kdc.at("users"), kdc.conf, "Kerberos authentication to this server will fail"),
             ("clocks", new, hasty, "the clocks of client, server and KDC have to agree")):
         ensemble = with_tickets(Ensemble(t.run, f"kerberos-{case.replace(' ', '-')}", ["zkd"], keys=KEYS, standalone=True), keytab)
         ensemble.keys["java.security.krb5.conf"] = conf
@@ -206,7 +206,7 @@ def test_what_is_wrong_is_told_and_costs_a_login(t):
             is_refused(ensemble[1].host, "bob")
             with open(ensemble[1].log, errors="replace") as f:
                 log = f.read()
-            assert told in log and "it could not log in by SASL" in log, f"{case}: {log[-900:]}"
+            assert told in log and "SASL authentication failed" in log, f"{case}: {log[-900:]}"
             same(f"{case}: the server", ensemble[1].mode(), "standalone")
         finally:
             ensemble.stop()

@@ -137,8 +137,8 @@ def test_step_down(t):
     try:
         for _ in range(4):
             old = t.ensemble.leader()
-            same("what it says", step_down(old).stdout, "handed over: this server serves as follower now\n")
-            same("the second time", step_down(old).stdout, "this server does not lead: it serves as follower\n")
+            same("what it says", step_down(old).stdout, "leadership transferred; this server's mode is now follower\n")
+            same("the second time", step_down(old).stdout, "this server is not the leader; its mode is follower\n")
             t.ensemble.ready()
             load.progress()
         old.stop()

@@ -60,7 +60,7 @@ def test_mixed_ensemble_gets_passwords_while_it_serves(t):
         for step in STEPS:
             del ensemble.keys[step]
         ensemble[1].start()
-        refused = "quorum.auth.serverRequireSasl=true asks for that"
+        refused = "quorum.auth.serverRequireSasl=true requires"
         eventually("server 1 is refused", lambda: refused in open(ensemble[3].log, errors="replace").read(), 30)
         same("server 1", ensemble[1].mode(), "")
     finally:

@@ -128,7 +128,7 @@ fn listing_accounts_for_every_line() {
                 DigestAuthenticationProvider.superDigest=super:xyz\ndataDir=/e\nmine=1\nserver.1=a:1:2\n";
     let parsed = Config::read(text, "zoo.cfg", Vec::new()).unwrap();
     let listing = parsed.config.listing(&parsed.lines);
-    let (used, rest) = listing.split_once("\n# Without effect:\n").unwrap();
+    let (used, rest) = listing.split_once("\n# Ignored:\n").unwrap();
     let (ignored, defaults) = rest.split_once("\n# Defaults:\n").unwrap();
     assert_eq!(
         used,
@@ -137,10 +137,10 @@ fn listing_accounts_for_every_line() {
     );
     assert_eq!(
         ignored,
-        "# zoo.cfg:2: dataDir=/d: zoo.cfg:8 counts\n\
+        "# zoo.cfg:2: dataDir=/d: overridden by zoo.cfg:8\n\
          # zoo.cfg:4: tickTme=2000: probably a typo for tickTime\n\
-         # zoo.cfg:6: syncEnabled=false: zkd does not have this yet\n\
-         # zoo.cfg:9: mine=(hidden): nobody knows this key\n"
+         # zoo.cfg:6: syncEnabled=false: not implemented in zkd\n\
+         # zoo.cfg:9: mine=(hidden): unknown key\n"
     );
     assert!(
         defaults.starts_with("dataLogDir=/e\ntickTime=3000\n"),

@@ -28,21 +28,21 @@ fn assert_transcript(name: &str, sim: ScriptedEnsemble) {
 #[test]
 fn five_servers_one_by_one() {
     let mut sim = ScriptedEnsemble::new(5);
-    sim.annotate("server 1 starts: nobody is there to vote with");
+    sim.annotate("server 1 starts: no other server is running");
     sim.start(1);
     sim.run_ms(1_000);
     assert_eq!(sim.state(1), Some(Looking));
-    sim.annotate("server 2 starts: two of five are no quorum");
+    sim.annotate("server 2 starts: two of five are not a quorum");
     sim.start(2);
     sim.run_ms(1_000);
     assert_eq!((sim.state(1), sim.state(2)), (Some(Looking), Some(Looking)));
-    sim.annotate("server 3 starts: a majority, and 3 has the highest id");
+    sim.annotate("server 3 starts: three of five are a quorum, and 3 has the highest id");
     sim.start(3);
     sim.run_ms(1_000);
     assert_eq!(sim.state(3), Some(Leading));
     for late in [4, 5] {
         sim.annotate(&format!(
-            "server {late} starts: there is a leader, whatever its id"
+            "server {late} starts: it follows the existing leader despite its higher id"
         ));
         sim.start(late);
         sim.run_ms(1_000);
@@ -66,13 +66,13 @@ fn newer_zxid_beats_higher_id() {
     sim.start(2);
     sim.run_ms(1_000);
     assert_eq!(sim.state(2), Some(Leading));
-    sim.annotate("a client writes: 1 and 2 have it, 3 was never there");
+    sim.annotate("a client writes: 1 and 2 log the transaction; 3 has not started yet");
     sim.create(1, "/a");
     sim.run_ms(100);
     sim.annotate("the leader dies");
     sim.kill(2);
     sim.run_ms(500);
-    sim.annotate("server 3 starts: its id is higher, what 1 has seen is newer");
+    sim.annotate("server 3 starts: it has the higher id, but 1 has the higher zxid");
     sim.start(3);
     sim.run_ms(1_000);
     assert_eq!(sim.state(1), Some(Leading));
@@ -95,10 +95,12 @@ fn leader_dies_with_a_half_proposed_write() {
     }
     sim.run_ms(1_000);
     assert_eq!(sim.state(3), Some(Leading));
-    sim.annotate("a write that is acknowledged");
+    sim.annotate("a client writes, and the write is acknowledged");
     sim.create(3, "/kept");
     sim.run_ms(100);
-    sim.annotate("the leader's proposals no longer arrive, and it dies with one in its log");
+    sim.annotate(
+        "the leader's packets are dropped, and it dies with an uncommitted proposal in its log",
+    );
     sim.mute(3);
     sim.create(3, "/half-proposed");
     sim.run_ms(100);
@@ -107,12 +109,12 @@ fn leader_dies_with_a_half_proposed_write() {
     sim.run_ms(1_000);
     assert_eq!(sim.state(2), Some(Leading));
     assert!(!sim.has_znode(1, "/half-proposed") && !sim.has_znode(2, "/half-proposed"));
-    sim.annotate("server 3 is back: what it alone had is cut off");
+    sim.annotate("server 3 restarts and truncates the uncommitted proposal");
     sim.start(3);
     sim.run_ms(1_000);
     assert_eq!(sim.state(3), Some(Following));
     assert!(sim.has_znode(3, "/kept") && !sim.has_znode(3, "/half-proposed"));
-    sim.annotate("the next write is everybody's");
+    sim.annotate("the next write reaches all servers");
     sim.create(2, "/next");
     sim.run_ms(100);
     assert!((1..=3).all(|id| sim.has_znode(id, "/next")));

@@ -62,7 +62,7 @@ fn failure_report(outcome: &Outcome) -> Option<String> {
     }
     let path = record_path(outcome.seed);
     std::fs::write(&path, &outcome.record).expect("failed to write to the target directory");
-    let mut text = format!("seed {} breaks", outcome.seed);
+    let mut text = format!("seed {} violates", outcome.seed);
     for violation in outcome.checks.violations() {
         text.push_str(&format!("\n  {violation}"));
     }

@@ -14,7 +14,7 @@ const SERVERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 const HEADER_LEN: usize = 16;
 
 fn files(server: &str, prefix: &str) -> Vec<(Zxid, PathBuf)> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/apache-3.9.3");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/storage/A-393");
     let mut found: Vec<(Zxid, PathBuf)> = std::fs::read_dir(dir.join(server))
         .unwrap()
         .filter_map(|entry| {

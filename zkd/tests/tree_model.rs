@@ -587,9 +587,9 @@ fn replay_over_fuzzy_snapshot_gives_live_tree() {
     );
 }
 
-/// Slots of deleted znodes are reused once no snapshot traversal needs them.
+/// Dropping a cursor in the middle of a snapshot leaves the tree consistent.
 #[test]
-fn abandoned_snapshot_cursor_releases_slots() {
+fn tree_matches_model_after_abandoned_snapshots() {
     let mut tree = DataTree::new();
     let mut leader = TxnGenerator {
         prng: Prng::new(5),

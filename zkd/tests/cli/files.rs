@@ -1,4 +1,4 @@
-//! Tests the offline data tools on files written by Apache ZooKeeper (`testdata/apache-3.9.3`).
+//! Tests the offline data tools on files written by Apache ZooKeeper (`testdata/storage/A-393`).
 //!
 //! The expected output is in `testdata/tools`. Run with `ZKD_REWRITE=1` to regenerate it, then
 //! review the diff.
@@ -13,13 +13,16 @@ use super::{text, zkd};
 
 const LOG: &str = "data/version-2/log.100000001";
 
-/// Returns a temporary directory with a copy of the first server's files in `data/version-2`.
+/// Returns a temporary directory with the first server's logs and snapshots in `data/version-2`.
 fn server_dir() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("data/version-2");
     fs::create_dir_all(&copy).unwrap();
-    for file in fs::read_dir(testdata("apache-3.9.3/s1")).unwrap() {
+    for file in fs::read_dir(testdata("storage/A-393/s1")).unwrap() {
         let file = file.unwrap();
+        if file.file_name().to_string_lossy().ends_with("Epoch") {
+            continue;
+        }
         // Avoids `fs::copy`, which would keep the permissions of read-only test data.
         fs::write(copy.join(file.file_name()), fs::read(file.path()).unwrap()).unwrap();
     }
@@ -95,12 +98,12 @@ fn corruption_is_reported_with_offset_and_not_repaired() {
     let before = files(&dir);
     let (code, shown, _) = run(&dir, &format!("txnlog show {LOG}"));
     assert_eq!(code, 3);
-    assert!(shown.contains("\nDAMAGED at offset "), "{shown}");
+    assert!(shown.contains("\nCORRUPT at offset "), "{shown}");
     assert!(shown.ends_with("EOF reached after 47 txns.\n"), "{shown}");
     let (code, summary, _) = run(&dir, "txnlog verify data");
     assert_eq!(code, 3);
     assert!(
-        summary.starts_with("log.100000001: DAMAGED, 47 txns"),
+        summary.starts_with("log.100000001: CORRUPT, 47 txns"),
         "{summary}"
     );
     assert_eq!(run(&dir, &format!("txnlog chop {LOG} -z 0x100000010")).0, 3);
@@ -120,15 +123,15 @@ fn corruption_is_reported_with_offset_and_not_repaired() {
     let (code, summary, stderr) = run(&dir, "snapshot verify data");
     assert_eq!((code, stderr.as_str()), (3, ""));
     assert!(
-        summary.contains("\nsnapshot.100000054: DAMAGED at offset 0: "),
+        summary.contains("\nsnapshot.100000054: CORRUPT at offset 0: "),
         "{summary}"
     );
     assert!(
-        summary.contains("\nsnapshot.100000055.gz: DAMAGED at offset 0: "),
+        summary.contains("\nsnapshot.100000055.gz: CORRUPT at offset 0: "),
         "{summary}"
     );
     assert!(
-        summary.contains("\nsnapshot.0: whole, 5 znodes"),
+        summary.contains("\nsnapshot.0: intact, 5 znodes"),
         "{summary}"
     );
     fs::remove_file(compressed).unwrap();
@@ -164,7 +167,7 @@ fn directory_in_use_can_be_read_but_not_modified() {
     drop(server);
     let (code, _, stderr) = run(&dir, "restore copy data");
     assert_eq!(code, 2);
-    assert!(stderr.contains("there are data already"), "{stderr}");
+    assert!(stderr.contains("already contains data"), "{stderr}");
     assert_eq!(files(&dir), before);
 }
 
@@ -177,17 +180,17 @@ fn chop_copies_log_up_to_zxid() {
     assert_eq!(code, 0);
     assert_eq!(
         stdout,
-        format!("{LOG}.chopped100000010: 16 txns up to 0x100000010; 32 behind it left out\n")
+        format!("{LOG}.chopped100000010: copied 16 txns up to 0x100000010; omitted 32 after it\n")
     );
     let (code, summary, _) = run(&dir, &format!("txnlog verify {LOG}.chopped100000010"));
     assert_eq!(code, 0);
     assert!(
-        summary.ends_with(": whole, 16 txns from 0x100000001 to 0x100000010\n"),
+        summary.ends_with(": intact, 16 txns from 0x100000001 to 0x100000010\n"),
         "{summary}"
     );
     let (code, _, stderr) = run(&dir, &line);
     assert_eq!(code, 2);
-    assert!(stderr.contains("not written over"), "{stderr}");
+    assert!(stderr.contains("refusing to overwrite"), "{stderr}");
     assert_eq!(run(&dir, &format!("txnlog chop {LOG} -z 0x200000010")).0, 2);
     fs::remove_file(dir.path().join(format!("{LOG}.chopped100000010"))).unwrap();
     assert_eq!(files(&dir), before);
@@ -258,7 +261,7 @@ fn backup_and_restore_reject_snapshots_without_logs() {
     for line in ["backup data copy", "restore data new"] {
         let (code, _, stderr) = run(&dir, line);
         assert_eq!(code, 2, "{line}");
-        assert!(stderr.contains("no txn logs"), "{line}: {stderr}");
+        assert!(stderr.contains("no transaction logs"), "{line}: {stderr}");
     }
     // A single snapshot can still be restored by naming its file.
     let (code, stdout, _) = run(&dir, "restore data/version-2/snapshot.100000054 new");
@@ -290,7 +293,7 @@ fn init_prepares_data_dir_only_once() {
     assert!(dir.path().join("d/version-2").is_dir());
     let (code, _, stderr) = run(&dir, "init zoo.cfg --myid 3");
     assert_eq!(code, 2);
-    assert!(stderr.contains("not written over"), "{stderr}");
+    assert!(stderr.contains("refusing to overwrite"), "{stderr}");
 }
 
 #[test]
@@ -303,7 +306,7 @@ fn a_restored_data_dir_without_its_logs_is_not_a_backup() {
     assert_eq!(run(&dir, "restore copy zoo.cfg").0, 0);
     let (code, _, stderr) = run(&dir, "restore new target");
     assert_eq!(code, 2);
-    assert!(stderr.contains("no txn logs"), "{stderr}");
+    assert!(stderr.contains("no transaction logs"), "{stderr}");
 
     // Earlier builds wrote no marker file. Without it, only server-specific files distinguish a
     // dataDir from a backup.
@@ -315,7 +318,10 @@ fn a_restored_data_dir_without_its_logs_is_not_a_backup() {
     }
     let (code, _, stderr) = run(&dir, "restore copy target");
     assert_eq!(code, 0);
-    assert!(stderr.contains("one snapshot and no txn logs"), "{stderr}");
+    assert!(
+        stderr.contains("one snapshot and no transaction logs"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -341,6 +347,6 @@ fn an_unfinished_restore_blocks_the_server_until_it_is_repeated() {
         assert!(stderr.contains("did not finish"), "{stderr}");
         let (code, stdout, stderr) = run(&dir, "restore data zoo.cfg");
         assert_eq!((code, stderr.as_str()), (0, ""));
-        assert!(stdout.ends_with("up to txn 0x300000053\n"), "{stdout}");
+        assert!(stdout.ends_with("last zxid 0x300000053\n"), "{stdout}");
     }
 }

@@ -61,7 +61,7 @@ fn invalid_config_reports_all_errors_and_exits_with_2() {
             text(&out.stderr),
             "error: zoo.cfg:1: clientPort=x: expected a port, 1 to 65535, or 0 for none\n\
              error: zoo.cfg:2: tickTime=0: expected a whole number of milliseconds, 1 or more\n\
-             error: zoo.cfg: dataDir: missing: expected the directory where snapshots and txn logs are kept\n"
+             error: zoo.cfg: dataDir: missing: expected the directory for snapshots and transaction logs\n"
         );
     }
 }
@@ -70,9 +70,9 @@ fn invalid_config_reports_all_errors_and_exits_with_2() {
 fn unreadable_files_and_invalid_arguments_exit_with_2() {
     let dir = tempfile::tempdir().unwrap();
     for (args, reason) in [
-        (&["check", "nowhere.cfg"][..], "nowhere.cfg: cannot be read"),
-        (&["serve", "nowhere.cfg"], "nowhere.cfg: cannot be read"),
-        (&["serve", "--events", "fd:1"], "not a descriptor"),
+        (&["check", "nowhere.cfg"][..], "nowhere.cfg: failed to read"),
+        (&["serve", "nowhere.cfg"], "nowhere.cfg: failed to read"),
+        (&["serve", "--events", "fd:1"], "invalid file descriptor"),
         (&["serve", "--log", "zkd=loud"], "--log zkd=loud"),
         (&["serve", "--log-format", "xml"], "json"),
         (&[], "Exit codes"),
@@ -146,7 +146,7 @@ fn a_file_in_latin_1_is_read() {
 /// A build without the `planted` feature contains neither the planted bugs nor their switch.
 #[cfg(not(feature = "planted"))]
 #[test]
-fn nothing_is_planted_in_what_is_shipped() {
+fn default_build_contains_no_planted_bugs() {
     let program = fs::read(env!("CARGO_BIN_EXE_zkd")).unwrap();
     let has = |text: &str| program.windows(text.len()).any(|w| w == text.as_bytes());
     assert!(has("dataDir"), "the search must find a known string");
@@ -168,7 +168,9 @@ fn unknown_planted_bug_is_rejected() {
     assert_eq!(out.status.code(), Some(2));
     let stderr = text(&out.stderr);
     assert!(
-        stderr.starts_with("error: ZKD_PLANTED: \"ack-after-lunch\" is none of ack-before-sync"),
+        stderr.starts_with(
+            "error: ZKD_PLANTED: unknown bug \"ack-after-lunch\": expected one of ack-before-sync"
+        ),
         "{stderr}"
     );
 }

@@ -44,5 +44,5 @@ fn digest_mismatches_are_counted_while_serving_and_logged_once() {
     );
     assert_eq!(mismatches(), 3);
     let log = std::fs::read_to_string(log).unwrap();
-    assert_eq!(log.matches("it copies them anew").count(), 1, "{log}");
+    assert_eq!(log.matches("First digest mismatch").count(), 1, "{log}");
 }

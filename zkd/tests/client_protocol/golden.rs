@@ -226,7 +226,7 @@ fn normalize(op: OpCode, reply: &Reply) -> (i32, i64, i32, Vec<u8>) {
 fn replayed_apache_session_gives_same_txns_and_responses() {
     let requests = split_frames(&testdata("streams/006-client-to-s1.c2s.bin"));
     let responses = split_frames(&testdata("streams/006-client-to-s1.s2c.bin"));
-    let mut log = log_records("apache-3.9.3/s1/log.100000001")
+    let mut log = log_records("storage/A-393/s1/log.100000001")
         .into_iter()
         .peekable();
     let prep = PrepOptions {
@@ -311,7 +311,7 @@ fn replayed_observer_session_gives_same_txns() {
     let mut compared = 0;
     let mut observed = None;
     for name in ["log.100000001", "log.100000031", "log.100000056"] {
-        for record in log_records(&format!("apache-3.9.3/s1/{name}")) {
+        for record in log_records(&format!("storage/A-393/s1/{name}")) {
             s.now.wall_ms = record.header.time;
             s.zxid = record.header.zxid;
             let session = record.header.client_id;

@@ -65,7 +65,7 @@ fn force_https_rejects_http_and_authenticates_by_certificate() {
     assert_eq!(secure(&node, ready, "").status, 200);
     let rejected = plain(&node, ready, "");
     assert_eq!(rejected.status, 400, "{}", rejected.text());
-    node.await_log("it came by HTTP, and admin.forceHttps=true lets nobody in without TLS");
+    node.await_log("uses plain HTTP, but admin.forceHttps=true requires TLS");
     assert_eq!(secure(&node, SNAPSHOT, "Authorization: ip\r\n").status, 403);
     let snapshot = secure(&node, SNAPSHOT, "Authorization: x509\r\n");
     assert_eq!(snapshot.status, 200);

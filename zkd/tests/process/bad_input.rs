@@ -28,7 +28,7 @@ fn invalid_handshake_is_closed_and_logged() {
         (length_prefix(-1), "length -1"),
         (length_prefix(4097), "length 4097"),
         (length_prefix(i32::MAX), "length 2147483647"),
-        (frame(&[1, 2, 3]), "the first frame"),
+        (frame(&[1, 2, 3]), "invalid connect request"),
         (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "length 1195725856"),
     ] {
         // Each case needs its own server, because repeated messages about one host are only
@@ -222,7 +222,7 @@ fn learner_info(kind: i32, sid: i64, accepted_epoch: i64) -> Vec<u8> {
     QuorumPacket::with(kind, Zxid::new(Epoch(accepted_epoch), 0), info).to_vec()
 }
 
-/// Covers a learner that claims the leader's id, one with an impossible epoch, and one that starts
+/// Covers a learner that claims the leader's id, one with an invalid epoch, and one that starts
 /// with the wrong packet.
 #[test]
 fn invalid_learners_are_rejected_and_logged_once() {
@@ -234,15 +234,15 @@ fn invalid_learners_are_rejected_and_logged_once() {
     for (bytes, reason) in [
         (
             learner_info(packet::FOLLOWERINFO, id, 1),
-            format!("it says it is server {id}, which is this one"),
+            format!("the learner claims id {id}, which is this server's own"),
         ),
         (
             learner_info(packet::FOLLOWERINFO, 77, 1 << 31),
-            "impossible epoch".to_owned(),
+            "invalid epoch".to_owned(),
         ),
         (
             QuorumPacket::bare(packet::ACK, Zxid(5)).to_vec(),
-            "ACK came in phase".to_owned(),
+            "unexpected ACK in phase".to_owned(),
         ),
     ] {
         let mut stream = dial(&quorum).unwrap();

@@ -100,7 +100,7 @@ fn log_covered_by_a_snapshot_may_be_missing() {
     for n in 0..40 {
         assert_eq!(client.create(&format!("/n{n}"), b"").err, 0);
     }
-    node.await_log("snapshot taken");
+    node.await_log("Snapshot taken");
     assert_eq!(node.stop(), Some(0));
     let logs = node.files("log.");
     assert!(logs.len() > 2, "{logs:?}");

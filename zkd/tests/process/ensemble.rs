@@ -97,10 +97,7 @@ fn server_with_duplicate_sid_is_rejected() {
     )
     .unwrap();
     duplicate.spawn();
-    ensemble.nodes[leader].await_log(&format!(
-        "another server says it is server {}",
-        original + 1
-    ));
+    ensemble.nodes[leader].await_log(&format!("duplicate server id {}", original + 1));
     for node in &ensemble.nodes {
         assert_eq!(
             node.connect()

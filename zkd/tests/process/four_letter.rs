@@ -95,7 +95,7 @@ fn rejected_four_letter_word_is_logged_with_whitelist_key() {
     fs::write(node.config_file(), config).unwrap();
     node.start();
     assert!(node.four_letter("mntr").contains("not in the whitelist"));
-    node.await_log("mntr is refused: it is not in 4lw.commands.whitelist");
+    node.await_log("mntr is not executed because it is not in the whitelist");
     assert!(node.four_letter("srvr").contains("Mode: standalone"));
 }
 

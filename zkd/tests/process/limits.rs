@@ -96,6 +96,6 @@ fn memory_soft_limit_blocks_creates_until_deletes() {
         let response = client.call(OpCode::Delete, &body.to_vec()).unwrap();
         assert_eq!(response.err, 0);
     }
-    node.await_log("creates are accepted");
+    node.await_log("accepting creates");
     assert_eq!(client.create("/again", &data).err, 0);
 }

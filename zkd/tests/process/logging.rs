@@ -23,9 +23,12 @@ fn normal_run_logs_few_lines_and_no_warnings() {
     assert_eq!(node.four_letter("ruok"), "imok");
     assert_eq!(node.stop(), Some(0));
     let log = node.log();
-    assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
+    // A build with planted bugs warns about them at startup.
+    let warnings = usize::from(cfg!(feature = "planted"));
+    assert_eq!(log.matches("WARN").count(), warnings, "{log}");
+    assert!(!log.contains("ERROR"), "{log}");
     assert!(
-        log.lines().count() < 12,
+        log.lines().count() < 12 + warnings,
         "well-behaved connections must not be logged:\n{log}"
     );
     let mut lines: Vec<&str> = log
@@ -120,7 +123,7 @@ fn keeps_serving_after_event_feed_reader_exits() {
     ensemble.nodes[survivor].close_feed();
     ensemble.nodes[leader].kill();
     ensemble.nodes[other].await_serving();
-    ensemble.nodes[survivor].await_log("the event feed can no longer be written to");
+    ensemble.nodes[survivor].await_log("failed to write to the event feed");
     assert_eq!(ensemble.nodes[other].connect().create("/a", b"").err, 0);
     assert_eq!(ensemble.nodes[survivor].stop(), Some(0));
     assert_eq!(

@@ -69,7 +69,7 @@ fn port_in_use_on_one_address_family_prevents_startup() {
         } else {
             "[::]"
         };
-        let expected = format!("client port 0.0.0.0:{port} cannot be opened: {family}:{port}");
+        let expected = format!("Couldn't bind to the client port 0.0.0.0:{port}: {family}:{port}");
         assert!(log.contains(&expected), "{log}");
     }
 }
@@ -117,7 +117,7 @@ fn unreachable_peers_are_logged_with_the_reason() {
     let node = &mut ensemble.nodes[0];
     node.spawn();
     for (other, id) in others.iter().zip(2..) {
-        let line = node.await_log(&format!("server {id} cannot be reached"));
+        let line = node.await_log(&format!("Cannot open channel to {id} "));
         assert!(line.contains("WARN") && line.contains(other), "{line}");
         assert!(line.contains("refused"), "{line}");
     }

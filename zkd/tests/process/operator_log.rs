@@ -45,11 +45,11 @@ fn repeated_warning_is_logged_once_and_then_counted() {
     let log = node.log();
     let warnings: Vec<&str> = log
         .lines()
-        .filter(|line| line.contains("a frame of length"))
+        .filter(|line| line.contains("invalid frame length"))
         .collect();
     assert_eq!(warnings.len(), 2, "{log}");
     assert!(
-        warnings[1].contains("199 more like this in the last"),
+        warnings[1].contains("suppressed 199 similar messages in the last"),
         "{log}"
     );
 }
@@ -87,8 +87,8 @@ fn unread_event_feed_does_not_block_the_server() {
         .unwrap();
     let log = BufReader::new(server.stderr.take().unwrap()).lines();
     let mut log = log.map(|line| line.unwrap());
-    assert!(log.any(|line| line.contains("events are left out")));
-    assert!(log.any(|line| line.contains("clients are served")));
+    assert!(log.any(|line| line.contains("dropping events")));
+    assert!(log.any(|line| line.contains(": serving clients")));
     assert_eq!(node.connect().create("/a", b"").err, 0);
     let pid = Pid::from_raw(server.id().cast_signed());
     kill(pid, Signal::SIGTERM).unwrap();
@@ -107,7 +107,7 @@ fn unread_stderr_does_not_block_the_server() {
     // When reading resumes, the server log reports that lines were dropped.
     let mut log = String::new();
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !log.contains("lines of this log are missing") {
+    while !log.contains("dropped log lines") {
         assert!(Instant::now() < deadline, "{log}");
         let mut piece = [0; 4096];
         match pipe.read(&mut piece) {

@@ -44,7 +44,10 @@ fn reports_running_and_stopped_server() {
     node.stop();
     let (code, stdout, errors) = status(&dir, &[]);
     assert_eq!((code, stdout.as_str()), (Some(1), ""));
-    assert_eq!(errors, format!("error: {address}: nobody listens there\n"));
+    assert_eq!(
+        errors,
+        format!("error: {address}: connection refused: no server is listening\n")
+    );
     let (code, stdout, errors) = status(&dir, &["--json"]);
     let json: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!((code, errors.as_str()), (Some(1), ""));
@@ -56,10 +59,13 @@ fn a_server_without_a_quorum_does_not_serve() {
     let mut ensemble = Ensemble::new(3, "");
     let node = &mut ensemble.nodes[0];
     node.spawn();
-    node.await_log("client port is open");
+    node.await_log("client port: bound to port");
     let (code, _, errors) = status(node.dir.path(), &[]);
     assert_eq!(code, Some(1), "{errors}");
-    assert!(errors.contains("does not serve clients"), "{errors}");
+    assert!(
+        errors.contains("is not currently serving requests"),
+        "{errors}"
+    );
 }
 
 /// Imitates a hung server with a listener that accepts connections and never responds.
@@ -70,7 +76,7 @@ fn hung_server_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let (code, _, errors) = status(dir.path(), &[&address.client(), "--timeout", "100ms"]);
     assert_eq!(code, Some(1));
-    assert!(errors.contains("no answer"), "{errors}");
+    assert!(errors.contains("no response"), "{errors}");
 }
 
 #[test]
@@ -79,13 +85,16 @@ fn invalid_targets_exit_with_2() {
     fs::write(dir.path().join("none.cfg"), "dataDir=d\nclientPort=0\n").unwrap();
     fs::write(dir.path().join("bad.cfg"), "dataDir=d\nclientPort=x\n").unwrap();
     for (args, reason) in [
-        (&["none.cfg"][..], "none.cfg: opens no port for clients"),
+        (&["none.cfg"][..], "none.cfg: no client port to query"),
         (&["bad.cfg"], "bad.cfg:2: clientPort=x: expected a port"),
-        (&["nowhere.cfg"], "nowhere.cfg: cannot be read"),
-        (&["http://127.0.0.1"], "\"http://127.0.0.1\" is no address"),
-        (&["a b"], "\"a b\" is no address"),
-        (&["127.0.0.1:x"], "is no address: expected HOST:PORT"),
-        (&["--timeout", "soon"], "expected a time such as 5s"),
+        (&["nowhere.cfg"], "nowhere.cfg: failed to read"),
+        (
+            &["http://127.0.0.1"],
+            "invalid address \"http://127.0.0.1\"",
+        ),
+        (&["a b"], "invalid address \"a b\""),
+        (&["127.0.0.1:x"], ":x\": expected HOST:PORT"),
+        (&["--timeout", "soon"], "expected a duration such as 5s"),
     ] {
         let (code, stdout, errors) = status(dir.path(), args);
         assert_eq!((code, stdout.as_str()), (Some(2), ""), "{args:?}: {errors}");

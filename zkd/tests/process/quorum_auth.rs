@@ -49,7 +49,7 @@ fn sasl_ensemble_survives_failover_and_rejects_wrong_password() {
         node.await_serving();
     }
     let leader = ensemble.leader();
-    let expected = "it could not log in by SASL: the password of user \"server\" is another one";
+    let expected = "SASL authentication failed: wrong password for user \"server\"";
     ensemble.nodes[leader].await_log(expected);
     ensemble.assert_survives_failover();
     let rejected = &mut ensemble.nodes[3];

@@ -77,12 +77,12 @@ fn failed_purge_is_logged_and_harmless() {
     let mut client = node.connect();
     client.create("/n", b"");
     let mut n = 0_u32;
-    while !node.log().contains("purging failed") {
+    while !node.log().contains("Error occurred while purging") {
         n += 1;
         assert!(n < 20_000, "{}", node.log());
         assert_eq!(client.set("/n", &n.to_be_bytes()).err, 0);
     }
-    let line = node.await_log("purging failed");
+    let line = node.await_log("Error occurred while purging");
     assert!(
         line.contains("WARN") && line.contains("snapshot.1"),
         "{line}"

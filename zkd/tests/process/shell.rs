@@ -195,7 +195,7 @@ fn single_commands_print_values_and_set_exit_codes() {
             &["getacl", "/app"],
             127,
             "",
-            "Command not found: getacl, but there is getAcl; help lists the commands\n",
+            "Command not found: getacl (did you mean getAcl?); type help for a list of commands\n",
         ),
         (
             &["create", "/app/x", "x", "world:anyone:cdwa"],
@@ -276,7 +276,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     node.await_log("Expiring session");
     kill(pid, Signal::SIGCONT).unwrap();
     let lines = shell.run("ls /");
-    let expected = "the session has expired: its ephemerals and watches are gone";
+    let expected = "the session has expired; its ephemeral znodes and watches were removed";
     assert!(lines.iter().any(|line| line == expected), "{lines:?}");
     assert_eq!(lines.last().unwrap(), "[zookeeper]");
     assert_eq!(shell.quit(), Some(0));

@@ -99,12 +99,7 @@ fn tls_failures_are_explained() {
     let any_name = "-Dzookeeper.ssl.hostnameVerification=false";
     let (ca, cert) = (store_path("ca.pem"), store_path("server.jks"));
     for (flags, options, code, reason) in [
-        (
-            "",
-            &[][..],
-            4,
-            "if this port takes only TLS, it needs --tls",
-        ),
+        ("", &[][..], 4, "if this port requires TLS, use --tls"),
         (
             any_name,
             &["-ca", "other.pem"],
@@ -134,7 +129,7 @@ fn tls_failures_are_explained() {
             "-Dzookeeper.ssl.keystore.location=x",
             &[],
             2,
-            "but there is zookeeper.ssl.keyStore.location",
+            "did you mean zookeeper.ssl.keyStore.location",
         ),
     ] {
         let (actual_code, output) = user.cli(flags, options, &["ls", "/"]);
@@ -185,7 +180,7 @@ fn authenticates_by_sasl_with_jaas_file() {
             format!("{flag}wrong.conf"),
             &[],
             1,
-            "KeeperErrorCode = AuthFailed: the server does not let \"bob\" log in",
+            "KeeperErrorCode = AuthFailed: SASL authentication failed for user \"bob\"",
         ),
         (
             format!("{flag}wrong.conf -Dzookeeper.sasl.client=false"),
@@ -197,13 +192,13 @@ fn authenticates_by_sasl_with_jaas_file() {
             format!("{flag}none.conf"),
             &[],
             0,
-            "there is no section Client, so nobody logs in by SASL",
+            "section Client not found; connecting without SASL",
         ),
         (
             String::new(),
             &["-jaas", "none.conf"],
             2,
-            "there is no section Client: expected one with username and password",
+            "section Client not found: expected a section with username and password",
         ),
     ] {
         let (actual_code, output) = user.cli(&flags, options, &["whoami"]);

@@ -90,7 +90,7 @@ fn sigterm_and_sigint_stop_the_server_cleanly() {
             PeerEvent::Stopping { reason, code } => Some((*code, reason.clone())),
             _ => None,
         });
-        assert_eq!((code, reason.as_str()), (0, "told to stop"));
+        assert_eq!((code, reason.as_str()), (0, "shutdown requested"));
         assert_eq!(node.await_exit().code(), Some(0));
         drop(idle);
     }

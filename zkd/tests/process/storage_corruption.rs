@@ -73,7 +73,7 @@ fn failed_snapshot_does_not_stop_the_server() {
     for n in 0..60 {
         assert_eq!(client.create(&format!("/n{n}"), b"x").err, 0);
     }
-    let line = node.await_log("no snapshot could be taken");
+    let line = node.await_log("failed to take a snapshot");
     assert!(
         line.contains("ERROR") && line.contains("snapshot."),
         "{line}"
@@ -105,7 +105,7 @@ fn server_with_lost_log_tail_recovers_from_leader() {
     let zeros = vec![0; usize::try_from(length - from).unwrap()];
     file.write_all_at(&zeros, from).unwrap();
     ensemble.nodes[victim].start();
-    let line = ensemble.nodes[victim].await_log("had been synced up to");
+    let line = ensemble.nodes[victim].await_log("had been fsynced up to");
     assert!(
         line.contains("WARN") && line.contains(&log.display().to_string()),
         "{line}"
