@@ -37,7 +37,7 @@ enum TxnLogCommand {
 
 #[derive(Debug, Args)]
 struct InspectArgs {
-    /// Transaction log files (log.HEX), or data directories to read all their logs.
+    /// Transaction log files (log.HEX), or data directories, in which all logs are read.
     #[arg(required = true, value_name = "LOG|DIR")]
     paths: Vec<PathBuf>,
 
@@ -201,11 +201,17 @@ fn verify(
 fn describe_corruption(offset: u64, next: Option<u64>, what: &str) -> String {
     let suffix = match next {
         // Some causes already include the next offset.
-        Some(next) if next == offset || what.contains(&format!("offset {next} ")) => String::new(),
+        Some(next) if next == offset || mentions_offset(what, next) => String::new(),
         Some(next) => format!("; valid records resume at offset {next}"),
         None => "; nothing after it is readable".to_owned(),
     };
     format!("at offset {offset}: {what}{suffix}")
+}
+
+fn mentions_offset(text: &str, offset: u64) -> bool {
+    text.split(&format!("offset {offset}"))
+        .skip(1)
+        .any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 /// Describes a torn write at the end of a log. Returns an empty string if there is none.
@@ -286,4 +292,22 @@ fn copy_prefix(from: &Path, length: u64, to: &Path) -> io::Result<()> {
     let mut copy = File::create_new(to)?;
     io::copy(&mut source, &mut copy)?;
     copy.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::describe_corruption;
+
+    #[test]
+    fn next_valid_offset_is_reported_once() {
+        for cause in [
+            "valid records from offset 284",
+            "valid records follow at offset 284, but",
+            "fsynced up to offset 2840",
+        ] {
+            let text = describe_corruption(180, Some(284), cause);
+            let numbers = text.split(|c: char| !c.is_ascii_digit());
+            assert_eq!(numbers.filter(|&n| n == "284").count(), 1, "{text}");
+        }
+    }
 }
