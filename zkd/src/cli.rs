@@ -11,22 +11,36 @@ use crate::command::{
 };
 
 /// The version of zkd, and the Apache ZooKeeper version that it is compatible with.
+#[cfg(not(feature = "planted"))]
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (as Apache ZooKeeper 3.9.5)");
 
+/// The version of a build with planted bugs, which must not be mistaken for a release.
+#[cfg(feature = "planted")]
+const VERSION: &str = concat!(
+    env!("CARGO_PKG_VERSION"),
+    "+planted (as Apache ZooKeeper 3.9.5)"
+);
+
 /// Text printed at the end of `zkd --help`.
-const AFTER_HELP: &str = "Exit codes:\n   0  success, including a clean shutdown after SIGTERM or SIGINT\n   1  \
-     unexpected failure, or the queried server is not serving clients\n   2  invalid arguments or \
-     configuration\n   3  a data directory is unusable or corrupt\n  12  the leader committed a \
-     transaction that was never proposed to this server\n  13  the leader sent a packet that \
-     violates the protocol\n  14  failed to bind a port\n\nExamples:\n  zkd \
-     serve                       run standalone on 127.0.0.1:2181, with data in ./zkd-data\n  zkd \
-     serve zoo.cfg               run with an Apache ZooKeeper configuration file\n  zkd check \
-     zoo.cfg               validate the file; show effective settings and warnings\n  zkd status \
-     zoo.cfg              check that the server is serving, for health probes\n  zkd cli ls -R \
-     /                 list all znodes; `zkd cli` alone opens a shell like zkCli.sh\n  zkd txnlog \
-     show log.100000001   list transactions with their time and session\n  zkd backup zoo.cfg \
-     monday       save a snapshot in ./monday; the server may be running\n  zkd serve zoo.cfg \
-     --log-format json --log zkd=debug";
+const AFTER_HELP: &str = "\
+Exit codes:
+   0  success, including a clean shutdown after SIGTERM or SIGINT
+   1  unexpected failure, or the queried server is not serving clients
+   2  invalid arguments or configuration
+   3  a data directory is unusable or corrupt
+  12  the leader committed a transaction that was never proposed to this server
+  13  the leader sent a packet that violates the protocol
+  14  failed to bind a port
+
+Examples:
+  zkd serve                       run standalone on 127.0.0.1:2181, with data in ./zkd-data
+  zkd serve zoo.cfg               run with an Apache ZooKeeper configuration file
+  zkd check zoo.cfg               validate the file; show effective settings and warnings
+  zkd status zoo.cfg              check that the server is serving, for health probes
+  zkd cli ls -R /                 list all znodes; `zkd cli` alone opens a shell like zkCli.sh
+  zkd txnlog show log.100000001   list transactions with their time and session
+  zkd backup zoo.cfg monday       save a snapshot in ./monday; the server may be running
+  zkd serve zoo.cfg --log-format json --log zkd=debug";
 
 /// A ZooKeeper server that is wire- and disk-compatible with Apache ZooKeeper.
 #[derive(Debug, Parser)]
@@ -45,15 +59,15 @@ pub(crate) enum Command {
     Check(check::CheckArgs),
     /// Check whether a running server is serving clients.
     Status(status::StatusArgs),
-    /// Make the leader on this host transfer leadership to another server.
+    /// Transfer leadership from the server on this host to another server.
     StepDown(step_down::StepDownArgs),
     /// Read and change znodes with zkCli's commands, interactively or from a script.
     Cli(shell::ShellArgs),
     /// Create the data directories and the myid file of a new server.
     Init(init::InitArgs),
-    /// Inspect snapshots: show, verify, diff.
+    /// Show, verify or compare snapshots.
     Snapshot(snapshot::SnapshotArgs),
-    /// Inspect transaction logs: show, verify, chop.
+    /// Show or verify transaction logs, or copy one up to a zxid.
     Txnlog(txnlog::TxnLogArgs),
     /// Delete old snapshots and transaction logs.
     Purge(purge::PurgeArgs),

@@ -12,7 +12,7 @@ use super::{CommandError, print, print_stderr};
 /// Arguments of `check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// The configuration file (zoo.cfg). Default: the configuration that `serve` would use.
+    /// The configuration file (zoo.cfg). Default: as for `zkd serve`.
     pub(crate) file: Option<PathBuf>,
 }
 

@@ -16,7 +16,7 @@ use super::{CommandError, print};
 /// Arguments of `init`.
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
-    /// The configuration file (zoo.cfg). Default: the configuration that `serve` would use.
+    /// The configuration file (zoo.cfg). Default: as for `zkd serve`.
     file: Option<PathBuf>,
 
     /// This server's id: the N of its server.N line.

@@ -14,8 +14,8 @@ use super::{CommandError, print};
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
 pub(crate) struct PurgeArgs {
-    /// The server's zoo.cfg, or its dataDir if that also holds the transaction logs. Default: the
-    /// configuration that `serve` would use.
+    /// The server's zoo.cfg, or its dataDir if that also holds the transaction logs. Default: as
+    /// for `zkd serve`.
     #[arg(value_name = "CONFIG|DATADIR")]
     data: Option<PathBuf>,
 

@@ -46,6 +46,12 @@ pub(crate) fn run(args: &ServeArgs) -> ExitCode {
         print_stderr(&format!("error: ZKD_PLANTED: {error}"));
         return ExitCode::from(EXIT_CONFIG);
     }
+    #[cfg(feature = "planted")]
+    tracing::warn!(
+        bug = std::env::var("ZKD_PLANTED").as_deref().unwrap_or("none"),
+        "this is a test build with planted bugs, which ZKD_PLANTED enables; do not use it in \
+         production"
+    );
     let file = args.file.as_deref();
     let parsed = match config_files::load(file, LoadMode::Start, &config_files::env_var) {
         Ok(reading) => reading,

@@ -35,8 +35,8 @@ enum SnapshotCommand {
 
 #[derive(Debug, Args)]
 struct ShowArgs {
-    /// A snapshot file (snapshot.HEX, optionally .gz or .snappy), or a data directory to use its
-    /// newest snapshot.
+    /// A snapshot file (snapshot.HEX, optionally .gz or .snappy), or a data directory, whose
+    /// newest snapshot is used.
     #[arg(value_name = "SNAPSHOT|DIR")]
     path: PathBuf,
 
@@ -51,7 +51,7 @@ struct ShowArgs {
 
 #[derive(Debug, Args)]
 struct VerifyArgs {
-    /// Snapshot files, or data directories to check all their snapshots.
+    /// Snapshot files, or data directories, in which all snapshots are checked.
     #[arg(required = true, value_name = "SNAPSHOT|DIR")]
     paths: Vec<PathBuf>,
 
@@ -62,7 +62,7 @@ struct VerifyArgs {
 
 #[derive(Debug, Args)]
 struct DiffArgs {
-    /// A snapshot file, or a data directory to use its newest snapshot.
+    /// A snapshot file, or a data directory, whose newest snapshot is used.
     left: PathBuf,
 
     /// The snapshot file or data directory to compare it with.

@@ -20,9 +20,13 @@ use super::{CommandError, print};
 /// Interval for polling the server's mode after the signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-const AFTER_HELP: &str = "Exit codes:\n  0  the server is serving and is not the leader\n  1  the server is still the \
-     leader, or is not serving\n  2  invalid arguments or configuration, or the server is not \
-     running on this host\n\nA leader also transfers leadership when it receives SIGTERM.";
+const AFTER_HELP: &str = "\
+Exit codes:
+  0  the server is serving and is not the leader
+  1  the server is still the leader, or is not serving
+  2  invalid arguments or configuration, or the server is not running on this host
+
+A leader also transfers leadership when it receives SIGTERM.";
 
 /// Arguments of `step-down`.
 #[derive(Debug, Args)]

@@ -347,7 +347,7 @@ pub(super) struct Reconfig {
     /// The new member list: comma-separated server.N=HOST:PORT:PORT[:ROLE];PORT entries.
     #[arg(long, conflicts_with_all = ["add", "remove"])]
     pub(super) members: Option<String>,
-    /// Servers to add or to change.
+    /// Servers to add or to change, in the format of --members.
     #[arg(long)]
     pub(super) add: Option<String>,
     /// Comma-separated ids of the servers to remove.

@@ -44,15 +44,24 @@ use super::print_stderr;
 const HISTORY_LINES: usize = 11;
 
 /// Text printed at the end of `zkd cli --help`.
-const AFTER_HELP: &str = "Without COMMAND, commands are read from the terminal or from stdin.\n`zkd cli help` lists \
-     the commands; `zkd cli help ls` describes one.\n\nExit codes (of the last command):\n    0  \
-     success\n    1  the server rejected the request, or the znode does not exist\n    2  invalid \
-     arguments\n    4  no server responded\n  127  unknown command\n\nExamples:\n  zkd \
-     cli                                        open a shell on localhost:2181\n  zkd cli -server \
-     a:2181,b:2181/app ls -R /      list all znodes under /app, using either server\n  zkd cli \
-     get /config > file                     save the raw data, followed by a newline\n  zkd cli \
-     create -s /queue/item- \"two words\"\n  zkd cli -server a:2281 -ca ca.pem -cert me.pem ls \
-     /    connect with TLS\n  echo 'set /a 1' | zkd cli";
+const AFTER_HELP: &str = "\
+Without COMMAND, commands are read from the terminal or from stdin.
+`zkd cli help` lists the commands; `zkd cli help ls` describes one.
+
+Exit codes (of the last command):
+    0  success
+    1  the server rejected the request, or the znode does not exist
+    2  invalid arguments
+    4  no server responded
+  127  unknown command
+
+Examples:
+  zkd cli                                        open a shell on localhost:2181
+  zkd cli -server a:2181,b:2181/app ls -R /      list all znodes under /app, using either server
+  zkd cli get /config > file                     save the raw data, followed by a newline
+  zkd cli create -s /queue/item- \"two words\"
+  zkd cli -server a:2281 -ca ca.pem -cert me.pem ls /    connect with TLS
+  echo 'set /a 1' | zkd cli";
 
 /// Arguments of `cli`.
 #[derive(Debug, Args)]

@@ -19,7 +19,8 @@ use super::super::print_stderr;
 /// TLS and SASL options. Those that take a file are shorthands for Apache's client properties.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct SecurityArgs {
-    /// Connect with TLS, using the system's trusted CAs. Implied by the next four options.
+    /// Connect with TLS, using the system's trusted CAs. Implied by --ca, --cert, --key and
+    /// --password-file.
     #[arg(long)]
     tls: bool,
 

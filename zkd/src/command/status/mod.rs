@@ -28,11 +28,17 @@ use zkd::runtime::LocalTlsClient;
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// Text printed at the end of `zkd status --help`.
-const AFTER_HELP: &str = "Exit codes:\n  0  the server is serving clients\n  1  the server is not serving, or did not \
-     respond in time\n  2  invalid arguments or configuration\n\nExamples:\n  zkd \
-     status                      query the server of ./zoo.cfg, or else 127.0.0.1:2181\n  zkd \
-     status /conf/zoo.cfg        query the client port that this file configures\n  zkd status \
-     '[::1]:2181' --timeout 1s\n  HEALTHCHECK CMD [\"zkd\", \"status\", \"/conf/zoo.cfg\"]";
+const AFTER_HELP: &str = "\
+Exit codes:
+  0  the server is serving clients
+  1  the server is not serving, or did not respond in time
+  2  invalid arguments or configuration
+
+Examples:
+  zkd status                      query the server of ./zoo.cfg, or else 127.0.0.1:2181
+  zkd status /conf/zoo.cfg        query the client port that this file configures
+  zkd status '[::1]:2181' --timeout 1s
+  HEALTHCHECK CMD [\"zkd\", \"status\", \"/conf/zoo.cfg\"]";
 
 /// Arguments of `status`.
 #[derive(Debug, Args)]
