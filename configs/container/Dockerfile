@@ -1,4 +1,4 @@
-# zkd in place of the official ZooKeeper image: the same variables (ZOO_MY_ID, ZOO_SERVERS …), folders, user and ports.
+# zkd in place of the official ZooKeeper image: the same variables (ZOO_MY_ID, ZOO_SERVERS …), directories, user and ports.
 #
 #   docker build -t zkd -f configs/container/Dockerfile .
 FROM rust:1.95-bookworm AS build
@@ -15,7 +15,7 @@ RUN groupadd --gid 1000 zookeeper \
  && install -d -o zookeeper -g zookeeper /conf /data /datalog
 COPY --from=build /src/target/release/zkd /usr/local/bin/zkd
 
-# With one variable set, zkd serve goes by all of them; a /conf/zoo.cfg has the last word.
+# If any ZOO_* variable is set, zkd serve configures itself from them. /conf/zoo.cfg takes precedence if it exists.
 ENV ZOO_CONF_DIR=/conf \
     ZOO_DATA_DIR=/data \
     ZOO_DATA_LOG_DIR=/datalog

@@ -1,6 +1,6 @@
 # An ensemble of three: kubectl apply -f configs/kubernetes/zkd.yaml
 # Clients connect to zkd:2181. Build the image from configs/container/Dockerfile, and put its name below.
-# Needs Kubernetes 1.28, for ordinals that begin with 1.
+# Requires Kubernetes 1.28, for ordinals that start at 1.
 # For another size, set replicas and ZOO_SERVERS before the first apply. Resize a running ensemble by
 # ONE server per apply, and wait for `kubectl rollout status` in between: a larger step can elect two
 # leaders and lose writes. From 1 to 2, delete pod zkd-1 by hand, because zkd-2 is not ready before
@@ -15,7 +15,7 @@ spec:
   ports:
     - {name: client, port: 2181}
 ---
-# The names of the servers for one another. They have to be known before a server is ready: without a quorum nobody is.
+# DNS names for server-to-server traffic. They must resolve before the pods are ready, because readiness needs a quorum.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,7 +29,7 @@ spec:
     - {name: quorum, port: 2888}
     - {name: election, port: 3888}
 ---
-# Nobody drains nodes below a quorum.
+# Prevents node drains from breaking the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -49,7 +49,7 @@ spec:
   replicas: 3
   # zkd-1 is server.1
   ordinals: {start: 1}
-  # One after the other would never begin: the first one is not ready before there is a second.
+  # OrderedReady would deadlock, because the first pod is not ready until a second one runs.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: zkd}
@@ -57,7 +57,7 @@ spec:
     metadata:
       labels: {app: zkd}
     spec:
-      # SIGTERM finishes what is in flight; that takes well below a second.
+      # On SIGTERM, zkd finishes the requests in flight, which takes well under a second.
       terminationGracePeriodSeconds: 30
       securityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, runAsNonRoot: true}
       topologySpreadConstraints:
@@ -82,17 +82,17 @@ spec:
                 server.1=zkd-1.zkd-servers:2888:3888;2181
                 server.2=zkd-2.zkd-servers:2888:3888;2181
                 server.3=zkd-3.zkd-servers:2888:3888;2181
-            # A server's own name may be known later than the server begins, so it listens on every address.
+            # The pod's own name may not resolve yet at startup, so listen on all addresses.
             - name: ZOO_CFG_EXTRA
               value: quorumListenOnAllIPs=true
             - {name: ZOO_AUTOPURGE_PURGEINTERVAL, value: "1"}
             - {name: ZOO_4LW_COMMANDS_WHITELIST, value: "srvr,mntr,ruok"}
-          # Only who serves gets clients.
+          # Route clients only to servers that are serving.
           readinessProbe:
             exec: {command: [zkd, status, "2181", --timeout, 2s]}
             periodSeconds: 5
             timeoutSeconds: 3
-          # One that waits for a quorum is well. A restart would only make the others wait longer.
+          # A server that waits for a quorum is healthy. Restarting it would only delay the election.
           livenessProbe:
             tcpSocket: {port: client}
             initialDelaySeconds: 30

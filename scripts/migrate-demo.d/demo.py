@@ -53,10 +53,10 @@ def judge(ensemble, load, before):
     """Nothing is lost, or this raises."""
     with load.held():
         tree = load.verify(ensemble)
-        compare("what was there before", old(tree), before)
+        compare("znodes created before the migration", old(tree), before)
         same("clients that lost their session", load.lost, [])
-        say(f"  each of {len(load.acknowledged)} acknowledged writes is on every server, and {len(tree)} znodes are the same on all,")
-        say("  with data, versions, times and ACLs")
+        say(f"  all {len(load.acknowledged)} acknowledged writes are on every server, and all {len(tree)} znodes are identical,")
+        say("  including data, versions, timestamps and ACLs")
 
 
 def migrate(ensemble):
@@ -67,16 +67,16 @@ def migrate(ensemble):
     try:
         with load.held():
             before = old(load.verify(ensemble))
-        say(f"three servers of Apache ZooKeeper {ensemble[1].version()}; {WRITERS} clients (kazoo) write all the time")
+        say(f"three Apache ZooKeeper {ensemble[1].version()} servers; {WRITERS} kazoo clients write continuously")
         for kind in ("zkd", "apache"):
             say()
-            say(f"{'Apache → zkd' if kind == 'zkd' else 'zkd → Apache'}               away   longest wait of a client")
+            say(f"{'Apache → zkd' if kind == 'zkd' else 'zkd → Apache'}           downtime        longest client wait")
             leader = ensemble.leader()
             for server in [s for s in ensemble.servers if s is not leader] + [leader]:
                 replace(ensemble, load, server, kind)
             judge(ensemble, load, before)
         say()
-        say(f"nothing was lost, no session either; no client ever waited longer than {load.longest_wait() * 1000:.0f} ms")
+        say(f"no writes or sessions were lost; the longest client wait was {load.longest_wait() * 1000:.0f} ms")
     finally:
         load.end()
 

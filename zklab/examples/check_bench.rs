@@ -35,9 +35,10 @@ fn main() {
         .find(|line| line.starts_with("VmHWM"))
         .unwrap_or("VmHWM unknown");
     eprintln!(
-        "{count} operations, {} MB: read {read:.2?}, read and judged {total:.2?}, clean {}, {peak}",
+        "{count} operations, {} MB: read in {read:.2?}, read and checked in {total:.2?}, \
+         {} violations, {peak}",
         bytes >> 20,
-        verdict.is_clean()
+        if verdict.is_clean() { "no" } else { "found" }
     );
 }
 
