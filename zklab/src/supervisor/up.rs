@@ -2,7 +2,8 @@
 //!
 //! The ensemble is ready when every server has reported that it is serving, and a write from a real
 //! session has been acknowledged. The write creates the ephemeral znode `/zklab-ready` on the
-//! leader as soon as it serves. The session is then closed, so nothing remains in the data tree.
+//! leader as soon as it serves. The session is then closed, so nothing remains in the data tree. An
+//! ensemble whose settings or ACLs reject that write is ready too.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -331,21 +332,61 @@ async fn wait(
     .hint("increase --timeout; `zklab doctor` checks this host for problems"))
 }
 
-/// Writes once to the leader from a new session. Returns the zxid and the time of the
-/// acknowledgement.
-async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionError> {
+/// Opens a session on the leader or, if the leader accepts no clients (`leaderServes=no`), on
+/// another node once that serves.
+async fn first_session(ensemble: &Ensemble) -> Result<(NodeId, Session), SessionError> {
     let leader = ensemble
         .serving_leader()
         .map_or(NodeId(1), |(leader, _)| leader);
-    let address = ensemble.net.client(leader);
-    let mut session = Session::open(address, WRITE_TIMEOUT, None, WRITE_TIMEOUT).await?;
-    let zxid = session.create_ephemeral(READY_PATH, b"").await?;
+    let open = |node| {
+        Session::open(
+            ensemble.net.client(node),
+            WRITE_TIMEOUT,
+            None,
+            WRITE_TIMEOUT,
+        )
+    };
+    let error = match open(leader).await {
+        Ok(session) => return Ok((leader, session)),
+        Err(error) => error,
+    };
+    let other = |lab: &Ensemble| {
+        let mut views = lab.views().into_iter();
+        views
+            .find(|(id, view)| *id != leader && view.serving)
+            .map(|(id, _)| id)
+    };
+    let deadline = Instant::now() + WRITE_TIMEOUT;
+    ensemble
+        .wait_until(deadline, |lab| other(lab).is_some())
+        .await;
+    let node = other(ensemble).ok_or(error)?;
+    Ok((node, open(node).await?))
+}
+
+/// Writes once from a new session. Returns the zxid and the time of the acknowledgement.
+async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionError> {
+    let (node, mut session) = first_session(&ensemble).await?;
+    let created = session.create_ephemeral(READY_PATH, b"").await;
+    let is_rejected = matches!(created, Err(SessionError::Refused(_)));
+    let zxid = if is_rejected {
+        // The root's ACL may deny the create, and a local session cannot own ephemerals. A
+        // `setData` of the missing znode fails too, but a quorum commits that failure. A server
+        // that requires authentication closes the connection instead.
+        let _ = session.set(READY_PATH, b"").await;
+        session.session_state().last_zxid
+    } else {
+        created?
+    };
     let acked_us = now_us();
     let kind = LabEventKind::WriteAcked {
         zxid: HexZxid(zxid.0),
     };
-    ensemble.record(acked_us, leader, EventSource::Client, kind);
-    session.close().await?;
+    ensemble.record(acked_us, node, EventSource::Client, kind);
+    let closed = session.close().await;
+    if !is_rejected {
+        closed?;
+    }
     Ok((zxid, acked_us))
 }
 
