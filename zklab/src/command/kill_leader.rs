@@ -1,9 +1,11 @@
 //! `zklab kill-leader`: kills the leader and times the failover.
 
-use super::Context;
 use super::up::millis;
+use super::{Context, call_supervisor};
 use crate::cli::KillLeaderArgs;
+use crate::ensemble::status::{NodeState, Status};
 use crate::error::{Exit, LabError};
+use crate::observe::waterfall::join_names;
 use crate::report::format_ms;
 use crate::report::terminal::election;
 use crate::report::terminal::progress::Progress;
@@ -43,10 +45,30 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabE
         return Ok(Exit::Interrupted);
     };
     election::print_result(out, &report);
+    if report.exit != Exit::Ok {
+        print_unread(context, &report);
+    }
     if let Some(budget) = args.budget {
         print_over_budget(context, &report, budget.as_secs_f64() * 1e3);
     }
     Ok(report.exit)
+}
+
+/// Prints the running nodes on which the acknowledged writes could not be verified.
+fn print_unread(context: &Context, report: &KillReport) {
+    let status = call_supervisor::<Status>(&context.lab, &Request::Status);
+    let nodes = status.iter().flat_map(|status| &status.nodes);
+    let running = nodes.filter(|node| !matches!(node.state, NodeState::Down | NodeState::Paused));
+    let unread: Vec<_> = running
+        .map(|node| node.id)
+        .filter(|id| !report.read_on.contains(id))
+        .collect();
+    if !unread.is_empty() {
+        context.out.line(&format!(
+            "could not read the writes back from {}; `zklab status` shows the active faults",
+            join_names(&unread)
+        ));
+    }
 }
 
 /// Prints by how much the failover budget was exceeded, and whether a host stall makes that
@@ -62,7 +84,7 @@ fn print_over_budget(context: &Context, report: &KillReport, budget_ms: f64) {
         .max_by(|a, b| a.ms.no_writes.total_cmp(&b.ms.no_writes));
     let Some(longest) = longest else { return };
     let why = match report.exit {
-        Exit::Inconclusive => format!(
+        Exit::Inconclusive if longest.verdict == "inconclusive" => format!(
             "; the host stalled for up to {} of that, so the result is inconclusive",
             format_ms(longest.host_stall_max_ms)
         ),

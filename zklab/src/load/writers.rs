@@ -7,20 +7,19 @@
 //! Invariants, on every node and across leader changes: the znode's version lies between the
 //! numbers of acknowledged and attempted writes, and the znode exists as long as the session does.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use zkd::client::SessionState;
 use zkd::ids::Zxid;
 
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
-use crate::event::HexZxid;
+use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
 use crate::probe::session::{Session, SessionError};
 
@@ -113,6 +112,10 @@ struct WriterState {
     node: Option<NodeId>,
     /// The writer must reconnect to its home node.
     must_return_home: bool,
+    /// The writer must stop writing and only keep its session alive.
+    is_idle: bool,
+    /// Number of responses received while idle.
+    heartbeats: u64,
     /// First node to which the connection was lost since the last `spread`.
     lost_node: Option<NodeId>,
     /// Highest write latency since the last `spread`.
@@ -125,6 +128,18 @@ impl WriterState {
         self.stats.sessions_lost += 1;
         (self.acked, self.attempted, self.has_znode) = (0, 0, false);
     }
+}
+
+/// Result of reading the writers' znodes back from the serving nodes.
+#[derive(Debug)]
+pub(crate) struct ReadBack {
+    pub(crate) stats: WriterStats,
+    /// One line per violation.
+    pub(crate) findings: Vec<String>,
+    /// The nodes on which the znodes were verified.
+    pub(crate) read_on: Vec<NodeId>,
+    /// Whether those are all the nodes that serve clients, and at least one.
+    pub(crate) is_complete: bool,
 }
 
 /// The continuous writers of one experiment.
@@ -301,35 +316,60 @@ impl Writers {
 
     /// Stops the writers, verifies every client's znode on every serving node, and closes the
     /// sessions. Returns the counters and one line per violation.
-    pub async fn finish(mut self) -> (WriterStats, Vec<String>) {
-        self.stop.send_replace(true);
-        let lab = Arc::clone(&self.lab);
-        let clients = std::mem::take(&mut self.clients);
-        let tasks = std::mem::take(&mut self.tasks);
-        let mut sessions = Vec::new();
-        for task in tasks {
-            sessions.push(task.await.ok().flatten());
+    pub async fn finish(self) -> (WriterStats, Vec<String>) {
+        let read_back = self.verify_and_stop().await;
+        (read_back.stats, read_back.findings)
+    }
+
+    /// Like [`Self::finish`], but also returns which nodes could be read. The writers keep their
+    /// sessions alive meanwhile, because an expiry would delete their znodes.
+    pub(crate) async fn verify_and_stop(mut self) -> ReadBack {
+        for mut record in self.records() {
+            record.is_idle = true;
         }
-        let mut findings = Vec::new();
-        let serving = lab.views().into_iter().filter(|(_, view)| view.serving);
-        for (node, _) in serving {
-            match verify(&clients, lab.net.client(node)).await {
-                Ok(found) => findings.extend(found.into_iter().map(|f| format!("{node}: {f}"))),
-                Err(error) => {
-                    tracing::warn!(%node, %error, "failed to read the writers' znodes for verification")
+        let mut reads = JoinSet::new();
+        for node in client_facing_nodes(&self.lab) {
+            let (lab, clients) = (Arc::clone(&self.lab), self.clients.clone());
+            reads.spawn(async move { (node, verify(&clients, &lab, node).await) });
+        }
+        let mut results = reads.join_all().await;
+        results.sort_by_key(|(node, _)| *node);
+        let (mut findings, mut read_on) = (Vec::new(), Vec::new());
+        for (node, result) in &results {
+            match result {
+                Ok(found) => {
+                    findings.extend(found.iter().map(|text| format!("{node}: {text}")));
+                    read_on.push(*node);
                 }
+                Err(error) => tracing::warn!(%node, %error, "failed to verify the writers' znodes"),
             }
         }
-        for session in sessions.into_iter().flatten() {
-            // If the close fails, the znode is deleted when the session expires.
-            let _ = session.close().await;
+        self.stop.send_replace(true);
+        let mut closes = JoinSet::new();
+        for task in std::mem::take(&mut self.tasks) {
+            closes.spawn(async move { task.await.ok()??.close().await.ok() });
         }
-        let mut sum = WriterStats::default();
-        for (_, record) in &clients {
-            sum.add(&lock(record).stats);
+        // If a close fails, the znode is deleted when the session expires.
+        closes.join_all().await;
+        ReadBack {
+            stats: self.stats(),
+            is_complete: !read_on.is_empty() && read_on.len() == results.len(),
+            findings,
+            read_on,
         }
-        (sum, findings)
     }
+}
+
+/// Returns the nodes that should accept a session.
+fn client_facing_nodes(lab: &Ensemble) -> Vec<NodeId> {
+    let mut settings = lab.spec.settings.config.iter();
+    let leader_serves = !settings.any(|(key, value)| key == "leaderServes" && value == "no");
+    let serving = lab.views().into_iter().filter(|(_, view)| {
+        view.serving
+            && !view.process.is_some_and(|process| process.is_stopped())
+            && (leader_serves || view.state != Some(Role::Leader))
+    });
+    serving.map(|(id, _)| id).collect()
 }
 
 impl Drop for Writers {
@@ -345,44 +385,72 @@ fn lock(record: &Mutex<WriterState>) -> std::sync::MutexGuard<'_, WriterState> {
         .expect("the writer state lock is not poisoned")
 }
 
-/// Checks the clients' znodes on one node against the acknowledged and attempted writes.
+/// Checks the clients' znodes on one node against the acknowledged and attempted writes. Fails if
+/// the node cannot be read, or no znode is left because the clients' sessions have expired.
 async fn verify(
     clients: &[(String, Arc<Mutex<WriterState>>)],
-    address: SocketAddr,
+    lab: &Ensemble,
+    node: NodeId,
 ) -> Result<Vec<String>, SessionError> {
+    let address = lab.net.client(node);
     let mut session = Session::open(address, SESSION_TIMEOUT, None, RESPONSE_TIMEOUT).await?;
+    // Only writes that were acknowledged before the `sync` request must be visible.
+    let before = clients.iter().map(|(_, record)| {
+        let record = lock(record);
+        (record.acked, record.stats.sessions_lost)
+    });
+    let before: Vec<(i32, u64)> = before.collect();
     session.sync("/").await?;
-    let mut findings = Vec::new();
-    for (path, record) in clients {
-        let (acked, attempted) = {
-            let record = lock(record);
-            (record.acked, record.attempted)
-        };
-        if attempted == 0 {
+    let (mut findings, mut compared) = (Vec::new(), 0);
+    for ((path, record), (acked, sessions_lost)) in clients.iter().zip(before) {
+        if acked == 0 {
             continue;
         }
-        match session.get(path).await {
-            Ok(found) => {
-                let version = found.stat.version;
-                if version < acked {
-                    findings.push(format!(
-                        "{path} has version {version}, but {acked} writes were acknowledged"
-                    ));
-                } else if version > attempted {
-                    findings.push(format!(
-                        "{path} has version {version}, but only {attempted} writes were tried"
-                    ));
-                }
-            }
-            Err(SessionError::Refused(code)) => findings.push(format!(
-                "{path} is missing (error {code}) although its session is alive"
+        let found = session.get(path).await;
+        let (attempted, now_lost) = {
+            let record = lock(record);
+            (record.attempted, record.stats.sessions_lost)
+        };
+        match found.map(|found| found.stat.version) {
+            _ if now_lost != sessions_lost => continue,
+            Ok(version) if version < acked => findings.push(format!(
+                "{path} has version {version}, but {acked} writes were acknowledged"
             )),
+            Ok(version) if version > attempted => findings.push(format!(
+                "{path} has version {version}, but only {attempted} writes were tried"
+            )),
+            Ok(_) => {}
+            Err(SessionError::Refused(code)) => {
+                if !is_session_alive(record, sessions_lost).await {
+                    continue;
+                }
+                findings.push(format!(
+                    "{path} is missing (error {code}) although its session is alive"
+                ));
+            }
             Err(error) => return Err(error),
         }
+        compared += 1;
     }
     // The session has no ephemerals, so it can simply expire if the close fails.
     let _ = session.close().await;
+    if compared == 0 {
+        return Err(SessionError::Expired);
+    }
     Ok(findings)
+}
+
+/// Returns true if an idle writer gets a response to a request that it sends from now on, in the
+/// session that it had after `sessions_lost` expiries.
+async fn is_session_alive(record: &Mutex<WriterState>, sessions_lost: u64) -> bool {
+    // The next response may belong to a request that is already in flight.
+    let enough = lock(record).heartbeats + 2;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT * 2;
+    while lock(record).heartbeats < enough && Instant::now() < deadline {
+        tokio::time::sleep(WRITE_INTERVAL).await;
+    }
+    let record = lock(record);
+    record.heartbeats >= enough && record.stats.sessions_lost == sessions_lost
 }
 
 /// One continuous writer.
@@ -441,6 +509,14 @@ impl Writer {
             lock(&self.record).has_znode = true;
         }
         while !*self.stop.borrow() {
+            if lock(&self.record).is_idle {
+                if let Err(error) = session.sync("/").await {
+                    return Some(error);
+                }
+                lock(&self.record).heartbeats += 1;
+                tokio::time::sleep(WRITE_INTERVAL).await;
+                continue;
+            }
             let value = {
                 let mut record = lock(&self.record);
                 if std::mem::take(&mut record.must_return_home)

@@ -15,7 +15,7 @@ use crate::error::{Exit, LabError};
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::process;
 use crate::id::NodeId;
-use crate::load::writers::Writers;
+use crate::load::writers::{ReadBack, Writers};
 use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
 
 /// Maximum time to wait for the clients' first acknowledged write, before any kill.
@@ -61,15 +61,9 @@ pub async fn run(
         progress.send(ProgressMessage::Reelection(Box::new(reelection.clone())));
         kills.push(reelection);
     }
-    let read_on = ensemble
-        .views()
-        .into_iter()
-        .filter(|(_, view)| view.serving)
-        .map(|(id, _)| id)
-        .collect();
-    let (tally, findings) = clients.finish().await;
+    let read_back = clients.verify_and_stop().await;
     let died = unexpected_exits(ensemble, seq);
-    let exit = exit_status(&kills, &findings, &died);
+    let exit = exit_status(&kills, &read_back, &died);
     let verdict = match exit {
         Exit::Ok => "pass",
         Exit::Bug => "bug",
@@ -82,9 +76,9 @@ pub async fn run(
         cmd: "kill-leader".to_owned(),
         lab: ensemble.spec.name.clone(),
         kills,
-        clients: tally,
-        read_on,
-        findings,
+        clients: read_back.stats,
+        read_on: read_back.read_on,
+        findings: read_back.findings,
         died,
         verdict: verdict.to_owned(),
         exit,
@@ -92,15 +86,15 @@ pub async fn run(
 }
 
 /// Returns the exit status of the most severe result, in the documented order of precedence.
-fn exit_status(kills: &[Reelection], findings: &[String], died: &[NodeId]) -> Exit {
+fn exit_status(kills: &[Reelection], read_back: &ReadBack, died: &[NodeId]) -> Exit {
     let verdict_is = |word: &str| kills.iter().any(|kill| kill.verdict == word);
-    if !findings.is_empty() {
+    if !read_back.findings.is_empty() {
         Exit::Bug
     } else if !died.is_empty() {
         Exit::NodeDied
     } else if verdict_is("over budget") {
         Exit::Missed
-    } else if verdict_is("inconclusive") {
+    } else if verdict_is("inconclusive") || !read_back.is_complete {
         Exit::Inconclusive
     } else {
         Exit::Ok

@@ -204,7 +204,7 @@ pub fn print_result(out: &Printer, report: &KillReport) {
     if report.kills.len() > 1 {
         summary(out, report);
     }
-    if report.findings.is_empty() {
+    if report.findings.is_empty() && !report.read_on.is_empty() {
         let text = format!(
             "every acknowledged write is there: {} acked, {} unknown, read on {}",
             report.clients.acked,
