@@ -407,3 +407,83 @@ step = [ { at = "100ms", do = "restart n1" } ]
     let schedule = std::fs::read_to_string(lab.dir().join("out/last/schedule.ndjson")).unwrap();
     assert!(schedule.contains("\"ok\":true"), "{schedule}{output}");
 }
+
+/// Runs a scenario of three nodes on the loopback network. `lab` holds more keys of that table.
+fn run_case(fixture: &ScenarioFixture, lab: &str, lines: &str) -> (i32, String) {
+    let text = format!("name = \"x\"\nlab = {{ nodes = 3, net = \"loopback\"{lab} }}\n{lines}\n");
+    fixture.file("it's a case.toml", &text);
+    fixture.run(&["run", "it's a case.toml", "--seed", "1"])
+}
+
+#[test]
+fn step_without_an_effect_is_inconclusive() {
+    let lab = ScenarioFixture::new();
+    let (code, text) = run_case(
+        &lab,
+        "",
+        r#"step = [{ do = "kill n1" }, { do = "kill n1" }]"#,
+    );
+    assert!(
+        code == 4 && text.contains("step s2 (kill n1) had no effect"),
+        "exit {code}\n{text}"
+    );
+    let record = std::fs::read(lab.dir().join("runs/last/run.json")).unwrap();
+    let record: Value = serde_json::from_slice(&record).unwrap();
+    assert_eq!(record["faults"], 1);
+    assert_eq!(
+        record["repro"],
+        r"zklab run 'it'\''s a case.toml' --seed 000001"
+    );
+}
+
+#[test]
+fn crashed_application_fails_the_case_and_its_output_is_kept() {
+    let lab = ScenarioFixture::new();
+    let (code, text) = run_case(&lab, r#", apps = { web = "echo oops; exit 9" }"#, "");
+    assert!(
+        code == 7 && text.contains("application web exit code 9"),
+        "exit {code}\n{text}"
+    );
+    let log = std::fs::read_to_string(lab.dir().join("runs/last/apps/web.log")).unwrap();
+    assert!(log.contains("oops"), "{log}");
+}
+
+#[test]
+fn run_on_an_existing_lab_leaves_earlier_faults_alone() {
+    let lab = ScenarioFixture::new();
+    lab.fixture.expect(0, "up -n 5 --net loopback");
+    lab.fixture.expect(0, "kill n1");
+    let steps = r#"[{ do = "kill n2" }, { do = "heal" }, { do = "start all" }]"#;
+    lab.file("heal.toml", &format!("name = \"x\"\nstep = {steps}\n"));
+    assert_not_failed(&lab.run(&["-L", "default", "run", "heal.toml"]));
+    let status: Value = serde_json::from_slice(&lab.zklab(&["status", "--json"]).stdout).unwrap();
+    let state = |index: usize| status["nodes"][index]["state"].as_str().unwrap();
+    assert_eq!((state(0), state(1)), ("down", "serving"));
+}
+
+#[test]
+fn lab_starts_although_the_leader_rejects_the_first_write() {
+    let lab = ScenarioFixture::new();
+    lab.fixture.expect(
+        0,
+        "up -n 3 --set leaderServes=no --set localSessionsEnabled=true",
+    );
+}
+
+#[test]
+fn cases_are_planned_only_when_they_start() {
+    let lab = ScenarioFixture::new();
+    let (code, text) = lab.run(&[
+        "run",
+        "clean",
+        "--count",
+        "1000000000000",
+        "--for-at-most",
+        "1ms",
+    ]);
+    assert!(
+        code == 4 && text.contains("1000000000000 not started"),
+        "{text}"
+    );
+    assert_eq!(lab.run(&["run", "clean", "--count", "0"]).0, 2);
+}

@@ -122,8 +122,11 @@ pub(crate) fn read(events: &[RecordedEvent]) -> Vec<Election> {
         {
             elections.extend(open.take().and_then(|open| close(&open.events)));
         }
-        let begins = matches!(event.kind.as_str(), "election.started" | "election.vote")
-            || (event.kind == "wire.message" && is_vote(&event.text("msg")));
+        // A polled server may be seen as the new leader without ever being seen in LOOKING.
+        let begins = matches!(
+            event.kind.as_str(),
+            "election.started" | "election.vote" | "leader.elected"
+        ) || (event.kind == "wire.message" && is_vote(&event.text("msg")));
         if open.is_none() && !begins {
             continue;
         }
@@ -156,7 +159,13 @@ impl PendingElection<'_> {
         let late = self
             .elected_us
             .is_some_and(|elected| now_us > elected + SETTLE_US);
-        settled || late || now_us > last_us + SILENCE_US
+        // Polled servers report nothing between the start and the end of an election.
+        let is_polled = !self.unsettled.is_empty()
+            && !self
+                .events
+                .iter()
+                .any(|event| matches!(event.src.as_str(), "zkd" | "wire"));
+        settled || late || (!is_polled && now_us > last_us + SILENCE_US)
     }
 }
 

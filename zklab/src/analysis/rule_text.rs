@@ -3,6 +3,17 @@
 use crate::scenario::ExpectationResult;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 
+/// Capitalizes the first letter, unless the text starts with a name such as `n3`.
+pub(crate) fn capitalize(text: &str) -> String {
+    let mut rest = text.chars();
+    match rest.next() {
+        Some(first) if !rest.clone().next().is_some_and(|c| c.is_ascii_digit()) => {
+            first.to_uppercase().chain(rest).collect()
+        }
+        _ => text.to_owned(),
+    }
+}
+
 /// Description of a rule: the guarantee, and what its violation means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RuleText {

@@ -12,6 +12,7 @@ use super::{Context, delete_all};
 use crate::cli::{CliArgs, ClientCli, ClientCommand};
 use crate::ensemble::select;
 use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::scenario::shell_path;
 use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Timeout for opening the session, and separately for the command.
@@ -202,13 +203,15 @@ fn print_result(context: &Context, cmd: &str, path: &str, stat: Option<&Stat>, t
 
 fn request_error(path: &str, error: &Error) -> LabError {
     let missed = |text: &str| LabError::new(Exit::Missed, format!("{path} {text}"));
+    let quoted = shell_path(path);
     match error {
         Error::NoNode => missed("does not exist"),
         Error::NodeExists => missed("already exists"),
-        Error::BadVersion => missed("has a different version")
-            .hint(format!("`zklab cli stat {path}` shows the current version")),
+        Error::BadVersion => missed("has a different version").hint(format!(
+            "`zklab cli stat {quoted}` shows the current version"
+        )),
         Error::NotEmpty => {
-            missed("has children").hint(format!("`zklab cli delete -r {path}` deletes them too"))
+            missed("has children").hint(format!("`zklab cli delete -r {quoted}` deletes them too"))
         }
         Error::NoAuth => missed("is protected by an ACL that denies this operation"),
         Error::BadArguments(_) => LabError::usage(format!("{path}: {error}")),
@@ -225,7 +228,8 @@ fn create_error(path: &str, error: &Error) -> LabError {
             format!("{path} cannot be created: {parent} does not exist"),
         )
         .hint(format!(
-            "create the parent first: zklab cli create {parent}"
+            "create the parent first: zklab cli create {}",
+            shell_path(parent)
         )),
         Error::NoChildrenForEphemerals => LabError::new(
             Exit::Missed,

@@ -1,15 +1,27 @@
 //! Queue of cases to run, which skips those that would exceed the time budget.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::Peekable;
 
+use crate::error::LabError;
 use crate::scenario::plan::Anchor;
 use crate::scenario::{Case, Plan};
 
+/// A case that is about to start.
+pub(super) struct QueuedCase {
+    pub(super) case: Case,
+    /// Why this host cannot run the case, if it cannot.
+    pub(super) unsupported: Option<LabError>,
+}
+
+/// Cases of one scenario, which are planned only when they are needed.
+pub(super) type CaseStream = Box<dyn Iterator<Item = Result<QueuedCase, LabError>> + Send>;
+
 /// Queue of the cases that have not started yet.
-#[derive(Debug)]
 pub(super) struct CaseQueue {
-    /// Pending cases, each with its index in the original list.
-    waiting: VecDeque<(usize, Case)>,
+    streams: VecDeque<Peekable<CaseStream>>,
+    /// Number of cases in all streams.
+    remaining: u64,
     /// Deadline on the monotonic clock. A case that is estimated to end later is not started.
     deadline_us: Option<u64>,
     /// Longest duration so far of each scenario, by file name.
@@ -19,23 +31,57 @@ pub(super) struct CaseQueue {
 }
 
 impl CaseQueue {
-    pub(super) fn new(cases: &[Case], until_us: Option<u64>) -> Self {
+    /// Creates a queue of streams that yield `count` cases in total.
+    pub(super) fn new(streams: Vec<CaseStream>, count: u64, deadline_us: Option<u64>) -> Self {
         Self {
-            waiting: cases.iter().cloned().enumerate().collect(),
-            deadline_us: until_us,
+            streams: streams.into_iter().map(Iterator::peekable).collect(),
+            remaining: count,
+            deadline_us,
             took_us: BTreeMap::new(),
             overhead_us: 0,
         }
     }
 
-    /// Removes and returns the first case that is estimated to finish before the deadline.
-    pub(super) fn next(&mut self, now_us: u64) -> Option<(usize, Case)> {
-        let fits = |(_, case): &(usize, Case)| {
-            let until = self.deadline_us;
-            until.is_none_or(|until| now_us + self.estimate_us(&case.plan) <= until)
+    /// Creates a queue of cases that have already been planned.
+    pub(super) fn of(cases: &[Case], deadline_us: Option<u64>) -> Self {
+        let stream = |case: &Case| -> CaseStream {
+            Box::new(std::iter::once(Ok(QueuedCase {
+                case: case.clone(),
+                unsupported: None,
+            })))
         };
-        let at = self.waiting.iter().position(fits)?;
-        self.waiting.remove(at)
+        Self::new(
+            cases.iter().map(stream).collect(),
+            cases.len() as u64,
+            deadline_us,
+        )
+    }
+
+    /// Removes and returns the next case of the first stream in which that case is estimated to
+    /// finish before the deadline.
+    pub(super) fn next(&mut self, now_us: u64) -> Option<Result<QueuedCase, LabError>> {
+        let fits = |queued: &QueuedCase| {
+            let plan = &queued.case.plan;
+            let estimate_us = match self.took_us.get(&plan.file) {
+                _ if queued.unsupported.is_some() => 0,
+                Some(took) => *took,
+                None => planned_us(plan) + self.overhead_us,
+            };
+            self.deadline_us
+                .is_none_or(|until| now_us + estimate_us <= until)
+        };
+        let mut at = 0;
+        loop {
+            let stream = self.streams.get_mut(at)?;
+            match stream.peek() {
+                None => drop(self.streams.remove(at)),
+                Some(Ok(queued)) if !fits(queued) => at += 1,
+                Some(_) => {
+                    self.remaining = self.remaining.saturating_sub(1);
+                    return stream.next();
+                }
+            }
+        }
     }
 
     /// Records the duration of a finished case, to improve later estimates.
@@ -47,15 +93,8 @@ impl CaseQueue {
     }
 
     /// Returns the number of pending cases.
-    pub(super) fn remaining(&self) -> usize {
-        self.waiting.len()
-    }
-
-    fn estimate_us(&self, plan: &Plan) -> u64 {
-        match self.took_us.get(&plan.file) {
-            Some(took) => *took,
-            None => planned_us(plan) + self.overhead_us,
-        }
+    pub(super) fn remaining(&self) -> u64 {
+        self.remaining
     }
 }
 
@@ -116,18 +155,16 @@ mod tests {
             case("short", short),
         ];
         assert_eq!(planned_us(&cases[1].plan), 5_000_000);
-        let mut queue = CaseQueue::new(&cases, Some(7_000_000));
-        let (index, first) = queue.next(0).unwrap();
-        assert_eq!(index, 0);
-        queue.record_duration(&first.plan, 2_500_000);
+        let next =
+            |queue: &mut CaseQueue, now_us| Some(queue.next(now_us)?.unwrap().case.plan.file);
+        let mut queue = CaseQueue::of(&cases, Some(7_000_000));
+        assert_eq!(next(&mut queue, 0).unwrap(), "short");
+        queue.record_duration(&cases[0].plan, 2_500_000);
         // The long case is estimated at 5 s plus the first case's 1.5 s of overhead; the short one
         // at 2.5 s.
-        assert_eq!(queue.next(2_500_000).unwrap().0, 2);
-        assert!(queue.next(5_000_000).is_none());
+        assert_eq!(next(&mut queue, 2_500_000).unwrap(), "short");
+        assert_eq!(next(&mut queue, 5_000_000), None);
         assert_eq!(queue.remaining(), 1);
-        assert_eq!(
-            CaseQueue::new(&cases, None).next(u64::MAX / 2).unwrap().0,
-            0
-        );
+        assert!(next(&mut CaseQueue::of(&cases, None), u64::MAX / 2).is_some());
     }
 }

@@ -1,5 +1,8 @@
 //! `zklab run`: runs scenarios, each case in its own lab, and reports the results.
 
+mod cases;
+
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,11 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use zkd::prng::Prng;
-
-use super::queue::CaseQueue;
+use self::cases::ScenarioCases;
+use super::queue::{CaseQueue, QueuedCase};
 use super::{Context, interrupt, target_lab};
-use crate::cli::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};
+use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::net::NetKind;
@@ -22,8 +24,7 @@ use crate::report::terminal::progress::Progress;
 use crate::scenario::artifacts::record::Summary;
 use crate::scenario::spec::discover;
 use crate::scenario::{
-    Case, ExistingLab, HostMonitor, Plan, RunDir, RunRecord, Scenario, ServerSelection, Verdict,
-    utc_timestamp,
+    Case, HostMonitor, Plan, RunDir, RunRecord, ServerSelection, Verdict, utc_timestamp,
 };
 use crate::supervisor::client::best_network;
 use crate::supervisor::protocol::HexSeed;
@@ -44,12 +45,6 @@ pub(super) struct RunOptions {
     pub(super) deadline_us: Option<u64>,
 }
 
-/// A case that this host cannot run, with the reason.
-struct UnsupportedCase {
-    record: RunRecord,
-    why: LabError,
-}
-
 pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
     let new_lab_options = [
         ("--server", !args.server.is_empty()),
@@ -67,47 +62,68 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
         Some(existing) => vec![existing.servers()],
         None => servers(&args.server)?,
     };
-    let plans = plans(&scenarios, args)?;
+    let generators = ScenarioCases::all(&scenarios, &servers, on.as_ref(), args)?;
     if args.dry_run {
-        for plan in &plans {
-            report::plan(&context.out, plan);
+        for plan in generators.iter().flat_map(ScenarioCases::plans) {
+            report::plan(&context.out, &plan?);
         }
         return Ok(Exit::Ok);
     }
-    let (mut cases, skipped) = build_cases(&plans, &servers, on.as_ref(), args)?;
-    let is_single = cases.len() + skipped.len() == 1;
-    let options = run_options(context, args, is_single || servers.len() > 1);
-    let mut entries: Vec<page::CaseEntry> = skipped
+    run_generated(context, args, generators, servers.len() > 1)
+}
+
+/// Runs the cases and writes their reports. With `compares`, each plan runs on several servers.
+fn run_generated(
+    context: &Context,
+    args: &RunArgs,
+    generators: Vec<ScenarioCases>,
+    compares: bool,
+) -> Result<Exit, LabError> {
+    let count = generators
         .iter()
-        .map(|one| unsupported_entry(one, &options))
-        .collect();
-    if cases.is_empty() {
-        return fail_all_unsupported(&skipped, args, &entries);
+        .map(ScenarioCases::count)
+        .fold(0, u64::saturating_add);
+    let is_single = count == 1;
+    let options = run_options(context, args, is_single || compares);
+    let validated = generators.iter().map(ScenarioCases::validate);
+    let validated = validated.collect::<Result<Vec<_>, _>>()?;
+    if validated.iter().all(Option::is_some) {
+        let unsupported: Vec<_> = validated.into_iter().flatten().flatten().collect();
+        return fail_all_unsupported(&unsupported, args, &options);
     }
-    let home = assign_run_dirs(&mut cases, &args.runs, is_single, servers.len() > 1)?;
+    let home = create_home(&args.runs, is_single.then(|| generators[0].first_seed))?;
     if let Some(dir) = &options.html {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
-    print_unsupported(context, &skipped);
-    let mut summary = run_cases_with(context, &cases, &options, |case| {
-        entries.extend(report_entry(case, &options));
+    let streams = generators
+        .into_iter()
+        .map(|one| one.into_stream(&home, is_single));
+    let queue = CaseQueue::new(streams.collect(), count, options.deadline_us);
+    let (mut entries, mut comparable) = (Vec::new(), ComparableRuns::new());
+    let summary = run_queue(context, queue, &options, |queued| {
+        let (plan, folder) = (&queued.case.plan, &queued.case.folder);
+        entries.extend(report_entry(queued, &options));
+        if compares {
+            let key = (plan.stem.clone(), plan.seed.0, plan.file.clone());
+            let mut words = args.server.iter();
+            let position = words.position(|word| *word == queued.case.servers.word);
+            comparable
+                .entry(key)
+                .or_default()
+                .push((position, folder.clone()));
+        }
     })?;
-    count_unsupported(&mut summary, skipped, &options);
     if let Some(name) = &args.junit {
         page::write(name, &page::junit(&entries))?;
     }
     let pages = options.html.as_ref().unwrap_or(&home);
-    let compared = if servers.len() > 1 {
-        write_comparisons(context, &cases, pages)?
-    } else {
-        Vec::new()
-    };
+    let compared = write_comparisons(context, comparable, pages)?;
     if !is_single {
         RunDir::create(&home)?.write_json("summary.json", &summary)?;
     }
     if !is_single || options.html.is_some() {
         let index = page::RunIndex {
-            planned: entries.len().max(plans.len() * servers.len()),
+            planned: usize::try_from(count).unwrap_or(usize::MAX),
             cases: entries,
             compared,
             interrupted: summary.interrupted,
@@ -164,103 +180,44 @@ fn servers(names: &[String]) -> Result<Vec<ServerSelection>, LabError> {
         .collect()
 }
 
-/// Builds a case for every plan and server, or for the existing lab, and splits off those that this
-/// host cannot run. A scenario that contradicts itself is a usage error.
-fn build_cases(
-    plans: &[Plan],
-    servers: &[ServerSelection],
-    on: Option<&ExistingLab>,
-    args: &RunArgs,
-) -> Result<(Vec<Case>, Vec<UnsupportedCase>), LabError> {
-    let (mut cases, mut unsupported) = (Vec::new(), Vec::new());
-    let stall_limit_us = u64::try_from(args.stall_limit.as_micros()).unwrap_or(u64::MAX);
-    for plan in plans {
-        if let Some(existing) = on {
-            cases.push(existing.case(plan.clone(), stall_limit_us)?);
-            continue;
-        }
-        let net = check_support(args.net, plan);
-        for servers in servers {
-            let case = Case {
-                plan: plan.clone(),
-                servers: servers.clone(),
-                net: *net.as_ref().unwrap_or(&NetKind::Loopback),
-                folder: PathBuf::new(),
-                stall_limit_us,
-                on: None,
-                subject: None,
-            };
-            match &net {
-                Ok(_) => cases.push(case),
-                Err(why) if why.exit == Exit::Usage && args.net != NetKind::Loopback => {
-                    return Err(nothing_was_started(&plan.file, why));
-                }
-                Err(why) => unsupported.push(UnsupportedCase {
-                    record: case.skipped_record(&why.cause),
-                    why: why.clone(),
-                }),
-            }
-        }
-    }
-    Ok((cases, unsupported))
-}
-
-/// Prints each unsupported case, followed by one hint.
-fn print_unsupported(context: &Context, unsupported: &[UnsupportedCase]) {
-    for one in unsupported {
-        report::case(&context.out, &one.record);
-    }
-    if let Some(hint) = unsupported.first().and_then(|one| one.why.hint.as_ref()) {
-        context.out.line(&format!("       {hint}"));
-    }
-}
-
-fn count_unsupported(
-    summary: &mut Summary,
-    unsupported: Vec<UnsupportedCase>,
-    options: &RunOptions,
-) {
-    for one in unsupported {
-        match options.inconclusive_as {
-            Some(InconclusiveAs::Fail) => summary.failed += 1,
-            // A case that did not run never counts as passed.
-            _ => summary.skipped += 1,
-        }
-        summary.cases.push(one.record);
-    }
-}
-
-/// Builds the report entry of a case that could not run.
-fn unsupported_entry(one: &UnsupportedCase, options: &RunOptions) -> page::CaseEntry {
-    let record = serde_json::to_value(&one.record).unwrap_or_default();
-    page::CaseEntry {
-        run: page::RunJson::from_json(&record),
-        report: None,
-        cause: None,
-        doubt: match options.inconclusive_as {
-            Some(InconclusiveAs::Fail) => page::InconclusiveMapping::Failed,
-            _ => page::InconclusiveMapping::Skipped,
-        },
-    }
-}
-
 /// Fails because no case can run. Still writes the JUnit report if the cause is the host.
 fn fail_all_unsupported(
-    unsupported: &[UnsupportedCase],
+    unsupported: &[QueuedCase],
     args: &RunArgs,
-    entries: &[page::CaseEntry],
+    options: &RunOptions,
 ) -> Result<Exit, LabError> {
-    let Some(UnsupportedCase { record, why }) = unsupported.first() else {
-        return Ok(Exit::Ok);
+    let Some(QueuedCase {
+        case,
+        unsupported: Some(why),
+    }) = unsupported.first()
+    else {
+        return Err(LabError::usage("there is no case to run"));
     };
     if let Some(name) = args.junit.as_ref().filter(|_| why.exit != Exit::Usage) {
-        page::write(name, &page::junit(entries))?;
+        let entries = unsupported
+            .iter()
+            .filter_map(|one| report_entry(one, options));
+        page::write(name, &page::junit(&entries.collect::<Vec<_>>()))?;
     }
-    Err(nothing_was_started(&record.file, why))
+    Err(nothing_was_started(&case.plan.file, why))
 }
 
-/// Builds the entry of a case for the JUnit report and the index, if its run directory exists.
-fn report_entry(case: &Case, options: &RunOptions) -> Option<page::CaseEntry> {
+/// Builds the entry of a case for the JUnit report and the index. Returns `None` if the case ran
+/// but has no run directory.
+fn report_entry(queued: &QueuedCase, options: &RunOptions) -> Option<page::CaseEntry> {
+    let case = &queued.case;
+    if let Some(why) = &queued.unsupported {
+        let record = serde_json::to_value(case.skipped_record(&why.cause)).unwrap_or_default();
+        return Some(page::CaseEntry {
+            run: page::RunJson::from_json(&record),
+            report: None,
+            cause: None,
+            doubt: match options.inconclusive_as {
+                Some(InconclusiveAs::Fail) => page::InconclusiveMapping::Failed,
+                _ => page::InconclusiveMapping::Skipped,
+            },
+        });
+    }
     let run = page::read_run(&case.folder).ok()?;
     let has_passed = run.outcome == page::RunOutcome::Pass;
     let report = match &options.html {
@@ -284,23 +241,6 @@ fn report_entry(case: &Case, options: &RunOptions) -> Option<page::CaseEntry> {
 fn page_name(folder: &Path) -> String {
     let case = folder.file_name().unwrap_or_default();
     format!("{}.html", case.to_string_lossy())
-}
-
-/// Builds the plan for every scenario and seed.
-fn plans(scenarios: &[Scenario], args: &RunArgs) -> Result<Vec<Plan>, LabError> {
-    let first = match args.seed {
-        FirstSeed::Given(seed) => seed.0,
-        FirstSeed::Random => Prng::new(now_us()).below(1 << 24),
-    };
-    let mut plans = Vec::new();
-    for scenario in scenarios {
-        let count = args.count.or(scenario.seeds).unwrap_or(1);
-        for number in 0..count {
-            let plan = Plan::from_scenario(scenario, HexSeed(first.wrapping_add(number)))?;
-            plans.push(plan);
-        }
-    }
-    Ok(plans)
 }
 
 /// The best network type that this host supports, detected once.
@@ -359,32 +299,28 @@ pub(super) fn assign_run_dirs(
     is_single: bool,
     with_server: bool,
 ) -> Result<PathBuf, LabError> {
-    let time = utc_timestamp()
-        .replace(':', "-")
-        .trim_end_matches('Z')
-        .to_owned();
-    let name = match cases {
-        [one] if is_single => format!("{time}_{}", one.plan.seed),
-        _ => time,
-    };
-    let home = unused_path(runs, &name);
-    let mut taken: Vec<PathBuf> = Vec::new();
+    let seed = cases
+        .first()
+        .filter(|_| is_single)
+        .map(|case| case.plan.seed);
+    let home = create_home(runs, seed)?;
     for case in cases {
-        let server = if with_server {
-            format!("-{}", case.servers.word.replace('/', "_"))
-        } else {
-            String::new()
+        let (plan, server) = (&case.plan, case.servers.word.replace('/', "_"));
+        case.folder = match (is_single, with_server) {
+            (true, _) => home.clone(),
+            (false, true) => home.join(format!("{}-{}-{server}", plan.stem, plan.seed)),
+            (false, false) => home.join(format!("{}-{}", plan.stem, plan.seed)),
         };
-        let inside = home.join(format!("{}-{}{server}", case.plan.stem, case.plan.seed));
-        // Scenario files in different directories may have the same name.
-        let alike = taken.iter().filter(|other| **other == inside).count();
-        taken.push(inside.clone());
-        let inside = match alike {
-            0 => inside,
-            more => inside.with_added_extension(format!("{}", more + 1)),
-        };
-        case.folder = if is_single { home.clone() } else { inside };
     }
+    Ok(home)
+}
+
+/// Creates the directory of this invocation, named after the time and the seed of a single case.
+fn create_home(runs: &Path, seed: Option<HexSeed>) -> Result<PathBuf, LabError> {
+    let time = utc_timestamp().replace(':', "-");
+    let time = time.trim_end_matches('Z');
+    let name = seed.map_or_else(|| time.to_owned(), |seed| format!("{time}_{seed}"));
+    let home = unused_path(runs, &name);
     std::fs::create_dir_all(&home).doing(|| format!("cannot create {}", home.display()))?;
     Ok(home)
 }
@@ -410,31 +346,32 @@ pub(super) fn link_last(runs: &Path, home: &Path) {
     }
 }
 
+/// The run directories of each plan, with the position of their server on the command line. The key
+/// is the scenario's stem, the seed and the scenario's file.
+type ComparableRuns = BTreeMap<(String, u64, String), Vec<(Option<usize>, PathBuf)>>;
+
 /// Compares the runs of each plan on different servers. Writes the reports to `dir` and returns
 /// their titles and paths.
 fn write_comparisons(
     context: &Context,
-    cases: &[Case],
+    plans: ComparableRuns,
     dir: &Path,
 ) -> Result<Vec<(String, PathBuf)>, LabError> {
     let mut pages = Vec::new();
-    let mut compared: Vec<&Plan> = Vec::new();
-    for case in cases {
-        if compared.contains(&&case.plan) {
-            continue;
-        }
-        compared.push(&case.plan);
-        let alike = cases.iter().filter(|other| other.plan == case.plan);
-        let folders: Vec<page::RunData> = alike
-            .filter_map(|case| page::RunData::read(&case.folder).ok())
-            .collect();
+    for ((stem, seed, _), mut runs) in plans {
+        runs.sort();
+        let folders = runs
+            .iter()
+            .filter_map(|(_, folder)| page::RunData::read(folder).ok());
+        let folders: Vec<page::RunData> = folders.collect();
         if folders.len() < 2 {
             continue;
         }
-        let name = dir.join(format!("{}-{}.html", case.plan.stem, case.plan.seed));
+        let seed = HexSeed(seed);
+        let name = dir.join(format!("{stem}-{seed}.html"));
         page::write(&name, &page::compare(&folders))?;
         report::comparison(&context.out, &folders, &name);
-        pages.push((format!("{}/{}", case.plan.stem, case.plan.seed), name));
+        pages.push((format!("{stem}/{seed}"), name));
     }
     Ok(pages)
 }
@@ -460,60 +397,65 @@ pub(super) fn run_cases(
     cases: &[Case],
     options: &RunOptions,
 ) -> Result<Summary, LabError> {
-    run_cases_with(context, cases, options, |_| ())
+    run_queue(
+        context,
+        CaseQueue::of(cases, options.deadline_us),
+        options,
+        |_| (),
+    )
 }
 
 /// Like [`run_cases`], but calls `inspect` for every case before its run directory may be deleted.
-fn run_cases_with(
+fn run_queue(
     context: &Context,
-    cases: &[Case],
+    queue: CaseQueue,
     options: &RunOptions,
-    mut inspect: impl FnMut(&Case),
+    mut inspect: impl FnMut(&QueuedCase),
 ) -> Result<Summary, LabError> {
     let out = &context.out;
     let begun = now_us();
     interrupt::install()?;
     // Start monitoring the host now.
     let _ = HostMonitor::start();
-    let progress = Progress::bar(out, cases.len() as u64);
-    let work = Arc::new(SharedQueue {
-        queue: Mutex::new(CaseQueue::new(cases, options.deadline_us)),
-        stop: AtomicBool::new(false),
-    });
-    let (sender, results) = mpsc::channel();
+    let progress = Progress::bar(out, queue.remaining());
+    let (work, results) = SharedQueue::start_workers(queue, options)?;
     let mut summary = Summary {
         v: 1,
         ..Summary::default()
     };
-    for _ in 0..options.jobs {
-        let (work, sender, fail_fast) = (Arc::clone(&work), sender.clone(), options.fail_fast);
-        thread::Builder::new()
-            .spawn(move || work.run_worker(&sender, fail_fast))
-            .doing(|| "cannot start a thread".to_owned())?;
-    }
-    drop(sender);
+    let mut shown_hint = None;
     loop {
-        let (index, done) = match results.recv_timeout(INTERRUPT_POLL_INTERVAL) {
-            Ok(one) => one,
+        // Running labs stop when this process exits.
+        if interrupt::is_requested() {
+            summary.interrupted = true;
+            work.stop.store(true, Ordering::Relaxed);
+            lock(&work.running).values().for_each(target_lab::abort);
+            break;
+        }
+        let (queued, record) = match results.recv_timeout(INTERRUPT_POLL_INTERVAL) {
+            Ok(done) => done?,
             Err(RecvTimeoutError::Disconnected) => break,
-            // Running labs stop when this process exits.
-            Err(RecvTimeoutError::Timeout) if interrupt::is_requested() => {
-                summary.interrupted = true;
-                cases.iter().for_each(target_lab::abort);
-                break;
-            }
             Err(RecvTimeoutError::Timeout) => continue,
         };
-        let (case, record) = (&cases[index], done?);
+        let case = &queued.case;
         target_lab::clean(case);
-        let failed = count_verdict(&mut summary, record.verdict, options);
+        lock(&work.running).remove(&case.folder);
+        let has_run = queued.unsupported.is_none();
+        let failed = count_verdict(&mut summary, record.verdict, has_run, options);
         progress.step(&format!(
             "{} passed, {} failed, {} skipped",
             summary.passed, summary.failed, summary.skipped
         ));
-        write_page(&record, &case.folder, options);
+        if has_run {
+            write_page(&record, &case.folder, options);
+        }
         progress.line_with(|| report::case(out, &record));
-        inspect(case);
+        let hint = queued.unsupported.as_ref().and_then(|why| why.hint.clone());
+        if let Some(hint) = hint.filter(|hint| shown_hint.as_ref() != Some(hint)) {
+            progress.line(out, &format!("       {hint}"));
+            shown_hint = Some(hint);
+        }
+        inspect(&queued);
         apply_keep_policy(case, &record, options);
         if failed && options.fail_fast {
             work.stop.store(true, Ordering::Relaxed);
@@ -523,58 +465,95 @@ fn run_cases_with(
             ..record
         });
     }
-    if options.deadline_us.is_some() && !summary.interrupted && !work.stop.load(Ordering::Relaxed) {
-        summary.left_out = work.queue().remaining();
+    if options.deadline_us.is_some() && !work.stop.load(Ordering::Relaxed) {
+        summary.left_out = usize::try_from(lock(&work.queue).remaining()).unwrap_or(usize::MAX);
     }
     summary.ms = ms(now_us() - begun);
     Ok(summary)
 }
 
+/// A finished case with its record, or the error that ends the whole invocation.
+type CaseResult = Result<(QueuedCase, RunRecord), LabError>;
+
 /// State that the worker threads share.
 struct SharedQueue {
     queue: Mutex<CaseQueue>,
+    /// The cases that have started and are not cleaned up yet, by run directory.
+    running: Mutex<BTreeMap<PathBuf, Case>>,
     /// When set, no more cases are started.
     stop: AtomicBool,
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl SharedQueue {
-    fn queue(&self) -> MutexGuard<'_, CaseQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Starts the worker threads, and returns their state and the receiver of their results.
+    fn start_workers(
+        queue: CaseQueue,
+        options: &RunOptions,
+    ) -> Result<(Arc<Self>, mpsc::Receiver<CaseResult>), LabError> {
+        let work = Arc::new(Self {
+            queue: Mutex::new(queue),
+            running: Mutex::default(),
+            stop: AtomicBool::new(false),
+        });
+        let (sender, results) = mpsc::sync_channel(options.jobs.into());
+        for _ in 0..options.jobs {
+            let (work, sender, fail_fast) = (Arc::clone(&work), sender.clone(), options.fail_fast);
+            thread::Builder::new()
+                .spawn(move || work.run_worker(&sender, fail_fast))
+                .doing(|| "cannot start a thread".to_owned())?;
+        }
+        Ok((work, results))
     }
 
     /// Runs cases from the queue and sends each result.
-    fn run_worker(
-        &self,
-        sender: &mpsc::Sender<(usize, Result<RunRecord, LabError>)>,
-        fail_fast: bool,
-    ) {
+    fn run_worker(&self, sender: &mpsc::SyncSender<CaseResult>, fail_fast: bool) {
         while !self.stop.load(Ordering::Relaxed) {
-            let begun = now_us();
-            let next = self.queue().next(begun);
-            let Some((index, case)) = next else { break };
-            let done = crate::scenario::run(&case);
-            self.queue().record_duration(&case.plan, now_us() - begun);
-            let has_failed = done.as_ref().is_ok_and(|record| {
-                !matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive)
+            let next = lock(&self.queue).next(now_us());
+            let Some(next) = next else { break };
+            let done = next.and_then(|queued| self.run_case(queued));
+            let must_stop = done.as_ref().map_or(true, |(_, record)| {
+                fail_fast && !matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive)
             });
-            if fail_fast && has_failed {
-                self.stop.store(true, Ordering::Relaxed);
-            }
-            if sender.send((index, done)).is_err() {
+            self.stop.fetch_or(must_stop, Ordering::Relaxed);
+            if sender.send(done).is_err() {
                 break;
             }
         }
     }
+
+    fn run_case(&self, queued: QueuedCase) -> CaseResult {
+        let case = &queued.case;
+        let record = if let Some(why) = &queued.unsupported {
+            case.skipped_record(&why.cause)
+        } else {
+            lock(&self.running).insert(case.folder.clone(), case.clone());
+            let begun = now_us();
+            let record = crate::scenario::run(case)?;
+            lock(&self.queue).record_duration(&case.plan, now_us() - begun);
+            record
+        };
+        Ok((queued, record))
+    }
 }
 
-/// Adds a verdict to the summary. Returns true if it counts as failed.
-fn count_verdict(summary: &mut Summary, verdict: Verdict, options: &RunOptions) -> bool {
+/// Adds a verdict to the summary. Returns true if it counts as failed. A case that has not run
+/// never counts as passed.
+fn count_verdict(
+    summary: &mut Summary,
+    verdict: Verdict,
+    has_run: bool,
+    options: &RunOptions,
+) -> bool {
     match (verdict, options.inconclusive_as) {
-        (Verdict::Pass, _) | (Verdict::Inconclusive, Some(InconclusiveAs::Pass)) => {
+        (Verdict::Pass, _) | (Verdict::Inconclusive, Some(InconclusiveAs::Pass)) if has_run => {
             summary.passed += 1;
             false
         }
-        (Verdict::Inconclusive, None) => {
+        (Verdict::Inconclusive, None | Some(InconclusiveAs::Pass)) => {
             summary.skipped += 1;
             false
         }
@@ -605,10 +584,9 @@ pub(super) fn exit_status(summary: &Summary, options: &RunOptions) -> Exit {
         .map(|case| case.verdict)
         .max_by_key(|v| v.rank());
     match (worst, options.inconclusive_as) {
-        // The time budget allowed no case.
-        (None, _) if summary.left_out > 0 => Exit::Inconclusive,
-        (None, _) => Exit::Ok,
-        (Some(Verdict::Inconclusive), Some(InconclusiveAs::Pass)) => Exit::Ok,
+        // No case ran, for example because the time budget allowed none.
+        (None, _) => Exit::Inconclusive,
+        (Some(Verdict::Inconclusive), Some(InconclusiveAs::Pass)) if summary.passed > 0 => Exit::Ok,
         (Some(Verdict::Inconclusive), Some(InconclusiveAs::Fail)) => Exit::Missed,
         (Some(verdict), _) => verdict.exit(),
     }

@@ -12,7 +12,7 @@ use crate::cli::ScenarioCommand;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::scenario::spec::discover::{self, scenarios};
 use crate::scenario::spec::schema::{TEMPLATE, schema};
-use crate::scenario::{Plan, Scenario};
+use crate::scenario::{Plan, Scenario, shell_path};
 use crate::supervisor::protocol::HexSeed;
 
 /// Number of seeds for which `scenario check` builds a plan.
@@ -57,9 +57,10 @@ fn new(context: &Context, file: &Path) -> Result<Exit, LabError> {
     context
         .out
         .json(&json!({"v": 1, "cmd": "scenario new", "file": name}));
-    context
-        .out
-        .line(&format!("created {name}; run it with `zklab run {name}`"));
+    context.out.line(&format!(
+        "created {name}; run it with `zklab run {}`",
+        shell_path(file)
+    ));
     Ok(Exit::Ok)
 }
 

@@ -14,6 +14,7 @@ use nix::libc;
 use serde::Serialize;
 
 use self::terminal::color::Colorizer;
+pub(crate) use crate::analysis::rule_text::capitalize;
 use crate::error::LabError;
 
 #[doc(hidden)]
@@ -201,17 +202,6 @@ pub fn format_uptime(ms: u64) -> String {
         0..60 => format!("{seconds}s"),
         60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
         _ => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
-    }
-}
-
-/// Capitalizes the first letter, unless the text starts with a name such as `n3`.
-pub(crate) fn capitalize(text: &str) -> String {
-    let mut rest = text.chars();
-    match rest.next() {
-        Some(first) if !rest.clone().next().is_some_and(|c| c.is_ascii_digit()) => {
-            first.to_uppercase().chain(rest).collect()
-        }
-        _ => text.to_owned(),
     }
 }
 

@@ -2,13 +2,19 @@
 //! runs against real processes and ends in a verdict.
 //!
 //! ```text
-//! file ──seed──▶ plan ──▶ lab, workload, steps ──▶ heal, converge ──▶ verdict ──▶ run directory
+//! file ──▶ spec ──seed──▶ plan ──▶ runner ──▶ verdict ──▶ artifacts (the run directory)
+//!                                  lab, workload, steps, heal, converge
+//!
+//! imports: runner ──▶ verdict ──▶ artifacts ──▶ plan ──▶ spec
 //! ```
+//!
+//! A module imports only from those to its right in the last line. `chaos_mesh` exports a plan.
 //!
 //! The runner controls a lab only through the requests that the commands use, and each case has its
 //! own lab and supervisor. A case counts as a bug only if a checker finds a violation in the
 //! history, the data trees or the transaction logs. Anything that depends on timing is an
-//! expectation, and an expectation missed during a host stall makes the case inconclusive.
+//! expectation, and an expectation missed during a host stall makes the case inconclusive. So does
+//! a required step that had no effect, or a check that could not run.
 
 pub mod artifacts;
 pub mod chaos_mesh;
@@ -18,16 +24,16 @@ pub mod spec;
 mod verdict;
 
 pub use self::artifacts::RunDir;
-pub use self::artifacts::record::{CheckResult, LoadRecord, RunRecord, Verdict};
+pub use self::artifacts::record::{CheckResult, LoadRecord, RunRecord, Verdict, rank};
 pub use self::artifacts::timestamp::utc_timestamp;
 pub use self::plan::Plan;
 pub use self::runner::existing_lab::ExistingLab;
 pub use self::runner::host_monitor::HostMonitor;
+pub(crate) use self::runner::shell_path;
 pub use self::runner::user_command::{UserCommand, shell_join};
 pub use self::runner::{Case, ServerSelection, run};
 pub use self::spec::Scenario;
 pub use self::spec::expect::ExpectationResult;
-pub use self::verdict::rank;
 
 #[doc(hidden)]
 pub use crate::compat::in_scenario::*;

@@ -7,9 +7,11 @@ pub(crate) mod random_faults;
 pub mod shrink;
 pub(crate) mod to_toml;
 
+use std::collections::HashMap;
+
 use zkd::prng::Prng;
 
-use super::runner::program;
+use super::spec::action;
 use super::spec::condition::{AfterTrigger, Condition};
 use super::spec::expect::{EnabledChecks, Expectations};
 use super::spec::setup::LabSetup;
@@ -107,7 +109,7 @@ impl PlannedStep {
     /// Returns the shell command, if this is an `exec` step.
     #[must_use]
     pub fn program(&self) -> Option<&str> {
-        program::exec_command(&self.do_)
+        action::exec_command(&self.do_)
     }
 
     /// Parses the step's action. Returns `None` for an `exec` step.
@@ -193,17 +195,17 @@ impl Plan {
         if plan.heal == FinalHeal::RandomCore {
             plan.heal = FinalHeal::Core(random_quorum(nodes, &mut end));
         }
+        let last_node = plan.last_node();
         for step in &plan.steps {
-            step.parse_action(plan.last_node())
-                .map_err(|failure| LabError {
-                    cause: format!(
-                        "{}: with seed {seed} the lab has {} nodes, and {}",
-                        plan.file,
-                        plan.total_nodes(),
-                        failure.cause
-                    ),
-                    ..failure
-                })?;
+            step.parse_action(last_node).map_err(|failure| LabError {
+                cause: format!(
+                    "{}: with seed {seed} the lab has {} nodes, and {}",
+                    plan.file,
+                    plan.total_nodes(),
+                    failure.cause
+                ),
+                ..failure
+            })?;
         }
         Ok(plan)
     }
@@ -272,8 +274,8 @@ impl Plan {
 
     /// Returns each fault step with its parsed action.
     fn parsed_steps(&self) -> impl Iterator<Item = (&PlannedStep, ParsedStep)> {
-        let steps = self.steps.iter();
-        steps.filter_map(|step| Some((step, step.parse_action(self.last_node()).ok()??)))
+        let (steps, last_node) = (self.steps.iter(), self.last_node());
+        steps.filter_map(move |step| Some((step, step.parse_action(last_node).ok()??)))
     }
 
     /// Returns the workload's seed, which is independent of the run's other random streams.
@@ -299,19 +301,16 @@ fn random_quorum(nodes: u8, prng: &mut Prng) -> Vec<String> {
 fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<PlannedStep> {
     let mut steps: Vec<PlannedStep> = Vec::new();
     // The id of a repeated step refers to its last repetition.
-    let mut last_of: Vec<(String, String)> = Vec::new();
+    let mut last_of: HashMap<&str, String> = HashMap::new();
     let times: Vec<u64> = models.iter().map(|model| model.repeat.draw(prng)).collect();
     for (model, count) in models.iter().zip(&times) {
         let last = match count {
             1 => model.id.clone(),
             count => format!("{}.{count}", model.id),
         };
-        last_of.push((model.id.clone(), last));
+        last_of.insert(&model.id, last);
     }
-    let last = |id: &str| {
-        let found = last_of.iter().find(|(name, _)| name == id);
-        found.map_or_else(|| id.to_owned(), |(_, last)| last.clone())
-    };
+    let last = |id: &str| last_of.get(id).map_or(id, String::as_str).to_owned();
     for (model, count) in models.iter().zip(times) {
         for number in 1..=count {
             let mut step = draw_step(model, prng);

@@ -6,9 +6,8 @@ use zkd::ids::Zxid;
 
 use super::findings::Finding;
 use super::{Evidence, path_of, request, zxid};
-use crate::analysis::rule_text::format_time;
+use crate::analysis::rule_text::{capitalize, format_time};
 use crate::analysis::witness::WitnessEntry;
-use crate::report::capitalize;
 
 /// Maximum number of other clients to list.
 const NAMED_MAX: usize = 4;

@@ -27,7 +27,7 @@ impl TestRun {
             "checks": [{"rule": rule, "verdict": "fail", "message": message, "witness": witness}],
         });
         let folder = RunData {
-            run: crate::report::run::RunJson::from_json(&run),
+            run: crate::scenario::artifacts::read::RunJson::from_json(&run),
             events: events.into_iter().map(RecordedEvent::from_json).collect(),
             ..RunData::default()
         };
@@ -409,8 +409,10 @@ fn a_request_of_a_session_that_had_moved_is_found_in_the_logs() {
         "a write that was sent later got 0x100000005, one that was sent earlier 0x100000008";
     let mut run =
         TestRun::new("session-fifo", message, witness, Vec::new()).with_log("n1", &[(1, 8)]);
-    run.run_dir.load =
-        crate::report::run::LoadSeries::with_connections(&[(0x100, 1, "n1"), (0x100, 2, "n2")]);
+    run.run_dir.load = crate::scenario::artifacts::load_series::LoadSeries::with_connections(&[
+        (0x100, 1, "n1"),
+        (0x100, 2, "n2"),
+    ]);
     assert_eq!(
         run.violations(),
         [""; 0],

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::report::run::{self, LoadSeries, RunData, WitnessEntry};
 use crate::report::{Printer, format_ms};
 use crate::scenario::artifacts::record::Summary;
-use crate::scenario::{Plan, RunRecord, Verdict};
+use crate::scenario::{Plan, RunRecord, Verdict, shell_path};
 
 /// Maximum number of faults listed for a failed case. The run directory has all of them.
 const FAULTS_SHOWN_MAX: usize = 6;
@@ -73,6 +73,9 @@ pub fn case(out: &Printer, record: &RunRecord) {
         )),
         _ => failed(out, record, &label, cause.as_deref(), &proof),
     }
+    if record.verdict == Verdict::Pass && !record.message.is_empty() {
+        out.line(&format!("       {}", record.message));
+    }
 }
 
 /// Prints a failed case: the reason, the evidence, the injected faults and the run directory.
@@ -108,7 +111,8 @@ fn failed(out: &Printer, record: &RunRecord, label: &str, cause: Option<&str>, p
     }
     out.line(&format!(
         "       directory: {}     reproduce: zklab replay {}",
-        record.folder, record.folder
+        record.folder,
+        shell_path(&record.folder)
     ));
 }
 

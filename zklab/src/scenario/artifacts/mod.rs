@@ -3,7 +3,6 @@
 //! This module writes it from typed records. `read` and `load` parse it field by field, so that
 //! directories written by other versions can be read too.
 
-pub(crate) mod evidence;
 pub mod load_series;
 pub mod read;
 pub mod record;

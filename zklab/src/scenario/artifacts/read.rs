@@ -14,10 +14,11 @@ use serde_json::Value;
 use zkd::ids::Zxid;
 
 use super::load_series::{LoadSeries, WriteGap};
+use super::record::{CheckResult, LoadRecord, rank};
 use crate::error::{Exit, LabError};
 use crate::event::HexZxid;
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
-use crate::scenario::{CheckResult, ExpectationResult, LoadRecord, rank};
+use crate::scenario::spec::expect::ExpectationResult;
 
 /// Verdict of a run, as read from `run.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

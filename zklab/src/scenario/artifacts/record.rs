@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::check::Rule;
 use crate::error::Exit;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
@@ -23,7 +24,8 @@ pub enum Verdict {
     Bug,
     /// No guarantee was violated, but an expectation was missed.
     Missed,
-    /// No conclusion is possible, typically because the host was stalled or overloaded.
+    /// No conclusion is possible: a step had no effect, a check could not run, or the host was
+    /// stalled or overloaded.
     Inconclusive,
     /// The lab could not be started or never formed a quorum, or the host ran out of a resource.
     Environment,
@@ -98,6 +100,34 @@ pub struct CheckResult {
     pub message: String,
     /// The history lines that demonstrate the violation.
     pub witness: Vec<Value>,
+}
+
+/// Reason for skipping the `logs` check on an existing lab, where the check does not apply.
+pub(crate) const LAB_KEEPS_RUNNING: &str = "the lab keeps running";
+/// The `wanted` value of the expectations about the user's programs.
+pub(crate) const PROGRAM_SUCCEEDS: &str = "exit code 0";
+
+impl CheckResult {
+    /// Returns true if the check applies to the run but could not be carried out.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.verdict == "skipped" && self.message != LAB_KEEPS_RUNNING
+    }
+}
+
+/// Ranks a violated rule by its distance from the root cause; lower is closer.
+///
+/// Diverging transaction logs cause wrong responses, partial multis and differing trees, so they
+/// rank first. Otherwise a partial multi is a sufficient explanation. A missing watch event often
+/// only follows from an invalid state, so watches rank last.
+#[must_use]
+pub fn rank(rule: &str) -> u8 {
+    match rule {
+        "logs" => 0,
+        rule if rule == Rule::Multi.name() => 1,
+        rule if rule == Rule::Watches.name() => 4,
+        "digest" => 3,
+        _ => 2,
+    }
 }
 
 /// Statistics of a run's workload.
@@ -177,7 +207,7 @@ pub struct RunRecord {
     pub exit: u8,
     /// Name of the violated rule, if any.
     pub rule: Option<String>,
-    /// One-line reason for the verdict.
+    /// One-line reason for the verdict. For a pass, what the case left out, if anything.
     pub message: String,
     /// Results of the checks.
     pub checks: Vec<CheckResult>,
@@ -213,6 +243,18 @@ pub struct RunRecord {
 }
 
 impl RunRecord {
+    /// Describes the missed expectations and incomplete checks, apart from the user's programs.
+    pub(crate) fn ensemble_problems(&self) -> Vec<String> {
+        let missed = self.expects.iter();
+        let missed = missed.filter(|one| !one.ok && one.wanted != PROGRAM_SUCCEEDS);
+        let incomplete = self.checks.iter().filter(|check| check.is_incomplete());
+        let incomplete = incomplete.map(|one| format!("{} not checked: {}", one.rule, one.message));
+        missed
+            .map(ExpectationResult::describe)
+            .chain(incomplete)
+            .collect()
+    }
+
     /// Returns the case's label: the scenario's file stem and the seed, such as
     /// `leader-kill-loop/8f21c0`.
     #[must_use]

@@ -4,6 +4,7 @@ use zkd::prng::Prng;
 
 use super::{Plan, PlannedStep};
 use crate::fault::registry::StepOptions;
+use crate::scenario::spec::action::compose;
 use crate::scenario::spec::{FaultModel, Scenario};
 
 /// Time in microseconds for which a killed or paused node still counts as down after its fault
@@ -60,32 +61,10 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
     steps
 }
 
-/// Returns the action with a placeholder target, for validation.
-pub(crate) fn sample(model: &FaultModel, text: &str) -> String {
-    let target = if text == "one-way" { "leader>n1" } else { "n1" };
-    compose(model, text, target)
-}
-
-/// Combines an action with its target node or link into the text of a step.
-fn compose(model: &FaultModel, text: &str, target: &str) -> String {
-    match (model.kind.as_str(), text.split_once(' ')) {
-        ("process", Some((verb, rest))) => format!("{verb} {target} {rest}"),
-        ("process", None) => format!("{text} {target}"),
-        ("disk" | "clock", _) => format!("{} {target} {text}", model.kind),
-        ("partition", _) if text == "one-way" => {
-            let link = if target.contains('>') {
-                target.to_owned()
-            } else {
-                format!("leader>{target}")
-            };
-            format!("one-way {link}")
-        }
-        ("partition", _) if text == "isolate" => {
-            let node = target.split('>').next().unwrap_or(target);
-            format!("isolate {node}")
-        }
-        _ => text.to_owned(),
-    }
+/// Returns true if the step was drawn from a `[[fault]]` table.
+pub(crate) fn is_random(step: &PlannedStep) -> bool {
+    let number = step.id.strip_prefix('x');
+    step.optional && number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
 /// Draws a kind of fault, with a probability proportional to its weight.

@@ -44,9 +44,10 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Shri
 
 /// Returns true if every node that a step names exists.
 fn is_valid(plan: &Plan) -> bool {
+    let last_node = plan.last_node();
     plan.steps
         .iter()
-        .all(|step| step.parse_action(plan.last_node()).is_ok())
+        .all(|step| step.parse_action(last_node).is_ok())
 }
 
 type Attempt<'a> = dyn FnMut(&mut ShrinkResult, Plan) -> Option<bool> + 'a;

@@ -7,12 +7,8 @@ use crate::check::Rule;
 use crate::fault::amount::{Choice, Unit};
 use crate::scenario::spec::condition::Condition;
 use crate::scenario::spec::expect::{Expectations, rule_key};
+use crate::scenario::spec::setup::quoted;
 use crate::scenario::spec::{FinalCondition, FinalHeal};
-
-/// Returns the text as a quoted TOML string.
-pub(crate) fn quoted(text: &str) -> String {
-    toml::Value::String(text.to_owned()).to_string()
-}
 
 fn time(us: u64) -> String {
     quoted(&Unit::Time.render(us))
@@ -27,7 +23,8 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
     };
     line(format!(
         "# Resolved with seed {} from {}.",
-        plan.seed, plan.file
+        plan.seed,
+        plan.file.replace(char::is_control, "?")
     ));
     line(format!("name = {}", quoted(&plan.name)));
     line(format!("duration = {}", time(plan.duration_us)));

@@ -7,6 +7,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::executor::Executor;
+use crate::ensemble::select;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
 use crate::fault::amount::Unit;
@@ -14,13 +15,16 @@ use crate::id::NodeId;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::spec::expect::ExpectationResult;
 use crate::scenario::spec::{FinalCondition, FinalHeal};
-use crate::scenario::verdict::tree_diff;
+use crate::scenario::verdict::exits;
+use crate::scenario::verdict::tree_diff::{self, TreeComparison};
 use crate::supervisor::protocol::{Fault, NetworkRequest, Request};
 
 /// Default time for the ensemble to converge.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between two status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Time after which the applications are paused if their writes prevent comparing the data trees.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Result of the convergence phase.
 #[derive(Debug, Default)]
@@ -33,28 +37,37 @@ pub(crate) struct Convergence {
     pub(crate) trees: TreeComparison,
     /// Whether all faults were healed, and not only those of the core nodes.
     pub(crate) is_fully_healed: bool,
+    /// The nodes that were healed first, if the others kept their faults.
+    core: Option<Vec<NodeId>>,
+    /// When the phase started, in microseconds on the event timeline.
+    pub(crate) begin_us: Option<u64>,
 }
 
-/// Result of comparing the servers' data trees.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) enum TreeComparison {
-    /// No server reported a digest, or the servers never reached the same zxid.
-    #[default]
-    Unknown,
-    /// The trees of this many nodes are equal at this zxid.
-    Equal(HexZxid, usize),
-    /// The trees differ at this zxid. Holds each node's digest and the first differing znodes.
-    Different(HexZxid, Vec<String>, Vec<Value>),
+impl Convergence {
+    /// Returns true if some node did not serve although all faults were healed.
+    pub(crate) fn is_unrecovered(&self) -> bool {
+        self.is_fully_healed && self.converged_us.is_none()
+    }
+
+    /// Returns the nodes that have been healed so far, or `None` for all.
+    pub(crate) fn healed_nodes(&self) -> Option<&[NodeId]> {
+        self.core.as_deref().filter(|_| !self.is_fully_healed)
+    }
 }
 
 impl Executor {
     /// Heals the faults and evaluates the final conditions. The workload runs until the trees are
     /// compared.
     pub(crate) async fn converge(self: &Arc<Self>) -> Convergence {
-        let mut result = Convergence::default();
+        let mut result = Convergence {
+            begin_us: Some(self.lab.now()),
+            ..Convergence::default()
+        };
         match &self.plan.heal {
             // An existing lab is always restored completely.
-            FinalHeal::Core(nodes) if self.lab.existing.is_none() => self.heal_core(nodes).await,
+            FinalHeal::Core(nodes) if self.lab.existing.is_none() => {
+                result.core = Some(self.heal_core(nodes).await)
+            }
             _ => {
                 self.heal_all(&mut result).await;
                 result.converged_us = self.wait_converged(None, CONVERGE_TIMEOUT).await;
@@ -95,11 +108,9 @@ impl Executor {
         let micros = |us: u64| Duration::from_micros(us);
         match evaluate_condition {
             FinalCondition::CoreServes(us) => {
-                let core = match &self.plan.heal {
-                    FinalHeal::Core(nodes) => nodes.iter().filter_map(|n| n.parse().ok()).collect(),
-                    _ => Vec::new(),
-                };
-                let took = self.wait_converged(Some(core), micros(*us)).await;
+                let took = self
+                    .wait_converged(result.core.as_deref(), micros(*us))
+                    .await;
                 record("core serves", *us, took);
             }
             FinalCondition::AllServe(us) => {
@@ -112,7 +123,8 @@ impl Executor {
             }
             FinalCondition::DigestEqual(us) => {
                 let begin = self.lab.now();
-                let trees = self.compare_trees(micros(*us)).await;
+                let healed = result.core.as_deref().filter(|_| !result.is_fully_healed);
+                let trees = self.compare_trees(healed, micros(*us)).await;
                 let took = self.lab.now() - begin;
                 let is_equal = matches!(trees, TreeComparison::Equal(..));
                 record("digest equal", *us, is_equal.then_some(took));
@@ -146,15 +158,51 @@ impl Executor {
         }
     }
 
-    /// Heals, resumes and starts only these nodes.
-    async fn heal_core(self: &Arc<Self>, nodes: &[String]) {
-        self.heal(nodes.to_vec()).await;
-        let ids: Vec<NodeId> = nodes.iter().filter_map(|node| node.parse().ok()).collect();
-        self.revive_nodes(Some(&ids)).await;
+    /// Heals, resumes and starts only the selected nodes, and returns them.
+    async fn heal_core(self: &Arc<Self>, selectors: &[String]) -> Vec<NodeId> {
+        let status = self.lab.status().await;
+        let core = match status.and_then(|status| select::nodes(&status, selectors)) {
+            Ok(core) => core,
+            Err(failure) => {
+                let step = ("final".to_owned(), failure.cause);
+                self.records().failed_steps.push(step);
+                return Vec::new();
+            }
+        };
+        self.heal(core.iter().map(NodeId::to_string).collect())
+            .await;
+        self.revive_nodes(Some(&core)).await;
+        core
+    }
+
+    /// Returns true if a fault is active that starting and resuming the nodes would not end, such
+    /// as one on an application or one that the user's command injected.
+    async fn has_other_faults(&self) -> bool {
+        self.lab.status().await.is_ok_and(|status| {
+            let mut faults = status.faults.iter();
+            faults.any(|fault| !fault.what.is_of_process() || fault.nodes.is_empty())
+        })
+    }
+
+    /// Returns the nodes that need not serve: those that an existing lab's earlier faults affect,
+    /// and those that refuse data that a fault has corrupted.
+    pub(crate) fn excused_nodes(&self) -> Vec<NodeId> {
+        let mut nodes = self.lab.events.with(exits::refusing_nodes);
+        nodes.extend(self.lab.existing.iter().flat_map(|lab| &lab.impaired_nodes));
+        nodes
+    }
+
+    /// Returns the nodes that must serve: those in `only` (or all) that are not excused.
+    fn required_nodes(&self, status: &Status, only: Option<&[NodeId]>) -> Vec<NodeId> {
+        let excused = self.excused_nodes();
+        let nodes = status.nodes.iter().map(|node| node.id);
+        nodes
+            .filter(|id| only.is_none_or(|only| only.contains(id)) && !excused.contains(id))
+            .collect()
     }
 
     async fn heal(&self, core: Vec<String>) {
-        if !self.plan.leaves_faults() {
+        if !self.plan.leaves_faults() && !self.has_other_faults().await {
             return;
         }
         let text = if core.is_empty() {
@@ -215,15 +263,13 @@ impl Executor {
     /// that leader was first observed. Returns the elapsed microseconds, or `None` on timeout.
     ///
     /// The leader may be outside the core, as long as the core nodes can follow it.
-    async fn wait_converged(&self, only: Option<Vec<NodeId>>, timeout: Duration) -> Option<u64> {
-        // Nodes that were already down in an existing lab stay down.
-        let only = only.or_else(|| Some(self.lab.existing.as_ref()?.running_nodes.clone()));
+    async fn wait_converged(&self, only: Option<&[NodeId]>, timeout: Duration) -> Option<u64> {
         let begin = self.lab.now();
         let deadline = Instant::now() + timeout;
         let mut goal: Option<(i64, HexZxid)> = None;
         loop {
             if let Ok(status) = self.lab.status().await
-                && has_converged(&status, only.as_deref(), &mut goal)
+                && has_converged(&status, &self.required_nodes(&status, only), &mut goal)
             {
                 self.sample(&status);
                 return Some(self.lab.now() - begin);
@@ -235,42 +281,87 @@ impl Executor {
         }
     }
 
-    /// Stops the workload and compares the data trees once they are at the same zxid.
-    pub(crate) async fn compare_trees(&self, timeout: Duration) -> TreeComparison {
+    /// Stops the workload and compares the data trees once the `healed` nodes (or all) serve at the
+    /// same zxid. A difference counts even if a node is missing, but equality does not.
+    pub(crate) async fn compare_trees(
+        &self,
+        healed: Option<&[NodeId]>,
+        timeout: Duration,
+    ) -> TreeComparison {
         self.load.stop();
-        let deadline = Instant::now() + timeout;
+        let begin = Instant::now();
         loop {
-            if let Ok(status) = self.lab.status().await
-                && let Some(mut trees) = if all_report_digest(&status) {
-                    compare_digests(&status)
-                } else {
-                    tree_diff::compare_by_reading(&status).await
+            if let Ok(mut status) = self.lab.status().await {
+                let all = status.clone();
+                let required = self.required_nodes(&status, healed);
+                let is_complete = keep_comparable(&mut status, &required);
+                match compare(&status).await {
+                    Some(TreeComparison::Equal(..)) if !is_complete => {}
+                    Some(trees) => {
+                        self.sample(&all);
+                        return trees;
+                    }
+                    None if begin.elapsed() > QUIET_TIMEOUT => self.pause_apps(&status).await,
+                    None => {}
                 }
-            {
-                self.sample(&status);
-                if let TreeComparison::Different(_, _, znodes) = &mut trees
-                    && znodes.is_empty()
-                {
-                    *znodes = tree_diff::find_differences(&status).await;
-                }
-                return trees;
             }
-            if Instant::now() >= deadline {
+            if begin.elapsed() >= timeout {
                 return TreeComparison::Unknown;
             }
             sleep(POLL_INTERVAL).await;
         }
     }
+
+    /// Pauses the running applications of the case's own lab, so that they stop writing.
+    async fn pause_apps(&self, status: &Status) {
+        let running = status.apps.iter().filter(|app| app.state == "running");
+        let nodes: Vec<String> = running.map(|app| app.name.clone()).collect();
+        if !nodes.is_empty() && self.lab.existing.is_none() {
+            let text = format!("pause {}", nodes.join(" "));
+            let pause = Fault::Pause {
+                nodes,
+                for_ms: None,
+                wait: false,
+            };
+            self.run_final_action(&text, Request::Fault(pause)).await;
+        }
+    }
+}
+
+/// Keeps the serving nodes that are required or have caught up with the leader. Returns true if all
+/// required nodes remain.
+fn keep_comparable(status: &mut Status, required: &[NodeId]) -> bool {
+    let leader = status
+        .nodes
+        .iter()
+        .find(|node| Some(node.id) == status.leader);
+    let newest = leader.and_then(|leader| leader.zxid);
+    status.nodes.retain(|node| {
+        node.state == NodeState::Serving && (required.contains(&node.id) || node.zxid == newest)
+    });
+    let is_kept = |id: &NodeId| status.nodes.iter().any(|node| node.id == *id);
+    required.iter().all(is_kept)
+}
+
+/// Compares the nodes' data trees. Returns `None` unless they are at the same zxid.
+async fn compare(status: &Status) -> Option<TreeComparison> {
+    if let [only] = &status.nodes[..] {
+        return Some(TreeComparison::Equal(only.zxid?, 1));
+    }
+    if !all_report_digest(status) {
+        return tree_diff::compare_by_reading(status).await;
+    }
+    let mut trees = compare_digests(status)?;
+    if let TreeComparison::Different(_, _, znodes) = &mut trees {
+        *znodes = tree_diff::find_differences(status).await;
+    }
+    Some(trees)
 }
 
 /// Returns true if the nodes serve under one leader and have reached `goal`. Sets `goal` to the
 /// leader's epoch and zxid when a leader is first observed.
-fn has_converged(
-    status: &Status,
-    only: Option<&[NodeId]>,
-    goal: &mut Option<(i64, HexZxid)>,
-) -> bool {
-    let is_selected = |node: &&NodeStatus| only.is_none_or(|only| only.contains(&node.id));
+fn has_converged(status: &Status, nodes: &[NodeId], goal: &mut Option<(i64, HexZxid)>) -> bool {
+    let is_selected = |node: &&NodeStatus| nodes.contains(&node.id);
     let leader = status.leader;
     let Some(leader) = status.nodes.iter().find(|node| Some(node.id) == leader) else {
         return false;

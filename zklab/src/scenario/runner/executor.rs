@@ -1,27 +1,28 @@
 //! Executes a plan: runs each step when its triggers fire, and samples the nodes' states while the
 //! workload runs.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::effect::{Effect, StepEffect, StepSummary};
+use super::existing_lab::{ScopedRequest, heal_request};
 use super::lab::Lab;
 use super::message;
 use super::program::{self, ProgramRunner};
 use crate::ensemble::status::Status;
 use crate::error::{Exit, LabError};
-use crate::fault::registry::{ParsedStep, is_modifier};
+use crate::fault::registry::ParsedStep;
 use crate::load::LoadHandle;
 use crate::scenario::artifacts::record::{ProgramResult, Sample, ScheduleLine};
 use crate::scenario::plan::{Anchor, Plan, PlannedStep};
 use crate::scenario::spec::condition::{Condition, ObservedLab};
-use crate::supervisor::protocol::{Fault, MemberReport, Request};
+use crate::supervisor::protocol::Request;
 
 /// How long a step is retried after a transient failure, such as having no leader to kill.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,17 +45,21 @@ pub(crate) struct Executor {
     pub(crate) begin_us: u64,
     /// Set to true to stop execution. No step starts after that.
     stop: watch::Sender<bool>,
+    /// The highest node id that a step may name.
+    last_node: u8,
     records: Mutex<ExecutionRecords>,
 }
 
 /// One concurrent execution of a list of steps.
 #[derive(Debug)]
 struct Round {
-    steps: Vec<PlannedStep>,
     /// When the round started, in microseconds on the event timeline.
     begin_us: u64,
-    /// Completion time of each finished step, by id.
-    done: watch::Sender<BTreeMap<String, u64>>,
+    /// Planned duration of the round, in microseconds.
+    length_us: u64,
+    /// Completion time of each step, by id. One channel per step wakes only the steps that wait for
+    /// that step.
+    done: HashMap<String, watch::Sender<Option<u64>>>,
 }
 
 /// Results collected while a plan is executed.
@@ -66,6 +71,8 @@ pub(crate) struct ExecutionRecords {
     pub(crate) samples: Vec<Sample>,
     /// Id and reason of each required step that failed.
     pub(crate) failed_steps: Vec<(String, String)>,
+    /// The effect of each step that was attempted.
+    pub(crate) effects: Vec<StepEffect>,
     /// Result of each user program, and whether it is required to succeed.
     pub(crate) programs: Vec<(ProgramResult, bool)>,
     /// When the last timed fault heals, in microseconds on the event timeline.
@@ -77,6 +84,7 @@ impl Executor {
     pub(crate) fn new(lab: Lab, plan: Plan, load: LoadHandle, programs: ProgramRunner) -> Self {
         Self {
             begin_us: lab.now(),
+            last_node: plan.last_node(),
             lab,
             plan,
             load,
@@ -127,13 +135,15 @@ impl Executor {
     }
 
     async fn run_round(self: &Arc<Self>, steps: Vec<PlannedStep>) {
+        let last_start = steps.iter().filter_map(|step| step.at_us).max();
+        let channel = |step: &PlannedStep| (step.id.clone(), watch::Sender::default());
         let round = Arc::new(Round {
-            steps,
+            length_us: last_start.unwrap_or(0).max(self.plan.duration_us),
+            done: steps.iter().map(channel).collect(),
             begin_us: self.lab.now(),
-            done: watch::Sender::default(),
         });
         let mut tasks = JoinSet::new();
-        for step in round.steps.clone() {
+        for step in steps {
             let (executor, round) = (Arc::clone(self), Arc::clone(&round));
             tasks.spawn(async move { executor.run_step(&round, step).await });
         }
@@ -184,10 +194,10 @@ impl Executor {
             () = self.stopped() => return,
             waited = self.await_triggers(round, &step) => waited,
         };
-        let line = match waited {
+        let (line, effect) = match waited {
             Ok(()) => match step.program() {
                 Some(command) => tokio::select! {
-                    line = self.run_program(&step, command) => line,
+                    line = self.run_program(&step, command) => (line, Effect::Certain),
                     // Leftover processes are killed when the run ends.
                     () = self.stopped() => return,
                 },
@@ -196,26 +206,21 @@ impl Executor {
             Err(why) => self.record_failure(&step, why),
         };
         let t_us = self.lab.now();
-        self.records().schedule.push(line);
-        round.done.send_modify(|done| {
-            done.insert(step.id, t_us);
-        });
+        let mut records = self.records();
+        let effect = StepEffect::new(&step, records.schedule.len(), effect);
+        records.effects.push(effect);
+        records.schedule.push(line);
+        round.done[&step.id].send_replace(Some(t_us));
     }
 
     /// Waits until all triggers of the step have fired.
     async fn await_triggers(&self, round: &Round, step: &PlannedStep) -> Result<(), String> {
         match &step.after {
             Some(Anchor::Step(id, later)) => {
-                let mut done = round.done.subscribe();
-                let at = loop {
-                    let known = done.borrow_and_update().get(id).copied();
-                    if let Some(at) = known {
-                        break at;
-                    }
-                    if done.changed().await.is_err() {
-                        return Err(format!("step {id} never finished"));
-                    }
-                };
+                let unknown = || format!("step {id} never finished");
+                let mut done = round.done.get(id).ok_or_else(unknown)?.subscribe();
+                let at = done.wait_for(Option::is_some).await.ok().and_then(|at| *at);
+                let at = at.ok_or_else(unknown)?;
                 self.sleep_until(at + later).await;
             }
             Some(Anchor::Event(kind, later)) => {
@@ -247,10 +252,12 @@ impl Executor {
     async fn first_event(&self, round: &Round, kind: &str) -> Result<u64, String> {
         let deadline = self.deadline(round);
         let mut changes = self.lab.events.subscribe();
+        let mut processed = 0;
         loop {
             changes.mark_unchanged();
             let found = self.lab.events.with(|events| {
-                let mut later = events.iter().filter(|event| event.t_us >= round.begin_us);
+                let new = &events[std::mem::replace(&mut processed, events.len())..];
+                let mut later = new.iter().filter(|event| event.t_us >= round.begin_us);
                 later
                     .find(|event| event.kind_name() == kind)
                     .map(|e| e.t_us)
@@ -297,26 +304,25 @@ impl Executor {
 
     /// Returns the deadline after which a waiting step fails.
     fn deadline(&self, round: &Round) -> Instant {
-        let planned = round.steps.iter().filter_map(|step| step.at_us).max();
-        let length = planned.unwrap_or(0).max(self.plan.duration_us);
-        let end_us = round.begin_us + length;
+        let end_us = round.begin_us + round.length_us;
         let left = Duration::from_micros(end_us.saturating_sub(self.lab.now()));
         Instant::now() + left + TRIGGER_TIMEOUT
     }
 
-    fn record_failure(&self, step: &PlannedStep, reason: String) -> ScheduleLine {
+    fn record_failure(&self, step: &PlannedStep, reason: String) -> (ScheduleLine, Effect) {
         let mut notes = self.records();
         if !step.optional {
             notes.failed_steps.push((step.id.clone(), reason.clone()));
         }
-        ScheduleLine {
+        let line = ScheduleLine {
             t_us: self.lab.now(),
             step: step.id.clone(),
             do_: step.text(),
             resolved: step.text(),
             ok: false,
-            text: reason,
-        }
+            text: reason.clone(),
+        };
+        (line, Effect::None(reason))
     }
 
     /// Runs the program of an `exec` step to completion.
@@ -339,8 +345,8 @@ impl Executor {
 
     /// Sends the step's request to the supervisor, and retries transient failures for a limited
     /// time.
-    async fn perform(&self, step: &PlannedStep) -> ScheduleLine {
-        let parsed = match step.parse_action(self.plan.last_node()) {
+    async fn perform(&self, step: &PlannedStep) -> (ScheduleLine, Effect) {
+        let parsed = match step.parse_action(self.last_node) {
             Ok(Some(deed)) => deed,
             Ok(None) => return self.record_failure(step, "nothing to do".to_owned()),
             Err(failure) => return self.record_failure(step, failure.cause),
@@ -348,18 +354,13 @@ impl Executor {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
             let t_us = self.lab.now();
-            match self
-                .lab
-                .call::<Value>(Request::Fault(parsed.request.clone()))
-                .await
-            {
-                Ok(response) => {
+            match self.send(&parsed).await {
+                Ok(summary) => {
                     let heal_us = self.lab.now() + parsed.lasts_us;
                     let mut notes = self.records();
                     notes.last_heal_us = notes.last_heal_us.max(heal_us);
                     drop(notes);
-                    let summary = StepSummary::from_response(&parsed, &response);
-                    return ScheduleLine {
+                    let line = ScheduleLine {
                         t_us,
                         step: step.id.clone(),
                         do_: step.text(),
@@ -367,6 +368,7 @@ impl Executor {
                         ok: true,
                         text: summary.text,
                     };
+                    return (line, summary.effect);
                 }
                 Err(failure) if is_transient(&failure) && Instant::now() < deadline => {
                     sleep(RETRY_INTERVAL).await;
@@ -375,139 +377,31 @@ impl Executor {
             }
         }
     }
+
+    /// Sends a step's request once. On an existing lab, the request leaves earlier faults alone.
+    async fn send(&self, parsed: &ParsedStep) -> Result<StepSummary, LabError> {
+        let request = match &self.lab.existing {
+            None => ScopedRequest::Send(Box::new(parsed.request.clone())),
+            Some(existing) => existing.scope(&parsed.request, &self.lab.status().await?)?,
+        };
+        match request {
+            ScopedRequest::Send(request) => {
+                let response: Value = self.lab.call(Request::Fault(*request)).await?;
+                Ok(StepSummary::from_response(parsed, &response))
+            }
+            ScopedRequest::Heal(ids) => {
+                for id in &ids {
+                    // Ignore the error: the fault may have just healed on its own.
+                    let _ = self.lab.call::<Value>(heal_request(id)).await;
+                }
+                Ok(StepSummary::healed(&ids))
+            }
+            ScopedRequest::Nothing => Ok(StepSummary::spared(parsed)),
+        }
+    }
 }
 
 /// Returns true if a retry may succeed.
 fn is_transient(failure: &LabError) -> bool {
     failure.exit == Exit::Missed
-}
-
-/// Summary of the supervisor's response to a step, for the schedule.
-struct StepSummary {
-    /// The nodes that the step acted on.
-    nodes: Vec<String>,
-    text: String,
-}
-
-impl StepSummary {
-    fn from_response(parsed: &ParsedStep, response: &Value) -> Self {
-        if let Ok(MemberReport { id, voters, .. }) = MemberReport::deserialize(response) {
-            let is_removal = matches!(parsed.request, Fault::Rm { .. });
-            return Self {
-                nodes: Vec::from_iter(is_removal.then(|| id.to_string())),
-                text: format!(
-                    "{id} has {}: {voters} voters",
-                    if is_removal { "left" } else { "joined" }
-                ),
-            };
-        }
-        let is_about_nodes = !matches!(parsed.request, Fault::Network(_));
-        if is_about_nodes && let Some(acts) = response["nodes"].as_array() {
-            let field = |act: &Value, key: &str| act[key].as_str().unwrap_or_default().to_owned();
-            let texts = acts.iter().map(|act| {
-                let role = if act["leader"] == true {
-                    " (leader)"
-                } else {
-                    ""
-                };
-                format!("{}{role} {}", field(act, "id"), field(act, "text"))
-            });
-            return Self {
-                nodes: acts.iter().map(|act| field(act, "id")).collect(),
-                text: texts.collect::<Vec<_>>().join(", "),
-            };
-        }
-        if let Some(what) = response["what"].as_str() {
-            let id = response["id"].as_str().unwrap_or_default();
-            let count = response["links"].as_array().map_or(0, Vec::len);
-            let done = response["done"].as_str().unwrap_or("set");
-            let us = response["effective_us"].as_u64().unwrap_or(0);
-            let text = format!("{id} {what}: {count} links {done} in {us} µs");
-            return Self {
-                nodes: Vec::new(),
-                text: text.trim_start().to_owned(),
-            };
-        }
-        let healed = response["healed"].as_array().map(|names| {
-            let names: Vec<&str> = names.iter().filter_map(Value::as_str).collect();
-            format!("healed {}", names.join(" "))
-        });
-        Self {
-            nodes: Vec::new(),
-            text: healed.unwrap_or_else(|| "done".to_owned()),
-        }
-    }
-
-    /// Returns the step's text with roles replaced by the nodes that they resolved to.
-    fn resolved(&self, step: &PlannedStep) -> String {
-        let mut words = step.do_.split_whitespace();
-        let verb = words.next().unwrap_or_default();
-        let modifiers: Vec<&str> = words.skip_while(|word| !is_modifier(word)).collect();
-        let mut plain = step.clone();
-        plain.do_ = if self.nodes.is_empty() {
-            match resolved_partition(&self.text, verb) {
-                Some(words) => words,
-                None => return step.text(),
-            }
-        } else {
-            format!("{verb} {}", self.nodes.join(" "))
-        };
-        for word in modifiers {
-            plain.do_.push(' ');
-            plain.do_.push_str(word);
-        }
-        plain.text()
-    }
-}
-
-/// Converts a partition report such as `f1 isolate leader (n5): …` to the action `isolate n5`.
-fn resolved_partition(text: &str, verb: &str) -> Option<String> {
-    let (_, rest) = text.split_once('(')?;
-    let (nodes, _) = rest.split_once(')')?;
-    matches!(
-        verb,
-        "isolate" | "leader" | "majority" | "minority" | "partition"
-    )
-    .then(|| format!("isolate {nodes}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fault::registry::StepOptions;
-
-    #[test]
-    fn resolved_text_keeps_step_options() {
-        let resolved = |do_: &str, nodes: &[&str], text: &str| {
-            let summary = StepSummary {
-                nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
-                text: text.to_owned(),
-            };
-            let step = PlannedStep {
-                id: "s1".to_owned(),
-                do_: do_.to_owned(),
-                options: StepOptions {
-                    for_us: Some(1_000_000),
-                    ..StepOptions::default()
-                },
-                at_us: None,
-                after: None,
-                when: None,
-                optional: false,
-            };
-            summary.resolved(&step)
-        };
-        assert_eq!(
-            resolved(
-                "isolate leader style jam",
-                &[],
-                "f1 isolate leader (n5): 8 links jammed"
-            ),
-            "isolate n5 style jam for 1s"
-        );
-        assert_eq!(
-            resolved("kill leader as host lose-unsynced", &["n2"], ""),
-            "kill n2 as host lose-unsynced for 1s"
-        );
-    }
 }

@@ -6,9 +6,10 @@ use serde_json::Value;
 
 use super::{Case, ServerSelection};
 use crate::disk::InterceptMode;
-use crate::ensemble::status::{NodeState, Status};
+use crate::ensemble::select;
+use crate::ensemble::status::{FaultStatus, NodeState, Status};
 use crate::error::{Exit, LabError};
-use crate::event::{LabEvent, LabEventKind};
+use crate::event::{FaultKind, LabEvent, LabEventKind};
 use crate::fault::amount::Choice;
 use crate::id::{Membership, NodeId};
 use crate::net::NetKind;
@@ -38,9 +39,24 @@ pub struct ExistingLab {
     disks: InterceptMode,
     clocks: bool,
     /// Nodes that were running before the run.
-    pub(crate) running_nodes: Vec<NodeId>,
+    running_nodes: Vec<NodeId>,
+    /// Nodes that were not serving or were partitioned before the run.
+    pub(crate) impaired_nodes: Vec<NodeId>,
+    /// Name of each application, and whether it was running before the run.
+    apps: Vec<(String, bool)>,
     /// Ids of the faults that were active before the run.
     faults: Vec<String>,
+}
+
+/// A step's request, restricted so that it leaves an existing lab's earlier faults alone.
+#[derive(Debug)]
+pub(crate) enum ScopedRequest {
+    /// Send this request.
+    Send(Box<Fault>),
+    /// Heal the faults with these ids.
+    Heal(Vec<String>),
+    /// Send nothing, because every target has an earlier fault.
+    Nothing,
 }
 
 impl ExistingLab {
@@ -68,6 +84,12 @@ impl ExistingLab {
             disks: info.disks,
             clocks: info.clocks,
             running_nodes: up.map(|node| node.id).collect(),
+            impaired_nodes: impaired_nodes(&status),
+            apps: status
+                .apps
+                .iter()
+                .map(|app| (app.name.clone(), app.state == "running"))
+                .collect(),
             faults: status.faults.iter().map(|fault| fault.id.clone()).collect(),
         })
     }
@@ -120,6 +142,12 @@ impl ExistingLab {
     /// # Errors
     /// Fails with the first unsupported step, and a hint on how to start a suitable lab.
     pub fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
+        let is_known = |name: &str| self.apps.iter().any(|(app, _)| app == name);
+        if let Some(app) = plan.own.apps.iter().find(|app| !is_known(&app.name)) {
+            let (file, lab, app) = (&plan.file, &self.name, &app.name);
+            let cause = format!("{file}: lab {lab} has no application {app}; nothing was changed");
+            return Err(LabError::usage(cause).hint("start the lab with --app, or omit -L"));
+        }
         let links = plan.needs_links().filter(|_| self.net == NetKind::Loopback);
         let (step, what, option) = if let Some(step) = links {
             (step, "network namespaces", "--net auto")
@@ -148,20 +176,73 @@ impl ExistingLab {
         Err(LabError::usage(cause).hint(format!("start the lab with `{}`", up.trim_end())))
     }
 
+    /// Restricts a step's request to the faults and targets that the run itself is responsible for.
+    ///
+    /// # Errors
+    /// Fails if a selector matches no node, or the request cannot be restricted.
+    pub(crate) fn scope(&self, request: &Fault, now: &Status) -> Result<ScopedRequest, LabError> {
+        let (earlier, new): (Vec<&FaultStatus>, Vec<&FaultStatus>) = now
+            .faults
+            .iter()
+            .partition(|fault| self.faults.contains(&fault.id));
+        let mut request = request.clone();
+        let (targets, is_affected): (_, fn(FaultKind) -> bool) = match &mut request {
+            _ if earlier.is_empty() => return Ok(ScopedRequest::Send(Box::new(request))),
+            Fault::Network(NetworkRequest::Heal { what, .. }) => {
+                let Some(is_selected) = healed_kinds(what.as_deref()) else {
+                    return Ok(ScopedRequest::Send(Box::new(request)));
+                };
+                let selected = new.iter().filter(|fault| is_selected(fault.what));
+                return Ok(ScopedRequest::Heal(
+                    selected.map(|fault| fault.id.clone()).collect(),
+                ));
+            }
+            Fault::Network(NetworkRequest::LinkReset { .. })
+                if earlier.iter().any(|fault| fault.what.is_of_network()) =>
+            {
+                let cause = "link reset could remove a fault that the lab had before the run";
+                return Err(LabError::usage(cause));
+            }
+            Fault::Start { nodes }
+            | Fault::Resume { nodes }
+            | Fault::Stop { nodes, .. }
+            | Fault::Restart { nodes, .. }
+            | Fault::Kill { nodes, .. }
+            | Fault::Pause { nodes, .. } => (nodes, FaultKind::is_of_process),
+            Fault::Clock(clock) if clock.reset => {
+                (&mut clock.nodes, |kind| kind == FaultKind::Clock)
+            }
+            _ => return Ok(ScopedRequest::Send(Box::new(request))),
+        };
+        let affected = earlier.iter().filter(|fault| is_affected(fault.what));
+        let spared: Vec<NodeId> = affected.flat_map(|fault| fault.nodes.clone()).collect();
+        let mut kept = Vec::new();
+        for word in select::split(targets) {
+            match self.apps.iter().find(|(app, _)| app == word) {
+                Some((app, was_running)) => kept.extend(was_running.then(|| app.clone())),
+                None => {
+                    let nodes = select::nodes(now, &[word.to_owned()])?.into_iter();
+                    kept.extend(
+                        nodes
+                            .filter(|id| !spared.contains(id))
+                            .map(|id| id.to_string()),
+                    );
+                }
+            }
+        }
+        if kept.is_empty() {
+            return Ok(ScopedRequest::Nothing);
+        }
+        *targets = kept;
+        Ok(ScopedRequest::Send(Box::new(request)))
+    }
+
     /// Returns the requests that restore the lab's initial state, each with its description.
     pub(crate) fn restore_requests(&self, now: &Status) -> Vec<(String, Request)> {
         let mut requests = Vec::new();
         let new = now.faults.iter();
         for fault in new.filter(|fault| !self.faults.contains(&fault.id)) {
-            let heal = NetworkRequest::Heal {
-                what: Some(fault.id.clone()),
-                core: Vec::new(),
-                wait: false,
-            };
-            requests.push((
-                format!("heal {}", fault.id),
-                Request::Fault(Fault::Network(heal)),
-            ));
+            requests.push((format!("heal {}", fault.id), heal_request(&fault.id)));
         }
         let in_state = |state: NodeState| -> Vec<String> {
             let nodes = now.nodes.iter().filter(|node| node.state == state);
@@ -191,6 +272,44 @@ impl ExistingLab {
         }
         Ok(())
     }
+}
+
+/// Returns the request that heals one fault.
+pub(crate) fn heal_request(id: &str) -> Request {
+    Request::Fault(Fault::Network(NetworkRequest::Heal {
+        what: Some(id.to_owned()),
+        core: Vec::new(),
+        wait: false,
+    }))
+}
+
+/// Returns the test for the kinds of faults that `heal` selects, or `None` if it names one fault.
+fn healed_kinds(what: Option<&str>) -> Option<fn(FaultKind) -> bool> {
+    Some(match what {
+        None | Some("all") => |_| true,
+        Some("net") => FaultKind::is_of_network,
+        Some("proc") => FaultKind::is_of_process,
+        Some("disk") => |kind| kind == FaultKind::Disk,
+        Some("clock") => |kind| kind == FaultKind::Clock,
+        Some(_) => return None,
+    })
+}
+
+/// Returns the nodes that a fault keeps from serving, or will once they notice it.
+fn impaired_nodes(status: &Status) -> Vec<NodeId> {
+    let blocks = |kind| {
+        matches!(
+            kind,
+            FaultKind::Partition | FaultKind::Drop | FaultKind::Hold
+        )
+    };
+    let blocking = || status.faults.iter().filter(|fault| blocks(fault.what));
+    let impaired = status.nodes.iter().filter(|node| match node.state {
+        NodeState::Down | NodeState::Paused => true,
+        NodeState::Looking | NodeState::Silent if !node.faults.is_empty() => true,
+        _ => blocking().any(|fault| fault.nodes.contains(&node.id)),
+    });
+    impaired.map(|node| node.id).collect()
 }
 
 fn status(lab: &str) -> Result<Status, LabError> {

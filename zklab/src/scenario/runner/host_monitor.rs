@@ -8,7 +8,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::clock::now_us;
+use crate::fault::amount::Unit;
 use crate::observe::stall::StallMeter;
+
+/// CPU pressure, in percent, above which timing results are inconclusive.
+const CPU_PRESSURE_MAX: u64 = 75;
 
 /// Process-wide monitor of host stalls and CPU pressure. It starts on first use.
 #[derive(Clone, Debug)]
@@ -32,6 +36,19 @@ pub struct HostReading {
     pub stall_end_us: u64,
     /// Percentage of the time in which some task waited for a CPU, if the kernel reports it.
     pub busy_percent: Option<u64>,
+}
+
+impl HostReading {
+    /// Returns why the host makes timing results unreliable, if it does.
+    pub(super) fn problem(&self, stall_limit_us: u64) -> Option<String> {
+        if self.stall_us > stall_limit_us {
+            let limit = Unit::Time.render(stall_limit_us);
+            return Some(format!("host stall {} ms > {limit}", self.stall_us / 1000));
+        }
+        self.busy_percent
+            .filter(|percent| *percent > CPU_PRESSURE_MAX)
+            .map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
+    }
 }
 
 impl HostMonitor {

@@ -1,7 +1,11 @@
 //! Runs one case: starts a lab, executes the plan, computes the verdict and writes the run
 //! directory.
 
+mod apps;
 pub(crate) mod converge;
+mod effect;
+mod evaluate;
+mod evidence;
 pub(crate) mod executor;
 pub(crate) mod existing_lab;
 pub mod host_monitor;
@@ -20,25 +24,20 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::converge::{Convergence, TreeComparison};
+use self::converge::Convergence;
 use self::executor::Executor;
 use self::existing_lab::ExistingLab;
 use self::host_monitor::{HostMonitor, HostReading, describe_host};
 use self::lab::Lab;
 use self::program::ProgramRunner;
-use self::user_command::UserCommand;
-use super::artifacts::evidence;
-use super::artifacts::record::{
-    CheckResult, LoadRecord, ProgramResult, RunRecord, ScheduleLine, Verdict,
-};
+use self::user_command::{UserCommand, shell_join};
+use super::artifacts::record::{CheckResult, LAB_KEEPS_RUNNING, LoadRecord, RunRecord, Verdict};
 use super::artifacts::timestamp;
 use super::artifacts::{RunDir, copy_tree};
 use super::plan::Plan;
 use super::spec::builtin;
-use super::spec::expect::{self, ExpectationResult, Measurements};
-use super::verdict::resource_exhaustion;
-use super::verdict::{self, VerdictInputs};
-use crate::check::logs;
+use super::verdict::tree_diff::TreeComparison;
+use super::verdict::{self, exits, resource_exhaustion};
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, LabEvent, LabEventKind};
@@ -64,8 +63,6 @@ const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
 const LOAD_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Shortest host stall that is added to the events, in microseconds.
 const STALL_EVENT_MIN_US: u64 = 20_000;
-/// Maximum number of characters quoted from the last log line of an exited node.
-const LOG_LINE_MAX: usize = 500;
 /// Default time to wait for all data trees to reach the same zxid.
 const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -158,17 +155,26 @@ impl Case {
     fn repro_command(&self) -> String {
         let plan = &self.plan;
         if !Path::new(&plan.file).exists() && builtin::by_name(&plan.file).is_none() {
-            return format!("zklab replay {}", self.folder.display());
+            return format!("zklab replay {}", shell_path(&self.folder));
         }
         let server = if self.servers.word == "zkd" {
             String::new()
         } else {
-            format!(" --server {}", self.servers.word)
+            format!(" --server {}", shell_path(&self.servers.word))
         };
         let on = self.on.as_ref();
-        let on = on.map_or_else(String::new, |guest| format!(" -L {}", guest.name));
-        format!("zklab{on} run {} --seed {}{server}", plan.file, plan.seed)
+        let on = on.map_or_else(String::new, |lab| format!(" -L {}", shell_path(&lab.name)));
+        let file = shell_path(&plan.file);
+        format!("zklab{on} run {file} --seed {}{server}", plan.seed)
     }
+}
+
+/// Formats a path or name as one argument of a shell command, which cannot be read as an option.
+pub(crate) fn shell_path(path: impl AsRef<Path>) -> String {
+    let path = path.as_ref();
+    let is_like_option = path.as_os_str().as_encoded_bytes().starts_with(b"-");
+    let parent = Path::new(if is_like_option { "." } else { "" });
+    shell_join(&[parent.join(path).into()])
 }
 
 /// Results of executing a plan, before the checks.
@@ -277,7 +283,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         Some(subject) => (subject.again.clone(), String::new()),
         None => (
             case.repro_command(),
-            format!("zklab shrink {}", case.folder.display()),
+            format!("zklab shrink {}", shell_path(&case.folder)),
         ),
     };
     RunRecord {
@@ -356,15 +362,13 @@ async fn run_on_lab(
     let mut events: Vec<LabEvent> = stage.lab.events.with(<[LabEvent]>::to_vec);
     merge_host_stalls(&stage.lab, &mut reading, &mut events);
     let log_check = if case.plan.check.logs && !execution.is_interrupted {
-        let found = kill_servers(&stage.lab)
-            .await
-            .and_then(|()| compare_logs(&stage.lab, &nodes));
-        Some(verdict::logs_check(found, &run_dir.file("history.ndjson")))
+        Some(check_logs(&stage.lab, &nodes, run_dir, &events).await)
     } else {
         None
     };
     let machine = (reading, oom_kills);
-    evaluate(
+    apps::collect(stage, &info, run_dir, &events)?;
+    evaluate::evaluate(
         case, run_dir, record, &execution, log_check, &events, machine,
     );
     record_host_load(record, reading);
@@ -382,11 +386,15 @@ async fn run_on_lab(
     tear_down(execution.executor).await
 }
 
-/// Kills all servers so that their transaction logs can be checked. On failure, returns the reason
-/// for skipping that check.
-async fn kill_servers(lab: &Lab) -> Result<(), String> {
+/// Kills all servers and compares their transaction logs.
+async fn check_logs(
+    lab: &Lab,
+    nodes: &[NodeId],
+    run_dir: &RunDir,
+    events: &[LabEvent],
+) -> CheckResult {
     if lab.existing.is_some() {
-        return Err("skipped because the lab keeps running".to_owned());
+        return verdict::skipped("logs", LAB_KEEPS_RUNNING);
     }
     let kill = Fault::Kill {
         nodes: vec!["all".to_owned()],
@@ -397,8 +405,13 @@ async fn kill_servers(lab: &Lab) -> Result<(), String> {
         death: FailureMode::Process,
         wait: false,
     };
-    let killed = lab.call::<Value>(Request::Fault(kill)).await;
-    killed.map(drop).map_err(|failure| failure.cause)
+    if let Err(failure) = lab.call::<Value>(Request::Fault(kill)).await {
+        return verdict::skipped("logs", &failure.cause);
+    }
+    let data_dir = |node: &NodeId| (*node, lab.node_dir(*node).join("data"));
+    let dirs: Vec<_> = nodes.iter().map(data_dir).collect();
+    let corrupted = exits::corrupted_nodes(events);
+    verdict::check_logs(&dirs, &corrupted, &run_dir.file("history.ndjson"))
 }
 
 /// Stops the lab and kills the processes that step programs left running.
@@ -540,7 +553,9 @@ async fn finish(
         Err(failure) => Err(failure),
     };
     if case.plan.check.digest && convergence.trees == TreeComparison::Unknown {
-        convergence.trees = executor.compare_trees(TREE_COMPARE_TIMEOUT).await;
+        convergence.trees = executor
+            .compare_trees(convergence.healed_nodes(), TREE_COMPARE_TIMEOUT)
+            .await;
     }
     (convergence, load)
 }
@@ -588,181 +603,6 @@ async fn join_load(mut load: LoadTask) -> Result<LoadSummary, LabError> {
             Err(LabError::new(Exit::Missed, "the workload did not stop"))
         }
     }
-}
-
-fn compare_logs(lab: &Lab, nodes: &[NodeId]) -> Result<logs::LogsVerdict, String> {
-    let dirs: Vec<(String, PathBuf)> = nodes
-        .iter()
-        .map(|node| (node.to_string(), lab.node_dir(*node).join("data")))
-        .collect();
-    logs::compare(&dirs).map_err(|failure| failure.cause)
-}
-
-/// Runs the checks, evaluates the expectations, and stores them in `record` with the verdict.
-fn evaluate(
-    case: &Case,
-    run_dir: &RunDir,
-    record: &mut RunRecord,
-    execution: &Execution,
-    log_check: Option<CheckResult>,
-    events: &[LabEvent],
-    (host, oom_kills): (HostReading, u64),
-) {
-    let stage = &execution.executor;
-    let file = run_dir.file("history.ndjson");
-    record.faults = count_faults(events, stage.begin_us);
-    record.story = executed_steps(&stage.records().schedule);
-    if execution.is_interrupted {
-        record.verdict = Verdict::Interrupted;
-        "the run was interrupted before the checks".clone_into(&mut record.message);
-        record.programs = stage
-            .records()
-            .programs
-            .iter()
-            .map(|(ran, _)| ran.clone())
-            .collect();
-        return;
-    }
-    record.checks = verdict::check_history(&file, &case.plan.check);
-    if case.plan.check.digest {
-        record
-            .checks
-            .push(verdict::digest_check(&execution.convergence.trees));
-    }
-    record.checks.extend(log_check);
-    if let Ok(summary) = &execution.load {
-        record.load = LoadRecord {
-            clients: summary.clients,
-            foreign: summary.foreign,
-            ops: summary.ok + summary.failed + summary.unknown,
-            ok: summary.ok,
-            failed: summary.failed,
-            unknown: summary.unknown,
-            p50_ms: summary.p50_ms,
-            p99_ms: summary.p99_ms,
-            longest_gap_ms: summary.longest_gap_ms,
-        };
-    }
-    let us = |ms: f64| (ms * 1000.0).round() as u64;
-    let measured = Measurements {
-        longest_gap: us(record.load.longest_gap_ms),
-        p99: us(record.load.p99_ms),
-        sessions_lost: sessions_lost(&file),
-        epoch_bumps: verdict::epoch_bumps(events, stage.begin_us),
-        converged: execution.convergence.converged_us,
-        quorum_regained: verdict::quorum_regained(events, stage.begin_us),
-        ops_ok: record.load.ok,
-    };
-    let expect = case.plan.expect.for_server(case.servers.has_apache());
-    record.expects = expect::evaluate(&expect, &measured);
-    record
-        .expects
-        .extend(execution.convergence.conditions.clone());
-    record.expects.extend(implicit_expectations(execution));
-    let ran = stage.records().programs.clone();
-    record
-        .expects
-        .extend(ran.iter().filter_map(program_expectation));
-    let has_failed = ran.iter().any(|(ran, matters)| *matters && !ran.ok);
-    record.programs = ran.into_iter().map(|(ran, _)| ran).collect();
-    let inputs = VerdictInputs {
-        checks: &record.checks,
-        expects: &record.expects,
-        program_failed: has_failed,
-        events,
-        host,
-        stall_limit_us: case.stall_limit_us,
-        ops_ok: record.load.ok,
-        last_log_line: &|node| last_log_line(&stage.lab.node_dir(node).join("server.log")),
-    };
-    (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
-    let may_be_host_fault = !matches!(record.verdict, Verdict::Pass | Verdict::Bug);
-    let dirs = record.servers.keys();
-    let dirs = dirs.map(|node| (*node, stage.lab.node_dir(*node)));
-    if may_be_host_fault && let Some(why) = resource_exhaustion::detect(dirs, events, oom_kills) {
-        let text = format!("{why} ({})", record.message);
-        (record.verdict, record.rule, record.message) = (Verdict::Environment, None, text);
-    }
-}
-
-/// Returns the last line of a server log that is not an indented continuation line.
-fn last_log_line(log: &Path) -> Option<String> {
-    let log = std::fs::read(log).ok()?;
-    let log = String::from_utf8_lossy(&log);
-    let mut lines = log.lines().rev();
-    let last = lines.find(|line| line.starts_with(|first: char| !first.is_whitespace()))?;
-    Some(last.chars().take(LOG_LINE_MAX).collect())
-}
-
-/// Returns the unmet implicit expectations of a run: all steps succeed, all nodes recover, and the
-/// final state is readable.
-fn implicit_expectations(execution: &Execution) -> Vec<ExpectationResult> {
-    let missed = |what: String, wanted: &str, got: String| ExpectationResult {
-        what,
-        wanted: wanted.to_owned(),
-        got,
-        ok: false,
-    };
-    let mut found: Vec<ExpectationResult> = Vec::new();
-    for (step, why) in &execution.executor.records().failed_steps {
-        found.push(missed(format!("step {step}"), "done", why.clone()));
-    }
-    if execution.convergence.is_fully_healed && execution.convergence.converged_us.is_none() {
-        found.push(missed(
-            "all serve".to_owned(),
-            "after the heal",
-            "never".to_owned(),
-        ));
-    }
-    match &execution.load {
-        Err(failure) => found.push(missed(
-            "load".to_owned(),
-            "completion",
-            failure.cause.clone(),
-        )),
-        Ok(summary) if summary.end.is_none() => {
-            let got = "unavailable".to_owned();
-            found.push(missed("end state".to_owned(), "readable", got));
-        }
-        Ok(_) => {}
-    }
-    found
-}
-
-/// Returns the expectation that a user program exits with status 0, unless the program is optional.
-fn program_expectation((result, is_required): &(ProgramResult, bool)) -> Option<ExpectationResult> {
-    is_required.then(|| ExpectationResult {
-        what: match result.step.as_str() {
-            "" => "your command".to_owned(),
-            step => format!("step {step}"),
-        },
-        wanted: "exit code 0".to_owned(),
-        got: result.end.clone(),
-        ok: result.ok,
-    })
-}
-
-/// Counts the session expirations in the history.
-fn sessions_lost(history: &Path) -> u64 {
-    let text = std::fs::read_to_string(history).unwrap_or_default();
-    let lost = text
-        .lines()
-        .filter(|line| line.starts_with("{\"k\":\"expired\""));
-    lost.count() as u64
-}
-
-/// Counts the faults injected since `begin_us`.
-fn count_faults(events: &[LabEvent], begin_us: u64) -> usize {
-    let later = events.iter().filter(|event| event.t_us >= begin_us);
-    later
-        .filter(|event| matches!(event.kind, LabEventKind::FaultOn { .. }))
-        .count()
-}
-
-/// Returns the resolved text of each step that succeeded.
-fn executed_steps(schedule: &[ScheduleLine]) -> Vec<String> {
-    let done = schedule.iter().filter(|line| line.ok);
-    done.map(|line| line.resolved.clone()).collect()
 }
 
 fn save_records(

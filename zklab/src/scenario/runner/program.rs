@@ -29,20 +29,6 @@ const GRACE: Duration = Duration::from_secs(2);
 const TAIL_BYTES: u64 = 4096;
 /// Maximum number of output lines kept in the result.
 const TAIL_LINES: usize = 10;
-/// Prefix of a plan action that runs a program.
-const EXEC_PREFIX: &str = "exec ";
-
-/// Returns the shell command of an `exec` action, or `None` for any other action.
-#[must_use]
-pub(crate) fn exec_command(action: &str) -> Option<&str> {
-    action.trim_start().strip_prefix(EXEC_PREFIX).map(str::trim)
-}
-
-/// Returns the plan action that runs this shell command.
-#[must_use]
-pub(crate) fn exec_action(command: &str) -> String {
-    format!("{EXEC_PREFIX}{}", command.trim())
-}
 
 /// Returns the environment variables that point a program to the ensemble, as in `zklab env`.
 #[must_use]
@@ -148,7 +134,7 @@ pub(crate) fn signal_group(child: &Child, signal: Signal) {
 }
 
 /// Returns the last lines of a program's output.
-fn tail(log: &Path) -> Vec<String> {
+pub(super) fn tail(log: &Path) -> Vec<String> {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = File::open(log)?;
         let length = file.metadata()?.len();

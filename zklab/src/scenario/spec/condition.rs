@@ -1,5 +1,7 @@
 //! Step triggers: another step, an event, or a state of the lab.
 
+use std::collections::HashMap;
+
 use super::StepModel;
 use super::reader::{self, Value};
 use crate::error::LabError;
@@ -302,20 +304,35 @@ pub(crate) fn reject_cycles(
     source: &reader::SourceFile,
     steps: &[StepModel],
 ) -> Result<(), LabError> {
-    for first in steps {
-        let mut current = first;
-        for _ in 0..=steps.len() {
-            let Some(AfterTrigger::Step { id, .. }) = &current.after else {
-                break;
-            };
-            let Some(next) = steps.iter().find(|step| step.id == *id) else {
-                break;
-            };
-            if next.id == first.id {
-                let what = format!("step {:?} waits for itself", first.id);
-                return Err(source.error_at_line(first.line, what));
+    let ids = steps.iter().map(|step| step.id.as_str());
+    let index_of: HashMap<&str, usize> = ids.zip(0..).collect();
+    let awaited = |index: usize| match &steps[index] {
+        StepModel {
+            after: Some(AfterTrigger::Step { id, .. }),
+            ..
+        } => index_of.get(id.as_str()).copied(),
+        // A step without a trigger follows the previous step.
+        StepModel {
+            after: None,
+            at: None,
+            when: None,
+            ..
+        } => index.checked_sub(1),
+        _ => None,
+    };
+    // For each step, the start of the last walk that reached it.
+    let mut reached_from = vec![None; steps.len()];
+    for first in 0..steps.len() {
+        let mut next = Some(first);
+        while let Some(index) = next {
+            match reached_from[index].replace(first) {
+                None => next = awaited(index),
+                Some(walk) if walk == first => {
+                    let what = format!("step {:?} waits for itself", steps[index].id);
+                    return Err(source.error_at_line(steps[index].line, what));
+                }
+                Some(_) => break,
             }
-            current = next;
         }
     }
     Ok(())

@@ -179,6 +179,13 @@ pub struct ExpectationResult {
     pub ok: bool,
 }
 
+impl ExpectationResult {
+    /// Describes the result, such as `epoch_bumps 2, expected 1`.
+    pub(crate) fn describe(&self) -> String {
+        format!("{} {}, expected {}", self.what, self.got, self.wanted)
+    }
+}
+
 /// Measurements of a run that the expectations refer to. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Measurements {

@@ -4,29 +4,31 @@
 //! Parsing has no side effects. All errors in a file are reported here with their line, before a
 //! lab is created: unknown keys, units, nodes, roles and kinds, and references to unknown steps.
 
+pub(crate) mod action;
 pub(crate) mod ast;
 pub mod builtin;
 pub mod chaos;
 pub mod condition;
 pub mod discover;
 pub mod expect;
+mod faults;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use self::condition::{AfterTrigger, Condition};
 use self::expect::{EnabledChecks, Expectations};
 use self::reader::{Section, SourceFile, Value};
 use self::setup::LabSetup;
-use super::runner::program;
 use crate::error::LabError;
 use crate::fault::LinkProfile;
 use crate::fault::amount::{Choice, Unit};
 use crate::fault::members::is_add_step;
 use crate::fault::registry as words;
-use crate::fault::registry::{StepOptions, StepParseError, random_kinds};
+use crate::fault::registry::{StepOptions, StepParseError};
 use crate::load::{ClientKind, OpMix};
 
 /// A parsed scenario file.
@@ -230,10 +232,6 @@ pub(super) const STEP_KEYS: [&str; 21] = [
     "count",
     "zxid",
 ];
-const FAULT_KEYS: [&str; 14] = [
-    "kind", "do", "style", "on", "weight", "hold", "max_down", "delay", "jitter", "loss", "dup",
-    "reorder", "corrupt", "as",
-];
 const NETS: [&str; 4] = ["auto", "tun", "packet", "loopback"];
 /// The default operation mix of the workload.
 pub const DEFAULT_MIX: &str =
@@ -263,7 +261,7 @@ impl Scenario {
         let lab = parse_lab(&top)?;
         let count = u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
         let steps = parse_steps(source, &top, count, &lab.own.app_names())?;
-        let faults = parse_faults(source, &top, count)?;
+        let faults = faults::parse_faults(&top, count)?;
         let duration = match top.get("duration") {
             Some(value) => value.choice(Unit::Time)?,
             None if faults.is_empty() => Choice::fixed(0),
@@ -273,8 +271,13 @@ impl Scenario {
             Some(value) => value.choice(Unit::Time)?,
             None => Choice::Between(150_000, 500_000),
         };
-        if !faults.is_empty() && pace.smallest() < 1_000 {
-            return Err(top.require("pace")?.error("pace must be at least 1ms"));
+        if !faults.is_empty() {
+            faults::check_pace(&top, &duration, &pace)?;
+        }
+        let seeds = top.get("seeds").map(|v| v.amount(Unit::Count));
+        let seeds = seeds.transpose()?;
+        if seeds == Some(0) {
+            return Err(top.require("seeds")?.error("seeds must be at least 1"));
         }
         let name = top.require("name")?.text()?;
         Ok(Self {
@@ -285,10 +288,7 @@ impl Scenario {
             name,
             stem: stem(&source.name),
             file: source.name.clone(),
-            seeds: top
-                .get("seeds")
-                .map(|v| v.amount(Unit::Count))
-                .transpose()?,
+            seeds,
             duration,
             lab,
             load: parse_load(source, &top)?,
@@ -304,15 +304,19 @@ impl Scenario {
     /// Returns true if a step, a random fault or a link profile requires emulated links.
     #[must_use]
     pub fn needs_links(&self) -> bool {
+        let needs_links = |text: &str, options: &StepOptions| {
+            words::parse(text, options, u8::MAX).is_ok_and(|parsed| parsed.needs.links)
+        };
         let any_step = self.steps.iter().any(|step| {
             let options = step.first_options();
-            step.do_
-                .iter()
-                .any(|text| words::parse(text, &options, u8::MAX).is_ok_and(|d| d.needs.links))
+            step.as_.iter().any(|mode| mode == "host")
+                || step.do_.iter().any(|text| needs_links(text, &options))
         });
-        any_step
-            || !self.lab.profile.is_empty()
-            || self.faults.iter().any(|fault| fault.kind != "process")
+        let any_fault = self.faults.iter().any(|fault| {
+            let mut samples = fault.do_.iter().map(|text| action::sample(fault, text));
+            fault.kind == "link" || samples.any(|text| needs_links(&text, &StepOptions::default()))
+        });
+        any_step || any_fault || !self.lab.profile.is_empty()
     }
 }
 
@@ -459,25 +463,24 @@ fn parse_steps(
     let Some(value) = top.get("step") else {
         return Ok(Vec::new());
     };
-    let mut steps = Vec::new();
+    let (mut steps, mut ids) = (Vec::new(), HashSet::new());
     for (index, item) in value.items().iter().enumerate() {
         let section = item.section("a step", &STEP_KEYS)?;
         let step = parse_step(&section, index, node_count, apps)?;
-        if steps.iter().any(|other: &StepModel| other.id == step.id) {
+        if !ids.insert(step.id.clone()) {
             return Err(section.error(format!("duplicate step id {:?}", step.id)));
         }
         node_count =
             node_count.saturating_add(step.do_.iter().any(|text| is_add_step(text)).into());
         steps.push(step);
     }
-    let ids: Vec<&str> = steps.iter().map(|step| step.id.as_str()).collect();
     for step in &steps {
         if let Some(AfterTrigger::Step { id, .. }) = &step.after
-            && (!ids.contains(&id.as_str()) || *id == step.id)
+            && (!ids.contains(id) || *id == step.id)
         {
-            let known: Vec<&str> = ids
+            let known: Vec<&str> = steps
                 .iter()
-                .copied()
+                .map(|other| other.id.as_str())
                 .filter(|other| *other != step.id)
                 .chain(condition::EVENTS)
                 .collect();
@@ -628,10 +631,7 @@ fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String
     if texts.iter().any(|text| text.trim().is_empty()) {
         return Err(exec.error("\"exec\" has no command"));
     }
-    let words = texts
-        .iter()
-        .map(|text| program::exec_action(text))
-        .collect();
+    let words = texts.iter().map(|text| action::exec_action(text)).collect();
     Ok(Some((exec, words)))
 }
 
@@ -641,116 +641,6 @@ fn error_at(value: &Value<'_>, error: StepParseError) -> LabError {
         hint: error.hint,
         ..value.error(error.cause)
     }
-}
-
-fn parse_faults(
-    source: &SourceFile,
-    top: &Section<'_>,
-    node_count: u8,
-) -> Result<Vec<FaultModel>, LabError> {
-    let Some(value) = top.get("fault") else {
-        return Ok(Vec::new());
-    };
-    let items = value.items();
-    let faults: Result<Vec<_>, _> = items
-        .iter()
-        .map(|item| parse_fault(source, item, node_count))
-        .collect();
-    let faults = faults?;
-    if faults.iter().all(|fault| fault.weight == 0) {
-        return Err(value.error("every fault has weight 0, so none can be chosen"));
-    }
-    Ok(faults)
-}
-
-fn parse_fault(
-    source: &SourceFile,
-    item: &Value<'_>,
-    node_count: u8,
-) -> Result<FaultModel, LabError> {
-    let section = item.section("a fault", &FAULT_KEYS)?;
-    let kind = section.require("kind")?.keyword(&random_kinds())?;
-    let check_key = |key: &'static str, is_allowed: bool| match section.get(key) {
-        Some(value) if !is_allowed => {
-            Err(value.error(format!("a {kind} fault does not accept {key:?}")))
-        }
-        _ => Ok(()),
-    };
-    check_key("do", kind != "link")?;
-    check_key("style", kind == "partition")?;
-    check_key("max_down", kind == "process")?;
-    for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
-        check_key(key, kind == "link")?;
-    }
-    let mut settings = Vec::new();
-    for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
-        let unit = if matches!(key, "delay" | "jitter") {
-            Unit::Time
-        } else {
-            Unit::Chance
-        };
-        if let Some(value) = section.get(key) {
-            settings.push((key.to_owned(), unit, value.choice(unit)?));
-        }
-    }
-    if kind == "link" && settings.is_empty() {
-        return Err(section.error(
-            "a link fault needs at least one of delay, jitter, loss, dup, reorder and \
-                corrupt",
-        ));
-    }
-    let model = FaultModel {
-        line: section.line(),
-        do_: section.get("do").map_or(Ok(Vec::new()), |v| v.texts())?,
-        style: section.get("style").map_or(Ok(Vec::new()), |v| v.texts())?,
-        on: section.get("on").map_or(Ok(Vec::new()), |v| v.texts())?,
-        weight: section
-            .get("weight")
-            .map_or(Ok(1), |v| v.amount(Unit::Count))?,
-        hold: match section.get("hold") {
-            Some(hold) => bounded_choice(&hold, Unit::Time, 1_000, 3_600_000_000)?,
-            None => Choice::Between(50_000, 800_000),
-        },
-        keeps_quorum: match section.get("max_down") {
-            Some(value) => value.keyword(&["minority", "all"])? == "minority",
-            None => true,
-        },
-        kind,
-        settings,
-    };
-    if model.kind != "link" && model.do_.is_empty() {
-        return Err(section.error(format!("a {} fault needs \"do\"", model.kind)));
-    }
-    check_random(source, &section, &model, node_count)?;
-    Ok(model)
-}
-
-/// Validates the targets, actions and styles of a random fault before the run starts.
-fn check_random(
-    _source: &SourceFile,
-    section: &Section<'_>,
-    model: &FaultModel,
-    node_count: u8,
-) -> Result<(), LabError> {
-    for target in section.get("on").iter().flat_map(Value::items) {
-        words::parse(
-            &format!("pause {}", target.text()?),
-            &StepOptions::default(),
-            node_count,
-        )
-        .map_err(|wrong| error_at(&target, wrong))?;
-    }
-    for item in section.get("do").iter().flat_map(Value::items) {
-        let text = super::plan::random_faults::sample(model, &item.text()?);
-        for style in model.style.iter().map(Some).chain([None]) {
-            let options = StepOptions {
-                style: style.cloned(),
-                ..StepOptions::default()
-            };
-            words::parse(&text, &options, node_count).map_err(|wrong| error_at(&item, wrong))?;
-        }
-    }
-    Ok(())
 }
 
 fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalModel, LabError> {

@@ -17,6 +17,8 @@ pub(crate) struct SourceFile {
     pub(crate) name: String,
     /// The decoded text.
     pub(crate) text: String,
+    /// Byte offset of every newline in the text.
+    newlines: Vec<usize>,
 }
 
 impl SourceFile {
@@ -25,8 +27,9 @@ impl SourceFile {
     /// # Errors
     /// Fails if the contents are neither UTF-8 nor UTF-16.
     pub(crate) fn decode(name: &str, bytes: &[u8]) -> Result<Self, LabError> {
-        let source = |text| Self {
+        let source = |text: String| Self {
             name: name.to_owned(),
+            newlines: text.match_indices('\n').map(|(at, _)| at).collect(),
             text,
         };
         ast::decode(bytes).map(source).map_err(|(at, what)| {
@@ -45,11 +48,7 @@ impl SourceFile {
 
     /// Returns the 1-based line number of a byte offset.
     pub(crate) fn line(&self, at: usize) -> usize {
-        let until = at.min(self.text.len());
-        1 + self.text.as_bytes()[..until]
-            .iter()
-            .filter(|byte| **byte == b'\n')
-            .count()
+        1 + self.newlines.partition_point(|newline| *newline < at)
     }
 
     /// Creates an error at this byte range.

@@ -6,7 +6,6 @@ use crate::ensemble::apps::AppRequest;
 use crate::error::LabError;
 use crate::node::Settings;
 use crate::node::settings::{parse_setting, parse_variable};
-use crate::scenario::plan::to_toml::quoted;
 
 /// The keys of the `lab` table that this module parses.
 pub(crate) const KEYS: [&str; 4] = ["set", "env", "jvm", "apps"];
@@ -69,6 +68,11 @@ impl LabSetup {
         }
         text
     }
+}
+
+/// Returns the text as a quoted TOML string.
+pub(crate) fn quoted(text: &str) -> String {
+    toml::Value::String(text.to_owned()).to_string()
 }
 
 /// Parses each entry of a nested table in its command-line form, `KEY=VALUE`.

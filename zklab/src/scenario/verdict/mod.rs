@@ -1,28 +1,24 @@
 //! Computes the verdict from the checks, the expectations and the host's condition.
 
+pub(crate) mod exits;
 pub(crate) mod resource_exhaustion;
 pub(crate) mod tree_diff;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::artifacts::record::{CheckResult, Verdict};
-use super::runner::converge::TreeComparison;
-use super::runner::host_monitor::HostReading;
+use self::tree_diff::TreeComparison;
+use super::artifacts::record::{CheckResult, Verdict, rank};
 use super::spec::expect::{EnabledChecks, ExpectationResult};
 use crate::check;
-use crate::check::logs::{LoggedTxn, LogsVerdict};
+use crate::check::logs::{self, LoggedTxn, LogsVerdict};
 use crate::clock::{ms, now_us};
-use crate::event::{FaultKind, LabEvent, LabEventKind};
-use crate::fault::amount::Unit;
+use crate::event::{LabEvent, LabEventKind};
 use crate::history::History;
 use crate::id::NodeId;
-
-/// CPU pressure, in percent, above which timing results are inconclusive.
-const CPU_PRESSURE_MAX: u64 = 75;
 
 /// Checks the workload's history against the enabled rules.
 pub(super) fn check_history(file: &Path, checks: &EnabledChecks) -> Vec<CheckResult> {
@@ -87,7 +83,8 @@ fn witnesses(file: &Path, verdict: &check::Verdict) -> BTreeMap<u32, Value> {
     lines
 }
 
-fn skipped(rule: &str, why: &str) -> CheckResult {
+/// Returns the result of a check that was not carried out.
+pub(super) fn skipped(rule: &str, why: &str) -> CheckResult {
     CheckResult {
         rule: rule.to_owned(),
         verdict: "skipped".to_owned(),
@@ -107,9 +104,10 @@ pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
         ..skipped("digest", "")
     };
     match trees {
-        TreeComparison::Unknown => {
-            skipped("digest", "no two nodes reported a digest at the same zxid")
-        }
+        TreeComparison::Unknown => skipped(
+            "digest",
+            "the data trees could not all be read at the same zxid",
+        ),
         TreeComparison::Equal(zxid, count) => check("pass", *count, format!("equal at {zxid}")),
         TreeComparison::Different(zxid, digests, znodes) => {
             let text = format!("the data trees differ at {zxid}: {}", digests.join(", "));
@@ -121,9 +119,40 @@ pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
     }
 }
 
+/// Compares the transaction logs in the nodes' data directories. An unreadable log makes the check
+/// incomplete, unless a fault has `corrupted` that node's data. The other logs are still compared.
+pub(super) fn check_logs(
+    dirs: &[(NodeId, PathBuf)],
+    corrupted: &[NodeId],
+    history: &Path,
+) -> CheckResult {
+    let compare = |without: &[NodeId]| {
+        let dirs = dirs.iter().filter(|(node, _)| !without.contains(node));
+        let dirs: Vec<_> = dirs.map(|(node, dir)| (node.to_string(), dir)).collect();
+        let found = logs::compare(&dirs).map_err(|failure| failure.cause)?;
+        if found.dirs.iter().all(|log| log.count == 0) {
+            return Err("no transaction was found".to_owned());
+        }
+        Ok(found)
+    };
+    if let Ok(found) = compare(&[]) {
+        return logs_check(Ok(found), history);
+    }
+    let errors = dirs.iter().filter_map(|(node, dir)| {
+        let error = logs::read(&node.to_string(), dir, |_| false).err()?;
+        Some((*node, error.cause))
+    });
+    let (unreadable, errors): (Vec<NodeId>, Vec<String>) = errors.unzip();
+    let rest = logs_check(compare(&unreadable), history);
+    match unreadable.iter().position(|node| !corrupted.contains(node)) {
+        Some(index) if rest.verdict != "fail" => skipped("logs", &errors[index]),
+        _ => rest,
+    }
+}
+
 /// Converts the comparison of the transaction logs to the result of the `logs` check. The witness
 /// lists the client operations involved, and then the two conflicting transactions.
-pub(super) fn logs_check(found: Result<LogsVerdict, String>, history: &Path) -> CheckResult {
+fn logs_check(found: Result<LogsVerdict, String>, history: &Path) -> CheckResult {
     let verdict = match found {
         Err(why) => return skipped("logs", &why),
         Ok(verdict) => verdict,
@@ -200,14 +229,16 @@ pub(super) struct VerdictInputs<'a> {
     pub(super) expects: &'a [ExpectationResult],
     /// Whether a required user program failed.
     pub(super) program_failed: bool,
-    pub(super) events: &'a [LabEvent],
-    pub(super) host: HostReading,
-    /// A host stall longer than this, in microseconds, makes a missed expectation inconclusive.
-    pub(super) stall_limit_us: u64,
+    /// Whether the ensemble failed to serve again at the end of the run.
+    pub(super) is_unrecovered: bool,
+    /// Description of the first server exit that no fault explains.
+    pub(super) unexpected_exit: Option<String>,
+    /// Why missed expectations cannot be blamed on the servers, such as a host stall.
+    pub(super) excuse: Option<String>,
+    /// Descriptions of the required steps that had no effect.
+    pub(super) ineffective: &'a [String],
     /// Number of successful operations.
     pub(super) ops_ok: u64,
-    /// Returns the last line of a node's server log.
-    pub(super) last_log_line: &'a dyn Fn(NodeId) -> Option<String>,
 }
 
 /// Returns the verdict, the violated rule if any, and a one-line reason.
@@ -216,124 +247,55 @@ pub(super) fn verdict(inputs: &VerdictInputs<'_>) -> (Verdict, Option<String>, S
         let text = format!("{}: {}", failed.rule, failed.message);
         return (Verdict::Bug, Some(failed.rule.clone()), text);
     }
-    if let Some(text) = unexpected_exit(inputs.events, inputs.last_log_line) {
-        return (Verdict::Died, None, text);
+    if let Some(text) = &inputs.unexpected_exit {
+        return (Verdict::Died, None, text.clone());
     }
-    let missed: Vec<String> = inputs
-        .expects
-        .iter()
-        .filter(|expected| !expected.ok)
-        .map(|expected| {
-            format!(
-                "{} {}, expected {}",
-                expected.what, expected.got, expected.wanted
-            )
-        })
-        .collect();
-    let host_problem = describe_host_problem(inputs);
-    // A failed user program fails the case even on an overloaded host, but the overload is
-    // mentioned as a possible cause.
+    let missed = inputs.expects.iter().filter(|expected| !expected.ok);
+    let missed: Vec<String> = missed.map(ExpectationResult::describe).collect();
+    let missed = missed.join("; ");
+    // A failed user program fails the case even on an overloaded host. It is not blamed if the
+    // ensemble that it depends on never recovered.
     if inputs.program_failed {
-        let meanwhile =
-            host_problem.map_or_else(String::new, |why| format!(" (possible cause: {why})"));
-        let text = format!("{}{meanwhile}", missed.join("; "));
-        return (Verdict::Failed, None, text);
+        let cause = inputs.excuse.as_ref();
+        let cause = cause.map_or_else(String::new, |why| format!(" (possible cause: {why})"));
+        let verdict = if inputs.is_unrecovered {
+            Verdict::Missed
+        } else {
+            Verdict::Failed
+        };
+        return (verdict, None, format!("{missed}{cause}"));
     }
     if !missed.is_empty() {
-        return match host_problem {
-            Some(why) => {
-                let text = format!("{why} ({})", missed.join("; "));
-                (Verdict::Inconclusive, None, text)
-            }
-            None => (Verdict::Missed, None, missed.join("; ")),
+        return match &inputs.excuse {
+            Some(why) => (Verdict::Inconclusive, None, format!("{why} ({missed})")),
+            None => (Verdict::Missed, None, missed),
         };
     }
     if inputs.ops_ok == 0 {
         let text = "no operation succeeded, so nothing was tested".to_owned();
         return (Verdict::Inconclusive, None, text);
     }
-    (Verdict::Pass, None, String::new())
+    let mut gaps = inputs.ineffective.to_vec();
+    // All history rules are skipped for the same reason, which is shown once.
+    let mut incomplete: Vec<_> = inputs
+        .checks
+        .iter()
+        .filter(|one| one.is_incomplete())
+        .collect();
+    incomplete.dedup_by(|a, b| a.message == b.message);
+    let describe = |one: &CheckResult| format!("{} not checked: {}", one.rule, one.message);
+    gaps.extend(incomplete.into_iter().map(describe));
+    if gaps.is_empty() {
+        (Verdict::Pass, None, String::new())
+    } else {
+        (Verdict::Inconclusive, None, gaps.join("; "))
+    }
 }
 
 /// Returns the failed check that is closest to the root cause.
 fn first_failed(checks: &[CheckResult]) -> Option<&CheckResult> {
     let failed = checks.iter().filter(|check| check.verdict == "fail");
     failed.min_by_key(|check| rank(&check.rule))
-}
-
-/// Ranks a violated rule by its distance from the root cause; lower is closer.
-///
-/// Diverging transaction logs cause wrong responses, partial multis and differing trees, so they
-/// rank first. Otherwise a partial multi is a sufficient explanation. A missing watch event often
-/// only follows from an invalid state, so watches rank last.
-#[must_use]
-pub fn rank(rule: &str) -> u8 {
-    match rule {
-        "logs" => 0,
-        rule if rule == check::Rule::Multi.name() => 1,
-        rule if rule == check::Rule::Watches.name() => 4,
-        "digest" => 3,
-        _ => 2,
-    }
-}
-
-/// Returns why the host makes timing results unreliable, if it does.
-fn describe_host_problem(inputs: &VerdictInputs<'_>) -> Option<String> {
-    let HostReading {
-        stall_us,
-        busy_percent,
-        ..
-    } = inputs.host;
-    if stall_us > inputs.stall_limit_us {
-        let limit = Unit::Time.render(inputs.stall_limit_us);
-        return Some(format!("host stall {} ms > {limit}", stall_us / 1000));
-    }
-    busy_percent
-        .filter(|percent| *percent > CPU_PRESSURE_MAX)
-        .map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
-}
-
-/// Describes the first unexpected server exit, with the node's last log line unless it has
-/// restarted since. A server with a failing or full disk is expected to exit.
-fn unexpected_exit(
-    events: &[LabEvent],
-    last_log_line: &dyn Fn(NodeId) -> Option<String>,
-) -> Option<String> {
-    let may_exit = |node: Option<NodeId>| {
-        events.iter().any(|event| match &event.kind {
-            LabEventKind::FaultOn(note) => {
-                note.what == FaultKind::Disk
-                    && (note.fault.contains("fail") || note.fault.contains("full"))
-                    && node.is_some_and(|node| note.nodes.contains(&node))
-            }
-            _ => false,
-        })
-    };
-    let has_restarted = |node: Option<NodeId>, at: usize| {
-        let later = events[at..].iter().filter(|event| event.node == node);
-        let mut kinds = later.map(|event| &event.kind);
-        kinds.any(|kind| matches!(kind, LabEventKind::NodeSpawned { .. }))
-    };
-    let mut indexed = events.iter().enumerate();
-    indexed.find_map(|(at, event)| match &event.kind {
-        LabEventKind::NodeExited {
-            code,
-            signal,
-            expected: false,
-        } if signal.is_some() || !may_exit(event.node) => {
-            let node = event.node.map(|node| node.to_string()).unwrap_or_default();
-            let status = match (code, signal) {
-                (Some(code), _) => format!("exit code {code}"),
-                (None, Some(signal)) => format!("signal {signal}"),
-                (None, None) => "unknown exit status".to_owned(),
-            };
-            let words = event.node.filter(|_| !has_restarted(event.node, at));
-            let words = words.and_then(last_log_line);
-            let words = words.map_or_else(String::new, |words| format!(": {words}"));
-            Some(format!("{node} exited unexpectedly ({status}){words}"))
-        }
-        _ => None,
-    })
 }
 
 /// Counts the epochs established since `begin_us`.
@@ -374,35 +336,60 @@ mod tests {
 
     use super::*;
     use crate::check::logs::LogsViolation;
-    use crate::event::EventSource;
+    use crate::scenario::artifacts::record::LAB_KEEPS_RUNNING;
+
+    fn healthy<'a>() -> VerdictInputs<'a> {
+        VerdictInputs {
+            checks: &[],
+            expects: &[],
+            program_failed: false,
+            is_unrecovered: false,
+            unexpected_exit: None,
+            excuse: None,
+            ineffective: &[],
+            ops_ok: 1,
+        }
+    }
 
     #[test]
-    fn exit_message_has_last_log_line_unless_restarted() {
-        let event = |kind| LabEvent {
-            v: 1,
-            seq: 0,
-            t_us: 0,
-            lab: String::new(),
-            node: "n1".parse().ok(),
-            src: EventSource::Proc,
-            kind,
+    fn pass_requires_every_step_and_check() {
+        let with_check = |why| {
+            verdict(&VerdictInputs {
+                checks: &[skipped("logs", why)],
+                ..healthy()
+            })
         };
-        let exited = LabEventKind::NodeExited {
-            code: Some(3),
-            signal: None,
-            expected: false,
-        };
-        let mut events = vec![event(LabEventKind::NodeSpawned { pid: 1 }), event(exited)];
-        let words = |node: NodeId| Some(format!("the log of {node} is damaged"));
-        let text = unexpected_exit(&events, &words).unwrap();
+        assert_eq!(with_check(LAB_KEEPS_RUNNING).0, Verdict::Pass);
+        let text = "logs not checked: bad checksum".to_owned();
         assert_eq!(
-            text,
-            "n1 exited unexpectedly (exit code 3): the log of n1 is damaged"
+            with_check("bad checksum"),
+            (Verdict::Inconclusive, None, text)
         );
-        events.push(event(LabEventKind::NodeSpawned { pid: 2 }));
-        let text = unexpected_exit(&events, &words).unwrap();
-        assert_eq!(text, "n1 exited unexpectedly (exit code 3)");
-        assert_eq!(unexpected_exit(&events[..1], &words), None);
+        let ineffective = &["step s1 had no effect".to_owned()];
+        assert_eq!(
+            verdict(&VerdictInputs {
+                ineffective,
+                ..healthy()
+            })
+            .0,
+            Verdict::Inconclusive
+        );
+    }
+
+    #[test]
+    fn program_is_not_blamed_for_an_unrecovered_ensemble() {
+        let failed = |is_unrecovered| {
+            verdict(&VerdictInputs {
+                program_failed: true,
+                is_unrecovered,
+                ..healthy()
+            })
+            .0
+        };
+        assert_eq!(
+            (failed(false), failed(true)),
+            (Verdict::Failed, Verdict::Missed)
+        );
     }
 
     #[test]

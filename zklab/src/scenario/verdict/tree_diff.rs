@@ -10,15 +10,42 @@ use serde_json::{Value, json};
 use crate::check::trees::{Difference, TreeCopy, TreeReaders};
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
-use crate::scenario::runner::converge::TreeComparison;
 
 /// Timeout for each request to a server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Number of attempts to read all trees while no client writes.
+const READ_ATTEMPTS: usize = 5;
+
+/// Result of comparing the servers' data trees.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(crate) enum TreeComparison {
+    /// A tree could not be read, or the servers never all served at the same zxid.
+    #[default]
+    Unknown,
+    /// The trees of this many nodes are equal at this zxid.
+    Equal(HexZxid, usize),
+    /// The trees differ at this zxid. Holds each node's digest and the first differing znodes.
+    Different(HexZxid, Vec<String>, Vec<Value>),
+}
 
 /// Returns one witness line for each deviating server: the first znode in which its tree differs
-/// from the most common tree. Empty if a tree cannot be read.
+/// from the most common tree. Empty if the trees cannot be read without concurrent writes, which
+/// would show up as differences.
 pub(crate) async fn find_differences(status: &Status) -> Vec<Value> {
-    compare(&read_trees(status).await)
+    for _ in 0..READ_ATTEMPTS {
+        let trees = read_trees(status).await;
+        if are_stable(&trees) {
+            return compare(&trees);
+        }
+    }
+    Vec::new()
+}
+
+/// Returns true if all trees were read at the same zxid.
+fn are_stable(trees: &[(String, TreeCopy)]) -> bool {
+    let zxid = trees.first().map(|(_, tree)| tree.to);
+    let is_stable = |(_, tree): &(String, TreeCopy)| tree.is_consistent() && Some(tree.to) == zxid;
+    zxid.is_some() && trees.iter().all(is_stable)
 }
 
 /// Compares the trees by reading all znodes, for ensembles in which some servers (Apache's) report
@@ -29,10 +56,7 @@ pub(crate) async fn compare_by_reading(status: &Status) -> Option<TreeComparison
 
 fn verdict(mut trees: Vec<(String, TreeCopy)>) -> Option<TreeComparison> {
     let zxid = trees.first()?.1.to;
-    let are_stable = trees
-        .iter()
-        .all(|(_, tree)| tree.is_consistent() && tree.to == zxid);
-    if trees.len() < 2 || !are_stable {
+    if !are_stable(&trees) {
         return None;
     }
     sort_majority_first(&mut trees, |(_, tree)| Some(tree.digest().to_string()));

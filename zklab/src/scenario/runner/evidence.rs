@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::RunDir;
-use super::record::CheckResult;
+use super::executor::Executor;
 use crate::error::LabError;
 use crate::event::{HexZxid, LabEvent, LabEventKind};
 use crate::id::NodeId;
-use crate::scenario::runner::executor::Executor;
+use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::record::CheckResult;
 use crate::supervisor::protocol::{FlowReport, FlowRequest, Request};
 
 /// Writes `wire.ndjson`: the servers' messages about the writes in failed checks, and each server's

@@ -1,0 +1,163 @@
+//! Generates the cases of `zklab run`: every scenario with every seed on every server.
+//!
+//! The number of seeds has no limit, so a case is planned only when it is about to start.
+
+use std::path::{Path, PathBuf};
+
+use zkd::prng::Prng;
+
+use super::{check_support, nothing_was_started};
+use crate::cli::run::{FirstSeed, RunArgs};
+use crate::clock::now_us;
+use crate::command::queue::{CaseStream, QueuedCase};
+use crate::error::{Exit, LabError};
+use crate::net::NetKind;
+use crate::scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection};
+use crate::supervisor::protocol::HexSeed;
+
+/// Number of seeds of each scenario that are validated before anything starts.
+const VALIDATED_SEEDS: u64 = 100;
+
+/// Generator of the cases of one scenario.
+#[derive(Clone)]
+pub(super) struct ScenarioCases {
+    scenario: Scenario,
+    pub(super) first_seed: HexSeed,
+    seeds: u64,
+    servers: Vec<ServerSelection>,
+    on: Option<ExistingLab>,
+    net: NetKind,
+    stall_limit_us: u64,
+    /// Number of earlier scenarios whose file has the same name in another directory.
+    namesakes: usize,
+}
+
+impl ScenarioCases {
+    /// Creates a generator for each scenario.
+    ///
+    /// # Errors
+    /// Fails if no seed is requested.
+    pub(super) fn all(
+        scenarios: &[Scenario],
+        servers: &[ServerSelection],
+        on: Option<&ExistingLab>,
+        args: &RunArgs,
+    ) -> Result<Vec<Self>, LabError> {
+        if args.count == Some(0) {
+            return Err(LabError::usage("--count must be at least 1"));
+        }
+        let first_seed = match args.seed {
+            FirstSeed::Given(seed) => seed,
+            FirstSeed::Random => HexSeed(Prng::new(now_us()).below(1 << 24)),
+        };
+        let generator = |(index, scenario): (usize, &Scenario)| Self {
+            scenario: scenario.clone(),
+            first_seed,
+            seeds: args.count.or(scenario.seeds).unwrap_or(1),
+            servers: servers.to_vec(),
+            on: on.cloned(),
+            net: args.net,
+            stall_limit_us: u64::try_from(args.stall_limit.as_micros()).unwrap_or(u64::MAX),
+            namesakes: scenarios[..index]
+                .iter()
+                .filter(|other| other.stem == scenario.stem)
+                .count(),
+        };
+        Ok(scenarios.iter().enumerate().map(generator).collect())
+    }
+
+    /// Returns the number of cases.
+    pub(super) fn count(&self) -> u64 {
+        self.seeds.saturating_mul(self.servers.len() as u64)
+    }
+
+    /// Returns the plan of each seed.
+    pub(super) fn plans(&self) -> impl Iterator<Item = Result<Plan, LabError>> {
+        (0..self.seeds).map(|number| self.plan(number))
+    }
+
+    fn plan(&self, number: u64) -> Result<Plan, LabError> {
+        Plan::from_scenario(
+            &self.scenario,
+            HexSeed(self.first_seed.0.wrapping_add(number)),
+        )
+    }
+
+    /// Builds a case, without its run directory. A scenario that contradicts itself or the existing
+    /// lab is an error.
+    fn case(&self, number: u64, servers: &ServerSelection) -> Result<QueuedCase, LabError> {
+        let plan = self.plan(number)?;
+        if let Some(existing) = &self.on {
+            let case = existing.case(plan, self.stall_limit_us)?;
+            return Ok(QueuedCase {
+                case,
+                unsupported: None,
+            });
+        }
+        let (net, unsupported) = match check_support(self.net, &plan) {
+            Ok(net) => (net, None),
+            Err(why) if why.exit == Exit::Usage && self.net != NetKind::Loopback => {
+                return Err(nothing_was_started(&plan.file, &why));
+            }
+            Err(why) => (NetKind::Loopback, Some(why)),
+        };
+        let case = Case {
+            plan,
+            servers: servers.clone(),
+            net,
+            folder: PathBuf::new(),
+            stall_limit_us: self.stall_limit_us,
+            on: None,
+            subject: None,
+        };
+        Ok(QueuedCase { case, unsupported })
+    }
+
+    /// Validates the first seeds. Returns their cases if this host can run none of them.
+    ///
+    /// # Errors
+    /// Fails if one of their plans is invalid.
+    pub(super) fn validate(&self) -> Result<Option<Vec<QueuedCase>>, LabError> {
+        let mut unsupported = Some(Vec::new());
+        for number in 0..self.seeds.min(VALIDATED_SEEDS) {
+            for servers in &self.servers {
+                let queued = self.case(number, servers)?;
+                match &mut unsupported {
+                    Some(all) if queued.unsupported.is_some() => all.push(queued),
+                    _ => unsupported = None,
+                }
+            }
+        }
+        Ok(unsupported)
+    }
+
+    /// Returns the cases, with their run directories in `home`. A single case uses `home` itself.
+    pub(super) fn into_stream(self, home: &Path, is_single: bool) -> CaseStream {
+        let (home, width) = (home.to_owned(), self.servers.len());
+        let pairs = (0..self.seeds).flat_map(move |seed| (0..width).map(move |at| (seed, at)));
+        Box::new(pairs.map(move |(number, at)| {
+            let mut queued = self.case(number, &self.servers[at])?;
+            queued.case.folder = if is_single {
+                home.clone()
+            } else {
+                home.join(self.dir_name(&queued.case.plan, at))
+            };
+            Ok(queued)
+        }))
+    }
+
+    /// Returns a name that no other case has for the plan on the server with this index.
+    fn dir_name(&self, plan: &Plan, server: usize) -> String {
+        let word = &self.servers[server].word;
+        let mut name = format!("{}-{}", plan.stem, plan.seed);
+        if self.servers.len() > 1 {
+            name = format!("{name}-{}", word.replace('/', "_"));
+        }
+        let alike =
+            |servers: &[ServerSelection]| servers.iter().filter(|one| one.word == *word).count();
+        match self.namesakes * alike(&self.servers) + alike(&self.servers[..server]) {
+            0 => name,
+            earlier => format!("{name}.{}", earlier + 1),
+        }
+    }
+}

@@ -1,0 +1,449 @@
+//! Determines what each step did, and whether it had an effect.
+//!
+//! The supervisor's response decides this for most steps. A rule that drops messages or a failing
+//! disk takes effect only later, if at all, so such steps are resolved at the end of the run.
+
+use std::collections::{HashMap, HashSet};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::event::{LabEvent, LabEventKind};
+use crate::fault::registry::{ParsedStep, is_modifier};
+use crate::id::NodeId;
+use crate::scenario::artifacts::record::ScheduleLine;
+use crate::scenario::plan::{PlannedStep, random_faults};
+use crate::scenario::verdict::exits::{IO_ERROR, NO_SPACE};
+use crate::supervisor::protocol::{
+    ActionReport, Fault, FaultReport, HealReport, MemberReport, NetworkRequest, WithholdReport,
+};
+
+/// Maximum number of ineffective steps that a verdict lists.
+const LISTED_MAX: usize = 5;
+
+/// Effect of a step, as far as it is known when the step completes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// The step had an effect, or the lab is in the state that the step asks for.
+    Certain,
+    /// The step had no effect, for this reason.
+    None(String),
+    /// The step has an effect if the fault with this id intercepts a message.
+    IfMatched(String),
+    /// The step has an effect if one of these nodes, which are down, starts while the fault is
+    /// active. Holds the fault's duration in microseconds, or 0 if it has none.
+    IfStarted(Vec<NodeId>, u64),
+    /// The step has an effect if one of these nodes logs one of these errors.
+    IfLogged(Vec<NodeId>, Vec<&'static str>),
+}
+
+/// Summary of the supervisor's response to a step.
+#[derive(Debug)]
+pub(crate) struct StepSummary {
+    /// The nodes that the step acted on.
+    nodes: Vec<String>,
+    /// Description of the result, for the schedule.
+    pub(crate) text: String,
+    pub(crate) effect: Effect,
+}
+
+/// The targets of a process fault that already were in the requested state.
+#[derive(Debug, Default, Deserialize)]
+struct Unaffected {
+    #[serde(default)]
+    unaffected: Vec<String>,
+}
+
+impl StepSummary {
+    fn new(text: String, effect: Effect) -> Self {
+        Self {
+            nodes: Vec::new(),
+            text,
+            effect,
+        }
+    }
+
+    /// Returns the summary of a step that healed these faults.
+    pub(crate) fn healed(ids: &[String]) -> Self {
+        Self::new(format!("healed {}", ids.join(" ")), Effect::Certain)
+    }
+
+    /// Returns the summary of a step whose targets all had a fault before the run.
+    pub(crate) fn spared(parsed: &ParsedStep) -> Self {
+        let text = "its targets had a fault before the run and were left alone".to_owned();
+        match parsed.request {
+            Fault::Start { .. } | Fault::Resume { .. } => Self::new(text, Effect::Certain),
+            _ => Self::new(text.clone(), Effect::None(text)),
+        }
+    }
+
+    pub(crate) fn from_response(parsed: &ParsedStep, response: &Value) -> Self {
+        let summary = match &parsed.request {
+            Fault::Add(_) => {
+                MemberReport::deserialize(response).map(|r| Self::of_member(&r, false))
+            }
+            Fault::Rm { .. } => {
+                MemberReport::deserialize(response).map(|r| Self::of_member(&r, true))
+            }
+            Fault::Network(NetworkRequest::Heal { .. }) => {
+                HealReport::deserialize(response).map(|report| Self::healed(&report.healed))
+            }
+            Fault::Network(_) => FaultReport::deserialize(response).map(|r| Self::of_links(&r)),
+            Fault::Withhold(_) => WithholdReport::deserialize(response).map(Self::of_rule),
+            _ => ActionReport::deserialize(response).map(|report| {
+                let unaffected = Unaffected::deserialize(response).unwrap_or_default();
+                Self::of_action(parsed, &report, unaffected.unaffected.len())
+            }),
+        };
+        summary.unwrap_or_else(|_| Self::new("done".to_owned(), Effect::Certain))
+    }
+
+    fn of_member(report: &MemberReport, is_removal: bool) -> Self {
+        let MemberReport { id, voters, .. } = report;
+        let change = if is_removal { "left" } else { "joined" };
+        Self {
+            nodes: Vec::from_iter(is_removal.then(|| id.to_string())),
+            text: format!("{id} has {change}: {voters} voters"),
+            effect: Effect::Certain,
+        }
+    }
+
+    fn of_links(report: &FaultReport) -> Self {
+        let FaultReport {
+            what,
+            done,
+            effective_us,
+            ..
+        } = report;
+        let (id, count) = (report.id.as_deref().unwrap_or_default(), report.links.len());
+        let text = format!("{id} {what}: {count} links {done} in {effective_us} µs");
+        let effect = match count {
+            0 => Effect::None("it affects no link in this lab".to_owned()),
+            _ => Effect::Certain,
+        };
+        Self::new(text.trim_start().to_owned(), effect)
+    }
+
+    fn of_rule(report: WithholdReport) -> Self {
+        let WithholdReport {
+            id,
+            what,
+            effective_us,
+            ..
+        } = report;
+        let text = format!(
+            "{id} {what}: {} links set in {effective_us} µs",
+            report.links.len()
+        );
+        Self::new(text, Effect::IfMatched(id))
+    }
+
+    fn of_action(parsed: &ParsedStep, report: &ActionReport, unaffected: usize) -> Self {
+        let of_nodes = report.nodes.iter().map(|act| {
+            let role = if act.leader { " (leader)" } else { "" };
+            format!("{}{role} {}", act.id, act.text)
+        });
+        let of_apps = report
+            .apps
+            .iter()
+            .map(|act| format!("{} {}", act.name, act.text));
+        let texts: Vec<String> = of_nodes.chain(of_apps).collect();
+        let ids: Vec<NodeId> = report.nodes.iter().map(|act| act.id).collect();
+        let names = ids.iter().map(NodeId::to_string);
+        let names = names
+            .chain(report.apps.iter().map(|act| act.name.clone()))
+            .collect();
+        let if_running = |ids| match report.nodes.iter().find_map(|act| act.pid) {
+            Some(_) => Effect::Certain,
+            None => Effect::IfStarted(ids, parsed.lasts_us),
+        };
+        let effect = match &parsed.request {
+            Fault::Kill { .. } | Fault::Stop { .. } | Fault::Pause { .. }
+                if unaffected == texts.len() =>
+            {
+                Effect::None(texts.join(", "))
+            }
+            Fault::Disk(disk) if disk.slow_fsync_ms > 0 => if_running(ids),
+            Fault::Disk(disk) if disk.bitflip.is_none() => {
+                let errors = [
+                    (disk.fail_every > 0).then_some(IO_ERROR),
+                    disk.full.then_some(NO_SPACE),
+                ];
+                Effect::IfLogged(ids, errors.into_iter().flatten().collect())
+            }
+            Fault::Clock(clock) if !clock.reset => if_running(ids),
+            _ => Effect::Certain,
+        };
+        Self {
+            nodes: names,
+            text: texts.join(", "),
+            effect,
+        }
+    }
+
+    /// Returns the step's text with roles replaced by the nodes that they resolved to.
+    pub(crate) fn resolved(&self, step: &PlannedStep) -> String {
+        let mut words = step.do_.split_whitespace();
+        let verb = words.next().unwrap_or_default();
+        let modifiers: Vec<&str> = words.skip_while(|word| !is_modifier(word)).collect();
+        let mut plain = step.clone();
+        plain.do_ = if self.nodes.is_empty() {
+            match resolved_partition(&self.text, verb) {
+                Some(words) => words,
+                None => return step.text(),
+            }
+        } else {
+            format!("{verb} {}", self.nodes.join(" "))
+        };
+        for word in modifiers {
+            plain.do_.push(' ');
+            plain.do_.push_str(word);
+        }
+        plain.text()
+    }
+}
+
+/// Converts a partition report such as `f1 isolate leader (n5): …` to the action `isolate n5`.
+fn resolved_partition(text: &str, verb: &str) -> Option<String> {
+    let (_, rest) = text.split_once('(')?;
+    let (nodes, _) = rest.split_once(')')?;
+    matches!(
+        verb,
+        "isolate" | "leader" | "majority" | "minority" | "partition"
+    )
+    .then(|| format!("isolate {nodes}"))
+}
+
+/// One attempt to run a step, and its effect.
+#[derive(Clone, Debug)]
+pub(crate) struct StepEffect {
+    /// Index of the attempt in the schedule.
+    line: usize,
+    is_optional: bool,
+    is_random: bool,
+    effect: Effect,
+}
+
+impl StepEffect {
+    pub(crate) fn new(step: &PlannedStep, line: usize, effect: Effect) -> Self {
+        let is_random = random_faults::is_random(step);
+        Self {
+            line,
+            is_optional: step.optional,
+            is_random,
+            effect,
+        }
+    }
+}
+
+/// What a finished run shows about the faults whose effect was open.
+pub(crate) struct RunEvidence<'a> {
+    pub(crate) events: &'a [LabEvent],
+    /// When the final heal started, in microseconds on the event timeline.
+    pub(crate) end_us: u64,
+    /// Returns a node's server log.
+    pub(crate) server_log: &'a dyn Fn(NodeId) -> String,
+}
+
+/// The steps of a run that had no effect.
+#[derive(Debug, Default)]
+pub(crate) struct IneffectiveSteps {
+    /// Descriptions of the required steps that never had an effect.
+    pub(crate) required: Vec<String>,
+    /// Number of attempts of optional steps, including random faults, that had no effect.
+    pub(crate) optional: usize,
+    /// Whether random faults were attempted and none had an effect.
+    pub(crate) is_every_random_fault: bool,
+    /// Number of faults that were injected but hit nothing.
+    pub(crate) faults: usize,
+}
+
+/// Resolves the effect of every attempt, and marks those without one in the schedule. A step that
+/// repeats in rounds needs an effect in one of them.
+pub(crate) fn resolve(
+    steps: &[PlannedStep],
+    attempts: &[StepEffect],
+    schedule: &mut [ScheduleLine],
+    evidence: &RunEvidence<'_>,
+) -> IneffectiveSteps {
+    let matched = evidence
+        .events
+        .iter()
+        .filter_map(|event| match &event.kind {
+            LabEventKind::FaultOn(fault) if fault.fault.contains(": matched at") => Some(&fault.id),
+            _ => None,
+        });
+    let matched: HashSet<&String> = matched.collect();
+    let mut found = IneffectiveSteps::default();
+    // For each step id, the reason why it has had no effect so far.
+    let mut reasons: HashMap<String, Option<String>> = HashMap::new();
+    for attempt in attempts {
+        let line = &mut schedule[attempt.line];
+        let (reason, faults) = match &attempt.effect {
+            Effect::None(reason) => (reason.as_str(), 0),
+            Effect::IfMatched(id) if !matched.contains(id) => ("it never matched a message", 1),
+            Effect::IfStarted(nodes, lasts_us)
+                if !evidence.has_started(nodes, line.t_us, *lasts_us) =>
+            {
+                ("its nodes were down throughout", nodes.len())
+            }
+            Effect::IfLogged(nodes, errors) if !evidence.has_logged(nodes, errors) => {
+                ("no server logged the disk error", nodes.len())
+            }
+            _ => {
+                reasons.insert(line.step.clone(), None);
+                continue;
+            }
+        };
+        reasons
+            .entry(line.step.clone())
+            .or_insert_with(|| Some(reason.to_owned()));
+        found.optional += usize::from(attempt.is_optional);
+        found.faults += faults;
+        if std::mem::take(&mut line.ok) {
+            line.text = format!("no effect: {reason}");
+        }
+    }
+    let mut random = attempts
+        .iter()
+        .filter(|attempt| attempt.is_random)
+        .peekable();
+    found.is_every_random_fault =
+        random.peek().is_some() && random.all(|one| !schedule[one.line].ok);
+    let required = steps
+        .iter()
+        .filter(|step| !step.optional)
+        .filter_map(|step| {
+            let reason = reasons
+                .get(&step.id)
+                .map_or(Some("the run ended first"), Option::as_deref)?;
+            Some(format!(
+                "step {} ({}) had no effect: {reason}",
+                step.id,
+                step.text()
+            ))
+        });
+    found.required = required.collect();
+    if found.required.len() > LISTED_MAX {
+        let more = found.required.split_off(LISTED_MAX).len();
+        found.required.push(format!("{more} more"));
+    }
+    found
+}
+
+impl RunEvidence<'_> {
+    fn has_started(&self, nodes: &[NodeId], from_us: u64, lasts_us: u64) -> bool {
+        let until_us = if lasts_us == 0 {
+            self.end_us
+        } else {
+            from_us + lasts_us
+        };
+        self.events.iter().any(|event| {
+            matches!(event.kind, LabEventKind::NodeSpawned { .. })
+                && (from_us..until_us).contains(&event.t_us)
+                && event.node.is_some_and(|node| nodes.contains(&node))
+        })
+    }
+
+    fn has_logged(&self, nodes: &[NodeId], errors: &[&str]) -> bool {
+        let mut logs = nodes.iter().map(|node| (self.server_log)(*node));
+        logs.any(|log| errors.iter().any(|error| log.contains(error)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::registry::StepOptions;
+
+    fn step(id: &str, action: &str, optional: bool) -> PlannedStep {
+        PlannedStep {
+            id: id.to_owned(),
+            do_: action.to_owned(),
+            options: StepOptions {
+                for_us: Some(1_000_000),
+                ..StepOptions::default()
+            },
+            at_us: None,
+            after: None,
+            when: None,
+            optional,
+        }
+    }
+
+    /// Resolves attempts of one step, in a run without events in which every server logged EIO.
+    fn resolve_attempts(step: PlannedStep, effects: &[Effect]) -> IneffectiveSteps {
+        let line = ScheduleLine {
+            t_us: 0,
+            step: step.id.clone(),
+            do_: String::new(),
+            resolved: String::new(),
+            ok: true,
+            text: String::new(),
+        };
+        let attempts = effects.iter().enumerate();
+        let attempts: Vec<_> = attempts
+            .map(|(at, effect)| StepEffect::new(&step, at, effect.clone()))
+            .collect();
+        let evidence = RunEvidence {
+            events: &[],
+            end_us: 1,
+            server_log: &|_| IO_ERROR.to_owned(),
+        };
+        resolve(
+            &[step],
+            &attempts,
+            &mut vec![line; effects.len()],
+            &evidence,
+        )
+    }
+
+    #[test]
+    fn required_step_needs_an_effect_in_one_round() {
+        let unmatched = || Effect::IfMatched("h1".to_owned());
+        let logged = |error| Effect::IfLogged(vec![NodeId(1)], vec![error]);
+        for (effects, is_reported) in [
+            (vec![], true),
+            (vec![unmatched()], true),
+            (vec![Effect::IfStarted(vec![NodeId(1)], 0)], true),
+            (vec![logged(NO_SPACE)], true),
+            (vec![logged(IO_ERROR)], false),
+            (vec![unmatched(), Effect::Certain, unmatched()], false),
+        ] {
+            let found = resolve_attempts(step("s1", "drop SNAP", false), &effects);
+            assert_eq!(!found.required.is_empty(), is_reported, "{effects:?}");
+        }
+    }
+
+    #[test]
+    fn random_faults_may_miss_unless_all_do() {
+        let missed = || Effect::None(String::new());
+        let found = resolve_attempts(step("x1", "ring", true), &[missed(), Effect::Certain]);
+        assert!(found.required.is_empty() && found.optional == 1 && !found.is_every_random_fault);
+        assert!(resolve_attempts(step("x1", "ring", true), &[missed()]).is_every_random_fault);
+        assert!(!resolve_attempts(step("s1", "ring", true), &[missed()]).is_every_random_fault);
+    }
+
+    #[test]
+    fn resolved_text_keeps_step_options() {
+        let resolved = |action: &str, nodes: &[&str], text: &str| {
+            let summary = StepSummary {
+                nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
+                ..StepSummary::new(text.to_owned(), Effect::Certain)
+            };
+            summary.resolved(&step("s1", action, false))
+        };
+        assert_eq!(
+            resolved(
+                "isolate leader style jam",
+                &[],
+                "f1 isolate leader (n5): 8 links jammed"
+            ),
+            "isolate n5 style jam for 1s"
+        );
+        assert_eq!(
+            resolved("kill leader as host lose-unsynced", &["n2"], ""),
+            "kill n2 as host lose-unsynced for 1s"
+        );
+    }
+}

@@ -1,0 +1,269 @@
+//! Fills in the record of a finished case: its checks, its expectations and its verdict.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use super::effect::{self, IneffectiveSteps, RunEvidence};
+use super::executor::Executor;
+use super::host_monitor::HostReading;
+use super::{Case, Execution, apps};
+use crate::event::{LabEvent, LabEventKind};
+use crate::id::NodeId;
+use crate::load::LoadSummary;
+use crate::observe::waterfall::join_names;
+use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::record::{
+    CheckResult, LoadRecord, PROGRAM_SUCCEEDS, ProgramResult, RunRecord, Verdict,
+};
+use crate::scenario::spec::expect::{self, ExpectationResult, Measurements};
+use crate::scenario::verdict::{self, VerdictInputs, exits, resource_exhaustion};
+
+/// Runs the checks, evaluates the expectations, and stores them in `record` with the verdict.
+pub(super) fn evaluate(
+    case: &Case,
+    run_dir: &RunDir,
+    record: &mut RunRecord,
+    execution: &Execution,
+    log_check: Option<CheckResult>,
+    events: &[LabEvent],
+    (host, oom_kills): (HostReading, u64),
+) {
+    let executor = &execution.executor;
+    let server_log = |node: NodeId| {
+        let log = std::fs::read(executor.lab.node_dir(node).join("server.log"));
+        String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
+    };
+    let end_us = execution.convergence.begin_us.unwrap_or(u64::MAX);
+    let evidence = RunEvidence {
+        events,
+        end_us,
+        server_log: &server_log,
+    };
+    let mut ineffective = record_steps(record, executor, &evidence);
+    if execution.is_interrupted {
+        record.verdict = Verdict::Interrupted;
+        "the run was interrupted before the checks".clone_into(&mut record.message);
+        return;
+    }
+    let history = run_dir.file("history.ndjson");
+    record.checks = verdict::check_history(&history, &case.plan.check);
+    if case.plan.check.digest {
+        record
+            .checks
+            .push(verdict::digest_check(&execution.convergence.trees));
+    }
+    record.checks.extend(log_check);
+    record.load = execution.load.as_ref().map(load_record).unwrap_or_default();
+    record.expects = expectations(case, execution, &record.load, &history, events);
+    // The user's command may end before more than a few random faults have been attempted.
+    if ineffective.is_every_random_fault && case.subject.is_none() {
+        ineffective
+            .required
+            .push("none of the random faults had an effect".to_owned());
+    }
+    let refusing = exits::refusing_nodes(events);
+    let lost_quorum = (refusing.len() * 2 >= usize::from(case.plan.nodes)).then(|| {
+        format!(
+            "no quorum is left: {} refused corrupted data",
+            join_names(&refusing)
+        )
+    });
+    let programs = executor.records().programs.clone();
+    let inputs = VerdictInputs {
+        checks: &record.checks,
+        expects: &record.expects,
+        program_failed: programs
+            .iter()
+            .any(|(result, is_required)| *is_required && !result.ok),
+        is_unrecovered: execution.convergence.is_unrecovered(),
+        unexpected_exit: exits::unexpected_exit(events, &server_log),
+        excuse: lost_quorum.or_else(|| host.problem(case.stall_limit_us)),
+        ineffective: &ineffective.required,
+        ops_ok: record.load.ok,
+    };
+    (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
+    if record.verdict == Verdict::Pass {
+        record.message = omissions(record, executor, &refusing, ineffective.optional);
+    }
+    let may_be_host_fault = !matches!(record.verdict, Verdict::Pass | Verdict::Bug);
+    let dirs = record
+        .servers
+        .keys()
+        .map(|node| (*node, executor.lab.node_dir(*node)));
+    if may_be_host_fault && let Some(why) = resource_exhaustion::detect(dirs, events, oom_kills) {
+        let text = format!("{why} ({})", record.message);
+        (record.verdict, record.rule, record.message) = (Verdict::Environment, None, text);
+    }
+}
+
+/// Records the faults, steps and programs that ran. Returns the steps that had no effect.
+fn record_steps(
+    record: &mut RunRecord,
+    executor: &Executor,
+    evidence: &RunEvidence<'_>,
+) -> IneffectiveSteps {
+    let records = &mut *executor.records();
+    let steps = &executor.plan.steps;
+    let ineffective = effect::resolve(steps, &records.effects, &mut records.schedule, evidence);
+    // A fault's event is repeated whenever the fault changes.
+    let period = executor.begin_us..=evidence.end_us;
+    let ids = evidence
+        .events
+        .iter()
+        .filter_map(|event| match &event.kind {
+            LabEventKind::FaultOn(fault) if period.contains(&event.t_us) => Some(&fault.id),
+            _ => None,
+        });
+    record.faults = ids
+        .collect::<HashSet<_>>()
+        .len()
+        .saturating_sub(ineffective.faults);
+    let done = records.schedule.iter().filter(|line| line.ok);
+    record.story = done.map(|line| line.resolved.clone()).collect();
+    record.programs = records
+        .programs
+        .iter()
+        .map(|(result, _)| result.clone())
+        .collect();
+    ineffective
+}
+
+/// Describes what a passed case left out.
+fn omissions(
+    record: &RunRecord,
+    executor: &Executor,
+    refusing: &[NodeId],
+    optional: usize,
+) -> String {
+    let mut notes = Vec::new();
+    match optional {
+        0 => {}
+        1 => notes.push("1 optional step had no effect".to_owned()),
+        count => notes.push(format!("{count} optional steps had no effect")),
+    }
+    if !refusing.is_empty() {
+        notes.push(format!("{} refused corrupted data", join_names(refusing)));
+    }
+    if let Some(lab) = executor
+        .lab
+        .existing
+        .as_ref()
+        .filter(|lab| !lab.impaired_nodes.is_empty())
+    {
+        notes.push(format!(
+            "{} not required to serve: faulty before the run",
+            join_names(&lab.impaired_nodes)
+        ));
+    }
+    let skipped = record
+        .checks
+        .iter()
+        .filter(|check| check.verdict == "skipped");
+    notes.extend(skipped.map(|check| format!("{} not checked: {}", check.rule, check.message)));
+    notes.join("; ")
+}
+
+fn load_record(summary: &LoadSummary) -> LoadRecord {
+    LoadRecord {
+        clients: summary.clients,
+        foreign: summary.foreign,
+        ops: summary.ok + summary.failed + summary.unknown,
+        ok: summary.ok,
+        failed: summary.failed,
+        unknown: summary.unknown,
+        p50_ms: summary.p50_ms,
+        p99_ms: summary.p99_ms,
+        longest_gap_ms: summary.longest_gap_ms,
+    }
+}
+
+/// Evaluates the scenario's expectations, the implicit ones, and those about the user's programs.
+fn expectations(
+    case: &Case,
+    execution: &Execution,
+    load: &LoadRecord,
+    history: &Path,
+    events: &[LabEvent],
+) -> Vec<ExpectationResult> {
+    let executor = &execution.executor;
+    let us = |ms: f64| (ms * 1000.0).round() as u64;
+    let measured = Measurements {
+        longest_gap: us(load.longest_gap_ms),
+        p99: us(load.p99_ms),
+        sessions_lost: sessions_lost(history),
+        epoch_bumps: verdict::epoch_bumps(events, executor.begin_us),
+        converged: execution.convergence.converged_us,
+        quorum_regained: verdict::quorum_regained(events, executor.begin_us),
+        ops_ok: load.ok,
+    };
+    let expect = case.plan.expect.for_server(case.servers.has_apache());
+    let mut results = expect::evaluate(&expect, &measured);
+    results.extend(execution.convergence.conditions.clone());
+    results.extend(implicit_expectations(execution));
+    results.extend(
+        executor
+            .records()
+            .programs
+            .iter()
+            .filter_map(program_expectation),
+    );
+    results
+}
+
+/// Returns the unmet implicit expectations of a run: all steps succeed, all nodes recover, and the
+/// final state is readable.
+fn implicit_expectations(execution: &Execution) -> Vec<ExpectationResult> {
+    let missed = |what: String, wanted: &str, got: String| ExpectationResult {
+        what,
+        wanted: wanted.to_owned(),
+        got,
+        ok: false,
+    };
+    let mut found: Vec<ExpectationResult> = Vec::new();
+    for (step, why) in &execution.executor.records().failed_steps {
+        found.push(missed(format!("step {step}"), "done", why.clone()));
+    }
+    if execution.convergence.is_unrecovered() {
+        found.push(missed(
+            "all serve".to_owned(),
+            "after the heal",
+            "never".to_owned(),
+        ));
+    }
+    match &execution.load {
+        Err(failure) => found.push(missed(
+            "load".to_owned(),
+            "completion",
+            failure.cause.clone(),
+        )),
+        Ok(summary) if summary.end.is_none() => {
+            let got = "unavailable".to_owned();
+            found.push(missed("end state".to_owned(), "readable", got));
+        }
+        Ok(_) => {}
+    }
+    found
+}
+
+/// Returns the expectation that a user program exits with status 0, unless the program is optional.
+fn program_expectation((result, is_required): &(ProgramResult, bool)) -> Option<ExpectationResult> {
+    is_required.then(|| ExpectationResult {
+        what: match result.step.as_str() {
+            "" => "your command".to_owned(),
+            app if app.starts_with(apps::STEP_PREFIX) => app.to_owned(),
+            step => format!("step {step}"),
+        },
+        wanted: PROGRAM_SUCCEEDS.to_owned(),
+        got: result.end.clone(),
+        ok: result.ok,
+    })
+}
+
+/// Counts the session expirations in the history.
+fn sessions_lost(history: &Path) -> u64 {
+    let text = std::fs::read_to_string(history).unwrap_or_default();
+    let lost = text
+        .lines()
+        .filter(|line| line.starts_with("{\"k\":\"expired\""));
+    lost.count() as u64
+}

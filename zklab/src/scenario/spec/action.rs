@@ -1,0 +1,46 @@
+//! Builds and recognizes the action text of `exec` steps and random faults.
+
+use super::FaultModel;
+
+/// Prefix of a plan action that runs a program.
+const EXEC_PREFIX: &str = "exec ";
+
+/// Returns the shell command of an `exec` action, or `None` for any other action.
+#[must_use]
+pub(crate) fn exec_command(action: &str) -> Option<&str> {
+    action.trim_start().strip_prefix(EXEC_PREFIX).map(str::trim)
+}
+
+/// Returns the plan action that runs this shell command.
+#[must_use]
+pub(crate) fn exec_action(command: &str) -> String {
+    format!("{EXEC_PREFIX}{}", command.trim())
+}
+
+/// Returns the action with a placeholder target, for validation.
+pub(crate) fn sample(model: &FaultModel, text: &str) -> String {
+    let target = if text == "one-way" { "leader>n1" } else { "n1" };
+    compose(model, text, target)
+}
+
+/// Combines an action with its target node or link into the text of a step.
+pub(crate) fn compose(model: &FaultModel, text: &str, target: &str) -> String {
+    match (model.kind.as_str(), text.split_once(' ')) {
+        ("process", Some((verb, rest))) => format!("{verb} {target} {rest}"),
+        ("process", None) => format!("{text} {target}"),
+        ("disk" | "clock", _) => format!("{} {target} {text}", model.kind),
+        ("partition", _) if text == "one-way" => {
+            let link = if target.contains('>') {
+                target.to_owned()
+            } else {
+                format!("leader>{target}")
+            };
+            format!("one-way {link}")
+        }
+        ("partition", _) if text == "isolate" => {
+            let node = target.split('>').next().unwrap_or(target);
+            format!("isolate {node}")
+        }
+        _ => text.to_owned(),
+    }
+}
