@@ -1,9 +1,51 @@
-//! The error codes that clients receive. Apache counterpart: `KeeperException.Code`.
+//! The error codes that clients receive, and the server's exit statuses. Apache counterparts:
+//! `KeeperException.Code` and `ExitCode`.
 //!
 //! Decode errors are in [`crate::jute`] and storage errors in `storage`: each boundary has its own
 //! error type, because a different party must handle it.
 
 use std::fmt;
+
+/// Exit status of the server process. The numbers are those of Apache ZooKeeper.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ExitStatus {
+    /// The server stopped on request.
+    Success = 0,
+    /// A failure that no other status describes.
+    Unexpected = 1,
+    /// The arguments or the configuration are invalid.
+    InvalidConfig = 2,
+    /// A data directory is unusable or corrupt.
+    UnusableData = 3,
+    /// The leader committed a transaction other than the oldest one that it had proposed.
+    UnmatchedCommit = 12,
+    /// The leader sent a packet that violates the protocol.
+    InvalidQuorumPacket = 13,
+    /// A port could not be bound.
+    BindFailed = 14,
+}
+
+impl ExitStatus {
+    /// Returns the number that the process exits with.
+    pub(crate) fn code(self) -> u8 {
+        self as u8
+    }
+
+    /// Returns the status with this number, or [`Self::Unexpected`] if there is none.
+    pub(crate) fn from_code(code: i32) -> Self {
+        [
+            Self::Success,
+            Self::InvalidConfig,
+            Self::UnusableData,
+            Self::UnmatchedCommit,
+            Self::InvalidQuorumPacket,
+            Self::BindFailed,
+        ]
+        .into_iter()
+        .find(|status| i32::from(status.code()) == code)
+        .unwrap_or(Self::Unexpected)
+    }
+}
 
 macro_rules! error_codes {
     ($($(#[doc = $doc:literal])+ $name:ident = $code:literal,)+) => {

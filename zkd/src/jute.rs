@@ -8,14 +8,14 @@
 //! [`Reader::finish`]. Counterpart: `BinaryInputArchive`, `BinaryOutputArchive`.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use bytes::Bytes;
 
 /// Error from decoding jute data.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The input ended in the middle of a value.
+    #[error("{what} needs {needed} bytes, {left} are left")]
     Truncated {
         /// The field or type being read.
         what: &'static str,
@@ -25,6 +25,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// A length is negative (and not the -1 of null) or over the limit.
+    #[error("{what} has an unreasonable length: {length}")]
     Length {
         /// The field or type being read.
         what: &'static str,
@@ -32,11 +33,13 @@ pub enum DecodeError {
         length: i32,
     },
     /// A required field is null.
+    #[error("{what} is null")]
     Null {
         /// The name of the field.
         what: &'static str,
     },
     /// A number, such as an opcode, a transaction type or a magic number, has an unknown value.
+    #[error("{what} has the unknown value {value}")]
     Value {
         /// The name of the field.
         what: &'static str,
@@ -44,35 +47,18 @@ pub enum DecodeError {
         value: i64,
     },
     /// A record is not allowed in its context.
+    #[error("{what} is invalid")]
     Invalid {
         /// Description of the invalid record.
         what: &'static str,
     },
     /// Bytes remain after a record that must fill its frame.
+    #[error("{count} trailing bytes after the record")]
     Trailing {
         /// Number of remaining bytes.
         count: usize,
     },
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated { what, needed, left } => {
-                write!(f, "{what} needs {needed} bytes, {left} are left")
-            }
-            Self::Length { what, length } => {
-                write!(f, "{what} has an unreasonable length: {length}")
-            }
-            Self::Null { what } => write!(f, "{what} is null"),
-            Self::Value { what, value } => write!(f, "{what} has the unknown value {value}"),
-            Self::Invalid { what } => write!(f, "{what} is invalid"),
-            Self::Trailing { count } => write!(f, "{count} trailing bytes after the record"),
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// Decoder that reads jute values from the front of a byte slice.
 #[derive(Clone, Debug)]

@@ -28,7 +28,7 @@ use crate::session::SessionTracker;
 use crate::storage::diff_bytes_max;
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
-use crate::zab::{History, Proposal, ReadTxns, StepDownReason};
+use crate::zab::{History, Proposal, ReadTxns, StepDownReason, ZabPhase};
 
 use super::standalone::ContainerReaper;
 
@@ -122,11 +122,11 @@ impl Leading {
         self.serving.then_some(&self.sessions)
     }
 
-    pub(super) fn zab_state(&self) -> &'static str {
+    pub(super) fn zab_phase(&self) -> ZabPhase {
         if self.serving {
-            "broadcast"
+            ZabPhase::Broadcast
         } else {
-            "discovery"
+            ZabPhase::Discovery
         }
     }
 

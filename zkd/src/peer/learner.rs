@@ -11,6 +11,7 @@ mod reconfig;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::error::ExitStatus;
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::pipeline::Delivery;
@@ -22,7 +23,7 @@ use crate::time::Instant;
 use crate::tree::DataTree;
 use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
 use crate::zab::observer_master::ObserverMaster;
-use crate::zab::{BatchId, History, LearnerReady, Proposal, Write};
+use crate::zab::{BatchId, History, LearnerReady, Proposal, Write, ZabPhase};
 
 use self::pending_requests::Requester;
 use super::looking::{NextRole, Reloading};
@@ -151,11 +152,11 @@ impl LearnerRole {
         self.leader
     }
 
-    pub(super) fn zab_state(&self) -> &'static str {
+    pub(super) fn zab_phase(&self) -> ZabPhase {
         match (self.serving, self.connected) {
-            (true, _) => "broadcast",
-            (false, true) => "synchronization",
-            (false, false) => "discovery",
+            (true, _) => ZabPhase::Broadcast,
+            (false, true) => ZabPhase::Synchronization,
+            (false, false) => ZabPhase::Discovery,
         }
     }
 
@@ -299,7 +300,7 @@ impl LearnerRole {
         match self.process_ready(core, ready) {
             Ok(()) => self.check_role_end(core),
             Err(reason) => {
-                core.out.exit = Some((13, reason));
+                core.out.exit = Some((ExitStatus::InvalidQuorumPacket.code().into(), reason));
                 (Role::Learner(self), false)
             }
         }

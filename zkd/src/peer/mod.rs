@@ -44,7 +44,7 @@ use crate::time::{Instant, Now};
 use crate::tree::DataTree;
 use crate::zab::committed_log::CommittedLog;
 use crate::zab::learner::LearnerKind;
-use crate::zab::{BatchId, History, Outgoing, Write};
+use crate::zab::{BatchId, History, Outgoing, Write, ZabPhase};
 
 use self::configuration::PeerLists;
 use self::conflict::Conflicts;
@@ -514,10 +514,14 @@ impl QuorumPeer {
     /// Returns the Zab phase: `election`, `discovery`, `synchronization` or `broadcast`.
     #[must_use]
     pub fn zab_state(&self) -> &'static str {
+        self.zab_phase().text()
+    }
+
+    pub(crate) fn zab_phase(&self) -> ZabPhase {
         match &self.role {
-            Role::Leading(role) => role.zab_state(),
-            Role::Learner(role) => role.zab_state(),
-            _ => "election",
+            Role::Leading(role) => role.zab_phase(),
+            Role::Learner(role) => role.zab_phase(),
+            _ => ZabPhase::Election,
         }
     }
 

@@ -5,6 +5,7 @@
 
 use super::standalone::Standalone;
 use super::{HistoryDefect, QuorumPeer, RecoveredState, Role};
+use crate::error::ExitStatus;
 use crate::event::ServerState;
 use crate::storage::RecoveredData;
 use crate::time::Now;
@@ -48,7 +49,7 @@ impl QuorumPeer {
             role => {
                 // Memory and disk differ now, and this role may already have writes in flight.
                 let reason = "this server lost its leadership during a restore; restart it";
-                core.out.exit = Some((1, reason.to_owned()));
+                core.out.exit = Some((ExitStatus::Unexpected.code().into(), reason.to_owned()));
                 core.restore = Some(RestoreState::Superseded);
                 role
             }

@@ -15,7 +15,6 @@ mod reconfig;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 pub use reconfig::{ReconfigError, ReconfigRules};
 pub use view::{View, ViewError, Views};
@@ -55,42 +54,24 @@ struct Hierarchy {
 }
 
 /// Reason why groups and weights do not form a valid quorum rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumError {
     /// A voter is in no group.
+    #[error("server {0} is in no group")]
     NoGroup(ServerId),
     /// A server is in more than one group.
+    #[error("server {0} is in more than one group")]
     TwoGroups(ServerId),
     /// A group or a weight names a server that is not a member.
+    #[error("server {0} has a group or a weight but is not a member")]
     UnknownServer(ServerId),
     /// A weight is negative.
+    #[error("server {0} has the negative weight {1}")]
     NegativeWeight(ServerId, i64),
     /// The total weight of this group overflows 64 bits.
+    #[error("the total weight of group {0} overflows 64 bits")]
     WeightOverflow(i64),
 }
-
-impl fmt::Display for QuorumError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoGroup(sid) => write!(f, "server {sid} is in no group"),
-            Self::TwoGroups(sid) => write!(f, "server {sid} is in more than one group"),
-            Self::UnknownServer(sid) => {
-                write!(
-                    f,
-                    "server {sid} has a group or a weight but is not a member"
-                )
-            }
-            Self::NegativeWeight(sid, weight) => {
-                write!(f, "server {sid} has the negative weight {weight}")
-            }
-            Self::WeightOverflow(group) => {
-                write!(f, "the total weight of group {group} overflows 64 bits")
-            }
-        }
-    }
-}
-
-impl std::error::Error for QuorumError {}
 
 impl QuorumVerifier {
     /// Creates a rule under which more than half of `voters` are a quorum.

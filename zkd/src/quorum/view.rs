@@ -4,7 +4,6 @@
 //! votes by one list while it advertises another. Apache counterpart: `QuorumVerifier`, which also
 //! combines them.
 
-use std::fmt;
 use std::sync::Arc;
 
 use crate::config::{ConfigError, Membership, ServerSpec};
@@ -31,27 +30,18 @@ pub struct Views {
 }
 
 /// Reason why a text is not a valid member list.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ViewError {
     /// The text cannot be parsed.
+    #[error(transparent)]
     Text(ConfigError),
     /// The groups and weights do not form a valid quorum rule.
+    #[error(transparent)]
     Quorum(QuorumError),
     /// The list has no voter.
+    #[error("the member list has no voter")]
     NoVoter,
 }
-
-impl fmt::Display for ViewError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Text(error) => error.fmt(f),
-            Self::Quorum(error) => error.fmt(f),
-            Self::NoVoter => f.write_str("the member list has no voter"),
-        }
-    }
-}
-
-impl std::error::Error for ViewError {}
 
 impl View {
     /// Creates the view of `members`, which is empty for a standalone server.

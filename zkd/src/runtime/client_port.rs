@@ -23,7 +23,7 @@ use crate::ids::ConnId;
 use crate::pipeline::{Waker, ZkServer};
 
 use self::wakeup_limiter::WakeupLimiter;
-use super::driver::DriverSender;
+use super::inbox::DriverSender;
 use super::kerberos::Kerberos;
 use super::net;
 use super::os::clock;

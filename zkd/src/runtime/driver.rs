@@ -11,33 +11,30 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
-
-use hashbrown::HashMap;
+use tokio::sync::{mpsc, watch};
 
 use crate::config::{Config, ServerAddress};
+use crate::error::ExitStatus;
 use crate::event::{PeerEvent, ServerState};
-use crate::ids::{ServerId, SessionId, Zxid};
 use crate::peer::dispatch::{self, Driver, InFlight};
-use crate::peer::{Control, Envelope, Input, PeerConfig, QuorumPeer, RestoreState, StartServing};
-use crate::pipeline::{Delivery, Submit, ZkServer};
+use crate::peer::{Control, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
+use crate::pipeline::{Delivery, ZkServer};
 use crate::prng::Prng;
 use crate::quorum::Views;
-use crate::status::{LeaderStatus, ZabPhase};
-use crate::storage::{RecoveredData, StorageError};
+use crate::status::LeaderStatus;
 use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{BatchId, Outgoing, Write};
-
-use super::os::clock;
-pub(super) use super::storage::inline_sync::policy::InlineSyncPolicy;
 
 use self::metrics::DriverMetrics;
 use super::client_port::wakeup_limiter::WakeupLimiter;
 use super::election_port::ElectionPort;
 use super::event_log::EventLog;
-use super::net::BoundPort;
+use super::inbox::{DriverInput, DriverSender, PeerStatus};
+use super::net::{BoundPort, endpoints};
+use super::os::clock;
 use super::quorum_port::QuorumLinks;
+use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::{Job, StorageThread};
 
 /// Maximum number of inputs processed in one loop iteration before the `Ready` is executed.
@@ -53,114 +50,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time for connections to flush their responses at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Message to the driver's event loop.
-pub(super) enum DriverInput {
-    /// Input for the peer.
-    Peer(Input),
-    /// Input for the peer from another server. The permit accounts for it in the sender's share of
-    /// the queue.
-    PeerWithPermit(Input, OwnedSemaphorePermit),
-    /// Writes and `sync` requests of one client connection, with their submission time in
-    /// microseconds.
-    Submits(Vec<Submit>, u64),
-    /// Status request. If the flag is true, the response includes the session deadlines.
-    Status(bool, oneshot::Sender<PeerStatus>),
-    /// A restored database is on disk. Its zxid is sent to the requester.
-    Restored(Box<RecoveredData>, oneshot::Sender<Result<Zxid, String>>),
-    /// The quorum port was bound to a new address.
-    QuorumPort(BoundPort),
-    /// A disk operation failed.
-    StorageFailed(StorageError),
-    /// Finishes the work in flight and stops the server.
-    Shutdown,
-}
-
-/// Status information that only the driver can provide.
-#[derive(Clone, Debug)]
-pub(super) struct PeerStatus {
-    /// The server's state, as ZooKeeper names it.
-    pub(super) state: ServerState,
-    /// The current Zab phase.
-    pub(super) phase: ZabPhase,
-    /// When the server started serving clients.
-    pub(super) serving_since: Instant,
-    /// Leader statistics; `None` unless this server is the leader.
-    pub(super) leader: Option<LeaderStatus>,
-    /// The current leader, if known.
-    pub(super) leader_id: Option<ServerId>,
-    /// The follower that this observer is connected to.
-    pub(super) master: Option<ServerId>,
-    /// The progress of the last restore on this server.
-    pub(super) restore: Option<RestoreState>,
-    /// Expiry time of each session. Present only if requested and if this server tracks session
-    /// expiry.
-    pub(super) deadlines: Option<HashMap<SessionId, Instant>>,
-}
-
-/// Sends inputs to the driver. The queue is unbounded because every sender is bounded: a client
-/// connection by its outstanding requests, the storage thread by its batches in flight, and quorum
-/// and election connections by a permit per input ([`DriverSender::send_with_permit`]).
-#[derive(Clone)]
-pub(super) struct DriverSender(mpsc::UnboundedSender<DriverInput>);
-
-impl DriverSender {
-    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<DriverInput>) {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        (Self(sender), receiver)
-    }
-
-    /// Sends an input to the peer. The input is dropped if the driver has stopped.
-    pub(super) fn send_input(&self, input: Input) {
-        let _ = self.0.send(DriverInput::Peer(input));
-    }
-
-    /// Sends an input to the peer. `permit` is released when the driver dequeues the input.
-    pub(super) fn send_with_permit(&self, input: Input, permit: OwnedSemaphorePermit) {
-        let _ = self.0.send(DriverInput::PeerWithPermit(input, permit));
-    }
-
-    pub(super) fn storage_failed(&self, error: StorageError) {
-        let _ = self.0.send(DriverInput::StorageFailed(error));
-    }
-
-    pub(super) fn restored(
-        &self,
-        recovered: RecoveredData,
-        reply: oneshot::Sender<Result<Zxid, String>>,
-    ) {
-        let _ = self
-            .0
-            .send(DriverInput::Restored(Box::new(recovered), reply));
-    }
-
-    pub(super) fn shutdown(&self) {
-        let _ = self.0.send(DriverInput::Shutdown);
-    }
-
-    /// Requests the peer's status, optionally with session deadlines. Returns `None` if the driver
-    /// has stopped.
-    pub(super) async fn status(&self, with_deadlines: bool) -> Option<PeerStatus> {
-        let (reply, response) = oneshot::channel();
-        self.0
-            .send(DriverInput::Status(with_deadlines, reply))
-            .ok()?;
-        response.await.ok()
-    }
-}
-
-/// Sends the requests of one connection to the driver as a single input.
-impl Extend<Submit> for &DriverSender {
-    fn extend<T: IntoIterator<Item = Submit>>(&mut self, submits: T) {
-        let submits = submits.into_iter().collect();
-        let now_us = clock::monotonic_us();
-        let _ = self.0.send(DriverInput::Submits(submits, now_us));
-    }
-}
-
-/// Exit code and reason with which the driver stopped.
+/// Exit status and reason with which the driver stopped.
 #[derive(Debug)]
 pub(super) struct Shutdown {
-    pub(super) code: i32,
+    pub(super) status: ExitStatus,
     pub(super) reason: String,
 }
 
@@ -231,7 +124,7 @@ impl RuntimeDriver {
                 && (self.in_flight.is_empty() && !is_transferring() || StdInstant::now() >= by)
             {
                 shutdown = Some(Shutdown {
-                    code: 0,
+                    status: ExitStatus::Success,
                     reason: "shutdown requested".to_owned(),
                 });
                 break;
@@ -270,7 +163,7 @@ impl RuntimeDriver {
             }
         }
         let shutdown = shutdown.unwrap_or(Shutdown {
-            code: 1,
+            status: ExitStatus::Unexpected,
             reason: "the driver's input channel closed".to_owned(),
         });
         self.shut_down(&shutdown).await;
@@ -281,7 +174,7 @@ impl RuntimeDriver {
         let Self {
             server,
             storage,
-            event_log: mut feed,
+            mut event_log,
             ..
         } = self;
         server.stop_serving(ServerState::Looking);
@@ -295,9 +188,9 @@ impl RuntimeDriver {
         };
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, flush).await;
         storage.stop();
-        feed.emit(PeerEvent::Stopping {
+        event_log.emit(PeerEvent::Stopping {
             reason: shutdown.reason.clone(),
-            code: shutdown.code,
+            code: shutdown.status.code().into(),
         });
     }
 
@@ -363,7 +256,7 @@ impl RuntimeDriver {
                 tracing::error!(%error, "Severe unrecoverable error: a disk operation failed; stopping the server");
                 self.metrics.record_failure();
                 return InputOutcome::Exit(Shutdown {
-                    code: 3,
+                    status: ExitStatus::UnusableData,
                     reason: error.to_string(),
                 });
             }
@@ -392,13 +285,12 @@ impl RuntimeDriver {
         let ready = self.peer.ready();
         let state = self.peer.state();
         self.metrics.record_ready(&ready, state, clock::now());
-        for address in self.open_or_close_quorum_port() {
-            self.event_log.emit(PeerEvent::Listening {
-                port: "quorum".to_owned(),
-                address: address.to_string(),
-            });
-        }
-        dispatch::execute(self, ready).map(|(code, reason)| Shutdown { code, reason })
+        let opened = self.open_or_close_quorum_port();
+        self.event_log.emit_listening("quorum", &opened);
+        dispatch::execute(self, ready).map(|(code, reason)| Shutdown {
+            status: ExitStatus::from_code(code),
+            reason,
+        })
     }
 
     fn apply(&self, deliveries: &[Delivery]) {
@@ -453,7 +345,7 @@ impl RuntimeDriver {
         PeerStatus {
             deadlines: sessions.map(|sessions| sessions.deadlines().collect()),
             state: self.peer.state(),
-            phase: super::status_source::parse_phase(self.peer.zab_state()),
+            phase: self.peer.zab_phase(),
             serving_since: self.serving_since,
             leader_id: self.peer.leader(),
             master: self.peer.master(),
@@ -473,8 +365,7 @@ impl Driver for RuntimeDriver {
     }
 
     fn adopt(&mut self, views: Views) {
-        // The inherent method in `membership`.
-        Self::apply_views(self, views);
+        self.apply_views(views);
     }
 
     fn control(&mut self, control: Control) {
@@ -485,7 +376,7 @@ impl Driver for RuntimeDriver {
                     tracing::warn!(%leader, "the elected leader is not a member");
                     return;
                 };
-                let at = super::bootstrap::listeners::endpoints(spec, |at| match control {
+                let at = endpoints::of_server(spec, |at| match control {
                     Control::ConnectMaster(..) => config.modes.observer_master_port,
                     _ => at.quorum_port,
                 });

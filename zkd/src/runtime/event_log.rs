@@ -7,6 +7,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io::Write;
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, FromRawFd, RawFd};
 use std::sync::Arc;
 
@@ -67,6 +68,16 @@ impl EventLog {
     /// clients.
     pub(super) fn set_no_client_port(&mut self) {
         self.has_client_port = false;
+    }
+
+    /// Emits one `Listening` event for each address of the port named `port`.
+    pub(super) fn emit_listening(&mut self, port: &str, addresses: &[SocketAddr]) {
+        for address in addresses {
+            self.emit(PeerEvent::Listening {
+                port: port.to_owned(),
+                address: address.to_string(),
+            });
+        }
     }
 
     /// Logs an event, updates the metrics, and writes the event to the feed.

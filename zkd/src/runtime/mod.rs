@@ -1,11 +1,16 @@
 //! Drives the peer with real sockets, threads, clocks and signals. Only this module uses tokio.
+//!
+//! Imports point one way: `bootstrap` creates the `driver` and the ports; the driver owns the ports
+//! and the storage thread; those send their results back through `inbox`.
 
 mod admin;
 mod bootstrap;
 mod client_port;
 mod driver;
 pub mod election_port;
+mod error;
 mod event_log;
+mod inbox;
 mod kerberos;
 mod net;
 pub(crate) mod os;
@@ -15,7 +20,8 @@ mod storage;
 mod tls;
 
 pub use bootstrap::validate::{ValidationReport, validate};
-pub use bootstrap::{ServeError, ServeOptions, serve};
+pub use bootstrap::{ServeOptions, serve};
+pub use error::ServeError;
 #[cfg(feature = "kerberos")]
 pub use kerberos::helper::{Task as KerberosTask, run as speak_kerberos};
 pub use os::fd_budget::grow_descriptor_table;

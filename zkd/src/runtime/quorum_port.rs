@@ -38,7 +38,7 @@ use crate::tree::SnapshotCursor;
 use crate::zab::Outgoing;
 
 use self::outbox::{Outbox, QueueLimits, Segment};
-use super::driver::DriverSender;
+use super::inbox::DriverSender;
 use super::net::{
     self, BoundPort, DialedConnection, HostPort, PeerHandshake, PortListener, ReadHalf, Stream,
     WriteHalf,

@@ -20,14 +20,14 @@ use crate::session::session_deadline;
 use crate::status::{
     self, ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection,
     PeerStatus as PeerSection, ServerMode, ServingStatus, SessionConnection, SessionStatus,
-    SideEffect, Status, StatusQuery, WatchStatus, ZabPhase,
+    SideEffect, Status, StatusQuery, WatchStatus,
 };
 use crate::storage::{self, Dir, Disk, RealDisk};
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LearnerStatus};
 use crate::zab::learner::LearnerKind;
 
-use super::driver::{DriverSender, PeerStatus};
+use super::inbox::{DriverSender, PeerStatus};
 use super::os::clock;
 
 /// Handles to everything that a [`Status`] is collected from.
@@ -385,16 +385,6 @@ fn latency(counted: &Latency) -> LatencyStatus {
         min_ms: counted.min_ms,
         avg_ms: counted.avg_ms(),
         max_ms: counted.max_ms,
-    }
-}
-
-/// Parses the peer's name for its Zab phase.
-pub(super) fn parse_phase(name: &str) -> ZabPhase {
-    match name {
-        "broadcast" => ZabPhase::Broadcast,
-        "synchronization" => ZabPhase::Synchronization,
-        "discovery" => ZabPhase::Discovery,
-        _ => ZabPhase::Election,
     }
 }
 

@@ -20,7 +20,9 @@ use crate::ids::{Epoch, LinkId, Zxid};
 use crate::metrics::Metrics;
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
-use crate::storage::worker::{self, Completion, FuzzySnapshot, Host, SnapshotStep};
+use crate::storage::worker::{
+    self, Completion, FuzzySnapshot, Host, SnapshotStep, WrittenSnapshot,
+};
 use crate::storage::{
     Compression, RealDisk, RecoveredData, SYNC_STEP, Storage, StorageError, purge, txns_between,
 };
@@ -29,10 +31,10 @@ use crate::zab::{BatchId, Write};
 
 use self::backlog::DiskBacklog;
 use self::queue::JobQueue;
-use super::driver::DriverSender;
+use super::error::SnapshotError;
+use super::inbox::DriverSender;
 use super::os::malloc_trim;
 use super::os::memory_budget::MemoryBudget;
-pub(super) use crate::storage::worker::WrittenSnapshot as Taken;
 
 /// Number of znodes that a snapshot serializes per acquisition of the tree's read lock.
 const SNAPSHOT_CHUNK_NODES: usize = 256;
@@ -72,26 +74,24 @@ pub(super) enum Job {
     Restore(
         Box<DataTree>,
         Option<Epoch>,
-        oneshot::Sender<Result<Zxid, String>>,
+        oneshot::Sender<Result<Zxid, SnapshotError>>,
     ),
     /// Flushes the pending writes and stops the thread.
     Stop,
 }
 
 /// Channel on which the result of a requested snapshot is sent.
-type SnapshotReply = oneshot::Sender<Result<Taken, String>>;
+type SnapshotReply = oneshot::Sender<Result<WrittenSnapshot, SnapshotError>>;
 
 /// Handle for taking and restoring snapshots through the storage thread.
 pub(super) struct SnapshotHandle(JobQueue);
 
 impl SnapshotHandle {
     /// Takes a new snapshot, or returns why that failed.
-    pub(super) async fn take(&self) -> Result<Taken, String> {
+    pub(super) async fn take(&self) -> Result<WrittenSnapshot, SnapshotError> {
         let (reply, result) = oneshot::channel();
         self.0.push(Job::Snapshot(reply));
-        result
-            .await
-            .unwrap_or_else(|_| Err("the server is shutting down".to_owned()))
+        result.await.unwrap_or(Err(SnapshotError::ShuttingDown))
     }
 
     /// Runs `work` on closed files in a background thread. Returns `None` if the thread could not
@@ -113,12 +113,10 @@ impl SnapshotHandle {
         &self,
         tree: DataTree,
         epoch: Option<Epoch>,
-    ) -> Result<Zxid, String> {
+    ) -> Result<Zxid, SnapshotError> {
         let (reply, restored) = oneshot::channel();
         self.0.push(Job::Restore(Box::new(tree), epoch, reply));
-        restored
-            .await
-            .unwrap_or_else(|_| Err("the server is shutting down".to_owned()))
+        restored.await.unwrap_or(Err(SnapshotError::ShuttingDown))
     }
 }
 
@@ -380,7 +378,7 @@ impl Worker {
             Job::Restore(_, Some(epoch), reply)
                 if self.batches.storage_mut().accepted_epoch() != epoch =>
             {
-                let _ = reply.send(Err(format!("this server no longer leads epoch {epoch}")));
+                let _ = reply.send(Err(SnapshotError::LeadershipLost(epoch)));
             }
             Job::Restore(tree, _, reply) => {
                 self.flush()?;
@@ -464,7 +462,7 @@ impl Worker {
         if self.snapshotting.load(Ordering::Acquire)
             && let Some(reply) = reply
         {
-            let _ = reply.send(Err("another snapshot is being written".to_owned()));
+            let _ = reply.send(Err(SnapshotError::Busy));
             return;
         }
         self.batches.storage_mut().snapshot_started();
@@ -512,9 +510,10 @@ impl Worker {
                 }
                 busy.store(false, Ordering::Release);
                 if let Some(reply) = reply {
-                    let abandoned = "this server's data tree is being replaced";
-                    let taken = result.map_err(|error| error.to_string());
-                    let _ = reply.send(taken.and_then(|taken| taken.ok_or(abandoned.to_owned())));
+                    let _ = reply.send(match result {
+                        Ok(written) => written.ok_or(SnapshotError::TreeReplaced),
+                        Err(error) => Err(error.into()),
+                    });
                 }
             });
         if let Err(error) = spawned {
@@ -535,7 +534,7 @@ fn write_snapshot(
     disk: &RealDisk,
     compression: Compression,
     zxid: Zxid,
-) -> Result<Option<Taken>, StorageError> {
+) -> Result<Option<WrittenSnapshot>, StorageError> {
     let mut snapshot = FuzzySnapshot::begin(disk.clone(), zxid, compression)?;
     loop {
         let is_wanted = || server.can_snapshot();

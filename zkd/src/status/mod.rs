@@ -15,10 +15,11 @@ mod model;
 mod monitor;
 mod prometheus;
 
+pub use crate::zab::ZabPhase;
 pub use java_format::format_date;
 pub use model::{
     ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection, PeerStatus, ProcessStatus,
-    ServerMode, ServingStatus, SessionConnection, SessionStatus, Status, WatchStatus, ZabPhase,
+    ServerMode, ServingStatus, SessionConnection, SessionStatus, Status, WatchStatus,
 };
 pub use prometheus::PrometheusExporter;
 

@@ -7,6 +7,7 @@ use crate::event::SyncMode;
 use crate::ids::{ServerId, SessionId, Xid, Zxid};
 use crate::record::opcode::OpCode;
 use crate::tree::Quota;
+use crate::zab::ZabPhase;
 
 /// The role of a serving server, as shown by `ServerMode:` and `zk_server_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,32 +34,6 @@ impl ServerMode {
             Self::Observer => "observer",
             Self::Standalone => "standalone",
             Self::ReadOnly => "read-only",
-        }
-    }
-}
-
-/// The phase of Zab, the second part of `zk_peer_state`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ZabPhase {
-    /// The server takes part in a leader election.
-    Election,
-    /// The leader and its learners agree on a new epoch.
-    Discovery,
-    /// The leader brings its learners up to date.
-    Synchronization,
-    /// The ensemble replicates writes and serves clients.
-    Broadcast,
-}
-
-impl ZabPhase {
-    /// Returns the name that Apache prints for this phase.
-    #[must_use]
-    pub fn text(self) -> &'static str {
-        match self {
-            Self::Election => "election",
-            Self::Discovery => "discovery",
-            Self::Synchronization => "synchronization",
-            Self::Broadcast => "broadcast",
         }
     }
 }

@@ -19,6 +19,7 @@ use bytes::Bytes;
 
 use super::pending_writes::PendingWrites;
 use super::{BatchId, History, LearnerReady, Proposal, Write, wire};
+use crate::error::ExitStatus;
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
 use crate::planted::{self, Planted};
@@ -470,9 +471,9 @@ impl Learner {
 
     /// Ends the role and stops the server with exit status `code`, because the leader's packets
     /// contradict this server's state.
-    pub(super) fn fail_fatally(&mut self, code: i32, reason: String) {
+    pub(super) fn fail_fatally(&mut self, status: ExitStatus, reason: String) {
         self.fail(reason.clone());
-        self.out.fatal = Some((code, reason));
+        self.out.fatal = Some((status.code().into(), reason));
     }
 
     /// Returns how long the leader may be silent in the current state, in ms.
@@ -729,7 +730,7 @@ impl Learner {
                      {}",
                     oldest.zxid
                 );
-                self.fail_fatally(12, reason);
+                self.fail_fatally(ExitStatus::UnmatchedCommit, reason);
             }
             None => self.out.notes.push(format!(
                 "ignoring a COMMIT from the leader: Committing {zxid} without seeing txn"

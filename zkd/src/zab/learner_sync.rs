@@ -16,6 +16,7 @@
 
 use super::learner::{Learner, LearnerKind, LearnerState};
 use super::{Proposal, Write};
+use crate::error::ExitStatus;
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::Zxid;
 use crate::planted::{self, Planted};
@@ -27,7 +28,7 @@ impl Learner {
     pub(super) fn on_sync_start(&mut self, packet: &QuorumPacket) {
         match packet.kind {
             packet::DIFF | packet::TRUNC if self.force_snap_epoch.is_some() => self.fail_fatally(
-                13,
+                ExitStatus::InvalidQuorumPacket,
                 format!(
                     "expected SNAP for an empty history, but the leader sent {}",
                     packet::name(packet.kind)
@@ -61,7 +62,7 @@ impl Learner {
                 self.state = LearnerState::Truncating;
             }
             kind => self.fail_fatally(
-                13,
+                ExitStatus::InvalidQuorumPacket,
                 format!(
                     "Got unexpected packet from leader: {}; expected DIFF, TRUNC or SNAP",
                     packet::name(kind)

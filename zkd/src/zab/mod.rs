@@ -34,6 +34,7 @@ mod learner_handler;
 mod learner_sync;
 pub mod observer_master;
 mod pending_writes;
+mod phase;
 mod proposals;
 mod quorum_check;
 pub mod sync_plan;
@@ -45,6 +46,7 @@ pub mod wire;
 use bytes::Bytes;
 
 pub(crate) use admission::Conflict;
+pub use phase::ZabPhase;
 pub(crate) use quorum_check::QuorumCheck;
 pub use transition::StepDownReason;
 

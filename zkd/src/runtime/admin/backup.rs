@@ -21,9 +21,9 @@ use crate::peer::RestoreState;
 use crate::runtime::os::malloc_trim;
 use crate::runtime::os::memory_budget::MemoryBudget;
 use crate::runtime::os::memory_limit;
-use crate::runtime::storage::Taken;
 use crate::status::ZabPhase;
 use crate::status::admin::{self, Command};
+use crate::storage::worker::WrittenSnapshot;
 use crate::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
 use crate::tree::DataTree;
 
@@ -73,13 +73,14 @@ pub(super) async fn snapshot(server: &AdminServer, request: &HttpRequest) -> Res
     let is_streaming = request
         .parameter("streaming")
         .is_none_or(|value| value.eq_ignore_ascii_case("true"));
-    let taken = match server.snapshots.take().await {
-        Ok(taken) => taken,
-        Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error),
+    let written = match server.snapshots.take().await {
+        Ok(written) => written,
+        Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     };
     let scratch = server.status.config.data_dir.join("snapshot.admin");
     let budget = MemoryBudget::from_config(&server.status.config.load);
-    let work = move |disk: &RealDisk| prepare_download(disk, &taken, scratch, is_streaming, budget);
+    let work =
+        move |disk: &RealDisk| prepare_download(disk, &written, scratch, is_streaming, budget);
     let copy = match server.snapshots.run_in_background(work).await {
         Some(Ok(copy)) => copy,
         Some(Err(error)) => {
@@ -215,7 +216,7 @@ async fn commit(server: &AdminServer, tree: DataTree) -> Result<Zxid, (StatusCod
         }
     };
     let restored = server.snapshots.restore(tree, epoch).await;
-    let zxid = restored.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error))?;
+    let zxid = restored.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     // Each of the leader's three stages may take initLimit.
     let deadline = Instant::now() + Duration::from_millis(3 * status.config.init_limit_ms());
     let reason = loop {
@@ -305,7 +306,7 @@ fn snapshot_file_name(bytes: &[u8]) -> Option<&'static str> {
 /// in `scratch`.
 fn prepare_download(
     disk: &RealDisk,
-    snapshot: &Taken,
+    snapshot: &WrittenSnapshot,
     scratch: PathBuf,
     is_streaming: bool,
     budget: MemoryBudget,

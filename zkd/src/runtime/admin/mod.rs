@@ -21,8 +21,7 @@ use self::acceptor::HttpAcceptor;
 use self::body::Body;
 use self::commands::AdminServer;
 use self::http::{Handler, HttpRequest};
-use super::bootstrap::ServeError;
-use super::bootstrap::listeners::emit_listening;
+use super::error::ServeError;
 use super::event_log::EventLog;
 use super::net::PortListener;
 use super::os::clock;
@@ -41,14 +40,14 @@ const CONNECTIONS_MAX: usize = 64;
 /// If a port cannot be bound. The message names the configuration key that selects the port.
 pub(super) async fn open(
     status: &Arc<StatusSource>,
-    feed: &mut EventLog,
+    event_log: &mut EventLog,
     snapshots: SnapshotHandle,
 ) -> Result<(), ServeError> {
     let admin = &status.config.admin;
     if admin.metrics == MetricsProvider::Prometheus {
         let address = (admin.metrics_address.clone(), admin.metrics_port);
         let port = bind("metrics", address, "metricsProvider.httpPort").await?;
-        emit_listening(feed, "metrics", &port.addresses());
+        event_log.emit_listening("metrics", &port.addresses());
         let metrics = MetricsHandler {
             status: Arc::clone(status),
             scrapes: Mutex::default(),
@@ -68,13 +67,13 @@ pub(super) async fn open(
             .map(|settings| ReloadableTls::start(&settings));
         let acceptor = HttpAcceptor {
             name: "admin",
-            tls: side.transpose().map_err(ServeError::from_tls)?,
+            tls: side.transpose().map_err(ServeError::invalid_config)?,
             https_only: admin.force_https.then_some("admin.forceHttps=true"),
             https_hint: "admin.portUnification, admin.forceHttps",
         };
         let address = (admin.address.clone(), admin.port);
         let port = bind("admin", address, "admin.serverPort").await?;
-        emit_listening(feed, "admin", &port.addresses());
+        event_log.emit_listening("admin", &port.addresses());
         let server = AdminServer::new(Arc::clone(status), snapshots, client_trust_store(status)?);
         http::serve(port, acceptor, Arc::new(server), status, CONNECTIONS_MAX);
     }
@@ -94,7 +93,7 @@ fn client_trust_store(status: &StatusSource) -> Result<Option<Arc<ReloadableTrus
         .as_ref()
         .filter(|_| needs_client_auth);
     let trust = trust.map(|_| ReloadableTrust::start(clients)).transpose();
-    trust.map_err(ServeError::from_tls)
+    trust.map_err(ServeError::invalid_config)
 }
 
 async fn bind(

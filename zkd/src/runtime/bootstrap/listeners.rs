@@ -1,22 +1,22 @@
 //! Binds the server's client, quorum and election ports, and starts their accept loops.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{Semaphore, mpsc};
 
-use super::ServeError;
-use crate::config::{Config, JaasRole, ServerAddress, ServerSpec};
-use crate::event::{PeerEvent, ServerState};
+use crate::config::{Config, JaasRole};
+use crate::event::ServerState;
 use crate::ids::ServerId;
 use crate::runtime::client_port::wakeup_limiter::WakeupLimiter;
 use crate::runtime::client_port::{ClientAcceptor, ClientPort, ClientThreads};
-use crate::runtime::driver::DriverSender;
 use crate::runtime::election_port::{ElectionEvent, ElectionPort};
+use crate::runtime::error::ServeError;
 use crate::runtime::event_log::EventLog;
+use crate::runtime::inbox::DriverSender;
 use crate::runtime::kerberos::Kerberos;
-use crate::runtime::net::{self, BindError, BoundPort, HostPort, PeerHandshake, PortListener};
+use crate::runtime::net::endpoints::reserve_quorum_port;
+use crate::runtime::net::{BindError, BoundPort, HostPort, PeerHandshake, PortListener};
 use crate::runtime::os::fd_budget::{ClientSlots, FdBudget};
 use crate::runtime::quorum_port::QuorumLinks;
 use crate::runtime::status_source::StatusSource;
@@ -25,7 +25,7 @@ use crate::runtime::tls::TlsMode;
 /// Upper bound on the default number of client threads. One driver feeds them all, so more threads
 /// only cost memory.
 const CLIENT_THREADS_MAX: usize = 8;
-/// Default listen backlog.
+/// Default listen backlog of the client ports.
 const BACKLOG: i32 = 1024;
 
 /// Maximum number of election events queued for the driver. Beyond it the port is not read.
@@ -45,81 +45,18 @@ pub(crate) async fn open_ensemble_ports(
     let Some(my_id) = my_id else {
         return Ok((None, None));
     };
-    let spec = config.my_spec().ok_or_else(|| ServeError {
-        code: 2,
-        message: format!(
+    let spec = config.my_spec().ok_or_else(|| {
+        ServeError::invalid_config(format!(
             "My id {my_id} not in the peer list: there is no server.{my_id} in {}; check myid",
             config.file
-        ),
+        ))
     })?;
     let quorum = reserve_quorum_port(config, spec, config.election_port_bind_retry).await?;
     let (election, events) =
         ElectionPort::open_with_handshake(handshake, config, my_id, fd_budget.servers).await?;
-    emit_listening(event_log, "election", election.local_addresses());
+    event_log.emit_listening("election", election.local_addresses());
     forward_election_events(events, driver.clone(), Arc::clone(links));
     Ok((Some(election), Some(Arc::new(quorum))))
-}
-
-/// Returns the hosts of `server`, each with the port that `port` selects.
-pub(crate) fn endpoints(
-    server: &ServerSpec,
-    port: impl Fn(&ServerAddress) -> u16,
-) -> Vec<HostPort> {
-    server
-        .addresses
-        .iter()
-        .map(|at| (at.host.clone(), port(at)))
-        .collect()
-}
-
-/// Returns the endpoints to bind so that other servers can reach this one at `advertised`.
-pub(crate) fn listen_endpoints(config: &Config, advertised: Vec<HostPort>) -> Vec<HostPort> {
-    if config.quorum_listen_on_all_ips {
-        net::on_all_addresses(&advertised)
-    } else {
-        advertised
-    }
-}
-
-/// Binds the quorum port without listening, with up to `attempts` attempts (0 means unlimited).
-pub(crate) async fn reserve_quorum_port(
-    config: &Config,
-    my_spec: &ServerSpec,
-    attempts: u32,
-) -> Result<BoundPort, BindError> {
-    let endpoints = listen_endpoints(config, endpoints(my_spec, |at| at.quorum_port));
-    if shares_quorum_port(config, my_spec) {
-        BoundPort::shared("quorum", &endpoints, BACKLOG).await
-    } else {
-        BoundPort::bind("quorum", &endpoints, BACKLOG, attempts).await
-    }
-}
-
-/// Prepares `observerMasterPort`, if it is set, on which this server accepts observers as a
-/// follower.
-pub(crate) async fn reserve_master_port(
-    config: &Config,
-) -> Result<Option<Arc<BoundPort>>, BindError> {
-    let port = config.modes.observer_master_port;
-    let Some(my_spec) = config.my_spec().filter(|_| port != 0) else {
-        return Ok(None);
-    };
-    let endpoints = listen_endpoints(config, endpoints(my_spec, |_| port));
-    Ok(Some(Arc::new(
-        BoundPort::shared("observer master", &endpoints, BACKLOG).await?,
-    )))
-}
-
-/// Returns true if another server has the same quorum address. Servers on one host can share it,
-/// because only the leader listens.
-fn shares_quorum_port(config: &Config, my_spec: &ServerSpec) -> bool {
-    let others = config.servers.servers.values();
-    let others = others.filter(|other| other.id != my_spec.id);
-    let mut theirs = others.flat_map(|other| &other.addresses);
-    theirs.any(|theirs| {
-        let mut mine = my_spec.addresses.iter();
-        mine.any(|mine| mine.host == theirs.host && mine.quorum_port == theirs.quorum_port)
-    })
 }
 
 /// Spawns a task that forwards the election port's events to the driver.
@@ -148,15 +85,6 @@ fn forward_election_events(
     });
 }
 
-pub(crate) fn emit_listening(event_log: &mut EventLog, port: &str, addresses: &[SocketAddr]) {
-    for address in addresses {
-        event_log.emit(PeerEvent::Listening {
-            port: port.to_owned(),
-            address: address.to_string(),
-        });
-    }
-}
-
 pub(crate) async fn open_client_port(
     status: &Arc<StatusSource>,
     event_log: &mut EventLog,
@@ -164,12 +92,12 @@ pub(crate) async fn open_client_port(
     wakeup_limiter: Arc<WakeupLimiter>,
 ) -> Result<(), ServeError> {
     let config = &status.config;
-    let acceptor = ClientAcceptor::from_config(config).map_err(ServeError::from_tls)?;
+    let acceptor = ClientAcceptor::from_config(config).map_err(ServeError::invalid_config)?;
     let mut ports = Vec::new();
     for kind in [ClientPortKind::Plain, ClientPortKind::Secure] {
         let port = kind.open(config, 1).await?;
         if let Some(port) = &port {
-            emit_listening(event_log, kind.name(), &port.addresses());
+            event_log.emit_listening(kind.name(), &port.addresses());
         }
         // Certificates are loaded at startup, so a reconfiguration can move a TLS port but not add
         // one.

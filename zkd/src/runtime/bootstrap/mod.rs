@@ -4,7 +4,6 @@
 pub(crate) mod listeners;
 pub(crate) mod validate;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
@@ -14,6 +13,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
 use crate::config::{Config, FeatureConfig, SnapshotCompression};
+use crate::error::ExitStatus;
 use crate::event::{FeedTarget, PeerEvent};
 use crate::ids::ServerId;
 use crate::metrics::Metrics;
@@ -21,25 +21,28 @@ use crate::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::audit::{self, Outcome};
 use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
 use crate::quorum::{ReconfigRules, View};
-use crate::storage::{Compression, RealDisk, RecoveredData, Storage, StorageError, StorageOptions};
+use crate::storage::{Compression, RealDisk, RecoveredData, Storage, StorageOptions};
 use crate::time::Instant;
 
-use self::listeners::{open_client_port, open_ensemble_ports, reserve_master_port};
-use super::admin;
-use super::driver::{DriverInput, DriverSender, InlineSyncPolicy, RuntimeDriver};
-use super::event_log::EventLog;
-use super::os::clock;
-use super::os::fd_budget::FdBudget;
-
+use self::listeners::{open_client_port, open_ensemble_ports};
 use self::validate::ValidatedConfig;
+use super::admin;
+use super::driver::RuntimeDriver;
 use super::driver::metrics::DriverMetrics;
 use super::driver::oracle;
-use super::net::{BindError, PeerHandshake};
+use super::error::ServeError;
+use super::event_log::EventLog;
+use super::inbox::{DriverInput, DriverSender};
+use super::net::PeerHandshake;
+use super::net::endpoints::reserve_master_port;
+use super::os::clock;
+use super::os::fd_budget::FdBudget;
 use super::os::memory_budget::MemoryBudget;
 use super::os::memory_monitor;
 use super::os::pause_monitor;
 use super::quorum_port::{LinkLimits, QuorumLinks};
 use super::status_source::StatusSource;
+use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::inline_sync::watchdog;
 use super::storage::{PurgeHandle, StorageThread};
 
@@ -48,57 +51,6 @@ use super::storage::{PurgeHandle, StorageThread};
 pub struct ServeOptions {
     /// Destination of the event feed.
     pub events: Option<FeedTarget>,
-}
-
-/// Error that prevented a server from starting, or made it stop.
-#[derive(Debug)]
-pub struct ServeError {
-    /// Exit status for the process.
-    pub code: u8,
-    /// Description of the failure and its remedy.
-    pub message: String,
-}
-
-impl fmt::Display for ServeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for ServeError {}
-
-impl From<StorageError> for ServeError {
-    fn from(error: StorageError) -> Self {
-        Self {
-            code: 3,
-            message: error.to_string(),
-        }
-    }
-}
-
-impl ServeError {
-    pub(super) fn unexpected(context: &str, error: &dyn fmt::Display) -> Self {
-        Self {
-            code: 1,
-            message: format!("{context}: {error}"),
-        }
-    }
-}
-
-impl ServeError {
-    /// Creates the error for TLS or SASL files that cannot be loaded.
-    pub(super) fn from_tls(message: String) -> Self {
-        Self { code: 2, message }
-    }
-}
-
-impl From<BindError> for ServeError {
-    fn from(error: BindError) -> Self {
-        Self {
-            code: 14,
-            message: error.to_string(),
-        }
-    }
 }
 
 /// Runs a server until it receives SIGTERM or SIGINT, or a fatal error occurs.
@@ -122,15 +74,9 @@ pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> 
         options.events.as_ref(),
         Arc::clone(&metrics),
     )
-    .map_err(|error| ServeError {
-        code: 2,
-        message: format!(
-            "--events {}: {error}",
-            options
-                .events
-                .as_ref()
-                .map_or_else(String::new, ToString::to_string)
-        ),
+    .map_err(|error| {
+        let target = options.events.as_ref().map(ToString::to_string);
+        ServeError::invalid_config(format!("--events {}: {error}", target.unwrap_or_default()))
     })?;
     let version = env!("CARGO_PKG_VERSION").to_owned();
     event_log.emit(PeerEvent::Starting {
@@ -185,13 +131,10 @@ fn run(runtime: Runtime, started: StartupResult) -> Result<(), ServeError> {
         queue.run_inline()
     })
     .map_err(|error| ServeError::unexpected("failed to start the watchdog thread", &error))?;
-    if shutdown.code == 0 {
+    if shutdown.status == ExitStatus::Success {
         return Ok(());
     }
-    Err(ServeError {
-        code: u8::try_from(shutdown.code).unwrap_or(1),
-        message: shutdown.reason,
-    })
+    Err(ServeError::new(shutdown.status, shutdown.reason))
 }
 
 fn emit_recovered(event_log: &mut EventLog, recovered: &RecoveredData, begin: StdInstant) {
@@ -227,7 +170,7 @@ async fn start_services(
     }
 
     let (limits, dir) = (link_limits(config, fd_budget), config.data_dir.clone());
-    let tls_sasl = PeerHandshake::from_config(config).map_err(ServeError::from_tls)?;
+    let tls_sasl = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
     let links = QuorumLinks::new(
         sender.clone(),
         server.clone(),

@@ -8,11 +8,12 @@ use std::fmt::Write as _;
 
 use nix::unistd::{AccessFlags, access};
 
-use super::ServeError;
 use crate::config::{Config, MetricsProvider, canonical_host};
+use crate::error::ExitStatus;
 use crate::ids::Zxid;
 use crate::quorum::View;
 use crate::runtime::driver::dynamic_config::MemberList;
+use crate::runtime::error::ServeError;
 use crate::runtime::tls::{TlsReport, check_tls};
 use crate::storage::{Dir, Disk, LogReader, ReadOnlyDisk, RealDisk, StorageError, snapshot_names};
 
@@ -69,25 +70,25 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
 
 impl ValidatedConfig {
     pub(crate) fn new(config: &Config) -> Result<Self, ServeError> {
-        let members = MemberList::resolve(config).map_err(invalid)?;
+        let members = MemberList::resolve(config).map_err(ServeError::invalid_config)?;
         let mut config = members.config();
         if !config.is_distributed() {
             // The only server of a list runs standalone, and then has no id.
             config.my_id = None;
         }
         let view = View::new(members.members.clone())
-            .map_err(|error| invalid(format!("{}: {error}", members.source)))?;
+            .map_err(|error| ServeError::invalid_config(format!("{}: {error}", members.source)))?;
         if config.is_distributed() && !view.verifier().is_quorum(|_| true) {
-            return Err(invalid(format!(
+            return Err(ServeError::invalid_config(format!(
                 "{}: these groups and weights allow no quorum even with all servers up; give \
                  participants a weight above 0",
                 members.source
             )));
         }
         if let Some(obstacle) = config.quorum_auth_problem() {
-            return Err(invalid(obstacle));
+            return Err(ServeError::invalid_config(obstacle));
         }
-        let tls = check_tls(&config).map_err(ServeError::from_tls)?;
+        let tls = check_tls(&config).map_err(ServeError::invalid_config)?;
         validate_ports(&config)?;
         validate_data(&config)?;
         Ok(Self {
@@ -97,10 +98,6 @@ impl ValidatedConfig {
             tls,
         })
     }
-}
-
-fn invalid(message: String) -> ServeError {
-    ServeError { code: 2, message }
 }
 
 /// A port that the server opens: the key that sets it, its host (`None` is any) and its number.
@@ -121,13 +118,13 @@ fn validate_ports(config: &Config) -> Result<(), ServeError> {
             other_key != key && other_port == port && overlaps
         };
         if let Some((other, _, _)) = listeners[..index].iter().find(conflicts) {
-            return Err(ServeError {
-                code: 14,
-                message: format!(
+            return Err(ServeError::new(
+                ExitStatus::BindFailed,
+                format!(
                     "{}: {other} and {key} both use port {port}; change one of them",
                     config.file
                 ),
-            });
+            ));
         }
     }
     Ok(())

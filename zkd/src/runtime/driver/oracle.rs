@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
 
-use super::DriverSender;
 use crate::config::Config;
 use crate::peer::Input;
+use crate::runtime::inbox::DriverSender;
 
 /// Interval between reads of the file.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

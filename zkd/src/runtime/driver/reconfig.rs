@@ -4,11 +4,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::{DriverInput, RuntimeDriver};
+use super::RuntimeDriver;
 use crate::config::{Config, Membership, ServerAddress, ServerSpec};
 use crate::quorum::{View, Views};
-use crate::runtime::bootstrap::listeners;
 use crate::runtime::driver::dynamic_config;
+use crate::runtime::net::endpoints;
 use crate::runtime::storage::Job;
 
 impl RuntimeDriver {
@@ -35,7 +35,7 @@ impl RuntimeDriver {
         };
         for (id, server) in &next.servers {
             if self.current_config.borrow().servers.server(*id).is_none() {
-                election.set_addresses(*id, listeners::endpoints(server, |at| at.election_port));
+                election.set_addresses(*id, endpoints::of_server(server, |at| at.election_port));
             }
         }
     }
@@ -58,7 +58,7 @@ impl RuntimeDriver {
             return;
         };
         for (id, server) in &config.servers.servers {
-            election.set_addresses(*id, listeners::endpoints(server, |at| at.election_port));
+            election.set_addresses(*id, endpoints::of_server(server, |at| at.election_port));
         }
         let Some(my_spec) = config.my_spec().cloned() else {
             tracing::warn!(
@@ -76,11 +76,8 @@ impl RuntimeDriver {
             self.addresses.clone_from(&my_spec.addresses);
         }
         if election_moves {
-            let places = listeners::endpoints(&my_spec, |at| at.election_port);
-            election.move_to(
-                listeners::listen_endpoints(&config, places.clone()),
-                &places,
-            );
+            let advertised = endpoints::of_server(&my_spec, |at| at.election_port);
+            election.move_to(endpoints::to_bind(&config, advertised.clone()), &advertised);
         }
         if quorum_moves {
             self.move_quorum_port(config, my_spec);
@@ -100,9 +97,8 @@ impl RuntimeDriver {
                 Ok(_) = current.wait_for(is_withdrawn) => {
                     tracing::info!("cancelled the move of the quorum port to {my_spec}");
                 }
-                Ok(reserved) = listeners::reserve_quorum_port(&config, &my_spec, 0) => {
-                    // Fails only if the server is shutting down.
-                    let _ = driver.0.send(DriverInput::QuorumPort(reserved));
+                Ok(reserved) = endpoints::reserve_quorum_port(&config, &my_spec, 0) => {
+                    driver.quorum_port_bound(reserved);
                 }
                 else => {}
             }

@@ -8,6 +8,7 @@
 //! The protocols and the redial policy belong to the callers.
 
 mod dial;
+pub(super) mod endpoints;
 mod listen;
 mod peer_handshake;
 mod quorum_auth;

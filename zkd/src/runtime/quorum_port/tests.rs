@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use tokio::io::AsyncWriteExt;
 
-use super::super::driver::DriverInput;
+use super::super::inbox::DriverInput;
 use super::*;
 use crate::pipeline::ServerOptions;
 use crate::time::Instant as Time;

@@ -10,7 +10,8 @@ use std::thread::{self, JoinHandle, Thread};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{DiskBacklog, Job, Worker};
+use super::backlog::DiskBacklog;
+use super::{Job, Worker};
 
 /// Handle for submitting jobs to the storage worker.
 #[derive(Clone)]

@@ -7,6 +7,7 @@
 
 use std::path::PathBuf;
 
+use super::error::MemberListError;
 use super::paths::{in_data_dir, read_list, remove_or_warn, versioned_files, versions_of};
 use super::state_file::StateFile;
 use crate::config::{Config, Membership};
@@ -15,12 +16,8 @@ const OWNER_SUFFIX: &str = ".dynamic.owner";
 
 /// Returns the list that the earlier release committed last, or `None` if there is nothing to
 /// migrate.
-pub(super) fn last_list(config: &Config) -> Result<Option<Membership>, String> {
-    read_list(&in_data_dir(config, OWNER_SUFFIX)).map_err(|error| {
-        format!(
-            "{error}; put the ensemble's current list into the configuration and remove this file"
-        )
-    })
+pub(super) fn last_list(config: &Config) -> Result<Option<Membership>, MemberListError> {
+    read_list(&in_data_dir(config, OWNER_SUFFIX)).map_err(MemberListError::OwnerFile)
 }
 
 /// Returns the lists that the earlier release stored in `dataDir`.
@@ -38,7 +35,7 @@ pub(super) fn earlier_lists(config: &Config) -> Vec<Membership> {
 pub(super) fn newer_file_with(
     config: &Config,
     last: &Membership,
-) -> Result<Option<(Membership, PathBuf)>, String> {
+) -> Result<Option<(Membership, PathBuf)>, MemberListError> {
     let mut newer = versioned_files(config);
     newer.retain(|(version, _)| *version > config.servers.version);
     for (version, path) in newer.iter().rev() {
@@ -51,15 +48,11 @@ pub(super) fn newer_file_with(
     }
     match newer.last() {
         Some((_, path)) if !last.has_same_servers(&config.servers) => {
-            let owner = in_data_dir(config, OWNER_SUFFIX);
-            Err(format!(
-                "cannot determine the member list: {}, {} and {owner} all differ. Put the \
-                 ensemble's current list (`zkd cli config` on a running server) into the \
-                 configuration and remove {owner}",
-                config.file,
-                path.display(),
-                owner = owner.display()
-            ))
+            Err(MemberListError::Ambiguous {
+                config: config.file.clone(),
+                newest: path.clone(),
+                owner: in_data_dir(config, OWNER_SUFFIX),
+            })
         }
         _ => Ok(None),
     }
@@ -68,18 +61,18 @@ pub(super) fn newer_file_with(
 /// Rejects a server without `reconfigEnabled` whose `dynamicConfigFile` names an older list than
 /// the one it ran with. Earlier builds used the newer list here, so an upgrade alone would change
 /// the quorum.
-pub(super) fn reject_outdated_pointer(config: &Config) -> Result<(), String> {
+pub(super) fn reject_outdated_pointer(config: &Config) -> Result<(), MemberListError> {
     let (Some(named), Ok(Some(last))) = (&config.dynamic_config_file, last_list(config)) else {
         return Ok(());
     };
     match newer_file_with(config, &last) {
-        Ok(Some((members, path))) if !members.has_same_servers(&config.servers) => Err(format!(
-            "dynamicConfigFile names {}, but this server last used the newer member list in {}. \
-             Name that file in dynamicConfigFile, or remove {} to use the older list",
-            named.display(),
-            path.display(),
-            in_data_dir(config, OWNER_SUFFIX).display()
-        )),
+        Ok(Some((members, path))) if !members.has_same_servers(&config.servers) => {
+            Err(MemberListError::OutdatedPointer {
+                named: named.clone(),
+                newer: path,
+                owner: in_data_dir(config, OWNER_SUFFIX),
+            })
+        }
         _ => Ok(()),
     }
 }

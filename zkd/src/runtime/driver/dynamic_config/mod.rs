@@ -12,6 +12,7 @@
 //! Counterpart: `QuorumPeerConfig.parse`, `QuorumPeer.setQuorumVerifier`,
 //! `QuorumPeer.setLastSeenQuorumVerifier`.
 
+mod error;
 mod migration;
 mod paths;
 mod state_file;
@@ -23,6 +24,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::{info, warn};
 
+use self::error::MemberListError;
 use self::paths::{NEXT_SUFFIX, beside_config, in_data_dir, read_list};
 use self::state_file::StateFile;
 pub(crate) use self::store::store;
@@ -68,7 +70,7 @@ impl MemberList {
     ///
     /// # Errors
     /// If the stored list is unreadable or ambiguous, or the data belong to another ensemble.
-    pub(crate) fn resolve(config: &Config) -> Result<Self, String> {
+    pub(crate) fn resolve(config: &Config) -> Result<Self, MemberListError> {
         let mut list = Self {
             members: config.servers.clone(),
             next: None,
@@ -144,7 +146,7 @@ impl MemberList {
     }
 
     /// Decides between the configured list and the one that this server stored last.
-    fn compare_with(&mut self, state: &StateFile) -> Result<(), String> {
+    fn compare_with(&mut self, state: &StateFile) -> Result<(), MemberListError> {
         let config = &self.configured;
         if state.applies_to(&config.servers) {
             self.adopt(
@@ -167,7 +169,7 @@ impl MemberList {
     }
 
     /// Finds the list in the files of a release that always used the newest dynamic file.
-    fn migrate(&mut self, last: &Membership) -> Result<(), String> {
+    fn migrate(&mut self, last: &Membership) -> Result<(), MemberListError> {
         let config = &self.configured;
         reject_foreign_data(config, last, &migration::earlier_lists(config))?;
         match migration::newer_file_with(config, last)? {
@@ -290,7 +292,7 @@ fn reject_foreign_data(
     config: &Config,
     last: &Membership,
     earlier: &[Membership],
-) -> Result<(), String> {
+) -> Result<(), MemberListError> {
     let configured = paths::lists_beside_config(config);
     let configured = configured.iter().chain([&config.servers]);
     let ours: Vec<String> = configured.flat_map(quorum_addresses).collect();
@@ -299,14 +301,11 @@ fn reject_foreign_data(
     if last.is_empty() || theirs.any(|address| ours.contains(&address)) {
         return Ok(());
     }
-    Err(format!(
-        "{}: the data belong to another ensemble, with servers at {}; {} names none of them. If \
-         the data or the servers were moved on purpose, remove the files zoo.cfg.dynamic.* from \
-         that directory",
-        config.data_dir.display(),
-        last.join(", "),
-        configured_source(config)
-    ))
+    Err(MemberListError::ForeignData {
+        data_dir: config.data_dir.clone(),
+        addresses: last.join(", "),
+        config: configured_source(config),
+    })
 }
 
 fn quorum_addresses(members: &Membership) -> impl Iterator<Item = String> {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
+use super::error::{ContentError, ListFileError};
 use crate::config::{Config, Membership, dynamic_file_version};
 use crate::quorum::View;
 
@@ -61,16 +62,17 @@ pub(super) fn read_text(path: &Path) -> io::Result<Option<String>> {
 }
 
 /// Reads a member list; returns `None` if the file does not exist.
-pub(super) fn read_list(path: &Path) -> Result<Option<Membership>, String> {
-    let text = read_text(path).map_err(|error| error.to_string());
-    text.and_then(|text| text.as_deref().map(parse_list).transpose())
-        .map_err(|error| format!("{}: invalid member list ({error})", path.display()))
+pub(super) fn read_list(path: &Path) -> Result<Option<Membership>, ListFileError> {
+    let read = || read_text(path)?.as_deref().map(parse_list).transpose();
+    read().map_err(|source| ListFileError {
+        path: path.to_owned(),
+        source,
+    })
 }
 
 /// Parses a list that can form a quorum.
-pub(super) fn parse_list(text: &str) -> Result<Membership, String> {
-    let view = View::parse(text).map_err(|error| error.to_string())?;
-    Ok(view.members().clone())
+pub(super) fn parse_list(text: &str) -> Result<Membership, ContentError> {
+    Ok(View::parse(text)?.members().clone())
 }
 
 /// Replaces a file atomically and durably. The file gets the permissions of `like`, because a

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::error::{ContentError, MemberListError};
 use super::paths::{in_data_dir, parse_list, read_text, write_atomically};
 use crate::config::{Config, Membership};
 
@@ -39,21 +40,14 @@ impl StateFile {
     }
 
     /// Reads the file; returns `None` if it does not exist.
-    pub(super) fn read(config: &Config) -> Result<Option<Self>, String> {
+    pub(super) fn read(config: &Config) -> Result<Option<Self>, MemberListError> {
         let path = Self::path(config);
-        let text = read_text(&path).map_err(|error| error.to_string());
-        text.and_then(|text| text.as_deref().map(Self::parse).transpose())
-            .map_err(|error| {
-                format!(
-                    "{}: failed to read the stored member list ({error}); put the ensemble's \
-                     current list into the configuration and remove this file",
-                    path.display()
-                )
-            })
+        let read = || read_text(&path)?.as_deref().map(Self::parse).transpose();
+        read().map_err(|source| MemberListError::StateFile { path, source })
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
-        let json: StateJson = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    fn parse(text: &str) -> Result<Self, ContentError> {
+        let json: StateJson = serde_json::from_str(text)?;
         let earlier = json.earlier.iter().map(|text| parse_list(text));
         Ok(Self {
             members: parse_list(&json.members)?,

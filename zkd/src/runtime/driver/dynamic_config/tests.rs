@@ -248,7 +248,7 @@ fn rejects_data_of_another_ensemble() {
             data_dir: theirs.path("data"),
             ..ours.load()
         };
-        let error = MemberList::resolve(&config).unwrap_err();
+        let error = MemberList::resolve(&config).unwrap_err().to_string();
         assert!(error.contains("with servers at a:5, b:5, c:5"), "{error}");
     }
 }
@@ -273,7 +273,7 @@ fn zoo_cfg_names_the_list_and_keeps_its_permissions() {
 fn rejects_unreadable_state_file_with_a_remedy() {
     let server = Installation::new(Layout::NoFile);
     server.write("data/zoo.cfg.dynamic.state", "{");
-    let error = MemberList::resolve(&server.load()).unwrap_err();
+    let error = MemberList::resolve(&server.load()).unwrap_err().to_string();
     assert!(error.contains("remove this file"), "{error}");
 }
 
@@ -308,7 +308,7 @@ fn rejects_ambiguous_files_of_the_earlier_release() {
     let server = Installation::new(Layout::Writable);
     server.commit_as_released("conf", FOUR, 16);
     server.write("conf/zoo.cfg.dynamic.10", WITH_UNKNOWN_SERVERS);
-    let error = MemberList::resolve(&server.load()).unwrap_err();
+    let error = MemberList::resolve(&server.load()).unwrap_err().to_string();
     assert!(
         error.contains("cannot determine the member list"),
         "{error}"
@@ -325,7 +325,7 @@ fn an_upgrade_does_not_return_a_static_server_to_an_older_dynamic_file() {
     server.commit_as_released("conf", THREE, 16);
     server.commit_as_released("conf", FOUR, 17);
     name("10");
-    let error = MemberList::resolve(&server.load()).unwrap_err();
+    let error = MemberList::resolve(&server.load()).unwrap_err().to_string();
     assert!(
         error.contains("zoo.cfg.dynamic.11. Name that file"),
         "{error}"

@@ -44,7 +44,7 @@ pub(crate) fn run_with_watchdog<T>(
     // The watchdog keeps the runtime alive until the process exits; connection tasks need no
     // cleanup.
     let watchdog = thread::Builder::new()
-        .name("stand-in".to_owned())
+        .name("watchdog".to_owned())
         .stack_size(STACK_BYTES)
         .spawn(move || run_watchdog(&theirs.0, &theirs.1))?;
     let (runtime, calls) = &*shared;
@@ -121,7 +121,7 @@ mod tests {
         };
         assert_eq!(
             run_with_watchdog(runtime, main, &trigger, blocking_call).unwrap(),
-            ["stand-in"; 3]
+            ["watchdog"; 3]
         );
     }
 }

@@ -1,0 +1,66 @@
+//! Reasons why a server cannot determine its member list at startup.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::quorum::ViewError;
+
+/// Reason why the text of a member list or of the state file is unavailable or invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ContentError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    List(#[from] ViewError),
+}
+
+/// Failure to read a file that holds one member list.
+#[derive(Debug, thiserror::Error)]
+#[error("{path}: invalid member list ({source})")]
+pub(crate) struct ListFileError {
+    pub(super) path: PathBuf,
+    pub(super) source: ContentError,
+}
+
+/// Reason why the server must not start: a wrong guess at the list could form a second quorum.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MemberListError {
+    #[error("{0}; put the ensemble's current list into the configuration and remove this file")]
+    OwnerFile(ListFileError),
+    #[error(
+        "{path}: failed to read the stored member list ({source}); put the ensemble's current \
+         list into the configuration and remove this file"
+    )]
+    StateFile { path: PathBuf, source: ContentError },
+    #[error(
+        "cannot determine the member list: {config}, {newest} and {owner} all differ. Put the \
+         ensemble's current list (`zkd cli config` on a running server) into the configuration \
+         and remove {owner}"
+    )]
+    Ambiguous {
+        config: String,
+        newest: PathBuf,
+        owner: PathBuf,
+    },
+    #[error(
+        "dynamicConfigFile names {named}, but this server last used the newer member list in \
+         {newer}. Name that file in dynamicConfigFile, or remove {owner} to use the older list"
+    )]
+    OutdatedPointer {
+        named: PathBuf,
+        newer: PathBuf,
+        owner: PathBuf,
+    },
+    #[error(
+        "{data_dir}: the data belong to another ensemble, with servers at {addresses}; {config} \
+         names none of them. If the data or the servers were moved on purpose, remove the files \
+         zoo.cfg.dynamic.* from that directory"
+    )]
+    ForeignData {
+        data_dir: PathBuf,
+        addresses: String,
+        config: String,
+    },
+}

@@ -1,0 +1,64 @@
+//! Errors that prevent a server from starting, stop it, or fail an administrative request.
+
+use std::fmt;
+
+use super::net::BindError;
+use crate::error::ExitStatus;
+use crate::ids::Epoch;
+use crate::storage::StorageError;
+
+/// Error that prevented a server from starting, or made it stop.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct ServeError {
+    /// Exit status for the process.
+    pub code: u8,
+    /// Description of the failure and its remedy.
+    pub message: String,
+}
+
+impl ServeError {
+    pub(super) fn new(status: ExitStatus, message: String) -> Self {
+        Self {
+            code: status.code(),
+            message,
+        }
+    }
+
+    /// Creates the error for a failure of the system, such as a thread that cannot be started.
+    pub(super) fn unexpected(context: &str, error: &dyn fmt::Display) -> Self {
+        Self::new(ExitStatus::Unexpected, format!("{context}: {error}"))
+    }
+
+    /// Creates the error for an invalid setting, or for an unusable file that a setting names.
+    pub(super) fn invalid_config(problem: impl fmt::Display) -> Self {
+        Self::new(ExitStatus::InvalidConfig, problem.to_string())
+    }
+}
+
+impl From<StorageError> for ServeError {
+    fn from(error: StorageError) -> Self {
+        Self::new(ExitStatus::UnusableData, error.to_string())
+    }
+}
+
+impl From<BindError> for ServeError {
+    fn from(error: BindError) -> Self {
+        Self::new(ExitStatus::BindFailed, error.to_string())
+    }
+}
+
+/// Reason why the storage thread did not take or restore a requested snapshot.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SnapshotError {
+    #[error("the server is shutting down")]
+    ShuttingDown,
+    #[error("this server's data tree is being replaced")]
+    TreeReplaced,
+    #[error("another snapshot is being written")]
+    Busy,
+    #[error("this server no longer leads epoch {0}")]
+    LeadershipLost(Epoch),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}

@@ -1,0 +1,127 @@
+//! The driver's input channel. Ports and threads depend on this module, not on the driver itself.
+
+use hashbrown::HashMap;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+
+use super::error::SnapshotError;
+use super::net::BoundPort;
+use super::os::clock;
+use crate::event::ServerState;
+use crate::ids::{ServerId, SessionId, Zxid};
+use crate::peer::{Input, RestoreState};
+use crate::pipeline::Submit;
+use crate::status::{LeaderStatus, ZabPhase};
+use crate::storage::{RecoveredData, StorageError};
+use crate::time::Instant;
+
+/// Message to the driver's event loop.
+pub(super) enum DriverInput {
+    /// Input for the peer.
+    Peer(Input),
+    /// Input for the peer from another server. The permit accounts for it in the sender's share of
+    /// the queue.
+    PeerWithPermit(Input, OwnedSemaphorePermit),
+    /// Writes and `sync` requests of one client connection, with their submission time in
+    /// microseconds.
+    Submits(Vec<Submit>, u64),
+    /// Status request. If the flag is true, the response includes the session deadlines.
+    Status(bool, oneshot::Sender<PeerStatus>),
+    /// A restored database is on disk. Its zxid is sent to the requester.
+    Restored(
+        Box<RecoveredData>,
+        oneshot::Sender<Result<Zxid, SnapshotError>>,
+    ),
+    /// The quorum port was bound to a new address.
+    QuorumPort(BoundPort),
+    /// A disk operation failed.
+    StorageFailed(StorageError),
+    /// Finishes the work in flight and stops the server.
+    Shutdown,
+}
+
+/// Status information that only the driver can provide.
+#[derive(Clone, Debug)]
+pub(super) struct PeerStatus {
+    /// The server's state, as ZooKeeper names it.
+    pub(super) state: ServerState,
+    /// The current Zab phase.
+    pub(super) phase: ZabPhase,
+    /// When the server started serving clients.
+    pub(super) serving_since: Instant,
+    /// Leader statistics; `None` unless this server is the leader.
+    pub(super) leader: Option<LeaderStatus>,
+    /// The current leader, if known.
+    pub(super) leader_id: Option<ServerId>,
+    /// The follower that this observer is connected to.
+    pub(super) master: Option<ServerId>,
+    /// The progress of the last restore on this server.
+    pub(super) restore: Option<RestoreState>,
+    /// Expiry time of each session. Present only if requested and if this server tracks session
+    /// expiry.
+    pub(super) deadlines: Option<HashMap<SessionId, Instant>>,
+}
+
+/// Sends inputs to the driver. The queue is unbounded because every sender is bounded: a client
+/// connection by its outstanding requests, the storage thread by its batches in flight, and quorum
+/// and election connections by a permit per input ([`DriverSender::send_with_permit`]).
+#[derive(Clone)]
+pub(super) struct DriverSender(mpsc::UnboundedSender<DriverInput>);
+
+impl DriverSender {
+    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<DriverInput>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (Self(sender), receiver)
+    }
+
+    /// Sends an input to the peer. The input is dropped if the driver has stopped.
+    pub(super) fn send_input(&self, input: Input) {
+        let _ = self.0.send(DriverInput::Peer(input));
+    }
+
+    /// Sends an input to the peer. `permit` is released when the driver dequeues the input.
+    pub(super) fn send_with_permit(&self, input: Input, permit: OwnedSemaphorePermit) {
+        let _ = self.0.send(DriverInput::PeerWithPermit(input, permit));
+    }
+
+    pub(super) fn storage_failed(&self, error: StorageError) {
+        let _ = self.0.send(DriverInput::StorageFailed(error));
+    }
+
+    pub(super) fn restored(
+        &self,
+        recovered: RecoveredData,
+        reply: oneshot::Sender<Result<Zxid, SnapshotError>>,
+    ) {
+        let _ = self
+            .0
+            .send(DriverInput::Restored(Box::new(recovered), reply));
+    }
+
+    /// Passes a newly bound quorum port to the driver.
+    pub(super) fn quorum_port_bound(&self, port: BoundPort) {
+        let _ = self.0.send(DriverInput::QuorumPort(port));
+    }
+
+    pub(super) fn shutdown(&self) {
+        let _ = self.0.send(DriverInput::Shutdown);
+    }
+
+    /// Requests the peer's status, optionally with session deadlines. Returns `None` if the driver
+    /// has stopped.
+    pub(super) async fn status(&self, with_deadlines: bool) -> Option<PeerStatus> {
+        let (reply, response) = oneshot::channel();
+        self.0
+            .send(DriverInput::Status(with_deadlines, reply))
+            .ok()?;
+        response.await.ok()
+    }
+}
+
+/// Sends the requests of one connection to the driver as a single input.
+impl Extend<Submit> for &DriverSender {
+    fn extend<T: IntoIterator<Item = Submit>>(&mut self, submits: T) {
+        let submits = submits.into_iter().collect();
+        let now_us = clock::monotonic_us();
+        let _ = self.0.send(DriverInput::Submits(submits, now_us));
+    }
+}
