@@ -1,60 +1,25 @@
-//! One client connection without its socket: decodes requests and produces responses.
-//!
-//! # Ordering
-//!
-//! - Responses are sent in the order of the requests. Clients match each response to their oldest
-//!   pending request and drop the connection if the xids differ.
-//! - A read is served immediately, unless an earlier write of the same session is in flight. It is
-//!   then queued, and runs after that write is applied and before the session's next write. Running
-//!   earlier would miss the session's own write; running later would show a write that the client
-//!   sent after the read.
-//! - Writes are submitted without waiting for earlier requests, so a client can pipeline them. The
-//!   path to the leader is first in, first out, which keeps their order.
-//!
-//! A protocol violation closes the connection and affects nothing else. Counterpart:
-//! `NIOServerCnxn` and the per-session queues of `CommitProcessor`.
+//! One client connection without its socket: its identity, and the state that its task and the
+//! driver share. `processor` has the methods that handle its input.
 
-mod close_reason;
-mod credentials;
-mod session_upgrade;
 pub(crate) mod state;
-
-pub use close_reason::CloseReason;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 
-use self::state::{
-    ConnectionPhase, ConnectionState, OUTPUT_STEP, PendingRequest, PreparedResponse, SessionScope,
-};
+use self::state::{ConnectionCounters, ConnectionState};
+use super::Waker;
 use super::admission::outstanding::OutstandingTracker;
-use super::admission::shedding::{LoadShedder, Rejection};
-use super::read::{ReadContext, ReadRequest, is_read, needs_steps};
-use super::server::{BatchStats, ZkServer};
+use super::close_reason::CloseReason;
 use super::stats::ConnectionStats;
-use super::{Origin, Prep, Request, Submit, Waker};
 use crate::auth;
 use crate::auth::sasl::kerberos::GssOutcome;
 use crate::config::FourLetterWord;
-use crate::error::ErrorCode;
-use crate::ids::{ConnId, SessionId, Xid, Zxid};
-use crate::jute::{Reader, Record};
+use crate::ids::{ConnId, SessionId};
 use crate::record::data::Id;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{ConnectRequest, xid};
 use crate::session::TouchCell;
-use crate::time::{Instant, Now};
-
-/// Size in bytes of a request's length prefix, xid and opcode.
-const HEADER_LEN: usize = 4 + 8;
-
-/// Size in bytes from which a response is large and must wait for a time slice.
-const LARGE_RESPONSE: usize = 64 << 10;
-/// Estimated size in bytes of one child's name in a response.
-const CHILD_BYTES: usize = 16;
+use crate::time::Instant;
 
 /// Instruction to the connection's task on whether to keep reading the socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,23 +57,11 @@ pub struct ServerCnxn {
     id: ConnId,
     peer: IpAddr,
     established: Instant,
-    waker: Arc<dyn Waker>,
+    pub(super) waker: Arc<dyn Waker>,
     touch: Arc<TouchCell>,
     /// The server-wide backpressure counters.
-    load: Arc<OutstandingTracker>,
+    pub(super) load: Arc<OutstandingTracker>,
     state: Mutex<ConnectionState>,
-}
-
-/// Context for processing one batch of a connection's frames under the tree's read lock.
-struct FrameProcessor<'a, 'm> {
-    read_ctx: ReadContext<'a>,
-    now: Now,
-    submit: &'a mut Vec<Submit>,
-    stats: BatchStats<'m>,
-    server: &'a ZkServer,
-    shedder: Option<LoadShedder<'a>>,
-    touch: &'a TouchCell,
-    peer: IpAddr,
 }
 
 impl ServerCnxn {
@@ -130,116 +83,42 @@ impl ServerCnxn {
         }
     }
 
-    /// Removes complete frames from the front of `input` and processes them. The caller must call
-    /// [`Self::take_output`] afterwards.
-    ///
-    /// Requests for the leader are appended to `submit` in order, while the connection's state is
-    /// still locked. Another connection therefore cannot take over the session in between and get
-    /// its requests ahead of these.
-    pub fn on_bytes(
-        &self,
-        server: &ZkServer,
-        input: &mut BytesMut,
-        now: Now,
-        submit: &mut impl Extend<Submit>,
-    ) -> ReadInterest {
-        let phase = self.state.lock().phase;
-        match phase {
-            ConnectionPhase::Accepted => self.handle_first_frame(server, input, now, submit),
-            ConnectionPhase::Handshaking { .. } => ReadInterest::Hold,
-            ConnectionPhase::Serving | ConnectionPhase::Verifying(_) | ConnectionPhase::Closing => {
-                self.serve(server, input, now, submit)
-            }
-        }
-    }
-
     /// Adds identities that the client established before its first frame, for example with a TLS
     /// certificate.
     pub fn add_identities(&self, more: Vec<Id>) {
         let mut state = self.state.lock();
-        state.ids = auth::with_ids(&state.ids, more);
+        state.session.ids = auth::with_ids(&state.session.ids, more);
     }
 
     /// Allows the next call of [`Self::on_bytes`] to produce large responses.
     pub fn grant_slice(&self) {
-        self.state.lock().has_slice = true;
+        self.state.lock().flow.has_slice = true;
     }
 
     /// Takes the Kerberos token that awaits verification, if any.
     #[must_use]
     pub fn take_token(&self) -> Option<Vec<u8>> {
-        self.state.lock().sasl.take_token()
+        self.state.lock().session.sasl.take_token()
     }
 
     /// Supplies the result of verifying the token from [`Self::take_token`].
     pub fn set_gss_outcome(&self, outcome: Result<GssOutcome, String>) {
-        self.state.lock().sasl.set_outcome(outcome);
-    }
-
-    /// Touches the session if `input`, which cannot be processed yet, contains a new complete
-    /// request. Otherwise backpressure could expire the session of an active client.
-    ///
-    /// `scanned` is the number of bytes of `input` that earlier calls have examined; this call
-    /// advances it.
-    pub fn on_waiting_bytes(
-        &self,
-        server: &ZkServer,
-        input: &[u8],
-        scanned: &mut usize,
-        now: Instant,
-    ) {
-        let before = *scanned;
-        let max = server.options().jute_max_buffer;
-        while let Some(FrameLength::Complete(length)) =
-            input.get(*scanned..).map(|rest| frame_length(rest, max))
-        {
-            *scanned += 4 + length;
-        }
-        if *scanned > before {
-            self.touch_session(server, now);
-        }
-    }
-
-    /// Touches the session because the client was active, although no request was processed.
-    pub fn touch_session(&self, server: &ZkServer, now: Instant) {
-        if self.state.lock().phase == ConnectionPhase::Serving {
-            server.touches().touch(&self.touch, now);
-        }
-    }
-
-    /// Records how many bytes the connection's task buffers: unprocessed input and unsent output.
-    /// They count toward `clientMemoryMaxBytes`.
-    pub fn set_buffered_bytes(&self, server: &ZkServer, bytes: usize) {
-        let mut state = self.state.lock();
-        if !state.is_aborted {
-            state.task_bytes = bytes;
-            state.report_usage(&self.load);
-        }
-        drop(state);
-        server.enforce_limits();
+        self.state.lock().session.sasl.set_outcome(outcome);
     }
 
     /// Aborts the connection because the client has read none of the `bytes` that its task buffers
     /// for `ms` milliseconds.
     pub fn abort_stalled(&self, bytes: usize, ms: u64) {
         let mut state = self.state.lock();
-        let waiting = bytes + state.out.len();
+        let waiting = bytes + state.output.bytes.len();
         state.abort(CloseReason::NotReading(waiting, ms));
         state.report_usage(&self.load);
-    }
-
-    /// Returns true if the connection has throttled requests that must be dropped when its client
-    /// disconnects (`request_stale_connection_check`).
-    #[must_use]
-    pub fn should_drop_throttled(&self, server: &ZkServer) -> bool {
-        let load = &server.options().load;
-        load.drops_stale && load.stale_by_connection && self.state.lock().throttled.is_some()
     }
 
     /// Returns true if the connection was aborted, so that unsent output can be discarded.
     #[must_use]
     pub fn is_aborted(&self) -> bool {
-        self.state.lock().is_aborted
+        self.state.lock().output.is_aborted
     }
 
     /// Moves the pending output to the end of `out`.
@@ -249,7 +128,7 @@ impl ServerCnxn {
         state.report_usage(&self.load);
         OutputStatus {
             close,
-            given_up: state.is_aborted,
+            given_up: state.output.is_aborted,
         }
     }
 
@@ -274,7 +153,7 @@ impl ServerCnxn {
     /// Returns the session id, or 0 before the handshake.
     #[must_use]
     pub fn session(&self) -> SessionId {
-        self.state.lock().session
+        self.state.lock().session.id
     }
 
     /// Returns the time at which the connection was accepted.
@@ -291,7 +170,7 @@ impl ServerCnxn {
     }
 
     pub(super) fn reset_stats(&self) {
-        self.state.lock().reset_stats();
+        self.state.lock().counters = ConnectionCounters::default();
     }
 
     pub(super) fn state(&self) -> &Mutex<ConnectionState> {
@@ -306,46 +185,6 @@ impl ServerCnxn {
         self.waker.wake();
     }
 
-    fn handle_first_frame(
-        &self,
-        server: &ZkServer,
-        input: &mut BytesMut,
-        now: Now,
-        submit: &mut impl Extend<Submit>,
-    ) -> ReadInterest {
-        let Some(prefix) = input.first_chunk::<4>().copied() else {
-            return ReadInterest::Read;
-        };
-        if let Some(word) = FourLetterWord::from_bytes(prefix) {
-            // `stmk` is followed by the new trace mask; wait for all of it.
-            if word == FourLetterWord::Stmk && input.len() < FourLetterWord::STMK_LENGTH {
-                return ReadInterest::Read;
-            }
-            let mut state = self.state.lock();
-            state.phase = ConnectionPhase::Closing;
-            state.received += 1;
-            drop(state);
-            server.count_packet();
-            return ReadInterest::FourLetter(word);
-        }
-        let max = server.options().jute_max_buffer;
-        let length = match frame_length(input, max) {
-            FrameLength::Incomplete => return ReadInterest::Read,
-            FrameLength::Invalid(length) => {
-                return self.close_with(CloseReason::Length(length, max));
-            }
-            FrameLength::Complete(length) => length,
-        };
-        let request = ConnectRequest::decode(&mut Reader::new(&input[4..4 + length]));
-        input.advance(4 + length);
-        self.state.lock().received += 1;
-        server.count_packet();
-        match request {
-            Ok(request) => server.handshake(self, &request, now, submit),
-            Err(error) => self.close_with(CloseReason::FirstFrame(error)),
-        }
-    }
-
     /// Closes the connection like [`Self::shut_down`], and records the reason for the server log.
     pub(super) fn close_with(&self, reason: CloseReason) -> ReadInterest {
         self.state.lock().close_reason = Some(reason);
@@ -358,391 +197,9 @@ impl ServerCnxn {
         let mut state = self.state.lock();
         state.shut_down();
         state.report_usage(&self.load);
-        if let Some(entry) = state.throttled.take() {
+        if let Some(entry) = state.flow.throttled.take() {
             self.load.queue.remove(entry);
         }
         ReadInterest::Close
-    }
-
-    /// Applies backpressure. Returns true if the next request, of `length` bytes, must wait for
-    /// earlier requests or for the client to read its responses.
-    fn apply_backpressure(
-        &self,
-        server: &ZkServer,
-        state: &mut ConnectionState,
-        length: usize,
-        input_len: usize,
-        now: Instant,
-    ) -> bool {
-        let max = server.options().load.requests_max as usize;
-        if max != 0 {
-            let capacity = max.saturating_sub(self.load.outstanding_with(state));
-            let (queue, entry) = (&self.load.queue, &mut state.throttled);
-            if !queue.admit_or_enqueue(entry, capacity, input_len, &self.waker, now) {
-                server.metrics().request_throttle_wait_count.increment();
-                return true;
-            }
-        }
-        if !state.is_busy() {
-            state.is_blocked = false;
-            return false;
-        }
-        let limit = server.options().global_outstanding_limit;
-        state.is_blocked = self
-            .load
-            .must_wait(state.usage(), length, state.reported, limit);
-        state.is_blocked || state.is_full() || self.load.exceeds_eighths(4)
-    }
-
-    fn serve(
-        &self,
-        server: &ZkServer,
-        input: &mut BytesMut,
-        now: Now,
-        submit: &mut impl Extend<Submit>,
-    ) -> ReadInterest {
-        let mut submits = Vec::new();
-        let tree = server.lock_counted(server.tree().try_read(), || server.tree().read());
-        let mut state = self.state.lock();
-        let mut processor = FrameProcessor {
-            read_ctx: ReadContext {
-                tree: &tree,
-                watches: server.watches(),
-                auth: &server.options().auth,
-                conn: self.id,
-            },
-            now,
-            submit: &mut submits,
-            stats: BatchStats::new(server.metrics()),
-            server,
-            shedder: LoadShedder::if_enabled(server, &self.load),
-            peer: self.peer,
-            touch: &self.touch,
-        };
-        let max = server.options().jute_max_buffer;
-        if !processor.check_ready(self, &mut state, !input.is_empty()) {
-            return ReadInterest::Hold;
-        }
-        let has_slice = std::mem::take(&mut state.has_slice) || !self.load.has_slice_users();
-        if state.has_ready_response() && has_slice {
-            state.respond_ready(
-                &processor.read_ctx,
-                OUTPUT_STEP,
-                now.instant,
-                &mut processor.stats,
-            );
-        }
-        let interest = loop {
-            if state.has_ready_response() {
-                // `Hold` resumes only after output is taken. Without output, ask for a slice.
-                let has_output = has_slice && !state.out.is_empty();
-                break if has_output {
-                    ReadInterest::Hold
-                } else {
-                    ReadInterest::Large
-                };
-            }
-            if let Some(interest) = processor.check_phase(&mut state, input) {
-                break interest;
-            }
-            match frame_length(input, max) {
-                FrameLength::Incomplete => break ReadInterest::Read,
-                FrameLength::Complete(length) if length >= 8 => {
-                    if self.apply_backpressure(server, &mut state, length, input.len(), now.instant)
-                    {
-                        break ReadInterest::Hold;
-                    }
-                    if !has_slice && state.is_idle() && processor.is_large(&input[4..4 + length]) {
-                        break ReadInterest::Large;
-                    }
-                    processor.admit_frame(&mut state, input, length);
-                }
-                FrameLength::Complete(length) => {
-                    state.close_reason = Some(CloseReason::Short(length));
-                    state.shut_down();
-                }
-                FrameLength::Invalid(length) => {
-                    state.close_reason = Some(CloseReason::Length(length, max));
-                    state.shut_down();
-                }
-            }
-        };
-        state.report_usage(&self.load);
-        let stats = processor.stats;
-        drop(tree);
-        if !submits.is_empty() {
-            submit.extend(submits);
-        }
-        drop(state);
-        if stats.received > 0 {
-            server.touches().touch(&self.touch, now.instant);
-        }
-        server.record_batch(&stats);
-        server.enforce_limits();
-        interest
-    }
-}
-
-enum FrameLength {
-    /// The frame has not arrived completely.
-    Incomplete,
-    /// A complete frame of this length follows the length prefix.
-    Complete(usize),
-    /// The length prefix is negative or exceeds the limit.
-    Invalid(i32),
-}
-
-fn frame_length(input: &[u8], max: usize) -> FrameLength {
-    let Some(prefix) = input.first_chunk::<4>() else {
-        return FrameLength::Incomplete;
-    };
-    let prefix = i32::from_be_bytes(*prefix);
-    match usize::try_from(prefix) {
-        Ok(length) if length <= max => {
-            if input.len() - 4 < length {
-                FrameLength::Incomplete
-            } else {
-                FrameLength::Complete(length)
-            }
-        }
-        _ => FrameLength::Invalid(prefix),
-    }
-}
-
-/// Removes the first frame from `input` and returns its body without copying.
-fn split_body(input: &mut BytesMut, length: usize) -> Bytes {
-    let mut frame = input.split_to(4 + length);
-    frame.advance(HEADER_LEN);
-    frame.freeze()
-}
-
-/// Returns true if `op` is a write that clients may send. This excludes operations reserved for
-/// servers, and `check` outside a multi (as in Apache ZooKeeper since 3.9.3).
-fn is_client_write(op: OpCode) -> bool {
-    op.is_write()
-        && !matches!(
-            op,
-            OpCode::Check | OpCode::DeleteContainer | OpCode::CreateSession
-        )
-}
-
-impl FrameProcessor<'_, '_> {
-    /// Returns false while requests must wait for a lease renewal or for the next leader.
-    #[inline]
-    fn check_ready(
-        &mut self,
-        cnxn: &ServerCnxn,
-        state: &mut ConnectionState,
-        has_input: bool,
-    ) -> bool {
-        let now = self.now.instant;
-        state.is_blocked = false;
-        let proven_until = self.server.leases().proven_until(self.touch);
-        if proven_until.is_some_and(|until| until <= now)
-            && self.server.wait_for_lease(cnxn, state, has_input, now)
-        {
-            return false;
-        }
-        state.try_resume(cnxn.id, self.submit)
-    }
-
-    /// Removes the first frame from `input` and processes it, unless load shedding rejects it.
-    #[inline]
-    fn admit_frame(&mut self, state: &mut ConnectionState, input: &mut BytesMut, length: usize) {
-        state.received += 1;
-        self.stats.received += 1;
-        let frame = &input[4..4 + length];
-        let shedder = self.shedder.as_ref();
-        match shedder.and_then(|guard| guard.check(state, frame, self.now.instant)) {
-            None => return self.dispatch(state, input, length),
-            Some(Rejection::Close(reason)) => {
-                let count = match reason {
-                    CloseReason::Large(..) => &self.server.metrics().large_requests_rejected,
-                    _ => &self.server.metrics().stale_requests_dropped,
-                };
-                count.increment();
-                state.close_reason = Some(reason);
-                state.shut_down();
-            }
-            Some(Rejection::Respond(err)) => {
-                self.server.metrics().throttled_ops.increment();
-                let mut head = Reader::new(frame);
-                let (xid, code) = (head.int("xid"), head.int("type"));
-                let response = PreparedResponse::new(None, err);
-                self.respond(state, Xid(xid.unwrap_or(0)), code.unwrap_or(0), response);
-            }
-        }
-        input.advance(4 + length);
-    }
-
-    /// Removes the first frame from `input` and dispatches it by opcode.
-    fn dispatch(&mut self, state: &mut ConnectionState, input: &mut BytesMut, length: usize) {
-        let int_at = |at: usize| {
-            let bytes = input[at..].first_chunk::<4>();
-            i32::from_be_bytes(*bytes.expect("a frame of 8 bytes has xid and opcode"))
-        };
-        let xid = Xid(int_at(4));
-        let code = int_at(8);
-        let body = &input[HEADER_LEN..4 + length];
-        let op = OpCode::from_code(code);
-        match op {
-            Some(OpCode::Auth) => self.handle_auth(state, xid, body),
-            Some(OpCode::Sasl) => self.handle_sasl(state, xid, body),
-            _ if !self.read_ctx.auth.admits(&state.ids) => {
-                let err = ErrorCode::SessionClosedRequireAuth;
-                self.respond(
-                    state,
-                    xid,
-                    code,
-                    PreparedResponse::new(Some(Zxid::ZERO), err),
-                );
-                state.close_reason = Some(CloseReason::NoCredentials);
-                state.phase = ConnectionPhase::Closing;
-            }
-            Some(op) if is_read(op) => {
-                let xid = if op == OpCode::Ping { xid::PING } else { xid };
-                // A slow disk must not make a client that has just reconnected time out again.
-                let is_unblocked =
-                    state.is_idle() || op == OpCode::Ping && state.is_only_attaching();
-                if is_unblocked && !needs_steps(op, body.len()) {
-                    self.serve_read(state, xid, op, body);
-                } else {
-                    let ids = Arc::clone(&state.ids);
-                    let body = split_body(input, length);
-                    state.push(PendingRequest::Read {
-                        xid,
-                        op,
-                        body,
-                        ids,
-                        received: self.now.instant,
-                    });
-                    self.record_queue_len(state);
-                    return;
-                }
-            }
-            Some(OpCode::CloseSession) if state.read_only || state.scope == SessionScope::Local => {
-                self.server.local.lock().remove(state.session);
-                self.respond(state, xid, code, PreparedResponse::new(None, ErrorCode::Ok));
-                state.phase = ConnectionPhase::Closing;
-            }
-            Some(op) if (op == OpCode::Sync || is_client_write(op)) && state.read_only => {
-                self.respond(
-                    state,
-                    xid,
-                    code,
-                    PreparedResponse::new(None, ErrorCode::NotReadOnly),
-                );
-            }
-            // Reject malformed requests locally. An Apache ZooKeeper 3.9 leader that receives one
-            // stops committing.
-            Some(op)
-                if (op == OpCode::Sync || is_client_write(op)) && !Prep::can_decode(op, body) =>
-            {
-                let response = PreparedResponse::new(None, ErrorCode::MarshallingError);
-                self.respond(state, xid, code, response);
-            }
-            Some(op) if op == OpCode::Sync || is_client_write(op) => {
-                let payload = split_body(input, length);
-                if state.scope != SessionScope::Local
-                    || self.admit_local_write(state, xid, op, &payload)
-                {
-                    self.submit(state, xid, op, payload);
-                }
-                return;
-            }
-            _ => {
-                let response = PreparedResponse::new(Some(Zxid::NONE), ErrorCode::Unimplemented);
-                self.respond(state, xid, code, response);
-                state.close_reason = Some(CloseReason::Opcode(code));
-                state.phase = ConnectionPhase::Closing;
-            }
-        }
-        input.advance(4 + length);
-    }
-
-    /// Returns true if the request in `frame` has a large response or is expensive. Only called
-    /// while other connections use time slices. A long setWatches is not covered, because it is
-    /// processed in steps.
-    fn is_large(&self, frame: &[u8]) -> bool {
-        let mut from = Reader::new(frame);
-        let (Ok(_), Ok(code)) = (from.int("xid"), from.int("type")) else {
-            return false;
-        };
-        match OpCode::from_code(code) {
-            Some(OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2) => {
-                let node = from
-                    .str("path")
-                    .ok()
-                    .and_then(|path| self.read_ctx.tree.node(&path));
-                node.is_some_and(|node| {
-                    let children = usize::try_from(node.stat().num_children).unwrap_or(0);
-                    node.data().map_or(0, <[u8]>::len) + children * CHILD_BYTES >= LARGE_RESPONSE
-                })
-            }
-            Some(OpCode::MultiRead | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber) => true,
-            _ => false,
-        }
-    }
-
-    /// Serves a read immediately. The caller has checked that it need not wait for an earlier
-    /// request.
-    fn serve_read(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, body: &[u8]) {
-        let request = ReadRequest {
-            session: state.session,
-            ids: &state.ids,
-            xid,
-            op,
-            body,
-        };
-        let frames = self.read_ctx.respond(&request, &mut state.out);
-        let zxid = self.read_ctx.tree.last_processed_zxid();
-        state.record_response(op.code(), xid, zxid, 0, self.now.instant);
-        state.sent += frames - 1;
-        self.stats.sent += frames;
-        self.stats.latency.add(0, 1);
-        self.stats.reads += 1;
-        self.server.metrics().operations.record(op);
-    }
-
-    fn record_queue_len(&self, state: &ConnectionState) {
-        let queue = &self.server.metrics().requests_in_session_queue;
-        queue.record(state.usage().pending as u64);
-    }
-
-    fn submit(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, payload: Bytes) {
-        state.push_submitted(xid, op, &payload, self.now.instant);
-        self.record_queue_len(state);
-        if op == OpCode::CloseSession {
-            state.phase = ConnectionPhase::Closing;
-        }
-        let request = Request {
-            session: state.session,
-            cxid: xid,
-            op,
-            payload,
-            ids: Arc::clone(&state.ids),
-            origin: Origin::Local(self.read_ctx.conn),
-        };
-        if let Some(audit) = &self.server.audit {
-            audit.on_submit(&request);
-        }
-        self.submit.push(Submit::Request(request));
-    }
-
-    /// Sends a response that is already known, or queues it after the pending requests to keep the
-    /// order.
-    fn respond(
-        &mut self,
-        state: &mut ConnectionState,
-        xid: Xid,
-        op: i32,
-        response: PreparedResponse,
-    ) {
-        if state.is_idle() {
-            state.send_prepared(self.read_ctx.tree, xid, op, response, self.now.instant);
-            self.stats.sent += 1;
-        } else {
-            state.push(PendingRequest::Prepared { xid, op, response });
-        }
     }
 }

@@ -8,6 +8,9 @@
 //! - [`ZkServer`] holds the state that all connections share. [`ZkServer::apply`] applies committed
 //!   transactions to the tree, queues watch events, and then queues responses.
 //!
+//! Imports point one way: `processor` (a connection's frames) uses `server` (the shared state),
+//! which uses `connection` (one connection's state), which uses `admission` (backpressure).
+//!
 //! # Locking
 //!
 //! To avoid deadlock, locks are taken in this order: the tree, the connection registry, the state
@@ -29,8 +32,10 @@
 
 pub(crate) mod admission;
 pub mod audit;
+mod close_reason;
 mod connection;
 mod prep;
+mod processor;
 mod read;
 mod reply;
 mod server;
@@ -46,7 +51,8 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
 use crate::session::Owner;
 
-pub use connection::{CloseReason, OutputStatus, ReadInterest, ServerCnxn};
+pub use close_reason::CloseReason;
+pub use connection::{OutputStatus, ReadInterest, ServerCnxn};
 pub use prep::{Prep, PrepOptions};
 pub use server::{ConnectError, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};

@@ -29,9 +29,10 @@ use self::commit::CommitBatch;
 use super::admission::outstanding::OutstandingTracker;
 use super::admission::throttle::ConnectionThrottle;
 use super::audit::PendingWrites;
+use super::close_reason::CloseReason;
+use super::connection::ServerCnxn;
 use super::connection::state::ConnectionPhase;
-use super::connection::{CloseReason, ServerCnxn};
-use super::stats::{ConnectionStats, Latency, ServerStats};
+use super::stats::{BatchStats, ConnectionStats, ServerStats};
 use super::{Delivery, ServerOptions, Waker};
 use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
@@ -89,35 +90,6 @@ enum ServingMode {
 impl ServingMode {
     fn accepts_clients(self) -> bool {
         matches!(self, Self::Serving | Self::ReadOnly)
-    }
-}
-
-/// Counters for one batch of requests or transactions. They are added to the server's statistics at
-/// the end, so that the statistics are locked only once.
-pub(crate) struct BatchStats<'a> {
-    pub(super) metrics: &'a Metrics,
-    pub(super) received: u64,
-    pub(super) sent: u64,
-    pub(super) latency: Latency,
-    /// Number of reads served immediately.
-    pub(super) reads: u64,
-    /// Number of reads that were queued first.
-    pub(super) queued_reads: u64,
-    /// Number of completed writes and `sync` requests.
-    pub(super) writes: u64,
-}
-
-impl<'a> BatchStats<'a> {
-    pub(super) fn new(metrics: &'a Metrics) -> Self {
-        Self {
-            metrics,
-            received: 0,
-            sent: 0,
-            latency: Latency::default(),
-            reads: 0,
-            queued_reads: 0,
-            writes: 0,
-        }
     }
 }
 
@@ -456,7 +428,9 @@ impl ZkServer {
         let load = Arc::clone(&self.load);
         let cnxn = Arc::new(ServerCnxn::new(conn, peer, waker, load, now));
         if let Some(threshold) = self.options.load.large_request_threshold {
-            cnxn.state().lock().large_threshold = threshold.saturating_sub(HEADER_LEN);
+            cnxn.state()
+                .lock()
+                .set_large_threshold(threshold.saturating_sub(HEADER_LEN));
         }
         registry.by_id.insert(conn, Arc::clone(&cnxn));
         Ok(cnxn)
@@ -502,10 +476,14 @@ impl ZkServer {
                     self.metrics.sessionless_connections_expired.increment();
                 }
                 ConnectionPhase::Serving | ConnectionPhase::Verifying(_) => {
-                    let last_active = cnxn.touch().last().max(state.served_since);
+                    let last_active = cnxn.touch().last().max(state.session.served_since);
                     let silent_ms = now.ms_since(last_active);
-                    let grace_ms = if state.read_only { 0 } else { SILENCE_GRACE_MS };
-                    if silent_ms < timeout_ms(state.timeout_ms) + grace_ms {
+                    let grace_ms = if state.session.read_only {
+                        0
+                    } else {
+                        SILENCE_GRACE_MS
+                    };
+                    if silent_ms < timeout_ms(state.session.timeout_ms) + grace_ms {
                         continue;
                     }
                     state.close_reason = Some(CloseReason::Silent(silent_ms));
@@ -584,7 +562,7 @@ impl ZkServer {
         let mut holders: Vec<_> = registry
             .by_id
             .values()
-            .map(|cnxn| (cnxn.state().lock().reported.total_bytes, cnxn))
+            .map(|cnxn| (cnxn.state().lock().flow.reported.total_bytes, cnxn))
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
         holders.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
+use crate::metrics::Metrics;
 use crate::time::Instant;
 
 /// Summary of request latencies, from arrival to response, in ms.
@@ -112,6 +113,35 @@ pub struct ConnectionStats {
     pub last_latency_ms: u64,
     /// Latency of all requests on this connection.
     pub latency: Latency,
+}
+
+/// Counters for one batch of requests or transactions. They are added to the server's statistics at
+/// the end, so that the statistics are locked only once.
+pub(crate) struct BatchStats<'a> {
+    pub(super) metrics: &'a Metrics,
+    pub(super) received: u64,
+    pub(super) sent: u64,
+    pub(super) latency: Latency,
+    /// Number of reads served immediately.
+    pub(super) reads: u64,
+    /// Number of reads that were queued first.
+    pub(super) queued_reads: u64,
+    /// Number of completed writes and `sync` requests.
+    pub(super) writes: u64,
+}
+
+impl<'a> BatchStats<'a> {
+    pub(super) fn new(metrics: &'a Metrics) -> Self {
+        Self {
+            metrics,
+            received: 0,
+            sent: 0,
+            latency: Latency::default(),
+            reads: 0,
+            queued_reads: 0,
+            writes: 0,
+        }
+    }
 }
 
 #[cfg(test)]

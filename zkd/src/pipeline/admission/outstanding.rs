@@ -24,7 +24,6 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::throttle::RequestQueue;
-use crate::pipeline::connection::state::ConnectionState;
 
 /// Number of small requests that any connection may have in flight, unless `globalOutstandingLimit`
 /// is lower.
@@ -156,16 +155,24 @@ impl OutstandingTracker {
         }
     }
 
-    /// Returns the number of pending requests, including those that `state` has not reported yet.
-    pub(crate) fn outstanding_with(&self, state: &ConnectionState) -> usize {
-        self.outstanding() + state.usage().pending - state.reported.pending
+    /// Returns the number of pending requests, counting one connection's current `usage` instead of
+    /// what it has `reported`.
+    pub(crate) fn outstanding_with(
+        &self,
+        usage: ConnectionUsage,
+        reported: ConnectionUsage,
+    ) -> usize {
+        self.outstanding() + usage.pending - reported.pending
     }
 
-    /// Returns the size in bytes of the large requests in flight, including those that `state` has
-    /// not reported yet.
-    pub(crate) fn large_bytes_with(&self, state: &ConnectionState) -> usize {
-        self.large_bytes.load(Ordering::Relaxed) + state.usage().large_bytes
-            - state.reported.large_bytes
+    /// Returns the size in bytes of the large requests in flight, counting one connection's current
+    /// `usage` instead of what it has `reported`.
+    pub(crate) fn large_bytes_with(
+        &self,
+        usage: ConnectionUsage,
+        reported: ConnectionUsage,
+    ) -> usize {
+        self.large_bytes.load(Ordering::Relaxed) + usage.large_bytes - reported.large_bytes
     }
 
     /// Returns true if any connection has a ready response that has not been encoded.

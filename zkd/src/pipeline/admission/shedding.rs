@@ -9,11 +9,10 @@ use crate::metrics::Metrics;
 use crate::record::opcode::OpCode;
 use crate::time::Instant;
 
-use super::outstanding::OutstandingTracker;
+use super::flow_control::FlowControl;
+use super::outstanding::{ConnectionUsage, OutstandingTracker};
 use super::throttle::take_wait_time;
-use crate::pipeline::connection::CloseReason;
-use crate::pipeline::connection::state::ConnectionState;
-use crate::pipeline::server::ZkServer;
+use crate::pipeline::close_reason::CloseReason;
 
 /// Size in bytes of a frame's length prefix.
 const PREFIX_LEN: usize = 4;
@@ -36,24 +35,30 @@ pub(crate) enum Rejection {
 impl<'a> LoadShedder<'a> {
     /// Returns `None` if neither request throttling nor a large-request threshold is configured.
     #[inline]
-    pub(crate) fn if_enabled(server: &'a ZkServer, load: &'a OutstandingTracker) -> Option<Self> {
-        let config = &server.options().load;
+    pub(crate) fn if_enabled(
+        config: &'a ThrottleConfig,
+        load: &'a OutstandingTracker,
+        metrics: &'a Metrics,
+    ) -> Option<Self> {
         let is_enabled = config.requests_max != 0 || config.large_request_threshold.is_some();
         is_enabled.then_some(Self {
             config,
             load,
-            metrics: server.metrics(),
+            metrics,
         })
     }
 
-    /// Checks a connection's next request. Returns `None` if it may be processed.
+    /// Checks the next request of a connection with the given usage and session timeout. Returns
+    /// `None` if the request may be processed.
     pub(crate) fn check(
         &self,
-        state: &mut ConnectionState,
+        flow: &mut FlowControl,
+        usage: ConnectionUsage,
+        timeout_ms: i32,
         frame: &[u8],
         now: Instant,
     ) -> Option<Rejection> {
-        let waited_ms = take_wait_time(&mut state.throttled, PREFIX_LEN + frame.len(), now);
+        let waited_ms = take_wait_time(&mut flow.throttled, PREFIX_LEN + frame.len(), now);
         if waited_ms > 0 {
             let time = &self.metrics.request_throttle_queue_time_ms;
             time.record_us(waited_ms * 1000);
@@ -63,11 +68,11 @@ impl<'a> LoadShedder<'a> {
             .config
             .large_request_threshold
             .is_some_and(|threshold| frame.len() > threshold)
-            && self.load.large_bytes_with(state) + frame.len() > max
+            && self.load.large_bytes_with(usage, flow.reported) + frame.len() > max
         {
             return Some(Rejection::Close(CloseReason::Large(frame.len(), max)));
         }
-        let timeout_ms = u64::try_from(state.timeout_ms).unwrap_or(0);
+        let timeout_ms = u64::try_from(timeout_ms).unwrap_or(0);
         if self.config.stale_by_latency && waited_ms > timeout_ms {
             if self.config.drops_stale {
                 return Some(Rejection::Close(CloseReason::Stale(waited_ms)));

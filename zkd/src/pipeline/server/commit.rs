@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 
-use super::{BatchStats, ConnectionRegistry, ZkServer};
+use super::{ConnectionRegistry, ZkServer};
 use crate::event::ServerState;
 use crate::ids::{ConnId, SessionId, Zxid};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
-use crate::pipeline::connection::{CloseReason, ServerCnxn};
 use crate::pipeline::read::ReadContext;
 use crate::pipeline::reply;
-use crate::pipeline::{audit, session_move};
+use crate::pipeline::stats::BatchStats;
+use crate::pipeline::{CloseReason, ServerCnxn, audit, session_move};
 use crate::planted::{self, Planted};
 use crate::record::data::{Acl, perms};
 use crate::record::opcode::OpCode;
@@ -63,7 +63,7 @@ impl TriggerSink for CommitBatch<'_> {
             let mut state = cnxn.state().lock();
             state.on_watch_fired();
             let auth = &self.server.options.auth;
-            let may_read = auth.permits(acl, perms::READ, &state.ids)
+            let may_read = auth.permits(acl, perms::READ, &state.session.ids)
                 || planted::is(Planted::EventWithoutRead);
             if state.is_done() || !may_read {
                 continue;
@@ -171,7 +171,7 @@ impl<'a> CommitBatch<'a> {
         }
         let read_ctx = self.read_context(tree, cnxn.id());
         let max = self.server.load.memory_max();
-        while state.has_ready_response() && state.out.len() < max / 8 {
+        while state.has_ready_response() && state.output.bytes.len() < max / 8 {
             state.respond_ready(&read_ctx, max / 8, self.now, &mut self.stats);
         }
         if state.has_ready_response() {
@@ -354,8 +354,8 @@ impl<'a> CommitBatch<'a> {
     /// Handles a createSession transaction: a new session, an upgraded local one, or a new timeout.
     fn on_session_created(&mut self, cnxn: &Arc<ServerCnxn>) {
         let mut state = cnxn.state().lock();
-        let was_local =
-            std::mem::replace(&mut state.scope, SessionScope::Global) != SessionScope::Global;
+        let was_local = std::mem::replace(&mut state.session.scope, SessionScope::Global)
+            != SessionScope::Global;
         let is_new = matches!(
             state.phase,
             ConnectionPhase::Handshaking {
@@ -376,11 +376,7 @@ impl<'a> CommitBatch<'a> {
     /// Sends the connect response, which reports whether the session `exists`.
     fn finish_handshake(&mut self, cnxn: &Arc<ServerCnxn>, exists: bool) {
         let mut state = cnxn.state().lock();
-        let ConnectionPhase::Handshaking {
-            has_read_only: says_read_only,
-            ..
-        } = state.phase
-        else {
+        let ConnectionPhase::Handshaking { has_read_only, .. } = state.phase else {
             return;
         };
         let leases = &self.server.leases;
@@ -390,11 +386,11 @@ impl<'a> CommitBatch<'a> {
             state.report_usage(&self.server.load);
         } else {
             let session = if exists {
-                state.session
+                state.session.id
             } else {
                 SessionId::NONE
             };
-            state.send_connect_response(session, says_read_only, self.now);
+            state.send_connect_response(session, has_read_only, self.now);
             self.stats.sent += 1;
             if exists && leases.is_enforced() {
                 self.server.touches.touch(cnxn.touch(), self.now);

@@ -72,7 +72,7 @@ impl ZkServer {
         if read_only {
             self.touches.touch(cnxn.touch(), now.instant);
             let mut state = cnxn.state().lock();
-            state.read_only = !planted::is(Planted::ReadOnlyWrites);
+            state.session.read_only = !planted::is(Planted::ReadOnlyWrites);
             self.respond_immediately(
                 &mut state,
                 session,
@@ -98,14 +98,14 @@ impl ZkServer {
         let (
             ConnectionPhase::Handshaking {
                 reattach,
-                has_read_only: says_read_only,
+                has_read_only,
             },
             true,
         ) = (state.phase, self.mode().accepts_clients())
         else {
             return ReadInterest::Close;
         };
-        let (session, timeout_ms) = (state.session, state.timeout_ms);
+        let (session, timeout_ms) = (state.session.id, state.session.timeout_ms);
         if reattach && let Some(audit) = &self.audit {
             audit.on_reattach(session, cnxn.id());
         }
@@ -113,8 +113,8 @@ impl ZkServer {
             cnxn.touch().set_local(true);
             self.touches.touch(cnxn.touch(), now);
             self.local.lock().attach(session, cnxn.touch());
-            state.scope = SessionScope::Local;
-            self.respond_immediately(&mut state, session, says_read_only, now);
+            state.session.scope = SessionScope::Local;
+            self.respond_immediately(&mut state, session, has_read_only, now);
             if reattach && !planted::is(Planted::LocalAttachesAtOnce) {
                 submit.extend([Submit::Request(state.attach(cnxn.id()))]);
                 state.report_usage(&self.load);
@@ -193,7 +193,7 @@ impl ZkServer {
             return Some(cnxn.shut_down());
         }
         let mut state = cnxn.state().lock();
-        state.read_only = read_only;
+        state.session.read_only = read_only;
         self.respond_immediately(
             &mut state,
             SessionId::NONE,
@@ -221,8 +221,8 @@ impl ZkServer {
             return false;
         }
         state.phase = phase;
-        state.session = session;
-        state.timeout_ms = timeout_ms;
+        state.session.id = session;
+        state.session.timeout_ms = timeout_ms;
         drop(state);
         // Two connections may resume the same session concurrently, and both may have passed the
         // earlier check for an existing connection. The later one wins.

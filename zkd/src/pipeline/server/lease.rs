@@ -72,7 +72,7 @@ impl ZkServer {
             let end = match self.leases.end(cnxn.touch()) {
                 Some(end) => end,
                 None if state.is_upgrading() => {
-                    now + u64::from(state.timeout_ms.unsigned_abs()) / 8
+                    now + u64::from(state.session.timeout_ms.unsigned_abs()) / 8
                 }
                 None => continue,
             };
@@ -84,10 +84,10 @@ impl ZkServer {
             }
             let before = remaining.get_or_insert(RemainingLeases {
                 first_end: end,
-                timeout_ms_min: state.timeout_ms,
+                timeout_ms_min: state.session.timeout_ms,
             });
             before.first_end = before.first_end.min(end);
-            before.timeout_ms_min = before.timeout_ms_min.min(state.timeout_ms);
+            before.timeout_ms_min = before.timeout_ms_min.min(state.session.timeout_ms);
         }
         remaining
     }

@@ -9,7 +9,9 @@
 
 use std::sync::Arc;
 
-use super::{ConnectionPhase, ConnectionState, PendingRequest, SessionScope, is_completed_by};
+use super::queue::{PendingRequest, is_completed_by};
+use super::session::SessionScope;
+use super::{ConnectionPhase, ConnectionState};
 use crate::ids::ConnId;
 use crate::pipeline::{CloseReason, Origin, Request, Submit};
 use crate::planted::{self, Planted};
@@ -22,6 +24,22 @@ use crate::time::Instant;
 const TIMEOUT_DIVISOR: u64 = 5;
 
 const SESSION_MOVED: CloseReason = CloseReason::Gap("its session has moved to another server");
+
+/// State that lets a connection outlast leader changes and detect that its session has moved.
+#[derive(Default)]
+pub(super) struct FailoverState {
+    /// Set while the connection waits for the next leader.
+    pub(super) hold: Option<FailoverHold>,
+    /// Whether the requests in flight were lost in a failover and must be sent to the new leader.
+    needs_resend: bool,
+    /// Requests with a lower serial number have been sent a second time.
+    resent_below: u64,
+    /// Whether the session's latest move was to another server.
+    has_moved_away: bool,
+    /// Whether a `SessionMoved` transaction matched the first pending request. It may belong to
+    /// another connection, so an internal `sync` request must be sent to find out.
+    pub(super) needs_move_check: bool,
+}
 
 /// State of a connection that waits for the next leader.
 pub(super) struct FailoverHold {
@@ -62,7 +80,7 @@ impl ConnectionState {
         max_ms: u64,
         is_audited: bool,
     ) {
-        let is_attaching = self.scope == SessionScope::Upgrading
+        let is_attaching = self.session.scope == SessionScope::Upgrading
             || matches!(self.pending.front(), Some(PendingRequest::Attaching { .. }));
         if self.phase != ConnectionPhase::Serving
             || is_attaching
@@ -70,15 +88,16 @@ impl ConnectionState {
         {
             return self.shut_down();
         }
-        if self.has_moved_away {
+        if self.failover.has_moved_away {
             return self.close_with(SESSION_MOVED);
         }
         let syncs = self.pending.iter().filter(|pending| !pending.is_write());
-        self.syncs = syncs.filter_map(PendingRequest::serial).collect();
-        let wait_ms = max_ms.min(u64::from(self.timeout_ms.unsigned_abs()) / TIMEOUT_DIVISOR);
-        self.failover = Some(FailoverHold {
+        self.pending.syncs = syncs.filter_map(PendingRequest::serial).collect();
+        let wait_ms =
+            max_ms.min(u64::from(self.session.timeout_ms.unsigned_abs()) / TIMEOUT_DIVISOR);
+        self.failover.hold = Some(FailoverHold {
             deadline: now + wait_ms,
-            sendable_len: self.out.len(),
+            sendable_len: self.output.bytes.len(),
             has_fired: false,
         });
     }
@@ -86,7 +105,7 @@ impl ConnectionState {
     /// Returns the deadline for the next leader, or `None` if the connection is not waiting for
     /// one.
     pub(in crate::pipeline) fn failover_deadline(&self) -> Option<Instant> {
-        self.failover.as_ref().map(|gap| gap.deadline)
+        self.failover.hold.as_ref().map(|hold| hold.deadline)
     }
 
     /// Releases the held output and marks the pending requests for resending.
@@ -105,11 +124,11 @@ impl ConnectionState {
                     }
                 )
         };
-        self.failover = None;
-        self.needs_resend = true;
+        self.failover.hold = None;
+        self.failover.needs_resend = true;
         // A request that was lost twice may be what breaks the link, for example by its size.
         let oldest = self.pending.iter().find_map(PendingRequest::serial);
-        if oldest.is_some_and(|serial| serial < self.resent_below) {
+        if oldest.is_some_and(|serial| serial < self.failover.resent_below) {
             return self.close_with(CloseReason::Gap("a request of this client was lost twice"));
         }
         if self.pending.iter().any(cannot_resend) {
@@ -128,13 +147,13 @@ impl ConnectionState {
         conn: ConnId,
         submit: &mut Vec<Submit>,
     ) -> bool {
-        if self.failover.is_some() {
+        if self.failover.hold.is_some() {
             return false;
         }
-        if self.needs_resend {
+        if self.failover.needs_resend {
             self.resend_pending(conn, submit);
         }
-        if std::mem::take(&mut self.needs_move_check) {
+        if std::mem::take(&mut self.failover.needs_move_check) {
             submit.push(Submit::Request(self.internal_sync(conn)));
         }
         true
@@ -142,22 +161,22 @@ impl ConnectionState {
 
     #[cold]
     fn resend_pending(&mut self, conn: ConnId, submit: &mut Vec<Submit>) {
-        self.needs_resend = false;
-        self.resent_below = self.next_serial;
-        for pending in &self.pending {
+        self.failover.needs_resend = false;
+        self.failover.resent_below = self.pending.next_serial;
+        for pending in self.pending.iter() {
             if let PendingRequest::Submitted {
                 xid,
                 op,
-                request_body: echo,
+                request_body,
                 ids,
                 ..
             } = pending
             {
                 submit.push(Submit::Request(Request {
-                    session: self.session,
+                    session: self.session.id,
                     cxid: *xid,
                     op: *op,
-                    payload: echo.clone(),
+                    payload: request_body.clone(),
                     ids: Arc::clone(ids),
                     origin: Origin::Local(conn),
                 }));
@@ -173,7 +192,7 @@ impl ConnectionState {
     /// transaction would not match the front of the queue, and the write would be resent and
     /// applied twice.
     pub(in crate::pipeline) fn has_sync_before(&self, header: &TxnHeader) -> bool {
-        self.failover.is_some()
+        self.failover.hold.is_some()
             && matches!(
                 self.pending.front(),
                 Some(PendingRequest::Submitted {
@@ -192,15 +211,15 @@ impl ConnectionState {
     /// second case a connection that waits for a leader is closed, because its resent writes could
     /// follow the session's newer ones.
     pub(in crate::pipeline) fn on_move(&mut self, is_here: bool) {
-        self.has_moved_away = !is_here && !planted::is(Planted::LateWrite);
-        if self.has_moved_away && self.failover.is_some() {
+        self.failover.has_moved_away = !is_here && !planted::is(Planted::LateWrite);
+        if self.failover.has_moved_away && self.failover.hold.is_some() {
             self.close_with(SESSION_MOVED);
         }
     }
 
     pub(in crate::pipeline) fn on_watch_fired(&mut self) {
-        if let Some(failover) = &mut self.failover {
-            failover.has_fired = true;
+        if let Some(hold) = &mut self.failover.hold {
+            hold.has_fired = true;
         }
     }
 
@@ -209,8 +228,9 @@ impl ConnectionState {
     pub(in crate::pipeline) fn on_truncated(&mut self) {
         let is_affected = self
             .failover
+            .hold
             .as_ref()
-            .is_some_and(|gap| gap.has_fired || gap.sendable_len < self.out.len());
+            .is_some_and(|hold| hold.has_fired || hold.sendable_len < self.output.bytes.len());
         if is_affected && !planted::is(Planted::KeptThroughTrunc) {
             self.close_with(CloseReason::Gap(
                 "the new leader lacks transactions that affect this connection",
@@ -225,8 +245,8 @@ impl ConnectionState {
 
     /// Leaves the failover state and discards the output that was held back.
     pub(super) fn discard_held_output(&mut self) {
-        if let Some(failover) = self.failover.take() {
-            self.out.truncate(failover.sendable_len);
+        if let Some(hold) = self.failover.hold.take() {
+            self.output.bytes.truncate(hold.sendable_len);
         }
     }
 }

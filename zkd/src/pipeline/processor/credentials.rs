@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{CloseReason, FrameProcessor, ReadInterest};
+use super::FrameProcessor;
 use crate::auth;
 use crate::auth::sasl::{SaslError, SaslStep};
 use crate::config::Scheme;
@@ -14,6 +14,7 @@ use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
 use crate::jute::{Reader, Record, Writer};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, PreparedResponse};
+use crate::pipeline::{CloseReason, ReadInterest};
 use crate::record::opcode::OpCode;
 use crate::record::proto::{AuthPacket, SaslToken};
 
@@ -26,7 +27,7 @@ impl FrameProcessor<'_, '_> {
         let ids = AuthPacket::decode(&mut Reader::new(body))
             .map_err(|_| auth::CredentialsError::Credentials)
             .and_then(|packet| {
-                if auth::is_proven_by_certificate(packet.scheme.as_deref(), &state.ids) {
+                if auth::is_proven_by_certificate(packet.scheme.as_deref(), &state.session.ids) {
                     return Ok(Vec::new());
                 }
                 let auth = self.read_ctx.auth;
@@ -36,9 +37,9 @@ impl FrameProcessor<'_, '_> {
                 }
                 ids
             });
-        let reason = match ids.map(|more| auth::add_ids(&state.ids, more)) {
+        let reason = match ids.map(|more| auth::add_ids(&state.session.ids, more)) {
             Ok(Ok(ids)) => {
-                state.ids = ids;
+                state.session.ids = ids;
                 None
             }
             Ok(Err(too_many)) => Some(CloseReason::Identities(too_many)),
@@ -86,6 +87,7 @@ impl FrameProcessor<'_, '_> {
             .and_then(|request| {
                 let token = request.token.unwrap_or_default();
                 state
+                    .session
                     .sasl
                     .step(&auth.sasl, &token, || self.server.nonce_key().nonce(conn))
             });
@@ -116,7 +118,7 @@ impl FrameProcessor<'_, '_> {
         input: &mut BytesMut,
     ) -> Option<ReadInterest> {
         if let ConnectionPhase::Verifying(xid) = state.phase {
-            let Some(step) = state.sasl.take_outcome(&self.read_ctx.auth.sasl) else {
+            let Some(step) = state.session.sasl.take_outcome(&self.read_ctx.auth.sasl) else {
                 return Some(ReadInterest::Prove);
             };
             state.phase = ConnectionPhase::Serving;
@@ -143,7 +145,7 @@ impl FrameProcessor<'_, '_> {
             Ok(SaslStep::Absent | SaslStep::Ask) => {}
             Ok(SaslStep::Challenge(challenge)) => token = Some(challenge),
             Ok(SaslStep::Known(user, proof)) => {
-                state.ids = auth::with_ids(&state.ids, auth.sasl.ids(&user));
+                state.session.ids = auth::with_ids(&state.session.ids, auth.sasl.ids(&user));
                 token = proof;
             }
             Err(error) if auth.sasl.failures_allowed && !is_required => {

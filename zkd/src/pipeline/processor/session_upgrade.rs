@@ -36,9 +36,9 @@ impl FrameProcessor<'_, '_> {
         };
         if self.server.options().modes.upgrades_sessions {
             if !planted::is(Planted::UpgradedStaysLocal) {
-                self.server.local.lock().remove(state.session);
+                self.server.local.lock().remove(state.session.id);
             }
-            state.scope = SessionScope::Upgrading;
+            state.session.scope = SessionScope::Upgrading;
             self.touch.begin_lease(self.now.instant);
             self.submit
                 .push(Submit::Request(state.create_session(self.read_ctx.conn)));

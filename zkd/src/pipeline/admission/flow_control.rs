@@ -1,0 +1,19 @@
+//! One connection's share of the server's backpressure state.
+
+use super::outstanding::ConnectionUsage;
+use super::throttle::ThrottleEntry;
+
+/// Flow-control state of one connection: what it is charged for, and which limit it waits for.
+#[derive(Default)]
+pub(crate) struct FlowControl {
+    /// Set while requests are throttled by `request_throttle_max_requests`.
+    pub(crate) throttled: Option<ThrottleEntry>,
+    /// Bytes that the connection's task buffers: unprocessed input and unsent output.
+    pub(crate) task_bytes: usize,
+    /// The usage last reported to the server's `OutstandingTracker`.
+    pub(crate) reported: ConnectionUsage,
+    /// Whether further requests have arrived and are blocked by `globalOutstandingLimit`.
+    pub(crate) is_blocked: bool,
+    /// Whether the connection has been granted a time slice for large responses.
+    pub(crate) has_slice: bool,
+}

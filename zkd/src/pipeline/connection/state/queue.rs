@@ -1,0 +1,192 @@
+//! A connection's requests that have no response yet, in the order of their arrival.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::auth::Ids;
+use crate::error::ErrorCode;
+use crate::ids::{Xid, Zxid};
+use crate::record::opcode::OpCode;
+use crate::record::txn::TxnHeader;
+use crate::time::Instant;
+
+/// Queue of a connection's pending requests, with their total size.
+pub(super) struct PendingQueue {
+    requests: VecDeque<PendingRequest>,
+    /// Total size in bytes of `requests`.
+    bytes: usize,
+    /// Total size in bytes of the large ones among `requests`.
+    large_bytes: usize,
+    /// Body size in bytes above which a request is large (`largeRequestThreshold`). It must not
+    /// change while requests are queued.
+    pub(super) large_threshold: usize,
+    /// Serial number for the next request that is sent to the leader, including internal `sync`
+    /// requests.
+    pub(super) next_serial: u64,
+    /// Serial numbers of the `sync` requests in flight. They complete in this order.
+    pub(super) syncs: VecDeque<u64>,
+}
+
+impl PendingQueue {
+    pub(super) fn new() -> Self {
+        Self {
+            requests: VecDeque::new(),
+            bytes: 0,
+            large_bytes: 0,
+            large_threshold: usize::MAX,
+            next_serial: 0,
+            syncs: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    pub(super) fn front(&self) -> Option<&PendingRequest> {
+        self.requests.front()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &PendingRequest> {
+        self.requests.iter()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn large_bytes(&self) -> usize {
+        self.large_bytes
+    }
+
+    pub(super) fn push_back(&mut self, request: PendingRequest) {
+        self.add_bytes(request.bytes());
+        self.requests.push_back(request);
+    }
+
+    /// Puts back the unprocessed rest of the request that was just removed.
+    pub(super) fn push_front(&mut self, request: PendingRequest) {
+        self.add_bytes(request.bytes());
+        self.requests.push_front(request);
+    }
+
+    pub(super) fn pop_front(&mut self) -> Option<PendingRequest> {
+        let front = self.requests.pop_front()?;
+        let bytes = front.bytes();
+        self.bytes -= bytes;
+        if bytes > self.large_threshold {
+            self.large_bytes -= bytes;
+        }
+        Some(front)
+    }
+
+    /// Drops all requests. `syncs` stays, because those requests are still in flight.
+    pub(super) fn clear(&mut self) {
+        self.requests.clear();
+        self.bytes = 0;
+        self.large_bytes = 0;
+    }
+
+    /// Allocates the serial number of a request that is sent to the leader.
+    pub(super) fn take_serial(&mut self) -> u64 {
+        self.next_serial += 1;
+        self.next_serial - 1
+    }
+
+    fn add_bytes(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if bytes > self.large_threshold {
+            self.large_bytes += bytes;
+        }
+    }
+}
+
+/// Request whose response has not been encoded yet.
+pub(crate) enum PendingRequest {
+    /// The internal `sync` request after a reconnect. Until it completes, requests of the session's
+    /// earlier connections may still be in flight.
+    Attaching { serial: u64 },
+    /// A write or `sync` request that waits for the leader.
+    Submitted {
+        serial: u64,
+        xid: Xid,
+        op: OpCode,
+        /// The request body, kept for resending and for the response to a `sync` request.
+        request_body: Bytes,
+        ids: Ids,
+        received: Instant,
+    },
+    /// A read that waits for earlier requests, or a long setWatches that is processed in steps.
+    Read {
+        xid: Xid,
+        op: OpCode,
+        body: Bytes,
+        ids: Ids,
+        received: Instant,
+    },
+    /// A response that is already known and waits for earlier requests.
+    Prepared {
+        xid: Xid,
+        op: i32,
+        response: PreparedResponse,
+    },
+}
+
+impl PendingRequest {
+    /// Returns the serial number if the request waits for the leader.
+    pub(super) fn serial(&self) -> Option<u64> {
+        match self {
+            Self::Attaching { serial } | Self::Submitted { serial, .. } => Some(*serial),
+            Self::Read { .. } | Self::Prepared { .. } => None,
+        }
+    }
+
+    /// Returns the size of the request body in bytes.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Submitted { request_body, .. } => request_body.len(),
+            Self::Read { body, .. } => body.len(),
+            Self::Attaching { .. } | Self::Prepared { .. } => 0,
+        }
+    }
+}
+
+/// Response that needs no access to the data tree, except possibly for its last zxid.
+pub(crate) struct PreparedResponse {
+    /// The zxid for the response header. `None` means the last processed zxid at the time of
+    /// encoding.
+    pub(crate) zxid: Option<Zxid>,
+    pub(crate) err: ErrorCode,
+    /// The response body: a SASL token or the results of a rejected multi. Otherwise empty.
+    pub(crate) body: Bytes,
+}
+
+impl PreparedResponse {
+    pub(crate) fn new(zxid: Option<Zxid>, err: ErrorCode) -> Self {
+        Self {
+            zxid,
+            err,
+            body: Bytes::new(),
+        }
+    }
+}
+
+/// Returns true if the transaction with `header` completes the request `front`.
+///
+/// A closeSession request matches any closeSession transaction, regardless of xid. A session closes
+/// only once, and the transaction may come from its expiry instead.
+pub(super) fn is_completed_by(front: Option<&PendingRequest>, header: &TxnHeader) -> bool {
+    let Some(PendingRequest::Submitted { xid, op, .. }) = front else {
+        return false;
+    };
+    match op {
+        OpCode::Sync => false,
+        OpCode::CloseSession => header.kind == op.code(),
+        _ => *xid == header.cxid && header.kind != OpCode::CloseSession.code(),
+    }
+}

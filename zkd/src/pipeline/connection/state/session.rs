@@ -1,0 +1,48 @@
+//! The session that a connection serves, and the identities of its client.
+
+use crate::auth::Ids;
+use crate::auth::sasl::Exchange;
+use crate::ids::SessionId;
+use crate::time::Instant;
+
+/// Whether a session is global or local.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SessionScope {
+    /// The whole ensemble knows the session.
+    Global,
+    /// Only this server knows the session.
+    Local,
+    /// The createSession transaction that makes the session global is in flight.
+    Upgrading,
+}
+
+/// Session and credentials of one connection.
+pub(crate) struct ClientSession {
+    /// [`SessionId::NONE`] before the handshake.
+    pub(crate) id: SessionId,
+    /// The negotiated session timeout.
+    pub(crate) timeout_ms: i32,
+    /// Whether a server without a quorum serves the connection. The session is then local, and
+    /// writes are rejected.
+    pub(crate) read_only: bool,
+    pub(crate) scope: SessionScope,
+    /// Time at which the handshake completed.
+    pub(crate) served_since: Instant,
+    /// The identities that ACLs are checked against. They do not survive a reconnect.
+    pub(crate) ids: Ids,
+    pub(crate) sasl: Exchange,
+}
+
+impl ClientSession {
+    pub(super) fn new(ids: Ids) -> Self {
+        Self {
+            id: SessionId::NONE,
+            timeout_ms: 0,
+            read_only: false,
+            scope: SessionScope::Global,
+            served_since: Instant::default(),
+            ids,
+            sasl: Exchange::default(),
+        }
+    }
+}
