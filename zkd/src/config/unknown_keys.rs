@@ -409,31 +409,14 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
     let (distance, name) = known
         .filter(|name| name.len().abs_diff(length) <= distance_max)
         .filter(|name| (letters(name) & !typed).count_ones() as usize <= distance_max)
-        .map(|name| (edit_distance(&lower, &name.to_ascii_lowercase()), name))
+        .map(|name| {
+            (
+                strsim::osa_distance(&lower, &name.to_ascii_lowercase()),
+                name,
+            )
+        })
         .min_by_key(|(distance, _)| *distance)?;
     (distance <= distance_max).then_some(name)
-}
-
-/// Returns the edit distance: insertions, deletions, substitutions and swaps of adjacent
-/// characters.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().collect();
-    let b: Vec<char> = b.chars().collect();
-    let mut before: Vec<usize> = Vec::new();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        let mut next = vec![i];
-        for j in 1..=b.len() {
-            let replace = row[j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut best = replace.min(row[j] + 1).min(next[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(before[j - 2] + 1);
-            }
-            next.push(best);
-        }
-        before = std::mem::replace(&mut row, next);
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]
@@ -513,15 +496,6 @@ mod tests {
         for wrong in ["x", "frobnicate", "my.own.key", ""] {
             assert_eq!(nearest(wrong), None, "{wrong}");
         }
-    }
-
-    #[test]
-    fn distances() {
-        assert_eq!(edit_distance("", ""), 0);
-        assert_eq!(edit_distance("", "abc"), 3);
-        assert_eq!(edit_distance("abcd", "acbd"), 1);
-        assert_eq!(edit_distance("kitten", "sitting"), 3);
-        assert_eq!(edit_distance("ca", "abc"), 3);
     }
 
     #[test]
