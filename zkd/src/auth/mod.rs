@@ -496,7 +496,7 @@ mod tests {
             perms::READ,
             &certificate_ids("CN=a", None)
         ));
-        let named = [acl(perms::READ, "x509", "nobody")];
+        let named = [acl(perms::READ, "x509", "unknown")];
         assert!(fixup_acl(Some(&named), &ids, 100).is_err());
     }
 

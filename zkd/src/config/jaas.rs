@@ -505,7 +505,7 @@ mod tests {
         assert_eq!(users["bob"].0.as_str(), "b\"o\\bA");
         assert_eq!(users.len(), 2);
         assert_eq!(jaas.users("Client"), BTreeMap::new());
-        assert_eq!(jaas.users("Nobody"), BTreeMap::new());
+        assert_eq!(jaas.users("Missing"), BTreeMap::new());
         assert!(!format!("{jaas:?}").contains("adminsecret"));
         assert_eq!(Jaas::parse("", "f").unwrap().sections.len(), 0);
     }

@@ -151,7 +151,7 @@ impl HasDistribution for Histogram {
 }
 
 /// Returns the alias of a metric, if it has one.
-fn same(name: &str) -> Option<&'static str> {
+fn alias_of(name: &str) -> Option<&'static str> {
     let pair = METRIC_ALIASES.iter().find(|(known, _)| *known == name);
     pair.map(|(_, other)| *other)
 }
@@ -200,25 +200,25 @@ macro_rules! metrics {
         }
 
         impl Metrics {
-            /// Calls `see` with Apache's name and the value of every metric, in declaration order.
-            pub fn visit(&self, mut see: impl FnMut(&'static str, Value)) {
+            /// Calls `visitor` with Apache's name and the value of every metric, in declaration order.
+            pub fn visit(&self, mut visitor: impl FnMut(&'static str, Value)) {
                 $({
                     let value = self.$field.value();
-                    see($name, value);
-                    if let Some(other) = same($name) {
-                        see(other, value);
+                    visitor($name, value);
+                    if let Some(alias) = alias_of($name) {
+                        visitor(alias, value);
                     }
                 })+
-                self.operations.visit(see);
+                self.operations.visit(visitor);
             }
 
-            /// Calls `see` with the name and the distribution of every summary.
-            pub fn visit_recorded(&self, mut see: impl FnMut(&'static str, Recorded)) {
+            /// Calls `visitor` with the name and the distribution of every summary.
+            pub fn visit_recorded(&self, mut visitor: impl FnMut(&'static str, Recorded)) {
                 $(if let Some(recorded) = self.$field.recorded() {
-                    if let Some(other) = same($name) {
-                        see(other, recorded.clone());
+                    if let Some(alias) = alias_of($name) {
+                        visitor(alias, recorded.clone());
                     }
-                    see($name, recorded);
+                    visitor($name, recorded);
                 })+
             }
 

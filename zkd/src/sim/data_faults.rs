@@ -93,7 +93,9 @@ impl World {
         };
         process.zk.apply(&[Delivery::Txn(record)], now);
         self.checks.coverage.diverged += 1;
-        self.trace(format_args!("n{id} has a znode that nobody made"));
+        self.trace(format_args!(
+            "n{id} has a znode that no transaction created"
+        ));
         if let (Some(late), Some(leader)) = (self.pending_late_server(), self.leader()) {
             let strike_us = self.prng.below(5_000);
             self.schedule(strike_us, Event::PowerCut(leader));

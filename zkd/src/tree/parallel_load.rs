@@ -386,7 +386,7 @@ mod tests {
             ("/p39/e", false),
             ("/p39", false),
             ("/p38/new", false),
-            ("/nobody/new", false),
+            ("/missing/new", false),
             ("/p39/", false),
             ("/p39//", false),
             ("//new", false),

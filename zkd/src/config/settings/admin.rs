@@ -132,44 +132,44 @@ fn url(value: &str) -> Option<String> {
 }
 
 pub(super) const ADMIN: &[Setting] = &[
-    plain!(
+    setting!(
         "admin.enableServer",
         Property,
         admin.enabled,
         BOOLEAN,
         java_bool
     ),
-    plain!("admin.serverAddress", Property, admin.address, HOST, host),
-    plain!("admin.serverPort", Property, admin.port, PORT, port),
-    plain!(
+    setting!("admin.serverAddress", Property, admin.address, HOST, host),
+    setting!("admin.serverPort", Property, admin.port, PORT, port),
+    setting!(
         "admin.commandURL",
         Property,
         admin.command_url,
         "a path that begins with /",
         url
     ),
-    plain!(
+    setting!(
         "admin.idleTimeout",
         Property,
         admin.idle_timeout_ms,
         MILLISECONDS_FROM_ONE,
         positive_ms
     ),
-    plain!(
+    setting!(
         "admin.snapshot.enabled",
         Property,
         admin.snapshot_enabled,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "admin.restore.enabled",
         Property,
         admin.restore_enabled,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "admin.rateLimiterIntervalInMS",
         Property,
         admin.rate_interval_ms,
@@ -177,35 +177,35 @@ pub(super) const ADMIN: &[Setting] = &[
         |v| java_int(v).map(non_negative)
     ),
     // The next two are security settings, so an invalid value is an error.
-    plain!(
+    setting!(
         "admin.forceHttps",
         Strict,
         admin.force_https,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "admin.needClientAuth",
         Strict,
         admin.need_client_auth,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "admin.portUnification",
         Property,
         admin.port_unification,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "IPAuthenticationProvider.usexforwardedfor",
         Property,
         admin.behind_proxy,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "metricsProvider.className",
         File,
         admin.metrics,
@@ -213,21 +213,21 @@ pub(super) const ADMIN: &[Setting] = &[
          the default; Apache ZooKeeper also fails to start with an unknown class",
         MetricsProvider::parse
     ),
-    plain!(
+    setting!(
         "metricsProvider.httpHost",
         File,
         admin.metrics_address,
         HOST,
         host
     ),
-    plain!(
+    setting!(
         "metricsProvider.httpPort",
         File,
         admin.metrics_port,
         PORT,
         port
     ),
-    plain!(
+    setting!(
         "metricsProvider.exportJvmInfo",
         File,
         admin.export_process,

@@ -436,7 +436,7 @@ macro_rules! optional_text {
 /// Defines a setting whose value is the name of a JAAS section.
 macro_rules! section {
     ($key:literal, $source:expr, $($field:ident).+) => {
-        plain!(
+        setting!(
             $key,
             $source,
             auth.$($field).+,
@@ -448,7 +448,7 @@ macro_rules! section {
 
 /// The authentication settings.
 pub(super) const TABLE: &[Setting] = &[
-    plain!(
+    setting!(
         "DigestAuthenticationProvider.enabled",
         Property,
         auth.digest_scheme,
@@ -510,14 +510,14 @@ pub(super) const TABLE: &[Setting] = &[
             password.map(|_| "(hidden)".to_owned())
         },
     },
-    plain!(
+    setting!(
         "sessionRequireClientSASLAuth",
         Strict,
         auth.sasl_required,
         BOOLEAN,
         security_bool
     ),
-    plain!(
+    setting!(
         "allowSaslFailedClients",
         Property,
         auth.sasl_failures_allowed,
@@ -539,7 +539,7 @@ pub(super) const TABLE: &[Setting] = &[
         },
         show: |config| config.auth.fips_mode.map(|on| on.to_string()),
     },
-    plain!("audit.enable", Strict, auth.audit, BOOLEAN, security_bool),
+    setting!("audit.enable", Strict, auth.audit, BOOLEAN, security_bool),
 ];
 
 #[cfg(test)]

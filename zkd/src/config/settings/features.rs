@@ -42,21 +42,21 @@ impl Default for FeatureConfig {
 }
 
 pub(super) const TABLE: &[Setting] = &[
-    plain!(
+    setting!(
         "localSessionsEnabled",
         File,
         modes.local_sessions,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "localSessionsUpgradingEnabled",
         File,
         modes.upgrades_sessions,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "readonlymode.enabled",
         Jvm,
         modes.read_only,
@@ -73,14 +73,14 @@ pub(super) const TABLE: &[Setting] = &[
         },
         show: |config| Some(config.modes.oracle.as_ref()?.display().to_string()),
     },
-    plain!(
+    setting!(
         "observerMasterPort",
         File,
         modes.observer_master_port,
         "a port, 1 to 65535, or 0 for none",
         |v: &str| v.parse().ok()
     ),
-    plain!(
+    setting!(
         "leaderGapMaxMs",
         Strict,
         modes.leader_gap_max_ms,

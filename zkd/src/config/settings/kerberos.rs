@@ -65,21 +65,21 @@ fn rules(value: &str) -> Option<String> {
 
 /// The Kerberos settings.
 pub(super) const TABLE: &[Setting] = &[
-    plain!(
+    setting!(
         "kerberos.removeHostFromPrincipal",
         Property,
         auth.kerberos.drops_host,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "kerberos.removeRealmFromPrincipal",
         Property,
         auth.kerberos.drops_realm,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "security.auth_to_local",
         Strict,
         auth.kerberos.auth_to_local,

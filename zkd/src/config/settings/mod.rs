@@ -110,14 +110,14 @@ const KIB: i64 = 1024;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Defines a setting that is stored in a field without a unit conversion.
-macro_rules! plain {
-    ($key:literal, $source:expr, $($field:ident).+, $expected:expr, $read:expr) => {
+macro_rules! setting {
+    ($key:literal, $source:expr, $($field:ident).+, $expected:expr, $parse:expr) => {
         Setting {
             key: $key,
             source: $source,
             expected: $expected,
             set: |config, value| {
-                config.$($field).+ = $read(value)?;
+                config.$($field).+ = $parse(value)?;
                 Some(())
             },
             show: |config| Some(config.$($field).+.to_string()),
@@ -125,7 +125,7 @@ macro_rules! plain {
     };
 }
 
-// These modules must be declared after the `plain!` macro, which they use.
+// These modules must be declared after the `setting!` macro, which they use.
 pub(super) mod auth;
 pub(super) mod features;
 pub(super) mod kerberos;
@@ -135,14 +135,14 @@ mod throttling;
 pub use throttling::ThrottleConfig;
 
 /// Defines a `yes`/`no` setting, for which Apache recognizes only one exact word.
-macro_rules! word {
-    ($key:literal, $field:ident, $read:expr) => {
+macro_rules! yes_no {
+    ($key:literal, $field:ident, $parse:expr) => {
         Setting {
             key: $key,
             source: Property,
             expected: YES_NO,
             set: |config, value| {
-                config.$field = $read(value);
+                config.$field = $parse(value);
                 Some(())
             },
             show: |config| Some(if config.$field { "yes" } else { "no" }.to_owned()),
@@ -208,19 +208,19 @@ const SERVER: &[Setting] = &[
         },
         show: |config| config.client_port_listen_backlog.map(|n| n.to_string()),
     },
-    plain!("tickTime", File, tick_time_ms, MILLISECONDS_FROM_ONE, |v| {
+    setting!("tickTime", File, tick_time_ms, MILLISECONDS_FROM_ONE, |v| {
         int(v).filter(|ms| *ms > 0).map(non_negative)
     }),
-    plain!("initLimit", File, init_limit, TICKS, ticks),
-    plain!("syncLimit", File, sync_limit, TICKS, ticks),
-    plain!(
+    setting!("initLimit", File, init_limit, TICKS, ticks),
+    setting!("syncLimit", File, sync_limit, TICKS, ticks),
+    setting!(
         "maxClientCnxns",
         File,
         max_client_cnxns,
         "a whole number; 0 or less for no limit",
         |v| int(v).map(non_negative)
     ),
-    plain!(
+    setting!(
         "maxCnxns",
         Property,
         max_cnxns,
@@ -249,28 +249,28 @@ const SERVER: &[Setting] = &[
         },
         show: |config| config.client_threads.map(|n| n.to_string()),
     },
-    plain!(
+    setting!(
         "nio.sessionlessCnxnTimeout",
         Property,
         sessionless_timeout_ms,
         MILLISECONDS_FROM_ONE,
         positive_ms
     ),
-    plain!(
+    setting!(
         "minSessionTimeout",
         File,
         min_session_timeout_ms,
         SESSION_TIMEOUT,
         session_timeout
     ),
-    plain!(
+    setting!(
         "maxSessionTimeout",
         File,
         max_session_timeout_ms,
         SESSION_TIMEOUT,
         session_timeout
     ),
-    plain!("snapCount", Property, snap_count, COUNT, |v| {
+    setting!("snapCount", Property, snap_count, COUNT, |v| {
         java_int(v).map(|count| non_negative::<u32>(count).max(2))
     }),
     Setting {
@@ -295,7 +295,7 @@ const SERVER: &[Setting] = &[
         },
         show: |config| Some((config.pre_alloc_size_bytes / KIB.cast_unsigned()).to_string()),
     },
-    plain!("commitLogCount", Property, commit_log_count, COUNT, |v| {
+    setting!("commitLogCount", Property, commit_log_count, COUNT, |v| {
         int(v).map(|count| non_negative::<usize>(count).clamp(500, COMMIT_LOG_COUNT_MAX))
     }),
     Setting {
@@ -317,29 +317,29 @@ const SERVER: &[Setting] = &[
             SnapshotCompression::Snappy => Some("snappy".to_owned()),
         },
     },
-    plain!(
+    setting!(
         "snapshot.trust.empty",
         Property,
         snapshot_trust_empty,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "history.trust.damaged",
         Strict,
         history_trust_damaged,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "datadir.autocreate",
         Property,
         datadir_autocreate,
         BOOLEAN,
         java_bool
     ),
-    plain!("db.autocreate", Property, db_autocreate, BOOLEAN, java_bool),
-    plain!(
+    setting!("db.autocreate", Property, db_autocreate, BOOLEAN, java_bool),
+    setting!(
         "autopurge.snapRetainCount",
         File,
         snap_retain_count,
@@ -363,76 +363,76 @@ const SERVER: &[Setting] = &[
             })
         },
     },
-    word!("forceSync", force_sync, |v| v != "no"),
-    plain!(
+    yes_no!("forceSync", force_sync, |v| v != "no"),
+    setting!(
         "fsync.warningthresholdms",
         Property,
         fsync_warning_threshold_ms,
         MILLISECONDS,
         |v| java_long(v).map(|ms| ms.max(0).cast_unsigned())
     ),
-    plain!("jute.maxbuffer", Jvm, jute_max_buffer, BYTES, |v| {
+    setting!("jute.maxbuffer", Jvm, jute_max_buffer, BYTES, |v| {
         java_int(v).map(non_negative)
     }),
-    plain!(
+    setting!(
         "jute.maxbuffer.extrasize",
         Property,
         jute_max_buffer_extra,
         BYTES,
         |v| java_int(v).map(non_negative)
     ),
-    plain!(
+    setting!(
         "globalOutstandingLimit",
         Property,
         global_outstanding_limit,
         COUNT,
         |v| java_int(v).map(|count| non_negative::<u32>(count).max(1))
     ),
-    plain!(
+    setting!(
         "standaloneEnabled",
         File,
         standalone_enabled,
         BOOLEAN,
         boolean
     ),
-    plain!("reconfigEnabled", File, reconfig_enabled, BOOLEAN, boolean),
-    plain!(
+    setting!("reconfigEnabled", File, reconfig_enabled, BOOLEAN, boolean),
+    setting!(
         "quorumListenOnAllIPs",
         File,
         quorum_listen_on_all_ips,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "electionPortBindRetry",
         Property,
         election_port_bind_retry,
         "a whole number, 0 or more",
         |v| u32::try_from(java_int(v)?).ok()
     ),
-    plain!(
+    setting!(
         "cnxTimeout",
         Property,
         cnx_timeout_ms,
         MILLISECONDS_FROM_ONE,
         positive_ms
     ),
-    plain!(
+    setting!(
         "fastleader.minNotificationInterval",
         Property,
         min_notification_interval_ms,
         MILLISECONDS_FROM_ONE,
         positive_ms
     ),
-    plain!(
+    setting!(
         "fastleader.maxNotificationInterval",
         Property,
         max_notification_interval_ms,
         MILLISECONDS_FROM_ONE,
         positive_ms
     ),
-    word!("leaderServes", leader_serves, |v| v != "no"),
-    plain!(
+    yes_no!("leaderServes", leader_serves, |v| v != "no"),
+    setting!(
         "peerType",
         File,
         peer_type,
@@ -449,42 +449,42 @@ const SERVER: &[Setting] = &[
         },
         show: |config| Some(config.four_letter_whitelist.to_string()),
     },
-    plain!(
+    setting!(
         "extendedTypesEnabled",
         Property,
         extended_types_enabled,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "emulate353TTLNodes",
         Property,
         emulate_353_ttl_nodes,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "znode.container.checkIntervalMs",
         Jvm,
         container_check_interval_ms,
         MILLISECONDS_FROM_ONE,
         positive_ms
     ),
-    plain!(
+    setting!(
         "znode.container.maxPerMinute",
         Jvm,
         container_max_per_minute,
         "a whole number, 1 or more",
         |v| java_int(v).filter(|count| *count > 0).map(non_negative)
     ),
-    plain!(
+    setting!(
         "znode.container.maxNeverUsedIntervalMs",
         Jvm,
         container_max_never_used_ms,
         MILLISECONDS,
         |v| java_long(v).map(|ms| ms.max(0).cast_unsigned())
     ),
-    plain!("enforceQuota", Property, enforce_quota, BOOLEAN, java_bool),
+    setting!("enforceQuota", Property, enforce_quota, BOOLEAN, java_bool),
     Setting {
         key: "DigestAuthenticationProvider.superDigest",
         source: Strict,
@@ -496,7 +496,7 @@ const SERVER: &[Setting] = &[
         },
         show: |config| config.super_digest.as_ref().map(|_| "(hidden)".to_owned()),
     },
-    plain!(
+    setting!(
         "enforce.auth.enabled",
         Strict,
         enforce_auth,
@@ -520,22 +520,22 @@ const SERVER: &[Setting] = &[
             (!schemes.is_empty()).then(|| schemes.join(","))
         },
     },
-    word!("skipACL", skip_acl, |v| v == "yes"),
-    plain!(
+    yes_no!("skipACL", skip_acl, |v| v == "yes"),
+    setting!(
         "digest.enabled",
         Property,
         digest_enabled,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "closeSessionTxn.enabled",
         Property,
         close_session_txn_enabled,
         BOOLEAN,
         java_bool
     ),
-    plain!(
+    setting!(
         "multiAddress.enabled",
         Strict,
         multi_address_enabled,

@@ -112,42 +112,42 @@ pub(in crate::config) fn jaas_problem(config: &Config) -> Option<String> {
 
 /// The quorum authentication settings.
 pub(super) const TABLE: &[Setting] = &[
-    plain!(
+    setting!(
         "quorum.auth.enableSasl",
         File,
         quorum_auth.enabled,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "quorum.auth.learnerRequireSasl",
         File,
         quorum_auth.logs_in,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "quorum.auth.serverRequireSasl",
         File,
         quorum_auth.required,
         BOOLEAN,
         boolean
     ),
-    plain!(
+    setting!(
         "quorum.auth.learner.saslLoginContext",
         File,
         quorum_auth.learner_section,
         EXPECTED_SECTION,
         text
     ),
-    plain!(
+    setting!(
         "quorum.auth.server.saslLoginContext",
         File,
         quorum_auth.server_section,
         EXPECTED_SECTION,
         text
     ),
-    plain!(
+    setting!(
         "quorum.auth.kerberos.servicePrincipal",
         File,
         quorum_auth.service_principal,

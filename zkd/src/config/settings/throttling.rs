@@ -8,7 +8,7 @@ use super::{Setting, int, java_int, java_long};
 const COUNT_FROM_ONE: &str = "a whole number, 1 or more";
 const NONE_FOR_ZERO: &str = "a whole number; 0 or less for no limit";
 const DELAY: &str = "a whole number of milliseconds; 0 or less for none";
-const PART: &str = "a number between 0 and 1";
+const FRACTION: &str = "a number between 0 and 1";
 /// 1.0 in millionths, the unit in which fractions are stored.
 const MILLIONTHS: f64 = 1_000_000.0;
 /// Apache's default `snapshotSizeFactor`, 0.33, in millionths.
@@ -142,30 +142,30 @@ impl Default for ThrottleConfig {
 }
 
 /// Defines a setting for a fraction between 0 and 1, stored in millionths.
-macro_rules! part {
+macro_rules! fraction {
     ($key:literal, $field:ident) => {
         Setting {
             key: $key,
             source: Strict,
-            expected: PART,
+            expected: FRACTION,
             set: |config, value| {
-                config.load.$field = part(value)?;
+                config.load.$field = parse_fraction(value)?;
                 Some(())
             },
-            show: |config| Some(shown_part(config.load.$field)),
+            show: |config| Some(format_fraction(config.load.$field)),
         }
     };
 }
 
 /// Defines an optional limit, which a negative number (or, for some keys, 0) disables.
 macro_rules! optional {
-    ($key:literal, $source:expr, $field:ident, $expected:expr, $read:expr, $none:literal) => {
+    ($key:literal, $source:expr, $field:ident, $expected:expr, $parse:expr, $none:literal) => {
         Setting {
             key: $key,
             source: $source,
             expected: $expected,
             set: |config, value| {
-                config.load.$field = $read(value)?;
+                config.load.$field = $parse(value)?;
                 Some(())
             },
             show: |config| {
@@ -182,21 +182,21 @@ macro_rules! optional {
 
 /// The throttling settings.
 pub(super) const TABLE: &[Setting] = &[
-    plain!(
+    setting!(
         "connection_throttle_tokens",
         Property,
         load.connection_tokens,
         NONE_FOR_ZERO,
         count
     ),
-    plain!(
+    setting!(
         "connection_throttle_fill_time",
         Property,
         load.connection_fill_time_ms,
         super::MILLISECONDS_FROM_ONE,
         super::positive_ms
     ),
-    plain!(
+    setting!(
         "connection_throttle_fill_count",
         Property,
         load.connection_fill_count,
@@ -211,75 +211,75 @@ pub(super) const TABLE: &[Setting] = &[
         unless_negative,
         "-1"
     ),
-    part!(
+    fraction!(
         "connection_throttle_drop_increase",
         connection_drop_increase
     ),
-    part!(
+    fraction!(
         "connection_throttle_drop_decrease",
         connection_drop_decrease
     ),
-    part!(
+    fraction!(
         "connection_throttle_decrease_ratio",
         connection_decrease_ratio
     ),
-    plain!(
+    setting!(
         "connection_throttle_weight_enabled",
         Property,
         load.connection_weights,
         super::BOOLEAN,
         super::java_bool
     ),
-    plain!(
+    setting!(
         "connection_throttle_global_session_weight",
         Property,
         load.global_session_weight,
         COUNT_FROM_ONE,
         java_int
     ),
-    plain!(
+    setting!(
         "connection_throttle_renew_session_weight",
         Property,
         load.renew_session_weight,
         COUNT_FROM_ONE,
         java_int
     ),
-    plain!(
+    setting!(
         "connection_throttle_local_session_weight",
         Property,
         load.local_session_weight,
         COUNT_FROM_ONE,
         java_int
     ),
-    plain!(
+    setting!(
         "request_throttle_max_requests",
         Property,
         load.requests_max,
         NONE_FOR_ZERO,
         count
     ),
-    plain!(
+    setting!(
         "request_throttle_drop_stale",
         Property,
         load.drops_stale,
         super::BOOLEAN,
         super::java_bool
     ),
-    plain!(
+    setting!(
         "request_stale_latency_check",
         Property,
         load.stale_by_latency,
         super::BOOLEAN,
         super::java_bool
     ),
-    plain!(
+    setting!(
         "request_stale_connection_check",
         Property,
         load.stale_by_connection,
         super::BOOLEAN,
         super::java_bool
     ),
-    plain!(
+    setting!(
         "throttled_op_wait_time",
         Property,
         load.throttled_op_wait_ms,
@@ -294,7 +294,7 @@ pub(super) const TABLE: &[Setting] = &[
         |v| java_int(v).map(|bytes| usize::try_from(bytes).ok().filter(|bytes| *bytes > 0)),
         "-1"
     ),
-    plain!(
+    setting!(
         "largeRequestMaxBytes",
         Property,
         load.large_request_max_bytes,
@@ -303,14 +303,14 @@ pub(super) const TABLE: &[Setting] = &[
             .ok()
             .filter(|bytes| *bytes > 0)
     ),
-    plain!(
+    setting!(
         "leader.maxConcurrentSnapSyncs",
         Property,
         load.snap_syncs_max,
         COUNT_FROM_ONE,
         positive_count
     ),
-    plain!(
+    setting!(
         "leader.maxConcurrentDiffSyncs",
         Property,
         load.diff_syncs_max,
@@ -327,13 +327,13 @@ pub(super) const TABLE: &[Setting] = &[
                 None
             } else {
                 // Like Apache, use the default if the factor would allow a DIFF larger than a SNAP.
-                Some(part(value).unwrap_or(DEFAULT_DIFF_SIZE_FACTOR))
+                Some(parse_fraction(value).unwrap_or(DEFAULT_DIFF_SIZE_FACTOR))
             };
             Some(())
         },
         show: |config| {
             let factor = config.load.diff_size_factor;
-            Some(factor.map_or_else(|| "-1".to_owned(), shown_part))
+            Some(factor.map_or_else(|| "-1".to_owned(), format_fraction))
         },
     },
     Setting {
@@ -351,7 +351,7 @@ pub(super) const TABLE: &[Setting] = &[
             Some(bytes.map_or_else(|| "-1".to_owned(), |bytes| (bytes / 1024).to_string()))
         },
     },
-    plain!(
+    setting!(
         "connectToLearnerMasterLimit",
         File,
         load.connect_limit,
@@ -366,56 +366,56 @@ pub(super) const TABLE: &[Setting] = &[
         |v| java_int(v).map(|ms| u64::try_from(ms).ok().filter(|ms| *ms > 0)),
         "-1"
     ),
-    plain!(
+    setting!(
         "tcpKeepAlive",
         Property,
         load.election_keep_alive,
         super::BOOLEAN,
         super::java_bool
     ),
-    plain!(
+    setting!(
         "clientTcpKeepAlive",
         Property,
         load.client_keep_alive,
         super::BOOLEAN,
         super::java_bool
     ),
-    plain!(
+    setting!(
         "observer.reconnectDelayMs",
         Property,
         load.observer_reconnect_delay_ms,
         DELAY,
         delay
     ),
-    plain!(
+    setting!(
         "observer.election.DelayMs",
         Property,
         load.observer_election_delay_ms,
         DELAY,
         delay
     ),
-    plain!(
+    setting!(
         "jvm.pause.monitor",
         File,
         load.pause_monitor,
         super::BOOLEAN,
         super::boolean
     ),
-    plain!(
+    setting!(
         "jvm.pause.info-threshold.ms",
         File,
         load.pause_info_ms,
         super::MILLISECONDS,
         milliseconds
     ),
-    plain!(
+    setting!(
         "jvm.pause.warn-threshold.ms",
         File,
         load.pause_warn_ms,
         super::MILLISECONDS,
         milliseconds
     ),
-    plain!(
+    setting!(
         "jvm.pause.sleep.time.ms",
         File,
         load.pause_sleep_ms,
@@ -469,14 +469,14 @@ fn unless_negative(value: &str) -> Option<Option<u64>> {
     clippy::cast_sign_loss,
     reason = "the value is between 0 and 1,000,000"
 )]
-fn part(value: &str) -> Option<u32> {
-    let part: f64 = value.parse().ok()?;
+fn parse_fraction(value: &str) -> Option<u32> {
+    let fraction: f64 = value.parse().ok()?;
     (0.0..=1.0)
-        .contains(&part)
-        .then(|| (part * MILLIONTHS).round() as u32)
+        .contains(&fraction)
+        .then(|| (fraction * MILLIONTHS).round() as u32)
 }
 
-fn shown_part(millionths: u32) -> String {
+fn format_fraction(millionths: u32) -> String {
     (f64::from(millionths) / MILLIONTHS).to_string()
 }
 

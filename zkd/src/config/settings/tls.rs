@@ -242,7 +242,7 @@ impl fmt::Display for ClientAuth {
 }
 
 /// Defines a boolean TLS setting for which an invalid value prevents startup.
-macro_rules! switch {
+macro_rules! boolean {
     ($key:expr, $source:expr, $($field:ident).+) => {
         Setting {
             key: $key,
@@ -259,28 +259,28 @@ macro_rules! switch {
 
 /// Defines an optional TLS setting. An empty value unsets it.
 macro_rules! optional {
-    ($key:expr, $expected:expr, $($field:ident).+, $read:expr, $show:expr) => {
+    ($key:expr, $expected:expr, $($field:ident).+, $parse:expr, $format:expr) => {
         Setting {
             key: $key,
             source: Strict,
             expected: $expected,
             set: |config, value| {
-                config.tls.$($field).+ = if value.is_empty() { None } else { Some($read(value)?) };
+                config.tls.$($field).+ = if value.is_empty() { None } else { Some($parse(value)?) };
                 Some(())
             },
-            show: |config| config.tls.$($field).+.as_ref().map($show),
+            show: |config| config.tls.$($field).+.as_ref().map($format),
         }
     };
 }
 
 /// Defines the settings of a key store or trust store.
 macro_rules! store {
-    ($prefix:literal, $side:ident, $store:ident) => {
+    ($prefix:literal, $port:ident, $store:ident) => {
         [
             optional!(
                 concat!($prefix, "location"),
                 "the path of a file",
-                $side.$store.location,
+                $port.$store.location,
                 path,
                 |path| path.display().to_string()
             ),
@@ -289,25 +289,25 @@ macro_rules! store {
                 source: Strict,
                 expected: "a password",
                 set: |config, value| {
-                    config.tls.$side.$store.password = Secret(value.to_owned());
+                    config.tls.$port.$store.password = Secret(value.to_owned());
                     Some(())
                 },
                 show: |config| {
-                    let is_empty = config.tls.$side.$store.password.0.is_empty();
+                    let is_empty = config.tls.$port.$store.password.0.is_empty();
                     (!is_empty).then(|| "(hidden)".to_owned())
                 },
             },
             optional!(
                 concat!($prefix, "passwordPath"),
                 "the path of a file",
-                $side.$store.password_path,
+                $port.$store.password_path,
                 path,
                 |path| path.display().to_string()
             ),
             optional!(
                 concat!($prefix, "type"),
                 "JKS, PKCS12 or PEM",
-                $side.$store.kind,
+                $port.$store.kind,
                 kind,
                 Clone::clone
             ),
@@ -316,27 +316,27 @@ macro_rules! store {
 }
 
 /// Defines the settings under `ssl.` or `ssl.quorum.`, except for the stores.
-macro_rules! side {
-    ($prefix:literal, $side:ident) => {
+macro_rules! port_settings {
+    ($prefix:literal, $port:ident) => {
         [
             optional!(
                 concat!($prefix, "protocol"),
                 "TLSv1.3, TLSv1.2 or TLS",
-                $side.protocol,
+                $port.protocol,
                 protocol,
                 Clone::clone
             ),
             optional!(
                 concat!($prefix, "enabledProtocols"),
                 "a comma-separated list of TLSv1.3 and TLSv1.2",
-                $side.enabled_protocols,
+                $port.enabled_protocols,
                 list,
                 |names: &Vec<String>| names.join(",")
             ),
             optional!(
                 concat!($prefix, "ciphersuites"),
                 "a comma-separated list of cipher suites, by their Java names",
-                $side.cipher_suites,
+                $port.cipher_suites,
                 list,
                 |names: &Vec<String>| names.join(",")
             ),
@@ -345,43 +345,43 @@ macro_rules! side {
                 source: Strict,
                 expected: "need, want or none",
                 set: |config, value| {
-                    config.tls.$side.client_auth = client_auth(value)?;
+                    config.tls.$port.client_auth = client_auth(value)?;
                     Some(())
                 },
-                show: |config| Some(config.tls.$side.client_auth.to_string()),
+                show: |config| Some(config.tls.$port.client_auth.to_string()),
             },
-            switch!(
+            boolean!(
                 concat!($prefix, "hostnameVerification"),
                 Strict,
-                $side.hostname_verification
+                $port.hostname_verification
             ),
-            switch!(
+            boolean!(
                 concat!($prefix, "clientHostnameVerification"),
                 Strict,
-                $side.client_hostname_verification
+                $port.client_hostname_verification
             ),
-            switch!(
+            boolean!(
                 concat!($prefix, "allowReverseDnsLookup"),
                 Strict,
-                $side.allow_reverse_dns_lookup
+                $port.allow_reverse_dns_lookup
             ),
-            switch!(
+            boolean!(
                 concat!($prefix, "allowWeakAlgorithms"),
                 Strict,
-                $side.allow_weak_algorithms
+                $port.allow_weak_algorithms
             ),
             optional!(
                 concat!($prefix, "context.supplier.class"),
                 "nothing, because zkd cannot load Java classes",
-                $side.context_supplier,
+                $port.context_supplier,
                 super::text,
                 Clone::clone
             ),
-            switch!(concat!($prefix, "crl"), Strict, $side.crl),
+            boolean!(concat!($prefix, "crl"), Strict, $port.crl),
             optional!(
                 concat!($prefix, "crl.location"),
                 "the path of a file",
-                $side.crl_location,
+                $port.crl_location,
                 path,
                 |path| path.display().to_string()
             ),
@@ -399,10 +399,10 @@ macro_rules! side {
                 set: |config, value| {
                     let ms = super::int(value)?;
                     let ms = u64::try_from(ms).ok().filter(|ms| *ms > 0);
-                    config.tls.$side.handshake_timeout_ms = ms.unwrap_or(5000);
+                    config.tls.$port.handshake_timeout_ms = ms.unwrap_or(5000);
                     Some(())
                 },
-                show: |config| Some(config.tls.$side.handshake_timeout_ms.to_string()),
+                show: |config| Some(config.tls.$port.handshake_timeout_ms.to_string()),
             },
         ]
     };
@@ -431,9 +431,9 @@ pub(super) const PORTS: &[Setting] = &[
         },
         show: |config| config.tls.client_port_address.clone(),
     },
-    switch!("client.portUnification", Strict, client_port_unification),
-    switch!("sslQuorum", File, quorum),
-    switch!("portUnification", File, port_unification),
+    boolean!("client.portUnification", Strict, client_port_unification),
+    boolean!("sslQuorum", File, quorum),
+    boolean!("portUnification", File, port_unification),
     optional!(
         "X509AuthenticationProvider.superUser",
         "the subject of a certificate, such as CN=admin,O=Example",
@@ -457,16 +457,16 @@ pub(super) const PORTS: &[Setting] = &[
         set: |_, value| matches!(value, "JDK" | "OPENSSL" | "OPENSSL_REFCNT").then_some(()),
         show: |_| None,
     },
-    switch!("client.certReload", Strict, clients.reloads),
-    switch!("sslQuorumReloadCertFiles", File, servers.reloads),
+    boolean!("client.certReload", Strict, clients.reloads),
+    boolean!("sslQuorumReloadCertFiles", File, servers.reloads),
 ];
 
 pub(super) const CLIENT_KEYS: &[Setting] = &store!("ssl.keyStore.", clients, key_store);
 pub(super) const CLIENT_TRUST: &[Setting] = &store!("ssl.trustStore.", clients, trust_store);
-pub(super) const CLIENTS: &[Setting] = &side!("ssl.", clients);
+pub(super) const CLIENTS: &[Setting] = &port_settings!("ssl.", clients);
 pub(super) const SERVER_KEYS: &[Setting] = &store!("ssl.quorum.keyStore.", servers, key_store);
 pub(super) const SERVER_TRUST: &[Setting] = &store!("ssl.quorum.trustStore.", servers, trust_store);
-pub(super) const SERVERS: &[Setting] = &side!("ssl.quorum.", servers);
+pub(super) const SERVERS: &[Setting] = &port_settings!("ssl.quorum.", servers);
 
 fn list(value: &str) -> Option<Vec<String>> {
     let names = value.split(',').map(str::trim);

@@ -201,7 +201,7 @@ pub(in crate::runtime) fn log_rejected(port: &str, peer: SocketAddr, error: &io:
     if error.kind() == ErrorKind::UnexpectedEof {
         tracing::debug!(%peer, "{port} connection closed before its handshake");
     } else {
-        tracing::warn!(%peer, "{port} connection rejected: {error}");
+        tracing::warn!(%peer, "{port} connection refused: {error}");
     }
 }
 
