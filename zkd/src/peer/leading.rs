@@ -19,7 +19,7 @@ use super::looking::NextRole;
 use super::{Control, Envelope, HistoryDefect, Input, PeerCore, Role, StartServing, WriteBatch};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{LinkId, ServerId, Zxid};
-use crate::pipeline::{Delivery, Prep, Request};
+use crate::pipeline::{Delivery, Prep};
 use crate::planted::{self, Planted};
 
 use crate::record::quorum::QuorumPacket;
@@ -30,7 +30,7 @@ use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
 use crate::zab::{History, Proposal, ReadTxns, StepDownReason, ZabPhase};
 
-use super::standalone::ContainerReaper;
+use super::expiry::{ContainerReaper, expire_sessions};
 
 /// State of the LEADING role.
 pub(super) struct Leading {
@@ -195,22 +195,11 @@ impl Leading {
         for request in self.prep.take_unfinished() {
             self.on_request(core, request);
         }
-        if self.sessions.poll_timeout().is_some_and(|at| at <= now) {
-            self.expire_sessions(core);
+        for request in expire_sessions(core, &mut self.sessions, sessions::apply_touches) {
+            self.on_request(core, request);
         }
         for request in self.reaper.on_timeout(core) {
             self.on_request(core, request);
-        }
-    }
-
-    /// Closes the expired sessions. Pending touches are applied first, so that a session whose
-    /// heartbeat has already been received does not expire.
-    fn expire_sessions(&mut self, core: &mut PeerCore) {
-        let now = core.now.instant;
-        self.apply_touches(core);
-        for session in self.sessions.expired(now) {
-            core.server.metrics().stale_sessions_expired.increment();
-            self.on_request(core, Request::expire(session));
         }
     }
 

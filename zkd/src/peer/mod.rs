@@ -13,6 +13,7 @@
 mod configuration;
 mod conflict;
 pub mod dispatch;
+mod expiry;
 mod failover;
 mod leading;
 mod learner;

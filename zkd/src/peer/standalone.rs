@@ -1,14 +1,14 @@
 //! The standalone role: a server without replication. A transaction is committed once it is on the
 //! local disk.
 //!
-//! Apache counterparts: `ZooKeeperServer` with `SessionTrackerImpl`, and `ContainerManager` for
-//! [`ContainerReaper`].
+//! Apache counterpart: `ZooKeeperServer`.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::{Input, PeerConfig, PeerCore, StartServing, WriteBatch};
+use super::expiry::{ContainerReaper, expire_sessions};
+use super::{Input, PeerCore, StartServing, WriteBatch};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{ConnId, Zxid};
 use crate::jute::Record;
@@ -109,19 +109,11 @@ impl Standalone {
     }
 
     pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
-        let now = core.now.instant;
         for request in self.prep.take_unfinished() {
             self.on_request(core, request);
         }
-        if self.sessions.poll_timeout().is_some_and(|at| at <= now) {
-            let sessions = &mut self.sessions;
-            core.server.touches().drain(|session, timeout_ms, at| {
-                sessions.touch(session, timeout_ms, at);
-            });
-            for session in self.sessions.expired(now) {
-                core.server.metrics().stale_sessions_expired.increment();
-                self.on_request(core, Request::expire(session));
-            }
+        for request in expire_sessions(core, &mut self.sessions, apply_touches) {
+            self.on_request(core, request);
         }
         for request in self.reaper.on_timeout(core) {
             self.on_request(core, request);
@@ -206,43 +198,9 @@ impl Standalone {
     }
 }
 
-/// Periodic search for empty containers and expired TTL znodes. Runs on the leader and on a
-/// standalone server.
-pub(super) struct ContainerReaper {
-    interval_ms: u64,
-    never_used_ms: i64,
-    deletions_max: usize,
-    check_at: Instant,
-}
-
-impl ContainerReaper {
-    pub(super) fn new(config: &PeerConfig, now: Instant) -> Self {
-        let interval_ms = config.container_check_interval_ms.max(1);
-        Self {
-            interval_ms,
-            never_used_ms: config.container_never_used_ms,
-            deletions_max: config.container_max_per_minute,
-            check_at: now + interval_ms,
-        }
-    }
-
-    pub(super) fn next_check(&self) -> Instant {
-        self.check_at
-    }
-
-    pub(super) fn restart(&mut self, now: Instant) {
-        self.check_at = now + self.interval_ms;
-    }
-
-    /// Returns the delete requests if a check is due. Each is validated again when it is prepared,
-    /// because the znode may have changed meanwhile.
-    pub(super) fn on_timeout(&mut self, core: &PeerCore) -> Vec<Request> {
-        if core.now.instant < self.check_at {
-            return Vec::new();
-        }
-        self.restart(core.now.instant);
-        let tree = core.server.tree().read();
-        let paths = tree.reap_candidates(core.now.wall_ms, self.never_used_ms, self.deletions_max);
-        paths.iter().map(|path| Request::reap(path)).collect()
-    }
+/// Extends the sessions that were active. A standalone server has no leases to revoke.
+fn apply_touches(core: &mut PeerCore, sessions: &mut SessionTracker) {
+    core.server.touches().drain(|session, timeout_ms, at| {
+        sessions.touch(session, timeout_ms, at);
+    });
 }

@@ -18,7 +18,7 @@ use crate::peer::lease::{LEASE_PROBE, probe_argument};
 use crate::pipeline::{Delivery, Origin, Request, session_move};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
-use crate::session::Owner;
+use crate::session::{Owner, SessionTracker};
 use crate::time::Instant;
 use crate::zab::leader::Leader;
 use crate::zab::{QuorumCheck, Revalidation};
@@ -118,21 +118,8 @@ impl Leading {
     /// Renews the leases of this server's own clients.
     pub(in crate::peer) fn renew_leases(&mut self, core: &mut PeerCore) {
         if self.serving {
-            self.apply_touches(core);
+            apply_touches(core, &mut self.sessions);
             self.respond_later(Zxid::ZERO, Response::OwnRenewal(core.now.instant));
-        }
-    }
-
-    /// Extends the sessions that were active on this server's connections, and revokes the leases
-    /// of those that cannot be renewed.
-    pub(super) fn apply_touches(&mut self, core: &mut PeerCore) {
-        for cell in core.server.touches().take() {
-            if !self
-                .sessions
-                .renew(cell.session(), cell.timeout_ms(), cell.last())
-            {
-                core.revoke_lease(&cell);
-            }
         }
     }
 
@@ -237,6 +224,16 @@ impl Leading {
             record.header.kind = OpCode::Error.code();
             record.txn = Txn::Error(ErrorTxn { code: moved });
             record.digest = None;
+        }
+    }
+}
+
+/// Extends the sessions that were active on this server's connections, and revokes the leases
+/// of those that cannot be renewed.
+pub(super) fn apply_touches(core: &mut PeerCore, sessions: &mut SessionTracker) {
+    for cell in core.server.touches().take() {
+        if !sessions.renew(cell.session(), cell.timeout_ms(), cell.last()) {
+            core.revoke_lease(&cell);
         }
     }
 }
