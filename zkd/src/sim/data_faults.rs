@@ -1,7 +1,6 @@
 //! Injects faults into a server's data: purges, bit flips, lost files and a diverged tree. Also
 //! simulates the operator who removes a corrupt database.
 
-use super::disk::FaultyDisk;
 use super::server::SimServer;
 use super::world::{Event, World};
 use crate::ids::{Epoch, ServerId, SessionId, Xid};
@@ -10,6 +9,7 @@ use crate::prng::Prng;
 use crate::record::data::Acl;
 use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
+use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::{self, Dir, Disk, StorageError};
 
 /// Znode that is injected to make a server's tree diverge from the leader's.

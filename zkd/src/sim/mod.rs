@@ -12,7 +12,6 @@ mod client;
 mod client_port;
 mod coverage;
 mod data_faults;
-mod disk;
 mod driver;
 mod driver_bugs;
 mod election_port;
@@ -33,10 +32,11 @@ mod world;
 
 pub use check::{Checks, Violation};
 pub use coverage::Coverage;
-pub use disk::{FaultyDisk, FaultyFile};
 pub use driver_bugs::Mutation;
 pub use scripted::ScriptedEnsemble;
 pub use world::{Outcome, Plan, World};
+
+pub use crate::storage::faulty_disk::{FaultyDisk, FaultyFile};
 
 #[doc(hidden)]
 pub use crate::compat::in_sim::*;

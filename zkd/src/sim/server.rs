@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 
 use super::client::Connection;
 use super::client_port::ClientInput;
-use super::disk::FaultyDisk;
 use super::driver_bugs::Mutation;
 use super::operator::Settings;
 use super::profile::{Feature, RunProfile};
@@ -22,6 +21,7 @@ use crate::peer::dispatch::InFlight;
 use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
 use crate::quorum::{QuorumVerifier, ReconfigRules, View, Views};
+use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::worker::{FuzzySnapshot, Worker};
 use crate::storage::{RecoveryNote, Storage, StorageError, StorageOptions};
 use crate::time::Instant;

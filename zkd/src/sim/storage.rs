@@ -4,13 +4,13 @@
 
 use parking_lot::RwLock;
 
-use super::disk::FaultyDisk;
 use super::driver_bugs::Mutation;
 use super::server::Process;
 use crate::ids::{Epoch, LinkId, Zxid};
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
 use crate::quorum::Views;
+use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::worker::{Completion, FuzzySnapshot, Host, SnapshotStep};
 use crate::storage::{Compression, RecoveredData, Storage, StorageError, txns_between};
 use crate::tree::DataTree;

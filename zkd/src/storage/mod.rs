@@ -24,6 +24,8 @@ mod corruption;
 pub mod disk;
 mod epoch;
 mod error;
+#[cfg(any(test, feature = "sim"))]
+pub(crate) mod faulty_disk;
 mod inspect;
 mod integrity;
 mod purge;
@@ -34,8 +36,6 @@ mod sync_marker;
 mod txn_log;
 pub mod worker;
 
-#[cfg(test)]
-mod test_disk;
 #[cfg(test)]
 mod tests;
 

@@ -14,7 +14,7 @@ mod truncation;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::test_disk::TestDisk;
+use super::faulty_disk::FaultyDisk;
 use super::txn_log::{FileReader, ReadOutcome};
 use super::*;
 use crate::ids::{SessionId, Xid};
@@ -32,7 +32,7 @@ fn testdata(name: &str) -> PathBuf {
 
 /// Copies a captured directory to `disk`: logs to the log directory, other files to the snapshot
 /// directory.
-fn put_dir(disk: &TestDisk, name: &str) {
+fn put_dir(disk: &FaultyDisk, name: &str) {
     for entry in std::fs::read_dir(testdata(name)).unwrap() {
         let entry = entry.unwrap();
         let file = entry.file_name().into_string().unwrap();
@@ -45,8 +45,8 @@ fn put_dir(disk: &TestDisk, name: &str) {
     }
 }
 
-fn captured_disk(name: &str) -> TestDisk {
-    let disk = TestDisk::new();
+fn captured_disk(name: &str) -> FaultyDisk {
+    let disk = FaultyDisk::unique();
     put_dir(&disk, name);
     disk
 }
@@ -59,18 +59,18 @@ fn options() -> StorageOptions {
     }
 }
 
-fn open(disk: &TestDisk) -> Result<(Storage<TestDisk>, RecoveredData), StorageError> {
+fn open(disk: &FaultyDisk) -> Result<(Storage<FaultyDisk>, RecoveredData), StorageError> {
     Storage::open(disk.clone(), options())
 }
 
 /// Recovers a disk, and asserts that recovery has nothing to report.
-fn recover_clean(disk: &TestDisk) -> RecoveredData {
+fn recover_clean(disk: &FaultyDisk) -> RecoveredData {
     let (_, recovered) = open(disk).unwrap();
     assert_eq!(recovered.notes, []);
     recovered
 }
 
-fn raw_records(disk: &TestDisk, name: &str) -> Vec<LogRecord> {
+fn raw_records(disk: &FaultyDisk, name: &str) -> Vec<LogRecord> {
     let file = disk.open(Dir::Log, name).unwrap();
     let mut reader = FileReader::new(file, name.into()).unwrap();
     reader.read_header().unwrap();
@@ -184,7 +184,7 @@ fn logs_are_written_as_apache_does() {
     ] {
         let apache = captured_disk(dir);
         let records = raw_records(&apache, name);
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid::ZERO);
         for (count, record) in records.iter().enumerate() {
             writer.append(record.zxid, &record.txn).unwrap();
@@ -205,7 +205,7 @@ fn logs_are_written_as_apache_does() {
 /// accounted for all of it.
 #[test]
 fn zeros_are_written_page_by_page() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid::ZERO);
     writer.append(Zxid(1), b"a txn").unwrap();
     writer.sync().unwrap();
@@ -232,7 +232,7 @@ fn snapshots_are_written_as_apache_does() {
             .find(|file| file.zxid == Zxid(zxid))
             .unwrap();
         let loaded = snapshot::load(&apache, &file).unwrap();
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let name = snapshot::write_tree(&disk, &loaded.tree, file.zxid, &options()).unwrap();
         assert_eq!(name, file.name);
         assert!(
@@ -247,7 +247,7 @@ fn every_compression_round_trips() {
     let tree = recover_clean(&captured_disk("A-393/s2")).tree;
     for compression in [Compression::None, Compression::Gzip, Compression::Snappy] {
         for digest_enabled in [true, false] {
-            let disk = TestDisk::new();
+            let disk = FaultyDisk::unique();
             let options = StorageOptions {
                 compression,
                 digest_enabled,
@@ -297,7 +297,7 @@ fn corrupt_snapshots_are_skipped() {
     }
 }
 
-fn open_standalone(disk: &TestDisk) -> RecoveredData {
+fn open_standalone(disk: &FaultyDisk) -> RecoveredData {
     let options = StorageOptions {
         distributed: false,
         ..options()
@@ -344,7 +344,7 @@ fn small_options() -> StorageOptions {
 
 #[test]
 fn fresh_directory_matches_apache() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (_, recovered) = open(&disk).unwrap();
     assert_eq!((recovered.last_zxid, recovered.notes), (Zxid::ZERO, vec![]));
     assert_eq!(
@@ -358,7 +358,7 @@ fn fresh_directory_matches_apache() {
         "the first log is created by the first transaction"
     );
 
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let no_autocreate = StorageOptions {
         db_autocreate: false,
         ..options()
@@ -385,7 +385,7 @@ fn an_existing_log_is_not_overwritten() {
 }
 
 /// Returns the names of the logs and of the snapshots, oldest first.
-fn remaining_files(disk: &TestDisk) -> (Vec<String>, Vec<String>) {
+fn remaining_files(disk: &FaultyDisk) -> (Vec<String>, Vec<String>) {
     let logs = txn_log::list(disk).unwrap();
     let snapshots = snapshot::list(disk).unwrap();
     (
@@ -434,7 +434,7 @@ fn purge_keeps_three_complete_snapshots_and_their_logs() {
         disk.remove(Dir::Snap, name).unwrap();
         assert_eq!(open(&disk).unwrap().1.tree.digest(), expected);
     }
-    assert_eq!(purge(&TestDisk::new(), 3).unwrap(), [""; 0]);
+    assert_eq!(purge(&FaultyDisk::unique(), 3).unwrap(), [""; 0]);
 }
 
 #[test]
@@ -463,7 +463,7 @@ fn txns_are_read_back_for_a_learner() {
 
 #[test]
 fn epoch_files_are_replaced_atomically() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = open(&disk).unwrap();
     storage.set_accepted_epoch(Epoch(12)).unwrap();
     storage.set_current_epoch(Epoch(12)).unwrap();
@@ -505,7 +505,7 @@ fn epoch_files_are_replaced_atomically() {
 #[test]
 #[should_panic(expected = "must not be stored before the history is")]
 fn current_epoch_never_overtakes_the_history() {
-    let (mut storage, _) = open(&TestDisk::new()).unwrap();
+    let (mut storage, _) = open(&FaultyDisk::unique()).unwrap();
     storage.append(Zxid(1), &txn(1)).unwrap();
     let _ = storage.set_current_epoch(Epoch(1));
 }
@@ -536,7 +536,7 @@ fn snapshots_are_due_after_half_to_all_of_the_limit() {
             seed,
             ..options()
         };
-        let (mut storage, _) = Storage::open(TestDisk::new(), options).unwrap();
+        let (mut storage, _) = Storage::open(FaultyDisk::unique(), options).unwrap();
         let mut zxid = 0;
         while !storage.snapshot_due() {
             zxid += 1;
@@ -556,7 +556,7 @@ fn snapshots_are_due_after_half_to_all_of_the_limit() {
         snap_size_limit_bytes: 1000,
         ..options()
     };
-    let (mut storage, _) = Storage::open(TestDisk::new(), by_size).unwrap();
+    let (mut storage, _) = Storage::open(FaultyDisk::unique(), by_size).unwrap();
     for zxid in 1..12 {
         assert!(zxid > 4 || !storage.snapshot_due());
         storage.append(Zxid(zxid), &txn(zxid)).unwrap();

@@ -6,11 +6,11 @@ use crate::peer::RestoreState;
 use crate::sim::Violation;
 use crate::sim::check::HistoryPoint;
 use crate::sim::data_faults::is_data_file;
-use crate::sim::disk::FaultyDisk;
 use crate::sim::server::SimServer;
 use crate::sim::storage::Job;
 use crate::sim::world::{Event, World};
 use crate::storage;
+use crate::storage::faulty_disk::FaultyDisk;
 use crate::tree::DataTree;
 
 /// How long an ensemble is down for a restore. It exceeds every network delay.

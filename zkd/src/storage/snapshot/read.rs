@@ -490,13 +490,13 @@ impl<F: DiskFile> Read for SnappySource<F> {
 mod tests {
     use super::*;
     use crate::storage::StorageOptions;
+    use crate::storage::faulty_disk::FaultyDisk;
     use crate::storage::snapshot::{list, write_tree};
-    use crate::storage::test_disk::TestDisk;
     use crate::storage::tests::large_snapshots::write_large_snapshot;
 
     #[test]
     fn large_snapshot_is_loaded_in_parallel_if_allowed() {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let file = write_large_snapshot(&disk, Compression::None);
         let digests = [false, true].map(|allows_parallel| {
             let mut input = SnapshotReader::open(&disk, &file, allows_parallel).unwrap();
@@ -509,7 +509,7 @@ mod tests {
 
     #[test]
     fn small_snapshot_is_loaded_on_one_thread() {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         write_tree(&disk, &DataTree::new(), Zxid(3), &StorageOptions::default()).unwrap();
         let file = list(&disk).unwrap().remove(0);
         let mut input = SnapshotReader::open(&disk, &file, true).unwrap();

@@ -6,14 +6,14 @@
 use super::*;
 
 /// Returns the corrupt variant `number` of the clean directory.
-fn corrupt_variant(number: &str) -> TestDisk {
+fn corrupt_variant(number: &str) -> FaultyDisk {
     let disk = captured_disk("K/base");
     put_dir(&disk, &format!("K/{number}"));
     disk
 }
 
 /// Asserts that recovery succeeds at zxid `counter` of epoch 2, with `notes` recovery notes.
-fn assert_recovers(disk: &TestDisk, counter: i64, notes: usize) -> RecoveredData {
+fn assert_recovers(disk: &FaultyDisk, counter: i64, notes: usize) -> RecoveredData {
     let (_, recovered) = open(disk).unwrap();
     assert_eq!(recovered.last_zxid, Zxid(0x2_0000_0000 + counter));
     assert_eq!(recovered.notes.len(), notes, "{:?}", recovered.notes);
@@ -21,7 +21,7 @@ fn assert_recovers(disk: &TestDisk, counter: i64, notes: usize) -> RecoveredData
 }
 
 /// Asserts that recovery fails with an error that contains `expected`.
-fn assert_rejected(disk: &TestDisk, expected: &str) {
+fn assert_rejected(disk: &FaultyDisk, expected: &str) {
     let text = open(disk).unwrap_err().to_string();
     assert!(text.contains(expected), "{text}");
 }

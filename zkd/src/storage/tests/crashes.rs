@@ -16,7 +16,11 @@ struct Acknowledged {
 
 /// Appends, snapshots, truncates, purges and changes epochs until the disk fails or the workload
 /// ends. Keeps `acked` up to date.
-fn run_workload(disk: &TestDisk, seed: u64, acked: &mut Acknowledged) -> Result<(), StorageError> {
+fn run_workload(
+    disk: &FaultyDisk,
+    seed: u64,
+    acked: &mut Acknowledged,
+) -> Result<(), StorageError> {
     let (mut storage, recovered) = Storage::open(disk.clone(), small_options())?;
     let mut tree = recovered.tree;
     let mut last = recovered.last_zxid;
@@ -72,7 +76,7 @@ fn crash_at_every_write() {
     for seed in 0..6 {
         let mut at = 1;
         loop {
-            let disk = TestDisk::new();
+            let disk = FaultyDisk::unique();
             disk.fail_at(at, seed);
             let mut acked = Acknowledged::default();
             let result = run_workload(&disk, seed, &mut acked);
@@ -126,11 +130,11 @@ fn crash_at_every_write() {
 fn torn_batches_lose_only_unsynced_txns() {
     let mut torn = 0;
     for seed in 0..300 {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let (mut storage, _) = Storage::open(disk.clone(), small_options()).unwrap();
         let mut prng = Prng::new(seed);
         let mut zxid = 0;
-        let mut batch = |storage: &mut Storage<TestDisk>| {
+        let mut batch = |storage: &mut Storage<FaultyDisk>| {
             for _ in 0..prng.between(1, 20) {
                 zxid += 1;
                 let size = usize::try_from(prng.below(2000)).unwrap();
@@ -159,8 +163,8 @@ fn torn_batches_lose_only_unsynced_txns() {
 
 /// Returns a storage with one fsynced transaction, and a second one whose write will succeed and
 /// whose fsync will fail.
-fn storage_with_failing_fsync() -> (TestDisk, Storage<TestDisk>) {
-    let disk = TestDisk::new();
+fn storage_with_failing_fsync() -> (FaultyDisk, Storage<FaultyDisk>) {
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = open(&disk).unwrap();
     storage.append(Zxid(1), &txn(1)).unwrap();
     storage.sync().unwrap();
@@ -206,7 +210,7 @@ fn recovered_txns_survive_power_failure() {
 #[test]
 fn full_disk_loses_no_fsynced_txn() {
     for free_bytes in (0..6000).step_by(37) {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let (mut storage, _) = Storage::open(disk.clone(), small_options()).unwrap();
         disk.set_free_space(free_bytes);
         let mut synced = 0;
@@ -237,7 +241,7 @@ fn full_disk_loses_no_fsynced_txn() {
 /// able to store an epoch, or the ensemble fails at its next election.
 #[test]
 fn epochs_are_stored_on_a_volume_that_is_full() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = open(&disk).unwrap();
     disk.set_free_space(0);
     for epoch in 1..10 {

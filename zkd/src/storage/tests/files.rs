@@ -8,8 +8,8 @@ use super::*;
 use crate::storage::sync_marker;
 
 /// Returns a disk with a first log that was written in one batch.
-fn disk_with_log(zxids: &[i64]) -> TestDisk {
-    let disk = TestDisk::new();
+fn disk_with_log(zxids: &[i64]) -> FaultyDisk {
+    let disk = FaultyDisk::unique();
     let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid::ZERO);
     for &zxid in zxids {
         writer.append(Zxid(zxid), &txn(zxid)).unwrap();
@@ -109,7 +109,7 @@ fn purge_removes_markers_and_open_removes_tmp_snapshots() {
 #[test]
 fn sole_snapshot_may_be_unreadable_only_at_zxid_zero() {
     for (name, starts) in [("snapshot.0", true), ("snapshot.5", false)] {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         disk.put(Dir::Snap, name, b"ZK");
         assert_eq!(open(&disk).is_ok(), starts, "{name}");
     }
@@ -122,7 +122,7 @@ fn accepted_epoch_without_data_means_lost_database() {
         ("1", Some(Zxid::NONE)),
         ("-1", None),
     ] {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         disk.put(Dir::Snap, "acceptedEpoch", accepted.as_bytes());
         assert_eq!(epoch::load(&disk, epoch::ACCEPTED).is_ok(), last.is_some());
         assert_eq!(open(&disk).ok().map(|(_, found)| found.last_zxid), last);
@@ -131,7 +131,7 @@ fn accepted_epoch_without_data_means_lost_database() {
 
 #[test]
 fn large_snapshot_is_fsynced_in_steps_and_can_be_abandoned() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(1), Compression::None).unwrap();
     let synced = [0; 4].map(|_| {
         writer.write_chunk(&vec![7; 300 << 10]).unwrap();
@@ -196,14 +196,14 @@ fn diff_from_files_is_gapless_and_size_limited() {
 
 #[test]
 fn snappy_snapshot_is_readable_in_chunks_smaller_than_a_block() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let file = large_snapshots::write_large_snapshot(&disk, Compression::Snappy);
     assert_eq!(read_snapshot(&disk, &file.name).unwrap().damage, None);
 }
 
 #[test]
 fn log_is_unpadded_without_prealloc_and_signed_names_are_ignored() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
     writer.append(Zxid(1), &txn(1)).unwrap();
     writer.sync().unwrap();
@@ -255,7 +255,7 @@ fn duplicate_txn_is_not_a_gap() {
 
 #[test]
 fn txns_after_one_larger_than_a_chunk_are_read() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
     for (zxid, size) in [(1, 3 << 20), (2, 40)] {
         writer
@@ -279,7 +279,7 @@ fn log_truncated_while_reading_ends_early() {
 
 #[test]
 fn truncated_snapshot_is_reported() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     disk.put(Dir::Snap, "snapshot.1", b"ZKSN and no end");
     let why = snapshot::find_defect(&disk, "snapshot.1").unwrap().unwrap();
     assert!(why.contains("truncated"), "{why}");
@@ -301,7 +301,7 @@ fn a_snappy_snapshot_may_have_blocks_of_any_length() {
 
 #[test]
 fn snappy_block_size_matches_java_for_any_chunk_size() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(1), Compression::Snappy).unwrap();
     writer.write_chunk(&[7; 40 << 10]).unwrap();
     let name = writer.finish(None, None, true).unwrap();
@@ -312,7 +312,7 @@ fn snappy_block_size_matches_java_for_any_chunk_size() {
 #[test]
 fn digest_of_unsupported_version_is_ignored() {
     for (version, digest) in [(1_i32, &b"\0\0\0\x02ab"[..]), (3, &[7; 8])] {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let without = StorageOptions {
             digest_enabled: false,
             ..options()

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Starts the server and logs `zxids`. Each call begins a new log.
-fn log_txns(disk: &TestDisk, zxids: std::ops::RangeInclusive<i64>) {
+fn log_txns(disk: &FaultyDisk, zxids: std::ops::RangeInclusive<i64>) {
     let (mut storage, _) = Storage::open(disk.clone(), small_options()).unwrap();
     for zxid in zxids {
         storage.append(Zxid(zxid), &txn(zxid)).unwrap();
@@ -12,7 +12,7 @@ fn log_txns(disk: &TestDisk, zxids: std::ops::RangeInclusive<i64>) {
     storage.close().unwrap();
 }
 
-fn remove_files(disk: &TestDisk, prefix: &str) {
+fn remove_files(disk: &FaultyDisk, prefix: &str) {
     for dir in [Dir::Snap, Dir::Log] {
         for name in disk.names(dir).iter().filter(|n| n.starts_with(prefix)) {
             disk.remove(dir, name).unwrap();
@@ -24,7 +24,7 @@ fn remove_files(disk: &TestDisk, prefix: &str) {
 #[test]
 fn one_start_with_trust_empty_snapshot_is_enough() {
     for distributed in [false, true] {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         log_txns(&disk, 1..=5);
         remove_files(&disk, "snapshot.");
         let options = |trust_empty_snapshot| StorageOptions {
@@ -41,7 +41,7 @@ fn one_start_with_trust_empty_snapshot_is_enough() {
     }
 }
 
-fn copy_files(from: &TestDisk, to: &TestDisk, prefixes: &[&str]) {
+fn copy_files(from: &FaultyDisk, to: &FaultyDisk, prefixes: &[&str]) {
     for dir in [Dir::Snap, Dir::Log] {
         for name in from.names(dir) {
             if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
@@ -53,8 +53,8 @@ fn copy_files(from: &TestDisk, to: &TestDisk, prefixes: &[&str]) {
 
 /// Returns a server with transactions 1 to 9 whose files were then replaced with those that begin
 /// with `prefixes` from a backup taken after transaction 5.
-fn restored_by_script(prefixes: &[&str]) -> TestDisk {
-    let (disk, backup) = (TestDisk::new(), TestDisk::new());
+fn restored_by_script(prefixes: &[&str]) -> FaultyDisk {
+    let (disk, backup) = (FaultyDisk::unique(), FaultyDisk::unique());
     log_txns(&disk, 1..=5);
     copy_files(&disk, &backup, &[""]);
     log_txns(&disk, 6..=9);
@@ -101,7 +101,7 @@ fn a_crash_during_the_first_start_after_a_restore_does_not_turn_it_into_a_loss()
 
 #[test]
 fn a_log_that_was_left_out_of_a_copied_directory_is_a_loss() {
-    let (disk, copy) = (TestDisk::new(), TestDisk::new());
+    let (disk, copy) = (FaultyDisk::unique(), FaultyDisk::unique());
     log_txns(&disk, 1..=5);
     log_txns(&disk, 6..=9);
     copy_files(&disk, &copy, &[""]);
@@ -112,7 +112,7 @@ fn a_log_that_was_left_out_of_a_copied_directory_is_a_loss() {
 #[test]
 fn a_missing_log_is_a_loss_while_any_file_is_the_original() {
     for replaced in ["log.", "snapshot."] {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         log_txns(&disk, 1..=5);
         log_txns(&disk, 6..=9);
         remove_files(&disk, "log.6");
@@ -125,7 +125,7 @@ fn a_missing_log_is_a_loss_while_any_file_is_the_original() {
 fn an_interrupted_restore_never_opens_empty_and_can_be_repeated() {
     let (tree, _) = read_database(&captured_disk("A-393/s1"), None).unwrap();
     for (at, seed) in (0..12).flat_map(|at| (0..4).map(move |seed| (at, seed))) {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         backup::begin(&disk).unwrap();
         disk.fail_at(at, seed);
         let _interrupted = backup::finish(&disk, &tree, false);
@@ -146,7 +146,7 @@ fn an_interrupted_restore_never_opens_empty_and_can_be_repeated() {
 #[test]
 fn a_backup_that_a_server_has_started_from_is_no_longer_complete() {
     let (tree, _) = read_database(&captured_disk("A-393/s1"), None).unwrap();
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     backup::begin(&disk).unwrap();
     backup::finish(&disk, &tree, false).unwrap();
     assert_eq!(
@@ -162,7 +162,7 @@ fn a_backup_that_a_server_has_started_from_is_no_longer_complete() {
 
 #[test]
 fn a_database_is_not_read_if_its_files_show_later_transactions() {
-    let leave_evidence: [fn(&TestDisk); 3] = [
+    let leave_evidence: [fn(&FaultyDisk); 3] = [
         |disk| disk.put(Dir::Snap, "snapshot.9", b"truncated"),
         |disk| {
             log_txns(disk, 6..=9);
@@ -182,7 +182,7 @@ fn a_database_is_not_read_if_its_files_show_later_transactions() {
         },
     ];
     for leave in leave_evidence {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         log_txns(&disk, 1..=5);
         leave(&disk);
         let error = read_database(&disk, None).unwrap_err().to_string();

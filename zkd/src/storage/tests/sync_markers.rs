@@ -13,7 +13,7 @@ fn standalone() -> StorageOptions {
     }
 }
 
-fn append_synced(storage: &mut Storage<TestDisk>, zxids: impl IntoIterator<Item = i64>) {
+fn append_synced(storage: &mut Storage<FaultyDisk>, zxids: impl IntoIterator<Item = i64>) {
     for zxid in zxids {
         let bytes = create(zxid, &format!("/n{zxid:x}"), 40);
         storage.append(Zxid(zxid), &bytes).unwrap();
@@ -23,8 +23,8 @@ fn append_synced(storage: &mut Storage<TestDisk>, zxids: impl IntoIterator<Item 
 
 /// Returns a disk with 9 fsynced transactions. The data of the fourth is a long run of zeros, which
 /// applications do write.
-fn nine_txns_with_zeros(options: &StorageOptions) -> TestDisk {
-    let disk = TestDisk::new();
+fn nine_txns_with_zeros(options: &StorageOptions) -> FaultyDisk {
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = Storage::open(disk.clone(), options.clone()).unwrap();
     for zxid in 1..=9 {
         let mut bytes = create(
@@ -42,7 +42,7 @@ fn nine_txns_with_zeros(options: &StorageOptions) -> TestDisk {
 }
 
 /// Returns the offset at which the records of a log end.
-fn end_of(disk: &TestDisk, name: &str) -> usize {
+fn end_of(disk: &FaultyDisk, name: &str) -> usize {
     let records = raw_records(disk, name);
     let last = records.last().unwrap();
     usize::try_from(last.offset).unwrap() + last.txn.len() + txn_log::FRAME_LEN
@@ -116,7 +116,7 @@ fn corruption_in_old_log_is_detected_after_one_start() {
 /// The tail may be lost as zeros, by truncation, or with its whole file.
 #[test]
 fn lost_tail_is_detected() {
-    type LoseTail = fn(&TestDisk);
+    type LoseTail = fn(&FaultyDisk);
     let cases: [LoseTail; 4] = [
         |disk| {
             let at = usize::try_from(raw_records(disk, "log.1")[6].offset).unwrap();
@@ -201,7 +201,7 @@ fn loss_of_the_only_log_is_untrusted_in_an_ensemble() {
 fn the_end_of_the_last_batch_may_be_torn_after_a_kill() {
     for closed in [false, true] {
         for keep in [0, 2, 30] {
-            let disk = TestDisk::new();
+            let disk = FaultyDisk::unique();
             let (mut storage, _) = Storage::open(disk.clone(), standalone()).unwrap();
             append_synced(&mut storage, 1..9);
             if closed {
@@ -247,7 +247,7 @@ fn remaining_history_is_accepted_with_trust_damaged() {
 /// By zxid alone, the first transaction of a later epoch may follow any transaction.
 #[test]
 fn gap_before_a_later_epoch_is_detected() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     for zxids in [1..4, 4..8, 0x2_0000_0001..0x2_0000_0003] {
         let (mut storage, _) = open(&disk).unwrap();
         storage.set_accepted_epoch(Epoch(2)).unwrap();
@@ -301,7 +301,7 @@ fn gap_in_apache_logs_is_detected_by_digest() {
 }
 
 /// Logs 3 transactions whose digests are wrong by `off_by(zxid)`, and returns the resulting tree.
-fn append_with_digests(storage: &mut Storage<TestDisk>, off_by: impl Fn(i64) -> i64) -> DataTree {
+fn append_with_digests(storage: &mut Storage<FaultyDisk>, off_by: impl Fn(i64) -> i64) -> DataTree {
     let mut tree = DataTree::new();
     for zxid in 1..=3 {
         let mut record = TxnRecord::from_slice(&txn(zxid)).unwrap();
@@ -320,7 +320,7 @@ fn append_with_digests(storage: &mut Storage<TestDisk>, off_by: impl Fn(i64) -> 
 /// early digests can differ.
 #[test]
 fn history_is_trusted_if_the_last_digest_matches() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = Storage::open(disk.clone(), standalone()).unwrap();
     append_with_digests(&mut storage, |zxid| i64::from(zxid < 3));
     let (_, recovered) = Storage::open(disk, standalone()).unwrap();
@@ -331,7 +331,7 @@ fn history_is_trusted_if_the_last_digest_matches() {
 /// transaction that it covers reveals this.
 #[test]
 fn snapshot_with_a_stray_znode_is_untrusted() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = Storage::open(disk.clone(), standalone()).unwrap();
     let mut tree = append_with_digests(&mut storage, |_| 0);
     let stray = TxnRecord::from_slice(&create(3, "/stray", 40)).unwrap();
@@ -354,7 +354,7 @@ fn snapshot_with_a_stray_znode_is_untrusted() {
 
 #[test]
 fn digest_mismatch_is_rejected() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = Storage::open(disk.clone(), standalone()).unwrap();
     let mut record = TxnRecord::from_slice(&txn(1)).unwrap();
     record.digest = Some(TxnDigest {
@@ -382,7 +382,7 @@ fn digest_mismatch_is_rejected() {
 /// and takes a snapshot at that zxid.
 #[test]
 fn directory_truncated_by_apache_is_accepted() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     for zxids in [1..8, 8..12] {
         append_synced(&mut open(&disk).unwrap().0, zxids);
     }
@@ -411,10 +411,10 @@ fn directory_truncated_by_apache_is_accepted() {
 /// If files are copied one by one while the server writes, the marker may be ahead of the log.
 #[test]
 fn a_backup_taken_from_a_running_server_opens() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = Storage::open(disk.clone(), standalone()).unwrap();
     append_synced(&mut storage, 1..5);
-    let backup = TestDisk::new();
+    let backup = FaultyDisk::unique();
     backup.put(Dir::Snap, "snapshot.0", &disk.get(Dir::Snap, "snapshot.0"));
     backup.put(Dir::Log, "log.1", &disk.get(Dir::Log, "log.1"));
     append_synced(&mut storage, 5..9);
@@ -422,7 +422,7 @@ fn a_backup_taken_from_a_running_server_opens() {
     assert_eq!(open_standalone(&backup).last_zxid, Zxid(4));
     assert_eq!(open_standalone(&backup).notes, []);
     // In a copy of an idle server, the marker applies as it does in the original.
-    let copy = TestDisk::new();
+    let copy = FaultyDisk::unique();
     for (dir, name) in [
         (Dir::Snap, "snapshot.0"),
         (Dir::Log, "log.1"),
@@ -441,7 +441,7 @@ fn a_backup_taken_from_a_running_server_opens() {
 /// With `forceSync` off, no markers are written, and a stale marker must not apply to a new log.
 #[test]
 fn no_markers_without_force_sync() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let no_fsync = StorageOptions {
         force_sync: false,
         ..standalone()
@@ -468,13 +468,14 @@ fn no_markers_without_force_sync() {
 #[test]
 fn tail_is_rewritten_after_failed_fsync() {
     for has_marker in [true, false] {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let (mut storage, _) = Storage::open(disk.clone(), standalone()).unwrap();
         append_synced(&mut storage, 1..4);
-        disk.fail_next_fsync();
+        disk.fail_sync_in(0);
         storage.append(Zxid(4), &txn(4)).unwrap();
         storage.sync().unwrap_err();
         drop(storage);
+        disk.process_died();
         if !has_marker {
             sync_marker::remove(&disk, "log.1").unwrap();
         }
@@ -539,7 +540,7 @@ fn torn_write_spans_at_most_one_batch() {
     }
     storage.sync().unwrap();
     let begun = raw_records(&disk, "log.a")[0].offset;
-    let zero = |disk: &TestDisk| disk.edit(Dir::Log, "log.a", |log| log[1024..2048].fill(0));
+    let zero = |disk: &FaultyDisk| disk.edit(Dir::Log, "log.a", |log| log[1024..2048].fill(0));
     // Simulate a power failure that left an older version of the marker.
     let marker = sync_marker::read(&disk, "log.a").unwrap().unwrap();
     let older = SyncMarker {
@@ -659,13 +660,13 @@ fn lost_tail_covered_by_a_snapshot_is_accepted() {
 
 #[test]
 fn epoch_is_not_fsynced_without_force_sync() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let no_fsync = StorageOptions {
         force_sync: false,
         ..small_options()
     };
     let (mut storage, _) = Storage::open(disk.clone(), no_fsync).unwrap();
-    disk.fail_next_fsync();
+    disk.fail_sync_in(0);
     assert!(storage.set_accepted_epoch(Epoch(1)).is_ok());
 }
 

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::storage::corruption::{TailKind, classify_tail, find_record, is_zero};
+use crate::storage::faulty_disk::FaultyFile;
 use crate::storage::sync_marker::SyncMarker;
-use crate::storage::test_disk::TestFile;
 use crate::storage::txn_log::{BATCH_MAX, END_OF_RECORD, TXN_MIN};
 
 fn record(txn: &[u8]) -> Vec<u8> {
@@ -21,8 +21,8 @@ fn record(txn: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-fn file(bytes: &[u8]) -> TestFile {
-    let disk = TestDisk::new();
+fn file(bytes: &[u8]) -> FaultyFile {
+    let disk = FaultyDisk::unique();
     disk.put(Dir::Log, "log", bytes);
     disk.open(Dir::Log, "log").unwrap()
 }

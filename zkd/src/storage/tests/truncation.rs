@@ -73,8 +73,8 @@ fn truncation_to_an_unknown_zxid_removes_nothing() {
 }
 
 /// Returns a log of 9 transactions, and a tree with those up to `applied`.
-fn log_nine_txns(applied: i64) -> (TestDisk, Storage<TestDisk>, DataTree) {
-    let disk = TestDisk::new();
+fn log_nine_txns(applied: i64) -> (FaultyDisk, Storage<FaultyDisk>, DataTree) {
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = open(&disk).unwrap();
     let mut tree = DataTree::new();
     for zxid in 1..=9 {
@@ -162,7 +162,7 @@ fn txns_in_an_installed_snapshot_are_not_logged_again() {
 /// logged. The second is an error transaction; every server has applied the first.
 #[test]
 fn first_of_two_txns_with_one_zxid_wins() {
-    let disk = TestDisk::new();
+    let disk = FaultyDisk::unique();
     let (mut storage, _) = open(&disk).unwrap();
     storage.append(Zxid(1), &txn(1)).unwrap();
     let mut second = TxnRecord::from_slice(&txn(1)).unwrap();

@@ -6,7 +6,7 @@ use crate::jute::Record;
 use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 use crate::storage::StorageOptions;
-use crate::storage::test_disk::TestDisk;
+use crate::storage::faulty_disk::FaultyDisk;
 use crate::zab::Proposal;
 
 #[derive(Default)]
@@ -15,7 +15,7 @@ struct Recorder {
     calls: Vec<String>,
 }
 
-impl Host<TestDisk> for Recorder {
+impl Host<FaultyDisk> for Recorder {
     fn tree(&self) -> &RwLock<DataTree> {
         &self.tree
     }
@@ -29,7 +29,7 @@ impl Host<TestDisk> for Recorder {
         });
     }
 
-    fn fsync(&mut self, storage: &mut Storage<TestDisk>, txns: u64) -> Result<(), StorageError> {
+    fn fsync(&mut self, storage: &mut Storage<FaultyDisk>, txns: u64) -> Result<(), StorageError> {
         self.calls.push(format!("fsync {txns}"));
         storage.sync()
     }
@@ -66,7 +66,7 @@ fn txn(counter: u32) -> Write {
     })
 }
 
-fn open(disk: &TestDisk) -> (Worker<TestDisk>, RecoveredData) {
+fn open(disk: &FaultyDisk) -> (Worker<FaultyDisk>, RecoveredData) {
     let options = StorageOptions {
         prealloc_bytes: 4096,
         distributed: true,
@@ -78,7 +78,7 @@ fn open(disk: &TestDisk) -> (Worker<TestDisk>, RecoveredData) {
 
 #[test]
 fn batches_share_one_fsync_and_are_reported_before_a_truncation() {
-    let (mut worker, mut host) = (open(&TestDisk::new()).0, Recorder::default());
+    let (mut worker, mut host) = (open(&FaultyDisk::unique()).0, Recorder::default());
     let batches = [vec![txn(1), txn(2)], vec![txn(3)]];
     for (id, writes) in (1..).zip(batches) {
         worker.submit(writes, BatchId(id), &mut host).unwrap();
@@ -94,7 +94,7 @@ fn batches_share_one_fsync_and_are_reported_before_a_truncation() {
 }
 
 /// Installs a leader's tree of five znodes while the sixth is applied and then logged.
-fn install(worker: &mut Worker<TestDisk>, host: &mut Recorder) -> Result<bool, StorageError> {
+fn install(worker: &mut Worker<FaultyDisk>, host: &mut Recorder) -> Result<bool, StorageError> {
     for counter in 1..=5 {
         let _ = host.tree.write().apply(&create(counter), &mut ());
     }
@@ -117,7 +117,7 @@ fn install(worker: &mut Worker<TestDisk>, host: &mut Recorder) -> Result<bool, S
 #[test]
 fn a_crash_during_a_snap_never_leaves_the_epoch_ahead_of_the_history() {
     for call in 0.. {
-        let disk = TestDisk::new();
+        let disk = FaultyDisk::unique();
         let (mut worker, mut host) = (open(&disk).0, Recorder::default());
         disk.fail_at(call, call);
         let installed = install(&mut worker, &mut host);
@@ -142,7 +142,7 @@ fn a_reload_does_not_invent_a_database() {
         db_autocreate: false,
         ..StorageOptions::default()
     };
-    let (mut storage, found) = Storage::open(TestDisk::new(), options).unwrap();
+    let (mut storage, found) = Storage::open(FaultyDisk::unique(), options).unwrap();
     assert_eq!(found.last_zxid, Zxid::NONE);
     assert_eq!(storage.reload().unwrap().last_zxid, Zxid::NONE);
 }

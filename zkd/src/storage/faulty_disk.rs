@@ -1,4 +1,5 @@
-//! A simulated disk that fails in every way that a real one may, and in no other.
+//! In-memory disk for the simulator and the storage tests. It fails in every way that a real one
+//! may, and in no other.
 //!
 //! The storage code must survive this fault model:
 //!
@@ -15,6 +16,9 @@
 //!   ([`FaultyDisk::flip_bits`]). A server cannot repair that alone, but must detect it.
 //!
 //! Apart from bit rot, data that was successfully fsynced is never lost.
+
+#[cfg(test)]
+mod test_support;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -36,8 +40,10 @@ pub struct FaultyDisk {
     state: Arc<Mutex<DiskState>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct DiskState {
+    /// High bits of the identity of every file, which distinguish it from a copy on another disk.
+    device: u64,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     names: BTreeMap<(Dir, String), u64>,
@@ -50,12 +56,22 @@ struct DiskState {
     loses_power: bool,
     /// Bytes that may still be written before the disk is full.
     free_bytes: Option<usize>,
+    /// If true, overwriting non-zero bytes needs no free space. If false, every write does, as on a
+    /// copy-on-write file system.
+    overwrites_in_place: bool,
     syncs: u64,
+    /// Number of mutating calls so far.
+    calls: u64,
+    /// Number of the first mutating call that fails, and the generator that decides how much of it
+    /// is performed if it is a write.
+    fails_at: Option<(u64, Prng)>,
+    /// Size in bytes of the longest write so far.
+    longest_write: usize,
     /// If true, directory fsyncs do nothing (a planted bug).
     skips_dir_fsync: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Inode {
     /// The contents that reads return.
     visible: Vec<u8>,
@@ -64,16 +80,29 @@ struct Inode {
     dirty: BTreeSet<usize>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum NameChange {
     Link(Dir, String, u64),
     Unlink(Dir, String),
+    /// The old name, the new name and the inode.
+    Rename(Dir, String, String, u64),
 }
 
 impl NameChange {
     fn dir(&self) -> Dir {
         match self {
-            Self::Link(dir, ..) | Self::Unlink(dir, _) => *dir,
+            Self::Link(dir, ..) | Self::Unlink(dir, _) | Self::Rename(dir, ..) => *dir,
+        }
+    }
+
+    /// Splits a rename into its two steps. The new name is linked first, so that a crash in between
+    /// leaves both names, never neither.
+    fn into_steps(self) -> Vec<Self> {
+        match self {
+            Self::Rename(dir, from, to, inode) => {
+                vec![Self::Link(dir, to, inode), Self::Unlink(dir, from)]
+            }
+            step => vec![step],
         }
     }
 
@@ -84,6 +113,10 @@ impl NameChange {
             }
             Self::Unlink(dir, name) => {
                 names.remove(&(dir, name));
+            }
+            Self::Rename(dir, from, to, inode) => {
+                names.insert((dir, to), inode);
+                names.remove(&(dir, from));
             }
         }
     }
@@ -106,7 +139,8 @@ impl FaultyDisk {
         for inode in state.inodes.values_mut() {
             inode.crash(prng, keep_all, lose_all);
         }
-        let changes = std::mem::take(&mut state.unsynced_names);
+        let changes = std::mem::take(&mut state.unsynced_names).into_iter();
+        let changes: Vec<_> = changes.flat_map(NameChange::into_steps).collect();
         let mut names = std::mem::take(&mut state.durable_names);
         let kept = if keep_all {
             changes.len()
@@ -163,25 +197,17 @@ impl FaultyDisk {
     }
 
     /// Durably removes the files whose names match, as an operator does.
-    pub(super) fn remove_files(&self, matches: impl Fn(&str) -> bool) {
+    pub(crate) fn remove_files(&self, matches: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         state.names.retain(|(_, name), _| !matches(name));
         state.persist_names();
     }
 
     /// Durably copies the files of another disk whose names match, as an operator does.
-    pub(super) fn copy_files(&self, from: &Self, matches: impl Fn(&str) -> bool) {
+    pub(crate) fn copy_files(&self, from: &Self, matches: impl Fn(&str) -> bool) {
         let (mut state, from) = (self.state.lock(), from.state.lock());
         for (name, inode) in from.names.iter().filter(|((_, name), _)| matches(name)) {
-            let bytes = &from.inodes[inode].visible;
-            let copy = Inode {
-                visible: bytes.clone(),
-                durable: bytes.clone(),
-                dirty: BTreeSet::new(),
-            };
-            let number = state.next_inode;
-            state.next_inode += 1;
-            state.inodes.insert(number, copy);
+            let number = state.add_inode(Inode::synced(from.inodes[inode].visible.clone()));
             state.names.insert(name.clone(), number);
         }
         state.persist_names();
@@ -205,7 +231,7 @@ impl FaultyDisk {
     }
 
     /// Plants a bug: directory fsyncs do nothing from now on.
-    pub(super) fn skip_directory_fsyncs(&self) {
+    pub(crate) fn skip_directory_fsyncs(&self) {
         self.state.lock().skips_dir_fsync = true;
     }
 
@@ -222,6 +248,14 @@ impl FaultyDisk {
 }
 
 impl Inode {
+    fn synced(bytes: Vec<u8>) -> Self {
+        Self {
+            durable: bytes.clone(),
+            visible: bytes,
+            dirty: BTreeSet::new(),
+        }
+    }
+
     fn mark_dirty(&mut self, from: usize, to: usize) {
         self.dirty.extend(from / SECTOR..to.div_ceil(SECTOR));
     }
@@ -265,20 +299,51 @@ impl DiskState {
         self.durable_names.clone_from(&self.names);
     }
 
-    fn link(&mut self, dir: Dir, name: &str, inode: u64) {
-        self.names.insert((dir, name.to_owned()), inode);
-        self.unsynced_names
-            .push(NameChange::Link(dir, name.to_owned(), inode));
+    fn add_inode(&mut self, inode: Inode) -> u64 {
+        self.inodes.insert(self.next_inode, inode);
+        self.next_inode += 1;
+        self.next_inode - 1
     }
 
-    fn unlink(&mut self, dir: Dir, name: &str) -> io::Result<u64> {
-        let inode = self
-            .names
-            .remove(&(dir, name.to_owned()))
-            .ok_or(io::ErrorKind::NotFound)?;
-        self.unsynced_names
-            .push(NameChange::Unlink(dir, name.to_owned()));
-        Ok(inode)
+    fn lookup(&self, dir: Dir, name: &str) -> io::Result<u64> {
+        let inode = self.names.get(&(dir, name.to_owned()));
+        inode.copied().ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn change_name(&mut self, change: NameChange) {
+        change.clone().apply(&mut self.names);
+        self.unsynced_names.push(change);
+    }
+
+    /// Counts a mutating call, and fails if the disk's failure point has been reached.
+    fn count_call(&mut self) -> io::Result<()> {
+        self.calls += 1;
+        match self.fails_at {
+            Some((at, _)) if self.calls >= at => Err(io::Error::other("the test disk has failed")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns how many of `length` bytes at `from` are written, and the result of the call.
+    fn admit_write(&mut self, inode: u64, from: usize, length: usize) -> (usize, io::Result<()>) {
+        self.longest_write = self.longest_write.max(length);
+        let mut result = self.count_call();
+        let mut count = match &mut self.fails_at {
+            Some((at, prng)) if *at == self.calls => prng.between(0, length as u64) as usize,
+            _ if result.is_err() => 0,
+            _ => length,
+        };
+        // Zeros may be sparse and need space.
+        let old = self.inodes[&inode].visible.get(from..from + count);
+        let is_allocated = self.overwrites_in_place && old.is_some_and(|old| !old.contains(&0));
+        if let Some(free) = self.free_bytes.as_mut().filter(|_| !is_allocated) {
+            if count > *free {
+                count = *free;
+                result = Err(io::ErrorKind::StorageFull.into());
+            }
+            *free -= count;
+        }
+        (count, result)
     }
 
     fn record_fsync(&mut self) -> bool {
@@ -308,19 +373,15 @@ impl Disk for FaultyDisk {
     }
 
     fn open(&self, dir: Dir, name: &str) -> io::Result<FaultyFile> {
-        let state = self.state.lock();
-        let inode = *state
-            .names
-            .get(&(dir, name.to_owned()))
-            .ok_or(io::ErrorKind::NotFound)?;
         Ok(FaultyFile {
+            inode: self.state.lock().lookup(dir, name)?,
             disk: self.clone(),
-            inode,
         })
     }
 
     fn create(&self, dir: Dir, name: &str) -> io::Result<FaultyFile> {
         let mut state = self.state.lock();
+        state.count_call()?;
         let existing = state.names.get(&(dir, name.to_owned())).copied();
         let inode = if let Some(inode) = existing {
             if let Some(file) = state.inodes.get_mut(&inode) {
@@ -330,10 +391,8 @@ impl Disk for FaultyDisk {
             }
             inode
         } else {
-            let inode = state.next_inode;
-            state.next_inode += 1;
-            state.inodes.insert(inode, Inode::default());
-            state.link(dir, name, inode);
+            let inode = state.add_inode(Inode::default());
+            state.change_name(NameChange::Link(dir, name.to_owned(), inode));
             inode
         };
         Ok(FaultyFile {
@@ -344,22 +403,28 @@ impl Disk for FaultyDisk {
 
     fn rename(&self, dir: Dir, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        let inode = *state
-            .names
-            .get(&(dir, from.to_owned()))
-            .ok_or(io::ErrorKind::NotFound)?;
-        // Link the new name first, so that a crash in between leaves both names, never neither.
-        state.link(dir, to, inode);
-        state.unlink(dir, from)?;
+        state.count_call()?;
+        let inode = state.lookup(dir, from)?;
+        state.change_name(NameChange::Rename(
+            dir,
+            from.to_owned(),
+            to.to_owned(),
+            inode,
+        ));
         Ok(())
     }
 
     fn remove(&self, dir: Dir, name: &str) -> io::Result<()> {
-        self.state.lock().unlink(dir, name).map(drop)
+        let mut state = self.state.lock();
+        state.count_call()?;
+        state.lookup(dir, name)?;
+        state.change_name(NameChange::Unlink(dir, name.to_owned()));
+        Ok(())
     }
 
     fn sync_dir(&self, dir: Dir) -> io::Result<()> {
         let mut state = self.state.lock();
+        state.count_call()?;
         if state.skips_dir_fsync {
             return Ok(());
         }
@@ -374,7 +439,11 @@ impl Disk for FaultyDisk {
     }
 
     fn path(&self, dir: Dir, name: &str) -> PathBuf {
-        PathBuf::from(format!("sim:{dir:?}/{name}"))
+        let dir = match dir {
+            Dir::Snap => "snap",
+            Dir::Log => "log",
+        };
+        PathBuf::from(dir).join(name)
     }
 }
 
@@ -394,7 +463,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn identity(&self) -> io::Result<u64> {
-        Ok(self.inode)
+        Ok(self.disk.state.lock().device << 32 | self.inode)
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
@@ -410,29 +479,24 @@ impl DiskFile for FaultyFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let from = usize::try_from(offset).map_err(io::Error::other)?;
-        let mut bytes = bytes;
-        let mut full = false;
-        if let Some(free) = &mut self.disk.state.lock().free_bytes {
-            full = bytes.len() > *free;
-            bytes = &bytes[..bytes.len().min(*free)];
-            *free -= bytes.len();
-        }
+        let (count, result) = self
+            .disk
+            .state
+            .lock()
+            .admit_write(self.inode, from, bytes.len());
         self.with_inode(|inode| {
-            let to = from + bytes.len();
+            let to = from + count;
             if inode.visible.len() < to {
                 inode.visible.resize(to, 0);
             }
-            inode.visible[from..to].copy_from_slice(bytes);
+            inode.visible[from..to].copy_from_slice(&bytes[..count]);
             inode.mark_dirty(from, to);
         });
-        if full {
-            Err(io::ErrorKind::StorageFull.into())
-        } else {
-            Ok(())
-        }
+        result
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
+        self.disk.state.lock().count_call()?;
         let length = usize::try_from(length).map_err(io::Error::other)?;
         self.with_inode(|inode| {
             let before = inode.visible.len();
@@ -443,6 +507,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.disk.state.lock().count_call()?;
         if self.disk.state.lock().record_fsync() {
             if !self.disk.is_losing_power() {
                 self.with_inode(|inode| inode.dirty.clear());
