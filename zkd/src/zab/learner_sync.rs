@@ -201,8 +201,12 @@ impl Learner {
             if zxid <= self.last_committed {
                 return;
             }
+            let expected = match next {
+                Some(next) => format!("the oldest proposal is {next}"),
+                None => "there is no uncommitted proposal".to_owned(),
+            };
             self.fail(format!(
-                "the leader committed {zxid} during synchronization, the oldest proposal is {next:?}"
+                "the leader committed {zxid} during synchronization, but {expected}"
             ));
             return;
         }

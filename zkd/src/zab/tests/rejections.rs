@@ -359,10 +359,10 @@ fn follower_rejects_inconsistent_packets_during_synchronization() {
         (&[proposal(z(1, 3))], "gap in"),
         (&[proposal(z(1, 1))], "gap in"),
         (&[bare(packet::PROPOSAL, z(1, 2))], "has no transaction"),
-        (&[bare(packet::COMMIT, z(1, 2))], "oldest proposal is None"),
+        (&[bare(packet::COMMIT, z(1, 2))], "no uncommitted proposal"),
         (
             &[proposal(z(1, 2)), bare(packet::COMMIT, z(1, 3))],
-            "oldest proposal is Some",
+            "oldest proposal is 0x100000002",
         ),
         (&[bare(packet::UPTODATE, Zxid::NONE)], "before NEWLEADER"),
         (&[bare(packet::NEWLEADER, z(1, 0))], "unexpected NEWLEADER"),
