@@ -274,9 +274,12 @@ impl Txn {
     /// A digest starts with version 2, which could be read as a count of 2 paths. Two valid paths
     /// do not fit into the remaining 8 bytes, so there is no ambiguity.
     fn is_close_body_absent(rest: &[u8]) -> bool {
-        rest.is_empty() || (rest.len() == 12 && rest[..4] == [0, 0, 0, 2])
+        rest.is_empty() || (rest.len() == DIGEST_LEN && rest[..4] == [0, 0, 0, 2])
     }
 }
+
+/// Size in bytes of an encoded [`TxnDigest`].
+const DIGEST_LEN: usize = 12;
 
 /// Complete transaction: header, body and optional digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -298,12 +301,13 @@ impl Record for TxnRecord {
         }
     }
 
-    /// Decodes the header and the body. Any remaining input is decoded as the digest, and is an
-    /// error if it is too short for one.
+    /// Decodes the header and the body. The remaining input is the digest. If it is too short for
+    /// one, it is ignored, as in Apache's `SerializeUtils.deserializeTxn`.
     fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let header = TxnHeader::decode(from)?;
         let txn = Txn::decode(header.kind, from)?;
-        let digest = if from.is_empty() {
+        let digest = if from.rest().len() < DIGEST_LEN {
+            from.take(from.rest().len(), "digest")?;
             None
         } else {
             Some(TxnDigest::decode(from)?)
@@ -355,5 +359,12 @@ mod tests {
             })
         );
         assert_eq!(record.to_vec(), raw);
+
+        // Apache ZooKeeper reads a transaction with an incomplete digest as one without a digest.
+        for missing in 1..=DIGEST_LEN {
+            let short = TxnRecord::from_slice(&raw[..raw.len() - missing]).unwrap();
+            assert_eq!((&short.txn, short.digest), (&record.txn, None));
+        }
+        assert!(TxnRecord::from_slice(&raw[..raw.len() - DIGEST_LEN - 1]).is_err());
     }
 }
