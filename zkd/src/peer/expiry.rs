@@ -7,6 +7,8 @@ use crate::pipeline::Request;
 use crate::session::SessionTracker;
 use crate::time::Instant;
 
+const MINUTE_MS: u64 = 60_000;
+
 /// Returns the requests that close the sessions whose deadline has passed.
 ///
 /// `apply_touches` runs first if any deadline has passed, so that a session whose heartbeat has
@@ -34,7 +36,7 @@ pub(super) fn expire_sessions(
 pub(super) struct ContainerReaper {
     interval_ms: u64,
     never_used_ms: i64,
-    deletions_max: usize,
+    limit: DeletionLimit,
     check_at: Instant,
 }
 
@@ -44,7 +46,7 @@ impl ContainerReaper {
         Self {
             interval_ms,
             never_used_ms: config.container_never_used_ms,
-            deletions_max: config.container_max_per_minute,
+            limit: DeletionLimit::new(config.container_max_per_minute, interval_ms),
             check_at: now + interval_ms,
         }
     }
@@ -63,9 +65,79 @@ impl ContainerReaper {
         if core.now.instant < self.check_at {
             return Vec::new();
         }
-        self.restart(core.now.instant);
+        let max = self.limit.refill();
         let tree = core.server.tree().read();
-        let paths = tree.reap_candidates(core.now.wall_ms, self.never_used_ms, self.deletions_max);
+        let paths = tree.reap_candidates(core.now.wall_ms, self.never_used_ms, max);
+        self.check_at = core.now.instant + self.limit.spend(paths.len());
         paths.iter().map(|path| Request::reap(path)).collect()
+    }
+}
+
+/// Token bucket for `znode.container.maxPerMinute`, which holds for any check interval.
+struct DeletionLimit {
+    per_minute: u64,
+    interval_ms: u64,
+    /// Allowed deletions, in units of 1 / [`MINUTE_MS`]. Less than one is kept between checks.
+    credit: u64,
+}
+
+impl DeletionLimit {
+    fn new(per_minute: usize, interval_ms: u64) -> Self {
+        Self {
+            per_minute: per_minute as u64,
+            interval_ms,
+            credit: MINUTE_MS - 1,
+        }
+    }
+
+    /// Begins a check, and returns how many znodes it may delete.
+    fn refill(&mut self) -> usize {
+        let earned = self
+            .per_minute
+            .saturating_mul(self.interval_ms.min(MINUTE_MS));
+        self.credit = self.credit.saturating_add(earned);
+        usize::try_from(self.credit / MINUTE_MS).unwrap_or(usize::MAX)
+    }
+
+    /// Ends a check that deleted `count` znodes, and returns the time in ms until the next one. A
+    /// check that reached the limit is continued within a minute.
+    fn spend(&mut self, count: usize) -> u64 {
+        let left = self.credit - count as u64 * MINUTE_MS;
+        self.credit = left.min(MINUTE_MS - 1);
+        if left < MINUTE_MS {
+            self.interval_ms.min(MINUTE_MS)
+        } else {
+            self.interval_ms
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_is_deleted_at_the_configured_rate_for_any_check_interval() {
+        for interval_ms in [100, 1_000, MINUTE_MS, 60 * MINUTE_MS] {
+            for per_minute in [1, 7, 10_000] {
+                let mut limit = DeletionLimit::new(per_minute, interval_ms);
+                let (mut elapsed_ms, mut deleted) = (0, 0);
+                while elapsed_ms < 10 * MINUTE_MS {
+                    let count = limit.refill();
+                    deleted += count;
+                    elapsed_ms += limit.spend(count);
+                }
+                assert_eq!(deleted, 10 * per_minute, "every {interval_ms} ms");
+            }
+        }
+    }
+
+    #[test]
+    fn idle_checks_keep_their_interval_and_save_no_deletions() {
+        let mut limit = DeletionLimit::new(5, 2 * MINUTE_MS);
+        for _ in 0..3 {
+            assert_eq!(limit.refill(), 5);
+            assert_eq!(limit.spend(0), 2 * MINUTE_MS);
+        }
     }
 }

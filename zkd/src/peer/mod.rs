@@ -85,7 +85,7 @@ pub struct PeerConfig {
     /// Interval in ms at which the leader checks for container and TTL znodes to delete.
     pub container_check_interval_ms: u64,
     /// Maximum number of container and TTL znodes deleted per minute
-    /// (`znode.container.maxPerMinute`). The limit is applied to each check.
+    /// (`znode.container.maxPerMinute`).
     pub container_max_per_minute: usize,
     /// Age in ms at which a container that never had a child is deleted; 0 disables this.
     pub container_never_used_ms: i64,
