@@ -24,7 +24,7 @@ use crate::storage::worker::{
     self, Completion, FuzzySnapshot, Host, SnapshotStep, WrittenSnapshot,
 };
 use crate::storage::{
-    Compression, RealDisk, RecoveredData, SYNC_STEP, Storage, StorageError, purge, txns_between,
+    RealDisk, RecoveredData, SYNC_STEP, Storage, StorageError, StorageOptions, purge, txns_between,
 };
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
@@ -474,7 +474,7 @@ impl Worker {
         }
         let storage = self.batches.storage();
         let (server, disk) = (Arc::clone(&self.host.server), storage.disk().clone());
-        let compression = storage.options().compression;
+        let options = storage.options().clone();
         let (metrics, busy, failed) = (
             Arc::clone(&self.host.metrics),
             Arc::clone(&self.snapshotting),
@@ -488,7 +488,7 @@ impl Worker {
                 }
                 let begin = Instant::now();
                 let zxid = server.tree().read().last_processed_zxid();
-                let result = write_snapshot(&server, &disk, compression, zxid);
+                let result = write_snapshot(&server, &disk, &options, zxid);
                 match &result {
                     Ok(_) => {
                         let took_ms =
@@ -532,10 +532,10 @@ fn micros(time: Duration) -> u64 {
 fn write_snapshot(
     server: &ZkServer,
     disk: &RealDisk,
-    compression: Compression,
+    options: &StorageOptions,
     zxid: Zxid,
 ) -> Result<Option<WrittenSnapshot>, StorageError> {
-    let mut snapshot = FuzzySnapshot::begin(disk.clone(), zxid, compression)?;
+    let mut snapshot = FuzzySnapshot::with_options(disk.clone(), zxid, options)?;
     loop {
         let is_wanted = || server.can_snapshot();
         match snapshot.step(server.tree(), SNAPSHOT_CHUNK_NODES, is_wanted)? {
@@ -559,7 +559,6 @@ mod tests {
     use crate::pipeline::ServerOptions;
     use crate::record::opcode::OpCode;
     use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
-    use crate::storage::StorageOptions;
     use crate::zab::Proposal;
 
     fn batch(first: i64) -> Job {

@@ -87,13 +87,11 @@ pub(super) fn load<D: Disk>(
         }
     };
     let base = loaded.as_ref().map(|l| l.tree.last_processed_zxid());
-    let LoadedSnapshot { tree, digest } = loaded.unwrap_or_else(|| LoadedSnapshot {
-        tree: DataTree::new(),
-        digest: None,
-    });
+    let fuzzy_until = loaded.as_ref().and_then(|l| l.trailers.fuzzy_until);
+    let tree = loaded.map_or_else(DataTree::new, |l| l.tree);
     let replay = Replay {
         last: base.unwrap_or(Zxid::ZERO),
-        fuzzy_until: digest.map_or(Zxid::ZERO, |(zxid, _)| zxid),
+        fuzzy_until: fuzzy_until.unwrap_or(Zxid::ZERO),
         untrusted: None,
         digest_mismatch: None,
         duplicates: None,
@@ -153,7 +151,7 @@ fn load_snapshot<D: Disk>(
 /// A fuzzy snapshot can contain transactions after the zxid in its name. Recovering from it would
 /// bring back what a truncation must remove.
 fn overshoot_reason(loaded: &LoadedSnapshot, until: Option<Zxid>) -> Option<String> {
-    let (zxid, _) = loaded.digest?;
+    let zxid = loaded.trailers.fuzzy_until?;
     let until = until.filter(|until| zxid > *until)?;
     Some(format!(
         "it may contain transactions up to {zxid}, which is after {until}"
@@ -183,7 +181,7 @@ fn reject_logs_without_snapshot<D: Disk>(
 struct Replay {
     tree: DataTree,
     last: Zxid,
-    /// Zxid of the snapshot's digest. Before it, the fuzzy tree matches no single point in the
+    /// The snapshot's last zxid. Before it, the fuzzy tree matches no single point in the
     /// history, so digests are not compared. The snapshot's own digest is not compared either,
     /// because Apache ZooKeeper writes it while the next transaction is being applied.
     fuzzy_until: Zxid,

@@ -251,12 +251,23 @@ impl<D: Disk> SnapshotWriter<D> {
     /// name. If `sync` is set, the snapshot is durable on return.
     ///
     /// `digest` is the zxid and the tree's digest at the end of serialization, and `last` is the
-    /// tree's last zxid at that time. `last` is written only together with `digest`, because Apache
-    /// ZooKeeper expects no trailer after a missing one.
+    /// tree's last zxid at that time. `last` is written only together with `digest`, because an
+    /// Apache ZooKeeper with digests enabled would read it as the digest.
     ///
     /// # Errors
     /// If the file cannot be written, fsynced or renamed. The temporary file is then removed.
     pub fn finish(
+        self,
+        digest: Option<(Zxid, i64)>,
+        last: Option<Zxid>,
+        sync: bool,
+    ) -> Result<String, StorageError> {
+        self.finish_with_trailers(digest, digest.and(last), sync)
+    }
+
+    /// Works like [`Self::finish`], but also writes `last` without `digest`, as Apache ZooKeeper
+    /// 3.9 does with `digest.enabled=false`.
+    pub(super) fn finish_with_trailers(
         mut self,
         digest: Option<(Zxid, i64)>,
         last: Option<Zxid>,
@@ -287,10 +298,10 @@ impl<D: Disk> SnapshotWriter<D> {
             out.long(digest);
             self.write_chunk(&trailer)?;
             self.write_seal()?;
-            if let Some(last) = last {
-                self.write_chunk(&last.0.to_be_bytes())?;
-                self.write_seal()?;
-            }
+        }
+        if let Some(last) = last {
+            self.write_chunk(&last.0.to_be_bytes())?;
+            self.write_seal()?;
         }
         self.encoder
             .finish(&mut self.out)

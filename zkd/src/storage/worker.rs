@@ -225,9 +225,8 @@ impl<D: Disk> Worker<D> {
                 Write::Snapshot(zxid) => {
                     self.fsync(host)?;
                     let disk = self.storage.disk().clone();
-                    let compression = self.storage.options().compression;
                     self.suspended = Some(Box::new(SuspendedBatch {
-                        snapshot: FuzzySnapshot::begin(disk, zxid, compression)?,
+                        snapshot: FuzzySnapshot::with_options(disk, zxid, self.storage.options())?,
                         rest: writes,
                         batch_id,
                     }));

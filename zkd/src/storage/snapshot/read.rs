@@ -35,8 +35,17 @@ type DigestAt = (Zxid, i64);
 pub(in crate::storage) struct LoadedSnapshot {
     /// The tree, whose last processed zxid is the one in the file name.
     pub tree: DataTree,
+    pub trailers: Trailers,
+}
+
+/// The optional fields after the tree.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::storage) struct Trailers {
     /// The digest trailer, if present and of the supported version.
     pub digest: Option<DigestAt>,
+    /// The tree's last zxid when the snapshot was complete, if the file records it. A fuzzy
+    /// snapshot may contain transactions up to it.
+    pub fuzzy_until: Option<Zxid>,
 }
 
 /// Reads and checks a whole snapshot.
@@ -116,7 +125,7 @@ fn read_limited<D: Disk>(
         .and_then(|()| input.verify_seal())
         .and_then(|()| input.read_trailers());
     let (digest, error) = match read {
-        Ok(digest) => (digest, None),
+        Ok(trailers) => (trailers.digest, None),
         Err(error) => (None, Some(error)),
     };
     let corruption = error.as_ref().map(|error| match error {
@@ -187,9 +196,9 @@ impl<F: DiskFile> SnapshotReader<F> {
         self.read_header()?;
         let mut tree = self.read_body()?;
         self.verify_seal()?;
-        let digest = self.read_trailers()?;
+        let trailers = self.read_trailers()?;
         tree.set_last_processed_zxid(zxid);
-        Ok(LoadedSnapshot { tree, digest })
+        Ok(LoadedSnapshot { tree, trailers })
     }
 
     /// Returns the unconsumed bytes, reading more if there are none. The result is empty only at
@@ -305,17 +314,20 @@ impl<F: DiskFile> SnapshotReader<F> {
         }
     }
 
-    /// Reads the optional trailers and returns the digest. Any data after them, which a newer
-    /// version may have written, is ignored.
-    fn read_trailers(&mut self) -> Result<Option<DigestAt>, StorageError> {
+    /// Reads the optional trailers. Any data after them, which a newer version may have written, is
+    /// ignored.
+    fn read_trailers(&mut self) -> Result<Trailers, StorageError> {
         let sum = self.adler.clone();
         let bytes = self.take(TRAILERS_MAX)?;
         if bytes.is_empty() {
-            return Ok(None);
+            return Ok(Trailers::default());
         }
         // A writer with digests disabled may still have written the last-zxid trailer.
-        if last_zxid_trailer(&bytes, &mut sum.clone()).is_ok() {
-            return Ok(None);
+        if let Ok(last) = last_zxid_trailer(&bytes, &mut sum.clone()) {
+            return Ok(Trailers {
+                digest: None,
+                fuzzy_until: Some(last),
+            });
         }
         let mut sum = sum;
         digest_trailer(&bytes, &mut sum)
@@ -323,7 +335,10 @@ impl<F: DiskFile> SnapshotReader<F> {
                 if !rest.is_empty() {
                     last_zxid_trailer(rest, &mut sum)?;
                 }
-                Ok(digest)
+                Ok(Trailers {
+                    digest,
+                    fuzzy_until: digest.map(|(zxid, _)| zxid),
+                })
             })
             .map_err(|what| self.corrupt(what))
     }
@@ -352,13 +367,13 @@ fn digest_trailer<'a>(
     Ok((digest, rest))
 }
 
-/// Parses the last-zxid trailer, only to verify its seal.
-fn last_zxid_trailer(bytes: &[u8], sum: &mut Adler32) -> Result<(), String> {
+/// Parses the last-zxid trailer and verifies its seal.
+fn last_zxid_trailer(bytes: &[u8], sum: &mut Adler32) -> Result<Zxid, String> {
     let mut reader = Reader::new(bytes);
-    reader
+    let last = reader
         .long("last zxid")
         .map_err(|e| format!("invalid last-zxid trailer: {e}"))?;
-    check_seal(bytes, reader.rest(), sum).map(|_| ())
+    check_seal(bytes, reader.rest(), sum).map(|_| Zxid(last))
 }
 
 /// Adds the part of `bytes` before its suffix `rest` to `sum`, and verifies the seal at the start
@@ -502,7 +517,7 @@ mod tests {
             let mut input = SnapshotReader::open(&disk, &file, allows_parallel).unwrap();
             let loaded = input.load(file.zxid).unwrap();
             assert_eq!(input.used_parallel, allows_parallel);
-            (loaded.tree.digest(), loaded.digest)
+            (loaded.tree.digest(), loaded.trailers)
         });
         assert_eq!(digests[0], digests[1]);
     }

@@ -327,6 +327,6 @@ fn digest_of_unsupported_version_is_ignored() {
             bytes.extend(tail);
         });
         let loaded = snapshot::load(&disk, &snapshot::list(&disk).unwrap()[0]).unwrap();
-        assert_eq!(loaded.digest, None);
+        assert_eq!(loaded.trailers.digest, None);
     }
 }

@@ -53,7 +53,7 @@ fn large_snapshots_round_trip() {
         let disk = FaultyDisk::unique();
         let loaded = snapshot::load(&disk, &write_large_snapshot(&disk, compression)).unwrap();
         assert_eq!(loaded.tree.digest(), digest, "{compression:?}");
-        assert_eq!(loaded.digest, Some((Zxid(ZNODES), digest)));
+        assert_eq!(loaded.trailers.digest, Some((Zxid(ZNODES), digest)));
     }
 }
 

@@ -1,11 +1,14 @@
 //! Writes a snapshot in steps while transactions continue to be applied to the tree.
 //!
 //! Invariant: a snapshot that cannot be finished is removed at once, because the disk may be full.
+//!
+//! A finished snapshot is fsynced even with `forceSync=no`, because a purge then removes the files
+//! that it replaces. In Apache ZooKeeper that setting does not apply to snapshots either.
 
 use parking_lot::RwLock;
 
 use crate::ids::Zxid;
-use crate::storage::{Compression, Disk, SnapshotWriter, StorageError};
+use crate::storage::{Compression, Disk, SnapshotWriter, StorageError, StorageOptions};
 use crate::tree::{DataTree, SnapshotCursor};
 
 /// Snapshot file that is being written from a changing tree.
@@ -15,6 +18,7 @@ pub struct FuzzySnapshot<D: Disk> {
     cursor: SnapshotCursor,
     start_zxid: Zxid,
     chunk: Vec<u8>,
+    has_digest: bool,
 }
 
 /// Outcome of [`FuzzySnapshot::step`].
@@ -50,7 +54,20 @@ impl<D: Disk> FuzzySnapshot<D> {
             cursor: SnapshotCursor::new(),
             start_zxid: zxid,
             chunk: Vec::new(),
+            has_digest: true,
         })
+    }
+
+    /// Works like [`Self::begin`], in the format that `options` select. Apache ZooKeeper with
+    /// `digest.enabled=false` rejects a snapshot that has a digest.
+    pub(crate) fn with_options(
+        disk: D,
+        zxid: Zxid,
+        options: &StorageOptions,
+    ) -> Result<Self, StorageError> {
+        let mut snapshot = Self::begin(disk, zxid, options.compression)?;
+        snapshot.has_digest = options.digest_enabled;
+        Ok(snapshot)
     }
 
     /// Writes up to `max_nodes` znodes. The tree is locked only while they are encoded. `is_wanted`
@@ -86,8 +103,9 @@ impl<D: Disk> FuzzySnapshot<D> {
             return Ok(SnapshotStep::InProgress);
         };
         let writer = self.writer.take().expect("the chunk was just written");
+        let digest = self.has_digest.then_some((last, digest));
         Ok(SnapshotStep::Written(WrittenSnapshot {
-            name: writer.finish(Some((last, digest)), Some(last), true)?,
+            name: writer.finish_with_trailers(digest, Some(last), true)?,
             begun: self.start_zxid,
             last,
         }))

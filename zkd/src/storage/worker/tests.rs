@@ -7,6 +7,7 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 use crate::storage::StorageOptions;
 use crate::storage::faulty_disk::FaultyDisk;
+use crate::storage::snapshot::{self, SnapshotFile};
 use crate::zab::Proposal;
 
 #[derive(Default)]
@@ -145,4 +146,28 @@ fn a_reload_does_not_invent_a_database() {
     let (mut storage, found) = Storage::open(FaultyDisk::unique(), options).unwrap();
     assert_eq!(found.last_zxid, Zxid::NONE);
     assert_eq!(storage.reload().unwrap().last_zxid, Zxid::NONE);
+}
+
+/// The snapshot must have no digest, but must still record where it ends: otherwise a truncation
+/// could recover from it and bring back a transaction that was removed.
+#[test]
+fn a_fuzzy_snapshot_without_digests_records_only_its_last_zxid() {
+    let disk = FaultyDisk::unique();
+    let options = StorageOptions {
+        prealloc_bytes: 4096,
+        distributed: true,
+        digest_enabled: false,
+        ..StorageOptions::default()
+    };
+    let mut worker = Worker::new(Storage::open(disk.clone(), options).unwrap().0);
+    install(&mut worker, &mut Recorder::default()).unwrap();
+    let file = SnapshotFile {
+        zxid: zxid(5),
+        name: "snapshot.100000005".to_owned(),
+    };
+    let trailers = snapshot::load(&disk, &file).unwrap().trailers;
+    assert_eq!(
+        (trailers.digest, trailers.fuzzy_until),
+        (None, Some(zxid(6)))
+    );
 }
