@@ -27,7 +27,7 @@ WORK = ROOT / "target/mutants"
 COPY = WORK / "tree"
 HARMLESS = pathlib.Path(__file__).with_name("harmless.txt")
 PARTS = ["zab", "election", "storage", "pipeline", "session"]
-SUITES = ["client_protocol", "process", "cli", "four_letter", "elections", "simulation", "tree_golden", "tree_twin"]
+SUITES = ["client_protocol", "process", "cli", "four_letter", "elections", "simulation", "tree_golden", "tree_model"]
 SEEDS = 200
 CARGO = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_TARGET_DIR": str(WORK / "build")}
 

@@ -1,22 +1,26 @@
-//! Deliberate bugs that show whether the tests, the simulator and the lab detect them
+//! Switches for deliberate bugs that show whether the simulator and the lab detect them
 //! (docs/internals/planted.md).
 //!
 //! Without the cargo feature `planted`, [`is`] is the constant `false` and the buggy branches are
 //! compiled away. With it, `ZKD_PLANTED` selects one bug for a server or a test run. No shipped
 //! build enables the feature. Bugs that belong to the runtime are planted in the simulator's driver
 //! instead (`sim::Mutation`).
+//!
+//! A bug that an ordinary test detects has no switch. It is a file in `scripts/planted.d/patches`,
+//! which `scripts/planted tests` applies to a copy of the source.
 
 macro_rules! bugs {
-    ($(#[doc = $doc:literal] $bug:ident = $name:literal,)+) => {
+    ($(#[doc = $doc:literal] $bug:ident = $name:literal,)+ [retired] $($retired:ident)+) => {
         /// A planted bug.
         #[derive(Clone, Copy, PartialEq, Eq)]
         pub enum Planted {
             $(#[doc = $doc] $bug,)+
+            $(#[doc(hidden)] $retired,)+
         }
 
         #[cfg(feature = "planted")]
         impl Planted {
-            /// All bugs with their names.
+            /// All bugs that have a switch, with their names.
             pub const ALL: [(&'static str, Self); [$($name),+].len()] = [$(($name, Self::$bug)),+];
         }
     };
@@ -83,56 +87,16 @@ bugs! {
     KeptThroughTrunc = "kept-through-trunc",
     /// Connections are kept through a SNAP, which hides the transactions they missed.
     KeptThroughSnap = "kept-through-snap",
-    /// Between votes with equal zxids, the higher server id wins regardless of the epochs.
-    VotesUnordered = "votes-unordered",
-    /// A server joining a running ensemble also requires the votes' zxids and rounds to match.
-    JoinerComparesAll = "joiner-compares-all",
-    /// A leader waits the full initLimit for voters that have chosen another leader.
-    LeaderWaitsInVain = "leader-waits-in-vain",
-    /// A SNAP carries the zxid of the new epoch before a quorum has accepted the leader.
-    EpochShownEarly = "epoch-shown-early",
-    /// A learner that joins does not receive the outstanding proposals.
-    OutstandingUnsent = "outstanding-unsent",
-    /// A learner acknowledges NEWLEADER before the transactions of a DIFF are on disk.
-    DiffAckedEarly = "diff-acked-early",
-    /// A learner adopts the zxid of a DIFF before it has received the transactions.
-    DiffZxidTaken = "diff-zxid-taken",
     /// An observer drops the INFORM packets between NEWLEADER and UPTODATE.
     InformsDropped = "informs-dropped",
-    /// A learner continues although truncating its transaction log failed.
-    FailedCutIgnored = "failed-cut-ignored",
     /// Transactions from synchronization are missing from the committed log that DIFFs use.
     CommittedLogHole = "committed-log-hole",
-    /// A learner keeps the data tree of a SNAP in memory although it never reached the disk.
-    BrokenSnapKept = "broken-snap-kept",
     /// Logged but uncommitted transactions are not applied to the tree when a role ends.
     TailNotApplied = "tail-not-applied",
     /// A server that the oracle once allowed to continue alone keeps that permission forever.
     OracleForEver = "oracle-for-ever",
-    /// A delete replayed over a fuzzy snapshot moves its parent's pzxid backward.
-    PzxidGoesBack = "pzxid-goes-back",
-    /// A create replayed over a fuzzy snapshot moves its parent's cversion backward.
-    CversionGoesBack = "cversion-goes-back",
-    /// A replayed closeSession does not update the parents of ephemerals that the snapshot lacks.
-    ClosedPathsIgnored = "closed-paths-ignored",
-    /// A replayed create does not set the ACL if the fuzzy snapshot already has the znode.
-    ReplayKeepsAcl = "replay-keeps-acl",
-    /// A create2 inside a multi is skipped.
-    Create2Skipped = "create2-skipped",
-    /// A purge counts corrupt snapshots among those that it keeps.
-    PurgeCountsDamaged = "purge-counts-damaged",
-    /// A session can write while it is being closed.
-    ClosingSessionWrites = "closing-session-writes",
     /// A session that moves to the leader keeps its previous server as its owner.
     LeaderNoOwner = "leader-no-owner",
-    /// Rolling back a failed multi also drops the outstanding changes of earlier transactions.
-    RollBackForgets = "roll-back-forgets",
-    /// A version that wraps around reaches -1, which means any version.
-    VersionMinusOne = "version-minus-one",
-    /// Creating an ephemeral znode in a multi does not upgrade a local session.
-    MultiNoUpgrade = "multi-no-upgrade",
-    /// The leader creates an ephemeral znode for an unknown session, assuming that it is local.
-    LocalEphemeral = "local-ephemeral",
     /// An upgraded session is still tracked as a local session.
     UpgradedStaysLocal = "upgraded-stays-local",
     /// A resumed local session does not wait for its earlier writes.
@@ -143,42 +107,16 @@ bugs! {
     ReadOnlyWrites = "read-only-writes",
     /// Read-only sessions stay open after the server has found a leader again.
     ReadOnlyStays = "read-only-stays",
-    /// A watch replaces a watch of another mode on the same path.
-    ModesReplace = "modes-replace",
-    /// Removing a child watch also removes a persistent watch.
-    RemovesPersistent = "removes-persistent",
-    /// A connection's watches stay registered after it closes.
-    WatcherStays = "watcher-stays",
-    /// Removing a nonexistent watch succeeds.
-    NoWatcherUntold = "no-watcher-untold",
-    /// A watch reports events for znodes that its client may not read.
-    EventWithoutRead = "event-without-read",
-    /// exists skips the permission check.
-    ExistsWithoutRead = "exists-without-read",
-    /// getACL skips the permission check.
-    AclForAnybody = "acl-for-anybody",
-    /// Duplicate ACL entries are stored.
-    AclEntriesTwice = "acl-entries-twice",
-    /// reconfig skips the permission check.
-    AnybodyReconfigures = "anybody-reconfigures",
-    /// An unknown SASL user can authenticate with another user's password.
-    UnknownUser = "unknown-user",
-    /// An unauthenticated server is accepted although quorum SASL is required.
-    PeerNeedNotLogIn = "peer-need-not-log-in",
-    /// An authenticating server does not verify that its peer also knows the password.
-    ProofUnchecked = "proof-unchecked",
-    /// A client is served although its certificate is not trusted.
-    AnyCertificate = "any-certificate",
-    /// clientAuth=need behaves like clientAuth=want.
-    NeedIsWant = "need-is-want",
-    /// The lab's checker orders a response before a request with the same timestamp.
-    LabTieIsOrder = "lab-tie-is-order",
-    /// The lab's checker measures a sync's freshness from its response instead of its request.
-    LabSyncFromAnswer = "lab-sync-from-answer",
-    /// The lab's checker accepts duplicate sequence numbers.
-    LabNumberTwice = "lab-number-twice",
-    /// The lab's checker ignores ephemeral znodes of expired sessions in the final state.
-    LabEndUnseen = "lab-end-unseen",
+
+    // Released variants whose bugs are patches now. They cannot be planted.
+    [retired]
+    VotesUnordered JoinerComparesAll LeaderWaitsInVain DiffZxidTaken OutstandingUnsent
+    EpochShownEarly DiffAckedEarly FailedCutIgnored BrokenSnapKept AnybodyReconfigures
+    PurgeCountsDamaged PzxidGoesBack CversionGoesBack ClosedPathsIgnored ReplayKeepsAcl
+    Create2Skipped RollBackForgets VersionMinusOne ClosingSessionWrites MultiNoUpgrade
+    LocalEphemeral ModesReplace RemovesPersistent WatcherStays NoWatcherUntold EventWithoutRead
+    ExistsWithoutRead AclForAnybody AclEntriesTwice UnknownUser PeerNeedNotLogIn ProofUnchecked
+    AnyCertificate NeedIsWant LabTieIsOrder LabSyncFromAnswer LabNumberTwice LabEndUnseen
 }
 
 /// Returns true if the bug is planted. Without the feature `planted`, it never is.
@@ -236,5 +174,41 @@ mod chosen {
     /// Removes the planted bug.
     pub fn unplant() {
         CHOSEN.store(NONE, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+    use std::path::Path;
+    use std::process::Command;
+
+    #[test]
+    fn every_bug_that_a_test_detects_has_a_patch_that_applies() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let list = fs::read_to_string(root.join("scripts/planted.d/bugs.txt")).unwrap();
+        let listed: BTreeSet<String> = (list.lines())
+            .filter(|line| !line.starts_with(['#', '[']))
+            .map(|line| line.split_whitespace().collect::<Vec<_>>())
+            .filter(|row| row.get(2).is_some_and(|finder| *finder != "sim"))
+            .map(|row| format!("{}.patch", row[0]))
+            .collect();
+        let dir = root.join("scripts/planted.d/patches");
+        let files: BTreeSet<String> = (fs::read_dir(&dir).unwrap())
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect();
+        assert_eq!(files, listed, "the patches differ from bugs.txt");
+        for name in files {
+            let mut git = Command::new("git");
+            git.args(["apply", "--check"]).arg(dir.join(&name));
+            let output = git.current_dir(&root).output().expect("git is installed");
+            assert!(
+                output.status.success(),
+                "scripts/planted.d/patches/{name} no longer applies; update its lines, then run \
+                 `scripts/planted tests`:\n{}",
+                String::from_utf8_lossy(&output.stderr)
+            );
+        }
     }
 }

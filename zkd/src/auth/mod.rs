@@ -22,7 +22,6 @@ use hashbrown::HashSet;
 
 use crate::config::{Config, DigestAlgorithm, JaasRole, Scheme, Schemes};
 use crate::error::ErrorCode;
-use crate::planted::{self, Planted};
 use crate::record::data::{Acl, Id, perms};
 
 use self::sasl::{Mechanism, SaslConfig};
@@ -233,7 +232,7 @@ impl AuthConfig {
                 None => !entries[..at].contains(entry),
                 Some(seen) => seen.insert(entry),
             };
-            if !is_new && !planted::is(Planted::AclEntriesTwice) {
+            if !is_new {
                 continue;
             }
             match (entry.id.scheme.as_deref(), entry.id.id.as_deref()) {
@@ -449,7 +448,7 @@ pub fn redact(acl: &[Acl]) -> Vec<Acl> {
 /// otherwise `None`.
 #[must_use]
 pub fn visible_acl(config: &AuthConfig, acl: &[Acl], ids: &[Id]) -> Option<Vec<Acl>> {
-    if config.permits(acl, perms::ADMIN, ids) || planted::is(Planted::AclForAnybody) {
+    if config.permits(acl, perms::ADMIN, ids) {
         Some(acl.to_vec())
     } else if config.permits(acl, perms::READ, ids) {
         Some(redact(acl))

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use super::Vote;
 use crate::event::ServerState;
 use crate::ids::ServerId;
-use crate::planted::{self, Planted};
 use crate::quorum::QuorumVerifier;
 
 /// Returns true if `new` is a better vote than `current`: its candidate has weight, and its (peer
@@ -19,12 +18,6 @@ use crate::quorum::QuorumVerifier;
 /// later leader has discarded. The zxid then selects the most complete history, and the id breaks
 /// ties so that all servers pick the same candidate.
 pub(super) fn beats(verifier: &QuorumVerifier, new: &Vote, current: &Vote) -> bool {
-    if planted::is(Planted::VotesUnordered)
-        && new.zxid == current.zxid
-        && new.leader > current.leader
-    {
-        return verifier.weight(new.leader) != 0;
-    }
     verifier.weight(new.leader) != 0
         && (new.peer_epoch, new.zxid, new.leader)
             > (current.peer_epoch, current.zxid, current.leader)
@@ -57,10 +50,7 @@ impl Ballot {
     /// server would never see a quorum (ZOOKEEPER-1732, ZOOKEEPER-1805). Between the old and the
     /// new format only the leader id counts, because the two report different peer epochs.
     pub(super) fn matches(&self, other: &Self) -> bool {
-        if self.state == ServerState::Looking
-            || other.state == ServerState::Looking
-            || planted::is(Planted::JoinerComparesAll)
-        {
+        if self.state == ServerState::Looking || other.state == ServerState::Looking {
             self.vote == other.vote
         } else if self.versioned == other.versioned {
             self.vote.leader == other.vote.leader && self.vote.peer_epoch == other.vote.peer_epoch

@@ -505,8 +505,7 @@ impl LearnerRole {
         if zab.has_standalone_conflict() {
             keep_standalone_data(core, leader);
         }
-        let is_kept = planted::is(Planted::BrokenSnapKept) && zab.received_snapshot();
-        let must_reload = zab.must_reload() && !is_kept;
+        let must_reload = zab.must_reload();
         core.snapshot_epoch = zab.snapshot_epoch();
         if !connected {
             // Start with a short timeout, to abandon a dead leader quickly, and double it to
@@ -526,7 +525,7 @@ impl LearnerRole {
         if connected {
             core.on_leader_left(leader, offered_epoch, &history);
         }
-        match unsettled.filter(|_| !is_kept) {
+        match unsettled {
             // Replay only if the disk matches memory. Transactions applied after a TRUNC or SNAP
             // are not durable until NEWLEADER is acknowledged.
             None if !must_reload => {

@@ -14,7 +14,6 @@ use crate::auth::{self, AuthConfig, Ids};
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
 use crate::jute::{DecodeError, Reader, Record, Writer};
-use crate::planted::{self, Planted};
 use crate::record::data::perms;
 use crate::record::opcode::OpCode;
 use crate::record::proto::MultiHeader;
@@ -214,10 +213,7 @@ impl ReadContext<'_> {
         if path.contains('\0') {
             return Err(ErrorCode::BadArguments.into());
         }
-        let found = match planted::is(Planted::ExistsWithoutRead) {
-            true => self.tree.node(&path).ok_or(ErrorCode::NoNode.into()),
-            false => self.readable_node(&path, request.ids),
-        };
+        let found = self.readable_node(&path, request.ids);
         if watch && !matches!(found, Err(ReadError::Code(ErrorCode::NoAuth))) {
             self.add_watch(&path, WatchMode::Data);
         }
@@ -350,7 +346,7 @@ impl ReadContext<'_> {
         let found = if op == OpCode::CheckWatches {
             watches.contains(&path, self.conn, kind)
         } else {
-            watches.remove(&path, self.conn, kind) || planted::is(Planted::NoWatcherUntold)
+            watches.remove(&path, self.conn, kind)
         };
         if found {
             Ok(())

@@ -38,7 +38,6 @@ use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
 use crate::ids::{ConnId, SessionId, Zxid};
 use crate::metrics::Metrics;
-use crate::planted::{self, Planted};
 use crate::prng::Prng;
 use crate::session::{Leases, LocalSessions, TouchTable, session_id_start};
 use crate::time::{Instant, Now};
@@ -452,9 +451,7 @@ impl ZkServer {
         }
         drop(registry);
         cnxn.shut_down();
-        if !planted::is(Planted::WatcherStays) {
-            self.watches.lock().remove_watcher(conn);
-        }
+        self.watches.lock().remove_watcher(conn);
         self.enforce_limits();
     }
 

@@ -201,7 +201,7 @@ impl SessionTracker {
         let tracked = self
             .sessions
             .get_mut(&session)
-            .filter(|tracked| !tracked.closing || planted::is(Planted::ClosingSessionWrites))
+            .filter(|tracked| !tracked.closing)
             .ok_or(ErrorCode::SessionExpired)?;
         let same = *tracked.owner.get_or_insert(owner) == owner;
         if same || planted::is(Planted::SessionMovedUnnoticed) {

@@ -10,7 +10,6 @@
 use super::StorageError;
 use super::disk::{Dir, Disk};
 use super::{snapshot, sync_marker, txn_log};
-use crate::planted::{self, Planted};
 
 /// Minimum number of snapshots that a purge keeps.
 pub const RETAIN_MIN: usize = 3;
@@ -48,7 +47,7 @@ pub fn purgeable<D: Disk>(
         let is_complete = snapshot::find_defect(disk, &file.name)
             .map_err(|e| StorageError::io("read", &disk.path(Dir::Snap, &file.name), e))?
             .is_none();
-        if is_complete || planted::is(Planted::PurgeCountsDamaged) {
+        if is_complete {
             oldest = Some(file.zxid);
             kept += 1;
             if kept == retain_count.max(RETAIN_MIN) {

@@ -189,9 +189,6 @@ impl DataTree {
         let mut first_error = ErrorCode::Ok;
         let mut results = Vec::with_capacity(ops.len());
         for (op, txn) in ops.iter().zip(&txns) {
-            if planted::is(Planted::Create2Skipped) && op.kind == OpCode::Create2.code() {
-                continue;
-            }
             let applied = self.apply_single(header, op.kind, txn, sink);
             if first_error == ErrorCode::Ok {
                 first_error = applied.err;
@@ -223,16 +220,13 @@ impl DataTree {
         } else {
             create.parent_cversion
         };
-        if cversion > stored || planted::is(Planted::CversionGoesBack) {
+        if cversion > stored {
             self.change_stat(parent, parent_path, |stat| {
                 stat.cversion = cversion;
                 stat.pzxid = header.zxid;
             });
         }
         if let Some(id) = self.arena.child(parent, name.as_bytes()) {
-            if planted::is(Planted::ReplayKeepsAcl) {
-                return Err(ErrorCode::NodeExists);
-            }
             // Replay over a fuzzy snapshot, which may lack the znode's ACL (ZOOKEEPER-4846).
             let acl = self.acls.acquire(create.acl);
             let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
@@ -273,7 +267,7 @@ impl DataTree {
         }
         // Update pzxid even if the child is already gone: a fuzzy snapshot may contain an older
         // state of the parent.
-        if zxid > self.arena.get(parent).pzxid() || planted::is(Planted::PzxidGoesBack) {
+        if zxid > self.arena.get(parent).pzxid() {
             self.change_stat(parent, parent_path, |stat| stat.pzxid = zxid);
         }
         let id = self.arena.child(parent, name.as_bytes());
@@ -368,7 +362,6 @@ impl DataTree {
         sink: &mut impl TriggerSink,
     ) {
         self.sessions.remove(&header.client_id);
-        let listed = listed.filter(|_| !planted::is(Planted::ClosedPathsIgnored));
         for path in listed.unwrap_or_default() {
             // A fuzzy snapshot may already lack the znode.
             let _missing = self.delete(header.zxid, path, sink);

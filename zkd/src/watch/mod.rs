@@ -21,7 +21,6 @@ use hashbrown::HashMap;
 
 use crate::ids::ConnId;
 use crate::path;
-use crate::planted::{self, Planted};
 
 use self::paths::{PathSlot, PathTable};
 use self::watchers::Registration;
@@ -87,7 +86,6 @@ impl WatcherType {
 
     fn bits(self) -> u8 {
         match self {
-            Self::Children if planted::is(Planted::RemovesPersistent) => CHILD_TABLE,
             Self::Children => CHILD,
             Self::Data => DATA,
             Self::Any => ALL,
@@ -181,12 +179,7 @@ impl WatchManager {
             WatchMode::PersistentRecursive => RECURSIVE,
         };
         let slot = self.paths.find_or_insert(path);
-        let kept = if planted::is(Planted::ModesReplace) {
-            0
-        } else {
-            ALL
-        };
-        self.update_bits(slot, conn, |bits| bits & kept | bit);
+        self.update_bits(slot, conn, |bits| bits | bit);
     }
 
     /// Removes the watches of type `kind` that `conn` has on `path`. Returns true if there were

@@ -32,7 +32,6 @@ use super::{
 };
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
-use crate::planted::{self, Planted};
 
 use crate::quorum::{AckSet, QuorumVerifier, View};
 use crate::record::quorum::{QuorumPacket, packet};
@@ -725,7 +724,7 @@ impl Leader {
             |sid| self.is_connected(sid),
             &self.lost_voters,
         );
-        if !possible && !planted::is(Planted::LeaderWaitsInVain) {
+        if !possible {
             self.fail("too many voters follow or vote for another server".to_owned());
         }
     }

@@ -106,7 +106,7 @@ impl Leader {
     /// that is never established, and appear newer than servers with more transactions.
     fn last_processed(&self) -> Zxid {
         let applied = self.writes.applied();
-        if self.phase == LeaderPhase::Broadcast || planted::is(Planted::EpochShownEarly) {
+        if self.phase == LeaderPhase::Broadcast {
             applied.max(Zxid::new(self.epoch(), 0))
         } else {
             applied
@@ -227,7 +227,7 @@ impl Leader {
         self.send(id, QuorumPacket::with(packet::NEWLEADER, zxid, view));
         // Outstanding proposals follow NEWLEADER, as their COMMITs will: a 3.8.0 follower drops its
         // connection at a COMMIT after NEWLEADER whose PROPOSAL came before it (ZOOKEEPER-4394).
-        if kind == LearnerKind::Participant && !planted::is(Planted::OutstandingUnsent) {
+        if kind == LearnerKind::Participant {
             for Proposal { zxid, txn } in self.proposals.after(self.proposals.last_committed()) {
                 let packet = QuorumPacket::with(packet::PROPOSAL, *zxid, txn.clone());
                 self.out.send.push((id, Outgoing::Packet(packet)));

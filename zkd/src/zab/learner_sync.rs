@@ -45,9 +45,6 @@ impl Learner {
                 // the connection broke, it would claim transactions that it never received
                 // (ZOOKEEPER-2355).
                 self.start_sync(SyncMode::Diff, packet.zxid);
-                if planted::is(Planted::DiffZxidTaken) {
-                    self.writes.on_snapshot(packet.zxid);
-                }
                 self.state = LearnerState::Syncing;
             }
             packet::TRUNC if self.has_standalone_history() => self.reject_unrelated_leader(),
@@ -135,7 +132,7 @@ impl Learner {
         if self.state != LearnerState::Truncating {
             return;
         }
-        if last_zxid != self.last_received && !planted::is(Planted::FailedCutIgnored) {
+        if last_zxid != self.last_received {
             // Continuing with a different history would make this server diverge (ZOOKEEPER-3701).
             // Apache exits with status 13 here, on every attempt. Nothing was truncated, so this
             // server can request a SNAP instead.
@@ -299,9 +296,6 @@ impl Learner {
             }
         }
         self.writes.write(Write::CurrentEpoch(self.epoch));
-        if planted::is(Planted::DiffAckedEarly) && self.mode == SyncMode::Diff {
-            self.out.send.push(QuorumPacket::bare(packet::ACK, first));
-        }
         self.out
             .send_after_write
             .push(QuorumPacket::bare(packet::ACK, first));

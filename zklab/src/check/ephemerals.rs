@@ -7,7 +7,6 @@
 //! ended.
 
 use zkd::ids::Zxid;
-use zkd::planted::{self, Planted};
 
 use super::bounds::{UNBOUNDED, ZxidSpan, has_no_zxid};
 use super::timeline::{Change, Timeline};
@@ -70,7 +69,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             findings.report(Rule::Ephemerals, what, &witness);
         }
     }
-    if history.end.is_some() && !planted::is(Planted::LabEndUnseen) {
+    if history.end.is_some() {
         check_leftovers(timeline, findings);
     }
 }

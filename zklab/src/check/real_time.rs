@@ -4,7 +4,6 @@
 //! get a greater zxid. This holds for all responses, including those to reads.
 
 use zkd::ids::Zxid;
-use zkd::planted::{self, Planted};
 
 use super::bounds::ZxidBounds;
 use super::timeline::Timeline;
@@ -66,7 +65,6 @@ impl ResponseIndex {
 }
 
 fn last_before(responses: &[(u64, Zxid, OpIndex)], time: u64) -> Option<(Zxid, OpIndex)> {
-    let time = time + u64::from(planted::is(Planted::LabTieIsOrder));
     let count = responses.partition_point(|(t1, ..)| *t1 < time);
     responses[..count].last().map(|(_, zxid, op)| (*zxid, *op))
 }

@@ -5,7 +5,6 @@
 use std::collections::HashMap;
 
 use zkd::ids::Zxid;
-use zkd::planted::{self, Planted};
 
 use super::timeline::Timeline;
 use super::{Findings, Rule, op_index};
@@ -47,7 +46,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     created.sort_unstable();
     for pair in created.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         let ((_, z0, n0, first), (_, z1, n1, second)) = (pair[0], pair[1]);
-        if n1 < n0 || n1 == n0 && !planted::is(Planted::LabNumberTwice) {
+        if n1 <= n0 {
             let what = || format!("number {n1} at {z1} comes after number {n0} at {z0}");
             findings.report(Rule::Sequences, what, &[first, second]);
         }

@@ -7,7 +7,6 @@
 //! same or an earlier epoch are a violation, because a leader always has those.
 
 use zkd::ids::Zxid;
-use zkd::planted::{self, Planted};
 
 use super::real_time::ResponseIndex;
 use super::timeline::Timeline;
@@ -29,12 +28,7 @@ pub(super) fn check(
         for index in ops.iter().copied() {
             let op = &history.ops[index.get()];
             if op.kind == OpKind::Sync && op.outcome == Outcome::Ok {
-                let sent = if planted::is(Planted::LabSyncFromAnswer) {
-                    op.t1
-                } else {
-                    op.t0
-                };
-                if let Some((zxid, write)) = responses.max_write_before(sent)
+                if let Some((zxid, write)) = responses.max_write_before(op.t0)
                     && required.is_none_or(|(known, ..)| known < zxid)
                 {
                     required = Some((zxid, write, index));

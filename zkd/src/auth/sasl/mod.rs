@@ -19,7 +19,6 @@ use sha2::{Digest, Sha256};
 
 use crate::config::Secret;
 use crate::ids::ConnId;
-use crate::planted::{self, Planted};
 use crate::record::data::Id;
 
 use self::digest_md5::{Challenge, Realm};
@@ -180,11 +179,7 @@ impl Exchange {
             Self::Challenged(challenge) => {
                 let response = challenge.parse_response(token)?;
                 let user = response.user.clone();
-                let other = users
-                    .values()
-                    .next()
-                    .filter(|_| planted::is(Planted::UnknownUser));
-                let Some(password) = users.get(&user).or(other) else {
+                let Some(password) = users.get(&user) else {
                     return Err(SaslError::UnknownUser(user, place.clone()));
                 };
                 let proof = response.check(password)?;

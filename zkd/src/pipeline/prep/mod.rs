@@ -32,7 +32,6 @@ use crate::error::ErrorCode;
 use crate::ids::Zxid;
 use crate::jute::Reader;
 use crate::path;
-use crate::planted::{self, Planted};
 use crate::quorum::ReconfigRules;
 use crate::record::data::{Acl, StatPersisted, perms};
 use crate::record::opcode::OpCode;
@@ -158,7 +157,6 @@ impl Prep {
     pub(super) fn first_ephemeral(op: OpCode, record: &Bytes) -> Option<(usize, usize)> {
         let mut body = Reader::shared(record);
         let operations = match op {
-            OpCode::Multi if planted::is(Planted::MultiNoUpgrade) => return None,
             OpCode::Multi => multi::decode(&mut body).ok()?,
             _ => vec![Operation::decode(op, &mut body).ok()?],
         };
@@ -303,8 +301,7 @@ impl Prep {
         create: CreateOp,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         let mode = self.create_mode(&create)?;
-        let may_be_local = !mode.ephemeral || planted::is(Planted::LocalEphemeral);
-        context.check_session(self.options.local_sessions && may_be_local)?;
+        context.check_session(self.options.local_sessions && !mode.ephemeral)?;
         if self.is_full {
             return Err(ErrorCode::QuotaExceeded);
         }
@@ -702,7 +699,7 @@ fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
         return Err(ErrorCode::BadVersion);
     }
     Ok(match current.wrapping_add(1) {
-        -1 if !planted::is(Planted::VersionMinusOne) => 0,
+        -1 => 0,
         next => next,
     })
 }

@@ -20,7 +20,6 @@ use std::sync::{Arc, LazyLock};
 use hashbrown::HashMap;
 
 use crate::ids::{SessionId, Zxid};
-use crate::planted::{self, Planted};
 use crate::record::data::{Acl, StatPersisted};
 use crate::tree::{DataTree, EphemeralKind, digest};
 
@@ -265,7 +264,7 @@ impl OutstandingChanges {
             if let Some(entry) = self.order.pop_back() {
                 self.unindex_ephemeral(entry.owner, VecDeque::pop_back);
             }
-            match replaced.filter(|_| !planted::is(Planted::RollBackForgets)) {
+            match replaced {
                 Some(change) => self.by_path.insert(path, change),
                 None => self.by_path.remove(&path),
             };

@@ -11,7 +11,6 @@ use crate::ids::Zxid;
 use crate::jute::Record;
 use crate::path;
 use crate::pipeline::Request;
-use crate::planted::{self, Planted};
 use crate::quorum::{ReconfigError, ReconfigRules, View};
 use crate::record::data::perms;
 use crate::record::opcode::OpCode;
@@ -98,9 +97,7 @@ impl Prep {
             }
             error.code
         })?;
-        if !planted::is(Planted::AnybodyReconfigures) {
-            permitted?;
-        }
+        permitted?;
         self.check_size(path::CONFIG.len() + next.text().len())?;
         Ok(next)
     }

@@ -63,8 +63,7 @@ impl TriggerSink for CommitBatch<'_> {
             let mut state = cnxn.state().lock();
             state.on_watch_fired();
             let auth = &self.server.options.auth;
-            let may_read = auth.permits(acl, perms::READ, &state.session.ids)
-                || planted::is(Planted::EventWithoutRead);
+            let may_read = auth.permits(acl, perms::READ, &state.session.ids);
             if state.is_done() || !may_read {
                 continue;
             }

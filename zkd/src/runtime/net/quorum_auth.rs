@@ -28,7 +28,6 @@ use crate::auth::sasl::SaslError;
 use crate::auth::sasl::digest_md5::{self, Challenge, Realm};
 use crate::config::{Config, JaasRole, Secret};
 use crate::jute::Record;
-use crate::planted::{self, Planted};
 use crate::record::quorum::{AUTH_MAGIC, QuorumAuthPacket};
 
 /// The DIGEST-MD5 realm and URI that are used between servers.
@@ -139,7 +138,7 @@ impl QuorumSasl {
         match first {
             // No other protocol on these ports starts with this byte.
             Ok(Ok(Some(byte))) if byte == AUTH_MAGIC.to_be_bytes()[0] => {}
-            _ if !self.required || planted::is(Planted::PeerNeedNotLogIn) => return Ok(()),
+            _ if !self.required => return Ok(()),
             Ok(Ok(None)) => {
                 let message = format!(
                     "the peer disconnected before SASL started: {SASL_REQUIRED}, or check its server log"
@@ -255,7 +254,7 @@ async fn initiate_digest(
         .map_err(|error| denied(format!("invalid SASL challenge from the peer: {error}")))?;
     send(stream, IN_PROGRESS, response.into()).await?;
     match receive(stream).await? {
-        (SUCCESS, token) if *token == *proof || planted::is(Planted::ProofUnchecked) => Ok(()),
+        (SUCCESS, token) if *token == *proof => Ok(()),
         (SUCCESS, _) => Err(denied(format!(
             "the peer failed to prove that it knows the password of user {user:?} in {source}"
         ))),

@@ -13,7 +13,6 @@ use x509_parser::time::ASN1Time;
 use super::certificate::CertificateRole;
 use super::signature;
 use super::validator::Validator;
-use crate::planted::{self, Planted};
 
 /// Verifier of the certificates of clients and servers.
 #[derive(Debug)]
@@ -88,7 +87,7 @@ macro_rules! signature_methods {
 
 impl ClientCertVerifier for PeerVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.is_mandatory && !planted::is(Planted::NeedIsWant)
+        self.is_mandatory
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -101,16 +100,14 @@ impl ClientCertVerifier for PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if !planted::is(Planted::AnyCertificate) {
-            self.validator
-                .validate(
-                    leaf,
-                    intermediates,
-                    CertificateRole::Client,
-                    ASN1Time::now(),
-                )
-                .map_err(rejection)?;
-        }
+        self.validator
+            .validate(
+                leaf,
+                intermediates,
+                CertificateRole::Client,
+                ASN1Time::now(),
+            )
+            .map_err(rejection)?;
         Ok(ClientCertVerified::assertion())
     }
 
