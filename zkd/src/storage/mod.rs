@@ -10,9 +10,6 @@
 //! to a [`crate::tree::DataTree`] only during recovery. It knows nothing of quorums: the peer
 //! decides what to write and when. Counterpart: `FileTxnSnapLog`.
 
-use std::fmt;
-use std::path::PathBuf;
-
 use bytes::Bytes;
 
 use crate::ids::{Epoch, Zxid};
@@ -30,6 +27,7 @@ mod inspect;
 mod integrity;
 mod purge;
 mod recover;
+mod recovery_note;
 mod restore;
 mod snapshot;
 mod sync_marker;
@@ -44,6 +42,7 @@ pub use error::StorageError;
 pub use inspect::{LogFile, LogItem, log_names, read_database, snapshot_names, write_database};
 pub use integrity::IntegrityError;
 pub use purge::{RETAIN_MIN, purge, purgeable};
+pub use recovery_note::RecoveryNote;
 pub use restore::tree_at;
 pub use snapshot::{Compression, ReadableSnapshot, SnapshotWriter, read_snapshot};
 pub(crate) use snapshot::{SYNC_STEP, read_snapshot_while};
@@ -699,146 +698,4 @@ fn remove_tmp<D: Disk>(disk: &D, notes: &mut Vec<RecoveryNote>) -> Result<(), St
         }
     }
     Ok(())
-}
-
-/// Finding or repair from opening a data directory, to be reported in the server log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RecoveryNote {
-    /// A snapshot was unusable, so recovery fell back to an older one and the logs after it.
-    SnapshotSkipped {
-        /// The snapshot.
-        path: PathBuf,
-        /// Why the snapshot was unusable.
-        why: String,
-    },
-    /// A transaction log ended in a torn write, which was truncated.
-    TornTail {
-        /// The log.
-        path: PathBuf,
-        /// The file's new length.
-        offset: u64,
-    },
-    /// A transaction log without a complete header was removed; the server crashed while creating
-    /// it.
-    UnfinishedLog {
-        /// The log.
-        path: PathBuf,
-    },
-    /// A temporary file that a crash left was removed.
-    TmpRemoved {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Transactions whose zxid had already been replayed were skipped.
-    Repeated {
-        /// The first skipped zxid.
-        zxid: Zxid,
-        /// The number of skipped transactions.
-        count: u64,
-    },
-    /// The history failed an integrity check.
-    Untrusted {
-        /// The integrity problem.
-        why: IntegrityError,
-        /// Whether the history was accepted anyway because `history.trust.damaged` is set.
-        told: bool,
-    },
-    /// The history ends earlier than it once did, which is expected after restoring a backup.
-    Shorter(IntegrityError),
-    /// `currentEpoch` was brought up to date from `currentEpoch.tmp`.
-    EpochFromTmp {
-        /// The previous value of `currentEpoch`.
-        old: Epoch,
-        /// The new value.
-        epoch: Epoch,
-    },
-    /// The history extends beyond `currentEpoch`, because the last learner synchronization was
-    /// interrupted.
-    SyncCutOff {
-        /// The value of `currentEpoch`.
-        current: Epoch,
-        /// The last zxid of the history.
-        last: Zxid,
-    },
-    /// There is no database and none was created. The server must not vote until it has copied its
-    /// leader's data.
-    NoDatabase {
-        /// The directory of the snapshots.
-        path: PathBuf,
-        /// Whether epoch files show that a database existed before.
-        lost: bool,
-    },
-}
-
-impl fmt::Display for RecoveryNote {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::SnapshotSkipped { path, why } => {
-                write!(f, "skipped the snapshot {}: {why}", path.display())
-            }
-            Self::TornTail { path, offset } => write!(
-                f,
-                "truncated a torn write at the end of {}; the file now ends at offset {offset}",
-                path.display()
-            ),
-            Self::UnfinishedLog { path } => {
-                write!(
-                    f,
-                    "removed {}: a crash left it without a complete header",
-                    path.display()
-                )
-            }
-            Self::TmpRemoved { path } => {
-                write!(
-                    f,
-                    "removed the incomplete temporary file {}",
-                    path.display()
-                )
-            }
-            Self::Repeated { zxid, count } => write!(
-                f,
-                "skipped {count} duplicate transactions in the transaction log, starting at {zxid}"
-            ),
-            Self::Untrusted { why, told: true } => write!(
-                f,
-                "{why}; accepting this history because of {}; remove that setting again",
-                integrity::OVERRIDE_SETTING
-            ),
-            Self::Untrusted { why, told: false } => write!(
-                f,
-                "{why}; this server will not lead until it has copied its leader's data (if all \
-                 servers report this and no leader is elected, start them once with {})",
-                integrity::OVERRIDE_SETTING
-            ),
-            Self::Shorter(why) => write!(
-                f,
-                "{why}. This is expected after restoring a backup. Otherwise stop this server, \
-                 put the missing log back and restart it, because new writes will replace the \
-                 missing transactions"
-            ),
-            Self::EpochFromTmp { old, epoch } => write!(
-                f,
-                "recovered currentEpoch {epoch} from currentEpoch.tmp, replacing {old}"
-            ),
-            Self::SyncCutOff { current, last } => write!(
-                f,
-                "the history ends at {last}, beyond currentEpoch {current}: the last learner \
-                 synchronization was interrupted and will be repeated"
-            ),
-            Self::NoDatabase { path, lost } => {
-                let why = if *lost {
-                    "there are epoch files but no snapshots or transaction logs: the history was \
-                     lost"
-                } else {
-                    "there is no database and db.autocreate is off"
-                };
-                write!(
-                    f,
-                    "{}: {why}; this server will not vote until it has copied its leader's data \
-                     (if the ensemble is meant to be empty, create a file `initialize` in dataDir)",
-                    path.display()
-                )
-            }
-        }
-    }
 }

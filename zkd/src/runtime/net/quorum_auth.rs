@@ -357,13 +357,13 @@ mod tests {
                 "a",
                 "x",
                 "SASL authentication failed: the peer rejected user \"a\" of section QuorumLearner",
-                "the password of user \"a\" is another one in section QuorumServer of jaas.conf",
+                "wrong password for user \"a\" in section QuorumServer of jaas.conf",
             ),
             (
                 "c",
                 "of c",
                 "SASL authentication failed: the peer rejected user \"c\" of section QuorumLearner",
-                "there is no user \"c\" in section QuorumServer of jaas.conf",
+                "unknown user \"c\": not found in section QuorumServer of jaas.conf",
             ),
         ] {
             let here = server(user, password, (true, true));

@@ -1,0 +1,139 @@
+//! Ends an election: decides when the quorum's vote is final, and announces the result.
+
+use super::ballot::Ballot;
+use super::{
+    Election, ElectionPhase, ElectionTimer, LastNotification, Reachability, Vote, VoterState,
+};
+use crate::event::{PeerEvent, ServerState};
+use crate::ids::{ServerId, Zxid};
+use crate::time::Instant;
+
+impl Election {
+    /// Decides for the proposal, because no better vote arrived in time. The timer runs only while
+    /// the proposal has a quorum; [`Self::try_decide`] stops it otherwise.
+    pub(super) fn on_finalize(&mut self) {
+        self.decide(self.proposal, false);
+    }
+
+    /// Decides, or starts the wait for better votes, if the proposal has a quorum in this round.
+    ///
+    /// The wait gives a slower voter with a newer history the chance to win. Repeated votes do not
+    /// restart it, so they cannot postpone the decision forever.
+    pub(super) fn try_decide(&mut self, now: Instant) {
+        if self.phase != ElectionPhase::Looking {
+            return;
+        }
+        let candidate = Ballot::looking(self.proposal);
+        if !self.received.has_quorum(&self.config.verifier, &candidate) || !self.may_win() {
+            self.timers.stop(ElectionTimer::Finalize);
+        } else if self.can_finalize_early() {
+            self.decide(self.proposal, true);
+        } else if self.timers.deadline(ElectionTimer::Finalize).is_none() {
+            self.timers
+                .set(ElectionTimer::Finalize, now + self.config.finalize_wait_ms);
+        }
+    }
+
+    /// Returns true if no better vote can arrive: every voter agrees or need not be waited for.
+    ///
+    /// The candidate itself must be seen to agree. If its vote was only relayed, it may be dead or
+    /// unreachable, and the full wait applies. That keeps elections that cannot succeed from
+    /// repeating at network speed.
+    pub(super) fn can_finalize_early(&self) -> bool {
+        let winner = self.proposal.leader;
+        let winner_agrees = winner == self.config.my_id
+            || self
+                .peers
+                .get(&winner)
+                .and_then(|peer| peer.last.as_ref())
+                .is_some_and(|last| match last.notification.state {
+                    ServerState::Looking => last.notification.vote == self.proposal,
+                    ServerState::Leading => true,
+                    _ => false,
+                });
+        winner_agrees
+            && self
+                .peers
+                .iter()
+                .all(|(&sid, peer)| !self.is_awaited(sid, peer))
+    }
+
+    /// Returns true if the voter `sid` may still cast a better vote or join this round. A voter
+    /// that is unreachable, has no weight or abstains is not waited for.
+    fn is_awaited(&self, sid: ServerId, peer: &VoterState) -> bool {
+        if peer.reach == Reachability::Unreachable || self.config.verifier.weight(sid) == 0 {
+            return false;
+        }
+        let Some(last) = &peer.last else {
+            return true;
+        };
+        let vote = last.notification.vote;
+        match last.notification.state {
+            ServerState::Looking => vote != self.proposal && vote.zxid != Zxid::NONE,
+            // A voter stays in its role while its leader is alive. Otherwise it is about to enter
+            // LOOKING, and deciding now would leave it out.
+            ServerState::Following | ServerState::Leading => {
+                vote.leader != self.proposal.leader && !self.may_be_leading(vote.leader)
+            }
+            ServerState::Observing | ServerState::Standalone => false,
+        }
+    }
+
+    /// Returns true if `sid` is reachable and not known to be LOOKING.
+    fn may_be_leading(&self, sid: ServerId) -> bool {
+        self.peers.get(&sid).is_some_and(|peer| {
+            peer.reach == Reachability::Reachable
+                && !peer.last.as_ref().is_some_and(LastNotification::is_looking)
+        })
+    }
+
+    /// Ends the election with `vote` as the winner. `early` is true if the wait for better votes
+    /// was skipped or cut short.
+    pub(super) fn decide(&mut self, vote: Vote, early: bool) {
+        assert_eq!(
+            self.phase,
+            ElectionPhase::Looking,
+            "a round is decided once"
+        );
+        self.phase = ElectionPhase::Decided;
+        self.restrictions.stays_out = false;
+        self.decided_at = self.now;
+        self.winning_vote = vote;
+        self.state = self.state_under(vote.leader);
+        self.timers.clear();
+        self.received.clear();
+        self.out_of_election.clear();
+        // Queued votes are kept: other servers may need them to reach the same decision.
+        self.announce_decision();
+        self.ready.decided = Some((self.state, vote));
+        self.ready.events.push(PeerEvent::Elected {
+            round: self.round,
+            leader: vote.leader.0,
+            votes: self.received_count,
+            early,
+        });
+    }
+
+    /// Sends the decision to the servers that would otherwise keep waiting.
+    ///
+    /// The leader notifies every voter that was last seen LOOKING. The other servers notify the
+    /// LOOKING voters whose vote differs from the result. Non-voters that sent a notification
+    /// during the election receive the result too.
+    fn announce_decision(&mut self) {
+        let leads = self.state == ServerState::Leading;
+        let mut recipients: Vec<ServerId> = Vec::new();
+        for (&sid, peer) in &mut self.peers {
+            peer.has_reconnected = false;
+            if let Some(last) = &mut peer.last {
+                last.since_decision = false;
+                if last.is_looking() && (leads || last.notification.vote != self.winning_vote) {
+                    recipients.push(sid);
+                }
+            }
+        }
+        recipients.extend(std::mem::take(&mut self.non_voters).into_keys());
+        for sid in recipients {
+            self.notify(sid);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The leader's timers: the limit on each phase, PINGs, and the periodic quorum check.
+
+use super::{Leader, LeaderPhase, LeaderTimer};
+use crate::ids::LinkId;
+
+impl Leader {
+    pub(super) fn on_timeout(&mut self) {
+        let silent: Vec<LinkId> = self
+            .links
+            .iter()
+            .filter(|(_, link)| link.deadline.is_some_and(|at| at <= self.now))
+            .map(|(&id, _)| id)
+            .collect();
+        for id in silent {
+            if self.has_claim(id) {
+                self.resolve_claim(id);
+            } else {
+                self.close(id, "timed out waiting for a packet");
+            }
+        }
+        while let Some(timer) = self.timers.expired(self.now) {
+            if self.is_over {
+                return;
+            }
+            match timer {
+                LeaderTimer::InitLimit => self.on_phase_timeout(),
+                LeaderTimer::NoEpochQuorum => self.fail(
+                    "no quorum can accept the epoch: too many voters are ahead of this server, \
+                     have already accepted the epoch, or are disconnected"
+                        .to_owned(),
+                ),
+                LeaderTimer::HalfTick => self.on_half_tick(),
+                LeaderTimer::StepDown => self.finish_step_down(),
+            }
+        }
+    }
+
+    fn on_phase_timeout(&mut self) {
+        let waited_for = match self.phase {
+            LeaderPhase::AwaitingInfo => "epoch from quorum",
+            LeaderPhase::AwaitingAckEpoch => "epoch to be acked by quorum",
+            _ => "NEWLEADER to be acked by quorum",
+        };
+        let limit = self.ticks_to_ms(self.config.init_limit);
+        self.fail(format!(
+            "Timeout while waiting for {waited_for} ({limit} ms)"
+        ));
+    }
+
+    /// Returns the ping interval in ms. It is never 0: the timer would fire forever in one instant.
+    fn half_tick_ms(&self) -> u64 {
+        (self.config.tick_time_ms / 2).max(1)
+    }
+
+    pub(super) fn set_half_tick(&mut self) {
+        self.half_tick_at = self.now + self.half_tick_ms();
+        self.timers.set(LeaderTimer::HalfTick, self.half_tick_at);
+    }
+
+    /// Sends PINGs. Once per tick, also checks that a quorum is alive and that the epoch has zxids
+    /// left.
+    fn on_half_tick(&mut self) {
+        let half = self.half_tick_ms();
+        if self.now - self.half_tick_at >= 2 * half {
+            self.on_stall();
+        }
+        self.set_half_tick();
+        if self.check_quorum {
+            self.check_alive();
+            if self.is_over {
+                return;
+            }
+            if self.next_zxid().is_none() {
+                self.on_zxids_exhausted();
+            }
+        }
+        self.check_quorum = !self.check_quorum;
+        self.ping_all();
+    }
+}
