@@ -17,6 +17,7 @@ const DEFAULT_DIFF_SIZE_FACTOR: u32 = 330_000;
 /// Settings for throttling and overload protection, and related timeouts and keep-alives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottleConfig {
+    // New connections.
     /// Capacity of the token bucket for new connections (`connection_throttle_tokens`). 0 disables
     /// the throttle.
     pub connection_tokens: u32,
@@ -45,6 +46,8 @@ pub struct ThrottleConfig {
     /// Tokens for a local session, and the minimum for any session
     /// (`connection_throttle_local_session_weight`).
     pub local_session_weight: i32,
+
+    // Requests.
     /// Number of requests in flight at which further ones must wait
     /// (`request_throttle_max_requests`). 0 means no limit.
     pub requests_max: u32,
@@ -63,6 +66,8 @@ pub struct ThrottleConfig {
     pub large_request_threshold: Option<usize>,
     /// Maximum total bytes of large requests in flight (`largeRequestMaxBytes`).
     pub large_request_max_bytes: usize,
+
+    // Learner synchronization and the transaction log.
     /// Maximum concurrent SNAP synchronizations of observers (`leader.maxConcurrentSnapSyncs`).
     pub snap_syncs_max: usize,
     /// Maximum concurrent DIFF synchronizations of observers (`leader.maxConcurrentDiffSyncs`).
@@ -72,6 +77,8 @@ pub struct ThrottleConfig {
     pub diff_size_factor: Option<u32>,
     /// Size in bytes at which a new transaction log file is started (`txnLogSizeLimitInKb`).
     pub txn_log_size_limit_bytes: Option<u64>,
+
+    // Timeouts, keep-alives and reconnects.
     /// Ticks for which a learner tries to connect to its leader (`connectToLearnerMasterLimit`). 0
     /// means `initLimit`.
     pub connect_limit: u32,
@@ -88,6 +95,8 @@ pub struct ThrottleConfig {
     /// Maximum further delay in ms that is added to an observer's reconnect delay
     /// (`observer.election.DelayMs`).
     pub observer_election_delay_ms: u64,
+
+    // Monitors of the process.
     /// Logs pauses of the entire process (`jvm.pause.monitor`).
     pub pause_monitor: bool,
     /// Minimum pause that is logged, in ms (`jvm.pause.info-threshold.ms`).
