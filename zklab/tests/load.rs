@@ -3,6 +3,7 @@
 
 mod background_load;
 mod fixture;
+mod load_servers;
 
 use std::path::Path;
 

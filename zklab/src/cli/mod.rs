@@ -5,6 +5,7 @@ pub mod chaos;
 pub mod client;
 pub mod digest;
 pub mod export;
+pub(crate) mod external;
 mod help;
 pub mod lab;
 pub mod message;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::external::ExternalArgs;
 use super::value::duration;
 use crate::load::ClientKind;
 
@@ -82,6 +83,13 @@ pub struct EventsArgs {
 
 /// Arguments of `zklab load`.
 #[derive(Debug, Args)]
+#[command(
+    after_help = "The workload touches only a new znode, load-NNNNNNNNNN, and its descendants.\n\n\
+    Examples:\
+    \n  zklab load --for 30s\
+    \n  zklab load --servers zk1:2181,zk2:2181/staging --rate 200\
+    \n  zklab load --servers zk1:2281 --ca ca.pem --cert client.pem"
+)]
 pub struct LoadArgs {
     /// Name of the lab (default: the value of --lab)
     pub name: Option<String>,
@@ -115,10 +123,16 @@ pub struct LoadArgs {
     /// Do not delete the workload's znodes afterwards
     #[arg(long)]
     pub keep: bool,
+    #[command(flatten)]
+    pub(crate) external: ExternalArgs,
 }
 
 /// Arguments of `zklab check`.
 #[derive(Debug, Args)]
+#[command(
+    after_help = "With --servers, the history is checked against the data that each server has \
+    now, instead of the recorded final state. Record it with `zklab load --keep`."
+)]
 pub struct CheckArgs {
     /// A history file, or a directory that contains history.ndjson
     #[arg(required_unless_present = "data")]
@@ -128,9 +142,16 @@ pub struct CheckArgs {
     #[arg(long, value_delimiter = ',', value_name = "RULE")]
     pub only: Vec<String>,
     /// Also export the history to a new file, for a linearizability checker such as Porcupine
-    #[arg(long, value_name = "FILE", requires = "history")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "history",
+        conflicts_with = "servers"
+    )]
     pub export: Option<PathBuf>,
     /// Compare the transaction logs in these data directories; the servers must be stopped
-    #[arg(long, num_args = 2.., value_name = "DIR")]
+    #[arg(long, num_args = 2.., value_name = "DIR", conflicts_with = "servers")]
     pub data: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) external: ExternalArgs,
 }

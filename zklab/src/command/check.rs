@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use super::Context;
+use super::{Context, check_servers};
 use crate::check::logs;
 use crate::check::{Rule, check_history};
 use crate::cli::CheckArgs;
@@ -25,6 +25,9 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
                 path.display()
             );
             return Err(LabError::new(Exit::Inconclusive, cause));
+        }
+        if let Some(servers) = &args.external.servers {
+            return check_servers::run(context, servers, &args.external, path, &history, &rules);
         }
         let mut verdict = check_history(&history, &rules);
         if history.end.is_none() {

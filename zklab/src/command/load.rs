@@ -1,27 +1,48 @@
-//! `zklab load`: runs a workload against the ensemble and records its history.
+//! `zklab load`: runs a workload against a lab or a running ensemble, and records its history.
 
-use super::{Context, delete_all};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+use zkd::prng::Prng;
+
+use super::external::ExternalEnsemble;
+use super::{Context, interrupt};
 use crate::cli::LoadArgs;
 use crate::clock::now_us;
 use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::load::{self, LoadConfig, LoadHandle, OpMix};
+use crate::load::{self, ClientKind, LoadConfig, LoadHandle, OpMix, ServerAccess, SubtreeClient};
 use crate::report::terminal::history as report;
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::protocol::{LabInfo, Request};
 
+/// Interval at which the workload checks for Ctrl-C.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Lab or running ensemble that receives the workload.
+struct LoadTarget {
+    /// Name of the lab. Empty for a running ensemble.
+    lab: String,
+    addresses: Vec<SocketAddr>,
+    access: Arc<ServerAccess>,
+}
+
 pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabError> {
     let mix = OpMix::parse(&args.mix)?;
-    if let Some(name) = args.name {
-        context.lab = name;
+    let is_external = args.external.servers.is_some();
+    if is_external {
+        // Ctrl-C must not leave the workload's znodes on an ensemble that is in use.
+        interrupt::install()?;
     }
-    let info: LabInfo = context.request(&Request::Info)?;
-    let addresses = info.addresses()?;
+    let runtime = client_runtime()?;
+    let target = find_target(context, &args, &runtime)?;
     let seed = args.seed.unwrap_or_else(now_us);
     let plan = LoadConfig {
-        lab: info.lab,
-        addresses,
+        lab: target.lab,
+        addresses: target.addresses,
         clients: args.clients,
-        via: args.via,
+        via: choose_client(args.via, &target.access)?,
         rate: args.rate,
         mix,
         for_: args.for_,
@@ -30,30 +51,87 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         seed,
     };
     context.out.detail(&format!("seed {seed:#x}"));
-    let servers = plan.addresses.clone();
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    let handle = LoadHandle::default();
+    runtime.spawn(stop_on_interrupt(handle.clone()));
+    let (summary, left) = runtime.block_on(async {
+        let progress = Progress::start(&context.out, "running the workload");
+        let summary = load::run_with(&plan, &target.access, args.keep, &handle).await?;
+        // Without a final state no server is serving, so the znodes cannot be deleted.
+        if args.keep || summary.end.is_none() {
+            return Ok((summary, true));
+        }
+        progress.set_message("deleting the workload's znodes");
+        let mut client = SubtreeClient::new(&plan.addresses, &target.access, Prng::new(seed));
+        let is_deleted = client.delete(&summary.root).await;
+        client.close().await;
+        Ok::<_, LabError>((summary, !is_deleted))
+    })?;
+    let name = plan.history.display().to_string();
+    if is_external {
+        report::external_load(&context.out, seed, &name, &summary, left);
+    } else {
+        report::load(&context.out, seed, &name, &summary, left);
+    }
+    Ok(match summary.ok {
+        _ if interrupt::is_requested() => Exit::Interrupted,
+        0 => Exit::Missed,
+        _ => Exit::Ok,
+    })
+}
+
+/// Returns a single-threaded runtime for ZooKeeper clients.
+pub(super) fn client_runtime() -> Result<Runtime, LabError> {
+    tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .doing(|| "cannot start clients".to_owned())?;
-    let (summary, left) = {
-        let progress = Progress::start(&context.out, "running the workload");
-        let summary = runtime.block_on(load::run(&plan, &LoadHandle::default()))?;
-        progress.set_message("deleting the workload's znodes");
-        // Without a final state no server is serving, so the znodes cannot be deleted.
-        let keeps = args.keep || summary.end.is_none();
-        let left =
-            keeps || !runtime.block_on(delete_all::connect_and_delete(&servers, &summary.root));
-        (summary, left)
-    };
-    report::load(
-        &context.out,
-        seed,
-        &plan.history.display().to_string(),
-        &summary,
-        left,
-    );
-    if summary.ok == 0 {
-        return Ok(Exit::Missed);
+        .doing(|| "cannot start clients".to_owned())
+}
+
+fn find_target(
+    context: &mut Context,
+    args: &LoadArgs,
+    runtime: &Runtime,
+) -> Result<LoadTarget, LabError> {
+    if let Some(servers) = &args.external.servers {
+        if args.name.is_some() || context.is_lab_explicit {
+            return Err(LabError::usage("both a lab and --servers are given")
+                .hint("omit the lab's name to use the running ensemble"));
+        }
+        let ensemble = runtime.block_on(ExternalEnsemble::connect(servers, &args.external))?;
+        for error in ensemble.errors() {
+            context.out.stderr_line(&format!("warning: {error}"));
+        }
+        return Ok(LoadTarget {
+            lab: String::new(),
+            addresses: ensemble.addresses(),
+            access: ensemble.access,
+        });
     }
-    Ok(Exit::Ok)
+    if let Some(name) = &args.name {
+        context.lab.clone_from(name);
+    }
+    let info: LabInfo = context.request(&Request::Info)?;
+    Ok(LoadTarget {
+        addresses: info.addresses()?,
+        lab: info.lab,
+        access: Arc::default(),
+    })
+}
+
+fn choose_client(requested: ClientKind, access: &ServerAccess) -> Result<ClientKind, LabError> {
+    match requested {
+        _ if !access.is_secured() => Ok(requested),
+        ClientKind::Crate => Err(LabError::usage(
+            "--via crate supports neither TLS nor authentication",
+        )
+        .hint("omit --via to use the built-in client")),
+        ClientKind::Own | ClientKind::Both => Ok(ClientKind::Own),
+    }
+}
+
+async fn stop_on_interrupt(handle: LoadHandle) {
+    while !interrupt::is_requested() {
+        tokio::time::sleep(INTERRUPT_INTERVAL).await;
+    }
+    handle.stop();
 }

@@ -4,6 +4,7 @@
 mod again;
 mod bench;
 mod check;
+mod check_servers;
 mod cli;
 mod complete;
 mod delete_all;
@@ -13,6 +14,7 @@ mod doctor;
 mod events;
 mod exec;
 mod export;
+mod external;
 mod interrupt;
 mod kill_leader;
 mod labs;

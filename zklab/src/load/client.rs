@@ -18,6 +18,7 @@ use zkd::jute::{DecodeError, Reader, Record, Writer};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{ReplyHeader, WatcherEvent, xid};
 
+use super::access::ServerAccess;
 use super::connection::Connection;
 use super::generator::OpGenerator;
 use super::handle::LoadHandle;
@@ -34,7 +35,7 @@ use crate::probe::session::SessionError;
 /// Maximum number of requests in flight per client.
 pub(super) const IN_FLIGHT_MAX: usize = 4;
 /// Timeout for connecting, and for the response to an unrecorded request.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a client checks its timers.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -58,6 +59,7 @@ struct PendingRequest {
 pub(super) struct BuiltinClient {
     number: u32,
     addresses: Vec<SocketAddr>,
+    access: Arc<ServerAccess>,
     timeout: Duration,
     recorder: Arc<Recorder>,
     generator: OpGenerator,
@@ -84,6 +86,7 @@ impl BuiltinClient {
     pub(super) fn new(
         number: u32,
         addresses: Vec<SocketAddr>,
+        access: Arc<ServerAccess>,
         timeout: Duration,
         recorder: Arc<Recorder>,
         generator: OpGenerator,
@@ -91,6 +94,7 @@ impl BuiltinClient {
         Self {
             number,
             addresses,
+            access,
             timeout,
             recorder,
             generator,
@@ -243,8 +247,13 @@ impl BuiltinClient {
         }
     }
 
-    /// Closes the connection.
-    pub(super) fn disconnect(&mut self) {
+    /// Closes the session, if there is one, and the connection.
+    pub(super) async fn close(&mut self, until: Instant) {
+        if self.connection.is_some() {
+            // If the request is lost, the session expires instead.
+            let close = self.call_unrecorded(OpCode::CloseSession, |_| (), |_| Ok(()), until);
+            let _ = close.await;
+        }
         self.drop_connection();
     }
 
@@ -258,7 +267,8 @@ impl BuiltinClient {
         if self.moved_from == Some(address) {
             address = *self.generator.prng.pick(&self.addresses);
         }
-        match Connection::open(address, &mut self.session, self.timeout, CONNECT_TIMEOUT).await {
+        let (access, session) = (&self.access, &mut self.session);
+        match Connection::open(address, access, session, self.timeout, CONNECT_TIMEOUT).await {
             Ok(conn) => {
                 self.negotiated_timeout = conn.negotiated_timeout;
                 self.connection = Some(conn);

@@ -1,66 +1,55 @@
-//! One client connection. Each received frame is timestamped when it is read.
+//! One client connection: the session handshake, authentication and the sending of requests.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::OwnedWriteHalf;
+use bytes::Bytes;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
-use zkd::client::{SessionState, request};
-use zkd::ids::Xid;
-use zkd::jute::Writer;
+use zkd::auth::sasl::{CLIENT_REALM, digest_md5};
+use zkd::client::{Login, SessionState, request};
+use zkd::ids::{ConnId, Xid};
+use zkd::jute::{Reader, Record, Writer};
 use zkd::record::opcode::OpCode;
+use zkd::record::proto::{ConnectResponse, ReplyHeader, SaslToken, xid};
 
+use super::access::ServerAccess;
+use super::transport::{TimedFrame, Transport};
 use crate::clock::now_us;
-use crate::probe::session::{SessionError, handshake, read_frame};
+use crate::probe::session::SessionError;
 
-/// Capacity of the queue of received frames. The reader task waits while it is full.
-const FRAMES_MAX: usize = 1024;
-
-/// Client connection with an established session.
+/// Client connection with an established and authenticated session.
 #[derive(Debug)]
 pub(super) struct Connection {
-    writer: OwnedWriteHalf,
-    /// Received frames, each with the time at which its last byte was read. Closes with the
-    /// connection.
-    pub(super) frames: mpsc::Receiver<(u64, Vec<u8>)>,
-    reader: JoinHandle<()>,
+    transport: Transport,
+    /// Received frames. Closes with the connection.
+    pub(super) frames: mpsc::Receiver<TimedFrame>,
     /// Session timeout that the server negotiated.
     pub(super) negotiated_timeout: Duration,
 }
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.reader.abort();
-    }
-}
-
 impl Connection {
-    /// Connects and creates a session, or resumes the one in `session`.
+    /// Connects, creates a session or resumes the one in `session`, and authenticates.
     pub(super) async fn open(
         address: SocketAddr,
+        access: &ServerAccess,
         session: &mut SessionState,
         session_timeout: Duration,
         connect_timeout: Duration,
     ) -> Result<Self, SessionError> {
-        let (stream, response) =
-            handshake(address, session, session_timeout, connect_timeout).await?;
-        let (mut half, writer) = stream.into_split();
-        let (sender, frames) = mpsc::channel(FRAMES_MAX);
-        let reader = tokio::spawn(async move {
-            while let Ok(bytes) = read_frame(&mut half).await {
-                if sender.send((now_us(), bytes)).await.is_err() {
-                    break;
-                }
-            }
-        });
-        Ok(Self {
-            writer,
-            frames,
-            reader,
-            negotiated_timeout: Duration::from_millis(response.timeout_ms.unsigned_abs().into()),
-        })
+        let open = async {
+            let (transport, frames) = Transport::connect(address, access, connect_timeout).await?;
+            let mut connection = Self {
+                transport,
+                frames,
+                negotiated_timeout: session_timeout,
+            };
+            connection.attach(session).await?;
+            connection.authenticate(access).await?;
+            Ok(connection)
+        };
+        let opened = tokio::time::timeout(connect_timeout, open).await;
+        opened.unwrap_or(Err(SessionError::Silent))
     }
 
     /// Sends a request.
@@ -70,6 +59,98 @@ impl Connection {
         op: OpCode,
         body: impl FnOnce(&mut Writer<'_>),
     ) -> Result<(), SessionError> {
-        Ok(self.writer.write_all(&request(xid, op, body)).await?)
+        Ok(self.transport.send(&request(xid, op, body)).await?)
     }
+
+    /// Sends a request while no other is in flight, and returns the body of its response.
+    pub(super) async fn call(
+        &mut self,
+        xid: Xid,
+        op: OpCode,
+        body: impl FnOnce(&mut Writer<'_>),
+    ) -> Result<Vec<u8>, SessionError> {
+        self.send(xid, op, body).await?;
+        loop {
+            let frame = self.receive().await?;
+            let mut reader = Reader::new(&frame);
+            let header = ReplyHeader::decode(&mut reader)?;
+            match header.err {
+                _ if header.xid != xid => {}
+                0 => return Ok(reader.rest().to_vec()),
+                code => return Err(SessionError::Refused(code)),
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Vec<u8>, SessionError> {
+        let frame = self.frames.recv().await;
+        let (_, bytes) = frame.ok_or_else(|| self.transport.close_reason())?;
+        Ok(bytes)
+    }
+
+    async fn attach(&mut self, session: &mut SessionState) -> Result<(), SessionError> {
+        let timeout_ms = i32::try_from(self.negotiated_timeout.as_millis()).unwrap_or(i32::MAX);
+        let sent = self
+            .transport
+            .send(&session.connect_frame(timeout_ms))
+            .await;
+        // If the write fails, the reader has the more specific error.
+        let frame = self.receive().await?;
+        sent?;
+        let response = ConnectResponse::decode(&mut Reader::new(&frame))?;
+        if !session.accept(&response) {
+            return Err(SessionError::Expired);
+        }
+        self.negotiated_timeout = Duration::from_millis(response.timeout_ms.unsigned_abs().into());
+        Ok(())
+    }
+
+    async fn authenticate(&mut self, access: &ServerAccess) -> Result<(), SessionError> {
+        if let Some(login) = &access.login {
+            let result = self.log_in(login).await;
+            result.map_err(|error| auth_error(&format!("SASL as {:?}", login.user), &error))?;
+        }
+        for packet in &access.identities {
+            let scheme = packet.scheme.as_deref().unwrap_or_default();
+            let result = self.call(xid::AUTH, OpCode::Auth, |out| packet.encode(out));
+            result
+                .await
+                .map_err(|error| auth_error(&format!("the scheme {scheme:?}"), &error))?;
+        }
+        Ok(())
+    }
+
+    /// Runs the DIGEST-MD5 exchange, in which the server must also prove that it has the password.
+    async fn log_in(&mut self, login: &Login) -> Result<(), SessionError> {
+        let challenge = self.exchange_token(Bytes::new()).await?;
+        let cnonce = login.nonces.nonce(ConnId(now_us()));
+        let (user, password) = (&login.user, &login.password);
+        let (response, proof) =
+            digest_md5::respond(&challenge, CLIENT_REALM, user, password, &cnonce)
+                .map_err(|error| io::Error::other(error.to_string()))?;
+        if self.exchange_token(response.into()).await? != proof {
+            return Err(io::Error::other("the server's proof of the password is invalid").into());
+        }
+        Ok(())
+    }
+
+    async fn exchange_token(&mut self, token: Bytes) -> Result<Bytes, SessionError> {
+        let token = SaslToken { token: Some(token) };
+        let body = self.call(Xid(1), OpCode::Sasl, |out| token.encode(out));
+        let token = SaslToken::decode(&mut Reader::new(&body.await?))?.token;
+        Ok(token.ok_or_else(|| io::Error::other("SASL is not configured on the server"))?)
+    }
+}
+
+/// Describes why a connection could not be opened.
+pub(super) fn describe(error: &SessionError) -> String {
+    match error {
+        SessionError::Broken(cause) => cause.to_string(),
+        other => other.to_string(),
+    }
+}
+
+fn auth_error(method: &str, cause: &SessionError) -> io::Error {
+    let cause = describe(cause);
+    io::Error::other(format!("failed to authenticate with {method}: {cause}"))
 }

@@ -1,6 +1,7 @@
 //! Workload: clients with real sessions that send a mix of requests and record them in a history.
 //! `writers` provides the continuous writers that measure downtime.
 
+mod access;
 mod client;
 mod client_kind;
 mod connection;
@@ -9,7 +10,9 @@ mod handle;
 mod mix;
 mod recorder;
 mod request;
+mod subtree;
 mod third_party_client;
+mod transport;
 mod watches;
 pub mod writers;
 
@@ -21,14 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
-use zkd::client::SessionState;
+use tokio::time::Instant;
 use zkd::ids::Zxid;
-use zkd::jute::{DecodeError, Reader, Record, Writer};
 use zkd::prng::Prng;
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{DataResponse, OptPathRequest, PathWatchRequest};
 
+pub(crate) use self::access::ServerAccess;
 use self::client::BuiltinClient;
 pub use self::client_kind::ClientKind;
 use self::generator::{OpGenerator, PAIRS, REGISTERS};
@@ -36,18 +36,17 @@ pub use self::handle::LoadHandle;
 pub use self::mix::{OpMix, WorkloadOp};
 use self::recorder::{OpStats, Recorder};
 use self::request::LoadRequest;
+pub(crate) use self::subtree::{SubtreeClient, probe_server};
 use self::third_party_client::ThirdPartyClient;
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, Exit, LabError};
-use crate::history::{FinalLine, HistoryLine, OpKind};
+use crate::history::OpKind;
 
 #[doc(hidden)]
 pub use crate::compat::in_load::*;
 
 /// Maximum time to wait for the ensemble during setup and while reading the final state.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
-/// Path prefix of the workload's root znode, which is created as a sequential znode.
-const ROOT_PREFIX: &str = "/load-";
 
 /// Configuration of a workload.
 #[derive(Clone, Debug)]
@@ -106,24 +105,34 @@ pub struct LoadSummary {
 /// # Errors
 /// Fails if no server accepts a session or the history cannot be written.
 pub async fn run(plan: &LoadConfig, handle: &LoadHandle) -> Result<LoadSummary, LabError> {
+    run_with(plan, &Arc::default(), true, handle).await
+}
+
+/// Like [`run`], but with a chroot, TLS and credentials. The history's header records `keep`:
+/// whether the caller leaves the workload's znodes in place.
+pub(crate) async fn run_with(
+    plan: &LoadConfig,
+    access: &Arc<ServerAccess>,
+    keep: bool,
+    handle: &LoadHandle,
+) -> Result<LoadSummary, LabError> {
     let write_error = || format!("cannot write {}", plan.history.display());
     let mut file = File::create(&plan.history).doing(write_error)?;
     let mut prng = Prng::new(plan.seed);
     let started = Instant::now();
     let start_us = now_us();
-    let root = create_root(plan, &mut prng).await?;
+    let mut creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
+    let root = creator.create_root().await;
+    creator.close().await;
+    let root = root?;
     let third_party = plan.via.third_party_count(plan.clients);
-    let header = serde_json::json!({
-        "k": "history", "v": 1, "lab": plan.lab, "seed": format!("{:#x}", plan.seed), "start_us": start_us,
-        "root": root, "clients": plan.clients, "own": plan.clients - third_party, "rate": plan.rate,
-        "servers": plan.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
-    });
-    writeln!(file, "{header}").doing(write_error)?;
+    writeln!(file, "{}", header(plan, start_us, &root, keep)).doing(write_error)?;
     let recorder = Arc::new(Recorder::new(file, handle.clone()));
     let new_client = |number: u32, prng: &mut Prng| {
         BuiltinClient::new(
             number,
             plan.addresses.clone(),
+            Arc::clone(access),
             plan.session_timeout,
             Arc::clone(&recorder),
             OpGenerator::new(prng.fork(), root.clone()).with_persistent_watches(number),
@@ -132,7 +141,7 @@ pub async fn run(plan: &LoadConfig, handle: &LoadHandle) -> Result<LoadSummary, 
     let mut first = new_client(0, &mut prng);
     prepare(&mut first, &root, started + READY_TIMEOUT).await?;
     // Close the setup session, because nothing would keep it alive during the workload.
-    close(&mut first, Instant::now() + READY_TIMEOUT).await;
+    first.close(Instant::now() + READY_TIMEOUT).await;
     recorder.start_counting(now_us());
     handle.start(plan.for_);
     let interval = Duration::from_secs_f64(f64::from(plan.clients) / f64::from(plan.rate.max(1)));
@@ -159,14 +168,32 @@ pub async fn run(plan: &LoadConfig, handle: &LoadHandle) -> Result<LoadSummary, 
     counts.end(now_us().saturating_sub(since));
     // Use a new client that has seen no zxid, because a server that has lost its data rejects
     // clients that are ahead of it.
-    let mut last = new_client(0, &mut prng);
-    let end = record_final_state(&mut last, &recorder, &root).await;
-    if let Some(error) = recorder.flush().or(counts.error.clone()) {
-        return Err(LabError::environment(format!("{}: {error}", write_error())));
-    }
+    let mut last = SubtreeClient::new(&plan.addresses, access, prng.fork());
+    let timeout = first.negotiated_timeout();
+    let end = last.read_final_state(&root, timeout, |line| recorder.write(line));
+    let end = end.await;
+    last.close().await;
+    recorder.flush().doing(write_error)?;
     let mut summary = summarize(counts, root, end);
     (summary.clients, summary.foreign) = (plan.clients, third_party);
     Ok(summary)
+}
+
+/// Returns the first line of the history.
+fn header(plan: &LoadConfig, start_us: u64, root: &str, keep: bool) -> serde_json::Value {
+    serde_json::json!({
+        "k": "history",
+        "v": 1,
+        "lab": plan.lab,
+        "seed": format!("{:#x}", plan.seed),
+        "start_us": start_us,
+        "root": root,
+        "clients": plan.clients,
+        "own": plan.clients - plan.via.third_party_count(plan.clients),
+        "rate": plan.rate,
+        "servers": plan.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "keep": keep,
+    })
 }
 
 fn summarize(mut counts: OpStats, root: String, end: Option<Zxid>) -> LoadSummary {
@@ -196,50 +223,6 @@ fn no_server_error() -> LabError {
         .hint("`zklab status` shows whether there is a quorum")
 }
 
-/// Creates the workload's root znode. It is sequential, so that each workload has its own.
-async fn create_root(plan: &LoadConfig, prng: &mut Prng) -> Result<String, LabError> {
-    let deadline = Instant::now() + READY_TIMEOUT;
-    let mut request = LoadRequest::new(OpKind::Create, ROOT_PREFIX);
-    request.sequential = true;
-    while Instant::now() < deadline {
-        let address = *prng.pick(&plan.addresses);
-        let mut new_session = SessionState::default();
-        let opened = connection::Connection::open(
-            address,
-            &mut new_session,
-            plan.session_timeout,
-            Duration::from_secs(2),
-        );
-        let Ok(mut conn) = opened.await else {
-            sleep(Duration::from_millis(20)).await;
-            continue;
-        };
-        let sent = conn
-            .send(zkd::ids::Xid(1), request.opcode(), |out| {
-                request.encode(0, out)
-            })
-            .await;
-        let response = tokio::time::timeout(Duration::from_secs(2), conn.frames.recv()).await;
-        let (Ok(()), Ok(Some((_, bytes)))) = (sent, response) else {
-            continue;
-        };
-        let mut reader = Reader::new(&bytes);
-        let header = zkd::record::proto::ReplyHeader::decode(&mut reader);
-        let _ = conn
-            .send(zkd::ids::Xid(2), OpCode::CloseSession, |_| ())
-            .await;
-        // Wait for the session to close before dropping the connection.
-        let _ = tokio::time::timeout(Duration::from_secs(1), conn.frames.recv()).await;
-        if header.is_ok_and(|header| header.err == 0)
-            && let Ok(body) = request.decode_response(&mut reader)
-            && let Some(made) = body.created_path
-        {
-            return Ok(made);
-        }
-    }
-    Err(no_server_error())
-}
-
 /// Creates the parent znodes, the registers and the pairs.
 async fn prepare(client: &mut BuiltinClient, root: &str, until: Instant) -> Result<(), LabError> {
     let dirs = ["r", "n", "s", "e", "m"].map(|dir| format!("{root}/{dir}"));
@@ -259,111 +242,4 @@ async fn prepare(client: &mut BuiltinClient, root: &str, until: Instant) -> Resu
         }
     }
     Ok(())
-}
-
-/// Closes a client's session.
-async fn close(client: &mut BuiltinClient, until: Instant) {
-    let empty_body = |_: &mut Writer<'_>| ();
-    // If the request is lost, the session expires instead.
-    let _ = client
-        .call_unrecorded(OpCode::CloseSession, empty_body, |_| Ok(()), until)
-        .await;
-    client.disconnect();
-}
-
-/// Waits until all ephemerals are deleted, for at most three session timeouts plus 5 s.
-async fn wait_for_ephemerals(client: &mut BuiltinClient, root: &str) -> Option<()> {
-    let deadline = Instant::now() + client.negotiated_timeout() * 3 + Duration::from_secs(5);
-    while Instant::now() < deadline {
-        let (_, left) = list_children(client, &format!("{root}/e"), deadline).await?;
-        if left.is_empty() {
-            break;
-        }
-        sleep(Duration::from_millis(100)).await;
-    }
-    Some(())
-}
-
-/// Waits for the ephemerals to be deleted, then records the final state and returns its zxid.
-async fn record_final_state(
-    client: &mut BuiltinClient,
-    recorder: &Recorder,
-    root: &str,
-) -> Option<Zxid> {
-    let until = Instant::now() + READY_TIMEOUT;
-    let sync = OptPathRequest {
-        path: Some(root.to_owned()),
-    };
-    let (mut end, ()) = client
-        .call_unrecorded(OpCode::Sync, |out| sync.encode(out), |_| Ok(()), until)
-        .await?
-        .ok()?;
-    wait_for_ephemerals(client, root).await?;
-    let until = Instant::now() + READY_TIMEOUT;
-    let mut paths = vec![root.to_owned()];
-    while let Some(path) = paths.pop() {
-        let get = PathWatchRequest {
-            path: path.clone(),
-            watch: false,
-        };
-        let found = client
-            .call_unrecorded(
-                OpCode::GetData,
-                |out| get.encode(out),
-                DataResponse::decode,
-                until,
-            )
-            .await?;
-        // A znode that is deleted during the walk is not part of the final state.
-        let Ok((zxid, found)) = found else {
-            continue;
-        };
-        end = end.max(zxid);
-        let (owner, czxid, mzxid) = request::owner_and_zxids(&found.stat);
-        // No operation in the history wrote the root's data.
-        recorder.write(&HistoryLine::Final(FinalLine {
-            path: &path,
-            value: if path == root {
-                0
-            } else {
-                request::decode_value(found.data.as_deref())
-            },
-            version: found.stat.version,
-            czxid,
-            mzxid,
-            owner,
-            zxid,
-        }));
-        if found.stat.num_children > 0 {
-            let (zxid, names) = list_children(client, &path, until).await?;
-            end = end.max(zxid);
-            paths.extend(names.into_iter().map(|name| format!("{path}/{name}")));
-        }
-    }
-    recorder.write(&HistoryLine::End {
-        zxid: end,
-        at: now_us(),
-    });
-    close(client, until).await;
-    Some(end)
-}
-
-/// Lists a znode's children. The list is empty if the znode no longer exists.
-async fn list_children(
-    client: &mut BuiltinClient,
-    path: &str,
-    until: Instant,
-) -> Option<(Zxid, Vec<String>)> {
-    let request = PathWatchRequest {
-        path: path.to_owned(),
-        watch: false,
-    };
-    let read = |from: &mut Reader<'_>| -> Result<Vec<String>, DecodeError> {
-        let count = from.int("children")?;
-        (0..count).map(|_| from.string("child")).collect()
-    };
-    let found = client
-        .call_unrecorded(OpCode::GetChildren, |out| request.encode(out), read, until)
-        .await?;
-    Some(found.unwrap_or_default())
 }

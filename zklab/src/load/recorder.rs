@@ -1,7 +1,7 @@
 //! Writes the history for all clients of a workload and collects statistics.
 
-use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::fmt;
+use std::io::{self, BufWriter, Write};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use std::sync::Mutex;
@@ -27,15 +27,20 @@ pub(super) struct OpStats {
     pub(super) longest_gap_us: u64,
     /// True if any client has attempted a write.
     has_written: bool,
-    /// Error that occurred while writing the history.
-    pub(super) error: Option<String>,
 }
+
+/// Destination of the history's lines.
+pub(super) trait HistorySink: Write + Send + fmt::Debug + 'static {}
+
+impl<T: Write + Send + fmt::Debug + 'static> HistorySink for T {}
 
 #[derive(Debug)]
 struct RecorderState {
-    file: BufWriter<File>,
+    file: BufWriter<Box<dyn HistorySink>>,
     text: String,
     counts: OpStats,
+    /// First error that occurred while writing the history.
+    error: Option<io::Error>,
 }
 
 /// History writer that all clients share.
@@ -49,14 +54,15 @@ pub(super) struct Recorder {
 impl Recorder {
     /// Creates a recorder that appends to `file`, whose header is already written, and reports
     /// progress to `handle`.
-    pub(super) fn new(file: File, handle: LoadHandle) -> Self {
+    pub(super) fn new(file: impl HistorySink, handle: LoadHandle) -> Self {
         Self {
             next_id: AtomicU32::new(1),
             handle,
             state: Mutex::new(RecorderState {
-                file: BufWriter::with_capacity(1 << 16, file),
+                file: BufWriter::with_capacity(1 << 16, Box::new(file)),
                 text: String::new(),
                 counts: OpStats::default(),
+                error: None,
             }),
         }
     }
@@ -97,15 +103,10 @@ impl Recorder {
     }
 
     /// Flushes the history file. Returns the error if this or an earlier write failed.
-    pub(super) fn flush(&self) -> Option<String> {
-        let mut error = None;
-        self.with_state(|state| {
-            if let Err(cause) = state.file.flush() {
-                state.counts.error = Some(cause.to_string());
-            }
-            error = state.counts.error.take();
-        });
-        error
+    pub(super) fn flush(&self) -> io::Result<()> {
+        let mut result = Ok(());
+        self.with_state(|state| result = state.error.take().map_or(state.file.flush(), Err));
+        result
     }
 
     fn with_state(&self, action: impl FnOnce(&mut RecorderState)) {
@@ -124,7 +125,7 @@ impl RecorderState {
         self.text.clear();
         line.encode(&mut self.text);
         if let Err(error) = self.file.write_all(self.text.as_bytes()) {
-            self.counts.error = Some(error.to_string());
+            self.error.get_or_insert(error);
         }
     }
 }
@@ -171,6 +172,38 @@ fn is_conflict(code: i32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Sink whose first write fails, like a disk that is full for a moment.
+    #[derive(Debug, Default)]
+    struct FailsOnce {
+        has_failed: bool,
+    }
+
+    impl Write for FailsOnce {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            if std::mem::replace(&mut self.has_failed, true) {
+                return Ok(bytes.len());
+            }
+            Err(io::ErrorKind::StorageFull.into())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn write_error_survives_a_reset_of_the_statistics() {
+        let recorder = Recorder::new(FailsOnce::default(), LoadHandle::default());
+        // Enough lines to overflow the buffer.
+        for _ in 0..10_000 {
+            recorder.record_op(&OpLine::new(OpKind::Set));
+        }
+        recorder.start_counting(0);
+        recorder.take_counts();
+        let error = recorder.flush().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    }
 
     #[test]
     fn conflicts_are_counted_separately() {

@@ -23,6 +23,35 @@ pub fn format_count(number: u64) -> String {
 
 /// Prints the summary of a workload. `znodes_remain` is true if its znodes were not deleted.
 pub fn load(out: &Printer, seed: u64, name: &str, summary: &LoadSummary, znodes_remain: bool) {
+    print_load(
+        out,
+        seed,
+        name,
+        summary,
+        znodes_remain,
+        "zklab cli delete -r",
+    );
+}
+
+/// Prints the summary of a workload that ran on an ensemble other than a lab.
+pub(crate) fn external_load(
+    out: &Printer,
+    seed: u64,
+    name: &str,
+    summary: &LoadSummary,
+    znodes_remain: bool,
+) {
+    print_load(out, seed, name, summary, znodes_remain, "deleteall");
+}
+
+fn print_load(
+    out: &Printer,
+    seed: u64,
+    name: &str,
+    summary: &LoadSummary,
+    znodes_remain: bool,
+    delete_command: &str,
+) {
     let ops = summary.ok + summary.failed + summary.unknown;
     out.json(&json!({
         "v": 1,
@@ -71,7 +100,7 @@ pub fn load(out: &Printer, seed: u64, name: &str, summary: &LoadSummary, znodes_
     if znodes_remain {
         let root = &summary.root;
         out.line(&format!(
-            "the workload's znodes are under {root}; `zklab cli delete -r {root}` deletes them"
+            "the workload's znodes are under {root}; `{delete_command} {root}` deletes them"
         ));
     }
 }

@@ -1,0 +1,191 @@
+//! Turns `--servers` and its options into the addresses and credentials of a running ensemble.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use zkd::auth::sasl::NonceKey;
+use zkd::client::{ConnectString, Login};
+use zkd::config::ClientSettings;
+use zkd::config_files::{env_var, load_client_jaas};
+use zkd::record::proto::AuthPacket;
+use zkd::runtime::TlsClient;
+
+use crate::cli::external::ExternalArgs;
+use crate::error::{ErrorContext as _, LabError};
+use crate::load::{self, ServerAccess};
+
+/// Running ensemble that zklab did not start.
+#[derive(Debug)]
+pub(super) struct ExternalEnsemble {
+    /// One entry for each host of the connect string.
+    pub(super) servers: Vec<ExternalServer>,
+    pub(super) access: Arc<ServerAccess>,
+}
+
+/// One host of a connect string.
+#[derive(Debug)]
+pub(super) struct ExternalServer {
+    /// Host and port, as the user wrote them.
+    pub(super) name: String,
+    /// Addresses of the host that accepted a session, or all of them if none did.
+    pub(super) addresses: Vec<SocketAddr>,
+    /// Reason why no address accepted a session.
+    pub(super) error: Option<String>,
+}
+
+impl ExternalEnsemble {
+    /// Loads the credentials and opens one session at every server. Fails if no server accepts one.
+    pub(super) async fn connect(text: &str, args: &ExternalArgs) -> Result<Self, LabError> {
+        let connect_string = ConnectString::parse(text)
+            .map_err(|cause| LabError::usage(format!("--servers: {cause}")))?;
+        let mut access = load_access(args).map_err(LabError::usage)?;
+        access.chroot = connect_string.chroot;
+        let mut servers = Vec::new();
+        for (host, port) in &connect_string.hosts {
+            servers.push(ExternalServer::probe(host, *port, &mut access).await?);
+        }
+        let ensemble = Self {
+            servers,
+            access: Arc::new(access),
+        };
+        let errors: Vec<String> = ensemble.errors().collect();
+        if errors.len() == ensemble.servers.len() {
+            let cause = format!("no server accepts a session: {}", errors.join("; "));
+            return Err(LabError::environment(cause));
+        }
+        Ok(ensemble)
+    }
+
+    /// Returns one message for each server that did not accept a session.
+    pub(super) fn errors(&self) -> impl Iterator<Item = String> {
+        let servers = self.servers.iter();
+        servers.filter_map(|server| Some(format!("{}: {}", server.name, server.error.as_ref()?)))
+    }
+
+    /// Returns the addresses of all servers, including those that may come up later.
+    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+        let servers = self.servers.iter();
+        servers
+            .flat_map(|server| server.addresses.clone())
+            .collect()
+    }
+}
+
+impl ExternalServer {
+    async fn probe(host: &str, port: u16, access: &mut ServerAccess) -> Result<Self, LabError> {
+        let name = if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
+        };
+        let resolved = (host, port).to_socket_addrs();
+        let resolved = resolved.doing(|| format!("--servers: failed to resolve {host}"))?;
+        let (mut accepting, mut failing, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        for address in resolved {
+            access.host_names.insert(address, host.to_owned());
+            match load::probe_server(address, access).await {
+                Ok(()) => accepting.push(address),
+                Err(error) => {
+                    failing.push(address);
+                    errors.push(error);
+                }
+            }
+        }
+        errors.dedup();
+        let error = accepting.is_empty().then(|| errors.join(", "));
+        let addresses = if error.is_some() { failing } else { accepting };
+        Ok(Self {
+            name,
+            addresses,
+            error,
+        })
+    }
+}
+
+/// Loads the certificates, keys and credentials.
+fn load_access(args: &ExternalArgs) -> Result<ServerAccess, String> {
+    let settings = client_settings(args)?;
+    let tls = settings
+        .secure
+        .then(|| TlsClient::from_settings(&settings.tls, args.key.as_deref()));
+    let from_env = std::env::var("ZKLAB_AUTH").ok();
+    let from_env = from_env.filter(|text| !text.is_empty() && args.auth.is_empty());
+    let identities = args.auth.iter().chain(&from_env);
+    Ok(ServerAccess {
+        tls: tls.transpose()?,
+        login: load_login(&settings)?,
+        identities: identities
+            .map(|text| parse_identity(text))
+            .collect::<Result<_, _>>()?,
+        ..ServerAccess::default()
+    })
+}
+
+/// Merges Apache ZooKeeper's client properties with the options, which take precedence.
+fn client_settings(args: &ExternalArgs) -> Result<ClientSettings, String> {
+    let mut file = None;
+    if let Some(path) = &args.client_configuration {
+        let name = path.display().to_string();
+        let text = fs::read_to_string(path);
+        file = Some((
+            text.map_err(|error| format!("failed to read {name}: {error}"))?,
+            name,
+        ));
+    }
+    let file = file.as_ref().map(|(text, name)| (&name[..], &text[..]));
+    let mut settings = ClientSettings::read(&env_var, file).map_err(|error| error.to_string())?;
+    for (option, store) in [
+        (&args.ca, &mut settings.tls.trust_store),
+        (&args.cert, &mut settings.tls.key_store),
+    ] {
+        store.location = option.clone().or(store.location.take());
+        store.password_path = args.password_file.clone().or(store.password_path.take());
+    }
+    let files = [&args.ca, &args.cert, &args.password_file];
+    settings.secure |= args.tls || files.iter().any(|file| file.is_some());
+    if args.jaas.is_some() {
+        settings.jaas.clone_from(&args.jaas);
+        settings.logs_in = true;
+    }
+    Ok(settings)
+}
+
+fn load_login(settings: &ClientSettings) -> Result<Option<Login>, String> {
+    let Some(path) = settings.jaas.as_deref().filter(|_| settings.logs_in) else {
+        return Ok(None);
+    };
+    let section = &settings.section;
+    let jaas = load_client_jaas(path, section, &env_var).map_err(|error| error.to_string())?;
+    let (user, password) = jaas.account(section).ok_or_else(|| {
+        format!(
+            "{}: expected a section {section} with a username and a password; zklab supports \
+             only DIGEST-MD5, not Kerberos",
+            jaas.file
+        )
+    })?;
+    let mut nonces = NonceKey::default();
+    File::open("/dev/urandom")
+        .and_then(|mut random| random.read_exact(&mut nonces.0))
+        .map_err(|error| format!("failed to read /dev/urandom: {error}"))?;
+    Ok(Some(Login {
+        user,
+        password,
+        nonces,
+    }))
+}
+
+/// Parses `SCHEME:CREDENTIALS`. The error omits the text, which may be a password.
+fn parse_identity(text: &str) -> Result<AuthPacket, String> {
+    let (scheme, credentials) = text
+        .split_once(':')
+        .filter(|(scheme, _)| !scheme.is_empty())
+        .ok_or("invalid --auth: expected SCHEME:CREDENTIALS, such as digest:USER:PASSWORD")?;
+    Ok(AuthPacket {
+        kind: 0,
+        scheme: Some(scheme.to_owned()),
+        auth: Some(Bytes::copy_from_slice(credentials.as_bytes())),
+    })
+}

@@ -1,0 +1,45 @@
+//! Chroot, TLS configuration and credentials with which a workload connects to its servers.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::SocketAddr;
+
+use zkd::client::Login;
+use zkd::record::proto::AuthPacket;
+use zkd::runtime::TlsClient;
+
+/// Settings for reaching an ensemble. The default suits a lab: plaintext, without authentication.
+#[derive(Default)]
+pub(crate) struct ServerAccess {
+    /// Znode below which the workload creates its root. Empty if there is no chroot.
+    pub(crate) chroot: String,
+    /// TLS connector, or `None` for plaintext.
+    pub(crate) tls: Option<TlsClient>,
+    /// Host name from which each address was resolved, for verifying the server's certificate.
+    pub(crate) host_names: HashMap<SocketAddr, String>,
+    /// SASL credentials.
+    pub(crate) login: Option<Login>,
+    /// Credentials that every connection sends in `auth` requests.
+    pub(crate) identities: Vec<AuthPacket>,
+}
+
+impl ServerAccess {
+    /// Returns true if connections use TLS or authentication, which only the built-in client does.
+    pub(crate) fn is_secured(&self) -> bool {
+        self.tls.is_some() || self.login.is_some() || !self.identities.is_empty()
+    }
+
+    /// Returns the name that the certificate of the server at `address` must contain.
+    pub(super) fn host_name(&self, address: SocketAddr) -> String {
+        let name = self.host_names.get(&address).cloned();
+        name.unwrap_or_else(|| address.ip().to_string())
+    }
+}
+
+/// Omits the credentials.
+impl fmt::Debug for ServerAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut access = f.debug_struct("ServerAccess");
+        access.field("chroot", &self.chroot).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,261 @@
+//! Creates, reads and deletes a workload's subtree, with requests that the history does not record.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use zkd::client::SessionState;
+use zkd::error::ErrorCode;
+use zkd::ids::{Xid, Zxid};
+use zkd::jute::{DecodeError, Reader, Record, Writer};
+use zkd::prng::Prng;
+use zkd::record::opcode::OpCode;
+use zkd::record::proto::{DataResponse, OptPathRequest, PathWatchRequest};
+
+use super::access::ServerAccess;
+use super::client::{BuiltinClient, CONNECT_TIMEOUT};
+use super::connection::{self, Connection};
+use super::generator::OpGenerator;
+use super::recorder::Recorder;
+use super::request::{self, LoadRequest, RequestPart};
+use super::{LoadHandle, READY_TIMEOUT, no_server_error};
+use crate::clock::now_us;
+use crate::error::LabError;
+use crate::history::{FinalLine, HistoryLine, OpKind};
+use crate::probe::session::SessionError;
+
+/// Name prefix of the workload's root znode, which is created as a sequential znode.
+const ROOT_PREFIX: &str = "load-";
+/// Session timeout of a [`SubtreeClient`], which has no ephemerals.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of deletes per `multi`, chosen to stay below the servers' request size limit.
+const BATCH_SIZE: usize = 200;
+
+/// Opens, authenticates and closes a session at one server. The error describes what failed.
+pub(crate) async fn probe_server(address: SocketAddr, access: &ServerAccess) -> Result<(), String> {
+    let mut session = SessionState::default();
+    let opened = Connection::open(
+        address,
+        access,
+        &mut session,
+        SESSION_TIMEOUT,
+        CONNECT_TIMEOUT,
+    );
+    let mut connection = opened.await.map_err(|error| connection::describe(&error))?;
+    // If the close fails, the session expires instead.
+    let close = connection.call(Xid(1), OpCode::CloseSession, |_| ());
+    let _ = timeout(CONNECT_TIMEOUT, close).await;
+    Ok(())
+}
+
+/// Client for the operations on a workload's whole subtree.
+#[derive(Debug)]
+pub(crate) struct SubtreeClient {
+    client: BuiltinClient,
+    access: Arc<ServerAccess>,
+}
+
+impl SubtreeClient {
+    /// Creates a client that connects to any of `addresses` when it is first used.
+    pub(crate) fn new(addresses: &[SocketAddr], access: &Arc<ServerAccess>, prng: Prng) -> Self {
+        let recorder = Recorder::new(std::io::sink(), LoadHandle::default());
+        let client = BuiltinClient::new(
+            0,
+            addresses.to_vec(),
+            Arc::clone(access),
+            SESSION_TIMEOUT,
+            Arc::new(recorder),
+            OpGenerator::new(prng, String::new()),
+        );
+        let access = Arc::clone(access);
+        Self { client, access }
+    }
+
+    /// Closes the session.
+    pub(crate) async fn close(mut self) {
+        self.client.close(Instant::now() + CONNECT_TIMEOUT).await;
+    }
+
+    /// Creates the workload's root znode. It is sequential, so that each workload has its own.
+    pub(super) async fn create_root(&mut self) -> Result<String, LabError> {
+        let chroot = &self.access.chroot;
+        let mut request = LoadRequest::new(OpKind::Create, format!("{chroot}/{ROOT_PREFIX}"));
+        request.sequential = true;
+        let response = self.client.call_unrecorded(
+            request.opcode(),
+            |out| request.encode(0, out),
+            |from| from.string("path"),
+            Instant::now() + READY_TIMEOUT,
+        );
+        match response.await.ok_or_else(no_server_error)? {
+            Ok((_, root)) => Ok(root),
+            Err(code) => Err(create_error(chroot, code)),
+        }
+    }
+
+    /// Returns whether `root` exists after a `sync` request, or `None` if no server responds.
+    pub(crate) async fn contains(&mut self, root: &str) -> Option<bool> {
+        self.sync(root).await?;
+        Some(self.get_data(root).await?.is_some())
+    }
+
+    /// Deletes `root` and its descendants. Returns true if `root` no longer exists.
+    pub(crate) async fn delete(&mut self, root: &str) -> bool {
+        // A batch fails as a whole if one of its znodes is gone, for example after a retry.
+        for _ in 0..3 {
+            if self.delete_once(root).await.is_none() {
+                return false;
+            }
+            if self.contains(root).await == Some(false) {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn delete_once(&mut self, root: &str) -> Option<()> {
+        self.sync(root).await?;
+        // Only the root and its children have children.
+        let mut paths = vec![root.to_owned()];
+        for parent in self.list_children(root).await?.1 {
+            let (_, children) = self.list_children(&parent).await?;
+            paths.push(parent);
+            paths.extend(children);
+        }
+        paths.reverse();
+        for batch in paths.chunks(BATCH_SIZE) {
+            let mut request = LoadRequest::new(OpKind::Multi, "");
+            request.parts.extend(batch.iter().map(|path| RequestPart {
+                kind: OpKind::Delete,
+                path: path.clone(),
+                expected: -1,
+                version: -1,
+            }));
+            let body = |out: &mut Writer<'_>| request.encode(0, out);
+            // The caller checks the result by looking for the root.
+            let _ = self.call(OpCode::Multi, body, |_| Ok(())).await?;
+        }
+        Some(())
+    }
+
+    /// Waits for the ephemerals of sessions with this timeout to be deleted, then passes every
+    /// znode and the `end` line to `emit`. Returns the zxid of the state, if it was read completely.
+    pub(crate) async fn read_final_state(
+        &mut self,
+        root: &str,
+        session_timeout: Duration,
+        mut emit: impl FnMut(&HistoryLine<'_>),
+    ) -> Option<Zxid> {
+        let mut end = self.sync(root).await?;
+        self.wait_for_ephemerals(root, session_timeout).await?;
+        let mut paths = vec![root.to_owned()];
+        while let Some(path) = paths.pop() {
+            // A znode that is deleted during the walk is not part of the final state.
+            let Some((zxid, found)) = self.get_data(&path).await? else {
+                continue;
+            };
+            end = end.max(zxid);
+            let (owner, czxid, mzxid) = request::owner_and_zxids(&found.stat);
+            // No operation in the history wrote the root's data.
+            let data = found.data.as_deref().filter(|_| path != root);
+            emit(&HistoryLine::Final(FinalLine {
+                path: &path,
+                value: request::decode_value(data),
+                version: found.stat.version,
+                czxid,
+                mzxid,
+                owner,
+                zxid,
+            }));
+            if found.stat.num_children > 0 {
+                let (zxid, children) = self.list_children(&path).await?;
+                end = end.max(zxid);
+                paths.extend(children);
+            }
+        }
+        emit(&HistoryLine::End {
+            zxid: end,
+            at: now_us(),
+        });
+        Some(end)
+    }
+
+    /// Waits until all ephemerals are deleted, for at most three session timeouts plus 5 s.
+    async fn wait_for_ephemerals(&mut self, root: &str, session_timeout: Duration) -> Option<()> {
+        let deadline = Instant::now() + session_timeout * 3 + Duration::from_secs(5);
+        let parent = format!("{root}/e");
+        while Instant::now() < deadline && !self.list_children(&parent).await?.1.is_empty() {
+            sleep(Duration::from_millis(100)).await;
+        }
+        Some(())
+    }
+
+    async fn sync(&mut self, path: &str) -> Option<Zxid> {
+        let request = OptPathRequest {
+            path: Some(path.to_owned()),
+        };
+        let response = self.call(OpCode::Sync, |out| request.encode(out), |_| Ok(()));
+        Some(response.await??.0)
+    }
+
+    async fn get_data(&mut self, path: &str) -> Option<Option<(Zxid, DataResponse)>> {
+        let request = read_request(path);
+        self.call(
+            OpCode::GetData,
+            |out| request.encode(out),
+            DataResponse::decode,
+        )
+        .await
+    }
+
+    /// Returns the paths of a znode's children. The list is empty if the znode does not exist.
+    async fn list_children(&mut self, path: &str) -> Option<(Zxid, Vec<String>)> {
+        let request = read_request(path);
+        let read = |from: &mut Reader<'_>| -> Result<Vec<String>, DecodeError> {
+            let count = from.int("children")?;
+            (0..count)
+                .map(|_| Ok(format!("{path}/{}", from.string("child")?)))
+                .collect()
+        };
+        let found = self.call(OpCode::GetChildren, |out| request.encode(out), read);
+        Some(found.await?.unwrap_or_default())
+    }
+
+    /// Returns `Some(None)` if the znode does not exist, and `None` after a timeout or any other
+    /// error. A znode that cannot be read must not count as missing.
+    async fn call<T>(
+        &mut self,
+        op: OpCode,
+        body: impl Fn(&mut Writer<'_>),
+        read: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
+    ) -> Option<Option<(Zxid, T)>> {
+        let until = Instant::now() + READY_TIMEOUT;
+        match self.client.call_unrecorded(op, body, read, until).await? {
+            Ok(response) => Some(Some(response)),
+            Err(code) => (code == ErrorCode::NoNode.code()).then_some(None),
+        }
+    }
+}
+
+fn read_request(path: &str) -> PathWatchRequest {
+    PathWatchRequest {
+        path: path.to_owned(),
+        watch: false,
+    }
+}
+
+fn create_error(chroot: &str, code: i32) -> LabError {
+    let parent = if chroot.is_empty() { "/" } else { chroot };
+    let cause = SessionError::Refused(code);
+    let error = LabError::environment(format!(
+        "failed to create the workload's root znode under {parent}: {cause}"
+    ));
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::NoNode) => error.hint("create the chroot first"),
+        Some(ErrorCode::NoAuth | ErrorCode::SessionClosedRequireAuth) => {
+            error.hint("authenticate with --auth, --jaas or --cert, or use a writable chroot")
+        }
+        _ => error,
+    }
+}
