@@ -1,11 +1,9 @@
-//! Encoder and decoder for one line of a history file, kept together so that they stay consistent.
+//! The lines of a history file, and their encoder.
 
 use std::fmt::Write;
 
 use zkd::ids::{SessionId, Zxid};
 
-use super::fast_parser;
-use super::json_parser::{FieldParser, JsonValue, ParseError, parse_objects};
 use super::{OpKind, Outcome, WatchEventType};
 
 /// Line of a history file, other than the header.
@@ -154,7 +152,7 @@ pub struct FinalLine<'a> {
 }
 
 impl WatchEventType {
-    const ALL: [Self; 4] = [Self::Created, Self::Deleted, Self::Changed, Self::Children];
+    pub(super) const ALL: [Self; 4] = [Self::Created, Self::Deleted, Self::Changed, Self::Children];
 
     /// Returns the name used in the history file.
     #[must_use]
@@ -210,7 +208,7 @@ impl<'o> ObjectWriter<'o> {
     }
 }
 
-impl<'a> HistoryLine<'a> {
+impl HistoryLine<'_> {
     /// Appends the encoded line, including its newline, to `out`.
     pub fn encode(&self, out: &mut String) {
         match self {
@@ -251,63 +249,9 @@ impl<'a> HistoryLine<'a> {
             }
         }
     }
-
-    /// Parses a line. Returns `None` for an unknown kind of line, which a later version may write.
-    ///
-    /// # Errors
-    /// Fails if the line is malformed.
-    pub fn decode(line: &'a [u8]) -> Result<Option<Self>, ParseError> {
-        match fast_parser::parse_op(line) {
-            Some((op, [])) => Ok(Some(Self::Op(op))),
-            _ => Self::decode_general(line),
-        }
-    }
-
-    /// Parses the first line like [`Self::decode`], and also returns the remaining bytes.
-    pub(super) fn decode_first(lines: &'a [u8]) -> (Result<Option<Self>, ParseError>, &'a [u8]) {
-        if let Some((op, rest)) = fast_parser::parse_op(lines) {
-            return (Ok(Some(Self::Op(op))), rest);
-        }
-        let end = lines.iter().position(|byte| *byte == b'\n');
-        let (line, rest) = lines.split_at(end.map_or(lines.len(), |end| end + 1));
-        (Self::decode_general(line), rest)
-    }
-
-    /// Parses a line with the general parser, which accepts fields in any order.
-    pub(super) fn decode_general(line: &'a [u8]) -> Result<Option<Self>, ParseError> {
-        let mut fields = FieldParser::new(line)?;
-        let kind = match fields.next()? {
-            Some(("k", kind)) => kind.text()?,
-            _ => {
-                return Err(ParseError::new(
-                    "the line does not start with the key \"k\"",
-                ));
-            }
-        };
-        Ok(Some(match kind {
-            "op" => Self::Op(OpLine::decode(fields)?),
-            "event" => Self::Event(EventLine::decode(fields)?),
-            "open" => Self::Open(SessionLine::decode(fields)?),
-            "lost" => Self::Lost(SessionLine::decode(fields)?),
-            "expired" => Self::Expired(SessionLine::decode(fields)?),
-            "final" => Self::Final(FinalLine::decode(fields)?),
-            "end" => {
-                let (mut zxid, mut at) = (Zxid::ZERO, 0);
-                while let Some((key, value)) = fields.next()? {
-                    match key {
-                        "z" => zxid = Zxid(value.hex()?),
-                        "at" => at = value.number()?,
-                        _ => {}
-                    }
-                }
-                Self::End { zxid, at }
-            }
-            _ => return Ok(None),
-        }))
-    }
 }
 
-impl<'a> OpLine<'a> {
+impl OpLine<'_> {
     fn encode(&self, out: &mut String) {
         let mut object = ObjectWriter::new(out, "op");
         object.number("id", self.id);
@@ -386,136 +330,9 @@ impl<'a> OpLine<'a> {
         }
         object.out.push(']');
     }
-
-    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
-        let mut op = Self::new(OpKind::Sync);
-        let (mut outcome, mut code) = ("", 0);
-        while let Some((key, value)) = fields.next()? {
-            match key {
-                "id" => op.id = value.number()?,
-                "c" => op.client = value.number()?,
-                "s" => op.session = SessionId(value.hex()?),
-                "conn" => op.conn = value.number()?,
-                "xid" => op.xid = value.number()?,
-                "op" => op.kind = parse_kind(value)?,
-                "path" => op.path = Some(value.text()?),
-                "made" => op.made = Some(value.text()?),
-                "watch" => op.watch = value.boolean()?,
-                "eph" => op.ephemeral = value.boolean()?,
-                "seq" => op.sequential = value.boolean()?,
-                "exp" => op.expected = value.number()?,
-                "val" => op.value = value.number()?,
-                "t0" => op.t0 = value.number()?,
-                "t1" => op.t1 = value.number()?,
-                "pos" => op.pos = value.number()?,
-                "out" => outcome = value.text()?,
-                "code" => code = value.number()?,
-                "z" => op.zxid = Zxid(value.hex()?),
-                "ver" => op.version = value.number()?,
-                "cz" => op.czxid = Zxid(value.hex()?),
-                "mz" => op.mzxid = Zxid(value.hex()?),
-                "pz" => op.pzxid = Zxid(value.hex()?),
-                "rel" => op.rel = Zxid(value.hex()?),
-                "kids" => op.kids = Some(value.text()?),
-                "owner" => op.owner = SessionId(value.hex()?),
-                "parts" => op.parts = PartLine::decode_all(value)?,
-                _ => {}
-            }
-        }
-        op.outcome = match outcome {
-            "ok" => Outcome::Ok,
-            "failed" => Outcome::Failed(code),
-            "unknown" => Outcome::Unknown,
-            other => return Err(ParseError::new(format!("unknown outcome {other:?}"))),
-        };
-        if needs_path(op.kind) && op.path.is_none() {
-            return Err(ParseError::new(format!(
-                "a {} without a path",
-                op.kind.as_str()
-            )));
-        }
-        Ok(op)
-    }
 }
 
-/// Returns true if an operation of this kind must have a path.
-pub(super) fn needs_path(kind: OpKind) -> bool {
-    !matches!(
-        kind,
-        OpKind::Multi | OpKind::Sync | OpKind::Close | OpKind::Rewatch
-    )
-}
-
-fn parse_kind(value: JsonValue<'_>) -> Result<OpKind, ParseError> {
-    let word = value.text()?;
-    OpKind::from_name(word).ok_or_else(|| ParseError::new(format!("unknown operation {word:?}")))
-}
-
-impl<'a> PartLine<'a> {
-    fn decode_all(value: JsonValue<'a>) -> Result<Vec<Self>, ParseError> {
-        let JsonValue::Nested(array) = value else {
-            return Err(ParseError::new("parts is not an array"));
-        };
-        parse_objects(array)?
-            .into_iter()
-            .map(|mut fields| {
-                let mut part = Self {
-                    kind: OpKind::Check,
-                    path: "",
-                    expected: -1,
-                    version: -1,
-                };
-                while let Some((key, value)) = fields.next()? {
-                    match key {
-                        "op" => part.kind = parse_kind(value)?,
-                        "path" => part.path = value.text()?,
-                        "exp" => part.expected = value.number()?,
-                        "ver" => part.version = value.number()?,
-                        _ => {}
-                    }
-                }
-                Ok(part)
-            })
-            .collect()
-    }
-}
-
-impl<'a> EventLine<'a> {
-    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
-        let mut event = Self {
-            client: 0,
-            session: SessionId::NONE,
-            conn: 0,
-            pos: 0,
-            at: 0,
-            what: WatchEventType::Changed,
-            path: "",
-            zxid: Zxid::NONE,
-        };
-        while let Some((key, value)) = fields.next()? {
-            match key {
-                "c" => event.client = value.number()?,
-                "s" => event.session = SessionId(value.hex()?),
-                "conn" => event.conn = value.number()?,
-                "pos" => event.pos = value.number()?,
-                "at" => event.at = value.number()?,
-                "path" => event.path = value.text()?,
-                "z" => event.zxid = Zxid(value.hex()?),
-                "ev" => {
-                    let word = value.text()?;
-                    event.what = WatchEventType::ALL
-                        .into_iter()
-                        .find(|what| what.as_str() == word)
-                        .ok_or_else(|| ParseError::new(format!("unknown event {word:?}")))?;
-                }
-                _ => {}
-            }
-        }
-        Ok(event)
-    }
-}
-
-impl<'a> SessionLine<'a> {
+impl SessionLine<'_> {
     fn encode(&self, out: &mut String, kind: &str) {
         let mut object = ObjectWriter::new(out, kind);
         object.number("c", self.client);
@@ -528,54 +345,6 @@ impl<'a> SessionLine<'a> {
             object.text("node", self.node);
         }
         object.end();
-    }
-
-    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
-        let mut mark = Self {
-            client: 0,
-            session: SessionId::NONE,
-            conn: 0,
-            at: 0,
-            node: "",
-        };
-        while let Some((key, value)) = fields.next()? {
-            match key {
-                "c" => mark.client = value.number()?,
-                "s" => mark.session = SessionId(value.hex()?),
-                "conn" => mark.conn = value.number()?,
-                "at" => mark.at = value.number()?,
-                "node" => mark.node = value.text()?,
-                _ => {}
-            }
-        }
-        Ok(mark)
-    }
-}
-
-impl<'a> FinalLine<'a> {
-    fn decode(mut fields: FieldParser<'a>) -> Result<Self, ParseError> {
-        let mut line = Self {
-            path: "",
-            value: 0,
-            version: -1,
-            czxid: Zxid::ZERO,
-            mzxid: Zxid::ZERO,
-            owner: SessionId::NONE,
-            zxid: Zxid::ZERO,
-        };
-        while let Some((key, value)) = fields.next()? {
-            match key {
-                "path" => line.path = value.text()?,
-                "val" => line.value = value.number()?,
-                "ver" => line.version = value.number()?,
-                "cz" => line.czxid = Zxid(value.hex()?),
-                "mz" => line.mzxid = Zxid(value.hex()?),
-                "owner" => line.owner = SessionId(value.hex()?),
-                "z" => line.zxid = Zxid(value.hex()?),
-                _ => {}
-            }
-        }
-        Ok(line)
     }
 }
 
@@ -670,30 +439,6 @@ mod tests {
             assert!(text.ends_with('\n'));
             serde_json::from_str::<serde_json::Value>(&text).unwrap();
             assert_eq!(HistoryLine::decode(text.as_bytes()).unwrap(), Some(line));
-        }
-    }
-
-    #[test]
-    fn unknown_kinds_and_fields_are_ignored() {
-        assert_eq!(
-            HistoryLine::decode(br#"{"k":"weather","of":"today"}"#),
-            Ok(None)
-        );
-        let text = br#"{"k":"end","z":"0x5","at":1,"mood":{"good":[1,2]}}"#;
-        assert_eq!(
-            HistoryLine::decode(text),
-            Ok(Some(HistoryLine::End {
-                zxid: Zxid(5),
-                at: 1
-            }))
-        );
-        for invalid in [
-            &br#"{"k":"op","op":"get","out":"ok"}"#[..],
-            br#"{"k":"op","op":"fly","path":"/","out":"ok"}"#,
-            br#"{"k":"op","op":"get","path":"/","out":"maybe"}"#,
-            br#"{"op":"get"}"#,
-        ] {
-            assert!(HistoryLine::decode(invalid).is_err());
         }
     }
 }

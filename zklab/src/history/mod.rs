@@ -49,9 +49,8 @@
 //!
 //! Strings contain no escapes. Unknown fields and line kinds are ignored.
 
+mod decode;
 pub mod export;
-mod fast_parser;
-mod json_parser;
 mod line;
 mod parallel_read;
 
@@ -60,7 +59,7 @@ use std::io::BufRead;
 use hashbrown::HashMap;
 use zkd::ids::{SessionId, Zxid};
 
-pub use self::json_parser::ParseError;
+pub use self::decode::ParseError;
 pub use self::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
 use crate::error::{Exit, LabError};
 
@@ -570,28 +569,28 @@ impl History {
         self.end = None;
     }
 
-    fn intern_path(&mut self, intern_path: &str) -> PathId {
-        if let Some(known) = self.path_ids.get(intern_path) {
+    fn intern_path(&mut self, path: &str) -> PathId {
+        if let Some(known) = self.path_ids.get(path) {
             return *known;
         }
         let id =
             PathId(u32::try_from(self.paths.len()).expect("a history has fewer than 2^32 paths"));
-        self.paths.push(intern_path.into());
-        self.path_ids.insert(intern_path.into(), id);
+        self.paths.push(path.into());
+        self.path_ids.insert(path.into(), id);
         id
     }
 
-    fn intern_session(&mut self, intern_session: SessionId) -> SessionIndex {
+    fn intern_session(&mut self, session: SessionId) -> SessionIndex {
         let next = self.sessions.len();
         let sessions = &mut self.sessions;
-        *self.session_ids.entry(intern_session).or_insert_with(|| {
-            sessions.push(intern_session);
+        *self.session_ids.entry(session).or_insert_with(|| {
+            sessions.push(session);
             SessionIndex(u32::try_from(next).expect("a history has fewer than 2^32 sessions"))
         })
     }
 
-    fn intern_owner(&mut self, intern_owner: SessionId) -> Option<SessionIndex> {
-        (intern_owner != SessionId::NONE).then(|| self.intern_session(intern_owner))
+    fn intern_owner(&mut self, owner: SessionId) -> Option<SessionIndex> {
+        (owner != SessionId::NONE).then(|| self.intern_session(owner))
     }
 
     /// Returns the path that an id stands for.

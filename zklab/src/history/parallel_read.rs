@@ -128,18 +128,21 @@ fn parse_block(block: &mut Block) {
     block.lines = 0;
     let mut rest = &block.bytes[..];
     while !rest.is_empty() {
-        let (line, remaining) = HistoryLine::decode_first(rest);
+        // `skip_until` searches a word at a time.
+        let start = rest;
+        let length = rest.skip_until(b'\n').expect("a slice is readable");
+        let text = &start[..length];
+        let line = HistoryLine::decode(text);
         match line.and_then(|line| line.map_or(Ok(()), |line| block.parsed.push(&line))) {
             Ok(()) => {}
             // Ignore a truncated last line, which a killed writer leaves.
-            Err(_) if remaining.is_empty() && !rest.ends_with(b"\n") => {}
+            Err(_) if !text.ends_with(b"\n") => {}
             Err(error) => {
                 block.error = Some(error);
                 return;
             }
         }
         block.lines += 1;
-        rest = remaining;
     }
 }
 
