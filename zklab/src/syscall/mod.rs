@@ -131,7 +131,7 @@ pub fn wait(
     events: PollFlags,
     max_wait: Option<Duration>,
 ) -> io::Result<WaitOutcome> {
-    let deadline = max_wait.map(|patience| Instant::now() + patience);
+    let deadline = max_wait.map(|timeout| Instant::now() + timeout);
     loop {
         let left = deadline.map(|until| until.saturating_duration_since(Instant::now()));
         let timeout = left.map_or(PollTimeout::NONE, |left| {

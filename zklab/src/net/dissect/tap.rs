@@ -279,7 +279,7 @@ fn run_decoder(shared: &TapState, mut sink: impl FnMut(&[Observation])) {
             queue = shared
                 .filled
                 .wait(queue)
-                .expect("nobody panics while holding the queue");
+                .expect("the queue lock is not poisoned");
         }
         let stop = queue.stop;
         drop(queue);
