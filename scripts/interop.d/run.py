@@ -10,6 +10,7 @@ import tempfile
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
 import servers  # noqa: E402
+from concurrent_groups import run_groups  # noqa: E402
 from harness import Run  # noqa: E402
 from servers import Ensemble  # noqa: E402
 
@@ -83,8 +84,12 @@ def main():
     parser.add_argument("--zkd", default=os.environ.get("ZKD"), help="the zkd binary (default: the one scripts/interop builds)")
     parser.add_argument("--list", action="store_true", help="list the tests and stop")
     parser.add_argument("--record", action="store_true", help="write what zkCli prints against Apache into zkcli.expected")
+    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="run N groups of tests at a time (default: 1)")
+    parser.add_argument("--group", help="run only the group with exactly this name")
     parser.add_argument("only", nargs="*", help="run only the tests whose group/name contains one of these")
     args = parser.parse_args()
+    if args.jobs < 1:
+        parser.error("--jobs must be at least 1")
     args.zkd = args.zkd and os.path.abspath(args.zkd)
     logging.basicConfig(level=logging.CRITICAL)
     makers = {}
@@ -108,6 +113,10 @@ def main():
             makers["monitors"] = lambda run: None
         if args.server == "all":
             makers |= MIXED
+    if args.group:
+        if args.group not in makers:
+            parser.error(f"unknown group {args.group!r}; --list shows the groups")
+        makers = {args.group: makers[args.group]}
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     directory = tempfile.mkdtemp(prefix="zkd-interop-")
     run = Run(args.server.replace("all", "zkd"), servers.Net(), directory, args.zkd, args.only, makers)
@@ -117,6 +126,9 @@ def main():
             print(f"{group}/{name}")
         os.rmdir(directory)
         return 0
+    if args.jobs > 1 and not args.group:
+        os.rmdir(directory)
+        return run_groups(list(dict.fromkeys(test[0] for test in run.selected())), args.jobs, sys.argv[1:])
     try:
         return run.run()
     finally:

@@ -1,0 +1,53 @@
+"""Runs groups of tests concurrently, each in a process with its own addresses and directory."""
+
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+# These groups start first, so that the run does not end with one long group running alone.
+SLOWEST = (
+    "differences-own-apache",
+    "tls",
+    "differences-ensemble-apache",
+    "quorum-auth",
+    "quorum",
+    "five",
+    "directories",
+)
+
+
+def run_groups(groups: list[str], jobs: int, arguments: list[str]) -> int:
+    """Calls run.py with `arguments` for each group, and returns the exit code of the whole run."""
+    processes: list[subprocess.Popen[bytes]] = []
+
+    def run_group(group: str) -> tuple[int, list[str]]:
+        """Prints the output of the group, and returns the number of passes and the failures."""
+        started = time.monotonic()
+        command = [sys.executable, sys.argv[0], *arguments, "--group", group]
+        # A file, because a pipe would stay open as long as any process that a failed test has left.
+        with tempfile.TemporaryFile("w+", errors="replace") as log:
+            process = subprocess.Popen(command, stdout=log, stderr=log)
+            processes.append(process)
+            process.wait()
+            log.seek(0)
+            output = log.read()
+        print(f"== {group} ({time.monotonic() - started:.0f} s)\n{output}", end="", flush=True)
+        failures = re.findall(r"^FAIL .*", output, re.MULTILINE)
+        if process.returncode != 0 and not failures:
+            failures = [f"FAIL {group}: exit code {process.returncode}"]
+        return len(re.findall(r"^ok ", output, re.MULTILINE)), failures
+
+    pool = ThreadPoolExecutor(jobs)
+    try:
+        results = list(pool.map(run_group, sorted(groups, key=lambda g: [*SLOWEST, g].index(g))))
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+        for process in processes:
+            process.terminate()
+    failures = [line for _, lines in results for line in lines]
+    passed = sum(count for count, _ in results)
+    print("== all groups", *failures, f"{passed} passed, {len(failures)} failed", sep="\n")
+    return 1 if failures or not passed else 0
