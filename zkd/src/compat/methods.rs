@@ -1,5 +1,45 @@
 //! Old names of released public methods and constants. Each forwards to the current name.
 
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+
+use crate::auth::sasl::digest_md5::{Challenge, DigestResponse};
+use crate::auth::sasl::kerberos::GssOutcome;
+use crate::auth::sasl::{Exchange, SaslConfig, SaslError, SaslStep};
+use crate::client::{Client, ClientEvent, Login, SessionState};
+use crate::config::{
+    AuthSettings, AuthToLocalRules, Config, ConfigError, ContainerImage, FourLetterWord, JaasRole,
+    Scheme, SourceLocation, TlsSettings, Variables,
+};
+use crate::election::Election;
+use crate::event::{PeerEvent, ServerState};
+use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
+use crate::jute::{DecodeError, Writer};
+use crate::metrics::{AckMeter, EventMeter, Metrics, Operations};
+use crate::peer::{QuorumPeer, StartServing};
+use crate::pipeline::{CloseReason, Prep, ServerCnxn, ZkServer};
+use crate::quorum::View;
+use crate::record::opcode::OpCode;
+use crate::record::quorum::QuorumPacket;
+use crate::record::txn::TxnHeader;
+use crate::runtime::{LocalTlsClient, SecureStream, TlsClient};
+use crate::session::SessionTracker;
+use crate::status::{ProcessStatus, PrometheusExporter, Status, StatusQuery};
+use crate::storage::{
+    Disk, DiskFile, LogFile, LogItem, RecoveredData, Storage, StorageError, StorageOptions,
+};
+use crate::time::Instant;
+use crate::tree::{
+    DataTree, DecodedNodes, LoadProgress, NodeDecoder, SnapshotCursor, SnapshotLoader,
+};
+use crate::watch::WatchMode;
+use crate::zab::leader::Leader;
+use crate::zab::learner::Learner;
+use crate::zab::observer_master::ObserverMaster;
+use crate::zab::{LearnerMessage, Revalidation, StepDownReason};
+
 #[cfg(any(test, feature = "sim"))]
 #[doc(hidden)]
 impl crate::sim::FaultyDisk {
@@ -26,68 +66,62 @@ impl crate::sim::ScriptedEnsemble {
 }
 
 #[doc(hidden)]
-impl crate::auth::sasl::Exchange {
-    pub fn prove(&mut self, proof: Result<crate::auth::sasl::kerberos::GssOutcome, String>) {
+impl Exchange {
+    pub fn prove(&mut self, proof: Result<GssOutcome, String>) {
         self.set_outcome(proof)
     }
-    pub fn proved(
-        &mut self,
-        config: &crate::auth::sasl::SaslConfig,
-    ) -> Option<Result<crate::auth::sasl::SaslStep, crate::auth::sasl::SaslError>> {
+    pub fn proved(&mut self, config: &SaslConfig) -> Option<Result<SaslStep, SaslError>> {
         self.take_outcome(config)
     }
 }
 
 #[doc(hidden)]
-impl crate::auth::sasl::digest_md5::Challenge {
-    pub fn read(
-        &self,
-        token: &[u8],
-    ) -> Result<crate::auth::sasl::digest_md5::DigestResponse, crate::auth::sasl::SaslError> {
+impl Challenge {
+    pub fn read(&self, token: &[u8]) -> Result<DigestResponse, SaslError> {
         self.parse_response(token)
     }
 }
 
 #[doc(hidden)]
-impl crate::client::Client {
-    pub fn log_in_as(&mut self, login: crate::client::Login) {
+impl Client {
+    pub fn log_in_as(&mut self, login: Login) {
         self.set_sasl_login(login)
     }
-    pub fn ticket(&self) -> &crate::client::SessionState {
+    pub fn ticket(&self) -> &SessionState {
         self.session()
     }
-    pub fn next_arrival(&mut self) -> Option<crate::client::ClientEvent> {
+    pub fn next_arrival(&mut self) -> Option<ClientEvent> {
         self.next_event()
     }
     pub fn ask(
         &mut self,
-        op: crate::record::opcode::OpCode,
-        watch: Option<(crate::watch::WatchMode, String)>,
-        body: impl FnOnce(&mut crate::jute::Writer<'_>),
-    ) -> crate::ids::Xid {
+        op: OpCode,
+        watch: Option<(WatchMode, String)>,
+        body: impl FnOnce(&mut Writer<'_>),
+    ) -> Xid {
         self.send_request(op, watch, body)
     }
 }
 
 #[doc(hidden)]
-impl crate::client::SessionState {
+impl SessionState {
     pub fn hello(&self, timeout_ms: i32) -> Vec<u8> {
         self.connect_frame(timeout_ms)
     }
 }
 
 #[doc(hidden)]
-impl crate::config::AuthSettings {
+impl AuthSettings {
     pub fn auditor(&self) -> Option<String> {
         self.audit_user()
     }
-    pub fn obstacle(&self, section: &str, role: crate::config::JaasRole) -> Option<String> {
+    pub fn obstacle(&self, section: &str, role: JaasRole) -> Option<String> {
         self.section_problem(section, role)
     }
 }
 
 #[doc(hidden)]
-impl crate::config::AuthToLocalRules {
+impl AuthToLocalRules {
     pub fn name(
         &self,
         (name, host, realm): (&str, Option<&str>, &str),
@@ -98,120 +132,90 @@ impl crate::config::AuthToLocalRules {
 }
 
 #[doc(hidden)]
-impl crate::config::Config {
+impl Config {
     pub fn quorum_auth_obstacle(&self) -> Option<String> {
         self.quorum_auth_problem()
     }
 }
 
 #[doc(hidden)]
-impl crate::config::ContainerImage {
-    pub fn of(
-        variables: crate::config::Variables<'_>,
-    ) -> Result<Option<Self>, crate::config::ConfigError> {
+impl ContainerImage {
+    pub fn of(variables: Variables<'_>) -> Result<Option<Self>, ConfigError> {
         Self::from_env(variables)
     }
 }
 
 #[doc(hidden)]
-impl crate::config::Scheme {
+impl Scheme {
     pub fn of(name: &str) -> Option<Self> {
         Self::from_name(name)
     }
 }
 
 #[doc(hidden)]
-impl crate::config::SourceLocation {
+impl SourceLocation {
     pub fn whole(name: &str) -> Self {
         Self::without_line(name)
     }
 }
 
 #[doc(hidden)]
-impl crate::election::Election {
-    pub fn look(
-        &mut self,
-        now: crate::time::Instant,
-        last_zxid: crate::ids::Zxid,
-        current_epoch: crate::ids::Epoch,
-    ) {
+impl Election {
+    pub fn look(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
         self.look_for_leader(now, last_zxid, current_epoch)
     }
-    pub fn look_in_doubt(
-        &mut self,
-        now: crate::time::Instant,
-        last_zxid: crate::ids::Zxid,
-        current_epoch: crate::ids::Epoch,
-    ) {
+    pub fn look_in_doubt(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
         self.look_as_diverged(now, last_zxid, current_epoch)
     }
-    pub fn settle(&mut self, state: crate::event::ServerState) {
+    pub fn settle(&mut self, state: ServerState) {
         self.enter_role(state)
     }
     pub fn leader_is_gone(&self) -> bool {
         self.is_leader_lost()
     }
-    pub fn quorum_is_gone(
-        &self,
-        joined: &std::collections::BTreeSet<crate::ids::ServerId>,
-    ) -> bool {
+    pub fn quorum_is_gone(&self, joined: &BTreeSet<ServerId>) -> bool {
         self.is_quorum_lost(joined)
     }
-    pub fn grant(&mut self, view: &crate::quorum::View, is_granted: bool) {
+    pub fn grant(&mut self, view: &View, is_granted: bool) {
         self.set_oracle_grant(view, is_granted)
     }
-    pub fn expect(&mut self, next: Option<&crate::quorum::View>) {
+    pub fn expect(&mut self, next: Option<&View>) {
         self.set_next_view(next)
     }
 }
 
 #[doc(hidden)]
-impl crate::metrics::AckMeter {
-    pub fn see_follower(
-        &mut self,
-        link: crate::ids::LinkId,
-        sid: i64,
-        metrics: &crate::metrics::Metrics,
-    ) {
+impl AckMeter {
+    pub fn see_follower(&mut self, link: LinkId, sid: i64, metrics: &Metrics) {
         self.add_follower(link, sid, metrics)
     }
-    pub fn see_closed(&mut self, link: crate::ids::LinkId) {
+    pub fn see_closed(&mut self, link: LinkId) {
         self.remove_follower(link)
     }
-    pub fn see_proposal(&mut self, zxid: crate::ids::Zxid, now_us: u64) {
+    pub fn see_proposal(&mut self, zxid: Zxid, now_us: u64) {
         self.record_proposal(zxid, now_us)
     }
-    pub fn see_ack(
-        &mut self,
-        link: crate::ids::LinkId,
-        zxid: crate::ids::Zxid,
-        now_us: impl FnOnce() -> u64,
-    ) {
+    pub fn see_ack(&mut self, link: LinkId, zxid: Zxid, now_us: impl FnOnce() -> u64) {
         self.record_ack(link, zxid, now_us)
     }
 }
 
 #[doc(hidden)]
-impl crate::metrics::EventMeter {
-    pub fn see(
-        &mut self,
-        event: &crate::event::PeerEvent,
-        t_us: u64,
-        metrics: &crate::metrics::Metrics,
-    ) {
+impl EventMeter {
+    pub fn see(&mut self, event: &PeerEvent, t_us: u64, metrics: &Metrics) {
         self.record(event, t_us, metrics)
     }
 }
 
 #[doc(hidden)]
-impl crate::metrics::Operations {
-    pub fn see(&self, op: crate::record::opcode::OpCode) {
+impl Operations {
+    pub fn see(&self, op: OpCode) {
         self.record(op)
     }
 }
 
 #[doc(hidden)]
-impl crate::peer::QuorumPeer {
+impl QuorumPeer {
     pub fn takes_learners(&self) -> bool {
         self.accepts_learners()
     }
@@ -221,59 +225,55 @@ impl crate::peer::QuorumPeer {
 }
 
 #[doc(hidden)]
-impl crate::peer::StartServing {
-    pub fn carry_out(self, server: &crate::pipeline::ZkServer, leader_serves: bool) {
+impl StartServing {
+    pub fn carry_out(self, server: &ZkServer, leader_serves: bool) {
         self.execute(server, leader_serves)
     }
 }
 
 #[doc(hidden)]
-impl crate::pipeline::Prep {
-    pub fn is_unfinished(&self, applied: &[crate::record::txn::TxnHeader]) -> bool {
+impl Prep {
+    pub fn is_unfinished(&self, applied: &[TxnHeader]) -> bool {
         self.has_unfinished(applied)
     }
-    pub fn can_read(op: crate::record::opcode::OpCode, record: &[u8]) -> bool {
+    pub fn can_read(op: OpCode, record: &[u8]) -> bool {
         Self::can_decode(op, record)
     }
-    pub fn applied(
-        &mut self,
-        header: &crate::record::txn::TxnHeader,
-        sessions: &mut crate::session::SessionTracker,
-    ) {
+    pub fn applied(&mut self, header: &TxnHeader, sessions: &mut SessionTracker) {
         self.on_applied(header, sessions)
     }
 }
 
 #[doc(hidden)]
-impl crate::pipeline::ServerCnxn {
+impl ServerCnxn {
     pub fn take_turn(&self) {
         self.grant_slice()
     }
-    pub fn prove(&self, proof: Result<crate::auth::sasl::kerberos::GssOutcome, String>) {
+    pub fn prove(&self, proof: Result<GssOutcome, String>) {
         self.set_gss_outcome(proof)
     }
-    pub fn on_sign_of_life(&self, server: &crate::pipeline::ZkServer, now: crate::time::Instant) {
+    pub fn on_sign_of_life(&self, server: &ZkServer, now: Instant) {
         self.touch_session(server, now)
     }
-    pub fn note_driven(&self, server: &crate::pipeline::ZkServer, bytes: usize) {
+    pub fn note_driven(&self, server: &ZkServer, bytes: usize) {
         self.set_buffered_bytes(server, bytes)
     }
     pub fn give_up(&self, bytes: usize, ms: u64) {
         self.abort_stalled(bytes, ms)
     }
-    pub fn drops_waiting(&self, server: &crate::pipeline::ZkServer) -> bool {
+    pub fn drops_waiting(&self, server: &ZkServer) -> bool {
         self.should_drop_throttled(server)
     }
     pub fn is_given_up(&self) -> bool {
         self.is_aborted()
     }
-    pub fn take_fault(&self) -> Option<crate::pipeline::CloseReason> {
+    pub fn take_fault(&self) -> Option<CloseReason> {
         self.take_close_reason()
     }
 }
 
 #[doc(hidden)]
-impl crate::pipeline::ZkServer {
+impl ZkServer {
     pub fn show_members(&self, text: String, version: i64, wall_ms: i64) {
         self.set_config_node(text, version, wall_ms)
     }
@@ -283,7 +283,7 @@ impl crate::pipeline::ZkServer {
     pub fn is_worth_keeping(&self) -> bool {
         self.can_snapshot()
     }
-    pub fn sweep(&self, now: crate::time::Instant) {
+    pub fn sweep(&self, now: Instant) {
         self.close_timed_out(now)
     }
     pub fn change_turns(&self, begins: bool) {
@@ -292,42 +292,32 @@ impl crate::pipeline::ZkServer {
 }
 
 #[doc(hidden)]
-impl crate::runtime::LocalTlsClient {
-    pub fn of(settings: &crate::config::TlsSettings) -> Result<Self, String> {
+impl LocalTlsClient {
+    pub fn of(settings: &TlsSettings) -> Result<Self, String> {
         Self::from_settings(settings)
     }
-    pub fn enter(
-        &self,
-        stream: std::net::TcpStream,
-    ) -> std::io::Result<impl std::io::Read + std::io::Write + use<>> {
+    pub fn enter(&self, stream: TcpStream) -> std::io::Result<impl Read + Write + use<>> {
         self.connect(stream)
     }
 }
 
 #[doc(hidden)]
-impl crate::runtime::TlsClient {
-    pub fn of(
-        settings: &crate::config::TlsSettings,
-        key: Option<&std::path::Path>,
-    ) -> Result<Self, String> {
+impl TlsClient {
+    pub fn of(settings: &TlsSettings, key: Option<&Path>) -> Result<Self, String> {
         Self::from_settings(settings, key)
     }
-    pub fn enter(
-        &self,
-        socket: std::net::TcpStream,
-        host: &str,
-    ) -> std::io::Result<crate::runtime::SecureStream> {
+    pub fn enter(&self, socket: TcpStream, host: &str) -> std::io::Result<SecureStream> {
         self.connect(socket, host)
     }
 }
 
 #[doc(hidden)]
-impl crate::status::PrometheusExporter {
+impl PrometheusExporter {
     pub fn answer(
         &mut self,
-        status: &crate::status::Status,
-        metrics: &crate::metrics::Metrics,
-        process: Option<&crate::status::ProcessStatus>,
+        status: &Status,
+        metrics: &Metrics,
+        process: Option<&ProcessStatus>,
         now_ms: u64,
     ) -> String {
         self.render(status, metrics, process, now_ms)
@@ -335,62 +325,62 @@ impl crate::status::PrometheusExporter {
 }
 
 #[doc(hidden)]
-impl crate::status::StatusQuery {
-    pub fn of(word: crate::config::FourLetterWord) -> Self {
+impl StatusQuery {
+    pub fn of(word: FourLetterWord) -> Self {
         Self::for_word(word)
     }
 }
 
 #[doc(hidden)]
-impl crate::tree::NodeDecoder {
+impl NodeDecoder {
     pub fn unpack(
         &mut self,
         input: &[u8],
-        out: &mut crate::tree::DecodedNodes,
-    ) -> Result<crate::tree::LoadProgress, crate::jute::DecodeError> {
+        out: &mut DecodedNodes,
+    ) -> Result<LoadProgress, DecodeError> {
         self.decode(input, out)
     }
 }
 
 #[doc(hidden)]
-impl crate::tree::SnapshotCursor {
-    pub fn is_of(&self, tree: &crate::tree::DataTree) -> bool {
+impl SnapshotCursor {
+    pub fn is_of(&self, tree: &DataTree) -> bool {
         self.belongs_to(tree)
     }
 }
 
 #[doc(hidden)]
-impl crate::tree::SnapshotLoader {
-    pub fn into_part(self) -> Option<crate::tree::DataTree> {
+impl SnapshotLoader {
+    pub fn into_part(self) -> Option<DataTree> {
         self.into_partial_tree()
     }
 }
 
 #[doc(hidden)]
-impl crate::zab::leader::Leader {
-    pub fn take_asked(&mut self) -> Vec<crate::zab::LearnerMessage> {
+impl Leader {
+    pub fn take_asked(&mut self) -> Vec<LearnerMessage> {
         self.take_messages()
     }
-    pub fn answer_revalidation(&mut self, to: &crate::zab::Revalidation, valid: bool) {
+    pub fn answer_revalidation(&mut self, to: &Revalidation, valid: bool) {
         self.send_revalidation(to, valid)
     }
-    pub fn ending(&self) -> Option<crate::zab::StepDownReason> {
+    pub fn ending(&self) -> Option<StepDownReason> {
         self.step_down_reason()
     }
     pub fn on_unnumbered(&mut self) {
         self.on_zxids_exhausted()
     }
-    pub fn hand_over(&mut self, now: crate::time::Instant) -> bool {
+    pub fn hand_over(&mut self, now: Instant) -> bool {
         self.start_transfer(now)
     }
 }
 
 #[doc(hidden)]
-impl crate::zab::learner::Learner {
-    pub fn answer_ping(&mut self, touched: &[(crate::ids::SessionId, i32)]) {
+impl Learner {
+    pub fn answer_ping(&mut self, touched: &[(SessionId, i32)]) {
         self.send_ping_reply(touched)
     }
-    pub fn wants_snapshot_in(&self) -> Option<crate::ids::Epoch> {
+    pub fn wants_snapshot_in(&self) -> Option<Epoch> {
         self.snapshot_epoch()
     }
     pub fn take_only_a_snapshot(&mut self) {
@@ -411,42 +401,37 @@ impl crate::zab::learner::Learner {
     pub fn took_snapshot(&self) -> bool {
         self.received_snapshot()
     }
-    pub fn ask_for_snapshot(&mut self, epoch: crate::ids::Epoch) {
+    pub fn ask_for_snapshot(&mut self, epoch: Epoch) {
         self.request_snapshot(epoch)
     }
 }
 
 #[doc(hidden)]
-impl crate::zab::observer_master::ObserverMaster {
-    pub fn on_heard(&mut self, now: crate::time::Instant, id: crate::ids::LinkId) {
+impl ObserverMaster {
+    pub fn on_heard(&mut self, now: Instant, id: LinkId) {
         self.on_activity(now, id)
     }
-    pub fn tell(&mut self, id: crate::ids::LinkId, packet: crate::record::quorum::QuorumPacket) {
+    pub fn tell(&mut self, id: LinkId, packet: QuorumPacket) {
         self.send_to(id, packet)
     }
 }
 
 #[doc(hidden)]
-impl<D: crate::storage::Disk> crate::storage::Storage<D> {
+impl<D: Disk> Storage<D> {
     pub fn open_damaged(
         disk: D,
-        options: crate::storage::StorageOptions,
-    ) -> Result<(Self, crate::storage::RecoveredData), crate::storage::StorageError> {
+        options: StorageOptions,
+    ) -> Result<(Self, RecoveredData), StorageError> {
         Self::open_trusting_damaged(disk, options)
     }
-    pub fn take_over(
-        &mut self,
-        zxid: crate::ids::Zxid,
-    ) -> Result<(), crate::storage::StorageError> {
+    pub fn take_over(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         self.install_snapshot(zxid)
     }
 }
 
 #[doc(hidden)]
-impl<F: crate::storage::DiskFile> crate::storage::LogFile<F> {
-    pub fn next_piece(
-        &mut self,
-    ) -> Result<Option<crate::storage::LogItem>, crate::storage::StorageError> {
+impl<F: DiskFile> LogFile<F> {
+    pub fn next_piece(&mut self) -> Result<Option<LogItem>, StorageError> {
         self.next_item()
     }
 }

@@ -171,6 +171,7 @@ pub(crate) mod in_probe_feed {
 
 pub(crate) mod in_probe_session {
     pub use crate::probe::session::handshake as greet;
+    pub use zkd::client::SessionState as Ticket;
 }
 
 pub(crate) mod in_ensemble {
@@ -241,6 +242,9 @@ pub(crate) mod in_observe {
         pub use crate::observe::elections::matches_message as fits;
         pub use crate::observe::elections::*;
     }
+    pub use crate::check::{self, logs, trees};
+    pub use crate::history;
+    pub use crate::load::{self, steady as clients};
 }
 
 pub(crate) mod in_observe_waterfall {
@@ -279,6 +283,7 @@ pub(crate) mod in_fault {
         pub use crate::fault::registry::is_modifier as says_how;
         pub use crate::fault::registry::*;
     }
+    pub use crate::fault::links::{board, change, profile, trace, words};
 }
 
 pub(crate) mod in_fault_heal {
@@ -354,6 +359,9 @@ pub(crate) mod in_fault_network {
 }
 
 pub(crate) mod in_fault_partition {
+    pub use crate::fault::links::partition::{
+        Clients, KINDS, Pair, Style, among, between_all, one_way, rest,
+    };
     pub use crate::fault::partition::parse_style as style;
 }
 
@@ -419,8 +427,18 @@ pub(crate) mod in_supervisor {
         pub use crate::supervisor::import::*;
     }
     pub mod wire {
+        pub use crate::fault::message::withhold;
         pub use crate::supervisor::packet_events::PacketEvents as Wire;
         pub use crate::supervisor::packet_events::*;
+    }
+    pub use crate::fault::{disk as power, heal};
+    pub mod network {
+        pub use crate::fault::network::{Span, Wish, board, reset, set, show};
+        pub use crate::fault::partition::{partition, style};
+    }
+    pub mod orders {
+        pub use crate::fault::clock::ClockRequest;
+        pub use crate::fault::disk::DiskRequest;
     }
 }
 
@@ -429,6 +447,7 @@ pub(crate) mod in_supervisor_client {
 }
 
 pub(crate) mod in_supervisor_lifecycle {
+    pub use crate::fault::process::{Way, kill, pause, resume, stop};
     pub use crate::supervisor::lifecycle::RestartOptions as Restart;
     pub use crate::supervisor::lifecycle::namespace_paths as door;
 }
@@ -483,6 +502,8 @@ pub(crate) mod in_scenario {
         pub use crate::scenario::spec::FinalCondition as Demand;
         pub use crate::scenario::spec::FinalHeal as Healing;
         pub use crate::scenario::spec::*;
+        /// Kinds of random faults, as `fault::registry::random_kinds` returns them.
+        pub const FAULT_KINDS: [&str; 5] = ["partition", "process", "link", "disk", "clock"];
     }
     pub mod find {
         pub use crate::scenario::spec::discover::*;
@@ -533,6 +554,35 @@ pub(crate) mod in_scenario {
     pub mod shrink {
         pub use crate::scenario::plan::shrink::ShrinkResult as Shrunk;
         pub use crate::scenario::plan::shrink::*;
+    }
+    pub use crate::fault::amount;
+    pub mod words {
+        pub use crate::fault::step::*;
+        /// Keywords that start a step. `fault::registry::TABLE` also has the newer ones.
+        pub const VERBS: [&str; 22] = [
+            "kill",
+            "stop",
+            "start",
+            "restart",
+            "pause",
+            "resume",
+            "partition",
+            "majority",
+            "minority",
+            "halves",
+            "isolate",
+            "leader",
+            "bridge",
+            "ring",
+            "one-way",
+            "flap",
+            "link",
+            "heal",
+            "drop",
+            "hold",
+            "disk",
+            "clock",
+        ];
     }
 }
 

@@ -30,6 +30,10 @@ use crate::net::matrix::FIRST_NON_NODE;
 #[doc(hidden)]
 pub use crate::compat::in_fault_partition::*;
 
+// These functions were released in this module.
+#[doc(hidden)]
+pub use super::links::partition::{between, bridge, flap_ms, half, ring};
+
 /// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &[
@@ -167,10 +171,7 @@ fn check_clients(request: &PartitionRequest, plan: &PartitionPlan) -> Result<(),
 async fn flap(lab: Arc<Faults>, id: String, period_ms: u64, mut prng: Prng) {
     let mut is_on = true;
     loop {
-        sleep(Duration::from_millis(partition::flap_ms(
-            period_ms, &mut prng,
-        )))
-        .await;
+        sleep(Duration::from_millis(flap_ms(period_ms, &mut prng))).await;
         is_on = !is_on;
         let net = &*lab.ensemble.net;
         let Some(applied_at) = lab.board.modify(net, &id, |layer| layer.is_on = is_on) else {
@@ -238,17 +239,17 @@ async fn resolve_partition(
         ("halves", []) => (
             "cut off",
             lab.board.with_prng(|prng| {
-                let half = partition::half(count, prng);
+                let half = half(count, prng);
                 half.into_iter().map(|n| slots[n]).collect()
             }),
         ),
         ("bridge", []) => {
-            let links = lab.board.with_prng(|prng| partition::bridge(count, prng));
+            let links = lab.board.with_prng(|prng| bridge(count, prng));
             let links = partition::map_to_slots(&slots, links);
             return Ok(without_sides("bridge", links));
         }
         ("ring", []) => {
-            let links = lab.board.with_prng(|prng| partition::ring(count, prng));
+            let links = lab.board.with_prng(|prng| ring(count, prng));
             let links = partition::map_to_slots(&slots, links);
             return Ok(without_sides("ring", links));
         }
@@ -274,7 +275,7 @@ async fn resolve_partition(
         }
         _ => return Err(unknown_kind(words)),
     };
-    let links = partition::between(&group, &other_side(ensemble, &group, clients));
+    let links = between(&group, &other_side(ensemble, &group, clients));
     let sides: Vec<String> = group.iter().map(|n| ensemble.slot_name(*n)).collect();
     Ok(PartitionPlan {
         description: format!("{what} ({})", sides.join(" ")),

@@ -46,7 +46,8 @@ use crate::clock::{ms, now_us};
 use crate::ensemble::{Ensemble, status};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, LabEventKind};
-use crate::fault::{Faults, LinkProfile, network};
+use crate::fault::network::new_link_fault_set;
+use crate::fault::{Faults, LinkProfile};
 use crate::id::NodeId;
 use crate::net::{self, NetKind};
 use crate::node::descendants;
@@ -316,11 +317,7 @@ impl Lab {
             packet_events::listen(&ensemble, &wire)?;
         }
         let faults = Arc::new(Faults {
-            board: network::new_link_fault_set(
-                &ensemble,
-                request.seed,
-                request.profile.as_deref(),
-            )?,
+            board: new_link_fault_set(&ensemble, request.seed, request.profile.as_deref())?,
             withheld: Arc::clone(&wire.rules),
             seed: request.seed,
             ensemble: Arc::clone(&ensemble),
