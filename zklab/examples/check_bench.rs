@@ -36,9 +36,13 @@ fn main() {
         .unwrap_or("VmHWM unknown");
     eprintln!(
         "{count} operations, {} MB: read in {read:.2?}, read and checked in {total:.2?}, \
-         {} violations, {peak}",
+         {}, {peak}",
         bytes >> 20,
-        if verdict.is_clean() { "no" } else { "found" }
+        if verdict.is_clean() {
+            "no violations"
+        } else {
+            "violations found"
+        }
     );
 }
 

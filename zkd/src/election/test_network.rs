@@ -367,7 +367,7 @@ impl TestNetwork {
                     ..
                 } => {
                     let candidate = if leader == i64::MIN {
-                        "nobody".into()
+                        "no candidate".into()
                     } else {
                         format!("{leader} ({})", Zxid(zxid))
                     };

@@ -53,13 +53,13 @@ impl ScriptedEnsemble {
     /// Blocks all traffic that a server sends.
     pub fn mute(&mut self, id: i64) {
         self.world
-            .trace(format_args!("n{id} can no longer be heard"));
+            .trace(format_args!("all packets from n{id} are dropped"));
         self.world.partition(&[ServerId(id)], true, false);
     }
 
     /// Heals all partitions.
     pub fn heal(&mut self) {
-        self.world.trace(format_args!("the network is whole again"));
+        self.world.trace(format_args!("the network is healed"));
         self.world.heal_network();
     }
 
@@ -155,14 +155,14 @@ pub(super) fn describe(event: &PeerEvent) -> String {
             ..
         } => {
             let why = if *early {
-                "everybody within reach agrees"
+                "all reachable voters agree"
             } else {
                 "a quorum agrees"
             };
             format!("sees {leader} elected after {votes} notifications: {why}")
         }
         PeerEvent::EpochProposed { epoch } => format!("accepts epoch {epoch}"),
-        PeerEvent::EpochEstablished { epoch } => format!("takes over epoch {epoch}"),
+        PeerEvent::EpochEstablished { epoch } => format!("enters epoch {epoch}"),
         PeerEvent::Sync {
             learner,
             mode,
@@ -181,14 +181,16 @@ pub(super) fn describe(event: &PeerEvent) -> String {
             state, zxid: last, ..
         } => {
             let state = format!("{state:?}").to_uppercase();
-            format!("serves {state} from {}", zxid(*last))
+            format!("serves as {state} from {}", zxid(*last))
         }
-        PeerEvent::FirstCommit { zxid: first } => format!("commits {}, its first", zxid(*first)),
+        PeerEvent::FirstCommit { zxid: first } => {
+            format!("commits its first transaction, {}", zxid(*first))
+        }
         PeerEvent::SteppedDown { state, reason } => {
             let state = format!("{state:?}").to_uppercase();
             format!("is no longer {state} ({reason})")
         }
-        PeerEvent::NotServing { reason } => format!("serves no longer ({reason})"),
+        PeerEvent::NotServing { reason } => format!("stops serving ({reason})"),
         event => format!("{event:?}"),
     }
 }

@@ -610,6 +610,18 @@ mod tests {
     }
 
     #[test]
+    fn slots_are_reused_only_after_the_walk_ends() {
+        let stat = StatPersisted::default();
+        let mut arena = Arena::new(&stat, None, 0);
+        let deleted = arena.insert(ROOT, "a", None, &stat, 0);
+        let walk = arena.begin_walk();
+        arena.remove(deleted);
+        assert_ne!(arena.insert(ROOT, "b", None, &stat, 0), deleted);
+        drop(walk);
+        assert_eq!(arena.insert(ROOT, "c", None, &stat, 0), deleted);
+    }
+
+    #[test]
     fn names_of_any_length() {
         let mut arena = Arena::new(&StatPersisted::default(), None, 0);
         for len in [1, 127, 128, 255, 300, 5000, 70_000] {

@@ -31,7 +31,7 @@ fn quorum_or_election_port_in_use_exits_with_14() {
         } else {
             "election"
         };
-        let expected = format!("the {port_name} port {}:{port} ", node.address.host);
+        let expected = format!("the {port_name} port {}:{port}: ", node.address.host);
         assert!(log.contains(&expected), "{log}");
     }
 }

@@ -166,7 +166,7 @@ fn check_rejects_data_that_serve_rejects_but_accepts_a_running_server() {
     for snapshot in node.files("snapshot.") {
         fs::remove_file(snapshot).unwrap();
     }
-    assert_rejected("no snapshot");
+    assert_rejected("No snapshot found");
 }
 
 #[test]
