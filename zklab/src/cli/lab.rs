@@ -90,6 +90,9 @@ pub struct UpArgs {
     /// Stay in the foreground and tear the lab down on Ctrl-C
     #[arg(long)]
     pub attach: bool,
+    /// Tear the lab down when this process exits, even if it is killed: --owner $$
+    #[arg(long, value_name = "PID")]
+    pub owner: Option<u32>,
     /// Startup timeout (default: 10s; 60s for Apache ZooKeeper)
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub timeout: Option<Duration>,

@@ -159,19 +159,20 @@ fn check_tmpfs() -> Result<String, LabError> {
     ))
 }
 
-/// Checks the hard open-file limit. Five servers need a few hundred descriptors.
+/// Checks the soft open-file limit, which the servers inherit. Five servers need a few hundred
+/// descriptors.
 fn check_fd_limit() -> Result<String, LabError> {
     use nix::sys::resource::{Resource, getrlimit};
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {
+    let (soft, _) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {
         LabError::environment(format!("cannot read the resource limits: {error}"))
     })?;
-    if hard < 256 {
+    if soft < 256 {
         return Err(
-            LabError::environment(format!("only {hard} open files are allowed"))
+            LabError::environment(format!("only {soft} open files are allowed"))
                 .hint("ulimit -n 1024"),
         );
     }
-    Ok(format!("{hard} open files allowed"))
+    Ok(format!("{soft} open files allowed"))
 }
 
 fn check_stalls() -> Result<String, LabError> {

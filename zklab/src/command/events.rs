@@ -1,6 +1,6 @@
 //! `zklab events`: prints the lab's events, one per line.
 
-use super::Context;
+use super::{Context, hangup};
 use crate::cli::EventsArgs;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::{
@@ -24,6 +24,9 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
     };
     let now = crate::clock::now_us();
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
+    if args.follow {
+        hangup::exit_when_output_closes()?;
+    }
     let request = Request::Events {
         follow: args.follow,
     };

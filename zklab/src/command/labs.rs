@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::Context;
+use super::{Context, hangup};
 use crate::cli::{DownArgs, EnvArgs, StatusArgs};
 use crate::ensemble::status::{NodeState, Status};
 use crate::error::{ErrorContext as _, Exit, LabError};
@@ -82,6 +82,9 @@ pub(super) fn ls(context: &Context) -> Result<Exit, LabError> {
 }
 
 pub(super) fn status(context: &Context, args: &StatusArgs) -> Result<Exit, LabError> {
+    if args.watch {
+        hangup::exit_when_output_closes()?;
+    }
     loop {
         let status: Status = context.request(&Request::Status)?;
         if args.watch && context.out.paint.on {

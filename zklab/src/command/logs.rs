@@ -3,10 +3,10 @@
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::PathBuf;
-use std::thread::sleep;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use super::Context;
+use super::{Context, hangup};
 use crate::cli::LogsArgs;
 use crate::ensemble::select;
 use crate::error::{Exit, LabError};
@@ -53,8 +53,12 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, LabError> 
     if !args.follow {
         return Ok(Exit::Ok);
     }
-    while logs.iter().any(|log| log.file.exists()) {
-        sleep(POLL_INTERVAL);
+    hangup::exit_when_output_closes()?;
+    let (sender, stopped) = mpsc::channel::<()>();
+    hangup::when_lab_stops(&context.lab, || drop(sender))?;
+    let mut is_running = true;
+    while is_running {
+        is_running = stopped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout);
         for log in &mut logs {
             for line in log.new_lines().iter().filter(|line| wanted(line)) {
                 show(context, &log.name, line, is_single);

@@ -15,6 +15,7 @@ mod events;
 mod exec;
 mod export;
 mod external;
+mod hangup;
 mod interrupt;
 mod kill_leader;
 mod labs;

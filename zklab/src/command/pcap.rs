@@ -7,8 +7,8 @@ use std::thread;
 
 use nix::sys::signal::{SigSet, Signal};
 
-use super::Context;
 use super::up::millis;
+use super::{Context, hangup};
 use crate::cli::PcapArgs;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::terminal::network;
@@ -30,6 +30,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);
     signals.thread_block().doing(cannot)?;
+    hangup::exit_when_terminal_closes()?;
     let end = connection.finish_handle()?;
     thread::Builder::new()
         .spawn(move || {

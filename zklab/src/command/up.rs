@@ -1,13 +1,14 @@
 //! `zklab up`: starts a lab and waits until it is serving.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 
 use zkd::prng::Prng;
 
-use super::Context;
+use super::{Context, hangup};
 use crate::cli::{UpArgs, data_dir};
 use crate::clock::now_us;
 use crate::disk::InterceptMode;
@@ -100,6 +101,7 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, LabError> {
         no_wire: args.no_wire,
         // With a lease, the lab stops however this process exits.
         lease: args.attach,
+        owner: args.owner,
         profile: profile.map(Box::new),
         settings: Settings {
             config: args.set,
@@ -134,14 +136,24 @@ fn draw_seed() -> u64 {
     Prng::new(now_us()).below(1 << 24)
 }
 
-/// Waits for Ctrl-C, then stops the lab.
+/// Waits for Ctrl-C, then stops the lab. Exits earlier if the lab or the terminal is gone.
 fn run_attached(context: &Context) -> Result<Exit, LabError> {
+    static IS_STOPPING: AtomicBool = AtomicBool::new(false);
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);
     let cannot = || "cannot install the Ctrl-C handler".to_owned();
     signals.thread_block().doing(cannot)?;
+    hangup::exit_when_terminal_closes()?;
+    let out = context.out.clone();
+    hangup::when_lab_stops(&context.lab, move || {
+        if !IS_STOPPING.load(Ordering::Relaxed) {
+            out.line("the lab has stopped");
+            std::process::exit(Exit::Ok.code().into());
+        }
+    })?;
     signals.wait().doing(cannot)?;
+    IS_STOPPING.store(true, Ordering::Relaxed);
     let report: DownReport = context.request(&Request::Down { keep_data: false })?;
     ensemble::down(&context.out, &report, false);
     Ok(Exit::Ok)

@@ -100,6 +100,18 @@ impl FlipTarget {
         Ok(None)
     }
 
+    /// Returns true if [`Self::flip_bit`] would find a file to change below `root`.
+    pub(crate) fn has_file(self, root: &Path) -> io::Result<bool> {
+        let mut files = Vec::new();
+        self.collect_files(root, &mut files)?;
+        for (_, path) in files {
+            if fs::read(path)?.iter().any(|byte| *byte != 0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn collect_files(self, dir: &Path, into: &mut Vec<(u64, PathBuf)>) -> io::Result<()> {
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();

@@ -11,15 +11,14 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::process::Child;
-use tokio::time::Instant;
 
 use super::select::is_node_selector;
+use super::target::Target;
 use super::{Ensemble, ProcessExit};
 use crate::clock::now_us;
-use crate::error::{Exit, LabError};
-use crate::event::{EventSource, LabEventKind};
-use crate::id::NodeId;
-use crate::net::matrix::{FIRST_NON_NODE, HOST_CLIENTS};
+use crate::error::LabError;
+use crate::event::{EventSource, FaultKind, LabEventKind};
+use crate::net::matrix::FIRST_NON_NODE;
 use crate::node::process::{self, ExitReason, ProcessHandle};
 
 #[doc(hidden)]
@@ -141,7 +140,7 @@ pub struct AppStatus {
     pub up_ms: Option<u64>,
     /// Process id, if the application is running.
     pub pid: Option<u32>,
-    /// Short descriptions of the active faults on the application's links, with their ids.
+    /// Short descriptions of the active faults on the application and its links, with their ids.
     pub faults: Vec<String>,
     /// How and when the application exited, if it is not running.
     pub note: Option<String>,
@@ -181,19 +180,16 @@ impl Ensemble {
     /// `clients`.
     #[must_use]
     pub fn client_slot(&self, name: &str) -> Option<usize> {
-        let is_clients = name == CLIENTS_SELECTOR && self.net.links().is_some();
-        let app = self.app(name).map(|app| app.place);
-        app.or(is_clients.then_some(HOST_CLIENTS))
+        let has_slot = |target: &Target| *target != Target::Clients || self.net.links().is_some();
+        self.non_node_target(name)
+            .filter(has_slot)
+            .map(Target::slot)
     }
 
     /// Returns the name of the node, application or client group in this network slot.
     #[must_use]
     pub fn slot_name(&self, slot: usize) -> String {
-        match slot.checked_sub(FIRST_NON_NODE) {
-            None => NodeId::from_index(slot).to_string(),
-            Some(0) => CLIENTS_SELECTOR.to_owned(),
-            Some(index) => self.apps[index - 1].request.name.clone(),
-        }
+        self.target_name(Target::from_slot(slot))
     }
 
     /// Starts an application unless it is already running. Must be called on the supervisor's main
@@ -209,6 +205,7 @@ impl Ensemble {
         if app.view().process.is_some() {
             return Ok(());
         }
+        self.check_not_closing()?;
         let servers = self.ids().into_iter();
         let hosts =
             servers.map(|id| format!("{}:{}", self.net.address(id), self.net.client_port()));
@@ -239,6 +236,11 @@ impl Ensemble {
         };
         self.journal
             .push(handle.started_us, None, EventSource::Proc, kind);
+        self.end_faults_of(
+            Target::App(index),
+            handle.started_us,
+            FaultKind::ends_processes,
+        );
         tokio::spawn(Arc::clone(self).monitor_app(index, handle, child));
         Ok(())
     }
@@ -277,6 +279,7 @@ impl Ensemble {
             expected,
         };
         self.journal.push(at_us, None, EventSource::Proc, kind);
+        self.end_faults_of(Target::App(index), at_us, |what| what == FaultKind::Pause);
     }
 
     /// Sends a signal to an application and all its descendants.
@@ -299,13 +302,8 @@ impl Ensemble {
     /// # Errors
     /// Fails if it is still running after the timeout.
     pub async fn wait_for_app_exit(&self, app: &App, timeout: Duration) -> Result<(), LabError> {
-        let is_gone = |_: &Self| app.view().process.is_none();
-        if self.wait_until(Instant::now() + timeout, is_gone).await {
-            return Ok(());
-        }
-        let name = &app.request.name;
-        let text = format!("{name} did not exit within {} s", timeout.as_secs());
-        Err(LabError::new(Exit::Missed, text).hint(format!("use `zklab kill {name}` to force it")))
+        let target = Target::from_slot(app.place);
+        self.wait_for_target_exit(target, timeout).await
     }
 
     /// Returns the current status of every application.
@@ -324,7 +322,10 @@ impl Ensemble {
         };
         let touches_app = |link: &String| link.split('>').any(|end| end == name);
         let mut faults = self.active_faults();
-        faults.retain(|fault| fault.links.iter().any(touches_app));
+        let own = self.effects_on(Target::from_slot(app.place), |_| true);
+        faults.retain(|fault| {
+            fault.links.iter().any(touches_app) || own.iter().any(|(id, _)| *id == fault.id)
+        });
         let ended = view.end.filter(|_| view.process.is_none());
         AppStatus {
             name: name.clone(),

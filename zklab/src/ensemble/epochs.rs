@@ -34,7 +34,8 @@ impl EpochTracker {
     /// Returns true if an epoch from a probe is current. A probe derives the epoch from the
     /// server's zxid, and until the first write a follower's zxid may predate this lab.
     fn is_credible(&self, epoch: i64, kind: &LabEventKind) -> bool {
-        let leads = matches!(kind, LabEventKind::NodeServing { role, .. } if role.leads());
+        let leads = matches!(kind, LabEventKind::NodeServing { role, .. } if role.leads())
+            || matches!(kind, LabEventKind::LeaderElected { .. });
         self.0.last().map_or(leads, |newest| epoch > *newest)
     }
 }

@@ -4,8 +4,15 @@
 //! [`Ensemble::fault_on`]. After healing it, call [`Ensemble::fault_off`]. One counter numbers the
 //! faults of all kinds. Applying and healing are implemented in the `fault` module.
 
+use std::collections::BTreeMap;
+
+use zkd::prng::Prng;
+
 use super::Ensemble;
+use super::target::Target;
 use crate::clock::now_us;
+use crate::clock_skew::Skew;
+use crate::disk::DiskFaultConfig;
 use crate::event::{EventSource, FaultDetails, FaultKind, LabEventKind};
 use crate::id::NodeId;
 
@@ -63,11 +70,71 @@ impl Fault {
     }
 }
 
+/// Effect of a fault on the process, disk or clock of one target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FaultEffect {
+    pub(crate) target: Target,
+    /// Whether a timer will heal the fault. Such a fault neither replaces another nor is replaced.
+    pub(crate) is_timed: bool,
+    /// The settings of a disk fault.
+    pub(crate) disk: Option<DiskFaultConfig>,
+    /// The skew of a clock fault.
+    pub(crate) skew: Option<Skew>,
+}
+
+impl FaultEffect {
+    /// Creates an effect without disk or clock settings.
+    pub(crate) fn new(target: Target, is_timed: bool) -> Self {
+        Self {
+            target,
+            is_timed,
+            disk: None,
+            skew: None,
+        }
+    }
+}
+
+/// Guard that delays every start of some targets, while a command terminates them and changes their
+/// files.
+#[derive(Debug)]
+pub(crate) struct BusyGuard<'a> {
+    lab: &'a Ensemble,
+    targets: Vec<Target>,
+}
+
+impl Drop for BusyGuard<'_> {
+    fn drop(&mut self) {
+        self.lab.busy.send_modify(|busy| {
+            for target in &self.targets {
+                if let Some(index) = busy.iter().position(|other| other == target) {
+                    busy.swap_remove(index);
+                }
+            }
+        });
+    }
+}
+
 /// The active faults of a lab, and the counter for fault ids.
 #[derive(Debug, Default)]
 pub(super) struct FaultRegistry {
     count: u32,
     active: Vec<Fault>,
+    /// The effects of the active faults that have a single target, by fault id.
+    effects: BTreeMap<String, FaultEffect>,
+    /// The lab's seed.
+    seed: u64,
+    /// Number of seeds drawn for each node.
+    draws: BTreeMap<NodeId, u64>,
+}
+
+impl FaultRegistry {
+    fn effect_of(&self, fault: &Fault) -> Option<FaultEffect> {
+        let recorded = self.effects.get(&fault.id).copied();
+        recorded.or(match fault.nodes[..] {
+            [id] => Some(FaultEffect::new(Target::Node(id), false)),
+            _ => None,
+        })
+    }
 }
 
 impl Ensemble {
@@ -95,6 +162,74 @@ impl Ensemble {
         self.registry().active.push(fault);
     }
 
+    /// Registers a fault on one target as active, like [`Self::fault_on`], and returns its id.
+    pub(crate) fn fault_on_target(&self, at_us: u64, fault: Fault, effect: FaultEffect) -> String {
+        let id = fault.id.clone();
+        self.registry().effects.insert(id.clone(), effect);
+        self.fault_on(at_us, fault.on_nodes(effect.target.node()));
+        id
+    }
+
+    /// Returns the effect of a fault, if the fault is active and has a single target.
+    pub(crate) fn effect_of(&self, id: &str) -> Option<FaultEffect> {
+        let registry = self.registry();
+        let fault = registry.active.iter().find(|fault| fault.id == id)?;
+        registry.effect_of(fault)
+    }
+
+    /// Returns the ids and effects of the target's active faults of the selected kinds, oldest
+    /// first.
+    pub(crate) fn effects_on(
+        &self,
+        target: Target,
+        is_selected: impl Fn(FaultKind) -> bool,
+    ) -> Vec<(String, FaultEffect)> {
+        let registry = self.registry();
+        let selected = registry
+            .active
+            .iter()
+            .filter(|fault| is_selected(fault.what));
+        selected
+            .filter_map(|fault| Some((fault.id.clone(), registry.effect_of(fault)?)))
+            .filter(|(_, effect)| effect.target == target)
+            .collect()
+    }
+
+    /// Marks the targets as being terminated until the guard is dropped.
+    pub(crate) fn mark_busy(&self, targets: &[Target]) -> BusyGuard<'_> {
+        self.busy.send_modify(|busy| busy.extend(targets));
+        BusyGuard {
+            lab: self,
+            targets: targets.to_vec(),
+        }
+    }
+
+    /// Waits until no command is terminating any of the targets.
+    pub(crate) async fn wait_until_idle(&self, targets: &[Target]) {
+        let is_idle = |busy: &Vec<Target>| !busy.iter().any(|target| targets.contains(target));
+        // Cannot fail: the sender is part of this ensemble.
+        let _ = self.busy.subscribe().wait_for(is_idle).await;
+    }
+
+    /// Sets the seed from which the faults' random choices derive.
+    pub(crate) fn set_fault_seed(&self, seed: u64) {
+        self.registry().seed = seed;
+    }
+
+    /// Returns the seed from which the faults' random choices derive.
+    pub(crate) fn fault_seed(&self) -> u64 {
+        self.registry().seed
+    }
+
+    /// Returns the seed for a node's next random fault. It depends only on `seed`, the node and the
+    /// number of earlier calls for that node.
+    pub(crate) fn draw_seed(&self, seed: u64, node: NodeId) -> u64 {
+        let mut registry = self.registry();
+        let count = registry.draws.entry(node).or_default();
+        *count += 1;
+        seed ^ Prng::new((u64::from(node.0) << 32) + *count).next_u64()
+    }
+
     /// Records an instantaneous fault, as a start event and an end event with the same time.
     pub fn record_instant_fault(&self, at_us: u64, fault: &Fault) {
         self.emit_fault_event(at_us, fault, true);
@@ -103,11 +238,18 @@ impl Ensemble {
 
     /// Registers the fault as healed at `at_us` and returns it, or `None` if it was not active.
     pub fn fault_off(&self, at_us: u64, id: &str) -> Option<Fault> {
-        let fault = {
-            let active = &mut self.registry().active;
-            let index = active.iter().position(|fault| fault.id == id)?;
-            active.remove(index)
+        self.fault_off_with_note(at_us, id, "")
+    }
+
+    /// Like [`Self::fault_off`], but appends `note` to the description in the event.
+    pub(crate) fn fault_off_with_note(&self, at_us: u64, id: &str, note: &str) -> Option<Fault> {
+        let mut fault = {
+            let mut registry = self.registry();
+            let index = registry.active.iter().position(|fault| fault.id == id)?;
+            registry.effects.remove(id);
+            registry.active.remove(index)
         };
+        fault.fault.push_str(note);
         self.emit_fault_event(at_us, &fault, false);
         Some(fault)
     }
@@ -157,16 +299,16 @@ impl Ensemble {
         faults
     }
 
-    /// Marks the node's faults of the selected kinds as healed, because its process has exited or
+    /// Marks the target's faults of the selected kinds as healed, because its process has exited or
     /// been replaced.
     pub(super) fn end_faults_of(
         &self,
-        node: NodeId,
+        target: Target,
         at_us: u64,
         is_selected: impl Fn(FaultKind) -> bool,
     ) {
-        for fault in self.active_faults_on(node, is_selected) {
-            self.fault_off(at_us, &fault.id);
+        for (id, _) in self.effects_on(target, is_selected) {
+            self.fault_off(at_us, &id);
         }
     }
 

@@ -10,17 +10,21 @@ mod epochs;
 pub mod event_log;
 pub mod faults;
 mod members;
+mod poll;
 pub mod select;
 pub mod status;
+pub(crate) mod target;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::process::Child;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use zkd::event::FeedLine;
 
@@ -29,28 +33,21 @@ use self::epochs::EpochTracker;
 use self::event_log::EventLog;
 use self::faults::FaultRegistry;
 use self::members::Members;
+use self::target::Target;
 use crate::clock::now_us;
 use crate::clock_skew::{self, Skew, TimedWaits};
 use crate::disk::{InterceptMode, NodeDisk};
-use crate::error::{ErrorContext, Exit, LabError};
+use crate::error::{ErrorContext, LabError};
 use crate::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::net::Network;
 use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::{NodeSpec, ServerKind, Settings, config};
-use crate::probe;
 use crate::probe::feed::FeedReader;
 
 #[doc(hidden)]
 pub use crate::compat::in_ensemble::*;
 
-/// Interval at which a server without an event feed is polled for its state.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Polling interval during a benchmark, while all nodes are serving. At the normal interval, three
-/// Apache servers spend half a CPU on the responses.
-const BENCH_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Timeout of one poll.
-const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Grace period for the processes of a start script to exit after the script itself has exited.
 const DESCENDANT_EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval between checks for whether a start script's remaining processes have exited.
@@ -142,6 +139,10 @@ pub struct Ensemble {
     members: Members,
     observed: Mutex<ObservedState>,
     faults: Mutex<FaultRegistry>,
+    /// The targets that a command is terminating, once for each such command.
+    busy: watch::Sender<Vec<Target>>,
+    /// Whether the lab is stopping, so that no process may be started.
+    is_closing: AtomicBool,
     /// The disks whose system calls are intercepted, by node.
     disks: Mutex<BTreeMap<NodeId, Arc<NodeDisk>>>,
     /// Per-node tracking of waits with a wall-clock deadline. Used only with `follows_clocks`.
@@ -189,6 +190,8 @@ impl Ensemble {
                 server_overrides: BTreeMap::new(),
             }),
             faults: Mutex::default(),
+            busy: watch::Sender::default(),
+            is_closing: AtomicBool::new(false),
             disks: Mutex::default(),
             timed_waits: Mutex::default(),
             clock_skews: Mutex::default(),
@@ -272,6 +275,7 @@ impl Ensemble {
         if self.view(id).process.is_some() {
             return Ok(());
         }
+        self.check_not_closing()?;
         if !self.has_node(id) {
             return Err(LabError::usage(format!(
                 "{id} has been removed from the lab"
@@ -300,13 +304,30 @@ impl Ensemble {
             EventSource::Proc,
             LabEventKind::NodeSpawned { pid },
         );
-        self.end_faults_of(id, handle.started_us, FaultKind::ends_processes);
+        self.end_faults_of(
+            Target::Node(id),
+            handle.started_us,
+            FaultKind::ends_processes,
+        );
         self.reapply_clock_skew(id, handle);
         let feed = spawned.feed.map(FeedReader::new);
         if feed.is_none() {
             tokio::spawn(Arc::clone(self).poll(id, handle));
         }
         tokio::spawn(Arc::clone(self).monitor_server(id, handle, spawned.child, feed));
+        Ok(())
+    }
+
+    /// Rejects all later starts of processes, so that no timer revives one while the lab stops.
+    pub(crate) fn begin_closing(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+    }
+
+    fn check_not_closing(&self) -> Result<(), LabError> {
+        if self.is_closing.load(Ordering::Relaxed) {
+            let text = format!("lab {} is stopping", self.spec.name);
+            return Err(LabError::environment(text));
+        }
         Ok(())
     }
 
@@ -379,7 +400,7 @@ impl Ensemble {
             tracing::error!(%id, %failure, "failed to reapply the clock fault");
             clocks.remove(&id);
             drop(clocks);
-            self.end_faults_of(id, now_us(), |what| what == FaultKind::Clock);
+            self.end_faults_of(Target::Node(id), now_us(), |what| what == FaultKind::Clock);
         }
     }
 
@@ -399,7 +420,7 @@ impl Ensemble {
     /// # Errors
     /// Fails if the node is down.
     pub fn signal(&self, id: NodeId, signal: Signal) -> Result<u64, LabError> {
-        let terminates = matches!(signal, Signal::SIGKILL | Signal::SIGTERM);
+        let terminates = !matches!(signal, Signal::SIGSTOP | Signal::SIGCONT);
         let handle = self.with_view(id, |view| {
             view.ending |= terminates;
             view.process
@@ -417,18 +438,7 @@ impl Ensemble {
     /// # Errors
     /// Fails if the process is still running after the timeout.
     pub async fn wait_for_exit(&self, id: NodeId, timeout: Duration) -> Result<(), LabError> {
-        let deadline = Instant::now() + timeout;
-        if self
-            .wait_until(deadline, |lab| lab.view(id).process.is_none())
-            .await
-        {
-            return Ok(());
-        }
-        Err(LabError::new(
-            Exit::Missed,
-            format!("{id} did not exit within {} s", timeout.as_secs()),
-        )
-        .hint(format!("use `zklab kill {id}` to force it")))
+        self.wait_for_target_exit(Target::Node(id), timeout).await
     }
 
     /// Stops all servers and applications with SIGKILL. If `graceful` is set, sends SIGTERM first
@@ -523,7 +533,7 @@ impl Ensemble {
             expected,
         };
         self.record(at_us, id, EventSource::Proc, kind);
-        self.end_faults_of(id, at_us, |what| what == FaultKind::Pause);
+        self.end_faults_of(Target::Node(id), at_us, |what| what == FaultKind::Pause);
     }
 
     /// Waits for the processes that outlive a start script, such as the server itself. They get a
@@ -547,40 +557,6 @@ impl Ensemble {
     fn record_feed_line(&self, id: NodeId, line: FeedLine) {
         let kind = LabEventKind::of_server(line.event);
         self.record(line.t_us, id, EventSource::Zkd, kind);
-    }
-
-    /// Polls a server that has no event feed, and records changes of its role as events.
-    async fn poll(self: Arc<Self>, id: NodeId, handle: ProcessHandle) {
-        let mut last = None;
-        while self.view(id).process == Some(handle) {
-            let dials = [self.net.way(id), self.net.way(id)];
-            let result = probe::query(dials, POLL_TIMEOUT).await;
-            let role = result.as_ref().map_or(Role::Looking, |answer| answer.role);
-            if self.view(id).process == Some(handle) && last.replace(role) != Some(role) {
-                let kind = match &result {
-                    Some(answer) if role != Role::Looking => LabEventKind::NodeServing {
-                        role,
-                        epoch: answer.epoch.unwrap_or(0),
-                        zxid: answer.zxid.unwrap_or_default(),
-                    },
-                    _ => LabEventKind::ElectionStarted {
-                        reason: "not serving".to_owned(),
-                    },
-                };
-                self.record(now_us(), id, EventSource::Probe, kind);
-            }
-            let polled_at = Instant::now();
-            tokio::time::sleep(POLL_INTERVAL).await;
-            while self.is_polling_reduced() && polled_at.elapsed() < BENCH_POLL_INTERVAL {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
-    }
-
-    /// Returns true during a benchmark while all nodes are serving. A process exit is detected
-    /// without polling and restores the normal interval.
-    fn is_polling_reduced(&self) -> bool {
-        self.spec.is_measured && self.views().iter().all(|(_, view)| view.serving)
     }
 
     /// Appends an event to the event log, followed by the epoch and quorum events derived from it.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ensemble::status::{self, Status};
-use crate::ensemble::{Ensemble, select};
+use crate::ensemble::{Ensemble, target};
 use crate::error::{Exit, LabError};
 use crate::id::NodeId;
 
@@ -49,6 +49,9 @@ pub struct ActionReport {
     /// The result for each application.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppAction>,
+    /// Names of the nodes and applications that were already in the requested state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unaffected: Vec<String>,
     /// Whether a quorum of voters is running afterwards.
     pub quorum: bool,
     /// Number of voters that are running.
@@ -65,13 +68,13 @@ pub struct ActionReport {
 /// Probes the ensemble and returns the nodes that the selectors match, with the status.
 ///
 /// # Errors
-/// Fails if a selector matches no node.
+/// Fails if a selector matches no node, or names an application or `clients`.
 pub async fn select_nodes(
     lab: &Ensemble,
     selectors: &[String],
 ) -> Result<(Vec<NodeId>, Status), LabError> {
     let now = status::probe(lab).await;
-    let nodes = select::nodes(&now, selectors)?;
+    let nodes = lab.require_nodes(&target::resolve(lab, Some(&now), selectors)?)?;
     Ok((nodes, now))
 }
 
@@ -97,6 +100,7 @@ pub fn report(lab: &Ensemble, cmd: &str, nodes: Vec<NodeAction>) -> ActionReport
         lab: lab.spec.name.clone(),
         nodes,
         apps: Vec::new(),
+        unaffected: Vec::new(),
         quorum: have >= lab.quorum_size(),
         have,
         need: lab.quorum_size(),

@@ -9,10 +9,12 @@ use super::registry::{
     FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, missing_value,
     split_nodes_and_settings, validate_nodes,
 };
-use super::{Request, heal_later};
+use super::{HealTimer, Request};
 use crate::clock::{ms, now_us};
 use crate::clock_skew::{self, RATE_MAX, Skew};
 use crate::ensemble::Ensemble;
+use crate::ensemble::faults::FaultEffect;
+use crate::ensemble::target::Target;
 use crate::error::{ErrorContext, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
@@ -56,7 +58,7 @@ fn as_fast_as_time() -> f64 {
 ///
 /// # Errors
 /// Fails if this host does not support clock faults, a node is unknown, a process cannot be
-/// patched, or the request specifies no change.
+/// patched, or the request specifies no change. No clock is changed in these cases.
 pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActionReport, LabError> {
     clock_skew::check()?;
     let has_no_skew = request.jump_us == 0 && (request.rate - 1.0).abs() < f64::EPSILON;
@@ -68,35 +70,62 @@ pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<Action
     }
     let skew = Skew::from_now(request.jump_us, request.rate)?;
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
+    let took_us = set_all(lab, &nodes, (!request.reset).then_some(skew)).await?;
+    let is_timed = request.for_ms.is_some();
     let mut actions = Vec::new();
-    let mut faults = Vec::new();
-    for id in nodes {
-        let start_us = now_us();
-        clear_in_background(lab, id).await?;
+    let mut ids = Vec::new();
+    for (id, took_us) in nodes.into_iter().zip(took_us) {
+        for (earlier, effect) in faults_of(lab, id) {
+            if request.reset || !is_timed && !effect.is_timed {
+                lab.fault_off(now_us(), &earlier);
+            }
+        }
         let mut text = "wall clock restored".to_owned();
         if !request.reset {
-            set_in_background(lab, id, Some(skew)).await?;
-            text = format!("wall clock {skew}");
-            let fault = lab.new_fault(FaultKind::Clock, format!("{text} on {id}"));
-            let name = fault.id.clone();
-            lab.fault_on(
-                now_us(),
-                fault.on_nodes([id]).brief(format!("clock {skew}")),
-            );
-            text = format!("{name} {text}, monotonic clock unchanged");
-            faults.push((id, name));
+            let fault = lab.new_fault(FaultKind::Clock, format!("wall clock {skew} on {id}"));
+            let effect = FaultEffect {
+                skew: Some(skew),
+                ..FaultEffect::new(Target::Node(id), is_timed)
+            };
+            let name = lab.fault_on_target(now_us(), fault.brief(format!("clock {skew}")), effect);
+            text = format!("{name} wall clock {skew}, monotonic clock unchanged");
+            ids.push(name);
         }
         let process = lab.view(id).process;
         actions.push(NodeAction {
             id,
             text,
-            ms: process.map(|_| ms(now_us() - start_us)),
+            ms: process.map(|_| ms(took_us)),
             leader: false,
             pid: process.map(|process| process.pid()),
         });
     }
-    heal_later(lab, request.for_ms, faults, clear);
+    if let Some(for_ms) = request.for_ms {
+        HealTimer::start_sync(lab, for_ms, ids, end_fault);
+    }
     Ok(report(lab, "clock", actions))
+}
+
+/// Sets the clocks of all these nodes or of none. Returns the time that each took, in microseconds.
+async fn set_all(
+    lab: &Arc<Ensemble>,
+    nodes: &[NodeId],
+    skew: Option<Skew>,
+) -> Result<Vec<u64>, LabError> {
+    let mut took_us = Vec::new();
+    for (index, id) in nodes.iter().enumerate() {
+        let start_us = now_us();
+        let is_changed = skew.is_some() || !faults_of(lab, *id).is_empty();
+        if is_changed && let Err(failure) = set_in_background(lab, *id, skew).await {
+            for done in &nodes[..index] {
+                // Report the first error, which is the cause.
+                let _ = set_in_background(lab, *done, newest_skew(lab, *done, None)).await;
+            }
+            return Err(failure);
+        }
+        took_us.push(now_us() - start_us);
+    }
+    Ok(took_us)
 }
 
 /// Sets a node's clock on a blocking thread, because it has to wait for the process to stop.
@@ -111,26 +140,27 @@ async fn set_in_background(
         .doing(|| "setting the clock was aborted".to_owned())?
 }
 
-async fn clear_in_background(lab: &Arc<Ensemble>, id: NodeId) -> Result<(), LabError> {
-    let lab = Arc::clone(lab);
-    let work = tokio::task::spawn_blocking(move || clear(&lab, id));
-    work.await
-        .doing(|| "setting the clock was aborted".to_owned())?
+fn faults_of(lab: &Ensemble, id: NodeId) -> Vec<(String, FaultEffect)> {
+    lab.effects_on(Target::Node(id), |what| what == FaultKind::Clock)
 }
 
-/// Restores a node's wall clock and marks its clock faults as healed.
+/// Returns the skew of a node's newest clock fault other than `excluded`.
+fn newest_skew(lab: &Ensemble, id: NodeId, excluded: Option<&str>) -> Option<Skew> {
+    let mut newest_first = faults_of(lab, id).into_iter().rev();
+    let (_, effect) = newest_first.find(|(fault_id, _)| Some(fault_id.as_str()) != excluded)?;
+    effect.skew
+}
+
+/// Heals one clock fault, if it is still active. The newest remaining one then applies.
 ///
 /// # Errors
 /// Fails if the process cannot be patched.
-pub(super) fn clear(lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
-    let faults = lab.active_faults_on(id, |what| what == FaultKind::Clock);
-    if faults.is_empty() {
+pub(super) fn end_fault(lab: &Ensemble, fault_id: &str) -> Result<(), LabError> {
+    let Some(id) = lab.effect_of(fault_id).and_then(|one| one.target.node()) else {
         return Ok(());
-    }
-    lab.set_wall_clock(id, None)?;
-    for fault in faults {
-        lab.fault_off(now_us(), &fault.id);
-    }
+    };
+    lab.set_wall_clock(id, newest_skew(lab, id, Some(fault_id)))?;
+    lab.fault_off(now_us(), fault_id);
     Ok(())
 }
 

@@ -16,10 +16,12 @@ use super::registry::{
     FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, missing_value,
     split_nodes_and_settings, validate_nodes,
 };
-use super::{Request, heal_later};
+use super::{HealTimer, Request};
 use crate::clock::now_us;
 use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk};
 use crate::ensemble::Ensemble;
+use crate::ensemble::faults::FaultEffect;
+use crate::ensemble::target::Target;
 use crate::error::{ErrorContext, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
@@ -89,7 +91,7 @@ impl PowerCut {
     pub async fn apply(&self, lab: &Ensemble, report: &mut ActionReport) -> Result<(), LabError> {
         let mut cuts = Vec::new();
         for act in report.nodes.iter().filter(|act| act.pid.is_none()) {
-            let seed = self.seed ^ (u64::from(act.id.0) << 32) ^ lab.start_us ^ now_us();
+            let seed = lab.draw_seed(self.seed, act.id);
             let (disk, torn) = (disk_of(lab, act.id)?, self.torn);
             let cut = tokio::task::spawn_blocking(move || disk.cut_power(torn, seed));
             cuts.push((act.id, cut));
@@ -138,14 +140,20 @@ async fn flip_bits(
             "run `zklab kill {id}` first, and `zklab start {id}` afterwards"
         )));
     }
+    let no_file = |id: NodeId| LabError::usage(format!("{id} has no non-empty file of this type"));
+    for id in &nodes {
+        let has_file = flip.has_file(&lab.node(*id).data_dir());
+        if !has_file.doing(|| format!("cannot read the files of {id}"))? {
+            return Err(no_file(*id).hint("no bit was flipped"));
+        }
+    }
     let mut acts = Vec::new();
     for id in nodes {
         let context = || format!("cannot change the files of {id}");
-        let seed = u64::from(id.0) << 32 ^ lab.start_us ^ now_us();
+        let seed = lab.draw_seed(lab.fault_seed(), id);
         let root = lab.node(id).data_dir();
         let flipped = flip.flip_bit(&root, &mut Prng::new(seed)).doing(context)?;
-        let flipped = flipped
-            .ok_or_else(|| LabError::usage(format!("{id} has no non-empty file of this type")))?;
+        let flipped = flipped.ok_or_else(|| no_file(id))?;
         if let Some(disk) = lab.disk(id)? {
             disk.mark_all_durable().doing(context)?;
         }
@@ -197,15 +205,25 @@ pub async fn disk(lab: &Arc<Ensemble>, request: &DiskRequest) -> Result<ActionRe
     )?;
     let text = describe(config);
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
+    for id in &nodes {
+        disk_of(lab, *id)?;
+    }
+    let is_timed = request.for_ms.is_some();
     let mut acts = Vec::new();
     let mut ids = Vec::new();
     for id in nodes {
-        let disk = disk_of(lab, id)?;
-        clear(lab, id)?;
-        disk.set_faults(config);
+        for (earlier, effect) in faults_of(lab, id) {
+            if !is_timed && !effect.is_timed {
+                lab.fault_off(now_us(), &earlier);
+            }
+        }
         let fault = lab.new_fault(FaultKind::Disk, format!("{text} on {id}"));
-        let name = fault.id.clone();
-        lab.fault_on(now_us(), fault.on_nodes([id]).brief(&text));
+        let effect = FaultEffect {
+            disk: Some(config),
+            ..FaultEffect::new(Target::Node(id), is_timed)
+        };
+        let name = lab.fault_on_target(now_us(), fault.brief(&text), effect);
+        apply_active_faults(lab, id)?;
         acts.push(NodeAction {
             id,
             text: format!("{name} {text}"),
@@ -213,10 +231,43 @@ pub async fn disk(lab: &Arc<Ensemble>, request: &DiskRequest) -> Result<ActionRe
             leader: false,
             pid: lab.view(id).process.map(|process| process.pid()),
         });
-        ids.push((id, name));
+        ids.push(name);
     }
-    heal_later(lab, request.for_ms, ids, clear);
+    if let Some(for_ms) = request.for_ms {
+        HealTimer::start_sync(lab, for_ms, ids, end_fault);
+    }
     Ok(report(lab, "disk", acts))
+}
+
+fn faults_of(lab: &Ensemble, id: NodeId) -> Vec<(String, FaultEffect)> {
+    lab.effects_on(Target::Node(id), |what| what == FaultKind::Disk)
+}
+
+/// Configures a node's disk from all its active faults. Of two that change the same setting, the
+/// later one takes precedence.
+fn apply_active_faults(lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
+    let mut combined = DiskFaultConfig::default();
+    for config in faults_of(lab, id).iter().filter_map(|(_, one)| one.disk) {
+        if !config.slow.is_zero() {
+            combined.slow = config.slow;
+        }
+        if config.fail_every > 0 {
+            combined.fail_every = config.fail_every;
+        }
+        combined.full |= config.full;
+    }
+    disk_of(lab, id)?.set_faults(combined);
+    Ok(())
+}
+
+/// Heals one disk fault, if it is still active.
+///
+/// # Errors
+/// Fails if the node's data directory cannot be read.
+pub(super) fn end_fault(lab: &Ensemble, fault_id: &str) -> Result<(), LabError> {
+    let node = lab.effect_of(fault_id).and_then(|one| one.target.node());
+    lab.fault_off(now_us(), fault_id);
+    node.map_or(Ok(()), |id| apply_active_faults(lab, id))
 }
 
 fn describe(config: DiskFaultConfig) -> String {

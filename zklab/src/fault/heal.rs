@@ -12,10 +12,11 @@ use super::network::{NetworkRequest, record_healed};
 use super::registry::{
     FaultDescriptor, ParsedStep, Requirements, StepParseError, TABLE, validate_nodes,
 };
-use super::{Faults, Request, clock, disk, message, network, process};
+use super::{Faults, Request, clock, disk, message, network, signal};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::Fault;
+use crate::ensemble::target::Target;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::FaultKind;
 use crate::id::NodeId;
@@ -72,7 +73,7 @@ pub enum HealScope {
     All,
     /// Network faults.
     Net,
-    /// Process faults: killed, stopped and paused nodes.
+    /// Process faults: killed, stopped and paused nodes and applications.
     Proc,
     /// Disk faults.
     Disk,
@@ -85,7 +86,7 @@ pub enum HealScope {
 }
 
 impl HealScope {
-    fn includes(&self, fault: &Fault) -> bool {
+    fn includes(&self, lab: &Ensemble, fault: &Fault) -> bool {
         match self {
             Self::All => true,
             Self::Net => fault.what.is_of_network(),
@@ -101,7 +102,10 @@ impl HealScope {
                         ends.all(|id| is_inside(&id))
                     });
                 }
-                !fault.what.is_of_network() && fault.nodes.iter().all(is_inside)
+                let target = lab.effect_of(&fault.id).map(|effect| effect.target);
+                !fault.what.is_of_network()
+                    && fault.nodes.iter().all(is_inside)
+                    && target.is_none_or(|target| nodes.contains(&target.slot()))
             }
         }
     }
@@ -168,7 +172,7 @@ fn no_such_fault(lab: &Ensemble, id: &str) -> LabError {
 /// Heals the faults in `scope` and reports the recovery.
 ///
 /// # Errors
-/// Fails if a node cannot be restarted.
+/// Fails if a node or application cannot be restarted. The other faults are healed regardless.
 pub async fn heal_scope(
     lab: &Arc<Faults>,
     heal_scope: &HealScope,
@@ -179,7 +183,7 @@ pub async fn heal_scope(
     let chosen: Vec<Fault> = ensemble
         .active_faults()
         .into_iter()
-        .filter(|fault| heal_scope.includes(fault))
+        .filter(|fault| heal_scope.includes(ensemble, fault))
         .collect();
     // The links of a failed host are restored when its node is started.
     let is_of_network = |fault: &Fault, id: &str| fault.id == id && fault.what.is_of_network();
@@ -195,12 +199,15 @@ pub async fn heal_scope(
         }),
     };
     let (mut at_us, mut ids, opened) = record_healed(ensemble, healed).await?;
+    let mut result = Ok(());
     for fault in &chosen {
         if !ids.contains(&fault.id) {
-            at_us = at_us.max(undo(lab, fault).await?);
+            let undone = undo(lab, fault).await;
+            result = result.and(undone.map(|undone_us| at_us = at_us.max(undone_us)));
             ids.push(fault.id.clone());
         }
     }
+    result?;
     let first_us = first_delivery(ensemble, &opened).await;
     let mut report = HealReport {
         v: 1,
@@ -228,18 +235,16 @@ pub async fn heal_scope(
 
 /// Heals the effects of a fault other than link settings. Returns the time on the system clock.
 async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, LabError> {
-    for id in &fault.nodes {
-        match fault.what {
-            FaultKind::Pause => process::set_paused(&lab.ensemble, *id, false)?,
-            FaultKind::Kill | FaultKind::Stop | FaultKind::Restart => lab.start(*id)?,
-            // The links have already been restored. Drop and hold rules are removed below.
-            FaultKind::Partition | FaultKind::Link | FaultKind::Drop | FaultKind::Hold => {}
-            FaultKind::Disk => disk::clear(&lab.ensemble, *id)?,
-            FaultKind::Clock => clock::clear(&lab.ensemble, *id)?,
+    match fault.what {
+        FaultKind::Pause => signal::end_pause(&lab.ensemble, &fault.id),
+        FaultKind::Kill | FaultKind::Stop | FaultKind::Restart => {
+            signal::end_outage(lab, &fault.id).await?;
         }
-    }
-    if matches!(fault.what, FaultKind::Drop | FaultKind::Hold) {
-        return message::remove_rule(lab, fault).await;
+        // The links have already been restored.
+        FaultKind::Partition | FaultKind::Link => {}
+        FaultKind::Drop | FaultKind::Hold => return message::remove_rule(lab, fault).await,
+        FaultKind::Disk => disk::end_fault(&lab.ensemble, &fault.id)?,
+        FaultKind::Clock => clock::end_fault(&lab.ensemble, &fault.id)?,
     }
     Ok(now_us())
 }
@@ -247,7 +252,10 @@ async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, LabError> {
 /// Waits until there is a leader and every running voter (or core node) serves in its epoch.
 async fn wait_until_serving(lab: &Ensemble, scope: &HealScope) -> bool {
     let waited_for: Vec<NodeId> = match scope {
-        HealScope::Core(nodes) => nodes.iter().map(|n| NodeId::from_index(*n)).collect(),
+        HealScope::Core(slots) => {
+            let targets = slots.iter().copied().map(Target::from_slot);
+            targets.filter_map(Target::node).collect()
+        }
         _ => lab.voters(),
     };
     let serves = |lab: &Ensemble| {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::heal::{self, HealReport, HealScope};
-use super::links::selector::{self, SelectorResolver};
+use super::links::selector::{SelectorResolver, link_names};
 use super::network::emulator;
 use super::registry::{
     FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, validate_nodes,
@@ -22,7 +22,7 @@ use crate::ensemble::faults::Fault;
 use crate::error::{Exit, LabError};
 use crate::event::{DeliveryStatus, FaultKind, HexZxid, WireMessageDetails};
 use crate::id::NodeId;
-use crate::net::dissect::{MessageRule, MessageType, Observation};
+use crate::net::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
 use crate::net::emulator::Emulator;
 
 #[doc(hidden)]
@@ -40,6 +40,9 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
 
 /// Maximum number of senders or receivers listed in a fault's description.
 const NAMED_MAX: usize = 3;
+
+/// End of the description in the `fault.off` event of a rule that intercepted no message.
+pub(crate) const NEVER_MATCHED: &str = ": never matched";
 
 /// Keywords of a step that narrow down the matching messages.
 const KEYS: [&str; 5] = ["from", "to", "nth", "count", "zxid"];
@@ -247,21 +250,19 @@ pub fn record_interception(
     rules.match_count.send_modify(|count| *count += 1);
 }
 
-/// Returns the network slots that the selectors match, or those of all nodes if there are none.
+/// Returns the network slots of the servers that the selectors match, or of all servers if there
+/// are no selectors.
 fn resolve_slots(
+    lab: &Ensemble,
     names: &SelectorResolver<'_>,
     selectors: &[String],
 ) -> Result<Vec<usize>, LabError> {
-    let mut slots = Vec::new();
     if selectors.is_empty() {
-        return names.nodes("all");
+        return Ok(lab.slots());
     }
-    for word in selectors {
-        slots.extend(names.nodes(word)?);
-    }
-    slots.sort_unstable();
-    slots.dedup();
-    Ok(slots)
+    let mut nodes = lab.require_nodes(&names.targets(selectors)?)?;
+    nodes.sort_unstable();
+    Ok(nodes.into_iter().map(NodeId::index).collect())
 }
 
 /// Validates a request and resolves it to a filter.
@@ -277,8 +278,8 @@ pub async fn resolve_filter(
     let all: Vec<String> = [&request.from[..], &request.to[..]].concat();
     let names = SelectorResolver::new(lab, &all).await;
     let (from, to) = (
-        resolve_slots(&names, &request.from)?,
-        resolve_slots(&names, &request.to)?,
+        resolve_slots(lab, &names, &request.from)?,
+        resolve_slots(lab, &names, &request.to)?,
     );
     if from == to && from.len() == 1 {
         let node = NodeId::from_index(from[0]);
@@ -338,10 +339,8 @@ pub async fn withhold(
         .from
         .iter()
         .flat_map(|from| filter.to.iter().map(|to| (*from, *to)));
-    let links: Vec<String> = pairs
-        .filter(|(from, to)| from != to)
-        .map(selector::link_name)
-        .collect();
+    let pairs: Vec<_> = pairs.filter(|(from, to)| from != to).collect();
+    let links = link_names(ensemble, &pairs);
     let nodes = affected_nodes(selection, &filter);
     let verb = if request.hold { "holds" } else { "drops" };
     let fault = ensemble
@@ -490,15 +489,22 @@ fn describe(request: &WithholdRequest, filter: &MessageFilter) -> String {
 /// Removes the fault's rule and releases held messages. Returns when this took effect.
 pub(super) async fn remove_rule(lab: &Faults, fault: &Fault) -> Result<u64, LabError> {
     let rule = {
-        let mut rules = lab.withheld.rules();
-        let index = rules.iter().position(|one| one.fault_id == fault.id);
-        index.map(|place| rules.remove(place).rule_id)
+        let rules = lab.withheld.rules();
+        let found = rules.iter().find(|one| one.fault_id == fault.id);
+        found.map(|one| one.rule_id)
     };
-    let at_us = match rule {
-        Some(rule) => emulator(&lab.ensemble)?.remove_rule(rule).await?,
-        None => now_us(),
+    let Some(rule) = rule else {
+        return Ok(now_us());
     };
-    lab.ensemble.fault_off(at_us, &fault.id);
+    let at_us = emulator(&lab.ensemble)?.remove_rule(rule).await?;
+    let has_matched = || !lab.withheld.intercepted_by(rule).is_empty();
+    if !has_matched() {
+        // The decoder may not have reported the latest packets yet.
+        sleep(REPORT_DELAY_MAX).await;
+    }
+    let note = if has_matched() { "" } else { NEVER_MATCHED };
+    lab.withheld.rules().retain(|one| one.rule_id != rule);
+    lab.ensemble.fault_off_with_note(at_us, &fault.id, note);
     Ok(at_us)
 }
 

@@ -16,11 +16,13 @@ pub mod network;
 pub mod partition;
 pub mod process;
 pub mod registry;
+pub(crate) mod signal;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
 
 use self::clock::ClockRequest;
 use self::disk::DiskRequest;
@@ -32,6 +34,7 @@ use self::message::{InterceptRules, WithholdRequest};
 use self::network::NetworkRequest;
 use self::process::FailureMode;
 use crate::ensemble::Ensemble;
+use crate::ensemble::target::Target;
 use crate::error::LabError;
 use crate::event::FaultKind;
 use crate::id::NodeId;
@@ -72,6 +75,16 @@ impl Faults {
             drop(self.board.heal(&*self.ensemble.net, is_healed));
         }
         self.ensemble.start(id)
+    }
+
+    /// Starts a node like [`Self::start`], or an application.
+    pub(crate) fn start_target(&self, target: Target) -> Result<(), LabError> {
+        let lab = &self.ensemble;
+        match target {
+            Target::Node(id) => self.start(id),
+            Target::App(_) => lab.start_app(&lab.target_name(target)),
+            Target::Clients => Err(lab.unsupported(target)),
+        }
     }
 }
 
@@ -158,24 +171,66 @@ pub enum Request {
     },
 }
 
-/// Schedules `clear` to heal each fault after `after_ms`. Faults that have been healed or replaced
-/// by then are skipped.
-pub(super) fn heal_later(
-    lab: &Arc<Ensemble>,
-    after_ms: Option<u64>,
-    faults: Vec<(NodeId, String)>,
-    clear: fn(&Ensemble, NodeId) -> Result<(), LabError>,
-) {
-    let Some(after_ms) = after_ms else { return };
-    let lab = Arc::clone(lab);
-    tokio::spawn(async move {
-        tokio::time::sleep(Duration::from_millis(after_ms)).await;
-        for (id, name) in faults {
-            if lab.active_faults().iter().any(|fault| fault.id == name)
-                && let Err(failure) = clear(&lab, id)
-            {
-                tracing::error!(%id, %failure, fault = name, "failed to heal the fault");
+/// Timer that heals the faults of one command. Dropping it does not cancel it.
+#[derive(Debug)]
+pub(crate) struct HealTimer(JoinHandle<Result<(), LabError>>);
+
+impl HealTimer {
+    /// Calls `heal` with each fault id after `after_ms`. `heal` must skip a fault that is no longer
+    /// active.
+    pub(crate) fn start<F: Future<Output = Result<(), LabError>> + Send>(
+        after_ms: u64,
+        ids: Vec<String>,
+        heal: impl Fn(String) -> F + Send + 'static,
+    ) -> Self {
+        Self(tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(after_ms)).await;
+            let mut result = Ok(());
+            for id in ids {
+                let healed = heal(id.clone()).await;
+                if let Err(failure) = &healed {
+                    tracing::error!(%failure, fault = id, "failed to heal the fault");
+                }
+                result = result.and(healed);
             }
-        }
-    });
+            result
+        }))
+    }
+
+    /// Starts the timer for faults that `heal` removes without waiting.
+    pub(crate) fn start_sync(
+        lab: &Arc<Ensemble>,
+        after_ms: u64,
+        ids: Vec<String>,
+        heal: fn(&Ensemble, &str) -> Result<(), LabError>,
+    ) -> Self {
+        let lab = Arc::clone(lab);
+        Self::start(after_ms, ids, move |id| std::future::ready(heal(&lab, &id)))
+    }
+
+    /// Starts the timer for pause faults.
+    pub(crate) fn for_pauses(lab: &Arc<Ensemble>, after_ms: u64, ids: Vec<String>) -> Self {
+        Self::start_sync(lab, after_ms, ids, |lab, id| {
+            signal::end_pause(lab, id);
+            Ok(())
+        })
+    }
+
+    /// Starts the timer for kill and stop faults.
+    pub(crate) fn for_outages(faults: &Arc<Faults>, after_ms: u64, ids: Vec<String>) -> Self {
+        let faults = Arc::clone(faults);
+        Self::start(after_ms, ids, move |id| {
+            let faults = Arc::clone(&faults);
+            async move { signal::end_outage(&faults, &id).await }
+        })
+    }
+
+    /// Waits until the timer has healed its faults.
+    ///
+    /// # Errors
+    /// Fails if a fault could not be healed.
+    pub(crate) async fn wait(self) -> Result<(), LabError> {
+        // The task is cancelled only when the supervisor exits.
+        self.0.await.unwrap_or(Ok(()))
+    }
 }

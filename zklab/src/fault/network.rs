@@ -404,7 +404,12 @@ pub(super) fn endpoint_nodes(lab: &Ensemble, links: &[LinkEnds]) -> Vec<NodeId> 
     nodes.filter(|id| is_end(id.index())).collect()
 }
 
-fn fault_report(lab: &Ensemble, cmd: &str, what: String, links: Vec<String>) -> FaultReport {
+pub(super) fn fault_report(
+    lab: &Ensemble,
+    cmd: &str,
+    what: String,
+    links: Vec<String>,
+) -> FaultReport {
     // The total counts the links among all nodes and any applications or clients that are named.
     let ends = links.iter().flat_map(|link| link.split('>'));
     let others: BTreeSet<usize> = ends.filter_map(|name| lab.client_slot(name)).collect();

@@ -9,12 +9,13 @@ use zkd::prng::Prng;
 
 use super::amount::Unit;
 use super::links::active::{FaultLayer, LinkEffect};
-use super::links::partition::{self, KINDS, LinkEnds};
+use super::links::partition::{self, LinkEnds};
 use super::links::selector::SelectorResolver;
 use super::links::selector::link_names;
 use super::links::{ClientScope, PartitionStyle};
 use super::network::{
-    FaultDuration, FaultReport, NetworkRequest, emulator, endpoint_nodes, inject, validate_links,
+    FaultDuration, FaultReport, NetworkRequest, emulator, endpoint_nodes, fault_report, inject,
+    validate_links,
 };
 use super::registry::{
     FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis,
@@ -22,10 +23,10 @@ use super::registry::{
 };
 use super::{Faults, Request};
 use crate::ensemble::Ensemble;
-use crate::error::{LabError, closest_match};
+use crate::ensemble::target::Target;
+use crate::error::{Exit, LabError, closest_match};
 use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
-use crate::net::matrix::FIRST_NON_NODE;
 
 #[doc(hidden)]
 pub use crate::compat::in_fault_partition::*;
@@ -93,7 +94,7 @@ pub struct PartitionRequest {
     pub wait: bool,
 }
 
-/// Injects a partition.
+/// Injects a partition. If it would block no link, injects nothing and reports [`Exit::Missed`].
 ///
 /// # Errors
 /// Fails if the kind is unknown, a selector matches no node, or the network has no emulated links.
@@ -111,6 +112,13 @@ pub async fn partition(
             "a period applies only to flap, not to {:?}",
             request.words.join(" ")
         )));
+    }
+    let blocks_clients = request.clients == ClientScope::Include && plan.servers().count() > 0;
+    if plan.links.is_empty() && !blocks_clients {
+        let mut report = fault_report(ensemble, "partition", plan.description, Vec::new());
+        report.done = request.style.past_tense().to_owned();
+        report.exit = Exit::Missed;
+        return Ok(report);
     }
     let nodes: Vec<NodeId> = if plan.group.is_empty() {
         endpoint_nodes(ensemble, &plan.links)
@@ -206,8 +214,8 @@ struct PartitionPlan {
 impl PartitionPlan {
     /// Returns the servers on the isolated side.
     fn servers(&self) -> impl Iterator<Item = NodeId> {
-        let places = self.group.iter().filter(|place| **place < FIRST_NON_NODE);
-        places.map(|place| NodeId::from_index(*place))
+        let targets = self.group.iter().copied().map(Target::from_slot);
+        targets.filter_map(Target::node)
     }
 }
 
@@ -266,12 +274,9 @@ async fn resolve_partition(
         // The leader is isolated with the largest group that is not a quorum.
         ("minority", []) => ("cut off", minority_with_leader(ensemble, &names)?),
         ("leader", []) => ("isolated", names.nodes("leader")?),
-        ("isolate", [first, more @ ..]) => {
-            let mut group = names.nodes(first)?;
-            for word in more {
-                group.extend(names.nodes(word)?);
-            }
-            ("isolated", group)
+        ("isolate", [_, ..]) => {
+            let targets = names.targets(&selectors)?;
+            ("isolated", targets.into_iter().map(Target::slot).collect())
         }
         _ => return Err(unknown_kind(words)),
     };
@@ -312,7 +317,10 @@ fn minority_with_leader(
 
 fn unknown_kind(words: &[String]) -> LabError {
     let kind = words.first().map_or("", String::as_str);
-    let all = KINDS.iter().copied().chain(["one-way", "cut", FLAP]);
+    let all = partition::KINDS
+        .iter()
+        .copied()
+        .chain(["one-way", "cut", FLAP]);
     let guess = closest_match(kind, all)
         .filter(|word| *word != kind)
         .map(|word| format!("; did you mean {word}?"))

@@ -12,16 +12,18 @@ use super::action::{
     ActionReport, NodeAction, node_action, report, running_voters, select_nodes, was_leader,
 };
 use super::disk::PowerCut;
-use super::network::{self, FaultDuration};
+use super::network::FaultDuration;
 use super::registry::{
     FaultDescriptor, ParsedStep, Requirements, StepOptions, StepParseError, millis, take_flag,
     validate_nodes_or_apps,
 };
-use super::{Faults, Request};
+use super::signal::{self, Termination};
+use super::{Faults, HealTimer, Request};
 use crate::clock::{ms, now_us};
 use crate::disk::InterceptMode;
-use crate::ensemble::Ensemble;
-use crate::ensemble::status::{self, NodeStatus, Status};
+use crate::ensemble::status::{NodeState, Status};
+use crate::ensemble::target::{self, Target};
+use crate::ensemble::{Ensemble, select};
 use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
@@ -39,9 +41,6 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
 "#,
     step: |words, options, count| parse_step(words[0], &words[1..], options, count),
 };
-
-/// Maximum time for a killed process to exit.
-const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time for a server to shut down gracefully.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,17 +86,8 @@ pub async fn stop(
     selectors: &[String],
     duration: FaultDuration,
 ) -> Result<ActionReport, LabError> {
-    let (nodes, now) = select_nodes(&lab.ensemble, selectors).await?;
-    let report = terminate_nodes(
-        lab,
-        "stop",
-        &nodes,
-        &now,
-        Signal::SIGTERM,
-        FailureMode::Process,
-    )
-    .await?;
-    start_later(lab, nodes, duration, report).await
+    let options = KillOptions::default();
+    terminate_nodes(lab, "stop", selectors, Signal::SIGTERM, options, duration).await
 }
 
 /// Terminates nodes with a signal, and restarts them later if the fault has a duration.
@@ -114,15 +104,10 @@ pub async fn kill(
     let signal = Signal::try_from(signal)
         .map_err(|_| LabError::usage(format!("unknown signal {signal}")))?;
     check_failure_mode(&lab.ensemble, signal, options.death)?;
-    let (nodes, now) = select_nodes(&lab.ensemble, selectors).await?;
     if let Some(power) = options.power {
         power.check(&lab.ensemble, signal)?;
     }
-    let mut report = terminate_nodes(lab, "kill", &nodes, &now, signal, options.death).await?;
-    if let Some(power) = options.power {
-        power.apply(&lab.ensemble, &mut report).await?;
-    }
-    start_later(lab, nodes, duration, report).await
+    terminate_nodes(lab, "kill", selectors, signal, options, duration).await
 }
 
 /// Checks that the lab and the signal support the failure mode.
@@ -154,110 +139,94 @@ pub fn check_failure_mode(
     Ok(())
 }
 
-/// Schedules the restart of nodes if the fault has a duration, and optionally waits until they
-/// serve.
-async fn start_later(
-    lab: &Arc<Faults>,
-    nodes: Vec<NodeId>,
+async fn terminate_nodes(
+    faults: &Arc<Faults>,
+    cmd: &str,
+    selectors: &[String],
+    signal: Signal,
+    options: KillOptions<'_>,
     duration: FaultDuration,
-    mut report: ActionReport,
 ) -> Result<ActionReport, LabError> {
-    let Some(after_ms) = duration.for_ms else {
-        return Ok(report);
+    let lab = &*faults.ensemble;
+    let (nodes, status) = select_nodes(lab, selectors).await?;
+    let targets = target::from_nodes(&nodes);
+    let how = Termination {
+        mode: options.death,
+        is_timed: duration.for_ms.is_some(),
+        ..Termination::with_signal(signal)
     };
-    let starter = {
-        let (lab, nodes) = (Arc::clone(lab), nodes.clone());
-        tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(after_ms)).await;
-            for id in nodes {
-                if let Err(failure) = lab.start(id) {
-                    tracing::error!(%id, %failure, "failed to restart");
-                }
-            }
-        })
-    };
-    if duration.wait {
-        // The task cannot panic, and is cancelled only when the supervisor exits.
-        let _ = starter.await;
-        let deadline = Instant::now() + SERVE_TIMEOUT;
-        if !lab
-            .ensemble
-            .wait_until(deadline, |lab| have_rejoined(lab, &nodes))
-            .await
-        {
-            report.exit = Exit::Missed;
-        }
-        for act in &mut report.nodes {
-            act.text = format!("{}, restarted", act.text);
-            act.pid = lab
-                .ensemble
-                .view(act.id)
-                .process
-                .map(|process| process.pid());
-        }
-        let (have, need) = (running_voters(&lab.ensemble), lab.ensemble.quorum_size());
-        report.have = have;
-        report.quorum = have >= need;
+    let begin = now_us();
+    let busy = lab.mark_busy(&targets);
+    let outage = signal::terminate_all(faults, &targets, how).await;
+    let mut acts = Vec::new();
+    for id in &nodes {
+        acts.push(if outage.already_down.contains(&Target::Node(*id)) {
+            node_action(lab, *id, "is already down".to_owned(), None, false)
+        } else {
+            exit_action(lab, *id, options.death, begin, &status)
+        });
+    }
+    let mut report = report(lab, cmd, acts);
+    let unaffected = outage.already_down.iter();
+    report.unaffected = unaffected.map(|down| lab.target_name(*down)).collect();
+    let mut result = outage.failure.map_or(Ok(()), Err);
+    if let Some(power) = options.power {
+        result = result.and(power.apply(lab, &mut report).await);
+    }
+    drop(busy);
+    // Start the timer even after an error, so that the fault does not outlast its duration.
+    let start_timer = |after_ms| HealTimer::for_outages(faults, after_ms, outage.ids);
+    let timer = duration.for_ms.map(start_timer);
+    result?;
+    if let Some(timer) = timer.filter(|_| duration.wait) {
+        timer.wait().await?;
+        await_recovery(lab, &mut report, "restarted").await;
     }
     Ok(report)
 }
 
-async fn terminate_nodes(
-    faults: &Faults,
-    cmd: &str,
-    nodes: &[NodeId],
-    status: &Status,
-    signal: Signal,
+/// Returns the result for a node that was terminated at `begin`.
+fn exit_action(
+    lab: &Ensemble,
+    id: NodeId,
     mode: FailureMode,
-) -> Result<ActionReport, LabError> {
-    let lab = &*faults.ensemble;
-    let begin = now_us();
-    let mut down = Vec::new();
-    for id in nodes {
-        if lab.view(*id).process.is_none() {
-            down.push(*id);
-            continue;
-        }
-        terminate(faults, *id, signal, mode).await?;
-        if is_paused(status, *id) && signal != Signal::SIGKILL {
-            // A paused process does not handle the signal until it is resumed.
-            lab.signal(*id, Signal::SIGCONT)?;
-        }
-    }
-    let timeout = if signal == Signal::SIGKILL {
-        KILL_TIMEOUT
-    } else {
-        STOP_TIMEOUT
+    begin: u64,
+    status: &Status,
+) -> NodeAction {
+    let exit_status = lab.view(id).end.map(|end| end.how.to_string());
+    let cut = match mode {
+        FailureMode::Process => "",
+        FailureMode::Host => "links cut, ",
     };
-    let mut actions = Vec::new();
-    for id in nodes {
-        if down.contains(id) {
-            actions.push(node_action(
-                lab,
-                *id,
-                "is already down".to_owned(),
-                None,
-                false,
-            ));
-            continue;
-        }
-        lab.wait_for_exit(*id, timeout).await?;
-        let exit_status = lab.view(*id).end.map(|end| end.how.to_string());
-        let cut = match mode {
-            FailureMode::Process => "",
-            FailureMode::Host => "links cut, ",
+    let text = format!("{cut}exited ({})", exit_status.unwrap_or_default());
+    let took = ms(now_us() - begin);
+    node_action(lab, id, text, Some(took), was_leader(status, id))
+}
+
+/// Waits until the report's nodes serve again after their fault has ended, and updates the report.
+/// Skips the nodes that another fault still holds.
+async fn await_recovery(lab: &Ensemble, report: &mut ActionReport, verb: &str) {
+    let mut released = Vec::new();
+    for act in &mut report.nodes {
+        let others = lab.effects_on(Target::Node(act.id), FaultKind::is_of_process);
+        act.text = match others.first() {
+            Some((other, _)) => format!("{}, still held by fault {other}", act.text),
+            None => {
+                released.push(act.id);
+                format!("{}, {verb}", act.text)
+            }
         };
-        let text = format!("{cut}exited ({})", exit_status.unwrap_or_default());
-        let took = ms(now_us() - begin);
-        actions.push(node_action(
-            lab,
-            *id,
-            text,
-            Some(took),
-            was_leader(status, *id),
-        ));
     }
-    Ok(report(lab, cmd, actions))
+    let deadline = Instant::now() + SERVE_TIMEOUT;
+    let has_recovered = |lab: &Ensemble| have_rejoined(lab, &released);
+    if !lab.wait_until(deadline, has_recovered).await || released.len() < report.nodes.len() {
+        report.exit = Exit::Missed;
+    }
+    for act in &mut report.nodes {
+        act.pid = lab.view(act.id).process.map(|process| process.pid());
+    }
+    report.have = running_voters(lab);
+    report.quorum = report.have >= lab.quorum_size();
 }
 
 /// Sends a terminating signal to a node and records the fault. For a host failure, cuts the node's
@@ -271,50 +240,29 @@ pub async fn terminate(
     signal: Signal,
     mode: FailureMode,
 ) -> Result<u64, LabError> {
-    let ensemble = &lab.ensemble;
-    let (kind, text, brief) = match (signal, mode) {
-        (_, FailureMode::Host) => (
-            FaultKind::Kill,
-            format!("host failure of {id}"),
-            "host down",
-        ),
-        (Signal::SIGTERM, _) => (FaultKind::Stop, format!("{signal} to {id}"), "stopped"),
-        _ => (FaultKind::Kill, format!("{signal} to {id}"), "killed"),
+    let how = Termination {
+        mode,
+        ..Termination::with_signal(signal)
     };
-    let mut fault = ensemble.new_fault(kind, text).on_nodes([id]).brief(brief);
-    if mode == FailureMode::Host {
-        network::isolate_host(lab, id, &mut fault).await?;
-        // Pause the process so that it cannot react, then destroy its sockets so that they send
-        // nothing after the links are healed.
-        let discarded = ensemble
-            .signal(id, Signal::SIGSTOP)
-            .map(|_| ensemble.net.forget(id));
-        if let Ok(Err(error)) = discarded {
-            tracing::warn!(%id, %error, "failed to discard the connections of the failed host");
-        }
-    }
-    let at_us = match ensemble.signal(id, signal) {
-        Ok(at_us) => at_us,
-        Err(failure) => {
-            // The process has just exited on its own. Restore the links, because no fault is
-            // recorded that could be healed later.
-            drop(lab.board.heal(&*ensemble.net, |known| known == fault.id));
-            return Err(failure);
-        }
-    };
-    ensemble.fault_on(at_us, fault);
+    let (at_us, _) = signal::terminate(lab, Target::Node(id), how).await?;
     Ok(at_us)
 }
 
-fn is_paused(status: &Status, id: NodeId) -> bool {
-    let paused = |node: &&NodeStatus| node.id == id && node.state == status::NodeState::Paused;
-    status.nodes.iter().any(|node| paused(&node))
+/// Returns the names of the nodes whose state in `status` is selected.
+fn names_with_state(
+    status: &Status,
+    nodes: &[NodeId],
+    is_selected: impl Fn(NodeState) -> bool,
+) -> Vec<String> {
+    let named = status.nodes.iter().filter(|node| nodes.contains(&node.id));
+    let selected = named.filter(|node| is_selected(node.state));
+    selected.map(|node| node.id.to_string()).collect()
 }
 
 /// Pauses nodes with SIGSTOP, and resumes them after `for_ms` if it is given.
 ///
 /// # Errors
-/// Fails if a node is down.
+/// Fails, without pausing any node, if one is down.
 pub async fn pause(
     lab: &Arc<Ensemble>,
     selectors: &[String],
@@ -322,9 +270,7 @@ pub async fn pause(
     wait: bool,
 ) -> Result<ActionReport, LabError> {
     let (nodes, now) = select_nodes(lab, selectors).await?;
-    for id in &nodes {
-        set_paused(lab, *id, true)?;
-    }
+    let ids = signal::pause(lab, &target::from_nodes(&nodes), for_ms.is_some())?;
     let mut acts: Vec<NodeAction> = Vec::new();
     for id in &nodes {
         let text = match for_ms {
@@ -335,22 +281,11 @@ pub async fn pause(
         acts.push(node_action(lab, *id, text, None, was_leader(&now, *id)));
     }
     let mut report = report(lab, "pause", acts);
-    if let Some(for_ms) = for_ms {
-        let resumer = tokio::spawn(resume_later(Arc::clone(lab), nodes.clone(), for_ms));
-        if wait {
-            // The task cannot panic, and is cancelled only when the supervisor exits.
-            let _ = resumer.await;
-            let deadline = Instant::now() + SERVE_TIMEOUT;
-            if !lab
-                .wait_until(deadline, |lab| have_rejoined(lab, &nodes))
-                .await
-            {
-                report.exit = Exit::Missed;
-            }
-            for act in &mut report.nodes {
-                act.text = format!("{}, resumed", act.text);
-            }
-        }
+    report.unaffected = names_with_state(&now, &nodes, |state| state == NodeState::Paused);
+    let timer = for_ms.map(|for_ms| HealTimer::for_pauses(lab, for_ms, ids));
+    if let Some(timer) = timer.filter(|_| wait) {
+        timer.wait().await?;
+        await_recovery(lab, &mut report, "resumed").await;
     }
     Ok(report)
 }
@@ -365,50 +300,36 @@ fn have_rejoined(lab: &Ensemble, nodes: &[NodeId]) -> bool {
     })
 }
 
-async fn resume_later(lab: Arc<Ensemble>, nodes: Vec<NodeId>, after_ms: u64) {
-    tokio::time::sleep(Duration::from_millis(after_ms)).await;
-    for id in nodes {
-        // Ignore the error: the node may have been killed in the meantime.
-        let _ = set_paused(&lab, id, false);
-    }
-}
-
-pub(super) fn set_paused(lab: &Ensemble, id: NodeId, paused: bool) -> Result<(), LabError> {
-    let signal = if paused {
-        Signal::SIGSTOP
-    } else {
-        Signal::SIGCONT
-    };
-    let at_us = lab.signal(id, signal)?;
-    let active = lab.active_faults_on(id, |what| what == FaultKind::Pause);
-    if !paused {
-        for fault in active {
-            lab.fault_off(at_us, &fault.id);
-        }
-    } else if active.is_empty() {
-        let fault = lab.new_fault(FaultKind::Pause, format!("pause {id}"));
-        lab.fault_on(at_us, fault.on_nodes([id]).brief("paused"));
-    }
-    Ok(())
-}
-
-/// Resumes paused nodes.
+/// Resumes the selected nodes that are paused.
 ///
 /// # Errors
-/// Fails if a node is down.
+/// Fails if all of them are down.
 pub async fn resume(lab: &Arc<Ensemble>, selectors: &[String]) -> Result<ActionReport, LabError> {
     let (nodes, now) = select_nodes(lab, selectors).await?;
-    let mut acts = Vec::new();
+    let is_down = |id: &NodeId| lab.view(*id).process.is_none();
+    if nodes.iter().all(is_down) {
+        lab.require_running(&target::from_nodes(&nodes))?;
+    }
+    // A process that was stopped from outside the lab has no fault.
+    let stopped = names_with_state(&now, &nodes, |state| state == NodeState::Paused);
+    let mut report = report(lab, "resume", Vec::new());
     for id in &nodes {
-        set_paused(lab, *id, false)?;
-        let text = if is_paused(&now, *id) {
+        let (target, name) = (Target::Node(*id), id.to_string());
+        let text = if signal::is_paused(lab, target) || stopped.contains(&name) {
             "resumed"
         } else {
-            "was not paused"
+            report.unaffected.push(name);
+            if is_down(id) {
+                "is down"
+            } else {
+                "was not paused"
+            }
         };
-        acts.push(node_action(lab, *id, text.to_owned(), None, false));
+        signal::resume(lab, target);
+        let act = node_action(lab, *id, text.to_owned(), None, false);
+        report.nodes.push(act);
     }
-    Ok(report(lab, "resume", acts))
+    Ok(report)
 }
 
 fn parse_step(
@@ -441,6 +362,8 @@ fn parse_step(
             .hint("n1, n2 … or a role: leader, followers, minority, all"));
     }
     let nodes = validate_nodes_or_apps(&rest, options, node_count)?;
+    let is_host = mode == Some("host");
+    check_apps(&nodes, options, lose_unsynced || is_host)?;
     let request = match verb {
         "kill" => kill_request(nodes, mode, options, (lose_unsynced, torn))?,
         "stop" => Request::Stop {
@@ -463,15 +386,8 @@ fn parse_step(
         },
     };
     let duration_us = options.for_us.or(options.restart_after_us).unwrap_or(0);
-    let cuts_links = matches!(
-        request,
-        Request::Kill {
-            death: FailureMode::Host,
-            ..
-        }
-    );
     let needs = Requirements {
-        links: cuts_links,
+        links: is_host,
         disks: if lose_unsynced {
             InterceptMode::Syncs
         } else {
@@ -484,6 +400,29 @@ fn parse_step(
         needs,
         lasts_us: duration_us,
     })
+}
+
+/// Rejects a step that names applications together with servers, or with an option for servers.
+fn check_apps(
+    selectors: &[String],
+    options: &StepOptions,
+    has_server_option: bool,
+) -> Result<(), StepParseError> {
+    let Some(app) = select::split(selectors).find(|name| options.has_app(name)) else {
+        return Ok(());
+    };
+    if has_server_option {
+        return Err(StepParseError::new(format!(
+            "\"as host\" and \"lose-unsynced\" apply only to servers, not to {app}"
+        )));
+    }
+    if select::split(selectors).any(|name| !options.has_app(name)) {
+        return Err(
+            StepParseError::new("cannot mix applications and servers in one step")
+                .hint("use one step for the applications and another for the servers"),
+        );
+    }
+    Ok(())
 }
 
 /// Removes trailing `lose-unsynced` and `torn` keywords, and returns whether each was present.

@@ -12,6 +12,8 @@ pub const QUEUE_BYTES: u64 = 64 << 10;
 
 /// Minimum extra delay of a reordered packet, so that it is overtaken even on a link without delay.
 const REORDER_NS: u64 = 1_000_000;
+/// Maximum delay and jitter, in microseconds. Larger values from a profile or trace are clamped.
+const DELAY_MAX_US: u64 = 24 * 3600 * 1_000_000;
 
 /// Faults of one directed link. The default has none. Probabilities range from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -91,11 +93,17 @@ impl LinkFaults {
         self
     }
 
-    /// Checks that the loss settings are consistent.
+    /// Checks that the delay is in range and the loss settings are consistent.
     ///
     /// # Errors
-    /// Fails if the loss rate is too high for bursts of the given mean length.
+    /// Fails if the delay or jitter exceeds 24 h, or the loss rate is too high for bursts of the
+    /// given mean length.
     pub fn check(&self) -> Result<(), String> {
+        if self.delay_us.max(self.jitter_us) > DELAY_MAX_US {
+            return Err(
+                "delay and jitter can be at most 24h; a partition blocks a link".to_owned(),
+            );
+        }
         // At least one packet is delivered between two bursts.
         let max_loss = self.burst / (self.burst + 1.0);
         if self.burst <= 1.0 || self.loss >= 1.0 || self.loss <= max_loss {
@@ -238,7 +246,7 @@ impl Link {
         };
         let mut at_ns = sent_ns + self.delay_ns(faults, sent_ns);
         if is_reordered {
-            at_ns += REORDER_NS.max(faults.delay_us * 500);
+            at_ns += REORDER_NS.max(faults.delay_us.min(DELAY_MAX_US) * 500);
         } else {
             at_ns = at_ns.max(self.last_ns);
             self.last_ns = at_ns;
@@ -286,11 +294,11 @@ impl Link {
     }
 
     fn delay_ns(&mut self, faults: &LinkFaults, now_ns: u64) -> u64 {
-        let delay_ns = faults.delay_us * 1000;
+        let delay_ns = faults.delay_us.min(DELAY_MAX_US) * 1000;
         if faults.jitter_us == 0 {
             return delay_ns;
         }
-        let jitter_ns = faults.jitter_us * 1000;
+        let jitter_ns = faults.jitter_us.min(DELAY_MAX_US) * 1000;
         let deviation = self.jitter.sample(now_ns, jitter_ns) * jitter_ns as f64;
         delay_ns.saturating_add_signed(deviation as i64)
     }

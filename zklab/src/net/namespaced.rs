@@ -249,6 +249,12 @@ impl Network for NamespacedNetwork {
         }
     }
 
+    fn set_client_link_cut(&self, node: NodeId, is_cut: bool) {
+        if let Some(forwarder) = &self.port_forwarder {
+            forwarder.set_link_cut(node.index(), is_cut);
+        }
+    }
+
     fn forget(&self, node: NodeId) -> io::Result<()> {
         self.namespaces.run_in(node.index(), destroy_connections)
     }

@@ -6,12 +6,14 @@
 //!
 //! The inner connection originates from the endpoint that all host clients share ([`HOST_CLIENTS`])
 //! and passes through the emulator, so link faults apply to it. Each node also has a
-//! [`ForwardState`], which can block both directions entirely, including the close.
+//! [`ForwardState`], which can block both directions entirely, including the close. While the node
+//! is unreachable in either way, connection attempts get no response.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener as StdListener};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockType, listen as listen_again, setsockopt, socket, sockopt,
@@ -54,6 +56,14 @@ pub enum ForwardState {
 struct PortStatus {
     state: ForwardState,
     generation: u32,
+    /// Whether the emulated link between the host's clients and the node delivers no packets.
+    is_link_cut: bool,
+}
+
+impl PortStatus {
+    fn is_reachable(&self) -> bool {
+        self.state == ForwardState::Open && !self.is_link_cut
+    }
 }
 
 /// Forwards host ports to the nodes of a lab.
@@ -123,6 +133,10 @@ impl PortForwarder {
         index: usize,
         node_ip: Ipv4Addr,
     ) -> Result<NodeListeners, LabError> {
+        if usize::from(self.base_port) + index > usize::from(u16::MAX) {
+            let text = "cannot forward a port to the new node: it would be above 65535";
+            return Err(LabError::usage(text).hint("start the lab with a lower --publish port"));
+        }
         let bind = |address: SocketAddr| {
             StdListener::bind(address)
                 .doing(|| format!("cannot forward {address} to the new node"))
@@ -185,6 +199,14 @@ impl PortForwarder {
                 now.state = state;
                 changes
             });
+        }
+    }
+
+    /// Sets whether the link between the host's clients and a node delivers no packets.
+    pub(super) fn set_link_cut(&self, index: usize, is_cut: bool) {
+        if let Some(Some(port)) = self.ports().get(index) {
+            port.status
+                .send_if_modified(|now| std::mem::replace(&mut now.is_link_cut, is_cut) != is_cut);
         }
     }
 
@@ -288,43 +310,55 @@ async fn accept(listener: TcpListener, route: ForwardRoute) {
     let mut status = route.status.clone();
     loop {
         let accepted = tokio::select! {
+            biased;
             accepted = listener.accept() => accepted,
-            closed = async { status.wait_for(|now| now.state == ForwardState::Gone).await.is_err() } => {
+            closed = async { status.wait_for(|now| !now.is_reachable()).await.is_err() } => {
                 if closed {
                     return;
                 }
-                blackhole(&listener, &mut status).await;
-                continue;
+                match blackhole(&listener, &mut status).await {
+                    Some(accepted) => Ok(accepted),
+                    None => continue,
+                }
             }
         };
         let Ok((client, _)) = accepted else {
             // Most likely out of file descriptors. Wait for a connection to close.
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
             continue;
         };
         tokio::spawn(forward_connection(client, route.clone()));
     }
 }
 
-/// Makes the kernel ignore connection attempts while the state is `Gone`, like a host without
-/// power. A listener with a full backlog drops SYNs, so this sets the backlog to 0 and fills it
-/// with one connection.
-async fn blackhole(listener: &TcpListener, status: &mut watch::Receiver<PortStatus>) {
+/// Makes the kernel ignore connection attempts until the node is reachable again. A listener with a
+/// full backlog drops SYNs, so this sets the backlog to 0 and fills it with one connection. Returns
+/// the connection of a client that was queued before the filler, if any.
+async fn blackhole(
+    listener: &TcpListener,
+    status: &mut watch::Receiver<PortStatus>,
+) -> Option<(TcpStream, SocketAddr)> {
     // If this fails, connections are established but nothing is forwarded.
     let _ = Backlog::new(0).and_then(|zero| listen_again(listener, zero));
-    let filler = match listener.local_addr() {
-        Ok(address) => TcpStream::connect(address).await.ok(),
-        Err(_) => None,
+    let mut filler = None;
+    let fill = async {
+        // This blocks if a client's connection has already filled the backlog.
+        if let Ok(address) = listener.local_addr() {
+            filler = TcpStream::connect(address).await.ok();
+        }
+        std::future::pending::<()>().await;
     };
-    // This fails only if the network was dropped, which ends all forwarding.
-    let _ = status.wait_for(|now| now.state != ForwardState::Gone).await;
-    if filler.is_some() {
-        // Discard the queued connection: the filler, or one that reached the host while it was
-        // down.
-        let _ = listener.accept().await;
+    tokio::select! {
+        () = fill => {}
+        // This fails only if the network was dropped, which ends all forwarding.
+        _ = status.wait_for(PortStatus::is_reachable) => {}
     }
     // If this fails, the backlog just stays small.
     let _ = listen_again(listener, Backlog::MAXCONN);
+    let filler_address = filler.as_ref()?.local_addr().ok();
+    let queued = tokio::time::timeout(Duration::ZERO, listener.accept()).await;
+    let (stream, peer) = queued.ok()?.ok()?;
+    (Some(peer) != filler_address).then_some((stream, peer))
 }
 
 /// Forwards one connection until both directions are closed.

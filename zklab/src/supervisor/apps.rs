@@ -2,18 +2,19 @@
 //! lab.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::Lab;
 use super::protocol::{ActionReport, AppAction, Fault};
+use super::{Lab, lifecycle};
 use crate::clock::{ms, now_us};
-use crate::ensemble::Ensemble;
-use crate::ensemble::apps::App;
-use crate::error::LabError;
-use crate::fault::action;
-use crate::fault::process::{FailureMode, STOP_TIMEOUT};
+use crate::ensemble::target::Target;
+use crate::ensemble::{Ensemble, select};
+use crate::error::{Exit, LabError};
+use crate::event::FaultKind;
+use crate::fault::process::FailureMode;
+use crate::fault::signal::{self, Termination};
+use crate::fault::{Faults, HealTimer, action};
 
 /// Operation on an application.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +25,10 @@ enum AppOperation {
     /// Pause, and optionally resume after this many milliseconds.
     Pause(Option<u64>),
     Resume,
+    /// Restart, with SIGKILL if `hard` is set.
+    Restart {
+        hard: bool,
+    },
 }
 
 /// Handles a request that names applications. Returns `None` if it names none.
@@ -40,46 +45,79 @@ pub(super) async fn handle(
     else {
         return None;
     };
-    let names: Vec<&str> = nodes
-        .iter()
-        .flat_map(|word| word.split(','))
-        .map(str::trim)
-        .collect();
     let ensemble = &lab.ensemble;
-    if !names.iter().any(|word| ensemble.app(word).is_some()) {
+    let has_app = select::split(nodes).any(|name| ensemble.app(name).is_some());
+    if !has_app {
         return None;
     }
-    Some(apply_to_apps(ensemble, request, &names).await)
+    Some(apply_to_apps(&lab.faults, request, nodes).await)
+}
+
+/// Returns the applications with these names, without duplicates.
+fn select_apps(lab: &Ensemble, selectors: &[String]) -> Result<Vec<Target>, LabError> {
+    let mut apps = Vec::new();
+    for name in select::split(selectors) {
+        match lab.non_node_target(name) {
+            Some(Target::Clients) => return Err(lab.unsupported(Target::Clients)),
+            Some(app) if apps.contains(&app) => {}
+            Some(app) => apps.push(app),
+            None => {
+                return Err(LabError::usage(format!(
+                    "cannot mix applications and servers in one command: {name} is not an \
+                     application"
+                ))
+                .hint("use one command for the applications and another for the servers"));
+            }
+        }
+    }
+    Ok(apps)
 }
 
 async fn apply_to_apps(
-    lab: &Arc<Ensemble>,
+    faults: &Arc<Faults>,
     request: &Fault,
-    names: &[&str],
+    selectors: &[String],
 ) -> Result<ActionReport, LabError> {
-    let mut apps = Vec::new();
-    for word in names {
-        apps.push(lab.app(word).ok_or_else(|| {
-            LabError::usage(format!(
-                "cannot mix applications and servers in one command: {word} is not an application"
-            ))
-            .hint("use one command for the applications and another for the servers")
-        })?);
-    }
+    let lab = &*faults.ensemble;
+    let apps = select_apps(lab, selectors)?;
     let (cmd, operation, wait) = operation_for(request)?;
-    let mut actions = Vec::new();
-    for app in apps {
-        let begin_us = now_us();
-        let text = apply(lab, app, operation, wait).await?;
-        actions.push(AppAction {
-            name: app.request.name.clone(),
-            text,
-            ms: ms(now_us() - begin_us),
-            pid: app.view().process.map(|process| process.pid()),
+    let begin_us = now_us();
+    let mut report = action::report(lab, cmd, Vec::new());
+    let unaffected = apps
+        .iter()
+        .filter(|app| is_unaffected(lab, **app, operation));
+    report.unaffected = unaffected.map(|app| lab.target_name(*app)).collect();
+    let timer = apply(faults, &apps, operation).await?;
+    for app in &apps {
+        let name = lab.target_name(*app);
+        report.apps.push(AppAction {
+            text: describe(lab, &name, operation, report.unaffected.contains(&name)),
+            name,
+            ms: 0.0,
+            pid: None,
         });
     }
-    let mut report = action::report(lab, cmd, Vec::new());
-    report.apps = actions;
+    let has_waited = wait && timer.is_some();
+    if let Some(timer) = timer.filter(|_| wait) {
+        timer.wait().await?;
+    }
+    for (app, act) in apps.iter().zip(&mut report.apps) {
+        let others = lab.effects_on(*app, FaultKind::is_of_process);
+        act.text += &match (operation, others.first()) {
+            (_, Some((other, _))) if has_waited => {
+                report.exit = Exit::Missed;
+                format!(", still held by fault {other}")
+            }
+            (AppOperation::Pause(_), _) if has_waited => ", resumed".to_owned(),
+            (AppOperation::Terminate(..), _) if has_waited => ", restarted".to_owned(),
+            (AppOperation::Pause(Some(for_ms)) | AppOperation::Terminate(_, Some(for_ms)), _) => {
+                format!(" for {for_ms} ms")
+            }
+            _ => String::new(),
+        };
+        act.ms = ms(now_us() - begin_us);
+        act.pid = lab.process_of(*app).map(|process| process.pid());
+    }
     Ok(report)
 }
 
@@ -101,12 +139,7 @@ fn operation_for(request: &Fault) -> Result<(&'static str, AppOperation, bool), 
             server: Some(_), ..
         } => servers_only("--server"),
         Fault::Restart { hard, .. } => {
-            let signal = if *hard {
-                Signal::SIGKILL
-            } else {
-                Signal::SIGTERM
-            };
-            Ok(("restart", AppOperation::Terminate(signal, Some(0)), true))
+            Ok(("restart", AppOperation::Restart { hard: *hard }, false))
         }
         Fault::Kill {
             lose_unsynced: true,
@@ -133,71 +166,62 @@ fn operation_for(request: &Fault) -> Result<(&'static str, AppOperation, bool), 
     }
 }
 
+/// Returns true if the application is already in the state that the operation produces.
+fn is_unaffected(lab: &Ensemble, app: Target, operation: AppOperation) -> bool {
+    match operation {
+        AppOperation::Start => lab.process_of(app).is_some(),
+        AppOperation::Pause(_) => signal::is_paused(lab, app),
+        AppOperation::Resume => !signal::is_paused(lab, app),
+        AppOperation::Terminate(..) | AppOperation::Restart { .. } => false,
+    }
+}
+
+/// Applies the operation to all the applications. Returns the timer of a fault with a duration.
 async fn apply(
-    lab: &Arc<Ensemble>,
-    app: &App,
+    faults: &Arc<Faults>,
+    apps: &[Target],
     operation: AppOperation,
-    wait: bool,
-) -> Result<String, LabError> {
-    let name = &app.request.name;
-    let follow_up = match operation {
-        AppOperation::Start => {
-            let runs = app.view().process.is_some();
-            lab.start_app(name)?;
-            return Ok(if runs {
-                "is already running"
-            } else {
-                "started"
-            }
-            .to_owned());
+) -> Result<Option<HealTimer>, LabError> {
+    let lab = &faults.ensemble;
+    match operation {
+        AppOperation::Start => signal::start_all(faults, apps).await?,
+        AppOperation::Restart { hard } => {
+            lifecycle::restart_targets(faults, apps.to_vec(), hard).await?;
         }
         AppOperation::Resume => {
-            lab.signal_app(app, Signal::SIGCONT)?;
-            return Ok("resumed".to_owned());
+            lab.require_running(apps)?;
+            apps.iter().for_each(|app| signal::resume(lab, *app));
         }
         AppOperation::Pause(for_ms) => {
-            lab.signal_app(app, Signal::SIGSTOP)?;
-            for_ms.map(|ms| (ms, false))
+            let ids = signal::pause(lab, apps, for_ms.is_some())?;
+            return Ok(for_ms.map(|for_ms| HealTimer::for_pauses(lab, for_ms, ids)));
         }
-        // Restarting an application that has exited just starts it.
-        AppOperation::Terminate(_, Some(0)) if app.view().process.is_none() => Some((0, true)),
-        AppOperation::Terminate(signal, after_ms) => {
-            lab.signal_app(app, signal)?;
-            if signal != Signal::SIGKILL {
-                // A paused process does not handle the signal until it is resumed.
-                lab.signal_app(app, Signal::SIGCONT)?;
-            }
-            lab.wait_for_app_exit(app, STOP_TIMEOUT).await?;
-            after_ms.map(|ms| (ms, true))
+        AppOperation::Terminate(signal, for_ms) => {
+            lab.require_running(apps)?;
+            let how = Termination {
+                is_timed: for_ms.is_some(),
+                ..Termination::with_signal(signal)
+            };
+            let _busy = lab.mark_busy(apps);
+            let outage = signal::terminate_all(faults, apps, how).await;
+            let timer = for_ms.map(|for_ms| HealTimer::for_outages(faults, for_ms, outage.ids));
+            return outage.failure.map_or(Ok(timer), Err);
         }
-    };
-    let status = match (operation, app.view().end) {
-        (AppOperation::Pause(_), _) | (_, None) => "paused".to_owned(),
-        (_, Some(end)) => format!("exited ({})", end.how),
-    };
-    let Some((after_ms, has_exited)) = follow_up else {
-        return Ok(status);
-    };
-    let (lab, name) = (Arc::clone(lab), name.clone());
-    let later = tokio::spawn(async move {
-        tokio::time::sleep(Duration::from_millis(after_ms)).await;
-        if has_exited {
-            return lab.start_app(&name);
-        }
-        // Ignore the error: the application may have exited in the meantime.
-        let resumed = lab
-            .app(&name)
-            .map(|app| lab.signal_app(app, Signal::SIGCONT));
-        drop(resumed);
-        Ok(())
-    });
-    if !wait {
-        return Ok(format!("{status} for {after_ms} ms"));
     }
-    // The task cannot panic, and is cancelled only when the supervisor exits.
-    later.await.unwrap_or(Ok(()))?;
-    Ok(format!(
-        "{status}, {}",
-        if has_exited { "restarted" } else { "resumed" }
-    ))
+    Ok(None)
+}
+
+/// Describes the result of an operation that has just been applied to an application.
+fn describe(lab: &Ensemble, name: &str, operation: AppOperation, is_unaffected: bool) -> String {
+    let end = lab.app(name).and_then(|app| app.view().end);
+    let exited = end.map(|end| format!("exited ({})", end.how));
+    match operation {
+        AppOperation::Start if is_unaffected => "is already running".to_owned(),
+        AppOperation::Start => "started".to_owned(),
+        AppOperation::Resume if is_unaffected => "was not paused".to_owned(),
+        AppOperation::Resume => "resumed".to_owned(),
+        AppOperation::Pause(_) => "paused".to_owned(),
+        AppOperation::Terminate(..) => exited.unwrap_or_default(),
+        AppOperation::Restart { .. } => format!("{}, restarted", exited.unwrap_or_default()),
+    }
 }

@@ -1,4 +1,7 @@
 //! Dispatches fault requests from commands to their implementations.
+//!
+//! Invariant: a fault is applied completely, with its timer, even if its command disconnects. Only
+//! a rolling restart is cancelled, between two nodes.
 
 use std::sync::Arc;
 
@@ -22,7 +25,7 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
         Fault::Withhold(request) => {
             let armed = |id: &str| progress.send(ProgressMessage::Doing(format!("{id} armed")));
             let work = message::withhold(faults, &request, armed);
-            connection.finish_or_cancel(work).await;
+            connection.finish(work.await).await;
         }
         Fault::Start { nodes } => connection.finish(lifecycle::start(lab, &nodes).await).await,
         Fault::Stop {
@@ -32,7 +35,7 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
         } => {
             let duration = FaultDuration { for_ms, wait };
             connection
-                .finish_or_cancel(process::stop(faults, &nodes, duration))
+                .finish(process::stop(faults, &nodes, duration).await)
                 .await;
         }
         Fault::Restart {
@@ -46,8 +49,7 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
                 hard,
                 server,
             };
-            let work = lifecycle::restart(lab, &nodes, &options, &progress);
-            connection.finish_or_cancel(work).await;
+            restart(lab, &nodes, &options, connection).await;
         }
         Fault::Kill { .. } => kill(lab, request, connection).await,
         Fault::Pause {
@@ -59,7 +61,6 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
                 .finish(process::pause(ensemble, &nodes, for_ms, wait).await)
                 .await;
         }
-        // These run to completion even if the command disconnects, to avoid a half-applied change.
         Fault::Add(request) => {
             connection
                 .finish(members::add(lab, &request, &progress).await)
@@ -85,6 +86,21 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
                 .finish(clock::clock(ensemble, &request).await)
                 .await
         }
+    }
+}
+
+async fn restart(
+    lab: &Lab,
+    nodes: &[String],
+    options: &lifecycle::RestartOptions,
+    connection: CommandConnection,
+) {
+    let progress = connection.progress();
+    let work = lifecycle::restart(lab, nodes, options, &progress);
+    if options.rolling {
+        connection.finish_or_cancel(work).await;
+    } else {
+        connection.finish(work.await).await;
     }
 }
 
@@ -115,7 +131,7 @@ async fn kill(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
         wait,
     };
     let work = process::kill(faults, &nodes, signal, options, duration);
-    connection.finish_or_cancel(work).await;
+    connection.finish(work.await).await;
 }
 
 async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, connection: CommandConnection) {
@@ -136,7 +152,7 @@ async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, connection: Command
                 trace,
             };
             connection
-                .finish_or_cancel(network::set(faults, &links, spec, duration))
+                .finish(network::set(faults, &links, spec, duration).await)
                 .await;
         }
         NetworkRequest::LinkReset { links } => {
@@ -149,12 +165,12 @@ async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, connection: Command
         }
         NetworkRequest::Partition(request) => {
             connection
-                .finish_or_cancel(partition::partition(faults, &request))
+                .finish(partition::partition(faults, &request).await)
                 .await;
         }
         NetworkRequest::Heal { what, core, wait } => {
             connection
-                .finish_or_cancel(heal::heal(faults, what.as_deref(), &core, wait))
+                .finish(heal::heal(faults, what.as_deref(), &core, wait).await)
                 .await;
         }
     }

@@ -1,6 +1,7 @@
 //! The `kill-leader` command: kills the leader while clients write, and measures each phase of the
 //! failover.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -10,10 +11,12 @@ use zkd::ids::Zxid;
 use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
+use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, status};
-use crate::error::{Exit, LabError};
+use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, LabEvent, LabEventKind};
-use crate::fault::process;
+use crate::fault::signal::{self, Termination};
+use crate::fault::{HealTimer, process};
 use crate::id::NodeId;
 use crate::load::writers::{ReadBack, Writers};
 use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
@@ -169,7 +172,7 @@ async fn kill_once(
     let tally = clients.stats();
     let seq = ensemble.journal.last_seq();
     let at = wall_clock();
-    let killed_us = process::terminate(&lab.faults, victim, Signal::SIGKILL, request.death).await?;
+    let (killed_us, fault_id) = kill_node(lab, victim, request).await?;
     let timeout = Duration::from_millis(request.timeout_ms);
     let ack = clients
         .first_ack_above(old_epoch, Instant::now() + timeout)
@@ -225,11 +228,28 @@ async fn kill_once(
         verdict: verdict(request.budget_ms, ack.at_us - killed_us, stall_us).to_owned(),
     };
     if let Some(after_ms) = request.restart_after_ms {
-        let since = Duration::from_micros(now_us() - killed_us);
-        tokio::time::sleep(Duration::from_millis(after_ms).saturating_sub(since)).await;
-        restart(lab, victim).await?;
+        let left_ms = after_ms.saturating_sub((now_us() - killed_us) / 1000);
+        restart(lab, victim, fault_id, left_ms).await?;
     }
     Ok(reelection)
+}
+
+/// Kills a node, even if the caller is cancelled meanwhile. Returns the time of the signal and the
+/// fault's id.
+async fn kill_node(
+    lab: &Lab,
+    node: NodeId,
+    request: &KillLeaderRequest,
+) -> Result<(u64, String), LabError> {
+    let how = Termination {
+        mode: request.death,
+        is_timed: request.restart_after_ms.is_some(),
+        ..Termination::with_signal(Signal::SIGKILL)
+    };
+    let faults = Arc::clone(&lab.faults);
+    let task =
+        tokio::spawn(async move { signal::terminate(&faults, Target::Node(node), how).await });
+    task.await.doing(|| "the kill was aborted".to_owned())?
 }
 
 /// Returns the source of the phase timings, the timings from the event feeds alone, and the chosen
@@ -251,7 +271,7 @@ fn select_phases(
 /// Compares a write pause with the budget. The result is inconclusive if a host stall can explain
 /// the excess.
 fn verdict(budget_ms: Option<u64>, pause_us: u64, stall_us: u64) -> &'static str {
-    let budget_us = budget_ms.map_or(u64::MAX, |budget| budget * 1000);
+    let budget_us = budget_ms.map_or(u64::MAX, |budget| budget.saturating_mul(1000));
     if pause_us <= budget_us {
         "pass"
     } else if pause_us.saturating_sub(stall_us) <= budget_us {
@@ -272,10 +292,11 @@ fn no_write_error(victim: NodeId, timeout: Duration) -> LabError {
     .hint("see `zklab status` and `zklab events`")
 }
 
-async fn restart(lab: &Lab, node: NodeId) -> Result<(), LabError> {
+/// Heals the kill after `after_ms`, and waits until the node serves.
+async fn restart(lab: &Lab, node: NodeId, fault_id: String, after_ms: u64) -> Result<(), LabError> {
     let ensemble = &lab.ensemble;
-    ensemble.wait_for_exit(node, RESTART_TIMEOUT).await?;
-    lab.start(node)?;
+    let timer = HealTimer::for_outages(&lab.faults, after_ms, vec![fault_id]);
+    timer.wait().await?;
     let deadline = Instant::now() + RESTART_TIMEOUT;
     let settled = ensemble
         .wait_until(deadline, |lab| {
@@ -288,7 +309,7 @@ async fn restart(lab: &Lab, node: NodeId) -> Result<(), LabError> {
     }
     Err(LabError::new(
         Exit::Missed,
-        format!("{node} was restarted but is not serving"),
+        format!("{node} is not serving after its kill was healed"),
     )
     .hint(format!("see `zklab logs {node}`")))
 }

@@ -1,5 +1,6 @@
 //! Starts and restarts the nodes of a running lab.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -10,10 +11,13 @@ use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::status::Status;
-use crate::error::{Exit, LabError};
-use crate::event::FaultKind;
+use crate::ensemble::target::{self, Target};
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::fault::Faults;
 use crate::fault::action::{node_action, report, running_voters, select_nodes, was_leader};
-use crate::fault::process::{SERVE_TIMEOUT, STOP_TIMEOUT};
+use crate::fault::links::selector::SelectorResolver;
+use crate::fault::process::SERVE_TIMEOUT;
+use crate::fault::signal::{self, Termination};
 use crate::id::NodeId;
 use crate::load::writers::Writers;
 use crate::net::NamespacePaths;
@@ -38,18 +42,14 @@ pub struct RestartOptions {
 /// # Errors
 /// Fails if the selector matches none or several, or the lab has no namespaces.
 pub async fn namespace_paths(lab: &Ensemble, selector: &str) -> Result<NamespacePaths, LabError> {
-    let slot = if let Some(client) = lab.client_slot(selector) {
-        client
-    } else {
-        let (nodes, _) = select_nodes(lab, &[selector.to_owned()]).await?;
-        let [node] = nodes[..] else {
-            return Err(LabError::usage(format!(
-                "{selector:?} selects more than one node"
-            )));
-        };
-        node.index()
+    let selectors = [selector.to_owned()];
+    let resolver = SelectorResolver::new(lab, &selectors).await;
+    let [target] = resolver.targets(&selectors)?[..] else {
+        return Err(LabError::usage(format!(
+            "{selector:?} selects more than one node"
+        )));
     };
-    lab.net.door(slot).ok_or_else(|| {
+    lab.net.door(target.slot()).ok_or_else(|| {
         LabError::usage(format!(
             "the nodes of lab {} have no network namespaces ({} network)",
             lab.spec.name,
@@ -66,15 +66,15 @@ pub async fn namespace_paths(lab: &Ensemble, selector: &str) -> Result<Namespace
 pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, LabError> {
     let lab = &*owner.ensemble;
     let (nodes, _) = select_nodes(lab, selectors).await?;
+    let targets = target::from_nodes(&nodes);
+    lab.wait_until_idle(&targets).await;
     let begin = now_us();
     let already_running: Vec<NodeId> = nodes
         .iter()
         .copied()
         .filter(|id| lab.view(*id).process.is_some())
         .collect();
-    for id in &nodes {
-        owner.start(*id)?;
-    }
+    signal::start_all(&owner.faults, &targets).await?;
     let fresh: Vec<NodeId> = nodes
         .iter()
         .copied()
@@ -96,6 +96,7 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
         })
         .collect();
     let mut report = report(lab, "start", acts);
+    report.unaffected = already_running.iter().map(NodeId::to_string).collect();
     report.exit = if report.quorum { exit } else { Exit::Ok };
     Ok(report)
 }
@@ -152,19 +153,14 @@ pub async fn restart(
 ) -> Result<ActionReport, LabError> {
     let lab = &owner.ensemble;
     let (mut nodes, status) = select_nodes(lab, selectors).await?;
-    if let Some(server) = &options.server {
-        for id in &nodes {
-            lab.set_server(*id, server.clone());
-        }
-    }
     if !options.rolling {
+        if let Some(server) = &options.server {
+            for id in &nodes {
+                lab.set_server(*id, server.clone());
+            }
+        }
         let begin = now_us();
-        for id in &nodes {
-            stop_node(lab, *id, options.hard).await?;
-        }
-        for id in &nodes {
-            owner.start(*id)?;
-        }
+        restart_targets(&owner.faults, target::from_nodes(&nodes), options.hard).await?;
         await_startup(lab, &nodes).await;
         let (acts, serving): (Vec<NodeAction>, Vec<bool>) = nodes
             .iter()
@@ -199,7 +195,14 @@ async fn rolling_restart(
     clients
         .wait_for_first_acks(Instant::now() + Duration::from_secs(5))
         .await;
-    let acts = restart_each(owner, nodes, status.leader, options.hard, progress).await?;
+    let mut acts = Vec::new();
+    for id in nodes {
+        // Switch each node only in its turn, so that a failure leaves the remaining ones unchanged.
+        if let Some(server) = &options.server {
+            lab.set_server(*id, server.clone());
+        }
+        acts.extend(restart_each(owner, &[*id], status.leader, options.hard, progress).await?);
+    }
     let paused = clients.longest_pause_us();
     let (_, findings) = clients.finish().await;
     let mut report = report(lab, "restart", acts);
@@ -225,8 +228,7 @@ pub(super) async fn restart_each(
     let mut acts = Vec::new();
     for id in nodes {
         let begin = now_us();
-        stop_node(lab, *id, hard).await?;
-        owner.start(*id)?;
+        restart_targets(&owner.faults, vec![Target::Node(*id)], hard).await?;
         await_startup(lab, &[*id]).await;
         let (mut action, is_serving) = startup_result(lab, *id, begin);
         if !is_serving {
@@ -248,17 +250,32 @@ pub(super) async fn restart_each(
     Ok(acts)
 }
 
-async fn stop_node(lab: &Ensemble, id: NodeId, hard: bool) -> Result<(), LabError> {
-    if lab.view(id).process.is_none() {
-        return Ok(());
-    }
+/// Terminates the targets that are running or paused, and starts all of them. Completes even if the
+/// caller is cancelled, so that no target stays down.
+///
+/// # Errors
+/// Fails if a process does not exit or cannot be started. The others are restarted regardless.
+pub(super) async fn restart_targets(
+    faults: &Arc<Faults>,
+    targets: Vec<Target>,
+    hard: bool,
+) -> Result<(), LabError> {
     let signal = if hard {
         Signal::SIGKILL
     } else {
         Signal::SIGTERM
     };
-    let at_us = lab.signal(id, signal)?;
-    let fault = lab.new_fault(FaultKind::Restart, format!("restart {id} ({signal})"));
-    lab.fault_on(at_us, fault.on_nodes([id]).brief("restarting"));
-    lab.wait_for_exit(id, STOP_TIMEOUT).await
+    let how = Termination {
+        is_restart: true,
+        ..Termination::with_signal(signal)
+    };
+    let faults = Arc::clone(faults);
+    let task = tokio::spawn(async move {
+        let busy = faults.ensemble.mark_busy(&targets);
+        let outage = signal::terminate_all(&faults, &targets, how).await;
+        drop(busy);
+        let started = signal::start_all(&faults, &targets).await;
+        outage.failure.map_or(started, Err)
+    });
+    task.await.doing(|| "the restart was aborted".to_owned())?
 }

@@ -15,6 +15,7 @@ pub mod kill_leader;
 pub mod lab_dir;
 pub mod lifecycle;
 mod members;
+mod owner;
 pub mod packet_events;
 pub mod pcap;
 pub mod protocol;
@@ -38,6 +39,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
 use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
+use self::owner::OwnerProcess;
 use self::packet_events::PacketEvents;
 use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpRequest,
@@ -153,8 +155,10 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
         return Ok(());
     };
     let (shutdown, mut shutdown_requests) = mpsc::channel(1);
-    let lab = match prepared.and_then(|()| Lab::create(&request, shutdown)) {
-        Ok(lab) => Arc::new(lab),
+    let owner = prepared.and_then(|()| request.owner.map(OwnerProcess::find).transpose());
+    let created = owner.and_then(|owner| Ok((Lab::create(&request, shutdown)?, owner)));
+    let (lab, owner) = match created {
+        Ok((lab, owner)) => (Arc::new(lab), owner),
         Err(failure) => {
             // Listing the labs removes the root directory if it is empty.
             let _ = RuntimeDir::open().and_then(|root| root.labs());
@@ -167,6 +171,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
         tokio::select! {
             made = up::run(&lab, &request, progress) => Some(made),
             () = connection.closed() => None,
+            () = owner::wait_for_exit(owner) => None,
         }
     };
     let (listener, mut lease) = match started {
@@ -193,6 +198,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
                     tokio::spawn(handle_connection(Arc::clone(&lab), CommandConnection::new(stream)));
                 }
             }
+            () = owner::wait_for_exit(owner) => return lab.down(false).await.map(drop),
             _ = shutdown_requests.recv() => return Ok(()),
             () = lease_closed(&mut lease) => return lab.down(false).await.map(drop),
             _ = terminate.recv() => return lab.down(false).await.map(drop),
@@ -294,6 +300,7 @@ impl Lab {
             *log = dir.app_log(&app.name);
         }
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
+        ensemble.set_fault_seed(request.seed);
         if ensemble.net.kind().has_namespaces() {
             let kind = LabEventKind::NetReady {
                 net: ensemble.net.kind().to_string(),
@@ -357,6 +364,7 @@ impl Lab {
         let begin = now_us();
         let spec = &self.ensemble.spec;
         let keep = keep_data || spec.keep_data;
+        self.ensemble.begin_closing();
         self.ensemble.stop_all(keep).await?;
         descendants::kill_all(std::process::id(), &spec.data_dir);
         let nodes = self.ensemble.ids();

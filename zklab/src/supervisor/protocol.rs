@@ -150,6 +150,9 @@ pub struct UpRequest {
     /// Stop the lab when the requesting process disconnects or exits.
     #[serde(default)]
     pub lease: bool,
+    /// Stop the lab when the process with this id exits.
+    #[serde(default)]
+    pub owner: Option<u32>,
     /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
     #[serde(default)]
     pub is_measured: bool,
@@ -191,6 +194,7 @@ impl UpRequest {
             clocks: false,
             asked_us: now_us(),
             lease: false,
+            owner: None,
             is_measured: false,
             no_wire: false,
             disks: InterceptMode::No,

@@ -90,7 +90,12 @@ pub(super) fn outside_clients_can_be_delayed_and_partitioned() {
     lab.json("link set clients:n1 --delay 50ms");
     assert!(time_ruok(0).unwrap() >= Duration::from_millis(100));
     lab.json("partition cut clients:n1");
-    assert!(time_ruok(0).is_err());
+    let cut_addr = up["nodes"][0]["addr"].as_str().unwrap().parse().unwrap();
+    let assert_no_connection = || {
+        let error = TcpStream::connect_timeout(&cut_addr, SILENCE).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::TimedOut);
+    };
+    assert_no_connection();
     time_ruok(1).unwrap();
     // The lab's own probes bypass the faults on the client links.
     let status = lab.json("status");
@@ -98,6 +103,10 @@ pub(super) fn outside_clients_can_be_delayed_and_partitioned() {
         (&status["nodes"][0]["state"], &status["have"]),
         (&"serving".into(), &3.into())
     );
+    lab.json("heal");
+    time_ruok(0).unwrap();
+    lab.json("partition isolate n1 --clients include");
+    assert_no_connection();
     lab.json("heal");
     time_ruok(0).unwrap();
     lab.assert_rejected("link set clinets:n1 --delay 1ms", "no node \"clinets\"");

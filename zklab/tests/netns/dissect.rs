@@ -61,7 +61,7 @@ fn await_active_fault(lab: &Lab) {
 
 pub(super) fn election_phases_come_from_packets_and_add_up() {
     let lab = Lab::new();
-    lab.json("up --nodes 5 --net tun");
+    lab.up("--nodes 5");
     let kill = lab.json("kill-leader --restart");
     assert_eq!(kill["verdict"], "pass", "{kill}");
     assert_eq!(kill["ms_from"], "wire", "{kill}");
@@ -132,7 +132,7 @@ pub(super) fn election_phases_come_from_packets_and_add_up() {
 pub(super) fn held_proposal_is_not_committed() {
     const RUNS: usize = 8;
     let lab = Lab::new();
-    let up = lab.json("up --nodes 5 --net tun");
+    let up = lab.up("--nodes 5");
     let leader = up["leader"].as_str().unwrap();
     let followers: Vec<&str> = up["nodes"]
         .as_array()
@@ -185,7 +185,7 @@ pub(super) fn held_proposal_is_not_committed() {
 
 pub(super) fn messages_can_be_held_and_dropped() {
     let lab = Lab::new();
-    let up = lab.json("up --nodes 3 --net tun --tick 200ms");
+    let up = lab.up("--nodes 3 --tick 200ms");
     let leader = up["leader"].as_str().unwrap();
     let follower = if leader == "n1" { "n2" } else { "n1" };
     let mut hold = lab.command(&format!("--json hold ACKEPOCH --from {follower} --wait"));

@@ -147,11 +147,13 @@ pub(super) fn every_fault_can_be_healed_by_id() {
     lab.assert_rejected("heal l9", "active faults: p1 k2 l3 f4");
     lab.assert_rejected("heal prok", "did you mean proc?");
     assert_eq!(lab.json("heal l3")["healed"], serde_json::json!(["l3"]));
-    let proc = lab.json("heal proc --wait");
+    // No `--wait`: while f4 is active, n3 or n5 cannot serve if the other one leads.
+    let proc = lab.json("heal proc");
     assert_eq!(proc["healed"], serde_json::json!(["p1", "k2"]));
     let core = lab.json("heal --core n1,n3,n5 --wait");
     assert_eq!(core["healed"], serde_json::json!(["f4"]));
     lab.json("stop n1 --for 10ms --wait");
+    lab.json("wait --all");
     let status = lab.json("status");
     assert_eq!(status["faults"], serde_json::json!([]), "{status}");
     assert_eq!(status["have"], 5, "{status}");

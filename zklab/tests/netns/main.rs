@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
-use nix::sys::socket::{Backlog, SockType, SockaddrIn, bind, connect, listen};
+use nix::sys::socket::{Backlog, SockType, SockaddrIn, bind, connect, listen, setsockopt, sockopt};
 use nix::unistd::Pid;
 use serde_json::Value;
 use zkd::prng::Prng;
@@ -278,6 +278,7 @@ fn udp(net: &NamespacedNetwork, node: NodeId, other: NodeId) -> UdpSocket {
 fn tcp(net: &NamespacedNetwork) -> (TcpStream, TcpStream) {
     let server = net.socket(N2, SockType::Stream).unwrap();
     let fd = std::os::fd::AsRawFd::as_raw_fd(&server);
+    setsockopt(&server, sockopt::ReuseAddr, &true).unwrap();
     bind(fd, &SockaddrIn::from(socket_addr(net, N2, PORT))).unwrap();
     listen(&server, Backlog::new(1).unwrap()).unwrap();
     let client = net.socket(N1, SockType::Stream).unwrap();
@@ -622,7 +623,7 @@ fn cut_also_drops_packets_in_flight() {
         ..LinkFaults::default()
     };
     set_faults(&net, faults);
-    a.send(b"on its way").unwrap();
+    a.send(b"in flight").unwrap();
     // After a packet has passed in the other direction, the emulator has certainly read the first
     // one.
     b.send(b"x").unwrap();
@@ -695,16 +696,15 @@ fn faults_can_change_during_a_stream() {
     check_after_heal(&net);
 }
 
-/// Clears the faults, which lets the device send large segments again, and checks that packets
-/// still pass.
+/// Clears the faults, which lets the device send large segments again, and checks that a second
+/// stream arrives intact and without a dropped packet.
 fn check_after_heal(net: &NamespacedNetwork) {
     set_faults(net, LinkFaults::default());
-    let before = net.links().unwrap().traffic(1, 2).sent;
-    let (a, b) = (udp(net, N2, N3), udp(net, N3, N2));
-    a.send(b"x").unwrap();
-    b.recv(&mut [0; 1]).unwrap();
-    settle(net);
-    assert_eq!(net.links().unwrap().traffic(1, 2).sent, before + 1);
+    let before = net.links().unwrap().traffic(0, 1);
+    check_stream(net, 1 << 20, || ());
+    let after = net.links().unwrap().traffic(0, 1);
+    assert!(after.sent > before.sent);
+    assert_eq!(after.dropped, before.dropped);
 }
 
 fn change_is_active_when_acknowledged() {

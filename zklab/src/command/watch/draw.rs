@@ -225,7 +225,7 @@ fn active_faults(pen: &mut Painter<'_>, screen: &ViewModel, hidden: usize, y: u1
     let active: Vec<String> = screen
         .faults
         .iter()
-        .filter(|fault| fault.stands && fault.what != "kill")
+        .filter(|fault| fault.stands)
         .map(FaultSpan::name)
         .collect();
     let text = if active.is_empty() {
@@ -418,7 +418,7 @@ const HELP: [(&str, &str); 13] = [
     ("k", "kill the node, or start it if it is down"),
     ("p", "pause the node (SIGSTOP), or resume it"),
     ("i", "isolate the node from all other nodes"),
-    ("h", "heal all network faults"),
+    ("h", "heal all faults"),
     ("↑ ↓", "select a node (default: keys act on the leader)"),
     ("l", "select the current leader"),
     ("esc", "clear the selection"),

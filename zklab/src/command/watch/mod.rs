@@ -23,7 +23,7 @@ use ratatui::crossterm::style;
 
 use self::feed::Update;
 use self::model::{KeyAction, ViewModel};
-use super::Context;
+use super::{Context, hangup};
 use crate::cli::WatchArgs;
 use crate::clock::now_us;
 use crate::error::{ErrorContext as _, Exit, LabError};
@@ -50,11 +50,17 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, LabErr
     }
     style::force_color_output(context.out.paint.on);
     let info: LabInfo = context.request(&Request::Info)?;
+    // The terminal library retries forever when it reads from a closed terminal.
+    hangup::exit_when_terminal_closes()?;
     let (sender, updates) = channel();
     feed::start(&context.lab, &info, !args.no_probe, &sender)?;
     let mut screen = ViewModel::new(&info);
     let mut terminal = ratatui::try_init().doing(|| "cannot initialize the terminal".to_owned())?;
     let ended = run_ui(&mut terminal, context, &mut screen, &updates, &sender);
+    if hangup::is_output_closed() {
+        // Restoring a closed terminal fails, and printing that error would panic.
+        std::process::exit(Exit::Interrupted.code().into());
+    }
     ratatui::restore();
     let ended = ended?;
     for line in &ended {

@@ -260,6 +260,12 @@ impl ViewModel {
 
     fn fault_on(&mut self, event: &RecordedEvent) {
         let fault = FaultSpan::of(event, u64::MAX);
+        // An active fault is reported again when its description or its links change.
+        let mut active = self.faults.iter_mut().filter(|known| known.stands);
+        if let Some(known) = active.find(|known| !fault.id.is_empty() && known.id == fault.id) {
+            (known.text, known.links) = (fault.text, fault.links);
+            return;
+        }
         if fault.what == "pause" {
             self.update_affected(&fault, |lane| lane.put(event.t_us, LaneState::Paused));
         }
@@ -277,7 +283,10 @@ impl ViewModel {
         };
         (fault.to_us, fault.stands) = (event.t_us, false);
         let fault = fault.clone();
-        if fault.what == "pause" {
+        let mut others = self.faults.iter().filter(|other| other.stands);
+        let is_still_paused =
+            others.any(|other| other.what == "pause" && other.nodes == fault.nodes);
+        if fault.what == "pause" && !is_still_paused {
             self.update_affected(&fault, |lane| {
                 let before = lane
                     .states

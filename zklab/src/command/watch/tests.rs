@@ -353,3 +353,14 @@ fn successful_actions_are_saved_as_scenario() {
     assert_eq!(scenario.name, "recorded in lab demo");
     assert_eq!(scenario.steps.len(), 2);
 }
+
+#[test]
+fn fault_that_is_reported_twice_ends_with_one_heal() {
+    let mut screen = ViewModel::new(&info());
+    let hold = |kind: &str| json!({"kind": kind, "id": "h1", "what": "hold", "fault": "hold ACK"});
+    event(&mut screen, 100, "", "fault", hold("fault.on"));
+    event(&mut screen, 200, "", "fault", hold("fault.on"));
+    assert_eq!(screen.faults.len(), 1);
+    event(&mut screen, 300, "", "fault", hold("fault.off"));
+    assert!(!screen.faults[0].stands);
+}

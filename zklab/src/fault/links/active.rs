@@ -16,7 +16,7 @@ use super::profile::LinkProfile;
 use crate::clock::now_us;
 use crate::id::NodeId;
 use crate::net::link::LinkFaults;
-use crate::net::matrix::LinkMatrix;
+use crate::net::matrix::{FIRST_NON_NODE, HOST_CLIENTS, LinkMatrix};
 use crate::net::{ForwardState, Network};
 
 /// Effect of a fault on one link.
@@ -78,7 +78,10 @@ impl FaultLayer {
                 _ => false,
             })
         };
-        !self.is_passing && !other.is_passing && self.links.iter().all(covers)
+        !self.is_passing
+            && !other.is_passing
+            && self.clients.is_empty()
+            && self.links.iter().all(covers)
     }
 }
 
@@ -143,6 +146,14 @@ impl LayerStack {
         let before = std::mem::replace(&mut self.forward_states, gates.clone());
         for node in before.keys().chain(gates.keys()) {
             net.set_gate(*node, gates.get(node).copied().unwrap_or_default());
+        }
+        if composed.has(HOST_CLIENTS) {
+            let is_dead = |link: &LinkFaults| link.cut || link.jam || link.loss >= 1.0;
+            for slot in (0..FIRST_NON_NODE).filter(|slot| composed.has(*slot)) {
+                let is_cut = is_dead(composed.link(HOST_CLIENTS, slot))
+                    || is_dead(composed.link(slot, HOST_CLIENTS));
+                net.set_client_link_cut(NodeId::from_index(slot), is_cut);
+            }
         }
         if let Some(emulator) = net.links() {
             return emulator.change(|matrix| *matrix = composed);
@@ -272,6 +283,12 @@ impl LinkFaultSet {
             layer
                 .links
                 .retain(|(pair, effect)| !should_remove(pair, effect));
+            // A partition's effect on outside clients ends with its last link.
+            let has_lost_links = layer.links.is_empty() && count > 0;
+            let block = LinkEffect::Block(PartitionStyle::Drop, ClientScope::Include);
+            layer.clients.retain(|(node, _)| {
+                !has_lost_links && !should_remove(&(node.index(), HOST_CLIENTS), &block)
+            });
             if layer.links.len() < count && !layer.links.is_empty() {
                 let left = layer.links.iter().map(|(pair, _)| *pair).collect();
                 reduced.push((layer.id.clone(), left));
@@ -279,7 +296,7 @@ impl LinkFaultSet {
         }
         let (removed, kept) = std::mem::take(&mut state.layers)
             .into_iter()
-            .partition(|layer| layer.links.is_empty());
+            .partition(|layer| layer.links.is_empty() && layer.clients.is_empty());
         state.layers = kept;
         let now = state.compose();
         let opened = now
@@ -401,6 +418,18 @@ mod tests {
         board.add_node(&net, NodeId(4), None);
         assert!(link(&board, (3, 0)).is_clean());
         assert_eq!(link(&board, (0, 1)).delay_us, 7);
+    }
+
+    #[test]
+    fn partition_of_clients_alone_outlasts_other_faults() {
+        let net = Loopback::claim(&[]).unwrap();
+        let board = LinkFaultSet::new(LinkMatrix::clean(2), 1);
+        let mut clients_only = layer("f1", &[], delay(0));
+        clients_only.clients = vec![(NodeId(1), ForwardState::Shut)];
+        board.inject(&net, clients_only);
+        board.inject(&net, layer("l2", &[(0, 1)], delay(7)));
+        assert_eq!(board.reset(&net, &[(0, 1)]).gone, ["l2"]);
+        assert_eq!(board.heal(&net, |id| id == "f1").gone, ["f1"]);
     }
 
     #[test]

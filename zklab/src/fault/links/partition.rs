@@ -50,7 +50,7 @@ impl PartitionStyle {
             Self::Jam if only_servers => link.jam_servers = true,
             Self::Drop | Self::Reset => link.cut = true,
             Self::Jam => link.jam = true,
-            Self::Slow => link.delay_us += SLOW_US,
+            Self::Slow => link.delay_us = link.delay_us.saturating_add(SLOW_US),
         }
         link.reset |= self == Self::Reset;
     }

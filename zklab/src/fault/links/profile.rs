@@ -163,7 +163,7 @@ impl LinkProfile {
         let sites = file.sites.as_ref().map_or(1, |sites| *sites.get_ref());
         if !(1..=250).contains(&sites) {
             let at = file.sites.map_or(0, |sites| sites.span().start);
-            return Err((at, format!("sites must be at least 1, got {sites}")));
+            return Err((at, format!("sites must be between 1 and 250, got {sites}")));
         }
         let mut pairs = Vec::new();
         for pair in &file.pair {
@@ -262,7 +262,7 @@ mod tests {
         );
         assert_eq!(
             parse_error("sites = 0"),
-            "p.toml:1: sites must be at least 1, got 0"
+            "p.toml:1: sites must be between 1 and 250, got 0"
         );
         let pair = "sites = 2\npair = [{ sites = [1, 3], link = {} }]";
         assert_eq!(

@@ -5,10 +5,10 @@
 //! the host.
 
 use super::partition::{self, LinkEnds};
-use crate::ensemble::apps::CLIENTS_SELECTOR;
+use crate::ensemble::Ensemble;
 use crate::ensemble::status::{self, Status};
-use crate::ensemble::{Ensemble, select};
-use crate::error::{LabError, closest_match};
+use crate::ensemble::target::{self, Target};
+use crate::error::LabError;
 use crate::id::NodeId;
 
 /// Resolver of node and link selectors. It probes the nodes only if a selector uses a role.
@@ -24,7 +24,9 @@ impl<'a> SelectorResolver<'a> {
     pub async fn new(lab: &'a Ensemble, selectors: &[String]) -> Self {
         let has_no_role = |word: &String| {
             word.split([':', '>', ',']).map(str::trim).all(|part| {
-                part == "all" || part.parse::<NodeId>().is_ok() || lab.client_slot(part).is_some()
+                part == "all"
+                    || part.parse::<NodeId>().is_ok()
+                    || lab.non_node_target(part).is_some()
             })
         };
         let status = if selectors.iter().all(has_no_role) {
@@ -40,46 +42,16 @@ impl<'a> SelectorResolver<'a> {
     /// # Errors
     /// Fails if the selector matches nothing.
     pub fn nodes(&self, selector: &str) -> Result<Vec<usize>, LabError> {
-        let word = selector.trim();
-        if word == "all" {
-            return Ok(self.lab.slots());
-        }
-        let names = word.split(',').map(str::trim);
-        let (clients, others): (Vec<&str>, Vec<&str>) =
-            names.partition(|name| self.lab.client_slot(name).is_some());
-        let mut slots: Vec<usize> = clients
-            .iter()
-            .filter_map(|name| self.lab.client_slot(name))
-            .collect();
-        if !others.is_empty() {
-            let servers = self.servers(&others.join(","));
-            slots.extend(servers.map_err(|failure| self.suggest_app_name(&others, failure))?);
-        }
-        Ok(slots)
+        let targets = self.targets(&[selector.to_owned()])?;
+        Ok(targets.into_iter().map(Target::slot).collect())
     }
 
-    /// Adds a hint to `failure` if an unknown name resembles an application's name or `clients`.
-    fn suggest_app_name(&self, names: &[&str], failure: LabError) -> LabError {
-        let apps = self.lab.apps.iter().map(|app| app.request.name.as_str());
-        let known: Vec<&str> = apps.chain([CLIENTS_SELECTOR]).collect();
-        let mut guesses = names
-            .iter()
-            .filter_map(|word| closest_match(word, known.iter().copied()));
-        match guesses.next() {
-            Some(guess) => failure.hint(format!("did you mean {guess}?")),
-            None => failure,
-        }
-    }
-
-    fn servers(&self, selector: &str) -> Result<Vec<usize>, LabError> {
-        let chosen = match &self.status {
-            Some(now) => select::nodes(now, &[selector.to_owned()])?,
-            None => selector
-                .split(',')
-                .map(|word| select::node_by_name(self.lab, word.trim()))
-                .collect::<Result<_, _>>()?,
-        };
-        Ok(chosen.into_iter().map(NodeId::index).collect())
+    /// Returns the targets that the selectors match, without duplicates.
+    ///
+    /// # Errors
+    /// Fails if a selector matches nothing.
+    pub(crate) fn targets(&self, selectors: &[String]) -> Result<Vec<Target>, LabError> {
+        target::resolve(self.lab, self.status.as_ref(), selectors)
     }
 
     /// Returns the links that a selector matches.

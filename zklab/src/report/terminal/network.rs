@@ -17,6 +17,12 @@ const LISTED_MAX: usize = 6;
 /// Prints the result of injecting a network fault or resetting links.
 pub fn fault(out: &Printer, report: &FaultReport) {
     out.json(report);
+    if report.id.is_none() && report.links.is_empty() {
+        let what = &report.what;
+        return out.line(&format!(
+            "{what} blocks no link in this lab; no fault was injected"
+        ));
+    }
     let id = report
         .id
         .as_deref()

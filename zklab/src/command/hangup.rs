@@ -1,0 +1,86 @@
+//! Lets long-running commands notice that their terminal, their reader or their lab is gone.
+//!
+//! SIGHUP is not enough: a command may handle or ignore it, and only a terminal's session gets it.
+
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::thread;
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::SigSet;
+
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::supervisor::client::Connection;
+use crate::supervisor::lab_dir::RuntimeDir;
+
+/// Exits the process as soon as stdout is closed: with status 130 for a terminal, and with status 0
+/// for a pipe whose reader has exited.
+///
+/// # Errors
+/// Fails if a thread cannot be started.
+pub(super) fn exit_when_output_closes() -> Result<(), LabError> {
+    let exit = if io::stdout().is_terminal() {
+        Exit::Interrupted
+    } else {
+        Exit::Ok
+    };
+    spawn(move || {
+        if wait_for_hangup(PollTimeout::NONE) {
+            std::process::exit(exit.code().into());
+        }
+    })
+}
+
+/// Like [`exit_when_output_closes`], but does nothing unless stdout is a terminal.
+///
+/// # Errors
+/// Fails if a thread cannot be started.
+pub(super) fn exit_when_terminal_closes() -> Result<(), LabError> {
+    if io::stdout().is_terminal() {
+        exit_when_output_closes()?;
+    }
+    Ok(())
+}
+
+/// Returns true if the other end of stdout has been closed.
+pub(super) fn is_output_closed() -> bool {
+    wait_for_hangup(PollTimeout::ZERO)
+}
+
+/// Calls `on_stop` on another thread when the lab has stopped, for any reason.
+///
+/// # Errors
+/// Fails if the lab does not exist or a thread cannot be started.
+pub(super) fn when_lab_stops(
+    lab: &str,
+    on_stop: impl FnOnce() + Send + 'static,
+) -> Result<(), LabError> {
+    // The supervisor keeps a connection without a request open until it exits.
+    let connection = Connection::open(&RuntimeDir::open()?, lab)?;
+    spawn(move || {
+        connection.wait_closed();
+        on_stop();
+    })
+}
+
+fn wait_for_hangup(timeout: PollTimeout) -> bool {
+    let stdout = io::stdout();
+    // `poll` reports hangups and errors without being asked for them.
+    let mut fds = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+    while poll(&mut fds, timeout) == Err(Errno::EINTR) {}
+    let closed = PollFlags::POLLHUP | PollFlags::POLLERR;
+    fds[0].revents().is_some_and(|got| got.intersects(closed))
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), LabError> {
+    let thread = thread::Builder::new().name("hangup".to_owned());
+    let started = thread.spawn(|| {
+        // Leave the signals to the threads that wait for them.
+        let _ = SigSet::all().thread_block();
+        work();
+    });
+    started
+        .map(drop)
+        .doing(|| "cannot start a thread".to_owned())
+}

@@ -1,0 +1,255 @@
+//! Pauses and terminates the processes of nodes and applications, and heals those faults.
+//!
+//! Invariant: faults on one target stack. A process is resumed or restarted only when the last
+//! fault that holds it ends, so healing one fault never ends another.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use super::process::{FailureMode, STOP_TIMEOUT};
+use super::{Faults, network};
+use crate::clock::now_us;
+use crate::ensemble::Ensemble;
+use crate::ensemble::faults::{Fault, FaultEffect};
+use crate::ensemble::target::Target;
+use crate::error::LabError;
+use crate::event::FaultKind;
+
+/// Maximum time for a killed process to exit.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns true if a pause fault holds the target.
+pub(crate) fn is_paused(lab: &Ensemble, target: Target) -> bool {
+    !pauses_of(lab, target).is_empty()
+}
+
+fn pauses_of(lab: &Ensemble, target: Target) -> Vec<(String, FaultEffect)> {
+    lab.effects_on(target, |what| what == FaultKind::Pause)
+}
+
+/// Pauses all the targets or none. Returns the ids of the new faults.
+///
+/// # Errors
+/// Fails if a target is down.
+pub(crate) fn pause(
+    lab: &Ensemble,
+    targets: &[Target],
+    is_timed: bool,
+) -> Result<Vec<String>, LabError> {
+    lab.require_running(targets)?;
+    let mut ids: Vec<String> = Vec::new();
+    for &target in targets {
+        let at_us = lab.signal_target(target, Signal::SIGSTOP);
+        let at_us = at_us.inspect_err(|_| ids.iter().for_each(|id| end_pause(lab, id)))?;
+        let earlier = pauses_of(lab, target);
+        if is_timed || earlier.iter().all(|(_, effect)| effect.is_timed) {
+            let text = format!("pause {}", lab.target_name(target));
+            let fault = lab.new_fault(FaultKind::Pause, text).brief("paused");
+            ids.push(lab.fault_on_target(at_us, fault, FaultEffect::new(target, is_timed)));
+        }
+    }
+    Ok(ids)
+}
+
+/// Heals one pause fault, if it is still active.
+pub(crate) fn end_pause(lab: &Ensemble, id: &str) {
+    let Some(effect) = lab.effect_of(id) else {
+        return;
+    };
+    if pauses_of(lab, effect.target).len() == 1 {
+        resume(lab, effect.target);
+    } else {
+        lab.fault_off(now_us(), id);
+    }
+}
+
+/// Resumes the target's process and heals all its pause faults.
+pub(crate) fn resume(lab: &Ensemble, target: Target) {
+    let at_us = now_us();
+    // Ignore the error: a process that has exited is no longer paused.
+    let _ = lab.signal_target(target, Signal::SIGCONT);
+    for (id, _) in pauses_of(lab, target) {
+        lab.fault_off(at_us, &id);
+    }
+}
+
+/// Options for terminating a process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Termination {
+    pub(crate) signal: Signal,
+    pub(crate) mode: FailureMode,
+    /// Whether a timer will heal the fault.
+    pub(crate) is_timed: bool,
+    /// Whether the termination is the first half of a restart.
+    pub(crate) is_restart: bool,
+}
+
+impl Termination {
+    /// Creates the options for sending `signal` to a process, which then stays down.
+    pub(crate) fn with_signal(signal: Signal) -> Self {
+        Self {
+            signal,
+            mode: FailureMode::Process,
+            is_timed: false,
+            is_restart: false,
+        }
+    }
+
+    fn new_fault(self, lab: &Ensemble, target: Target) -> Fault {
+        let (name, signal) = (lab.target_name(target), self.signal);
+        let (kind, text, brief) = match (signal, self.mode) {
+            _ if self.is_restart => (
+                FaultKind::Restart,
+                format!("restart {name} ({signal})"),
+                "restarting",
+            ),
+            (_, FailureMode::Host) => (
+                FaultKind::Kill,
+                format!("host failure of {name}"),
+                "host down",
+            ),
+            (Signal::SIGTERM, _) => (FaultKind::Stop, format!("{signal} to {name}"), "stopped"),
+            _ => (FaultKind::Kill, format!("{signal} to {name}"), "killed"),
+        };
+        lab.new_fault(kind, text).brief(brief)
+    }
+}
+
+/// Result of terminating several targets.
+#[derive(Debug, Default)]
+pub(crate) struct Outage {
+    /// Ids of the new faults.
+    pub(crate) ids: Vec<String>,
+    /// The targets that had no process to terminate.
+    pub(crate) already_down: Vec<Target>,
+    /// The first error. The other targets were terminated regardless.
+    pub(crate) failure: Option<LabError>,
+}
+
+/// Sends the signal to a target and records the fault. For a host failure, cuts the node's links
+/// first. Returns when the signal was sent, and the fault's id.
+///
+/// # Errors
+/// Fails, without changing anything, if the target is down or its links cannot be cut.
+pub(crate) async fn terminate(
+    faults: &Faults,
+    target: Target,
+    how: Termination,
+) -> Result<(u64, String), LabError> {
+    let lab = &faults.ensemble;
+    let mut fault = how.new_fault(lab, target);
+    if let (FailureMode::Host, Some(id)) = (how.mode, target.node()) {
+        network::isolate_host(faults, id, &mut fault).await?;
+        // Pause the process so that it cannot react, then destroy its sockets so that they send
+        // nothing after the links are healed.
+        let discarded = lab.signal(id, Signal::SIGSTOP).map(|_| lab.net.forget(id));
+        if let Ok(Err(error)) = discarded {
+            tracing::warn!(%id, %error, "failed to discard the connections of the failed host");
+        }
+    }
+    let sent = lab.signal_target(target, how.signal);
+    // If the process has just exited on its own, no fault is recorded that could be healed later.
+    let at_us = sent.inspect_err(|_| restore_links(faults, &fault.id))?;
+    if how.signal != Signal::SIGKILL {
+        // A paused process does not handle the signal until it is resumed.
+        let _ = lab.signal_target(target, Signal::SIGCONT);
+    }
+    let effect = FaultEffect::new(target, how.is_timed);
+    Ok((at_us, lab.fault_on_target(at_us, fault, effect)))
+}
+
+/// Terminates the targets and waits until they have exited. The caller must have marked them with
+/// [`Ensemble::mark_busy`].
+pub(crate) async fn terminate_all(faults: &Faults, targets: &[Target], how: Termination) -> Outage {
+    let lab = &faults.ensemble;
+    let mut outage = Outage::default();
+    for &target in targets {
+        let Some(process) = lab.process_of(target) else {
+            outage.already_down.push(target);
+            outage.ids.extend(keep_down(lab, target, how));
+            continue;
+        };
+        match terminate(faults, target, how).await {
+            Ok((_, id)) => outage.ids.push(id),
+            Err(_) if !process.is_group_alive() => outage.already_down.push(target),
+            Err(failure) => drop(outage.failure.get_or_insert(failure)),
+        }
+    }
+    let timeout = match how.signal {
+        Signal::SIGKILL => KILL_TIMEOUT,
+        _ => STOP_TIMEOUT,
+    };
+    for &target in targets {
+        if let Err(failure) = lab.wait_for_target_exit(target, timeout).await {
+            outage.failure.get_or_insert(failure);
+        }
+    }
+    outage
+}
+
+/// Records a fault on a target that is already down, if that changes when it is restarted.
+fn keep_down(lab: &Ensemble, target: Target, how: Termination) -> Option<String> {
+    let earlier = lab.effects_on(target, FaultKind::ends_processes);
+    let is_permanent = earlier.iter().any(|(_, effect)| !effect.is_timed);
+    if how.is_restart || is_permanent || earlier.is_empty() && !how.is_timed {
+        return None;
+    }
+    let mut fault = how.new_fault(lab, target).brief("kept down");
+    fault.fault = format!("keep {} down", lab.target_name(target));
+    Some(lab.fault_on_target(now_us(), fault, FaultEffect::new(target, how.is_timed)))
+}
+
+/// Heals one kill, stop or restart fault, if it is still active. Must be called on the supervisor's
+/// main thread.
+///
+/// # Errors
+/// Fails if the program cannot be started.
+pub(crate) async fn end_outage(faults: &Faults, id: &str) -> Result<(), LabError> {
+    let lab = &faults.ensemble;
+    let Some(FaultEffect { target, .. }) = lab.effect_of(id) else {
+        return Ok(());
+    };
+    lab.wait_until_idle(&[target]).await;
+    let active = lab.effects_on(target, FaultKind::ends_processes);
+    if !active.iter().any(|(known, _)| known == id) {
+        return Ok(());
+    }
+    if active.len() > 1 {
+        restore_links(faults, id);
+        lab.fault_off(now_us(), id);
+        return Ok(());
+    }
+    if lab.process_of(target).is_some() {
+        // The process has not exited yet, or has ignored the signal.
+        let _busy = lab.mark_busy(&[target]);
+        let _ = lab.signal_target(target, Signal::SIGKILL);
+        lab.wait_for_target_exit(target, KILL_TIMEOUT).await?;
+    }
+    faults.start_target(target)
+}
+
+/// Starts the targets that are down, once no command is terminating them. Must be called on the
+/// supervisor's main thread.
+///
+/// # Errors
+/// Fails if a program cannot be started. The other targets are started regardless.
+pub(crate) async fn start_all(faults: &Faults, targets: &[Target]) -> Result<(), LabError> {
+    faults.ensemble.wait_until_idle(targets).await;
+    let mut result = Ok(());
+    for &target in targets {
+        result = result.and(faults.start_target(target));
+    }
+    result
+}
+
+/// Removes the link cuts of a host failure, if the fault has any.
+fn restore_links(faults: &Faults, id: &str) {
+    if faults.board.contains(id) {
+        drop(
+            faults
+                .board
+                .heal(&*faults.ensemble.net, |known| known == id),
+        );
+    }
+}
