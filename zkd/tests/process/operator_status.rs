@@ -76,7 +76,9 @@ fn hung_server_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let (code, _, errors) = status(dir.path(), &[&address.client(), "--timeout", "100ms"]);
     assert_eq!(code, Some(1));
-    assert!(errors.contains("no response"), "{errors}");
+    // The socket's timeout and the overall deadline expire at the same time.
+    let reasons = ["timed out waiting for a response", "no response within"];
+    assert!(reasons.iter().any(|text| errors.contains(text)), "{errors}");
 }
 
 #[test]
