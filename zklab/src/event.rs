@@ -151,6 +151,8 @@ pub enum FaultKind {
     Disk,
     /// A wall clock is skewed.
     Clock,
+    /// A client's requests, connection or session are disturbed.
+    Client,
 }
 
 impl FaultKind {
@@ -167,6 +169,7 @@ impl FaultKind {
             Self::Drop | Self::Hold => 'h',
             Self::Disk => 'd',
             Self::Clock => 'c',
+            Self::Client => 'q',
         }
     }
 

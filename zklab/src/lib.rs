@@ -20,6 +20,8 @@ pub mod disk;
 pub mod net;
 pub mod node;
 pub mod probe;
+#[doc(hidden)]
+pub mod relay;
 pub mod syscall;
 
 // Layer 3: an ensemble of nodes.

@@ -9,7 +9,7 @@ use clap::{Command, CommandFactory};
 use super::Cli;
 
 /// Headings and their commands. Commands that are in no group are listed last.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Labs",
         &[
@@ -31,6 +31,22 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Network, disk and clock faults",
         &["partition", "link", "drop", "hold", "disk", "clock", "heal"],
+    ),
+    (
+        "Client faults and traffic",
+        &[
+            "drop-request",
+            "drop-response",
+            "delay",
+            "disconnect",
+            "expire",
+            "pause-client",
+            "route",
+            "rewind",
+            "rules",
+            "sessions",
+            "trace",
+        ],
     ),
     (
         "Inspection",

@@ -63,6 +63,10 @@ pub struct UpArgs {
     /// servers (repeatable)
     #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
     pub app: Vec<AppRequest>,
+    /// Put a relay in front of the client ports, which enables request faults and `trace`; `env`,
+    /// `exec` and --app then use its addresses
+    #[arg(long)]
+    pub relay: bool,
     /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
     #[arg(long, value_name = "DIR")]
     pub from: Option<PathBuf>,

@@ -13,6 +13,7 @@ pub mod network;
 pub mod nodes;
 pub mod observe;
 pub mod pcap;
+pub mod relay;
 pub mod report;
 pub mod run;
 pub mod test;
@@ -173,6 +174,9 @@ pub enum Command {
     Drop(MessageArgs),
     /// Delay a message between servers until the fault is healed
     Hold(MessageArgs),
+    /// The commands for client faults and client traffic.
+    #[command(flatten)]
+    Relay(relay::RelayCommand),
     /// Capture packets for Wireshark or tcpdump
     Pcap(PcapArgs),
     /// Remove active faults

@@ -23,7 +23,10 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
     })?;
     // An inherited `ZK_HOSTS` may be unreachable from inside the namespace.
     let info: LabInfo = context.request(&Request::Info)?;
-    let hosts: Vec<&str> = info.nodes.iter().map(|node| node.inside.as_str()).collect();
+    let hosts = match info.relay {
+        Some(relay) => relay.inside,
+        None => info.nodes.into_iter().map(|node| node.inside).collect(),
+    };
     enter_namespaces(&paths)?;
     let (program, arguments) = args.command.split_first().expect("clap requires a command");
     let cannot = || format!("cannot run {}", program.display());

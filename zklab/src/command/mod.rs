@@ -27,6 +27,7 @@ mod network;
 mod nodes;
 mod pcap;
 mod queue;
+mod relay;
 mod report;
 mod run;
 mod scenario;
@@ -185,6 +186,7 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
         Command::Partition(args) => network::partition(context, args),
         Command::Drop(args) => message::withhold(context, args, false),
         Command::Hold(args) => message::withhold(context, args, true),
+        Command::Relay(command) => relay::run(context, command),
         Command::Pcap(args) => pcap::run(context, args),
         Command::Heal(args) => network::heal(context, args),
         Command::Exec(args) => exec::run(context, &args),

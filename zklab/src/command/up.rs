@@ -99,6 +99,7 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, LabError> {
         clocks: true,
         asked_us: context.started_us,
         no_wire: args.no_wire,
+        relay: args.relay,
         // With a lease, the lab stops however this process exits.
         lease: args.attach,
         owner: args.owner,

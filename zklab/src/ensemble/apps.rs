@@ -209,8 +209,9 @@ impl Ensemble {
         let servers = self.ids().into_iter();
         let hosts =
             servers.map(|id| format!("{}:{}", self.net.address(id), self.net.client_port()));
+        let hosts = (self.relay_hosts(name, true)).unwrap_or_else(|| hosts.collect());
         let environment = [
-            ("ZK_HOSTS", hosts.collect::<Vec<_>>().join(",")),
+            ("ZK_HOSTS", hosts.join(",")),
             ("ZKLAB_LAB", self.spec.name.clone()),
         ];
         let request = &app.request;

@@ -11,6 +11,7 @@ pub mod event_log;
 pub mod faults;
 mod members;
 mod poll;
+mod relay;
 pub mod select;
 pub mod status;
 pub(crate) mod target;
@@ -18,7 +19,7 @@ pub(crate) mod target;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -44,6 +45,7 @@ use crate::net::Network;
 use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::{NodeSpec, ServerKind, Settings, config};
 use crate::probe::feed::FeedReader;
+use crate::relay::Relay;
 
 #[doc(hidden)]
 pub use crate::compat::in_ensemble::*;
@@ -137,6 +139,7 @@ pub struct Ensemble {
     /// The user's applications that run in the lab.
     pub apps: Vec<App>,
     members: Members,
+    relay: OnceLock<Arc<Relay>>,
     observed: Mutex<ObservedState>,
     faults: Mutex<FaultRegistry>,
     /// The targets that a command is terminating, once for each such command.
@@ -179,6 +182,7 @@ impl Ensemble {
                 .map(|(index, (app, log))| App::new(index, app, log))
                 .collect(),
             members: Members::new(nodes),
+            relay: OnceLock::new(),
             journal: EventLog::new(&spec.name, start_us),
             spec,
             net,

@@ -79,6 +79,8 @@ pub enum HealScope {
     Disk,
     /// Clock faults.
     Clock,
+    /// Client faults.
+    Client,
     /// The fault with this id.
     One(String),
     /// Faults on the nodes in these network slots and on the links between them (`--core`).
@@ -93,6 +95,7 @@ impl HealScope {
             Self::Proc => fault.what.is_of_process(),
             Self::Disk => fault.what == FaultKind::Disk,
             Self::Clock => fault.what == FaultKind::Clock,
+            Self::Client => fault.what == FaultKind::Client,
             Self::One(id) => fault.id == *id,
             Self::Core(nodes) => {
                 let is_inside = |id: &NodeId| nodes.contains(&id.index());
@@ -139,6 +142,7 @@ pub async fn heal(
         Some("proc") => HealScope::Proc,
         Some("disk") => HealScope::Disk,
         Some("clock") => HealScope::Clock,
+        Some("client") => HealScope::Client,
         Some(id) if ensemble.active_faults().iter().any(|fault| fault.id == id) => {
             HealScope::One(id.to_owned())
         }
@@ -245,6 +249,7 @@ async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, LabError> {
         FaultKind::Drop | FaultKind::Hold => return message::remove_rule(lab, fault).await,
         FaultKind::Disk => disk::end_fault(&lab.ensemble, &fault.id)?,
         FaultKind::Clock => clock::end_fault(&lab.ensemble, &fault.id)?,
+        FaultKind::Client => lab.ensemble.relay().heal(&fault.id).await,
     }
     Ok(now_us())
 }
@@ -297,7 +302,7 @@ fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseErr
         [id] => (Some((*id).to_owned()), Vec::new()),
         _ => {
             return Err(StepParseError::new(
-                "\"heal\" takes all, net, proc, disk, clock, a fault id, or core n1,n2,n3",
+                "\"heal\" takes all, net, proc, disk, clock, client, a fault id, or core n1,n2,n3",
             ));
         }
     };

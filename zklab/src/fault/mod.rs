@@ -6,6 +6,7 @@
 
 pub mod action;
 pub mod amount;
+pub mod client;
 pub mod clock;
 pub mod disk;
 pub mod heal;
@@ -162,6 +163,8 @@ pub enum Request {
     Disk(DiskRequest),
     /// Skew or restore wall clocks.
     Clock(ClockRequest),
+    /// Inject a client fault, or query the clients.
+    Client(client::ClientRequest),
     /// Add a node.
     Add(AddRequest),
     /// Remove a node permanently.

@@ -7,7 +7,7 @@
 
 use super::amount::Unit;
 use super::network::NetworkRequest;
-use super::{Request, clock, disk, heal, members, message, network, partition, process};
+use super::{Request, client, clock, disk, heal, members, message, network, partition, process};
 use crate::disk::InterceptMode;
 use crate::ensemble::select;
 use crate::error::closest_match;
@@ -31,7 +31,7 @@ pub struct FaultDescriptor {
 }
 
 /// All kinds of faults.
-pub static TABLE: [FaultDescriptor; 8] = [
+pub static TABLE: [FaultDescriptor; 9] = [
     process::DESCRIPTOR,
     partition::DESCRIPTOR,
     network::DESCRIPTOR,
@@ -40,6 +40,7 @@ pub static TABLE: [FaultDescriptor; 8] = [
     disk::DESCRIPTOR,
     clock::DESCRIPTOR,
     members::DESCRIPTOR,
+    client::DESCRIPTOR,
 ];
 
 /// Returns the names that scenarios use for the kinds of random faults.
@@ -211,6 +212,7 @@ fn check_options(
             Request::Pause { .. }
                 | Request::Disk(_)
                 | Request::Clock(_)
+                | Request::Client(_)
                 | Request::Stop { .. }
                 | Request::Withhold(_)
                 | Request::Network(NetworkRequest::LinkSet { .. })

@@ -268,8 +268,9 @@ impl Plan {
     #[must_use]
     pub fn leaves_faults(&self) -> bool {
         let mut deeds = self.parsed_steps();
-        deeds.any(|(_, ParsedStep { needs, .. })| needs != Requirements::default())
-            || self.steps.iter().any(|step| step.program().is_some())
+        deeds.any(|(_, ParsedStep { needs, request, .. })| {
+            needs != Requirements::default() || matches!(request, crate::fault::Request::Client(_))
+        }) || self.steps.iter().any(|step| step.program().is_some())
     }
 
     /// Returns each fault step with its parsed action.

@@ -10,7 +10,7 @@ use super::{CommandConnection, Lab, apps, lifecycle, members};
 use crate::fault::disk::PowerCut;
 use crate::fault::network::{FaultDuration, LinkSpec};
 use crate::fault::process::KillOptions;
-use crate::fault::{clock, disk, heal, message, network, partition, process};
+use crate::fault::{client, clock, disk, heal, message, network, partition, process};
 
 /// Executes a fault request and sends the response.
 pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
@@ -74,6 +74,11 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
         Fault::Resume { nodes } => {
             connection
                 .finish(process::resume(ensemble, &nodes).await)
+                .await
+        }
+        Fault::Client(request) => {
+            connection
+                .finish(client::handle(ensemble, request).await)
                 .await
         }
         Fault::Disk(request) => {

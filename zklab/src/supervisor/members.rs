@@ -213,6 +213,7 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
     lab.faults
         .board
         .add_node(net, spec.id, lab.profile.as_ref());
+    ensemble.open_relay_ports(spec.id)?;
     let kind = LabEventKind::NodeAdded {
         membership: spec.membership,
     };
@@ -523,6 +524,7 @@ fn unregister_node(
     // No await in between, so no task sees the network and the link faults disagree about the
     // links.
     let healed = lab.faults.board.remove_node(&*ensemble.net, id);
+    ensemble.relay().remove_node(id);
     ensemble.net.leave(id);
     ensemble.remove_node(id);
     let kind = LabEventKind::NodeRemoved {

@@ -301,6 +301,9 @@ impl Lab {
         }
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
         ensemble.set_fault_seed(request.seed);
+        if request.relay {
+            ensemble.enable_relay(&dir.log_file().with_file_name(crate::relay::TRACE_FILE))?;
+        }
         if ensemble.net.kind().has_namespaces() {
             let kind = LabEventKind::NetReady {
                 net: ensemble.net.kind().to_string(),
@@ -365,6 +368,8 @@ impl Lab {
         let spec = &self.ensemble.spec;
         let keep = keep_data || spec.keep_data;
         self.ensemble.begin_closing();
+        // Paused clients may outlive the lab, and must be resumed.
+        self.ensemble.relay().heal_all().await;
         self.ensemble.stop_all(keep).await?;
         descendants::kill_all(std::process::id(), &spec.data_dir);
         let nodes = self.ensemble.ids();
@@ -401,6 +406,7 @@ impl Lab {
             start_us: ensemble.start_us,
             disks: ensemble.spec.disks,
             clocks: ensemble.spec.follows_clocks,
+            relay: ensemble.relay_info(),
             apps: ensemble
                 .apps
                 .iter()

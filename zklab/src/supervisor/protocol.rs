@@ -43,6 +43,8 @@ use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 
 use crate::observe::waterfall::Reelection;
 
+use crate::relay::RelayInfo;
+
 use crate::supervisor::lab_dir::DataLocation;
 
 use crate::supervisor::import::ImportSource;
@@ -156,6 +158,9 @@ pub struct UpRequest {
     /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
     #[serde(default)]
     pub is_measured: bool,
+    /// Put the relay in front of the client ports, for request faults and the traffic trace.
+    #[serde(default)]
+    pub relay: bool,
     /// Do not decode the messages between servers.
     #[serde(default)]
     pub no_wire: bool,
@@ -196,6 +201,7 @@ impl UpRequest {
             lease: false,
             owner: None,
             is_measured: false,
+            relay: false,
             no_wire: false,
             disks: InterceptMode::No,
             profile: None,
@@ -433,6 +439,9 @@ pub struct LabInfo {
     /// Whether the servers' waits with an absolute deadline follow a skewed clock.
     #[serde(default)]
     pub clocks: bool,
+    /// The addresses of the client relay, if the lab has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<RelayInfo>,
     /// The lab's nodes.
     pub nodes: Vec<NodeInfo>,
     /// The lab's applications.
@@ -441,6 +450,15 @@ pub struct LabInfo {
 }
 
 impl LabInfo {
+    /// Returns the addresses for the user's programs: the relay's, if the lab has one.
+    #[must_use]
+    pub fn client_hosts(&self) -> Vec<String> {
+        match &self.relay {
+            Some(relay) => relay.hosts.clone(),
+            None => self.nodes.iter().map(|node| node.addr.clone()).collect(),
+        }
+    }
+
     /// Returns the client address of each node.
     ///
     /// # Errors

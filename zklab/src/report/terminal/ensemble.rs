@@ -221,6 +221,7 @@ pub fn status(out: &Printer, status: &Status, wide: bool, serves: Option<bool>) 
         out.line(&out.wrap(&digest_line(out, digest), 2));
     }
     apps::status(out, &status.apps);
+    super::relay::active_faults(out, &status.faults);
 }
 
 /// Start of the second column of the status table, where remarks are aligned.

@@ -8,4 +8,5 @@ pub mod ensemble;
 pub mod history;
 pub mod network;
 pub mod progress;
+pub(crate) mod relay;
 pub mod test;

@@ -55,6 +55,7 @@ impl WorkflowBuilder<'_> {
                 Err("Chaos Mesh cannot freeze a pod".into())
             }
             Request::Withhold(_) => Err("Chaos Mesh cannot match ZooKeeper messages".into()),
+            Request::Client(_) => Err("Chaos Mesh cannot match client requests".into()),
             Request::Add(_) | Request::Rm { .. } => {
                 Err("Chaos Mesh cannot reconfigure an ensemble".into())
             }

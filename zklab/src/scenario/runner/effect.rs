@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::event::{LabEvent, LabEventKind};
 use crate::fault::registry::{ParsedStep, is_modifier};
 use crate::id::NodeId;
+use crate::relay::RuleStatus;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::plan::{PlannedStep, random_faults};
 use crate::scenario::verdict::exits::{IO_ERROR, NO_SPACE};
@@ -90,6 +91,7 @@ impl StepSummary {
             }
             Fault::Network(_) => FaultReport::deserialize(response).map(|r| Self::of_links(&r)),
             Fault::Withhold(_) => WithholdReport::deserialize(response).map(Self::of_rule),
+            Fault::Client(_) => RuleStatus::deserialize(response).map(Self::of_client_rule),
             _ => ActionReport::deserialize(response).map(|report| {
                 let unaffected = Unaffected::deserialize(response).unwrap_or_default();
                 Self::of_action(parsed, &report, unaffected.unaffected.len())
@@ -136,6 +138,11 @@ impl StepSummary {
             report.links.len()
         );
         Self::new(text, Effect::IfMatched(id))
+    }
+
+    fn of_client_rule(rule: RuleStatus) -> Self {
+        let text = format!("{} {}: {}", rule.id, rule.fault, rule.outcome());
+        Self::new(text, Effect::IfMatched(rule.id))
     }
 
     fn of_action(parsed: &ParsedStep, report: &ActionReport, unaffected: usize) -> Self {
@@ -225,6 +232,21 @@ pub(crate) struct StepEffect {
 }
 
 impl StepEffect {
+    /// Resolves the effect of a client fault from the final state of the relay's rules.
+    pub(crate) fn apply_client_rules(&mut self, rules: &[RuleStatus]) {
+        let is_own =
+            |rule: &&RuleStatus| matches!(&self.effect, Effect::IfMatched(id) if *id == rule.id);
+        match rules
+            .iter()
+            .find(is_own)
+            .map(|rule| (rule.fired, &rule.error))
+        {
+            Some((1.., _)) => self.effect = Effect::Certain,
+            Some((0, Some(error))) => self.effect = Effect::None(error.clone()),
+            _ => {}
+        }
+    }
+
     pub(crate) fn new(step: &PlannedStep, line: usize, effect: Effect) -> Self {
         let is_random = random_faults::is_random(step);
         Self {

@@ -291,6 +291,7 @@ fn healed_kinds(what: Option<&str>) -> Option<fn(FaultKind) -> bool> {
         Some("proc") => FaultKind::is_of_process,
         Some("disk") => |kind| kind == FaultKind::Disk,
         Some("clock") => |kind| kind == FaultKind::Clock,
+        Some("client") => |kind| kind == FaultKind::Client,
         Some(_) => return None,
     })
 }

@@ -12,6 +12,7 @@ pub mod host_monitor;
 pub(crate) mod lab;
 pub(crate) mod message;
 pub mod program;
+mod relay;
 pub(crate) mod user_command;
 
 use std::collections::BTreeMap;
@@ -263,6 +264,7 @@ fn up_request(case: &Case, start_us: u64) -> UpRequest {
         clocks: plan.needs_clocks().is_some(),
         asked_us: start_us,
         lease: true,
+        relay: relay::is_needed(plan),
         settings: plan.own.settings.clone(),
         apps: plan.own.apps.clone(),
         // The profile was validated when the scenario was parsed.
@@ -339,6 +341,7 @@ async fn run_on_lab(
     record.servers = server_versions(&lab).await;
     let oom_kills = resource_exhaustion::oom_kill_count();
     let info: LabInfo = lab.call(Request::Info).await?;
+    relay::adopt_programs(&lab, &info).await?;
     let execution = match execute(case, lab, &info, run_dir).await {
         Ok(played) => played,
         Err((stage, failure)) => {
@@ -348,6 +351,7 @@ async fn run_on_lab(
     };
     let mut reading = host();
     let stage = &execution.executor;
+    relay::collect(stage, &info, run_dir).await?;
     // Steps may have added or removed nodes.
     let current = server_versions(&stage.lab).await;
     let nodes = if current.is_empty() {
@@ -570,7 +574,7 @@ fn start_load(
 ) -> Result<LoadTask, LabError> {
     let plan = load::LoadConfig {
         lab: info.lab.clone(),
-        addresses: info.addresses()?,
+        addresses: relay::workload_addresses(case, info)?,
         clients: case.plan.clients,
         via: case.plan.via,
         rate: case.plan.rate,

@@ -33,10 +33,9 @@ const TAIL_LINES: usize = 10;
 /// Returns the environment variables that point a program to the ensemble, as in `zklab env`.
 #[must_use]
 pub fn variables(info: &LabInfo) -> [(&'static str, String); 2] {
-    let hosts: Vec<&str> = info.nodes.iter().map(|node| node.addr.as_str()).collect();
     [
         ("ZKLAB_LAB", info.lab.clone()),
-        ("ZK_HOSTS", hosts.join(",")),
+        ("ZK_HOSTS", info.client_hosts().join(",")),
     ]
 }
 

@@ -194,7 +194,7 @@ pub(super) const KEYS: [&str; 14] = [
     "$schema", "name", "about", "seeds", "duration", "pace", "lab", "load", "step", "fault",
     "final", "expect", "check", "v",
 ];
-const LAB_KEYS: [&str; 10] = [
+const LAB_KEYS: [&str; 11] = [
     "nodes",
     "observers",
     "tick",
@@ -205,6 +205,7 @@ const LAB_KEYS: [&str; 10] = [
     setup::KEYS[1],
     setup::KEYS[2],
     setup::KEYS[3],
+    setup::KEYS[4],
 ];
 /// Keys of the `load` table.
 pub(super) const LOAD_KEYS: [&str; 5] = ["clients", "via", "rate", "mix", "session_timeout"];

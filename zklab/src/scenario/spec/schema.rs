@@ -68,7 +68,7 @@ pub fn schema() -> Value {
         "about": { "type": "string", "description": "One-line description" },
         "seeds": { "type": "integer", "description": "Number of seeds to run unless --count is given" },
         "duration": time, "pace": time,
-        "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "jvm": words })),
+        "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "jvm": words, "relay": { "type": "boolean" } })),
         "load": table(json!({ "clients": count, "via": client_kind_schema(), "rate": count, "mix": { "type": ["string", "object"] }, "session_timeout": time })),
         "step": { "type": "array", "items": step },
         "fault": { "type": "array", "items": fault },

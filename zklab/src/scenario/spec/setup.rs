@@ -8,7 +8,7 @@ use crate::node::Settings;
 use crate::node::settings::{parse_setting, parse_variable};
 
 /// The keys of the `lab` table that this module parses.
-pub(crate) const KEYS: [&str; 4] = ["set", "env", "jvm", "apps"];
+pub(crate) const KEYS: [&str; 5] = ["set", "env", "jvm", "apps", "relay"];
 
 /// Additional server settings and applications of a scenario's lab.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct LabSetup {
     pub settings: Settings,
     /// Applications to run in the lab.
     pub apps: Vec<AppRequest>,
+    /// Whether the lab has the client relay even if no step needs it.
+    pub relay: bool,
 }
 
 impl LabSetup {
@@ -26,7 +28,9 @@ impl LabSetup {
     /// Fails if a setting or an application is invalid.
     pub(crate) fn parse(lab: &Section<'_>) -> Result<Self, LabError> {
         let jvm = lab.get("jvm").map(|options| options.texts());
+        let relay = lab.get("relay").map(|value| value.boolean());
         Ok(Self {
+            relay: relay.transpose()?.unwrap_or(false),
             settings: Settings {
                 config: parse_pairs(lab, "set", parse_setting)?,
                 env: parse_pairs(lab, "env", parse_variable)?,
@@ -61,6 +65,9 @@ impl LabSetup {
             if !all.is_empty() {
                 text.push_str(&format!(", {key} = {{ {} }}", all.join(", ")));
             }
+        }
+        if self.relay {
+            text.push_str(", relay = true");
         }
         if !self.settings.jvm.is_empty() {
             let options: Vec<String> = self.settings.jvm.iter().map(|text| quoted(text)).collect();
@@ -100,7 +107,7 @@ mod tests {
 
     #[test]
     fn lab_setup_round_trips_through_plan() {
-        let lab = r#"set = { "jute.maxbuffer" = 4194304 }, env = { TZ = "UTC" }, apps = { web = "cat" }, jvm = "-Xmx1g""#;
+        let lab = r#"set = { "jute.maxbuffer" = 4194304 }, env = { TZ = "UTC" }, apps = { web = "cat" }, jvm = "-Xmx1g", relay = true"#;
         let text =
             format!("name = \"x\"\nlab = {{ {lab} }}\n[[step]]\ndo = \"link web:n1 delay 5ms\"\n");
         let plan = |text: &str| {

@@ -1,0 +1,153 @@
+//! The commands for the lab's clients: request faults, `rules`, `sessions` and `trace`.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use super::up::millis;
+use super::{Context, hangup};
+use crate::cli::relay::{ClientFaultArgs, ClientRuleArgs, RelayCommand, TraceArgs};
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::fault::client::{
+    ClientRequest, RulesReport, delay_action, no_relay_error, set_duration,
+};
+use crate::relay::spec::{has_operation, has_path, parse_request_selector, parse_times};
+use crate::relay::trace::{TraceReader, predecessor};
+use crate::relay::{ClientAction, ClientFault, OTHER_CLIENTS, TraceRecord, WORKLOAD};
+use crate::report::terminal::relay as terminal;
+use crate::supervisor::protocol::{Fault, LabInfo, Request};
+
+/// Interval at which `trace` checks for new records.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+pub(super) fn run(context: &Context, command: RelayCommand) -> Result<Exit, LabError> {
+    let on_requests = |action, args| request_fault(context, action, args);
+    match command {
+        RelayCommand::DropRequest(args) => on_requests(ClientAction::DropRequest, args)?,
+        RelayCommand::DropResponse(args) => on_requests(ClientAction::DropResponse, args)?,
+        RelayCommand::Disconnect(args) => on_requests(ClientAction::Disconnect, args)?,
+        RelayCommand::Expire(args) => on_requests(ClientAction::Expire, args)?,
+        RelayCommand::PauseClient { expire, args } => {
+            on_requests(ClientAction::Pause { ms: None, expire }, args)?;
+        }
+        RelayCommand::Delay {
+            message,
+            duration,
+            args,
+        } => {
+            let action = delay_action(&message, millis(duration));
+            on_requests(action.map_err(|error| LabError::usage(error.cause))?, args)?;
+        }
+        RelayCommand::Route { node: to, args } => {
+            inject(context, ClientFault::new(ClientAction::Route { to }), args)?;
+        }
+        RelayCommand::Rewind(args) => {
+            inject(context, ClientFault::new(ClientAction::Rewind), args)?;
+        }
+        RelayCommand::Rules => terminal::rules(&context.out, &call(context, ClientRequest::Rules)?),
+        RelayCommand::Sessions => {
+            terminal::sessions(&context.out, &call(context, ClientRequest::Sessions)?);
+        }
+        RelayCommand::Trace(args) => trace(context, &args)?,
+    }
+    Ok(Exit::Ok)
+}
+
+fn call<T: DeserializeOwned>(context: &Context, request: ClientRequest) -> Result<T, LabError> {
+    context.request(&Request::Fault(Fault::Client(request)))
+}
+
+fn request_fault(
+    context: &Context,
+    action: ClientAction,
+    args: ClientFaultArgs,
+) -> Result<(), LabError> {
+    let mut fault = ClientFault {
+        mode: args.mode,
+        watch: (args.watch || args.no_watch).then_some(args.watch),
+        versioned: (args.versioned || args.unversioned).then_some(args.versioned),
+        larger_than: args.larger_than,
+        all: args.all,
+        after_ms: args.after.map_or(0, millis),
+        outage_ms: args.outage.map_or(0, millis),
+        ..ClientFault::new(action)
+    };
+    let selector: Vec<&str> = args.op.iter().chain(&args.path).map(|a| &**a).collect();
+    fault.select(&selector).map_err(LabError::usage)?;
+    inject(context, fault, args.rule)
+}
+
+fn inject(context: &Context, mut fault: ClientFault, args: ClientRuleArgs) -> Result<(), LabError> {
+    (fault.app, fault.session, fault.owner) = (args.app, args.session, args.owner);
+    fault.nth = args.nth;
+    if let Some(times) = &args.times {
+        fault.times = parse_times(times).map_err(LabError::usage)?;
+    }
+    if let Some(duration) = args.for_ {
+        set_duration(&mut fault, millis(duration));
+    }
+    fault.validate().map_err(LabError::usage)?;
+    let wait_ms = args.wait.then(|| millis(args.timeout));
+    let report = call(context, ClientRequest::Inject { fault, wait_ms })?;
+    terminal::fault(&context.out, &report);
+    Ok(())
+}
+
+fn trace(context: &Context, args: &TraceArgs) -> Result<(), LabError> {
+    let selector: Vec<&str> = args.op.iter().chain(&args.path).map(|a| &**a).collect();
+    let (ops, pattern) = parse_request_selector(&selector).map_err(LabError::usage)?;
+    let info: LabInfo = context.request(&Request::Info)?;
+    let relay = (info.relay.as_ref()).ok_or_else(|| no_relay_error("`trace`", &info.lab))?;
+    let apps = info.apps.iter().map(|app| app.name.as_str());
+    let apps: Vec<&str> = apps.chain([OTHER_CLIENTS, WORKLOAD]).collect();
+    if let Some(app) = args.app.as_deref().filter(|app| !apps.contains(app)) {
+        return Err(LabError::usage(format!("unknown application {app:?}"))
+            .hint(format!("one of {}", apps.join(", "))));
+    }
+    hangup::exit_when_output_closes()?;
+    let has_stopped = Arc::new(AtomicBool::new(args.no_follow));
+    let flag = Arc::clone(&has_stopped);
+    hangup::when_lab_stops(&context.lab, move || flag.store(true, Ordering::Relaxed))?;
+    // This request flushes the file.
+    call::<RulesReport>(context, ClientRequest::Rules)?;
+    let show = |record: TraceRecord| {
+        if (ops.is_empty() || has_operation(&ops, &record))
+            && (pattern.as_ref()).is_none_or(|pattern| has_path(pattern, &record))
+            && args.app.as_ref().is_none_or(|app| *app == record.app)
+            && args.session.is_none_or(|id| Some(id) == record.session)
+        {
+            terminal::record(&context.out, &record);
+        }
+    };
+    read_records(&relay.trace, &has_stopped, show)
+        .doing(|| format!("cannot read {}", relay.trace.display()))
+}
+
+/// Reads a trace file, and follows it until `has_stopped` is set.
+fn read_records(
+    path: &Path,
+    has_stopped: &AtomicBool,
+    show: impl Fn(TraceRecord),
+) -> io::Result<()> {
+    let mut reader = TraceReader::new(File::open(path)?);
+    if let Ok(older) = File::open(predecessor(path)) {
+        TraceReader::new(older).read_available(&show)?;
+    }
+    reader.read_available(&show)?;
+    while !has_stopped.load(Ordering::Relaxed) {
+        std::thread::sleep(POLL_INTERVAL);
+        let inode = reader.file().metadata()?.ino();
+        let is_rotated = fs::metadata(path).is_ok_and(|current| current.ino() != inode);
+        reader.read_available(&show)?;
+        if is_rotated {
+            reader = TraceReader::new(File::open(path)?);
+        }
+    }
+    reader.read_available(&show)
+}

@@ -1,0 +1,99 @@
+//! Connects the client relay to an ensemble: its ports, addresses and fault registry.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use tokio::net::TcpSocket;
+
+use super::Ensemble;
+use crate::clock::now_us;
+use crate::error::{ErrorContext, LabError};
+use crate::id::NodeId;
+use crate::net::PendingDial;
+use crate::relay::{ClientGroup, OTHER_CLIENTS, Relay, RelayHost, RelayInfo, WORKLOAD};
+
+#[derive(Debug)]
+struct EnsembleHost(Weak<Ensemble>);
+
+impl RelayHost for EnsembleHost {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.0.upgrade().map(|lab| lab.ids()).unwrap_or_default()
+    }
+
+    fn dial(&self, node: NodeId, is_inside: bool) -> io::Result<PendingDial> {
+        let lab = self.0.upgrade().filter(|lab| lab.has_node(node));
+        let lab = lab.ok_or(io::ErrorKind::HostUnreachable)?;
+        if is_inside {
+            return lab.net.way(node);
+        }
+        Ok(PendingDial {
+            socket: TcpSocket::new_v4()?,
+            to: lab.net.client(node),
+        })
+    }
+
+    fn app_pid(&self, app: &str) -> Option<u32> {
+        Some(self.0.upgrade()?.app(app)?.view().process?.pid())
+    }
+
+    fn on_rule_finished(&self, id: &str) {
+        if let Some(lab) = self.0.upgrade() {
+            lab.fault_off(now_us(), id);
+        }
+    }
+}
+
+impl Ensemble {
+    /// Returns the relay. It has no ports unless [`Self::enable_relay`] was called.
+    pub(crate) fn relay(self: &Arc<Self>) -> &Arc<Relay> {
+        let host = || Box::new(EnsembleHost(Arc::downgrade(self)));
+        self.relay.get_or_init(|| Relay::new(host(), self.start_us))
+    }
+
+    /// Opens the relay's ports at all nodes and starts recording to `trace`.
+    pub(crate) fn enable_relay(self: &Arc<Self>, trace: &Path) -> Result<(), LabError> {
+        (self.relay().enable(trace)).doing(|| format!("cannot write {}", trace.display()))?;
+        (self.ids().into_iter()).try_for_each(|node| self.open_relay_ports(node))
+    }
+
+    /// Opens the relay's ports at a node, if the relay is enabled.
+    pub(crate) fn open_relay_ports(self: &Arc<Self>, node: NodeId) -> Result<(), LabError> {
+        let relay = self.relay();
+        if relay.trace_path().is_none() {
+            return Ok(());
+        }
+        let on_host = [OTHER_CLIENTS, WORKLOAD].map(|app| self.client_group(app, false));
+        let apps = self.apps.iter().map(|app| app.request.name.as_str());
+        let inside = (apps.chain([OTHER_CLIENTS])).map(|app| self.client_group(app, true));
+        for group in on_host.into_iter().chain(inside) {
+            (relay.listen(group, node, self.net.address(node)))
+                .doing(|| format!("cannot open a relay port for {node}"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the relay addresses of an application, or `None` if the relay is not enabled.
+    pub(crate) fn relay_hosts(self: &Arc<Self>, app: &str, is_inside: bool) -> Option<Vec<String>> {
+        let (relay, group) = (self.relay(), self.client_group(app, is_inside));
+        relay.trace_path()?;
+        let addresses = (self.ids().into_iter()).filter_map(|node| relay.address(&group, node));
+        Some(addresses.map(|address| address.to_string()).collect())
+    }
+
+    pub(crate) fn relay_info(self: &Arc<Self>) -> Option<RelayInfo> {
+        Some(RelayInfo {
+            hosts: self.relay_hosts(OTHER_CLIENTS, false)?,
+            inside: self.relay_hosts(OTHER_CLIENTS, true)?,
+            load: self.relay_hosts(WORKLOAD, false)?,
+            trace: self.relay().trace_path()?.to_owned(),
+        })
+    }
+
+    fn client_group(&self, app: &str, is_inside: bool) -> ClientGroup {
+        ClientGroup {
+            app: app.to_owned(),
+            is_inside: is_inside && self.net.kind().has_namespaces(),
+        }
+    }
+}

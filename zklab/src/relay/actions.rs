@@ -1,0 +1,211 @@
+//! Injects client faults, and applies the actions on sessions: disconnect, expire and pause.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::process::StoppedProcesses;
+use super::record::SessionKey;
+use super::rules::Effect;
+use super::spec::{ClientAction, ClientFault};
+use super::{Relay, lock};
+use crate::error::{Exit, LabError};
+
+/// Time for which a client stays paused after its session has ended, so that another client can
+/// take over first, in milliseconds.
+const TAKEOVER_MS: u64 = 1000;
+
+impl Relay {
+    /// Injects a valid fault whose `owner` and `route` target have been resolved. `on_active` is
+    /// called once the fault is certain to have a target, and before it can finish.
+    ///
+    /// # Errors
+    /// Fails if an immediate fault hits no session, or cannot be applied to one.
+    pub(crate) async fn inject(
+        self: &Arc<Self>,
+        id: &str,
+        text: &str,
+        fault: ClientFault,
+        on_active: impl FnOnce(),
+    ) -> Result<(), LabError> {
+        if !fault.is_immediate() {
+            on_active();
+            self.arm(id, text, fault);
+            return Ok(());
+        }
+        let mut targets = self.select_sessions(&fault);
+        if !fault.needs_relay() {
+            targets = Vec::from_iter(fault.session);
+        }
+        // Stop all processes first, so that the fault applies to all of them or to none.
+        let mut stopped = Vec::new();
+        if matches!(fault.action, ClientAction::Pause { .. }) {
+            let all = targets.iter().map(|session| self.stop_process(*session));
+            stopped = all.collect::<Result<_, _>>().map_err(LabError::usage)?;
+        }
+        let missed = || {
+            LabError::new(Exit::Missed, format!("{text}: no such client"))
+                .hint("`zklab sessions` lists the sessions")
+        };
+        if targets.is_empty() {
+            return Err(missed());
+        }
+        on_active();
+        let index = self.add_rule(id, text, fault);
+        let effects: Vec<Effect> = targets.iter().map(|id| self.fire(index, *id)).collect();
+        let (mut tasks, mut stopped) = (JoinSet::new(), stopped.into_iter());
+        for (effect, session) in effects.into_iter().zip(targets) {
+            match stopped.next() {
+                Some(processes) => drop(tokio::spawn(stay_paused(effect, session, processes))),
+                None => drop(tasks.spawn(apply(effect, session))),
+            }
+        }
+        tasks.join_all().await;
+        match self.rule(id).map(|status| (status.error, status.fired)) {
+            Some((Some(error), _)) => Err(LabError::new(Exit::Missed, error)),
+            Some((None, 1..)) => Ok(()),
+            _ => Err(missed()),
+        }
+    }
+
+    fn arm(self: &Arc<Self>, id: &str, text: &str, fault: ClientFault) {
+        if fault.action == ClientAction::Rewind {
+            for session in self.select_sessions(&fault) {
+                self.close_connections(session, &(id.to_owned(), fault.action.name()));
+            }
+        }
+        if let Some(ms) = fault.for_ms {
+            let (relay, id) = (Arc::clone(self), id.to_owned());
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_millis(ms)).await;
+                relay.heal(&id).await;
+            });
+        }
+        self.add_rule(id, text, fault);
+    }
+
+    /// Returns the relayed sessions that the fault selects. `disconnect` needs a connection.
+    fn select_sessions(&self, fault: &ClientFault) -> Vec<SessionKey> {
+        let (table, now) = (lock(&self.clients), self.now());
+        let selected = table.sessions.iter().filter(|(id, session)| {
+            let is_reachable = match fault.action {
+                ClientAction::Disconnect => session.disconnected_us.is_none(),
+                _ => session.overdue_us(now) == 0 || fault.session.is_some(),
+            };
+            is_reachable && fault.selects_client(&session.app, Some(**id))
+        });
+        selected.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns true if the session has connected through the relay and has not ended.
+    pub(crate) fn has_session(&self, id: SessionKey) -> bool {
+        self.session(id).is_some()
+    }
+}
+
+/// Starts the action of a rule that a response has triggered.
+pub(super) fn trigger(effect: Effect, id: SessionKey) {
+    // Without a delay, no further message may pass before the action starts.
+    let is_instant = effect.fault.after_ms == 0;
+    if is_instant {
+        effect.relay.set_frozen(id, true);
+    }
+    tokio::spawn(async move {
+        if is_instant {
+            effect.relay.set_frozen(id, false);
+        } else if !effect.sleep(effect.fault.after_ms).await {
+            return effect.retract(Some(id), None);
+        }
+        apply(effect, id).await;
+    });
+}
+
+/// Applies the action to a session. Returns when it has taken effect; an outage or a pause
+/// continues in the background.
+async fn apply(effect: Effect, id: SessionKey) {
+    let relay = Arc::clone(&effect.relay);
+    match (&effect.fault.action, relay.session(id)) {
+        (ClientAction::Expire, _) => expire(effect, id).await,
+        (ClientAction::Pause { .. }, _) => match relay.stop_process(id) {
+            Ok(processes) => drop(tokio::spawn(stay_paused(effect, id, processes))),
+            Err(error) => effect.retract(Some(id), Some(error)),
+        },
+        (_, Some(session)) => {
+            effect.record(id, &session);
+            relay.close_connections(id, &effect.tag());
+            start_outage(effect, Some(id));
+        }
+        (_, None) => effect.retract(Some(id), None),
+    }
+}
+
+/// Closes the session's new connections for the fault's outage, if it has one.
+pub(super) fn start_outage(effect: Effect, session: Option<SessionKey>) {
+    let Some(id) = session.filter(|_| effect.fault.outage_ms > 0) else {
+        return;
+    };
+    let entry = (id, effect.tag());
+    lock(&effect.relay.clients).rejected.push(entry.clone());
+    tokio::spawn(async move {
+        effect.sleep(effect.fault.outage_ms).await;
+        let rejected = &mut lock(&effect.relay.clients).rejected;
+        if let Some(index) = rejected.iter().position(|other| *other == entry) {
+            rejected.swap_remove(index);
+        }
+    });
+}
+
+/// Ends a session. The client is frozen meanwhile, so that it cannot take the session back or see
+/// the deletion of its own znodes.
+async fn expire(effect: Effect, id: SessionKey) {
+    let (relay, begin) = (Arc::clone(&effect.relay), Instant::now());
+    let session = relay.session(id);
+    relay.set_frozen(id, true);
+    let ended = relay.end_session(id).await;
+    if ended.is_ok() {
+        relay.forget(id);
+    }
+    if ended != Ok(true) {
+        relay.set_frozen(id, false);
+        return effect.retract(Some(id), ended.err());
+    }
+    if let Some(session) = session {
+        effect.record(id, &session);
+    }
+    let elapsed_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let remaining_ms = effect.fault.outage_ms.saturating_sub(elapsed_ms);
+    let release = async move {
+        if remaining_ms > 0 {
+            effect.sleep(remaining_ms).await;
+        }
+        relay.close_connections(id, &effect.tag());
+        relay.set_frozen(id, false);
+    };
+    if remaining_ms == 0 {
+        release.await;
+    } else {
+        tokio::spawn(release);
+    }
+}
+
+/// Keeps the processes of a session stopped until the pause is over or the fault is healed.
+async fn stay_paused(effect: Effect, id: SessionKey, processes: StoppedProcesses) {
+    let relay = &effect.relay;
+    let (ClientAction::Pause { ms, expire }, Some(session)) =
+        (&effect.fault.action, relay.session(id))
+    else {
+        return effect.retract(Some(id), None);
+    };
+    effect.record(id, &session);
+    // The servers expire sessions only once per tick, so the lab ends the session at its timeout.
+    if *expire || ms.is_none() && effect.sleep(session.timeout_ms).await {
+        match relay.end_session(id).await {
+            Ok(_) => relay.forget(id),
+            Err(error) => effect.retract(Some(id), Some(error)),
+        }
+    }
+    effect.sleep(ms.unwrap_or(TAKEOVER_MS)).await;
+    drop(processes);
+}

@@ -1,0 +1,413 @@
+//! Relays one client connection, frame by frame.
+//!
+//! Messages never overtake each other, because clients rely on the order of responses and events.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use super::clients::{ConnectionHandle, FaultTag};
+use super::pipe::{HeldMessage, Pipe};
+use super::record::{TraceKind, TraceRecord};
+use super::rules::Effect;
+use super::spec::ClientAction;
+use super::{ClientGroup, Relay, actions, decode, lock};
+use crate::id::NodeId;
+
+/// Lengths of a first frame that are taken as a connect request.
+const CONNECT_BYTES: std::ops::RangeInclusive<usize> = 28..=1024;
+/// First bytes of a TLS handshake record.
+const TLS_HANDSHAKE: [u8; 2] = [0x16, 0x03];
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Amount that `rewind` adds to a client's last seen zxid: 65,536 epochs.
+const REWIND_OFFSET: i64 = 1 << 48;
+const CONFIG_PATH: &str = "/zookeeper/config";
+
+/// Reason why a connection ended.
+#[derive(Clone, Debug)]
+enum CloseCause {
+    Client,
+    Server,
+    Unreachable,
+    /// One side sent an invalid frame length.
+    Invalid,
+    Fault(FaultTag),
+}
+
+/// State of one relayed connection.
+struct Connection {
+    relay: Arc<Relay>,
+    group: ClientGroup,
+    node: NodeId,
+    handle: Arc<ConnectionHandle>,
+    requests: Pipe,
+    responses: Pipe,
+    /// Forwarded requests without a response, oldest first.
+    pending: VecDeque<TraceRecord>,
+    has_sent_connect: bool,
+    has_connect_response: bool,
+    /// Set when a fault closes the connection. Only bytes in the output buffers are still written.
+    closing: Option<FaultTag>,
+}
+
+/// Serves an accepted connection until it closes.
+pub(super) async fn serve(
+    relay: Arc<Relay>,
+    mut client: TcpStream,
+    group: ClientGroup,
+    node: NodeId,
+) {
+    // Setting TCP_NODELAY cannot fail on a connected socket.
+    let _ = client.set_nodelay(true);
+    let mut input = BytesMut::new();
+    match read_opening(&mut client, &mut input).await {
+        Ok(true) => {}
+        Ok(false) => {
+            // Errors only end this connection.
+            let _ = pass_through(&relay, client, &input, &group, node).await;
+            return;
+        }
+        Err(_) => return,
+    }
+    let mut open = TraceRecord::new(TraceKind::Open, 0, &group.app, node);
+    // The length of the frame has been checked.
+    let _ = decode::connect_request(&input, &mut open);
+    (open.op, open.timeout_ms) = (None, None);
+    let port = |address: io::Result<std::net::SocketAddr>| address.map_or(0, |a| a.port());
+    let ports = (port(client.peer_addr()), port(client.local_addr()));
+    let handle = relay.register(ports, open.session);
+    open.conn = handle.id;
+    let node = apply_connection_rule(&relay, open, &mut input);
+    let mut connection = Connection {
+        relay,
+        group,
+        node,
+        handle,
+        requests: Pipe::with_input(input),
+        responses: Pipe::default(),
+        pending: VecDeque::new(),
+        has_sent_connect: false,
+        has_connect_response: false,
+        closing: None,
+    };
+    let cause = connection.run(&mut client).await;
+    connection.finish(cause);
+}
+
+/// Reads the first bytes. Returns true if they are a connect request, which is then complete.
+async fn read_opening(client: &mut TcpStream, input: &mut BytesMut) -> io::Result<bool> {
+    loop {
+        if let Some(prefix) = input.first_chunk() {
+            let length = usize::try_from(i32::from_be_bytes(*prefix)).unwrap_or(0);
+            if !CONNECT_BYTES.contains(&length) {
+                return Ok(false);
+            }
+            if input.len() >= 4 + length {
+                return Ok(true);
+            }
+        }
+        if client.read_buf(input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+}
+
+/// Forwards a four-letter word, TLS or anything else that is not a plain session, unchanged.
+async fn pass_through(
+    relay: &Relay,
+    mut client: TcpStream,
+    input: &[u8],
+    group: &ClientGroup,
+    node: NodeId,
+) -> io::Result<()> {
+    if input.starts_with(&TLS_HANDSHAKE) {
+        relay.tls_connections.fetch_add(1, Ordering::Relaxed);
+        let conn = lock(&relay.clients).next_id();
+        relay.record(TraceRecord::new(TraceKind::Tls, conn, &group.app, node));
+    }
+    let mut server = dial(relay, group, node).await?;
+    server.write_all(input).await?;
+    tokio::io::copy_bidirectional(&mut client, &mut server).await?;
+    Ok(())
+}
+
+async fn dial(relay: &Relay, group: &ClientGroup, node: NodeId) -> io::Result<TcpStream> {
+    let dial = relay.host.dial(node, group.is_inside)?;
+    let server = timeout(DIAL_TIMEOUT, dial.socket.connect(dial.to)).await??;
+    server.set_nodelay(true)?;
+    Ok(server)
+}
+
+/// Applies a `route` or `rewind` rule to a new connection, and records the connection. Returns the
+/// node to connect to.
+fn apply_connection_rule(relay: &Arc<Relay>, mut open: TraceRecord, connect: &mut [u8]) -> NodeId {
+    let effect = relay.intercept(&open);
+    match (effect.as_ref().map(|e| &e.fault.action), open.zxid) {
+        (Some(ClientAction::Route { to }), _) => open.node = to.parse().unwrap_or(open.node),
+        (Some(ClientAction::Rewind), Some(zxid)) => {
+            let ahead = zxid.0.saturating_add(REWIND_OFFSET);
+            connect[decode::CONNECT_ZXID].copy_from_slice(&ahead.to_be_bytes());
+        }
+        _ => {}
+    }
+    relay.record(open.clone());
+    let node = open.node;
+    if let Some(effect) = effect {
+        open.kind = TraceKind::Fault;
+        effect.mark(&mut open);
+        relay.record(open);
+    }
+    node
+}
+
+impl Connection {
+    async fn run(&mut self, client: &mut TcpStream) -> CloseCause {
+        if let Some(tag) = self.outage() {
+            return CloseCause::Fault(tag);
+        }
+        let Ok(mut server) = dial(&self.relay, &self.group, self.node).await else {
+            return CloseCause::Unreachable;
+        };
+        let (mut from_client, to_client) = client.split();
+        let (mut from_server, to_server) = server.split();
+        loop {
+            self.forward_responses();
+            self.responses.write(&to_client);
+            self.forward_requests();
+            self.requests.write(&to_server);
+            if let Some(cause) = self.close_cause() {
+                return cause;
+            }
+            let (requests, responses) = (&mut self.requests, &mut self.responses);
+            let held = [&requests.held, &responses.held].into_iter().flatten();
+            let due = held.map(|held| held.until).min();
+            let (reads_client, reads_server) = (requests.can_read(), responses.can_read());
+            let writes_client = !responses.output.is_empty();
+            let writes_server = !requests.output.is_empty();
+            tokio::select! {
+                read = from_client.read_buf(requests.read_buffer()), if reads_client => {
+                    requests.on_read(&read);
+                }
+                read = from_server.read_buf(responses.read_buffer()), if reads_server => {
+                    responses.on_read(&read);
+                }
+                _ = to_client.writable(), if writes_client => {}
+                _ = to_server.writable(), if writes_server => {}
+                () = sleep_until(due) => {}
+                () = self.handle.wake.notified() => {}
+            }
+        }
+    }
+
+    /// Returns the fault that keeps this connection's session from reconnecting, if any.
+    fn outage(&self) -> Option<FaultTag> {
+        let (id, table) = (self.handle.session()?, lock(&self.relay.clients));
+        let (_, tag) = table.rejected.iter().find(|(other, _)| *other == id)?;
+        Some(tag.clone())
+    }
+
+    fn close_cause(&self) -> Option<CloseCause> {
+        let (requests, responses) = (&self.requests, &self.responses);
+        if let Some(tag) = self.handle.closed_by() {
+            Some(CloseCause::Fault(tag))
+        } else if let Some(tag) = &self.closing {
+            let is_flushed = requests.output.is_empty() && responses.output.is_empty();
+            is_flushed.then(|| CloseCause::Fault(tag.clone()))
+        } else if self.handle.is_frozen() {
+            requests.is_closed.then_some(CloseCause::Client)
+        } else if requests.is_finished() || responses.is_finished() {
+            Some(match () {
+                () if requests.is_invalid || responses.is_invalid => CloseCause::Invalid,
+                () if requests.is_finished() => CloseCause::Client,
+                () => CloseCause::Server,
+            })
+        } else {
+            None
+        }
+    }
+
+    fn finish(self, cause: CloseCause) {
+        let mut record = self.new_record(TraceKind::Close);
+        let by = match cause {
+            CloseCause::Client => "client",
+            CloseCause::Server => "server",
+            CloseCause::Unreachable => "unreachable",
+            CloseCause::Invalid => "invalid",
+            CloseCause::Fault((rule, action)) => {
+                (record.rule, record.fault) = (Some(rule), Some(action.to_owned()));
+                "fault"
+            }
+        };
+        record.by = Some(by.to_owned());
+        self.relay.record(record);
+        self.relay.unregister(&self.handle);
+    }
+
+    fn new_record(&self, kind: TraceKind) -> TraceRecord {
+        let mut record = TraceRecord::new(kind, self.handle.id, &self.group.app, self.node);
+        record.session = self.handle.session();
+        record
+    }
+
+    fn can_forward(&self) -> bool {
+        self.closing.is_none() && !self.handle.is_frozen() && self.handle.closed_by().is_none()
+    }
+
+    fn forward_requests(&mut self) {
+        if let Some(held) = self.requests.take_due().filter(|_| self.closing.is_none()) {
+            self.deliver(&held.frame, held.record);
+        }
+        while self.can_forward()
+            && let Some((frame, arrival)) = self.requests.next_frame()
+        {
+            let mut record = self.new_record(TraceKind::Request);
+            // A malformed request is forwarded all the same.
+            if !std::mem::replace(&mut self.has_sent_connect, true) {
+                let _ = decode::connect_request(&frame, &mut record);
+            } else if decode::is_ping(&frame) {
+                self.requests.output.extend_from_slice(&frame);
+                continue;
+            } else {
+                let _ = decode::request(&frame, &mut record);
+            }
+            self.on_message(frame, record, arrival);
+        }
+    }
+
+    fn forward_responses(&mut self) {
+        if let Some(held) = self.responses.take_due().filter(|_| self.closing.is_none()) {
+            self.deliver(&held.frame, held.record);
+        }
+        while self.can_forward()
+            && let Some((frame, arrival)) = self.responses.next_frame()
+        {
+            match self.decode_response(&frame) {
+                Some(record) => {
+                    let frame = self.rewrite_config(&frame, &record).unwrap_or(frame);
+                    self.on_message(frame, record, arrival);
+                }
+                None => self.responses.output.extend_from_slice(&frame),
+            }
+        }
+    }
+
+    /// Returns the record of a response or an event, or `None` for the response to a ping.
+    fn decode_response(&mut self, frame: &[u8]) -> Option<TraceRecord> {
+        // A malformed message is forwarded all the same.
+        if !std::mem::replace(&mut self.has_connect_response, true) {
+            let mut record = self.pending.pop_front()?;
+            record.kind = TraceKind::Response;
+            let _ = decode::connect_response(frame, &mut record);
+            self.relay.on_handshake(&self.handle, &record);
+            return Some(record);
+        }
+        let xid = decode::xid(frame)?;
+        if xid == decode::EVENT_XID {
+            let mut record = self.new_record(TraceKind::Event);
+            let _ = decode::event(frame, &mut record);
+            return Some(record);
+        }
+        let index = self.pending.iter().position(|r| r.xid == Some(xid))?;
+        let mut record = self.pending.remove(index)?;
+        (record.kind, record.session) = (TraceKind::Response, self.handle.session());
+        let _ = decode::response(frame, &mut record);
+        Some(record)
+    }
+
+    fn rewrite_config(&self, frame: &[u8], record: &TraceRecord) -> Option<Bytes> {
+        if record.path.as_deref()? != CONFIG_PATH || record.op.as_deref()? != "getData" {
+            return None;
+        }
+        decode::rewrite_config(frame, |node| self.relay.address(&self.group, node)).map(Bytes::from)
+    }
+
+    /// Forwards, delays or drops a decoded message, as the rules decide.
+    fn on_message(&mut self, frame: Bytes, mut record: TraceRecord, arrival: Instant) {
+        record.bytes = Some(frame.len() as u64 - 4);
+        let Some(effect) = self.relay.intercept(&record) else {
+            return self.deliver(&frame, record);
+        };
+        if let Some(ms) = effect.fault.action.delay_ms() {
+            effect.mark(&mut record);
+            self.relay.rules_changed.send_replace(());
+            let kind = record.kind;
+            self.pipe(kind).held = Some(HeldMessage {
+                frame,
+                record,
+                until: arrival + Duration::from_millis(ms),
+                effect,
+            });
+        } else if matches!(
+            effect.fault.action,
+            ClientAction::DropRequest | ClientAction::DropResponse
+        ) {
+            effect.mark(&mut record);
+            record.dropped = true;
+            self.log(record);
+            self.closing = Some(effect.tag());
+            actions::start_outage(effect, self.handle.session());
+        } else {
+            self.deliver(&frame, record);
+            self.act_after_response(effect);
+        }
+    }
+
+    fn act_after_response(&mut self, effect: Effect) {
+        let known = |id| Some((id, self.relay.session(id)?));
+        let Some((id, session)) = self.handle.session().and_then(known) else {
+            return effect.retract(None, Some("the session had already ended".to_owned()));
+        };
+        if effect.fault.action == ClientAction::Disconnect && effect.fault.after_ms == 0 {
+            // Unlike a close through the handle, this writes the whole response first.
+            effect.record(id, &session);
+            self.closing = Some(effect.tag());
+            return actions::start_outage(effect, Some(id));
+        }
+        actions::trigger(effect, id);
+    }
+
+    fn pipe(&mut self, kind: TraceKind) -> &mut Pipe {
+        match kind {
+            TraceKind::Request => &mut self.requests,
+            _ => &mut self.responses,
+        }
+    }
+
+    fn deliver(&mut self, frame: &[u8], record: TraceRecord) {
+        self.pipe(record.kind).output.extend_from_slice(frame);
+        if record.kind == TraceKind::Request {
+            if let (Some("closeSession"), Some(id)) = (record.op.as_deref(), record.session) {
+                self.relay.forget(id);
+            }
+            self.pending.push_back(TraceRecord {
+                t_us: self.relay.now(),
+                rule: None,
+                fault: None,
+                ..record.clone()
+            });
+        }
+        self.log(record);
+    }
+
+    fn log(&self, mut record: TraceRecord) {
+        if record.kind == TraceKind::Response {
+            record.latency_us = Some(self.relay.now().saturating_sub(record.t_us));
+        }
+        self.relay.record(record);
+    }
+}
+
+/// Sleeps until the deadline, or forever without one.
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

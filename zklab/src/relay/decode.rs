@@ -1,0 +1,278 @@
+//! Decodes client protocol frames into trace records.
+//!
+//! Every function takes a whole frame, including its length prefix. A malformed frame leaves the
+//! remaining fields of the record unset, and the server decides what to do with it.
+
+use std::net::SocketAddr;
+
+use zkd::error::ErrorCode;
+use zkd::jute::{DecodeError, Reader};
+
+use super::record::{SessionKey, TraceOp, TraceRecord};
+use crate::event::HexZxid;
+use crate::id::NodeId;
+
+/// Opcodes with their names. Variants of one operation share a name and are adjacent.
+pub(super) const OPERATIONS: [(i32, &str); 30] = [
+    (1, "create"),
+    (15, "create"),
+    (19, "create"),
+    (21, "create"),
+    (2, "delete"),
+    (3, "exists"),
+    (4, "getData"),
+    (5, "setData"),
+    (6, "getACL"),
+    (7, "setACL"),
+    (8, "getChildren"),
+    (12, "getChildren"),
+    (9, "sync"),
+    (11, "ping"),
+    (13, "check"),
+    (14, "multi"),
+    (22, "multiRead"),
+    (16, "reconfig"),
+    (17, "checkWatches"),
+    (18, "removeWatches"),
+    (100, "auth"),
+    (101, "setWatches"),
+    (105, "setWatches"),
+    (102, "sasl"),
+    (103, "getEphemerals"),
+    (104, "getAllChildrenNumber"),
+    (106, "addWatch"),
+    (107, "whoAmI"),
+    (-10, "connect"),
+    (-11, "closeSession"),
+];
+
+/// Names of the create modes, indexed by their flags value.
+pub(super) const CREATE_MODES: [&str; 7] = [
+    "persistent",
+    "ephemeral",
+    "persistent-sequential",
+    "ephemeral-sequential",
+    "container",
+    "ttl",
+    "ttl-sequential",
+];
+
+/// The xid of a watch event.
+pub(super) const EVENT_XID: i32 = -1;
+/// Opcode of a ping.
+const PING: i32 = 11;
+/// Opcode of an operation that creates a znode and returns only its path.
+const CREATE: i32 = 1;
+/// Size of the length prefix and the response header.
+const RESPONSE_HEADER_BYTES: usize = 20;
+/// Size of a `Stat`, and the offset of its `dataLength`.
+const STAT_BYTES: usize = 68;
+const DATA_LENGTH_AT: usize = 52;
+/// Position of the last seen zxid in a connect request.
+pub(super) const CONNECT_ZXID: std::ops::Range<usize> = 8..16;
+
+fn body(frame: &[u8]) -> Reader<'_> {
+    Reader::new(&frame[4..])
+}
+
+/// Returns the xid of a request or response.
+pub(super) fn xid(frame: &[u8]) -> Option<i32> {
+    body(frame).int("xid").ok()
+}
+
+/// Returns true if the request is a ping.
+pub(super) fn is_ping(frame: &[u8]) -> bool {
+    frame.get(8..12) == Some(&PING.to_be_bytes()[..])
+}
+
+fn operation_name(code: i32) -> String {
+    let known = OPERATIONS.iter().find(|(known, _)| *known == code);
+    known.map_or_else(|| format!("op{code}"), |(_, name)| (*name).to_owned())
+}
+
+fn error_name(code: i32) -> Option<String> {
+    let name = || ErrorCode::from_code(code).map_or(format!("error {code}"), |e| e.to_string());
+    (code != 0).then(name)
+}
+
+pub(super) fn connect_request(frame: &[u8], record: &mut TraceRecord) -> Result<(), DecodeError> {
+    let mut reader = body(frame);
+    record.op = Some("connect".to_owned());
+    reader.int("protocolVersion")?;
+    record.zxid = Some(HexZxid(reader.long("lastZxidSeen")?)).filter(|zxid| zxid.0 > 0);
+    record.timeout_ms = u64::try_from(reader.int("timeOut")?).ok();
+    record.session = Some(SessionKey(reader.long("sessionId")?)).filter(|id| id.0 != 0);
+    Ok(())
+}
+
+pub(super) fn connect_response(frame: &[u8], record: &mut TraceRecord) -> Result<(), DecodeError> {
+    let mut reader = body(frame);
+    (record.zxid, record.timeout_ms) = (None, None);
+    reader.int("protocolVersion")?;
+    let (timeout_ms, id) = (reader.int("timeOut")?, reader.long("sessionId")?);
+    if timeout_ms > 0 && id != 0 {
+        record.timeout_ms = u64::try_from(timeout_ms).ok();
+        record.session = Some(SessionKey(id));
+    } else {
+        record.error = Some(ErrorCode::SessionExpired.to_string());
+    }
+    Ok(())
+}
+
+pub(super) fn request(frame: &[u8], record: &mut TraceRecord) -> Result<(), DecodeError> {
+    let mut reader = body(frame);
+    record.xid = Some(reader.int("xid")?);
+    let name = operation_name(reader.int("type")?);
+    record.op = Some(name.clone());
+    if matches!(name.as_str(), "multi" | "multiRead") {
+        while let Some(code) = multi_header(&mut reader)? {
+            record.ops.push(operation(code, &mut reader)?.0);
+        }
+        return Ok(());
+    }
+    let code = i32::from_be_bytes([frame[8], frame[9], frame[10], frame[11]]);
+    let (op, watch) = operation(code, &mut reader)?;
+    (record.path, record.mode, record.watch) = (op.path, op.mode, watch);
+    (record.version, record.data_hash) = (op.version, op.data_hash);
+    Ok(())
+}
+
+/// Reads the header of an element of a `multi`. Returns its opcode, or `None` at the end.
+fn multi_header(reader: &mut Reader<'_>) -> Result<Option<i32>, DecodeError> {
+    let (code, is_done) = (reader.int("type")?, reader.bool("done")?);
+    reader.int("err")?;
+    Ok((!is_done).then_some(code))
+}
+
+/// Reads the arguments of an operation. Also returns whether it sets a watch.
+fn operation(code: i32, reader: &mut Reader<'_>) -> Result<(TraceOp, bool), DecodeError> {
+    const CREATE_TTL: i32 = 21;
+    let mut op = TraceOp {
+        op: operation_name(code),
+        ..TraceOp::default()
+    };
+    // Opcodes 1 to 9, 12, 13, 15, 17 to 19, 21, 103, 104 and 106 start with a path.
+    if matches!(code, 1..=9 | 12 | 13 | 15 | 17..=19 | 21 | 103 | 104 | 106) {
+        op.path = reader.opt_string("path")?;
+    }
+    let mut watch = false;
+    match op.op.as_str() {
+        "create" => {
+            op.data_hash = Some(hash_data(reader)?);
+            skip_acl(reader)?;
+            let flags = usize::try_from(reader.int("flags")?).ok();
+            op.mode = (flags.and_then(|flags| CREATE_MODES.get(flags))).map(|m| (*m).to_owned());
+            if code == CREATE_TTL {
+                reader.long("ttl")?;
+            }
+        }
+        "setData" => {
+            op.data_hash = Some(hash_data(reader)?);
+            op.version = Some(reader.int("version")?);
+        }
+        "setACL" => {
+            skip_acl(reader)?;
+            op.version = Some(reader.int("version")?);
+        }
+        "delete" | "check" => op.version = Some(reader.int("version")?),
+        "exists" | "getData" | "getChildren" => watch = reader.bool("watch")?,
+        "addWatch" => watch = true,
+        _ => {}
+    }
+    Ok((op, watch))
+}
+
+fn skip_acl(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    for _ in 0..reader.int("acl")? {
+        reader.int("perms")?;
+        reader.skip("scheme")?;
+        reader.skip("id")?;
+    }
+    Ok(())
+}
+
+/// Reads a buffer and returns its FNV-1a hash.
+fn hash_data(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
+    let length = usize::try_from(reader.int("data")?).unwrap_or(0);
+    let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    Ok(reader.take(length, "data")?.iter().fold(0x811c_9dc5, step))
+}
+
+/// Adds the fields of a response to the record of its request.
+pub(super) fn response(frame: &[u8], record: &mut TraceRecord) -> Result<(), DecodeError> {
+    let mut reader = body(frame);
+    reader.int("xid")?;
+    record.zxid = Some(HexZxid(reader.long("zxid")?)).filter(|zxid| zxid.0 > 0);
+    record.error = error_name(reader.int("err")?);
+    match record.op.as_deref().filter(|_| record.error.is_none()) {
+        Some("create") => record.created = reader.opt_string("path")?,
+        Some("multi") => multi_results(&mut reader, record)?,
+        _ => {}
+    }
+    Ok(())
+}
+
+fn multi_results(reader: &mut Reader<'_>, record: &mut TraceRecord) -> Result<(), DecodeError> {
+    for op in &mut record.ops {
+        match multi_header(reader)? {
+            None => break,
+            // The first error is the cause. The operations after it were only skipped.
+            Some(-1) => {
+                let error = error_name(reader.int("err")?);
+                record.error = record.error.take().or(error);
+            }
+            Some(code) => {
+                let is_create = op.op == "create";
+                if is_create {
+                    op.created = reader.opt_string("path")?;
+                }
+                if is_create && code != CREATE || op.op == "setData" {
+                    reader.take(STAT_BYTES, "stat")?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn event(frame: &[u8], record: &mut TraceRecord) -> Result<(), DecodeError> {
+    let mut reader = Reader::new(frame);
+    reader.take(RESPONSE_HEADER_BYTES, "header")?;
+    record.event = Some(match reader.int("type")? {
+        1 => "NodeCreated".to_owned(),
+        2 => "NodeDeleted".to_owned(),
+        3 => "NodeDataChanged".to_owned(),
+        4 => "NodeChildrenChanged".to_owned(),
+        other => format!("event {other}"),
+    });
+    reader.int("state")?;
+    record.path = reader.opt_string("path")?;
+    Ok(())
+}
+
+/// Replaces the client addresses in a response with the data of `/zookeeper/config`. Curator
+/// follows that znode, and would otherwise leave the relay for the servers' own ports.
+pub(super) fn rewrite_config(
+    frame: &[u8],
+    address_of: impl Fn(NodeId) -> Option<SocketAddr>,
+) -> Option<Vec<u8>> {
+    let mut reader = Reader::new(frame.get(RESPONSE_HEADER_BYTES..)?);
+    let text = reader.opt_string("data").ok()??;
+    let mut stat = reader.take(STAT_BYTES, "stat").ok()?.to_vec();
+    let rewrite = |line: &str| {
+        let (server, _) = line.split_once(';')?;
+        let (sid, _) = server.strip_prefix("server.")?.split_once('=')?;
+        let address = address_of(NodeId::of_sid(sid.parse().ok()?)?)?;
+        Some(format!("{server};{address}"))
+    };
+    let lines = text.split('\n');
+    let lines = lines.map(|line| rewrite(line).unwrap_or_else(|| line.to_owned()));
+    let text = lines.collect::<Vec<_>>().join("\n");
+    let length = i32::try_from(text.len()).ok()?;
+    stat[DATA_LENGTH_AT..DATA_LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
+    Some(zkd::client::frame(|out| {
+        out.raw(&frame[4..RESPONSE_HEADER_BYTES]);
+        out.string(&text);
+        out.raw(&stat);
+    }))
+}

@@ -1,0 +1,220 @@
+//! The client relay: a proxy in front of the client ports that records requests and injects faults
+//! into them.
+//!
+//! The relay needs no privileges and works with any server. Each group of clients has its own port
+//! at every node, so the port identifies the application. The servers' own client ports stay open,
+//! and the lab's probes use those.
+
+mod actions;
+mod clients;
+mod connection;
+mod decode;
+mod pipe;
+mod process;
+mod record;
+mod rules;
+mod sessions;
+pub(crate) mod spec;
+pub(crate) mod trace;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use self::clients::ClientTable;
+pub use self::record::{SessionKey, TraceKind, TraceOp, TraceRecord};
+pub use self::rules::RuleStatus;
+use self::rules::RuleTable;
+pub use self::sessions::SessionStatus;
+pub use self::spec::{ClientAction, ClientFault};
+use self::trace::TraceWriter;
+pub use self::trace::read_trace;
+use crate::clock::now_us;
+use crate::id::NodeId;
+use crate::net::PendingDial;
+
+/// Name of the trace file in a lab directory and in a run directory.
+pub const TRACE_FILE: &str = "traffic.ndjson";
+/// Application name of the clients that are not an application of the lab.
+pub const OTHER_CLIENTS: &str = "clients";
+/// Application name of the lab's own workload.
+pub const WORKLOAD: &str = "workload";
+
+/// Length of a listener's queue of connections that have not been accepted.
+const BACKLOG: u32 = 4096;
+
+/// Addresses of a lab's relay, with one entry per node in each list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelayInfo {
+    /// Addresses for clients on the host.
+    pub hosts: Vec<String>,
+    /// Addresses for programs that run in a node's network namespace.
+    pub inside: Vec<String>,
+    /// Addresses for the lab's own workload.
+    pub load: Vec<String>,
+    /// Path of the trace file.
+    pub trace: PathBuf,
+}
+
+/// Services that the relay needs from its lab.
+pub(crate) trait RelayHost: Send + Sync + std::fmt::Debug {
+    /// Returns the current nodes.
+    fn nodes(&self) -> Vec<NodeId>;
+
+    /// Prepares a connection to a node's client port, from inside the node's network or from the
+    /// host. No network fault applies inside.
+    fn dial(&self, node: NodeId, is_inside: bool) -> io::Result<PendingDial>;
+
+    /// Returns the process id of a running application of the lab.
+    fn app_pid(&self, app: &str) -> Option<u32>;
+
+    /// Reports that a rule is no longer active.
+    fn on_rule_finished(&self, id: &str);
+}
+
+/// Clients that share their relay ports.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClientGroup {
+    /// The application name in rules and trace records.
+    pub(crate) app: String,
+    /// Whether the ports are in the nodes' networks instead of on the host.
+    pub(crate) is_inside: bool,
+}
+
+/// Listening relay port. Dropping it closes the port.
+#[derive(Debug)]
+struct RelayPort {
+    address: SocketAddr,
+    task: JoinHandle<()>,
+}
+
+impl Drop for RelayPort {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The relay of one lab. Listing and expiring sessions also works while it has no ports.
+#[derive(Debug)]
+pub(crate) struct Relay {
+    host: Box<dyn RelayHost>,
+    /// Origin of the event timeline on the system clock, in microseconds.
+    start_us: u64,
+    trace: OnceLock<Arc<TraceWriter>>,
+    ports: Mutex<BTreeMap<(ClientGroup, NodeId), RelayPort>>,
+    rules: Mutex<RuleTable>,
+    rules_changed: watch::Sender<()>,
+    clients: Mutex<ClientTable>,
+    /// Processes whose descendants may be paused, each with its start time.
+    adopted: Mutex<Vec<(u32, u64)>>,
+    tls_connections: AtomicU64,
+}
+
+impl Relay {
+    pub(crate) fn new(host: Box<dyn RelayHost>, start_us: u64) -> Arc<Self> {
+        Arc::new(Self {
+            host,
+            start_us,
+            trace: OnceLock::new(),
+            ports: Mutex::default(),
+            rules: Mutex::default(),
+            rules_changed: watch::Sender::default(),
+            clients: Mutex::default(),
+            adopted: Mutex::default(),
+            tls_connections: AtomicU64::new(0),
+        })
+    }
+
+    /// Starts recording to a new trace file.
+    pub(crate) fn enable(&self, trace: &Path) -> io::Result<()> {
+        // A second call keeps the first file.
+        let _ = self.trace.set(TraceWriter::start(trace)?);
+        Ok(())
+    }
+
+    /// Returns the path of the trace file, or `None` if the relay is not enabled.
+    pub(crate) fn trace_path(&self) -> Option<&Path> {
+        self.trace.get().map(|trace| trace.path.as_path())
+    }
+
+    /// Writes all records so far to the trace file.
+    pub(crate) fn flush(&self) {
+        if let Some(trace) = self.trace.get() {
+            trace.flush();
+        }
+    }
+
+    /// Opens a free port at `ip` that relays the group's connections to `node`.
+    pub(crate) fn listen(
+        self: &Arc<Self>,
+        group: ClientGroup,
+        node: NodeId,
+        ip: Ipv4Addr,
+    ) -> io::Result<()> {
+        let socket = if group.is_inside {
+            self.host.dial(node, true)?.socket
+        } else {
+            TcpSocket::new_v4()?
+        };
+        socket.bind((ip, 0).into())?;
+        let listener = socket.listen(BACKLOG)?;
+        let address = listener.local_addr()?;
+        let task = tokio::spawn(Arc::clone(self).accept(listener, group.clone(), node));
+        lock(&self.ports).insert((group, node), RelayPort { address, task });
+        Ok(())
+    }
+
+    /// Closes the ports of a node.
+    pub(crate) fn remove_node(&self, node: NodeId) {
+        lock(&self.ports).retain(|(_, other), _| *other != node);
+    }
+
+    /// Returns the address at which the group reaches a node.
+    pub(crate) fn address(&self, group: &ClientGroup, node: NodeId) -> Option<SocketAddr> {
+        let ports = lock(&self.ports);
+        ports.get(&(group.clone(), node)).map(|port| port.address)
+    }
+
+    /// Returns the number of TLS connections that were forwarded without decoding.
+    pub(crate) fn tls_connections(&self) -> u64 {
+        self.tls_connections.load(Ordering::Relaxed)
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener, group: ClientGroup, node: NodeId) {
+        loop {
+            let Ok((client, _)) = listener.accept().await else {
+                // Most likely out of file descriptors. Wait for a connection to close.
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                continue;
+            };
+            let relay = Arc::clone(&self);
+            tokio::spawn(connection::serve(relay, client, group.clone(), node));
+        }
+    }
+
+    /// Returns the current time on the event timeline, in microseconds.
+    fn now(&self) -> u64 {
+        now_us().saturating_sub(self.start_us)
+    }
+
+    /// Adds a record to the trace, with the current time.
+    fn record(&self, mut record: TraceRecord) {
+        if let Some(trace) = self.trace.get() {
+            record.t_us = self.now();
+            trace.push(record);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

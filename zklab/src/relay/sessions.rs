@@ -1,0 +1,219 @@
+//! Lists and ends sessions on the servers. Both work for any session, with or without the relay.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncWriteExt;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use zkd::auth::session_password;
+use zkd::client::{SessionState, request};
+use zkd::ids::{SessionId, Xid};
+use zkd::jute::{Reader, Record};
+use zkd::record::opcode::OpCode;
+use zkd::record::proto::{ConnectResponse, ReplyHeader};
+
+use super::record::SessionKey;
+use super::spec::is_glob_match;
+use super::{Relay, lock};
+use crate::error::{Exit, LabError};
+use crate::id::NodeId;
+use crate::net::PendingDial;
+use crate::probe::four_letter;
+use crate::probe::session::{SessionError, read_frame};
+
+/// Timeout of one four-letter word.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time in which one server must end a session.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Session timeout that is requested when a session is taken over in order to close it.
+const TAKEOVER_TIMEOUT_MS: i32 = 10_000;
+/// Number of digits in the suffix of a sequential znode.
+const SEQUENCE_DIGITS: usize = 10;
+
+/// One client session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionStatus {
+    /// The session id.
+    pub id: SessionKey,
+    /// Name of the application, or `None` if the session does not use the relay.
+    pub app: Option<String>,
+    /// The server that the client is connected to.
+    pub server: Option<NodeId>,
+    /// The granted timeout in milliseconds, if it is known.
+    pub timeout_ms: Option<u64>,
+    /// Paths of the session's ephemeral znodes.
+    pub ephemerals: Vec<String>,
+}
+
+type SessionMap = BTreeMap<SessionKey, SessionStatus>;
+
+fn entry(sessions: &mut SessionMap, id: SessionKey) -> &mut SessionStatus {
+    sessions.entry(id).or_insert_with(|| SessionStatus {
+        id,
+        app: None,
+        server: None,
+        timeout_ms: None,
+        ephemerals: Vec::new(),
+    })
+}
+
+impl Relay {
+    /// Returns the sessions that are connected, own an ephemeral znode, or have left the relay less
+    /// than their timeout ago.
+    ///
+    /// # Errors
+    /// Fails if no server reports its ephemeral znodes.
+    pub(crate) async fn sessions(&self) -> Result<Vec<SessionStatus>, LabError> {
+        let mut queries = JoinSet::new();
+        for node in self.host.nodes() {
+            let dials = ["srvr", "dump", "cons"].map(|word| (word, self.host.dial(node, true)));
+            queries.spawn(async move { (node, query(dials).await) });
+        }
+        let replies = queries.join_all().await;
+        // The server with the highest zxid has the current ephemerals.
+        let newest = (replies.iter())
+            .filter(|(_, [_, dump, _])| dump.contains("Sessions with Ephemerals"))
+            .max_by_key(|(_, [srvr, ..])| four_letter::parse_status("", srvr).zxid.map(|z| z.0));
+        let Some((_, [_, dump, _])) = newest else {
+            let cause = "cannot list the sessions: no server responds to `dump`";
+            return Err(LabError::new(Exit::Missed, cause)
+                .hint("wait for a quorum with `zklab wait`, and keep `dump` and `cons` enabled"));
+        };
+        let mut sessions = SessionMap::new();
+        parse_ephemerals(dump, &mut sessions);
+        for (node, [_, _, cons]) in &replies {
+            parse_connections(cons, *node, &mut sessions);
+        }
+        let now = self.now();
+        for (id, relayed) in &lock(&self.clients).sessions {
+            if relayed.overdue_us(now) == 0 || sessions.contains_key(id) {
+                let status = entry(&mut sessions, *id);
+                status.app = Some(relayed.app.clone());
+                status.timeout_ms = Some(relayed.timeout_ms);
+                status.server = relayed.disconnected_us.is_none().then_some(relayed.node);
+            }
+        }
+        Ok(sessions.into_values().collect())
+    }
+
+    /// Returns the owner of the ephemeral znode that matches `pattern`, or else of a child of the
+    /// znode that matches. Among several, the lowest sequence number wins, as in a lock.
+    ///
+    /// # Errors
+    /// Fails if there is no such ephemeral znode.
+    pub(crate) async fn owner_of(&self, pattern: &str) -> Result<SessionKey, LabError> {
+        let sessions = self.sessions().await?;
+        let children = format!("{}/*", pattern.trim_end_matches('/'));
+        let holder = |pattern: &str| {
+            let all = sessions.iter();
+            all.flat_map(|session| session.ephemerals.iter().map(|path| (path, session.id)))
+                .filter(|(path, _)| is_glob_match(pattern, path))
+                .min_by_key(|(path, _)| (sequence_number(path), *path))
+                .map(|(_, id)| id)
+        };
+        holder(pattern)
+            .or_else(|| holder(&children))
+            .ok_or_else(|| {
+                let cause = format!("no session owns {pattern} or a child of it");
+                LabError::new(Exit::Missed, cause)
+                    .hint("`zklab sessions` lists the ephemeral znodes")
+            })
+    }
+
+    /// Ends a session by taking it over and closing it. Returns false if it had already ended.
+    pub(super) async fn end_session(&self, id: SessionKey) -> Result<bool, String> {
+        let mut nodes = self.host.nodes();
+        // A local session exists only on its own server, whose id is the top byte of the session's.
+        let own = self.session(id).map(|session| session.node);
+        let own = own.or_else(|| NodeId::of_sid(i64::from(id.0.to_be_bytes()[0])));
+        nodes.sort_by_key(|node| Some(*node) != own);
+        let mut failure = String::new();
+        for node in nodes {
+            let close = async { close_session(self.host.dial(node, true)?, id).await };
+            let closed = timeout(CLOSE_TIMEOUT, close).await;
+            match closed.unwrap_or(Err(SessionError::Silent)) {
+                Ok(was_alive) => return Ok(was_alive),
+                Err(error) => failure = format!("{node}: {error}"),
+            }
+        }
+        Err(format!(
+            "cannot expire session {id}, which needs a quorum: {failure}"
+        ))
+    }
+}
+
+/// Sends three four-letter words to one server. After a failure, the remaining replies are empty.
+async fn query(dials: [(&str, std::io::Result<PendingDial>); 3]) -> [String; 3] {
+    let mut replies = [const { String::new() }; 3];
+    for (reply, (word, dial)) in replies.iter_mut().zip(dials) {
+        let Ok(dial) = dial else { break };
+        let Ok(text) = four_letter::send(dial, word, QUERY_TIMEOUT).await else {
+            break;
+        };
+        *reply = text;
+    }
+    replies
+}
+
+/// Resumes a session and closes it. Its password is a function of its id.
+async fn close_session(dial: PendingDial, id: SessionKey) -> Result<bool, SessionError> {
+    let mut state = SessionState {
+        id: SessionId(id.0),
+        passwd: Bytes::copy_from_slice(&session_password(SessionId(id.0))),
+        ..SessionState::default()
+    };
+    let mut stream = dial.socket.connect(dial.to).await?;
+    (stream.write_all(&state.connect_frame(TAKEOVER_TIMEOUT_MS))).await?;
+    let frame = read_frame(&mut stream).await?;
+    if !state.accept(&ConnectResponse::decode(&mut Reader::new(&frame))?) {
+        return Ok(false);
+    }
+    (stream.write_all(&request(Xid(1), OpCode::CloseSession, |_| ()))).await?;
+    let frame = read_frame(&mut stream).await?;
+    match ReplyHeader::decode(&mut Reader::new(&frame))?.err {
+        0 => Ok(true),
+        code => Err(SessionError::Refused(code)),
+    }
+}
+
+fn sequence_number(path: &str) -> Option<u64> {
+    let digits = path.get(path.len().checked_sub(SEQUENCE_DIGITS)?..)?;
+    digits.parse().ok()
+}
+
+/// Adds the ephemeral znodes from the output of `dump`.
+fn parse_ephemerals(dump: &str, sessions: &mut SessionMap) {
+    let lines = dump.lines();
+    let section = lines.skip_while(|line| !line.starts_with("Sessions with Ephemerals"));
+    let mut owner = None;
+    for line in section.skip(1) {
+        if let (Some(path), Some(id)) = (line.strip_prefix('\t'), owner) {
+            entry(sessions, id).ephemerals.push(path.to_owned());
+        } else {
+            owner = line.strip_suffix(':').and_then(|id| id.parse().ok());
+            if owner.is_none() {
+                break;
+            }
+        }
+    }
+    (sessions.values_mut()).for_each(|session| session.ephemerals.sort());
+}
+
+/// Adds the connected sessions from the output of `cons`.
+fn parse_connections(cons: &str, node: NodeId, sessions: &mut SessionMap) {
+    for line in cons.lines() {
+        let field = |key: &str| {
+            line.split([',', '(', ')'])
+                .find_map(|f| f.strip_prefix(key))
+        };
+        let id = field("sid=").and_then(|id| id.parse::<SessionKey>().ok());
+        if let Some(id) = id.filter(|id| id.0 != 0) {
+            let status = entry(sessions, id);
+            status.server = Some(node);
+            status.timeout_ms = field("to=").and_then(|ms| ms.parse().ok());
+        }
+    }
+}

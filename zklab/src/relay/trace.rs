@@ -1,0 +1,120 @@
+//! The trace file. A separate thread writes it, so that forwarding never waits for serialization
+//! or a disk.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::lock;
+use super::record::TraceRecord;
+
+/// Interval at which queued records are written.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
+/// Size at which the file replaces its predecessor and a new one is started.
+const ROTATE_BYTES: usize = 64 << 20;
+
+/// Writer of the trace file.
+#[derive(Debug)]
+pub(super) struct TraceWriter {
+    pub(super) path: PathBuf,
+    queue: Mutex<Vec<TraceRecord>>,
+    /// The open file and its size.
+    file: Mutex<(File, usize)>,
+}
+
+impl TraceWriter {
+    /// Creates the file and starts the thread, which exits when the writer is dropped.
+    pub(super) fn start(path: &Path) -> io::Result<Arc<Self>> {
+        let writer = Arc::new(Self {
+            path: path.to_owned(),
+            queue: Mutex::default(),
+            file: Mutex::new((File::create(path)?, 0)),
+        });
+        let weak = Arc::downgrade(&writer);
+        let thread = std::thread::Builder::new().name("trace".to_owned());
+        thread.spawn(move || {
+            while weak.upgrade().map(|writer| writer.flush()).is_some() {
+                std::thread::sleep(FLUSH_INTERVAL);
+            }
+        })?;
+        Ok(writer)
+    }
+
+    pub(super) fn push(&self, record: TraceRecord) {
+        lock(&self.queue).push(record);
+    }
+
+    /// Writes all queued records.
+    pub(super) fn flush(&self) {
+        if let Err(error) = self.write_queue() {
+            tracing::error!(%error, "failed to write the client trace");
+        }
+    }
+
+    fn write_queue(&self) -> io::Result<()> {
+        // Lock the file first, so that concurrent flushes keep the order of the records.
+        let (file, size) = &mut *lock(&self.file);
+        let records = std::mem::take(&mut *lock(&self.queue));
+        let mut lines = Vec::new();
+        for record in &records {
+            serde_json::to_writer(&mut lines, record)?;
+            lines.push(b'\n');
+        }
+        if *size >= ROTATE_BYTES && !lines.is_empty() {
+            fs::rename(&self.path, predecessor(&self.path))?;
+            (*file, *size) = (File::create(&self.path)?, 0);
+        }
+        *size += lines.len();
+        file.write_all(&lines)
+    }
+}
+
+/// Returns the path of the file with the records from before the last rotation.
+pub(crate) fn predecessor(path: &Path) -> PathBuf {
+    path.with_extension("1.ndjson")
+}
+
+/// Reads all complete records of a trace file, including those from before its last rotation.
+///
+/// # Errors
+/// Fails if the file cannot be read or contains an invalid record.
+pub fn read_trace(path: &Path) -> io::Result<Vec<TraceRecord>> {
+    let mut records = Vec::new();
+    let older = File::open(predecessor(path)).ok();
+    for file in older.into_iter().chain([File::open(path)?]) {
+        TraceReader::new(file).read_available(|record| records.push(record))?;
+    }
+    Ok(records)
+}
+
+/// Reader of a trace file that may still grow.
+#[derive(Debug)]
+pub(crate) struct TraceReader {
+    reader: BufReader<File>,
+    /// The start of a line that is not completely written yet.
+    line: Vec<u8>,
+}
+
+impl TraceReader {
+    pub(crate) fn new(file: File) -> Self {
+        Self {
+            reader: BufReader::new(file),
+            line: Vec::new(),
+        }
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        self.reader.get_ref()
+    }
+
+    /// Calls `each` for every complete record that has not been read yet.
+    pub(crate) fn read_available(&mut self, mut each: impl FnMut(TraceRecord)) -> io::Result<()> {
+        while self.reader.read_until(b'\n', &mut self.line)? > 0 && self.line.ends_with(b"\n") {
+            each(serde_json::from_slice(&self.line)?);
+            self.line.clear();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! Connects a case to the client relay: enables it, routes the workload and saves the traffic.
+
+use std::net::SocketAddr;
+
+use serde_json::Value;
+
+use super::Case;
+use super::executor::Executor;
+use super::lab::Lab;
+use crate::error::{ErrorContext, LabError};
+use crate::fault::client::{ClientRequest, RulesReport};
+use crate::relay::{ClientFault, TRACE_FILE, WORKLOAD, read_trace};
+use crate::scenario::artifacts::RunDir;
+use crate::scenario::plan::Plan;
+use crate::supervisor::protocol::{Fault, LabInfo, Request};
+
+/// Returns the client faults of the plan's steps.
+fn client_faults(plan: &Plan) -> impl Iterator<Item = ClientFault> {
+    let steps = plan.steps.iter();
+    steps.filter_map(
+        |step| match step.parse_action(plan.last_node()).ok()??.request {
+            Fault::Client(ClientRequest::Inject { fault, .. }) => Some(fault),
+            _ => None,
+        },
+    )
+}
+
+/// Returns true if the plan asks for the relay or has a client fault.
+pub(super) fn is_needed(plan: &Plan) -> bool {
+    plan.own.relay || client_faults(plan).next().is_some()
+}
+
+/// Returns the addresses for the workload. It uses the relay only if a step names it or the case
+/// has no other client, so that it cannot use up a fault that is meant for the user's program.
+pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
+    let plan = &case.plan;
+    let has_programs = case.subject.is_some()
+        || !info.apps.is_empty()
+        || plan.steps.iter().any(|step| step.program().is_some());
+    let is_named = client_faults(plan).any(|fault| fault.app.as_deref() == Some(WORKLOAD));
+    match &info.relay {
+        Some(relay) if is_named || !has_programs && is_needed(plan) => {
+            let addresses = relay.load.iter().map(|address| address.parse());
+            (addresses.collect::<Result<_, _>>())
+                .doing(|| "the lab reported an invalid address".to_owned())
+        }
+        _ => info.addresses(),
+    }
+}
+
+/// Allows `pause-client` to pause the programs that this process starts.
+pub(super) async fn adopt_programs(lab: &Lab, info: &LabInfo) -> Result<(), LabError> {
+    if info.relay.is_some() {
+        let pid = std::process::id();
+        let request = Request::Fault(Fault::Client(ClientRequest::Adopt { pid }));
+        lab.call::<Value>(request).await?;
+    }
+    Ok(())
+}
+
+/// Resolves the effects of the client faults, and copies the traffic of this run to the run
+/// directory, with times on the run's timeline.
+pub(super) async fn collect(
+    executor: &Executor,
+    info: &LabInfo,
+    run_dir: &RunDir,
+) -> Result<(), LabError> {
+    let lab = &executor.lab;
+    if info.relay.is_none() && !is_needed(&executor.plan) {
+        return Ok(());
+    }
+    // This request also flushes the trace. A lab that has stopped is reported by the verdict.
+    let request = Request::Fault(Fault::Client(ClientRequest::Rules));
+    let Ok(report) = lab.call::<RulesReport>(request).await else {
+        return Ok(());
+    };
+    for effect in &mut executor.records().effects {
+        effect.apply_client_rules(&report.rules);
+    }
+    let Some(relay) = &info.relay else {
+        return Ok(());
+    };
+    let mut records =
+        read_trace(&relay.trace).doing(|| format!("cannot read {}", relay.trace.display()))?;
+    let offset_us = lab.start_us.saturating_sub(info.start_us);
+    records.retain(|record| record.t_us >= offset_us);
+    for record in &mut records {
+        record.t_us -= offset_us;
+    }
+    run_dir.write_ndjson(TRACE_FILE, &records)
+}

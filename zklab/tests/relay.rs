@@ -1,0 +1,213 @@
+//! Tests the client relay and its commands against real servers.
+
+mod fixture;
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use serde_json::Value;
+use zklab::probe::session::{Session, SessionError};
+use zookeeper_client::{Acls, Client, CreateMode};
+
+use self::fixture::{LabFixture, expect_exit};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+fn json(lab: &LabFixture, args: &str) -> Value {
+    serde_json::from_str(&lab.expect(0, &format!("--json {args}"))).unwrap()
+}
+
+/// Starts a lab and returns it with the addresses that `env` prints.
+fn up(options: &str) -> (LabFixture, Vec<SocketAddr>) {
+    let lab = LabFixture::new();
+    lab.expect(0, &format!("up {options}"));
+    let env = json(&lab, "env");
+    let hosts = env["ZK_HOSTS"].as_str().unwrap().split(',');
+    (lab, hosts.map(|host| host.parse().unwrap()).collect())
+}
+
+async fn open(address: SocketAddr) -> Session {
+    Session::open(address, TIMEOUT, None, TIMEOUT)
+        .await
+        .unwrap()
+}
+
+async fn resume(address: SocketAddr, old: &Session) -> Result<Session, SessionError> {
+    Session::open(address, TIMEOUT, Some(&old.session_state()), TIMEOUT).await
+}
+
+fn is_lost<T>(result: &Result<T, SessionError>) -> bool {
+    matches!(result, Err(SessionError::Broken(_)))
+}
+
+#[tokio::test]
+async fn dropped_request_is_not_applied_and_dropped_response_is() {
+    let (lab, hosts) = up("--nodes 1 --relay");
+    lab.expect(0, "drop-response create /b* --nth 2");
+    lab.expect(0, "drop-request write /c");
+    let mut session = open(hosts[0]).await;
+    session.create_ephemeral("/a", b"").await.unwrap();
+    session.create_ephemeral("/b1", b"").await.unwrap();
+    assert!(is_lost(&session.create_ephemeral("/b2", b"").await));
+    let mut session = resume(hosts[0], &session).await.unwrap();
+    assert!(is_lost(&session.create_ephemeral("/c", b"").await));
+    let mut session = resume(hosts[0], &session).await.unwrap();
+    session.create_ephemeral("/b3", b"").await.unwrap();
+
+    let listed = &json(&lab, "sessions")["sessions"][0];
+    assert_eq!(
+        listed["ephemerals"].to_string(),
+        r#"["/a","/b1","/b2","/b3"]"#
+    );
+    assert!(
+        listed["app"] == "clients" && listed["server"] == "n1",
+        "{listed}"
+    );
+    assert_eq!(listed["timeout_ms"], 20_000);
+    let rule = &json(&lab, "rules")["rules"][0];
+    assert!(
+        rule["matched"] == 2 && rule["fired"] == 1 && rule["active"] == false,
+        "{rule}"
+    );
+    assert_eq!(json(&lab, "status")["faults"].to_string(), "[]");
+    let trace = lab.expect(0, "trace create /b2 --no-follow");
+    assert!(
+        trace.lines().count() == 2 && trace.contains("[q1 drop-response]"),
+        "{trace}"
+    );
+}
+
+#[tokio::test]
+async fn expires_lock_holder_with_and_without_relay() {
+    for options in ["--nodes 3 --relay", "--nodes 3"] {
+        let (lab, hosts) = up(options);
+        lab.expect(0, "cli create /lock x");
+        let (mut waiter, mut holder) = (open(hosts[0]).await, open(hosts[1]).await);
+        waiter
+            .create_ephemeral("/lock/a-0000000002", b"")
+            .await
+            .unwrap();
+        holder
+            .create_ephemeral("/lock/z-0000000001", b"")
+            .await
+            .unwrap();
+        lab.expect(0, "expire --owner /lock");
+        assert!(matches!(
+            resume(hosts[2], &holder).await,
+            Err(SessionError::Expired)
+        ));
+        waiter.sync("/").await.unwrap();
+        assert_eq!(waiter.children("/lock").await.unwrap().1, ["a-0000000002"]);
+        lab.expect(
+            3,
+            &format!("expire --session {}", holder.session_state().id.0),
+        );
+        lab.expect(3, "expire --owner /nothing");
+        if !options.contains("--relay") {
+            assert_eq!(json(&lab, "env")["nodes"][0]["addr"], hosts[0].to_string());
+            assert!(lab.expect(2, "drop-request").contains("--relay"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn acts_right_after_a_response() {
+    let (lab, hosts) = up("--nodes 1 --relay");
+    lab.expect(3, "disconnect");
+    lab.expect(0, "disconnect create --outage 1h");
+    let mut session = open(hosts[0]).await;
+    session.create_ephemeral("/a", b"").await.unwrap();
+    assert!(is_lost(&session.get("/a").await));
+    assert!(is_lost(&resume(hosts[0], &session).await));
+    lab.expect(0, "heal client");
+    let mut session = resume(hosts[0], &session).await.unwrap();
+    let error = lab.expect(2, "pause-client --owner /a");
+    assert!(error.contains("no process that the lab started"), "{error}");
+    lab.expect(0, "expire setData");
+    session.set("/a", b"1").await.unwrap();
+    assert!(is_lost(&session.get("/a").await));
+    assert!(matches!(
+        resume(hosts[0], &session).await,
+        Err(SessionError::Expired)
+    ));
+}
+
+#[tokio::test]
+async fn routes_and_rewinds_connections() {
+    let (lab, hosts) = up("--nodes 3 --relay");
+    lab.expect(0, "route n3");
+    let mut session = open(hosts[0]).await;
+    assert_eq!(json(&lab, "sessions")["sessions"][0]["server"], "n3");
+    // Clients that follow the configuration must stay on the relay.
+    let config = session.get("/zookeeper/config").await.unwrap();
+    let config = String::from_utf8(config.data.unwrap().to_vec()).unwrap();
+    assert!(
+        hosts
+            .iter()
+            .all(|host| config.contains(&format!(";{host}\n"))),
+        "{config}"
+    );
+    lab.expect(0, "rewind");
+    assert!(is_lost(&resume(hosts[2], &session).await));
+    open(hosts[2]).await.get("/").await.unwrap();
+    lab.expect(0, "heal");
+    resume(hosts[2], &session).await.unwrap();
+}
+
+#[tokio::test]
+async fn delayed_event_arrives_after_heal_and_multi_is_decoded() {
+    let (lab, hosts) = up("--nodes 1 --relay");
+    let client = Client::connect(&hosts[0].to_string()).await.unwrap();
+    let mut multi = client.new_multi_writer();
+    let options = CreateMode::PersistentSequential.with_acls(Acls::anyone_all());
+    multi.add_set_data("/", b"x", None).unwrap();
+    multi.add_create("/item-", b"", &options).unwrap();
+    multi.commit().await.unwrap();
+    let trace = lab.expect(0, "--json trace multi /item-0* --no-follow");
+    assert!(trace.contains(r#""created":"/item-0"#), "{trace}");
+
+    let (_, watch) = client.check_and_watch_stat("/w").await.unwrap();
+    lab.expect(0, "delay event 1h /w");
+    lab.expect(0, "cli create /w 1");
+    while json(&lab, "rules")["rules"][0]["fired"] == 0 {}
+    assert!(!lab.expect(0, "trace --no-follow").contains("NodeCreated"));
+    lab.expect(0, "heal q1");
+    assert_eq!(watch.changed().await.path, "/w");
+}
+
+#[test]
+fn forwards_other_protocols_and_reports_tls() {
+    let (lab, hosts) = up("--nodes 1 --relay");
+    let exchange = |bytes: &[u8]| {
+        let mut stream = TcpStream::connect(hosts[0]).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.write_all(bytes).unwrap();
+        let mut reply = Vec::new();
+        // The server may reset the connection.
+        let _ = stream.read_to_end(&mut reply);
+        reply
+    };
+    assert_eq!(exchange(b"ruok"), b"imok");
+    assert!(!lab.expect(0, "sessions").contains("TLS"));
+    exchange(&[0x16, 0x03, 0x01, 0x00, 0x01, 0x01]);
+    let note = lab.expect(0, "drop-request");
+    assert!(note.contains("unavailable for TLS connections"), "{note}");
+    lab.expect(3, "drop-response --wait --timeout 1ms");
+}
+
+#[test]
+fn scenario_steps_hit_the_workload_and_traffic_is_saved() {
+    let lab = LabFixture::new();
+    let scenario = "name = \"relay\"\nduration = \"500ms\"\nlab = { nodes = 3 }\n\
+        [[step]]\ndo = \"drop-response write\"\n[[step]]\ndo = \"disconnect\"\nat = \"250ms\"\n";
+    std::fs::write(lab.dir.path().join("relay.toml"), scenario).unwrap();
+    let mut command = lab.command("--json run relay.toml --count 1 --keep all");
+    let output = command.current_dir(lab.dir.path()).output().unwrap();
+    let text = expect_exit(0, "run", &output);
+    let record: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    let folder = lab.dir.path().join(record["folder"].as_str().unwrap());
+    let records = zklab::relay::read_trace(&folder.join("traffic.ndjson")).unwrap();
+    assert_eq!(records.iter().filter(|record| record.dropped).count(), 1);
+    assert!(records.iter().all(|record| record.app == "workload"));
+}
