@@ -17,6 +17,8 @@ pub(super) struct RunProfile {
     /// Whether some clients send requests before their session is established, reconnect often, or
     /// mostly read.
     pub(super) eager_clients: bool,
+    /// Whether bursts include writes that the leader rejects before it checks the session's owner.
+    pub(super) invalid_writes: bool,
     /// Whether old snapshots and logs are purged while the servers run.
     pub(super) purge: bool,
     /// The only server whose disk and memory get corrupted. With two, a quorum could lose data.
@@ -81,6 +83,7 @@ impl RunProfile {
             },
             resets_xids: true,
             eager_clients: true,
+            invalid_writes: false,
             observer_masters: prng.one_in(3),
             brief_outages: prng.one_in(4),
             purge: prng.one_in(3),
@@ -100,6 +103,7 @@ impl RunProfile {
             2 if self.corruptible.is_none() && self.late.is_none() => Some(Feature::Oracle),
             _ => None,
         };
+        self.invalid_writes = seed % 16 == 15;
         if self.has(Feature::Oracle) {
             self.view = ensemble(2, seed % 2, "");
         }
@@ -120,6 +124,7 @@ impl RunProfile {
             epoch_txns_max: u32::MAX - 1,
             resets_xids: false,
             eager_clients: false,
+            invalid_writes: false,
             purge: false,
             close_at_once: usize::MAX,
             clocks_jump: false,

@@ -1,6 +1,6 @@
 //! Checks the responses and watch events that a simulated client receives.
 
-use super::requests::PAIR;
+use super::requests::{INVALID, PAIR};
 use super::{Client, PendingRequest};
 use crate::error::ErrorCode;
 use crate::ids::Zxid;
@@ -76,6 +76,14 @@ impl Client {
         from: &mut Reader<'_>,
         checks: &mut Checks,
     ) {
+        // The history cannot show this mix-up, because an error transaction has no path.
+        if err == ErrorCode::BadArguments
+            && matches!(pending.op, OpCode::Create | OpCode::SetData)
+            && pending.path != INVALID
+        {
+            let evidence = format!("{pending:?} got the error of an invalid create");
+            self.report_violation(checks, "AnswerOfAnother", evidence);
+        }
         let mut created = None;
         let mut changed = None;
         match pending.op {

@@ -76,6 +76,8 @@ pub(super) struct Client {
     sends_early: bool,
     /// Whether the client reconnects every few turns, so that its xids repeat soon.
     reconnects_often: bool,
+    /// Whether bursts include invalid writes.
+    sends_invalid: bool,
     /// Whether the client mostly sends `sync` requests and reads, and rarely writes.
     is_reader: bool,
     /// Whether sessions start as local sessions, until they create their first ephemeral.
@@ -128,6 +130,7 @@ impl Client {
             resets_xid: profile.resets_xids && (reconnects_often || prng.one_in(2)),
             sends_early: profile.eager_clients && prng.one_in(4),
             reconnects_often,
+            sends_invalid: profile.invalid_writes,
             is_reader: profile.eager_clients && !reconnects_often && prng.one_in(3),
             starts_local: profile.has(Feature::LocalSessions),
             prng,

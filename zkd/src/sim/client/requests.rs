@@ -21,6 +21,10 @@ const SEQUENTIAL: &str = "/s";
 pub(super) const PAIR: [&str; 2] = ["/pa", "/pb"];
 /// Ephemeral znode that all clients try to create.
 pub(super) const LOCK: &str = "/lock";
+/// Path of every create with `INVALID_FLAGS`, and of no other request.
+pub(super) const INVALID: &str = "/invalid";
+/// Flags that name no create mode.
+const INVALID_FLAGS: i32 = 98;
 
 impl Client {
     /// Returns a ping request.
@@ -83,6 +87,7 @@ impl Client {
             let path = (*self.prng.pick(&SHARED)).to_owned();
             bytes.extend(match self.prng.below(4) {
                 0 => self.create(&format!("{SEQUENTIAL}/n-"), 2),
+                1 | 2 if self.sends_invalid => self.create(INVALID, INVALID_FLAGS),
                 _ => self.set(&path),
             });
         }
