@@ -131,6 +131,13 @@ def zklab(lab: str, *arguments: str) -> Any:
     return json.loads(done.stdout.splitlines()[-1])
 
 
+def server_log(lab: str, node: str) -> str:
+    """Returns the end of a server's log, which shows whether the server closed a connection."""
+    command = [os.environ["ZKLAB"], "--lab", lab, "logs", node]
+    lines = subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
+    return "\n".join(lines[-40:])
+
+
 def isolate(lab: str, number: int, curator: Curator) -> dict[Variant, float]:
     """Runs one isolation and returns the margin of each variant, in seconds."""
     status, fault = zklab(lab, "status"), FAULTS[number % len(FAULTS)]
@@ -147,14 +154,17 @@ def isolate(lab: str, number: int, curator: Curator) -> dict[Variant, float]:
     rivals = contenders(",".join(addresses.values()))
     # Spread the isolations over the phases of the clients' pings.
     time.sleep(2 + number * 0.37 % 10)
-    if any("lost" in holder.times for holder in holders):
-        raise RuntimeError(f"a holder was disconnected from the healthy ensemble {lab}")
+    if early := [variant for variant, holder in zip(VARIANTS, holders) if "lost" in holder.times]:
+        log = server_log(lab, victim)
+        raise RuntimeError(f"{early} lost the connection to the healthy ensemble {lab}:\n{log}")
     one_way = {"to leader": f"{victim}>{leader}", "from leader": f"{leader}>{victim}"}
     kind = ["one-way", one_way[fault]] if fault in one_way else ["isolate", victim]
     zklab(lab, "partition", *kind, "--clients", "exclude")
     wait_for("acquired", rivals)
     wait_for("lost", holders)
     margins = [r.times["acquired"] - h.times["lost"] for h, r in zip(holders, rivals)]
+    if min(margins) < 0:
+        print(f"isolation {number} had two holders:\n{server_log(lab, victim)}", flush=True)
     zklab(lab, "heal")
     zklab(lab, "wait", "--all", "--for", "60s")
     for contender in holders + rivals:
