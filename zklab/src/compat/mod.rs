@@ -360,7 +360,7 @@ pub(crate) mod in_fault_network {
 
 pub(crate) mod in_fault_partition {
     pub use crate::fault::links::partition::{
-        Clients, KINDS, Pair, Style, among, between_all, one_way, rest,
+        Clients, Pair, Style, among, between_all, one_way, rest,
     };
     pub use crate::fault::partition::parse_style as style;
 }

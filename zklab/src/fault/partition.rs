@@ -31,9 +31,9 @@ use crate::id::NodeId;
 #[doc(hidden)]
 pub use crate::compat::in_fault_partition::*;
 
-// These functions were released in this module.
+// These items were released in this module.
 #[doc(hidden)]
-pub use super::links::partition::{between, bridge, flap_ms, half, ring};
+pub use super::links::partition::{KINDS, between, bridge, flap_ms, half, ring};
 
 /// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
@@ -317,10 +317,7 @@ fn minority_with_leader(
 
 fn unknown_kind(words: &[String]) -> LabError {
     let kind = words.first().map_or("", String::as_str);
-    let all = partition::KINDS
-        .iter()
-        .copied()
-        .chain(["one-way", "cut", FLAP]);
+    let all = KINDS.iter().copied().chain(["one-way", "cut", FLAP]);
     let guess = closest_match(kind, all)
         .filter(|word| *word != kind)
         .map(|word| format!("; did you mean {word}?"))
