@@ -1,13 +1,14 @@
 //! Findings about the servers, derived from their disks, event feeds and packets. A finding is
 //! reported only if the run directory proves it.
 
+use zkd::event::SyncMode;
 use zkd::ids::Zxid;
 
-use super::Evidence;
 use super::disk::TxnPresence;
 use super::servers::LearnerSync;
+use super::{Evidence, decode, elected_epoch};
 use crate::analysis::rule_text::format_time;
-use crate::event::DeliveryStatus;
+use crate::event::{DeliveryStatus, LabEventKind};
 use crate::observe::txn_trace::TxnMessage;
 use crate::scenario::artifacts::read::RecordedEvent;
 
@@ -56,13 +57,13 @@ fn was_truncated_later(evidence: &Evidence<'_>, node: &str, at_us: u64) -> bool 
     let later = evidence.syncs.iter().filter(|sync| sync.at_us > at_us);
     later
         .filter(|sync| sync.learner == node)
-        .any(|sync| sync.mode != "DIFF")
+        .any(|sync| sync.mode != SyncMode::Diff)
 }
 
 /// Detects a DIFF that starts at a zxid that the leader never had.
 fn diff_from_unknown_zxid(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Finding> {
     let (disks, from) = (&evidence.disks, sync.from);
-    if sync.mode != "DIFF" || from.counter() == 0 || from > sync.to {
+    if sync.mode != SyncMode::Diff || from.counter() == 0 || from > sync.to {
         return None;
     }
     let (before, after) = disks.around(&sync.leader, from);
@@ -107,7 +108,7 @@ fn diff_with_gap(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Finding>
     let (disks, learner, leader) = (&evidence.disks, &sync.learner, &sync.leader);
     let zxid = evidence.write.as_ref()?.zxid;
     let is_inside = sync.from < zxid && zxid <= sync.to;
-    if sync.mode != "DIFF"
+    if sync.mode != SyncMode::Diff
         || !is_inside
         || disks.presence(leader, zxid) != TxnPresence::Present
         || disks.presence(learner, zxid) != TxnPresence::Absent
@@ -145,7 +146,7 @@ fn diff_with_gap(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Finding>
 /// Detects a TRUNC after which the learner's log was not truncated.
 fn ignored_trunc(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Finding> {
     let learner = &sync.learner;
-    if sync.mode != "TRUNC" || sync.from <= sync.to {
+    if sync.mode != SyncMode::Trunc || sync.from <= sync.to {
         return None;
     }
     let kept = evidence
@@ -328,7 +329,9 @@ fn find_loss(evidence: &Evidence<'_>, node: &str, zxid: Zxid) -> Option<WriteLos
             (None, None) => continue,
         };
         let was_truncated = evidence.syncs.iter().any(|sync| {
-            sync.learner == node && sync.mode != "DIFF" && (had_us..=found_us).contains(&sync.at_us)
+            sync.learner == node
+                && sync.mode != SyncMode::Diff
+                && (had_us..=found_us).contains(&sync.at_us)
         });
         if last >= zxid || was_truncated {
             continue;
@@ -367,7 +370,7 @@ fn losing_election<'e>(evidence: &'e Evidence<'_>) -> Option<(&'e RecordedEvent,
 /// Returns the range of zxids that were lost in that election; both bounds are exclusive.
 pub(super) fn lost_range(evidence: &Evidence<'_>) -> Option<(Zxid, Zxid)> {
     let (event, last) = losing_election(evidence)?;
-    let epoch = event.rest["epoch"].as_i64()?;
+    let epoch = elected_epoch(event)?;
     Some((last, Zxid(epoch << 32)))
 }
 
@@ -395,7 +398,7 @@ fn elected_without_write(evidence: &Evidence<'_>) -> Option<Finding> {
              {ahead}. The write was lost at this point",
             format_time(event.t_us),
             event.node,
-            event.text("epoch"),
+            elected_epoch(event)?,
             subject.zxid
         ),
         is_violation: false,
@@ -405,11 +408,10 @@ fn elected_without_write(evidence: &Evidence<'_>) -> Option<Finding> {
 impl Evidence<'_> {
     /// Returns the leader of the epoch of `zxid`, if it had been elected by `at_us`.
     pub(super) fn leader_at(&self, at_us: u64, zxid: Zxid) -> Option<String> {
-        let mut elected = self.run_dir.events.iter().rev().filter(|event| {
-            event.kind == "leader.elected"
-                && event.t_us <= at_us
-                && event.rest["epoch"].as_i64() == Some(zxid.epoch().0)
-        });
+        let mut elected =
+            self.run_dir.events.iter().rev().filter(|event| {
+                event.t_us <= at_us && elected_epoch(event) == Some(zxid.epoch().0)
+            });
         elected.next().map(|event| event.node.clone())
     }
 
@@ -465,11 +467,13 @@ impl Evidence<'_> {
     pub(super) fn last_zxid(&self, node: &str, at_us: u64) -> Option<Zxid> {
         let own = self.run_dir.events.iter().rev();
         let mut own = own.filter(|event| event.node == node && event.t_us <= at_us);
-        let reported = own.find_map(|event| match event.kind.as_str() {
+        let reported = own.find_map(|event| match decode(event)? {
             // Events from before the process exited do not describe its current state.
-            "node.exited" => Some(None),
-            "node.recovered" => Some(super::zxid(&event.rest["zxid"])),
-            "election.vote" if event.text("for") == node => Some(super::zxid(&event.rest["zxid"])),
+            LabEventKind::NodeExited { .. } => Some(None),
+            LabEventKind::NodeRecovered { zxid, .. } => Some(Some(Zxid(zxid.0))),
+            LabEventKind::ElectionVote { vote, zxid, .. } if vote == node => {
+                Some(Some(Zxid(zxid.0)))
+            }
             _ => None,
         });
         reported.flatten()

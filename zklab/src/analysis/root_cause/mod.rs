@@ -14,6 +14,7 @@ mod servers;
 mod tests;
 mod trace;
 
+use serde::Deserialize;
 use serde_json::Value;
 use zkd::ids::{SessionId, Xid, Zxid};
 
@@ -26,9 +27,9 @@ pub(crate) use self::servers::{ProcessLifetime, ServerHistory};
 use self::trace::HistoryExcerpt;
 use super::timeline::RunTimeline;
 use super::witness;
-use crate::event::HexZxid;
+use crate::event::{HexZxid, LabEventKind};
 use crate::scenario::CheckResult;
-use crate::scenario::artifacts::read::{RunData, RunOutcome};
+use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunOutcome};
 
 /// Reason for analyzing a write: it was acknowledged and then lost.
 const MISSING: &str = "the acknowledged write that was later lost";
@@ -310,6 +311,19 @@ fn request(line: &Value) -> Option<(SessionId, Xid)> {
     let session = witness::session_of(line["s"].as_str()?)?;
     let number = i32::try_from(line["xid"].as_i64()?).ok()?;
     Some((session, Xid(number)))
+}
+
+/// Returns the kind and data of an event, or `None` if this version does not know the event.
+fn decode(event: &RecordedEvent) -> Option<LabEventKind> {
+    LabEventKind::deserialize(&event.rest).ok()
+}
+
+/// Returns the epoch of a `leader.elected` event.
+fn elected_epoch(event: &RecordedEvent) -> Option<i64> {
+    match decode(event)? {
+        LabEventKind::LeaderElected { epoch } => Some(epoch),
+        _ => None,
+    }
 }
 
 fn zxid(value: &Value) -> Option<Zxid> {

@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use zkd::ids::Zxid;
 
 use super::findings::Finding;
-use super::{Evidence, zxid};
+use super::{Evidence, decode};
 use crate::analysis::rule_text::format_duration;
 use crate::analysis::witness::WitnessEntry;
+use crate::event::{FaultDetails, FaultKind, LabEventKind};
 use crate::scenario::artifacts::read::RecordedEvent;
 
 /// Number of steps above which less important ones are dropped.
@@ -168,13 +170,18 @@ fn connection(evidence: &Evidence<'_>, mark: &Value) -> Option<NarrativeStep> {
 }
 
 fn of_event(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<NarrativeStep> {
-    let text = |key: &str| event.text(key);
-    let (description, weight) = match event.kind.as_str() {
-        "fault.on" | "fault.off" => return fault(event),
-        "node.exited" if event.rest["expected"] == false => ("exits UNEXPECTEDLY".to_owned(), 1),
-        "node.exited" => (exit(evidence, event), 1),
-        "node.recovered" => {
-            let zxid = zxid(&event.rest["zxid"])?;
+    let (description, weight) = match decode(event)? {
+        LabEventKind::FaultOn(details) => return fault(event.t_us, &details, false),
+        LabEventKind::FaultOff(details) => return fault(event.t_us, &details, true),
+        LabEventKind::NodeExited {
+            expected: false, ..
+        } => ("exits UNEXPECTEDLY".to_owned(), 1),
+        LabEventKind::NodeExited {
+            signal: Some(9), ..
+        } => (kill(evidence, event).to_owned(), 1),
+        LabEventKind::NodeExited { .. } => ("is stopped".to_owned(), 1),
+        LabEventKind::NodeRecovered { zxid, .. } => {
+            let zxid = Zxid(zxid.0);
             let subject = evidence.write.as_ref();
             let lacks = subject.filter(|subject| zxid < subject.zxid);
             let lacks = lacks.map_or(String::new(), |subject| {
@@ -184,28 +191,20 @@ fn of_event(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<NarrativeS
             (text, 1)
         }
         // Prefer the server's own event, which is exact, to one inferred from packets.
-        "leader.elected" if event.src == "zkd" || !is_self_reported(evidence, event) => {
-            (elected(evidence, event), 1)
+        LabEventKind::LeaderElected { epoch }
+            if event.src == "zkd" || !is_self_reported(evidence, event) =>
+        {
+            (elected(evidence, event, epoch), 1)
         }
-        "node.stepped_down" => (format!("is no longer {}: {}", text("role"), text("why")), 2),
-        "quorum.lost" => (
-            format!(
-                "no quorum: {} voters serving, {} needed",
-                text("have"),
-                text("need")
-            ),
+        LabEventKind::SteppedDown { role, why } => (format!("is no longer {role}: {why}"), 2),
+        LabEventKind::QuorumLost { have, need } => (
+            format!("no quorum: {have} voters serving, {need} needed"),
             2,
         ),
-        "host.stall" => {
-            let ms = event.rest["ms"].as_f64().unwrap_or_default();
-            (
-                format!(
-                    "the host stalled for {}",
-                    format_duration((ms * 1e3) as u64)
-                ),
-                3,
-            )
-        }
+        LabEventKind::HostStall { ms } => (
+            format!("the host stalled for {}", format_duration(ms * 1000)),
+            3,
+        ),
         _ => return None,
     };
     Some(NarrativeStep::new(
@@ -224,51 +223,47 @@ fn is_self_reported(evidence: &Evidence<'_>, event: &RecordedEvent) -> bool {
         .any(|other| other.kind == event.kind)
 }
 
-fn fault(event: &RecordedEvent) -> Option<NarrativeStep> {
-    let what = event.text("what");
-    // Faults that end a process already appear as its exit.
-    let weight = match what.as_str() {
-        "kill" | "stop" | "restart" => return None,
-        "partition" | "drop" | "hold" | "pause" => 1,
-        "disk" | "clock" => 2,
-        _ => 4,
-    };
-    let text = event.text("fault");
-    if text.starts_with("power cut") {
+fn fault(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<NarrativeStep> {
+    let text = &details.fault;
+    // Faults that end a server's process already appear as its exit.
+    if (details.what.ends_processes() && !details.nodes.is_empty()) || text.starts_with("power cut")
+    {
         return None;
     }
-    let description = if event.kind == "fault.on" {
-        format!("fault: {text}")
-    } else {
+    let weight = match details.what {
+        FaultKind::Partition | FaultKind::Drop | FaultKind::Hold | FaultKind::Pause => 1,
+        FaultKind::Disk | FaultKind::Clock => 2,
+        _ => 4,
+    };
+    let description = if is_healed {
         format!("fault healed: {text}")
+    } else {
+        format!("fault: {text}")
     };
     Some(NarrativeStep::new(
-        event.t_us,
+        at_us,
         "",
         description,
-        weight + u8::from(event.kind == "fault.off"),
+        weight + u8::from(is_healed),
     ))
 }
 
-/// Describes how a server process exited.
-fn exit(evidence: &Evidence<'_>, event: &RecordedEvent) -> String {
-    let stays = evidence.lifetimes(&event.node);
-    let stay = stays.iter().find(|stay| stay.ended_us == Some(event.t_us));
-    let mut text = match stay {
-        Some(stay) if stay.power_cut => {
-            "is killed by a power cut; any unsynced data is lost".to_owned()
-        }
-        _ => "is killed; its disk is unchanged".to_owned(),
-    };
-    if event.rest["signal"].as_i64() != Some(9) {
-        "is stopped".clone_into(&mut text);
+/// Describes how a server process was killed.
+fn kill(evidence: &Evidence<'_>, event: &RecordedEvent) -> &'static str {
+    let lifetimes = evidence.lifetimes(&event.node);
+    let mut ended = lifetimes
+        .iter()
+        .filter(|one| one.ended_us == Some(event.t_us));
+    if ended.any(|one| one.power_cut) {
+        "is killed by a power cut; any unsynced data is lost"
+    } else {
+        "is killed; its disk is unchanged"
     }
-    text
 }
 
 /// Describes a new leader, with its last zxid and those of the other servers.
-fn elected(evidence: &Evidence<'_>, event: &RecordedEvent) -> String {
-    let mut text = format!("leads epoch {}", event.text("epoch"));
+fn elected(evidence: &Evidence<'_>, event: &RecordedEvent, epoch: i64) -> String {
+    let mut text = format!("leads epoch {epoch}");
     if let Some(zxid) = evidence.last_zxid(&event.node, event.t_us) {
         text.push_str(&format!("; its last zxid was {zxid}"));
     }

@@ -1,10 +1,12 @@
 //! Per-server part of the root-cause analysis: the messages about the write, the restarts and the
 //! synchronizations.
 
+use zkd::event::SyncMode;
 use zkd::ids::Zxid;
 
 use super::disk::TxnPresence;
-use super::{Evidence, zxid};
+use super::{Evidence, decode};
+use crate::event::{DeliveryStatus, LabEventKind};
 use crate::observe::txn_trace::TxnMessage;
 use crate::scenario::artifacts::read::RecordedEvent;
 
@@ -52,8 +54,7 @@ pub(crate) struct LearnerSync {
     pub(crate) at_us: u64,
     pub(crate) leader: String,
     pub(crate) learner: String,
-    /// Kind of synchronization: `DIFF`, `TRUNC` or `SNAP`.
-    pub(crate) mode: String,
+    pub(crate) mode: SyncMode,
     pub(crate) from: Zxid,
     pub(crate) to: Zxid,
     /// Number of transactions sent.
@@ -74,16 +75,16 @@ impl LearnerSync {
         let accepted = self.accepted.map_or(String::new(), |epoch| {
             format!("; it had accepted epoch {epoch}")
         });
-        match self.mode.as_str() {
-            "TRUNC" => format!(
+        match self.mode {
+            SyncMode::Trunc => format!(
                 "TRUNC to {} from its last zxid {}{txns}{accepted}",
                 self.to, self.from
             ),
-            "SNAP" => format!(
+            SyncMode::Snap => format!(
                 "SNAP at {}, replacing its state at {}{accepted}",
                 self.to, self.from
             ),
-            mode => format!("{mode} from {} to {}{txns}{accepted}", self.from, self.to),
+            SyncMode::Diff => format!("DIFF from {} to {}{txns}{accepted}", self.from, self.to),
         }
     }
 }
@@ -93,38 +94,46 @@ impl LearnerSync {
 pub(super) fn syncs(events: &[RecordedEvent]) -> Vec<LearnerSync> {
     let all = || events.iter().filter(|event| event.kind == "sync");
     let has_packets = all().any(|event| event.src == "wire");
-    let selected = all().filter(|event| {
-        (event.src == "wire") == has_packets
-            && !event.node.is_empty()
-            && event.text("to") != event.node
-    });
+    let selected =
+        all().filter(|event| (event.src == "wire") == has_packets && !event.node.is_empty());
     selected
-        .map(|event| LearnerSync {
-            at_us: event.t_us,
-            leader: event.node.clone(),
-            learner: event.text("to"),
-            mode: event.text("mode"),
-            from: zxid(&event.rest["from_zxid"]).unwrap_or_default(),
-            to: zxid(&event.rest["to_zxid"]).unwrap_or_default(),
-            txns: event.rest["txns"].as_u64(),
-            accepted: accepted_epoch(events, event),
+        .filter_map(|event| match decode(event)? {
+            LabEventKind::Sync {
+                to,
+                mode,
+                from_zxid,
+                to_zxid,
+                txns,
+                ..
+            } if to != event.node => Some(LearnerSync {
+                at_us: event.t_us,
+                leader: event.node.clone(),
+                accepted: accepted_epoch(events, event, &to),
+                learner: to,
+                mode,
+                from: Zxid(from_zxid.0),
+                to: Zxid(to_zxid.0),
+                txns,
+            }),
+            _ => None,
         })
         .collect()
 }
 
 /// Returns the epoch in the FOLLOWERINFO or OBSERVERINFO that preceded this synchronization.
-fn accepted_epoch(events: &[RecordedEvent], sync: &RecordedEvent) -> Option<i64> {
-    let learner = sync.text("to");
-    let mut earlier = events.iter().rev().filter(|event| {
-        event.t_us <= sync.t_us
-            && event.kind == "wire.message"
-            && event.text("from") == learner
-            && event.text("to") == sync.node
-            && event.text("fate") == "delivered"
-    });
-    let info = earlier.find(|event| event.text("msg").ends_with("ERINFO"))?;
-    // The event has no epoch field for epoch 0.
-    Some(info.rest["epoch"].as_i64().unwrap_or_default())
+fn accepted_epoch(events: &[RecordedEvent], sync: &RecordedEvent, learner: &str) -> Option<i64> {
+    let mut earlier = events.iter().rev().filter(|event| event.t_us <= sync.t_us);
+    earlier.find_map(|event| {
+        let LabEventKind::WireMessage(message) = decode(event)? else {
+            return None;
+        };
+        let is_info = message.msg.ends_with("ERINFO")
+            && message.fate == DeliveryStatus::Delivered
+            && message.from.to_string() == learner
+            && message.to.to_string() == sync.node;
+        // The event has no epoch field for epoch 0.
+        is_info.then(|| message.epoch.unwrap_or_default())
+    })
 }
 
 pub(super) fn all(evidence: &Evidence<'_>) -> Vec<ServerHistory> {
@@ -156,7 +165,7 @@ fn server_history(evidence: &Evidence<'_>, node: &str) -> ServerHistory {
     for note in flow {
         let (from, to) = (note.from.to_string(), note.to.to_string());
         let suffix = match note.fate {
-            crate::event::DeliveryStatus::Delivered => "",
+            DeliveryStatus::Delivered => "",
             _ => " (blocked by a fault)",
         };
         match note.msg.as_str() {
@@ -280,17 +289,19 @@ impl Evidence<'_> {
             .iter()
             .filter(|event| event.node == node)
         {
-            match event.kind.as_str() {
-                "node.spawned" => lifetimes.push(ProcessLifetime::default()),
-                "node.recovered" => {
+            match decode(event) {
+                Some(LabEventKind::NodeSpawned { .. }) => {
+                    lifetimes.push(ProcessLifetime::default())
+                }
+                Some(LabEventKind::NodeRecovered { zxid, .. }) => {
                     if lifetimes.is_empty() {
                         lifetimes.push(ProcessLifetime::default());
                     }
                     if let Some(stay) = lifetimes.last_mut() {
-                        stay.recovered = zxid(&event.rest["zxid"]).map(|zxid| (event.t_us, zxid));
+                        stay.recovered = Some((event.t_us, Zxid(zxid.0)));
                     }
                 }
-                "node.exited" => {
+                Some(LabEventKind::NodeExited { .. }) => {
                     if let Some(stay) = lifetimes.last_mut().filter(|stay| stay.ended_us.is_none())
                     {
                         self.record_exit(node, event.t_us, stay);

@@ -196,10 +196,11 @@ fn diff_with_gap_is_found_in_logs_and_packets() {
 /// Returns the events of a node that is killed at 600 µs and recovers with an older zxid.
 fn kill_and_restart(node: &str, recovered_us: u64) -> Vec<Value> {
     vec![
-        json!({"t_us": 1, "node": node, "src": "proc", "kind": "node.spawned"}),
-        json!({"t_us": 600, "node": node, "src": "proc", "kind": "node.exited", "signal": 9}),
-        json!({"t_us": 650, "node": node, "src": "proc", "kind": "node.spawned"}),
-        json!({"t_us": recovered_us, "node": node, "src": "zkd", "kind": "node.recovered", "zxid": zx(1, 7)}),
+        json!({"t_us": 1, "node": node, "src": "proc", "kind": "node.spawned", "pid": 1}),
+        json!({"t_us": 600, "node": node, "src": "proc", "kind": "node.exited", "signal": 9, "expected": true}),
+        json!({"t_us": 650, "node": node, "src": "proc", "kind": "node.spawned", "pid": 1}),
+        json!({"t_us": recovered_us, "node": node, "src": "zkd", "kind": "node.recovered", "zxid": zx(1, 7),
+            "znodes": 1, "took_us": 1}),
     ]
 }
 
@@ -357,7 +358,7 @@ fn commit_without_quorum_is_detected() {
     assert_eq!(with_gap.violations(), [""; 0]);
     // Without captured messages, unreachable servers are assumed to lack the write.
     let cut = json!({"t_us": 100, "src": "fault", "kind": "fault.on", "id": "f1", "fault": "isolate n1", "what": "partition",
-        "links": ["n1>n2", "n2>n1", "n1>n3", "n3>n1"]});
+        "links": ["n1>n2", "n2>n1", "n1>n3", "n3>n1"], "effective_us": 100});
     let up = |node: &str| json!({"t_us": 6, "node": node, "src": "zkd", "kind": "node.serving", "role": "follower"});
     let alone = lost_write(vec![up("n2"), up("n3"), cut]);
     assert_one_finding(
