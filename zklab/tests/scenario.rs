@@ -137,6 +137,12 @@ fn run_gives_verdict_saves_run_directory_and_cleans_up() {
     let junit = std::fs::read_to_string(lab.dir().join("j.xml")).unwrap();
     assert!(junit.contains("<testsuite "), "{junit}");
 
+    // A history without its final state cannot show that no write was lost.
+    let history = std::fs::read_to_string(run_dir.join("history.ndjson")).unwrap();
+    let first_lines: String = history.split_inclusive('\n').take(20).collect();
+    lab.file("cut.ndjson", &first_lines);
+    assert_eq!(lab.run(&["check", "cut.ndjson"]).0, 4);
+
     // A replay must save the same plan as the original run with that seed.
     let plan = std::fs::read(run_dir.join("scenario.toml")).unwrap();
     let replay = lab.run(&["replay", "runs/last", "--net", "loopback"]);
@@ -462,12 +468,11 @@ fn run_on_an_existing_lab_leaves_earlier_faults_alone() {
 }
 
 #[test]
-fn lab_starts_although_the_leader_rejects_the_first_write() {
-    let lab = ScenarioFixture::new();
-    lab.fixture.expect(
-        0,
-        "up -n 3 --set leaderServes=no --set localSessionsEnabled=true",
-    );
+fn lab_with_unusual_settings_can_pass() {
+    let settings = r#", set = { leaderServes = "no", localSessionsEnabled = "true" }"#;
+    let (code, text) = run_case(&ScenarioFixture::new(), settings, "");
+    assert_eq!(code, 0, "{text}");
+    assert!(text.contains("2 of 3 data trees compared"), "{text}");
 }
 
 #[test]

@@ -35,9 +35,11 @@ use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use zkd::ids::Zxid;
+
 use self::bounds::ZxidBounds;
 use self::timeline::Timeline;
-use crate::history::{History, OpIndex, SessionIndex};
+use crate::history::{History, OpIndex, OpKind, Outcome, SessionIndex};
 
 #[doc(hidden)]
 pub use crate::compat::in_check::*;
@@ -317,6 +319,22 @@ fn join_or_panic<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     match thread.join() {
         Ok(result) => result,
         Err(panic) => std::panic::resume_unwind(panic),
+    }
+}
+
+/// Hides the zxid of each close whose session may have been local (`localSessionsEnabled`).
+///
+/// Closing a local session is not a transaction, and its response repeats the server's last zxid.
+/// A client cannot tell the kind of its session, except that only a global one owns ephemerals.
+pub(crate) fn allow_local_sessions(history: &mut History) {
+    let mut is_global = vec![false; history.sessions.len()];
+    for op in &history.ops {
+        is_global[op.session.0 as usize] |= op.ephemeral && op.outcome == Outcome::Ok;
+    }
+    for op in &mut history.ops {
+        if op.kind == OpKind::Close && !is_global[op.session.0 as usize] {
+            op.zxid = Zxid::ZERO;
+        }
     }
 }
 

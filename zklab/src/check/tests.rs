@@ -699,3 +699,19 @@ fn history_file_round_trips_and_torn_last_line_is_ignored() {
     let error = History::read(corrupt.as_bytes(), "h").unwrap_err();
     assert!(error.cause.starts_with("h:3: "), "{error}");
 }
+
+#[test]
+fn close_of_a_local_session_is_not_a_write() {
+    let check = |ephemeral| {
+        let mut create = op(1, 1, (10, 20), OpKind::Create, "/a", 5);
+        create.ephemeral = ephemeral;
+        let mut history = ops(vec![create, op(2, 1, (30, 40), OpKind::Close, "", 5)]);
+        super::allow_local_sessions(&mut history);
+        verdict(&history).is_clean()
+    };
+    assert!(check(false));
+    assert!(
+        !check(true),
+        "the owner of an ephemeral has a global session"
+    );
+}

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{Context, check_servers};
 use crate::check::logs;
-use crate::check::{Rule, check_history};
+use crate::check::{Rule, allow_local_sessions, check_history};
 use crate::cli::CheckArgs;
 use crate::clock::{ms, now_us};
 use crate::error::{Exit, LabError, closest_match};
@@ -15,10 +15,11 @@ use crate::report::terminal::history as report;
 
 pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError> {
     let rules = resolve_rules(&args.only)?;
-    let mut clean = true;
+    let (mut clean, mut is_complete) = (true, true);
     if let Some(path) = &args.history {
         let begun = now_us();
-        let history = History::open(path)?;
+        let mut history = History::open(path)?;
+        allow_local_sessions(&mut history);
         if history.ops.is_empty() {
             let cause = format!(
                 "{} contains no operations, so there is nothing to check",
@@ -31,6 +32,7 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
         }
         let mut verdict = check_history(&history, &rules);
         if history.end.is_none() {
+            is_complete = false;
             verdict.notes.push(
                 "the history is incomplete (the workload was interrupted, or the final state \
                  could not be read), so writes lost at the end cannot be detected"
@@ -54,8 +56,17 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
         let verdict = logs::compare(&named)?;
         report::logs(&context.out, &verdict);
         clean &= verdict.violation.is_none();
+        if clean && verdict.compared == 0 {
+            let cause = "no transaction is in two of these directories, so nothing was compared";
+            return Err(LabError::new(Exit::Inconclusive, cause)
+                .hint("give --data the data directories of at least two servers"));
+        }
     }
-    Ok(if clean { Exit::Ok } else { Exit::Bug })
+    Ok(match (clean, is_complete) {
+        (false, _) => Exit::Bug,
+        (true, false) => Exit::Inconclusive,
+        (true, true) => Exit::Ok,
+    })
 }
 
 fn export(history: &History, to: &Path) -> io::Result<()> {

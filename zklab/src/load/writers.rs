@@ -18,7 +18,7 @@ use zkd::client::SessionState;
 use zkd::ids::Zxid;
 
 use crate::clock::{ms, now_us};
-use crate::ensemble::Ensemble;
+use crate::ensemble::{Ensemble, status};
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
 use crate::probe::session::{Session, SessionError};
@@ -362,12 +362,10 @@ impl Writers {
 
 /// Returns the nodes that should accept a session.
 fn client_facing_nodes(lab: &Ensemble) -> Vec<NodeId> {
-    let mut settings = lab.spec.settings.config.iter();
-    let leader_serves = !settings.any(|(key, value)| key == "leaderServes" && value == "no");
     let serving = lab.views().into_iter().filter(|(_, view)| {
         view.serving
             && !view.process.is_some_and(|process| process.is_stopped())
-            && (leader_serves || view.state != Some(Role::Leader))
+            && (status::leader_serves(lab) || view.state != Some(Role::Leader))
     });
     serving.map(|(id, _)| id).collect()
 }

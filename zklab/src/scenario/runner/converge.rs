@@ -329,18 +329,21 @@ impl Executor {
 }
 
 /// Keeps the serving nodes that are required or have caught up with the leader. Returns true if all
-/// required nodes remain.
+/// required nodes serve. A leader that accepts no clients cannot be read, and is left out.
 fn keep_comparable(status: &mut Status, required: &[NodeId]) -> bool {
     let leader = status
         .nodes
         .iter()
         .find(|node| Some(node.id) == status.leader);
     let newest = leader.and_then(|leader| leader.zxid);
-    status.nodes.retain(|node| {
-        node.state == NodeState::Serving && (required.contains(&node.id) || node.zxid == newest)
+    status.nodes.retain(|node| node.state == NodeState::Serving);
+    let serves = |id: &NodeId| status.nodes.iter().any(|node| node.id == *id);
+    let is_complete = required.iter().all(serves);
+    status.nodes.retain(|node| match node.zxid {
+        None => !node.is_leader(),
+        zxid => required.contains(&node.id) || zxid == newest,
     });
-    let is_kept = |id: &NodeId| status.nodes.iter().any(|node| node.id == *id);
-    required.iter().all(is_kept)
+    is_complete
 }
 
 /// Compares the nodes' data trees. Returns `None` unless they are at the same zxid.
@@ -371,14 +374,16 @@ fn has_converged(status: &Status, nodes: &[NodeId], goal: &mut Option<(i64, HexZ
     };
     // A new epoch resets the goal.
     if goal.is_none_or(|(of, _)| of != epoch) {
-        *goal = Some((epoch, leader.zxid.unwrap_or_default()));
+        // A leader that accepts no clients (`leaderServes=no`) does not report its zxid.
+        let newest = || status.nodes.iter().filter_map(|node| node.zxid).max();
+        *goal = Some((epoch, leader.zxid.or_else(newest).unwrap_or_default()));
     }
     let wanted = goal.map(|(_, zxid)| zxid).unwrap_or_default();
     status.quorum
         && status.nodes.iter().filter(is_selected).all(|node| {
             node.state == NodeState::Serving
                 && (node.is_leader() == (node.id == leader.id))
-                && node.zxid.is_some_and(|zxid| zxid >= wanted)
+                && node.zxid.map_or(node.is_leader(), |zxid| zxid >= wanted)
         })
 }
 

@@ -48,13 +48,6 @@ pub(crate) struct StepSummary {
     pub(crate) effect: Effect,
 }
 
-/// The targets of a process fault that already were in the requested state.
-#[derive(Debug, Default, Deserialize)]
-struct Unaffected {
-    #[serde(default)]
-    unaffected: Vec<String>,
-}
-
 impl StepSummary {
     fn new(text: String, effect: Effect) -> Self {
         Self {
@@ -92,10 +85,7 @@ impl StepSummary {
             Fault::Network(_) => FaultReport::deserialize(response).map(|r| Self::of_links(&r)),
             Fault::Withhold(_) => WithholdReport::deserialize(response).map(Self::of_rule),
             Fault::Client(_) => RuleStatus::deserialize(response).map(Self::of_client_rule),
-            _ => ActionReport::deserialize(response).map(|report| {
-                let unaffected = Unaffected::deserialize(response).unwrap_or_default();
-                Self::of_action(parsed, &report, unaffected.unaffected.len())
-            }),
+            _ => ActionReport::deserialize(response).map(|r| Self::of_action(parsed, &r)),
         };
         summary.unwrap_or_else(|_| Self::new("done".to_owned(), Effect::Certain))
     }
@@ -145,7 +135,7 @@ impl StepSummary {
         Self::new(text, Effect::IfMatched(rule.id))
     }
 
-    fn of_action(parsed: &ParsedStep, report: &ActionReport, unaffected: usize) -> Self {
+    fn of_action(parsed: &ParsedStep, report: &ActionReport) -> Self {
         let of_nodes = report.nodes.iter().map(|act| {
             let role = if act.leader { " (leader)" } else { "" };
             format!("{}{role} {}", act.id, act.text)
@@ -166,7 +156,7 @@ impl StepSummary {
         };
         let effect = match &parsed.request {
             Fault::Kill { .. } | Fault::Stop { .. } | Fault::Pause { .. }
-                if unaffected == texts.len() =>
+                if report.unaffected.len() == texts.len() =>
             {
                 Effect::None(texts.join(", "))
             }

@@ -10,6 +10,7 @@ use super::{Case, Execution, apps};
 use crate::event::{LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::load::LoadSummary;
+use crate::node::Settings;
 use crate::observe::waterfall::join_names;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::record::{
@@ -135,6 +136,12 @@ fn omissions(
     refusing: &[NodeId],
     optional: usize,
 ) -> String {
+    let samples = &executor.records().samples;
+    let last_sample = samples.last().map(|sample| sample.t_us);
+    let node_count = samples
+        .iter()
+        .filter(|sample| Some(sample.t_us) == last_sample)
+        .count();
     let mut notes = Vec::new();
     match optional {
         0 => {}
@@ -153,6 +160,16 @@ fn omissions(
         notes.push(format!(
             "{} not required to serve: faulty before the run",
             join_names(&lab.impaired_nodes)
+        ));
+    }
+    if executor.lab.existing.is_some() && executor.plan.own.settings != Settings::default() {
+        notes.push("the scenario's server settings were not applied".to_owned());
+    }
+    let digest = record.checks.iter().find(|check| check.rule == "digest");
+    if let Some(digest) = digest.filter(|digest| digest.count < node_count as u64) {
+        notes.push(format!(
+            "{} of {node_count} data trees compared",
+            digest.count
         ));
     }
     let skipped = record

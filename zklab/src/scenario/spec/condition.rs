@@ -147,6 +147,9 @@ const KEYS: [&str; 11] = [
 pub(crate) fn zxid_count(value: &Value<'_>) -> Result<Option<u64>, LabError> {
     let section = value.section("when", &KEYS)?;
     let count = section.get("zxid_count");
+    if count.is_some() && section.entries().len() > 1 {
+        return Err(section.error("\"zxid_count\" cannot be combined with another condition"));
+    }
     count.map(|v| v.amount(Unit::Count)).transpose()
 }
 

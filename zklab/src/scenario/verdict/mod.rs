@@ -27,11 +27,12 @@ pub(super) fn check_history(file: &Path, checks: &EnabledChecks) -> Vec<CheckRes
         let rules = checks.rules.iter();
         rules.map(|rule| skipped(rule.name(), why)).collect()
     };
-    let history = match History::open(file) {
+    let mut history = match History::open(file) {
         Ok(history) if history.ops.is_empty() => return skipped("there were no operations"),
         Ok(history) => history,
         Err(failure) => return skipped(&failure.cause),
     };
+    check::allow_local_sessions(&mut history);
     let verdict = check::check_history(&history, &checks.rules);
     let took = ms(now_us() - start_us);
     let lines = witnesses(file, &verdict);
@@ -374,6 +375,13 @@ mod tests {
             .0,
             Verdict::Inconclusive
         );
+    }
+
+    #[test]
+    fn logs_that_cannot_be_read_are_not_checked() {
+        let dir = tempfile::tempdir().unwrap();
+        let dirs = [(NodeId(1), dir.path().to_owned())];
+        assert!(check_logs(&dirs, &[], dir.path()).is_incomplete());
     }
 
     #[test]
