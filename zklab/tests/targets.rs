@@ -133,18 +133,34 @@ fn check_matrix(setup: Option<&str>) {
             if let Some(cause) = frame["failed"]["cause"].as_str() {
                 assert!(!cause.contains("invalid request"), "{request}: {cause}");
                 assert_eq!(after, before, "{request} was rejected: {cause}");
-            } else if after != before {
-                call(
-                    &lab,
-                    r#"{"cmd":"network","do":"heal","core":[],"wait":false}"#,
-                );
-                let (left, pids) = faults_and_pids(&lab);
-                assert!(left.is_empty(), "{request} left {left:?}");
-                assert!(pids.iter().all(Value::is_number), "{request}: {pids:?}");
+            } else if after == before {
+                // The request was a query, or hit nothing.
+            } else if after.1 == before.1 && after.0.starts_with(&before.0) {
+                // Healing only the new faults saves restarting the targets.
+                for id in &after.0[before.0.len()..] {
+                    heal(&lab, id);
+                }
+                assert_eq!(faults_and_pids(&lab), before, "after healing {request}");
+            } else {
+                assert_heals_everything(&lab, &request);
                 before = prepare();
             }
         }
     }
+    assert_heals_everything(&lab, "the setup");
+}
+
+fn heal(lab: &LabFixture, what: &Value) {
+    let request = json!({"cmd": "network", "do": "heal", "what": what, "core": [], "wait": false});
+    call(lab, &request.to_string());
+}
+
+#[track_caller]
+fn assert_heals_everything(lab: &LabFixture, cause: &str) {
+    heal(lab, &json!("all"));
+    let (left, pids) = faults_and_pids(lab);
+    assert!(left.is_empty(), "{cause} left {left:?}");
+    assert!(pids.iter().all(Value::is_number), "{cause}: {pids:?}");
 }
 
 #[test]

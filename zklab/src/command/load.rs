@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use zkd::prng::Prng;
 
 use super::external::ExternalEnsemble;
-use super::{Context, interrupt};
+use super::{Context, hangup, interrupt};
 use crate::cli::LoadArgs;
 use crate::clock::now_us;
 use crate::error::{ErrorContext as _, Exit, LabError};
@@ -53,6 +53,11 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     context.out.detail(&format!("seed {seed:#x}"));
     let handle = LoadHandle::default();
     runtime.spawn(stop_on_interrupt(handle.clone()));
+    if !is_external {
+        let handle = handle.clone();
+        hangup::when_lab_stops(&plan.lab, move || handle.stop())?;
+        hangup::exit_when_terminal_closes()?;
+    }
     let (summary, left) = runtime.block_on(async {
         let progress = Progress::start(&context.out, "running the workload");
         let summary = load::run_with(&plan, &target.access, args.keep, &handle).await?;
