@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::task::JoinSet;
 use zkd::ids::Zxid;
 use zkd::record::data::{Stat, StatPersisted};
 use zkd::tree::digest::node_digest;
@@ -198,16 +199,27 @@ impl TreeReaders {
         Ok(Self { sessions })
     }
 
-    /// Reads each server's tree after a `sync` request.
+    /// Reads each server's tree after a `sync` request. The trees are read concurrently, because a
+    /// session that waited for its turn could expire.
     ///
     /// # Errors
     /// Fails with the index of a server whose request failed.
     pub async fn read(&mut self) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
-        let mut trees = Vec::new();
-        for (index, session) in self.sessions.iter_mut().enumerate() {
-            trees.push(read_tree(session).await.map_err(|error| (index, error))?);
+        let mut reads = JoinSet::new();
+        for (index, mut session) in self.sessions.drain(..).enumerate() {
+            reads.spawn(async move {
+                let tree = read_tree(&mut session).await;
+                (index, session, tree)
+            });
         }
-        Ok(trees)
+        let mut results = reads.join_all().await;
+        results.sort_by_key(|(index, ..)| *index);
+        let mut trees = Vec::new();
+        for (index, session, tree) in results {
+            self.sessions.push(session);
+            trees.push(tree.map_err(|error| (index, error)));
+        }
+        trees.into_iter().collect()
     }
 
     /// Closes the sessions.

@@ -64,8 +64,9 @@ const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
 const LOAD_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Shortest host stall that is added to the events, in microseconds.
 const STALL_EVENT_MIN_US: u64 = 20_000;
-/// Default time to wait for all data trees to reach the same zxid.
-const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Default time to wait for all data trees to reach the same zxid. It allows several attempts to
+/// read Apache ZooKeeper's trees on a busy host.
+const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The server programs that the nodes of a case run.
 #[derive(Clone, Debug, PartialEq, Eq)]
