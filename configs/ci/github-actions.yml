@@ -33,7 +33,7 @@ jobs:
 
       # Customize: the command after -- runs your tests, which find the ensemble in ZK_HOSTS. Exit code 7 means that they
       # failed, 1 a consistency violation, and 5 that the ensemble did not start (`zklab test --help` lists all codes).
-      - name: Test with leader kills
+      - name: Test with faults
         run: zklab test --timeout 10m -- pytest -q
 
       # Scenarios that cut links (`zklab scenario ls`) need user namespaces and /dev/net/tun, which Ubuntu 24.04 restricts.

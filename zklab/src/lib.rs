@@ -52,6 +52,9 @@ pub mod relay;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod syscall;
 
+// Layer 2, above the relay: analysis of the recorded client traffic.
+mod traffic;
+
 // Layer 3: an ensemble of nodes.
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod ensemble;
@@ -78,6 +81,7 @@ pub mod supervisor;
 // Layer 5, above the supervisor: scenarios and their verdicts.
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod scenario;
+mod sweep;
 
 // Layer 6: output for users and scripts.
 mod analysis;

@@ -16,6 +16,7 @@ const LAYERS: [&[&str]; 8] = [
         "node",
         "probe",
         "relay",
+        "traffic",
     ],
     &["ensemble"],
     &["load", "check", "observe", "fault", "bench"],

@@ -1,6 +1,7 @@
 //! Tests running the user's own programs against an ensemble, with `zklab test` and in scenarios,
 //! and the cleanup afterwards.
 
+mod application_faults;
 mod fixture;
 
 use std::io::{BufRead, BufReader};
@@ -40,7 +41,7 @@ fn leaders_are_killed_while_the_command_runs() {
     let line = r#"echo "at $ZK_HOSTS"
         while ! "$ZKLAB" status --json | grep -q '"epoch":4'; do sleep 0.05; done"#;
     let result = lab
-        .command("test --every 100ms -- sh -c")
+        .command("test --faults leader-kill --every 100ms -- sh -c")
         .arg(line)
         .env("ZKLAB", env!("CARGO_BIN_EXE_zklab"))
         .current_dir(lab.dir.path())
@@ -54,6 +55,7 @@ fn leaders_are_killed_while_the_command_runs() {
         stderr.contains("PASS your command: exit code 0"),
         "{stderr}"
     );
+    assert!(stderr.contains("WARN no fault reached"), "{stderr}");
     assert_nothing_is_left(&lab);
 }
 

@@ -7,32 +7,43 @@ use std::time::Duration;
 use clap::Args;
 
 use super::run::FirstSeed;
-use super::value::duration;
+use super::value::{duration, version_of};
+use crate::ensemble::apps::AppRequest;
+use crate::id::NodeId;
 use crate::net::NetKind;
+use crate::node::settings::{parse_setting, parse_variable};
+use crate::sweep::Injection;
+
+/// Options that describe one run with its own faults or one lab, which a sweep does not have.
+const NOT_IN_SWEEP: [&str; 6] = ["scenario", "chaos", "calm", "every", "publish", "no_relay"];
 
 /// Arguments of `zklab test`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Starts an ensemble, runs the command with ZK_HOSTS set, and injects \
-    faults until the command exits. By default the leader is killed about every 2 s and \
-    restarted. The lab is torn down afterwards. With -L, the command runs against an existing \
-    lab, which keeps running.\n\n\
+    faults until the command exits: lost responses, elections that disconnect all clients, \
+    expired sessions, and periods without a quorum. The lab is torn down afterwards. With -L, \
+    the command runs against an existing lab, which keeps running.\n\n\
+    With --sweep, the command runs once without faults, and then once for each kind of request \
+    and fault, each time on a new lab. The result names the request at which it fails.\n\n\
     Exit codes:\
     \n  0    the command passed, and no consistency violation was found\
     \n  1    consistency violation (takes precedence over the command's result)\
     \n  2    usage error\
-    \n  3    the ensemble did not recover in time (4 if the host stalled)\
+    \n  3    the ensemble did not recover in time\
+    \n  4    inconclusive: the host stalled, or the sweep is incomplete\
     \n  5    the ensemble could not be started; the command did not run\
     \n  6    a server exited unexpectedly\
     \n  7    your command failed\
     \n  130  interrupted\n\n\
     Examples:\
     \n  zklab test -- pytest -q\
+    \n  zklab test --sweep -- pytest -q tests/test_lock.py\
     \n  zklab test --scenario isolated-leader -- ./gradlew test\
     \n  zklab test --calm -- sh -c 'echo $ZK_HOSTS'"
 )]
 pub struct TestArgs {
-    /// Number of voting servers (default: 3, or the scenario's setting)
+    /// Number of voting servers (default: 3, the scenario's setting, or 1 in a sweep)
     #[arg(short, long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
     pub nodes: Option<u8>,
@@ -46,7 +57,7 @@ pub struct TestArgs {
     /// Inject no faults
     #[arg(long, conflicts_with_all = ["scenario", "chaos"])]
     pub calm: bool,
-    /// Maximum time between the ensemble's recovery and the next leader kill
+    /// Maximum time between the ensemble's recovery and the next fault
     #[arg(long, default_value = "2s", value_parser = duration, value_name = "DURATION")]
     #[arg(conflicts_with_all = ["scenario", "chaos", "calm"])]
     pub every: Duration,
@@ -65,8 +76,148 @@ pub struct TestArgs {
     /// Directory for the results of a run that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
+    /// Inject only these faults: lost-response, election, expire, no-quorum, or leader-kill, which
+    /// only kills and restarts the leader. With --sweep: lost-response, lost-request, disconnect,
+    /// expire, pause
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["scenario", "chaos", "calm", "inject"])]
+    pub(crate) faults: Vec<String>,
+    /// Fail if the traffic shows a suspicious pattern, and exit with 4 if no fault reached the
+    /// application
+    #[arg(long, conflicts_with = "no_relay")]
+    pub(crate) strict: bool,
+    #[command(flatten)]
+    pub(crate) sweep: SweepArgs,
+    #[command(flatten)]
+    pub(crate) lab: TestLabArgs,
     /// The command and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    #[arg(value_name = "COMMAND")]
+    #[arg(required = true, trailing_var_arg = true)]
+    #[arg(value_name = "COMMAND", help_heading = None)]
     pub command: Vec<OsString>,
+}
+
+/// The options of `zklab test` for faults at single requests.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Sweep options")]
+pub(crate) struct SweepArgs {
+    /// Run the command once for each kind of request and fault, and name those that make it fail
+    #[arg(long, conflicts_with_all = NOT_IN_SWEEP)]
+    pub(crate) sweep: bool,
+    /// Stop the sweep after this time
+    #[arg(long, default_value = "2m", value_parser = duration, value_name = "DURATION")]
+    #[arg(requires = "sweep")]
+    pub(crate) budget: Duration,
+    /// Number of cases that run in parallel (default: as many as keep the CPUs busy)
+    #[arg(short, long, value_name = "N", requires = "sweep")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) jobs: Option<u8>,
+    /// Stop at the first confirmed failure
+    #[arg(long, requires = "sweep")]
+    pub(crate) fail_fast: bool,
+    /// Target only these requests: an operation, a path or both, such as 'create /locks/*'
+    /// (repeatable)
+    #[arg(long, value_name = "PATTERN", requires = "sweep")]
+    pub(crate) only: Vec<String>,
+    /// Do not target these requests, such as those of a test's setup (repeatable)
+    #[arg(long, value_name = "PATTERN", requires = "sweep")]
+    pub(crate) ignore: Vec<String>,
+    /// Target the first N requests of each kind
+    #[arg(long, default_value_t = 1, value_name = "N", requires = "sweep")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub(crate) depth: u16,
+    /// Run one case of a sweep, such as 'lost-response:setData /counter (versioned)' (repeatable)
+    #[arg(long, value_name = "FAULT:REQUEST", conflicts_with = "sweep")]
+    #[arg(conflicts_with_all = NOT_IN_SWEEP)]
+    pub(crate) inject: Vec<Injection>,
+}
+
+/// The options of `zklab up` that `zklab test` also accepts.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Lab options")]
+pub(crate) struct TestLabArgs {
+    /// Number of observers, in addition to the voting servers
+    #[arg(short, long, value_name = "M")]
+    #[arg(value_parser = clap::value_parser!(u8).range(0..=25))]
+    pub(crate) observers: Option<u8>,
+    /// Run a different server on one node: n3=apache (repeatable)
+    #[arg(long, value_name = "NODE=PATH", value_parser = version_of)]
+    pub(crate) version_of: Vec<(NodeId, String)>,
+    /// The servers' tickTime (default: 2s, or the scenario's setting)
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    pub(crate) tick: Option<Duration>,
+    /// Add a setting to every server's zoo.cfg: --set jute.maxbuffer=4194304 (repeatable)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
+    pub(crate) set: Vec<(String, String)>,
+    /// Set an environment variable for every server (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
+    pub(crate) env: Vec<(String, String)>,
+    /// JVM options for Apache ZooKeeper: --jvm -Xmx1g (repeatable)
+    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
+    pub(crate) jvm: Vec<String>,
+    /// Also run this application in the lab (repeatable)
+    #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
+    pub(crate) app: Vec<AppRequest>,
+    /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
+    #[arg(long, value_name = "DIR")]
+    pub(crate) from: Option<PathBuf>,
+    /// With --from: the server's dataLogDir, if it is separate
+    #[arg(long, value_name = "DIR", requires = "from")]
+    pub(crate) from_logs: Option<PathBuf>,
+    /// Data location: `tmpfs`, `disk`, or a directory
+    #[arg(long, value_name = "LOCATION")]
+    pub(crate) data: Option<String>,
+    /// Link profile: lan, wan3, lossy, or a TOML file
+    #[arg(long, value_name = "PROFILE")]
+    pub(crate) profile: Option<String>,
+    /// With network namespaces: forward consecutive ports on 127.0.0.1 to the nodes, starting at
+    /// this one
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) publish: Option<u16>,
+    /// With --net tun: do not decode traffic between servers
+    #[arg(long)]
+    pub(crate) no_wire: bool,
+    /// Intercept fsync calls, so that the command can inject disk faults
+    #[arg(long)]
+    pub(crate) disk_faults: bool,
+    /// Also intercept writes, which enables `disk --full`
+    #[arg(long)]
+    pub(crate) disk_writes: bool,
+    /// Connect the command directly to the servers. This leaves only faults of the servers, and no
+    /// record of the traffic
+    #[arg(long)]
+    pub(crate) no_relay: bool,
+}
+
+impl TestArgs {
+    /// Returns the options that apply only to a new lab, and whether each was given.
+    pub(crate) fn new_lab_options(&self) -> [(&'static str, bool); 20] {
+        let lab = &self.lab;
+        [
+            ("--sweep", self.sweep.sweep),
+            ("--inject", !self.sweep.inject.is_empty()),
+            ("--nodes", self.nodes.is_some()),
+            ("--server", self.server.is_some()),
+            ("--net", self.net != NetKind::Auto),
+            ("--observers", lab.observers.is_some()),
+            ("--version-of", !lab.version_of.is_empty()),
+            ("--tick", lab.tick.is_some()),
+            ("--set", !lab.set.is_empty()),
+            ("--env", !lab.env.is_empty()),
+            ("--jvm", !lab.jvm.is_empty()),
+            ("--app", !lab.app.is_empty()),
+            ("--from", lab.from.is_some()),
+            ("--data", lab.data.is_some()),
+            ("--profile", lab.profile.is_some()),
+            ("--publish", lab.publish.is_some()),
+            ("--no-wire", lab.no_wire),
+            ("--disk-faults", lab.disk_faults),
+            ("--disk-writes", lab.disk_writes),
+            ("--no-relay", lab.no_relay),
+        ]
+    }
+
+    /// Returns true if each run has a new lab and faults at single requests.
+    pub(crate) fn is_per_request(&self) -> bool {
+        self.sweep.sweep || !self.sweep.inject.is_empty()
+    }
 }

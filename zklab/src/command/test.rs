@@ -1,7 +1,10 @@
-//! `zklab test`: runs the user's test command against a lab, and injects faults until it exits.
+//! `zklab test`: runs the user's test command against a lab with faults, once or as a sweep.
 
-use std::ffi::OsString;
-use std::path::PathBuf;
+mod repro;
+mod setup;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use zkd::prng::Prng;
 
@@ -11,35 +14,54 @@ use crate::cli::TestArgs;
 use crate::cli::run::FirstSeed;
 use crate::clock::now_us;
 use crate::error::{Exit, LabError};
-use crate::fault::amount::{Choice, Unit};
-use crate::net::NetKind;
+use crate::fault::amount::Choice;
 use crate::report::run as page;
-use crate::report::terminal::test as report;
-use crate::scenario::spec::chaos::ChaosSpec;
-use crate::scenario::spec::discover;
-use crate::scenario::{
-    Case, Plan, RunDir, Scenario, ServerSelection, UserCommand, Verdict, shell_join,
-};
+use crate::report::terminal::sweep::{self as sweep_report, SweepDisplay};
+use crate::report::terminal::test::{self as report, ApplicationSummary};
+use crate::scenario::runner::run_with;
+use crate::scenario::runner::test_options::TestOptions;
+use crate::scenario::{Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict};
 use crate::supervisor::protocol::HexSeed;
+use crate::sweep::{CaseFilter, CaseTemplate, RequestFault, Sweep};
 
-/// Default number of voters.
-const NODES: u8 = 3;
-/// Duration of one round of random faults, in microseconds.
-const ROUND_US: u64 = 3_000_000;
-/// `tickTime` for random faults, in microseconds. The maximum session timeout is 20 ticks, and
-/// clients request 10 s.
-const TICK_US: u64 = 500_000;
 /// A longer host stall, in microseconds, makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;
 
 pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
-    let new_lab_options = [
-        ("--nodes", args.nodes.is_some()),
-        ("--server", args.server.is_some()),
-        ("--net", args.net != NetKind::Auto),
-    ];
-    let on = target_lab::select(context, &new_lab_options)?;
-    let mut scenario = scenario(&args)?;
+    let (case, options) = prepare(context, &args)?;
+    let had_runs = args.runs.exists();
+    let mut cases = [case];
+    let home = assign_run_dirs(&mut cases, &args.runs, true, false)?;
+    let [case] = cases;
+    let verdict = if args.is_per_request() {
+        run_sweep(context, &args, case, options)
+    } else {
+        run_once(context, &args, &case, &options)
+    };
+    let is_empty = home
+        .read_dir()
+        .is_ok_and(|mut files| files.next().is_none());
+    if verdict
+        .as_ref()
+        .is_ok_and(|verdict| *verdict != Verdict::Pass)
+        && !is_empty
+    {
+        link_last(&args.runs, &home);
+    } else {
+        RunDir::create(&home)?.remove();
+        if !had_runs {
+            // This fails harmlessly if another process has written to the directory meanwhile.
+            let _ = std::fs::remove_dir(&args.runs);
+        }
+    }
+    Ok(verdict?.exit())
+}
+
+/// Builds the case that the arguments describe, without its run directory.
+fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), LabError> {
+    let on = target_lab::select(context, &args.new_lab_options())?;
+    let options = setup::options(context, args, on.as_ref())?;
+    let mut scenario = setup::scenario(args, options.rotation.is_some())?;
     if let Some(existing) = &on {
         existing.adapt_scenario(&mut scenario);
     }
@@ -51,124 +73,118 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
     // All rounds run on one lab, so fix its size to that of the first plan.
     scenario.lab.nodes = Choice::fixed(u64::from(plan.nodes));
     scenario.lab.observers = Choice::fixed(u64::from(plan.observers));
-    let net = match &on {
-        Some(guest) => guest.check_support(&plan).map(|()| guest.net)?,
-        None => network(args.net, &plan)?,
+    let (net, servers) = match &on {
+        Some(lab) => lab
+            .check_support(&plan)
+            .map(|()| (lab.net, lab.servers()))?,
+        None => (
+            network(args.net, &plan)?,
+            ServerSelection::find(args.server.as_deref())?,
+        ),
     };
-    let servers = match &on {
-        Some(guest) => guest.servers(),
-        None => ServerSelection::find(args.server.as_deref())?,
-    };
-    let had_runs = args.runs.exists();
-    let user_command = UserCommand {
-        again: repro_command(seed, args.command.len()),
-        words: args.command,
+    let command = UserCommand {
+        again: repro::with_seed(std::env::args_os().collect(), args.command.len(), seed),
+        words: args.command.clone(),
         within: args.timeout,
         is_aside: context.out.json,
         scenario,
     };
-    let mut cases = [Case {
+    let case = Case {
         plan,
         servers,
         net,
         folder: PathBuf::new(),
         stall_limit_us: STALL_LIMIT_US,
         on,
-        subject: Some(user_command),
-    }];
-    let home = assign_run_dirs(&mut cases, &args.runs, true, false)?;
-    let [case] = cases;
-    report::print_start(&context.out, &case);
-    let done = crate::scenario::run(&case);
-    target_lab::clean(&case);
-    let is_kept = done
-        .as_ref()
-        .is_ok_and(|record| record.verdict != Verdict::Pass);
-    if let Ok(record) = &done {
-        // A failure to write the report must not lose the verdict.
-        let _ = is_kept.then(|| page::write_html(&home));
-        report::print_result(&context.out, record, is_kept);
-    }
-    if is_kept {
-        link_last(&args.runs, &home);
-    } else {
-        RunDir::create(&home)?.remove();
-        if !had_runs {
-            // This fails harmlessly if another process has written to the directory meanwhile.
-            let _ = std::fs::remove_dir(&args.runs);
-        }
-    }
-    Ok(done?.verdict.exit())
-}
-
-/// Returns the current command line with `--seed` set, to reproduce the run. `command` is the
-/// number of arguments that belong to the user's command.
-fn repro_command(seed: HexSeed, command: usize) -> String {
-    let mut args: Vec<OsString> = std::env::args_os().collect();
-    args[0] = "zklab".into();
-    let mut own = args.len() - command;
-    if let Some(at) = args[..own].iter().position(|word| word == "--seed") {
-        args.drain(at..at + 2);
-        own -= 2;
-    }
-    let test = args[..own].iter().position(|word| word == "test");
-    let insert_at = test.map_or(own, |at| at + 1);
-    args.splice(
-        insert_at..insert_at,
-        ["--seed".into(), seed.to_string().into()],
-    );
-    shell_join(&args)
-}
-
-/// Returns the scenario that defines the faults.
-fn scenario(args: &TestArgs) -> Result<Scenario, LabError> {
-    let mut scenario = if let Some(file) = &args.scenario {
-        discover::scenario(file)?
-    } else if let Some(kinds) = &args.chaos {
-        let chaos = ChaosSpec {
-            nodes: NODES,
-            faults: kinds
-                .split(',')
-                .map(|kind| kind.trim().to_owned())
-                .collect(),
-            intensity: 0.5,
-            round_us: ROUND_US,
-        };
-        let mut scenario = chaos.scenario()?;
-        scenario.lab.tick = Choice::fixed(TICK_US);
-        scenario
-    } else {
-        Scenario::parse("test", &default_scenario(args))?
+        subject: Some(command),
     };
-    if let Some(nodes) = args.nodes {
-        scenario.lab.nodes = Choice::fixed(u64::from(nodes));
-    }
-    let mut expect = Some(&mut scenario.expect);
-    while let Some(one) = expect {
-        // These expectations count events in one round, and the number of rounds is unknown.
-        (one.epoch_bumps, one.sessions_lost, one.ops_min) = (None, None, None);
-        expect = one.apache.as_deref_mut();
-    }
-    Ok(scenario)
+    Ok((case, options))
 }
 
-/// Returns the default scenario as TOML: kill and restart the leader, or no faults with `--calm`. A
-/// light workload checks consistency.
-fn default_scenario(args: &TestArgs) -> String {
-    let every_us = u64::try_from(args.every.as_micros()).unwrap_or(u64::MAX);
-    let step = if args.calm {
-        String::new()
-    } else {
-        let time = |us| Unit::Time.render(us);
-        format!(
-            "step = [{{ id = \"kill\", at = \"{}..{}\", do = \"kill leader\", restart_after = \"500ms\", optional = true }}]\n",
-            time((every_us / 4).min(300_000)),
-            time(every_us),
-        )
+/// Runs the command once, with faults for as long as it runs.
+fn run_once(
+    context: &Context,
+    args: &TestArgs,
+    case: &Case,
+    options: &TestOptions,
+) -> Result<Verdict, LabError> {
+    report::print_start_with(&context.out, case, options.rotation.as_ref());
+    let record = run_with(case, Some(options));
+    target_lab::clean(case);
+    let mut record = record?;
+    let summary = ApplicationSummary::read(&case.folder, !args.calm);
+    if args.strict {
+        apply_strict(&mut record, &summary);
+        RunDir::create(&case.folder)?.write_json("run.json", &record)?;
+    }
+    let is_kept = record.verdict != Verdict::Pass;
+    // A failure to write the report must not lose the verdict.
+    let _ = is_kept.then(|| page::write_html(&case.folder));
+    report::print_result_with(&context.out, &record, &summary, is_kept);
+    Ok(record.verdict)
+}
+
+/// Changes the verdict of a passed run that has a traffic warning, or in which no fault reached the
+/// application.
+fn apply_strict(record: &mut RunRecord, summary: &ApplicationSummary) {
+    if record.verdict != Verdict::Pass {
+        return;
+    }
+    if let Some(warning) = summary.warnings.first() {
+        (record.verdict, record.message) = (Verdict::Failed, warning.message.clone());
+    } else if let Some(message) = summary.untested_reason() {
+        (record.verdict, record.message) = (Verdict::Inconclusive, message);
+    }
+    record.exit = record.verdict.exit().code();
+}
+
+/// Runs a sweep, or the one case of `--inject`.
+fn run_sweep(
+    context: &Context,
+    args: &TestArgs,
+    mut case: Case,
+    options: TestOptions,
+) -> Result<Verdict, LabError> {
+    let (out, wanted) = (&context.out, &args.sweep);
+    let faults = match args.faults.as_slice() {
+        [] => RequestFault::ALL.into(),
+        names => setup::parse_faults(names)?,
     };
-    format!(
-        "name = \"{}\"\nlab = {{ nodes = {NODES}, tick = \"2s\", net = \"loopback\" }}\n\
-         load = {{ clients = 2, rate = 50, session_timeout = \"10s\" }}\n{step}",
-        if args.calm { "calm" } else { "leader kills" },
-    )
+    let sweep = Sweep {
+        filter: CaseFilter {
+            faults,
+            only: wanted.only.clone(),
+            ignore: wanted.ignore.clone(),
+            depth: wanted.depth.into(),
+        },
+        budget: wanted.budget,
+        jobs: wanted.jobs.map(usize::from),
+        is_fail_fast: wanted.fail_fast,
+        is_strict: args.strict,
+        home: std::mem::take(&mut case.folder),
+        repro: repro::around_injections(std::env::args_os().collect(), args.command.len()),
+        template: Arc::new(CaseTemplate {
+            command: case.subject.clone().expect("`prepare` sets the command"),
+            case,
+            options,
+        }),
+    };
+    let outcome = if wanted.sweep {
+        let mut display = SweepDisplay::start(out);
+        sweep.run(&mut |progress| display.update(&progress))?
+    } else {
+        sweep.run_one(&wanted.inject)?
+    };
+    let cases = &outcome.sweep;
+    let failures = cases.findings.iter().chain(&cases.unconfirmed);
+    let failures: Vec<_> = failures.chain(&cases.without_fault).collect();
+    // A failure to write a report must not lose the verdict.
+    for failure in &failures {
+        let _ = page::write_html(Path::new(&failure.folder));
+    }
+    if !failures.is_empty() {
+        let _ = RunDir::create(&sweep.home).and_then(|dir| dir.write_json("sweep.json", &outcome));
+    }
+    sweep_report::print_outcome(out, &outcome, &sweep.home);
+    Ok(outcome.verdict)
 }

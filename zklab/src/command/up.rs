@@ -119,12 +119,12 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, LabError> {
 }
 
 /// Makes a path absolute, because the supervisor has a different working directory.
-fn absolute(path: PathBuf) -> PathBuf {
+pub(super) fn absolute(path: PathBuf) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
 }
 
 /// Returns which disk calls the supervisor must intercept.
-fn intercept_mode(syncs: bool, writes: bool) -> InterceptMode {
+pub(super) fn intercept_mode(syncs: bool, writes: bool) -> InterceptMode {
     match (writes, syncs) {
         (true, _) => InterceptMode::Writes,
         (false, true) => InterceptMode::Syncs,

@@ -9,4 +9,5 @@ pub mod history;
 pub mod network;
 pub mod progress;
 pub(crate) mod relay;
+pub(crate) mod sweep;
 pub mod test;

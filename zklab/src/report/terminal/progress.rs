@@ -51,6 +51,14 @@ impl Progress {
         }
     }
 
+    /// Sets the bar's position and length.
+    pub(crate) fn set_position(&self, position: u64, length: u64) {
+        if let Some(bar) = &self.bar {
+            bar.set_length(length);
+            bar.set_position(position);
+        }
+    }
+
     /// Hides the indicator while `print` writes output.
     pub fn line_with(&self, print: impl FnOnce()) {
         match &self.bar {

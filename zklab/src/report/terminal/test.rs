@@ -2,12 +2,17 @@
 //! command.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde_json::json;
 
 use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
 use crate::report::{Printer, format_ms};
+use crate::scenario::runner::application_faults::{FaultRotation, count_lost_responses};
 use crate::scenario::{Case, RunRecord, Verdict};
+use crate::traffic::experience::{Experience, notices};
+use crate::traffic::warnings::{self, TrafficWarning};
+use crate::traffic::{self, count_noun, incidents};
 
 /// Maximum number of leaders listed in the summary.
 const LEADERS_MAX: usize = 8;
@@ -19,23 +24,96 @@ struct WonElection {
     ms: f64,
 }
 
+/// What the traffic of one run shows about the application.
+#[derive(Debug, Default)]
+pub(crate) struct ApplicationSummary {
+    /// `None` if the lab had no relay.
+    experience: Option<Experience>,
+    pub(crate) warnings: Vec<TrafficWarning>,
+    notices: Vec<String>,
+    /// Description of the last fault that hit the application, with its time.
+    last_fault: Option<String>,
+    /// Whether the run was meant to have faults.
+    expects_faults: bool,
+}
+
+impl ApplicationSummary {
+    /// Analyzes the trace in a run directory.
+    pub(crate) fn read(dir: &Path, expects_faults: bool) -> Self {
+        let recorded = traffic::read_run_dir(dir);
+        let trace = recorded.as_deref().unwrap_or_default();
+        Self {
+            experience: recorded.as_deref().map(Experience::of),
+            warnings: warnings::detect(trace),
+            notices: notices(trace),
+            last_fault: incidents::of(trace).pop().map(|incident| incident.text),
+            expects_faults,
+        }
+    }
+
+    /// Returns why the run says nothing about the application's fault handling, if it does not.
+    pub(crate) fn untested_reason(&self) -> Option<String> {
+        let advice =
+            match self.experience {
+                _ if !self.expects_faults => return None,
+                Some(experience) if experience.has_fault() => return None,
+                None => return Some(
+                    "unknown whether a fault reached the application: the lab has no client relay"
+                        .to_owned(),
+                ),
+                Some(Experience { sessions: 0, .. }) => {
+                    "it opened no session on the servers in ZK_HOSTS"
+                }
+                Some(_) => "let it run longer, or use --sweep",
+            };
+        Some(format!(
+            "no fault reached the application, so its error handling was not tested; {advice}"
+        ))
+    }
+}
+
+/// Formats what the application experienced as a line of the result.
+pub(super) fn experience_line(experience: &Experience) -> String {
+    format!("the application experienced {experience}")
+}
+
 /// Prints the lab, seed and faults before the user's command starts.
 pub fn print_start(out: &Printer, case: &Case) {
+    print_start_with(out, case, None);
+}
+
+/// Like [`print_start`], for a case whose faults may come from a rotation.
+pub(crate) fn print_start_with(out: &Printer, case: &Case, rotation: Option<&FaultRotation>) {
     let plan = &case.plan;
     let lab = match &case.on {
         Some(existing) => format!("lab {}", existing.name),
-        None => format!("{} servers", plan.total_nodes()),
+        None => count_noun(plan.total_nodes().into(), "server"),
     };
-    let faults = match plan.steps.as_slice() {
-        [] => "no faults".to_owned(),
-        [one] => format!("repeating: {}", one.text()),
-        _ => format!("repeating: the faults of {:?}", plan.name),
+    let faults = match (rotation, plan.steps.as_slice()) {
+        (Some(rotation), _) => {
+            let names: Vec<&str> = rotation.faults.iter().map(|fault| fault.name()).collect();
+            format!("repeating: {}", names.join(", "))
+        }
+        (None, []) => "no faults".to_owned(),
+        (None, [one]) => format!("repeating: {}", one.text()),
+        (None, _) => format!("repeating: the faults of {:?}", plan.name),
     };
     out.stderr_line(&format!("{lab}, seed {}; {faults}", plan.seed));
 }
 
 /// Prints the result after the user's command has exited and the lab has stopped.
 pub fn print_result(out: &Printer, record: &RunRecord, is_dir_kept: bool) {
+    let summary = ApplicationSummary::read(record.folder.as_ref(), record.faults > 0);
+    print_result_with(out, record, &summary, is_dir_kept);
+}
+
+/// Like [`print_result`], for a run whose traffic has already been analyzed.
+pub(crate) fn print_result_with(
+    out: &Printer,
+    record: &RunRecord,
+    summary: &ApplicationSummary,
+    is_dir_kept: bool,
+) {
     let timeline = RunData::read(record.folder.as_ref()).map_or_else(
         |_| RunTimeline::default(),
         |folder| RunTimeline::of(&folder),
@@ -51,48 +129,37 @@ pub fn print_result(out: &Printer, record: &RunRecord, is_dir_kept: bool) {
         "command": command,
         "faults": record.faults,
         "elections": won.iter().map(|won| json!({"leader": won.leader, "epoch": won.epoch, "ms": won.ms})).collect::<Vec<_>>(),
+        "experience": summary.experience,
+        "warnings": summary.warnings,
+        "notices": Vec::from_iter(summary.notices.iter().cloned().chain(summary.untested_reason())),
         "seed": record.seed,
         "server": record.server,
         "folder": is_dir_kept.then_some(&record.folder),
     }));
-    let paint = out.stderr_paint();
-    let mark = |is_good: bool| {
-        if is_good {
-            paint.green("PASS")
-        } else {
-            paint.red("FAIL")
-        }
-    };
     out.stderr_line(&format!(
         "{}; {}",
         faults(record, &timeline),
         elections(&won)
     ));
-    if let Some(ran) = command.filter(|_| record.verdict != Verdict::Interrupted) {
-        let text = format!("{} after {}", ran.end, format_ms(ran.ms));
-        out.stderr_line(&format!("{} your command: {text}", mark(ran.ok)));
+    if let Some(experience) = &summary.experience {
+        out.stderr_line(&experience_line(experience));
     }
-    match record.verdict {
-        Verdict::Pass | Verdict::Failed => {
-            let checks = record.checks.iter().filter(|check| check.verdict == "pass");
-            out.stderr_line(&format!(
-                "{} the ensemble: {} checks passed ({} operations by zklab's clients)",
-                mark(true),
-                checks.count(),
-                record.load.ops,
-            ));
-        }
-        Verdict::Interrupted => {
-            let after = command.map_or(0.0, |ran| ran.ms);
-            let text = format!("interrupted after {}; no checks were run", format_ms(after));
-            out.stderr_line(&text);
-        }
-        Verdict::Inconclusive => out.stderr_line(&format!(
-            "{} the ensemble: {}",
-            paint.yellow("SKIP"),
-            record.message
-        )),
-        _ => out.stderr_line(&format!("{} the ensemble: {}", mark(false), record.message)),
+    for notice in &summary.notices {
+        out.stderr_line(&format!("note: {notice}"));
+    }
+    if record.verdict == Verdict::Interrupted {
+        let after = format_ms(command.map_or(0.0, |ran| ran.ms));
+        out.stderr_line(&format!("interrupted after {after}; no checks were run"));
+    } else {
+        print_programs(out, record, summary);
+        print_ensemble(out, record, summary);
+    }
+    let warnings = summary.warnings.iter().map(|one| one.message.clone());
+    let untested = summary
+        .untested_reason()
+        .filter(|_| command.is_some_and(|ran| ran.ok));
+    for warning in warnings.chain(untested) {
+        out.stderr_line(&format!("{} {warning}", out.stderr_paint().yellow("WARN")));
     }
     if is_dir_kept {
         out.stderr_line(&format!(
@@ -100,6 +167,72 @@ pub fn print_result(out: &Printer, record: &RunRecord, is_dir_kept: bool) {
             record.folder, record.repro
         ));
     }
+}
+
+fn mark(out: &Printer, is_good: bool) -> String {
+    let paint = out.stderr_paint();
+    if is_good {
+        paint.green("PASS")
+    } else {
+        paint.red("FAIL")
+    }
+}
+
+/// Prints the result of the user's command, and of the other programs that failed.
+fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummary) {
+    let shown = record.programs.iter();
+    for ran in shown.filter(|ran| ran.step.is_empty() || !ran.ok) {
+        let name = if ran.step.is_empty() {
+            "your command"
+        } else {
+            &ran.step
+        };
+        let text = format!("{} after {}", ran.end, format_ms(ran.ms));
+        out.stderr_line(&format!("{} {name}: {text}", mark(out, ran.ok)));
+    }
+    if record.verdict != Verdict::Failed {
+        return;
+    }
+    if record.programs.iter().all(|ran| ran.ok) {
+        let warnings = count_noun(summary.warnings.len(), "warning");
+        out.stderr_line(&format!(
+            "{} the traffic: {warnings} with --strict",
+            mark(out, false)
+        ));
+    } else if let Some(fault) = &summary.last_fault {
+        out.stderr_line(&format!(
+            "     last fault: {fault}; --sweep tries one fault at a time"
+        ));
+    }
+}
+
+/// Prints the result of the checks of the ensemble.
+fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummary) {
+    let problems = record.ensemble_problems();
+    let is_only_untested = summary.untested_reason().as_ref() == Some(&record.message);
+    let line = match record.verdict {
+        Verdict::Failed if !problems.is_empty() => {
+            format!("{} the ensemble: {}", mark(out, false), problems.join("; "))
+        }
+        Verdict::Inconclusive if !is_only_untested => {
+            let mark = out.stderr_paint().yellow("SKIP");
+            format!("{mark} the ensemble: {}", record.message)
+        }
+        Verdict::Pass | Verdict::Failed | Verdict::Inconclusive => {
+            let checks = record.checks.iter().filter(|check| check.verdict == "pass");
+            let has_omissions = record.verdict == Verdict::Pass && !record.message.is_empty();
+            let omissions = has_omissions.then(|| format!("; {}", record.message));
+            format!(
+                "{} the ensemble: {} checks passed ({} operations by zklab's clients){}",
+                mark(out, true),
+                checks.count(),
+                record.load.ops,
+                omissions.unwrap_or_default(),
+            )
+        }
+        _ => format!("{} the ensemble: {}", mark(out, false), record.message),
+    };
+    out.stderr_line(&line);
 }
 
 /// Returns the elections that produced a leader after the first fault.
@@ -130,7 +263,16 @@ fn won_elections(timeline: &RunTimeline) -> Vec<WonElection> {
 fn faults(record: &RunRecord, timeline: &RunTimeline) -> String {
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     for fault in &timeline.faults {
-        *kinds.entry(&fault.what).or_default() += 1;
+        let verb = fault.text.split(' ').next().unwrap_or_default();
+        let kind = if fault.what == "client" {
+            verb
+        } else {
+            &fault.what
+        };
+        *kinds.entry(kind).or_default() += 1;
+    }
+    if let lost @ 1.. = count_lost_responses(&record.story) {
+        kinds.entry("drop-response").or_insert(lost);
     }
     let kinds: Vec<String> = kinds
         .iter()

@@ -4,6 +4,7 @@
 //! directories written by other versions can be read too.
 
 pub mod load_series;
+pub(crate) mod output;
 pub mod read;
 pub mod record;
 pub(crate) mod timestamp;

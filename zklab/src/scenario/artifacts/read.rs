@@ -20,6 +20,10 @@ use crate::event::HexZxid;
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 use crate::scenario::spec::expect::ExpectationResult;
 
+/// Value of `file` in the `run.json` of a sweep's case. Such a run has no scenario, workload or
+/// record of the servers.
+pub(crate) const SWEEP_FILE: &str = "(sweep)";
+
 /// Verdict of a run, as read from `run.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RunOutcome {
@@ -440,7 +444,7 @@ impl RunData {
     /// # Errors
     /// Fails if `run.json` is missing or is not valid JSON. All other files are optional.
     pub fn read(dir: &Path) -> Result<Self, LabError> {
-        let run = read_run(dir)?;
+        let mut run = read_run(dir)?;
         let mut notes = Vec::new();
         let mut events: Vec<RecordedEvent> = read_ndjson(dir, "events.ndjson", &mut notes)
             .into_iter()
@@ -461,6 +465,10 @@ impl RunData {
         let history = dir.join("history.ndjson");
         let load = LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
         let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
+        if run.file == SWEEP_FILE {
+            run.load = None;
+            notes.clear();
+        }
         Ok(Self {
             dir: dir.to_owned(),
             run,

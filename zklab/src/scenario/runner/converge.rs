@@ -263,7 +263,11 @@ impl Executor {
     /// that leader was first observed. Returns the elapsed microseconds, or `None` on timeout.
     ///
     /// The leader may be outside the core, as long as the core nodes can follow it.
-    async fn wait_converged(&self, only: Option<&[NodeId]>, timeout: Duration) -> Option<u64> {
+    pub(super) async fn wait_converged(
+        &self,
+        only: Option<&[NodeId]>,
+        timeout: Duration,
+    ) -> Option<u64> {
         let begin = self.lab.now();
         let deadline = Instant::now() + timeout;
         let mut goal: Option<(i64, HexZxid)> = None;

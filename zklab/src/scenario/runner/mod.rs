@@ -1,6 +1,7 @@
 //! Runs one case: starts a lab, executes the plan, computes the verdict and writes the run
 //! directory.
 
+pub(crate) mod application_faults;
 mod apps;
 pub(crate) mod converge;
 mod effect;
@@ -13,6 +14,7 @@ pub(crate) mod lab;
 pub(crate) mod message;
 pub mod program;
 mod relay;
+pub(crate) mod test_options;
 pub(crate) mod user_command;
 
 use std::collections::BTreeMap;
@@ -25,12 +27,14 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::application_faults::FaultRotation;
 use self::converge::Convergence;
 use self::executor::Executor;
 use self::existing_lab::ExistingLab;
 use self::host_monitor::{HostMonitor, HostReading, describe_host};
 use self::lab::Lab;
 use self::program::ProgramRunner;
+use self::test_options::TestOptions;
 use self::user_command::{UserCommand, shell_join};
 use super::artifacts::record::{CheckResult, LAB_KEEPS_RUNNING, LoadRecord, RunRecord, Verdict};
 use super::artifacts::timestamp;
@@ -194,6 +198,11 @@ struct Execution {
 /// Fails if the run directory cannot be written or the user's command cannot be started. Failures
 /// of the lab are reported in the verdict instead.
 pub fn run(case: &Case) -> Result<RunRecord, LabError> {
+    run_with(case, None)
+}
+
+/// Like [`run`], with the additional options of `zklab test`.
+pub(crate) fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<RunRecord, LabError> {
     let run_dir = RunDir::create(&case.folder)?;
     run_dir.write("scenario.toml", &case.plan.to_toml())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -204,19 +213,28 @@ pub fn run(case: &Case) -> Result<RunRecord, LabError> {
     let mark = meter.mark();
     let start_us = now_us();
     let mut record = initial_record(case, start_us);
-    let lab = match &case.on {
-        Some(guest) => Lab::attach(guest),
-        None => Lab::up(up_request(case, start_us)),
+    let lab = match (&case.on, options) {
+        (Some(guest), _) => Lab::attach(guest),
+        (None, Some(options)) => Lab::up(options.apply(up_request(case, start_us))),
+        (None, None) => Lab::up(up_request(case, start_us)),
     };
+    let rotation = options.and_then(|options| options.rotation.as_ref());
     match lab {
         Ok(lab) => {
             record.lab_start_us = lab.start_us;
             record.server.clone_from(&lab.server);
             record.net = lab.net.to_string();
-            runtime.block_on(run_on_lab(case, lab, &run_dir, &mut record, || {
-                meter.since(mark)
-            }))?;
+            runtime.block_on(run_on_lab(
+                case,
+                rotation,
+                lab,
+                &run_dir,
+                &mut record,
+                || meter.since(mark),
+            ))?;
         }
+        // The supervisor validates the user's lab options.
+        Err(failure) if failure.exit == Exit::Usage && options.is_some() => return Err(failure),
         Err(failure) => {
             (record.verdict, record.message) = match failure.exit {
                 Exit::NodeDied => (Verdict::Died, failure.cause),
@@ -238,7 +256,8 @@ fn lab_name(case: &Case) -> String {
     format!("run-{}-{}-{number}", case.plan.seed, std::process::id())
 }
 
-fn up_request(case: &Case, start_us: u64) -> UpRequest {
+/// Returns the request that starts the lab of a case.
+pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
     let plan = &case.plan;
     let others = case.servers.other.iter().flat_map(|other| {
         let even = (2..=plan.total_nodes()).step_by(2);
@@ -332,6 +351,7 @@ fn record_host_load(record: &mut RunRecord, host: HostReading) {
 /// Executes the plan on a started lab, checks and saves the results, and stops the lab.
 async fn run_on_lab(
     case: &Case,
+    rotation: Option<&FaultRotation>,
     lab: Lab,
     run_dir: &RunDir,
     record: &mut RunRecord,
@@ -343,7 +363,7 @@ async fn run_on_lab(
     let oom_kills = resource_exhaustion::oom_kill_count();
     let info: LabInfo = lab.call(Request::Info).await?;
     relay::adopt_programs(&lab, &info).await?;
-    let execution = match execute(case, lab, &info, run_dir).await {
+    let execution = match execute(case, rotation, lab, &info, run_dir).await {
         Ok(played) => played,
         Err((stage, failure)) => {
             tear_down(stage).await?;
@@ -366,6 +386,9 @@ async fn run_on_lab(
     // Copy the events now, because the teardown that follows is not part of the run.
     let mut events: Vec<LabEvent> = stage.lab.events.with(<[LabEvent]>::to_vec);
     merge_host_stalls(&stage.lab, &mut reading, &mut events);
+    if rotation.is_some() {
+        application_faults::remove_rule_events(&mut events);
+    }
     let log_check = if case.plan.check.logs && !execution.is_interrupted {
         Some(check_logs(&stage.lab, &nodes, run_dir, &events).await)
     } else {
@@ -376,6 +399,9 @@ async fn run_on_lab(
     evaluate::evaluate(
         case, run_dir, record, &execution, log_check, &events, machine,
     );
+    if rotation.is_some() {
+        record.faults += application_faults::count_lost_responses(&record.story);
+    }
     record_host_load(record, reading);
     save_records(stage, run_dir, &events)?;
     if owns_lab {
@@ -493,6 +519,7 @@ async fn server_versions(lab: &Lab) -> BTreeMap<NodeId, String> {
 /// Fails if the user's command cannot be started.
 async fn execute(
     case: &Case,
+    rotation: Option<&FaultRotation>,
     lab: Lab,
     info: &LabInfo,
     run_dir: &RunDir,
@@ -508,7 +535,7 @@ async fn execute(
             stage.run_plan().await;
             Ok(None)
         }
-        Some(subject) => user_command::run_with_faults(&stage, subject)
+        Some(subject) => user_command::run_with_faults(&stage, subject, rotation, info, run_dir)
             .await
             .map(Some),
     };

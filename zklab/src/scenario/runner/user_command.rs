@@ -2,9 +2,11 @@
 //! directly, and faults are injected for as long as it runs.
 
 use std::ffi::OsString;
+use std::fs::{self, File};
 use std::io::{self, IsTerminal};
-use std::os::fd::AsFd;
-use std::process::Stdio;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +16,18 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::sleep;
 
+use super::application_faults::{FaultInjector, FaultRotation};
 use super::executor::Executor;
 use super::program::{ProgramRunner, signal_group};
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::node::process::ExitReason;
+use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::output::{self, OutputRecorder};
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::plan::{Plan, PlannedStep};
 use crate::scenario::spec::Scenario;
-use crate::supervisor::protocol::HexSeed;
+use crate::supervisor::protocol::{HexSeed, LabInfo};
 
 /// Time between the termination signal and SIGKILL. It is short, because the sender may kill zklab
 /// soon after.
@@ -54,19 +59,57 @@ pub(crate) struct CommandOutcome {
     pub(crate) is_interrupted: bool,
 }
 
-/// Runs the command, and executes rounds of faults until it exits.
+/// Empty directory for the files of one run of the command. Dropping it removes the directory.
+#[derive(Debug)]
+pub(crate) struct ScratchDir(PathBuf);
+
+impl ScratchDir {
+    pub(crate) fn create(path: &Path) -> Result<Self, LabError> {
+        let path = fs::create_dir_all(path).and_then(|()| std::path::absolute(path));
+        path.map(Self)
+            .doing(|| "cannot create a directory for the command".to_owned())
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        // Ignore the error: leftover files are harmless.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Runs the command, and injects faults until it exits: those of `rotation` if it is set, and
+/// otherwise rounds of the plan's steps.
 ///
 /// # Errors
 /// Fails if the command cannot be started.
 pub(crate) async fn run_with_faults(
     executor: &Arc<Executor>,
     command: &UserCommand,
+    rotation: Option<&FaultRotation>,
+    info: &LabInfo,
+    run_dir: &RunDir,
 ) -> Result<CommandOutcome, LabError> {
-    let next = command.rounds(&executor.plan);
-    let rounds = tokio::spawn(Arc::clone(executor).run_rounds(next));
-    let outcome = command.run(&executor.programs).await;
+    let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
+    let mut recorder = OutputRecorder::new(executor.lab.start_us);
+    let mut process = command.process(&executor.programs, &scratch);
+    let is_recorded = (command.record_output(&mut process, &mut recorder))
+        .doing(|| "cannot record the command's output".to_owned())?;
+    let faults = match rotation.zip(info.relay.as_ref()) {
+        Some((rotation, relay)) => {
+            let apps = info.apps.iter().map(|app| app.name.clone()).collect();
+            let injector = FaultInjector::start(executor, rotation, apps, &relay.trace);
+            tokio::spawn(injector.await.run())
+        }
+        None => tokio::spawn(Arc::clone(executor).run_rounds(command.rounds(&executor.plan))),
+    };
+    let outcome = command.run(process, &executor.programs).await;
     executor.request_stop();
-    let _ = rounds.await;
+    let _ = faults.await;
+    let lines = recorder.finish();
+    if is_recorded {
+        output::save(run_dir, &lines)?;
+    }
     outcome
 }
 
@@ -86,12 +129,19 @@ impl UserCommand {
     }
 
     /// Runs the command until it exits, times out or is interrupted.
-    async fn run(&self, programs: &ProgramRunner) -> Result<CommandOutcome, LabError> {
+    async fn run(
+        &self,
+        mut process: Command,
+        programs: &ProgramRunner,
+    ) -> Result<CommandOutcome, LabError> {
         let mut signals = Signals::listen()?;
         // With a terminal, the command stays in the foreground process group, because only that
         // group receives keyboard signals and may read input.
         let has_terminal = io::stdin().is_terminal();
-        let mut child = self.start(programs, !has_terminal)?;
+        if !has_terminal {
+            process.process_group(0);
+        }
+        let mut child = self.spawn(process)?;
         let start_us = now_us();
         let deadline = sleep(self.within.unwrap_or(FOREVER));
         tokio::pin!(deadline);
@@ -142,29 +192,60 @@ impl UserCommand {
         })
     }
 
-    fn start(&self, programs: &ProgramRunner, has_group: bool) -> Result<Child, LabError> {
-        let (program, arguments) = self
-            .words
-            .split_first()
-            .expect("clap requires at least one argument");
-        let mut command = Command::new(program);
-        command.args(arguments);
-        if has_group {
-            command.process_group(0);
+    /// Returns the process to start, with the lab's variables in its environment.
+    pub(crate) fn process(&self, programs: &ProgramRunner, scratch: &ScratchDir) -> Command {
+        let mut process = Command::new(&self.words[0]);
+        process.args(&self.words[1..]);
+        process.env("ZKLAB_CASE_DIR", &scratch.0);
+        // Python would otherwise hold its output back in a pipe, and lose it at a timeout.
+        if std::env::var_os("PYTHONUNBUFFERED").is_none() {
+            process.env("PYTHONUNBUFFERED", "1");
         }
-        if self.is_aside {
-            let stderr = io::stderr().as_fd().try_clone_to_owned();
-            command.stdout(Stdio::from(
-                stderr.doing(|| "cannot use stderr".to_owned())?,
-            ));
-        }
-        programs.configure(&mut command);
-        command.spawn().map_err(|error| {
-            LabError::usage(format!("cannot run {}: {error}", program.display())).hint(
+        programs.configure(&mut process);
+        process
+    }
+
+    /// Starts the process, and closes this process's copies of its pipes.
+    pub(crate) fn spawn(&self, mut process: Command) -> Result<Child, LabError> {
+        process.spawn().map_err(|error| {
+            LabError::usage(format!("cannot run {}: {error}", self.words[0].display())).hint(
                 "usage: zklab test -- PROGRAM ARGUMENTS…; for a shell command line, use -- \
                     sh -c 'LINE'",
             )
         })
+    }
+
+    /// Passes the command's output through the recorder. A terminal stays connected directly,
+    /// because programs behave differently without one. Returns true if any stream is recorded.
+    fn record_output(
+        &self,
+        process: &mut Command,
+        recorder: &mut OutputRecorder,
+    ) -> io::Result<bool> {
+        let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
+        let stdout = if self.is_aside {
+            stderr.try_clone()?
+        } else {
+            File::from(io::stdout().as_fd().try_clone_to_owned()?)
+        };
+        let identity = |file: &File| file.metadata().map(|file| (file.dev(), file.ino()));
+        let is_shared = identity(&stdout)? == identity(&stderr)?;
+        let is_recorded = !stdout.is_terminal() || !stderr.is_terminal();
+        let mut connect = |target: File| {
+            if target.is_terminal() {
+                return Ok(OwnedFd::from(target));
+            }
+            recorder.pipe(Some(target)).map(OwnedFd::from)
+        };
+        let stdout = connect(stdout)?;
+        // One pipe keeps the order of two streams with the same destination.
+        let stderr = if is_shared {
+            stdout.try_clone()?
+        } else {
+            connect(stderr)?
+        };
+        process.stdout(stdout).stderr(stderr);
+        Ok(is_recorded)
     }
 
     /// Returns the command as a shell command line.
@@ -210,7 +291,7 @@ async fn terminate(child: &mut Child, signal: Signal, has_group: bool, signals: 
 }
 
 /// Listeners for the termination signals: Ctrl-C, a CI job's timeout, or a closed terminal.
-struct Signals {
+pub(crate) struct Signals {
     interrupt: unix::Signal,
     terminate: unix::Signal,
     /// `None` if SIGHUP is ignored, as under `nohup`.
@@ -218,7 +299,7 @@ struct Signals {
 }
 
 impl Signals {
-    fn listen() -> Result<Self, LabError> {
+    pub(crate) fn listen() -> Result<Self, LabError> {
         let listen =
             |kind| unix::signal(kind).doing(|| "cannot install signal handlers".to_owned());
         let ignored = is_ignored(Signal::SIGHUP);
@@ -231,7 +312,7 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) -> Signal {
+    pub(crate) async fn next(&mut self) -> Signal {
         let Self {
             interrupt,
             terminate,
@@ -253,7 +334,7 @@ impl Signals {
 
 /// Returns true if this process ignores the signal.
 fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status
         .lines()
         .find_map(|line| line.strip_prefix("SigIgn:"))

@@ -4,6 +4,7 @@
 //! The sections follow the order of a reader's questions: the verdict and its evidence, the
 //! timeline, the elections, the steps, the metrics and the environment.
 
+mod applications;
 mod canvas;
 mod compare;
 mod diagram;
@@ -45,6 +46,7 @@ pub fn page(run_dir: &RunData) -> String {
     verdict::header(&mut page, run_dir);
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
+    applications::section(&mut page, run_dir);
     // A run that was interrupted early may have no data to draw.
     if !timeline.lanes.is_empty() || !run_dir.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);

@@ -1,0 +1,181 @@
+//! Converts the arguments of `zklab test` to a scenario and the options of its lab.
+
+use std::str::FromStr;
+
+use super::super::up::{absolute, data_location, intercept_mode, millis};
+use super::super::{Context, call_supervisor};
+use crate::cli::TestArgs;
+use crate::cli::test::TestLabArgs;
+use crate::error::LabError;
+use crate::fault::LinkProfile;
+use crate::fault::amount::{Choice, Unit};
+use crate::node::ServerKind;
+use crate::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
+use crate::scenario::runner::test_options::TestOptions;
+use crate::scenario::spec::chaos::ChaosSpec;
+use crate::scenario::spec::discover;
+use crate::scenario::{ExistingLab, Scenario};
+use crate::supervisor::import::ImportSource;
+use crate::supervisor::lab_dir::DataLocation;
+use crate::supervisor::protocol::{LabInfo, Request};
+
+/// Default number of voters.
+const NODES: u8 = 3;
+/// Duration of one round of random faults, in microseconds.
+const ROUND_US: u64 = 3_000_000;
+/// `tickTime` for random faults, in microseconds.
+const TICK_US: u64 = 500_000;
+
+/// Returns the options that the scenario cannot express.
+pub(super) fn options(
+    context: &Context,
+    args: &TestArgs,
+    existing: Option<&ExistingLab>,
+) -> Result<TestOptions, LabError> {
+    let lab = &args.lab;
+    let data = lab.data.as_deref().map(|data| data_location(Some(data)));
+    if args.is_per_request() && matches!(data, Some(DataLocation::Dir(_))) {
+        let error = LabError::usage("--data with a directory cannot be used for several labs");
+        return Err(error.hint("use --data disk, or --from DIR to start each lab from a copy"));
+    }
+    let versions = lab.version_of.iter();
+    let versions = versions.map(|(node, server)| Ok((*node, ServerKind::find(Some(server))?)));
+    Ok(TestOptions {
+        rotation: rotation(context, args, existing)?,
+        version_of: versions.collect::<Result<_, LabError>>()?,
+        data,
+        publish: lab.publish,
+        no_wire: lab.no_wire,
+        no_relay: lab.no_relay,
+        disks: intercept_mode(lab.disk_faults, lab.disk_writes),
+        from: lab.from.clone().map(|dir| ImportSource {
+            dir: absolute(dir),
+            logs: lab.from_logs.clone().map(absolute),
+        }),
+    })
+}
+
+/// Parses the names of `--faults`.
+pub(super) fn parse_faults<T: FromStr<Err = String>>(names: &[String]) -> Result<Vec<T>, LabError> {
+    let faults = names.iter().map(|name| name.trim().parse());
+    faults.collect::<Result<_, _>>().map_err(LabError::usage)
+}
+
+/// Returns the faults that follow the application's traffic, or `None` if the scenario's steps are
+/// the faults.
+fn rotation(
+    context: &Context,
+    args: &TestArgs,
+    existing: Option<&ExistingLab>,
+) -> Result<Option<FaultRotation>, LabError> {
+    if args.scenario.is_some() || args.chaos.is_some() || args.calm || args.is_per_request() {
+        return Ok(None);
+    }
+    let faults = match args.faults.as_slice() {
+        [] => ApplicationFault::DEFAULT.into(),
+        names => parse_faults(names)?,
+    };
+    if faults == [ApplicationFault::LeaderKill] {
+        return Ok(None);
+    }
+    let has_relay = match existing {
+        Some(lab) => (call_supervisor::<LabInfo>(&lab.name, &Request::Info)?.relay).is_some(),
+        None => !args.lab.no_relay,
+    };
+    if has_relay {
+        let every = args.every;
+        return Ok(Some(FaultRotation { faults, every }));
+    }
+    let hint = match existing {
+        Some(_) => "start the lab with `zklab up --relay`",
+        None => "remove --no-relay",
+    };
+    if !args.faults.is_empty() {
+        return Err(LabError::usage("these faults need the client relay").hint(hint));
+    }
+    (context.out).stderr_line(&format!(
+        "without the client relay, only leaders are killed; for the other faults, {hint}"
+    ));
+    Ok(None)
+}
+
+/// Returns the scenario that defines the lab and, unless there is a rotation, the faults.
+pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, LabError> {
+    let mut scenario = if let Some(file) = &args.scenario {
+        discover::scenario(file)?
+    } else if let Some(kinds) = &args.chaos {
+        let chaos = ChaosSpec {
+            nodes: NODES,
+            faults: kinds
+                .split(',')
+                .map(|kind| kind.trim().to_owned())
+                .collect(),
+            intensity: 0.5,
+            round_us: ROUND_US,
+        };
+        let mut scenario = chaos.scenario()?;
+        scenario.lab.tick = Choice::fixed(TICK_US);
+        scenario
+    } else {
+        Scenario::parse("test", &default_scenario(args, has_rotation))?
+    };
+    if let Some(nodes) = args.nodes {
+        scenario.lab.nodes = Choice::fixed(u64::from(nodes));
+    }
+    apply_lab_options(&mut scenario, &args.lab)?;
+    let mut expect = Some(&mut scenario.expect);
+    while let Some(one) = expect {
+        // These expectations count events in one round, and the number of rounds is unknown.
+        (one.epoch_bumps, one.sessions_lost, one.ops_min) = (None, None, None);
+        expect = one.apache.as_deref_mut();
+    }
+    Ok(scenario)
+}
+
+/// Adds the lab options that a scenario has keys for.
+fn apply_lab_options(scenario: &mut Scenario, args: &TestLabArgs) -> Result<(), LabError> {
+    let lab = &mut scenario.lab;
+    if let Some(observers) = args.observers {
+        lab.observers = Choice::fixed(u64::from(observers));
+    }
+    if let Some(tick) = args.tick {
+        lab.tick = Choice::fixed(millis(tick).max(1).saturating_mul(1000));
+    }
+    if let Some(profile) = &args.profile {
+        LinkProfile::open(profile)?;
+        lab.profile = vec![profile.clone()];
+    }
+    if args.profile.is_some() || args.publish.is_some() || !args.app.is_empty() {
+        "auto".clone_into(&mut lab.net);
+    }
+    let settings = &mut lab.own.settings;
+    settings.config.extend_from_slice(&args.set);
+    settings.env.extend_from_slice(&args.env);
+    settings.jvm.extend_from_slice(&args.jvm);
+    lab.own.apps.extend_from_slice(&args.app);
+    Ok(())
+}
+
+/// Returns the default scenario as TOML. Its only step, if any, kills and restarts the leader. A
+/// light workload checks consistency.
+fn default_scenario(args: &TestArgs, has_rotation: bool) -> String {
+    let every_us = u64::try_from(args.every.as_micros()).unwrap_or(u64::MAX);
+    let time = |us| Unit::Time.render(us);
+    let (name, step) = if has_rotation || args.is_per_request() {
+        ("application faults", String::new())
+    } else if args.calm {
+        ("calm", String::new())
+    } else {
+        let step = format!(
+            "step = [{{ id = \"kill\", at = \"{}..{}\", do = \"kill leader\", restart_after = \"500ms\", optional = true }}]\n",
+            time((every_us / 4).min(300_000)),
+            time(every_us),
+        );
+        ("leader kills", step)
+    };
+    let nodes = if args.is_per_request() { 1 } else { NODES };
+    format!(
+        "name = \"{name}\"\nlab = {{ nodes = {nodes}, tick = \"2s\", net = \"loopback\" }}\n\
+         load = {{ clients = 2, rate = 50, session_timeout = \"10s\" }}\n{step}",
+    )
+}

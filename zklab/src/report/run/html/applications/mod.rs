@@ -1,0 +1,155 @@
+//! The report's section on the user's applications: what they experienced, a lane for each
+//! application and session, the requests around each fault, and their output.
+
+mod lanes;
+mod requests;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use super::format_time;
+use crate::relay::{OTHER_CLIENTS, TraceRecord};
+use crate::report::capitalize;
+use crate::report::markup::Markup;
+use crate::scenario::artifacts::output::{self, OutputLine};
+use crate::scenario::artifacts::read::RunData;
+use crate::traffic::experience::{Experience, notices};
+use crate::traffic::incidents::{self, Incident};
+use crate::traffic::sessions::{SessionHistory, histories};
+use crate::traffic::{self, warnings};
+
+/// Number of output lines shown for each application.
+const OUTPUT_LINES_MAX: usize = 200;
+
+/// The recorded behavior of a run's applications.
+struct Applications<'t> {
+    trace: &'t [TraceRecord],
+    sessions: Vec<SessionHistory<'t>>,
+    incidents: Vec<Incident>,
+    /// The applications that have a session or recorded output.
+    names: BTreeSet<String>,
+    /// The output of the user's test command, if it was recorded.
+    command_output: Option<Vec<OutputLine>>,
+}
+
+impl Applications<'_> {
+    /// Returns the short name of a record's session, such as `s2`.
+    fn session_label(&self, record: &TraceRecord) -> String {
+        let mut sessions = self.sessions.iter();
+        let index = sessions.position(|session| Some(session.id) == record.session);
+        index.map_or_else(String::new, |index| format!("s{}", index + 1))
+    }
+
+    /// Returns the timed output lines of an application. Only the test command has them.
+    fn timed_output(&self, app: &str) -> &[OutputLine] {
+        let lines = self.command_output.as_deref();
+        lines.filter(|_| app == OTHER_CLIENTS).unwrap_or_default()
+    }
+}
+
+/// Returns an application's name as the report shows it.
+fn title(app: &str) -> &str {
+    if app == OTHER_CLIENTS {
+        "your command"
+    } else {
+        app
+    }
+}
+
+/// Returns the applications that have a log in the run directory.
+fn logged_apps(dir: &Path) -> impl Iterator<Item = String> {
+    let files = fs::read_dir(dir.join("apps"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".log")?.to_owned()))
+}
+
+/// Writes the section, unless the run had no application.
+pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
+    let recorded = traffic::read_run_dir(&run_dir.dir);
+    let trace = recorded.as_deref().unwrap_or_default();
+    let (sessions, command_output) = (histories(trace), output::read(&run_dir.dir));
+    let connected = sessions.iter().map(|session| session.app.to_owned());
+    let command = command_output.as_ref().map(|_| OTHER_CLIENTS.to_owned());
+    let apps = Applications {
+        names: connected
+            .chain(logged_apps(&run_dir.dir))
+            .chain(command)
+            .collect(),
+        incidents: incidents::of(trace),
+        trace,
+        sessions,
+        command_output,
+    };
+    if apps.names.is_empty() {
+        return;
+    }
+    page.open("section", &[("id", &"applications")]);
+    page.element("h2", &[], "What the application experienced");
+    match &recorded {
+        Some(trace) => summary(page, trace),
+        None => {
+            let text = "The lab had no client relay, so the requests were not recorded.";
+            page.element("p", &[("class", &"note")], text);
+        }
+    }
+    if !apps.sessions.is_empty() {
+        lanes::draw(page, &apps);
+        requests::around_incidents(page, &apps);
+    }
+    for app in &apps.names {
+        app_output(page, run_dir, &apps, app);
+    }
+    page.close("section");
+}
+
+/// Writes the counts of the faults that reached the applications, and the warnings.
+fn summary(page: &mut Markup, trace: &[TraceRecord]) {
+    let experience = Experience::of(trace);
+    page.element("p", &[("class", &"meaning")], format!("{experience}."));
+    let mut alerts = notices(trace);
+    if !experience.has_fault() {
+        alerts.insert(0, "no fault reached the application".to_owned());
+    }
+    let warnings = warnings::detect(trace).into_iter();
+    alerts.extend(warnings.map(|one| format!("at {}, {}", format_time(one.t_us), one.message)));
+    for alert in alerts {
+        page.element(
+            "p",
+            &[("class", &"alert")],
+            format!("{}.", capitalize(&alert)),
+        );
+    }
+}
+
+/// Writes the end of an application's output.
+fn app_output(page: &mut Markup, run_dir: &RunData, apps: &Applications<'_>, app: &str) {
+    let file = match app {
+        OTHER_CLIENTS => output::TEXT_FILE.to_owned(),
+        _ => format!("apps/{app}.log"),
+    };
+    page.element("h3", &[], format!("Output of {}", title(app)));
+    let Ok(bytes) = fs::read(run_dir.dir.join(&file)) else {
+        let text = "Not recorded. The output of zklab test's command is recorded unless it goes \
+                    to a terminal.";
+        page.element("p", &[("class", &"note")], text);
+        return;
+    };
+    let lines: Vec<String> = match apps.timed_output(app) {
+        [] => (String::from_utf8_lossy(&bytes).lines().map(str::to_owned)).collect(),
+        timed => (timed.iter())
+            .map(|line| format!("{:>9}  {}", format_time(line.t_us), line.text))
+            .collect(),
+    };
+    let skipped = lines.len().saturating_sub(OUTPUT_LINES_MAX);
+    if lines.is_empty() {
+        page.element("p", &[("class", &"note")], "No output.");
+        return;
+    } else if skipped > 0 {
+        let text = format!("The last {OUTPUT_LINES_MAX} lines of {file}:");
+        page.element("p", &[("class", &"note")], text);
+    }
+    page.element("pre", &[("class", &"output")], lines[skipped..].join("\n"));
+}

@@ -1,0 +1,150 @@
+//! Records the output of the user's test command, with the time of each line.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::thread::{self, JoinHandle};
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use serde::{Deserialize, Serialize};
+
+use super::RunDir;
+use crate::clock::now_us;
+use crate::error::LabError;
+
+/// Name of the plain text file in a run directory.
+pub(crate) const TEXT_FILE: &str = "command.log";
+/// Name of the file with the times in a run directory.
+const LINES_FILE: &str = "command.ndjson";
+/// Number of lines that are kept of each stream. Older ones are discarded.
+const LINES_MAX: usize = 10_000;
+/// Number of bytes that are kept of each line.
+const LINE_BYTES_MAX: usize = 2000;
+/// Number of bytes that are read after the command has exited. It is the largest size of a pipe,
+/// so only the output of leftover processes is cut off.
+const DRAIN_BYTES: usize = 1 << 20;
+
+/// One line of the command's output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OutputLine {
+    /// When the line was read, in microseconds on the event timeline.
+    pub(crate) t_us: u64,
+    pub(crate) text: String,
+}
+
+/// Reader of a command's output streams.
+#[derive(Debug)]
+pub(crate) struct OutputRecorder {
+    /// Origin of the event timeline on the system clock, in microseconds.
+    start_us: u64,
+    /// Each reading thread, with the pipe whose closing stops it.
+    threads: Vec<(PipeWriter, JoinHandle<VecDeque<OutputLine>>)>,
+}
+
+impl OutputRecorder {
+    pub(crate) fn new(start_us: u64) -> Self {
+        Self {
+            start_us,
+            threads: Vec::new(),
+        }
+    }
+
+    /// Returns a pipe for the command to write to. Its bytes are recorded, and copied to `copy`.
+    pub(crate) fn pipe(&mut self, copy: Option<File>) -> io::Result<PipeWriter> {
+        let ((input, writer), (stop, stopper)) = (io::pipe()?, io::pipe()?);
+        let start_us = self.start_us;
+        let thread = thread::Builder::new().name("output".to_owned());
+        let thread = thread.spawn(move || record(input, &stop, copy, start_us))?;
+        self.threads.push((stopper, thread));
+        Ok(writer)
+    }
+
+    /// Reads what the exited command has left in the pipes, and returns the lines in time order.
+    pub(crate) fn finish(self) -> Vec<OutputLine> {
+        let mut lines = Vec::new();
+        for (stopper, thread) in self.threads {
+            drop(stopper);
+            lines.extend(thread.join().unwrap_or_default());
+        }
+        lines.sort_by_key(|line| line.t_us);
+        lines
+    }
+}
+
+/// Reads `input` until its end, or until `stop` is closed and `input` is empty.
+fn record(
+    mut input: PipeReader,
+    stop: &PipeReader,
+    mut copy: Option<File>,
+    start_us: u64,
+) -> VecDeque<OutputLine> {
+    let (mut lines, mut partial) = (VecDeque::new(), Vec::new());
+    let mut end_line = |partial: &mut Vec<u8>| {
+        if lines.len() == LINES_MAX {
+            lines.pop_front();
+        }
+        lines.push_back(OutputLine {
+            t_us: now_us().saturating_sub(start_us),
+            text: String::from_utf8_lossy(partial).trim_end().to_owned(),
+        });
+        partial.clear();
+    };
+    let (mut buffer, mut drained) = (vec![0; 64 << 10], 0);
+    while drained < DRAIN_BYTES {
+        let mut fds = [input.as_fd(), stop.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        if poll(&mut fds, PollTimeout::NONE) == Err(Errno::EINTR) {
+            continue;
+        }
+        let [has_input, is_stopped] = fds.map(|fd| fd.any() == Some(true));
+        let Some(Ok(count @ 1..)) = has_input.then(|| input.read(&mut buffer)) else {
+            break;
+        };
+        drained += if is_stopped { count } else { 0 };
+        for piece in buffer[..count].split_inclusive(|byte| *byte == b'\n') {
+            partial.extend(piece.iter().take(LINE_BYTES_MAX - partial.len()));
+            if piece.ends_with(b"\n") {
+                end_line(&mut partial);
+            }
+        }
+        // Closing the pipe passes the error on to the command.
+        if (copy.as_mut()).is_some_and(|copy| copy.write_all(&buffer[..count]).is_err()) {
+            break;
+        }
+    }
+    if !partial.is_empty() {
+        end_line(&mut partial);
+    }
+    lines
+}
+
+/// Writes the command's output to a run directory.
+pub(crate) fn save(run_dir: &RunDir, lines: &[OutputLine]) -> Result<(), LabError> {
+    let text = lines.iter().flat_map(|line| [line.text.as_str(), "\n"]);
+    run_dir.write(TEXT_FILE, &text.collect::<String>())?;
+    run_dir.write_ndjson(LINES_FILE, lines)
+}
+
+/// Reads the command's output from a run directory. Returns `None` if it was not recorded.
+pub(crate) fn read(dir: &Path) -> Option<Vec<OutputLine>> {
+    let text = std::fs::read_to_string(dir.join(LINES_FILE)).ok()?;
+    let lines = text.lines().map(serde_json::from_str);
+    Some(lines.filter_map(Result::ok).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finishes_while_a_leftover_process_holds_the_pipe() {
+        let mut recorder = OutputRecorder::new(0);
+        let mut pipe = recorder.pipe(None).unwrap();
+        let long = "x".repeat(LINE_BYTES_MAX + 1);
+        write!(pipe, "one\n{long}\nunfinished").unwrap();
+        let texts: Vec<String> = recorder.finish().into_iter().map(|l| l.text).collect();
+        assert_eq!(texts, ["one", &long[1..], "unfinished"]);
+    }
+}

@@ -1,0 +1,274 @@
+//! The sweep of `zklab test`: finds the request at which a fault makes the user's command fail.
+//!
+//! ```text
+//! run without faults ──▶ kinds of request ──▶ one case per kind and fault ──▶ repeat each failure
+//! ```
+//!
+//! Every run has its own lab, so several run in parallel. `plan` chooses the cases, `queue`
+//! interprets their results, `case` runs one, and `outcome` computes the verdict.
+
+mod case;
+mod injection;
+mod kind;
+mod outcome;
+mod plan;
+mod queue;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+pub(crate) use self::case::CaseTemplate;
+use self::case::{CaseRun, RunRequest};
+pub(crate) use self::injection::{Injection, RequestFault};
+pub(crate) use self::outcome::{Finding, SweepOutcome};
+use self::outcome::{Observations, OutcomeWriter};
+pub(crate) use self::plan::CaseFilter;
+use self::queue::{CaseQueue, Job, Tally};
+use crate::error::{ErrorContext, LabError};
+use crate::scenario::runner::user_command::Signals;
+
+/// Time that a case may take in addition to a multiple of the baseline's duration.
+const LIMIT_EXTRA: Duration = Duration::from_secs(10);
+/// Multiple of the baseline's duration that a case may take.
+const LIMIT_FACTOR: u32 = 4;
+/// Time limit that is never reached.
+const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Typical time for which a fault makes the command wait, in seconds.
+const FAULT_WAIT_S: f64 = 1.0;
+/// Largest default number of parallel cases per CPU, and in total.
+const JOBS_PER_CPU_MAX: usize = 4;
+const JOBS_MAX: usize = 16;
+
+/// Settings of a sweep.
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    pub(crate) template: Arc<CaseTemplate>,
+    pub(crate) filter: CaseFilter,
+    /// Time after which all runs are stopped.
+    pub(crate) budget: Duration,
+    /// Number of parallel cases. `None` derives it from the command's CPU usage.
+    pub(crate) jobs: Option<usize>,
+    /// Whether the sweep ends at the first finding.
+    pub(crate) is_fail_fast: bool,
+    /// Whether a traffic warning fails a run.
+    pub(crate) is_strict: bool,
+    /// Directory for the run directories of the failed cases.
+    pub(crate) home: PathBuf,
+    /// The command line that reproduces a case, before and after its `--inject` options.
+    pub(crate) repro: (String, String),
+}
+
+/// Progress of a sweep.
+#[derive(Debug)]
+pub(crate) enum SweepProgress<'a> {
+    /// The run without faults has passed, and the cases start.
+    Planned {
+        baseline_ms: f64,
+        kinds: usize,
+        cases: usize,
+        jobs: usize,
+    },
+    /// A run has ended.
+    Ran {
+        injections: &'a [Injection],
+        /// How the command ended.
+        end: &'a str,
+        finished: usize,
+        planned: usize,
+        failed: usize,
+    },
+    /// The command failed without a fault next to other cases, so the sweep restarts with one job.
+    Serial,
+}
+
+/// State of a running sweep.
+struct SweepRunner<'s> {
+    sweep: &'s Sweep,
+    signals: Signals,
+    deadline: Instant,
+    /// Stops all running commands when it is set.
+    cancel: watch::Sender<bool>,
+    running: JoinSet<(Job, Result<CaseRun, LabError>)>,
+    observations: Observations,
+}
+
+impl Sweep {
+    /// Runs the command without faults, and then once for each case.
+    ///
+    /// # Errors
+    /// Fails if a lab or the command cannot be started, or a server exits.
+    pub(crate) fn run(
+        &self,
+        report: &mut dyn FnMut(SweepProgress<'_>),
+    ) -> Result<SweepOutcome, LabError> {
+        block_on(async {
+            let mut runner = SweepRunner::new(self, self.budget)?;
+            let cpu_before = children_cpu_s();
+            let baseline = runner.run_alone(Vec::new()).await?;
+            let mut tally = Tally::default();
+            if baseline.result.ok && !(self.is_strict && !baseline.warnings.is_empty()) {
+                let default = || self.default_jobs(&baseline, children_cpu_s() - cpu_before);
+                let jobs = self.jobs.unwrap_or_else(default);
+                tally = runner.run_cases(&baseline, jobs, report).await?;
+                if tally.spontaneous.is_some() && jobs > 1 && !runner.is_over() {
+                    report(SweepProgress::Serial);
+                    tally = runner.run_cases(&baseline, 1, report).await?;
+                }
+            }
+            OutcomeWriter::new(self, runner.observations).of_sweep(&baseline, tally)
+        })
+    }
+
+    /// Runs the command once with the given faults.
+    ///
+    /// # Errors
+    /// Fails like [`Self::run`].
+    pub(crate) fn run_one(&self, injections: &[Injection]) -> Result<SweepOutcome, LabError> {
+        block_on(async {
+            let mut runner = SweepRunner::new(self, UNLIMITED)?;
+            let run = runner.run_alone(injections.to_vec()).await?;
+            OutcomeWriter::new(self, runner.observations).of_one(injections, &run)
+        })
+    }
+
+    /// Returns the number of cases that keeps the CPUs busy, given the baseline's CPU time.
+    fn default_jobs(&self, baseline: &CaseRun, cpu_s: f64) -> usize {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let per_cpu = (baseline.result.ms / 1e3 + FAULT_WAIT_S) / cpu_s.max(0.01);
+        // Starting a JVM for each lab costs more CPU time than most commands.
+        let has_apache = self.template.case.servers.has_apache();
+        let most = if has_apache { 1 } else { JOBS_PER_CPU_MAX };
+        ((cpus as f64 * per_cpu) as usize).clamp(1, JOBS_MAX.min(cpus * most))
+    }
+}
+
+impl<'s> SweepRunner<'s> {
+    fn new(sweep: &'s Sweep, budget: Duration) -> Result<Self, LabError> {
+        Ok(Self {
+            sweep,
+            signals: Signals::listen()?,
+            deadline: Instant::now() + budget.min(UNLIMITED),
+            cancel: watch::Sender::default(),
+            running: JoinSet::new(),
+            observations: Observations::new(),
+        })
+    }
+
+    fn is_over(&self) -> bool {
+        self.observations.is_interrupted || self.observations.is_out_of_time
+    }
+
+    fn start(&mut self, job: Job, limit: Duration) {
+        self.observations.runs += 1;
+        let request = RunRequest {
+            injections: job.injections.clone(),
+            limit: limit.min(UNLIMITED),
+            scratch: (self.sweep.home).join(format!("scratch-{}", self.observations.runs)),
+            cancel: self.cancel.subscribe(),
+        };
+        let template = Arc::clone(&self.sweep.template);
+        (self.running).spawn_blocking(move || (job, case::run(&template, request)));
+    }
+
+    /// Waits for the next run to end. Cancels all runs at a signal or at the end of the budget.
+    async fn join_next(&mut self) -> Option<(Job, Result<CaseRun, LabError>)> {
+        loop {
+            let is_cancelled = *self.cancel.borrow();
+            tokio::select! {
+                joined = self.running.join_next() => {
+                    let (job, run) = joined?.expect("a case does not panic");
+                    if let Ok(run) = &run {
+                        self.observations.add(&job.injections, run);
+                    }
+                    return Some((job, run));
+                }
+                _ = self.signals.next() => self.observations.is_interrupted = true,
+                () = sleep_until(self.deadline), if !is_cancelled => {
+                    self.observations.is_out_of_time = true;
+                }
+            }
+            self.cancel.send_replace(true);
+        }
+    }
+
+    async fn run_alone(&mut self, injections: Vec<Injection>) -> Result<CaseRun, LabError> {
+        let limit = self.sweep.template.command.within.unwrap_or(UNLIMITED);
+        self.start(Job::new(injections), limit);
+        self.join_next().await.expect("one case is running").1
+    }
+
+    async fn run_cases(
+        &mut self,
+        baseline: &CaseRun,
+        jobs: usize,
+        report: &mut dyn FnMut(SweepProgress<'_>),
+    ) -> Result<Tally, LabError> {
+        let sweep = self.sweep;
+        let mut queue = CaseQueue::new(&baseline.trace, sweep.filter.clone(), sweep.is_strict);
+        report(SweepProgress::Planned {
+            baseline_ms: baseline.result.ms,
+            kinds: plan::kinds(&baseline.trace).len(),
+            cases: queue.planned,
+            jobs,
+        });
+        let given = sweep.template.command.within;
+        let derived =
+            Duration::from_secs_f64(baseline.result.ms / 1e3) * LIMIT_FACTOR + LIMIT_EXTRA;
+        self.observations.limit = given.unwrap_or(derived);
+        self.cancel.send_replace(self.is_over());
+        let mut error = None;
+        loop {
+            while self.running.len() < jobs
+                && !*self.cancel.borrow()
+                && let Some(job) = queue.next()
+            {
+                let factor = if job.failure.is_some() { 2 } else { 1 };
+                self.start(job, given.unwrap_or(derived * factor));
+            }
+            let Some((job, run)) = self.join_next().await else {
+                return error.map_or_else(|| Ok(queue.finish()), Err);
+            };
+            match run {
+                Ok(run) => {
+                    let (injections, end) = (job.injections.clone(), run.result.end.clone());
+                    queue.on_result(job, Box::new(run));
+                    report(SweepProgress::Ran {
+                        injections: &injections,
+                        end: &end,
+                        finished: queue.tally.finished(),
+                        planned: queue.planned,
+                        failed: queue.tally.confirmed.len(),
+                    });
+                }
+                // The signal may have reached a lab that was starting.
+                Err(_) if self.observations.is_interrupted => queue.abandon(job),
+                Err(failure) => error = error.or(Some(failure)),
+            }
+            let is_decided = sweep.is_fail_fast && queue.has_finding();
+            if error.is_some() || is_decided || queue.tally.spontaneous.is_some() {
+                self.cancel.send_replace(true);
+            }
+        }
+    }
+}
+
+fn block_on<T>(future: impl Future<Output = Result<T, LabError>>) -> Result<T, LabError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    (runtime.doing(|| "cannot start the sweep".to_owned())?).block_on(future)
+}
+
+/// Returns the CPU time of this process's exited children, in seconds.
+fn children_cpu_s() -> f64 {
+    getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0.0, |usage| {
+        (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6
+    })
+}

@@ -1,0 +1,396 @@
+//! Computes the verdict of a sweep, and writes a run directory for each failure.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::Sweep;
+use super::case::{CaseRun, CommandEnd};
+use super::injection::{Injection, describe};
+use super::plan;
+use super::queue::{FailedCase, Tally};
+use crate::clock::{ms, now_us};
+use crate::error::LabError;
+use crate::relay::TRACE_FILE;
+use crate::scenario::artifacts::output;
+use crate::scenario::artifacts::read::SWEEP_FILE;
+use crate::scenario::artifacts::record::ProgramResult;
+use crate::scenario::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
+use crate::traffic::count_noun;
+use crate::traffic::experience::{Experience, notices};
+use crate::traffic::warnings::TrafficWarning;
+
+/// What all runs of a sweep showed, whatever their results.
+#[derive(Debug, Default)]
+pub(super) struct Observations {
+    start_us: u64,
+    /// Number of runs that were started.
+    pub(super) runs: usize,
+    /// Time limit of a case.
+    pub(super) limit: Duration,
+    pub(super) is_interrupted: bool,
+    pub(super) is_out_of_time: bool,
+    experience: Experience,
+    warnings: Vec<(TrafficWarning, Vec<Injection>)>,
+}
+
+impl Observations {
+    pub(super) fn new() -> Self {
+        Self {
+            start_us: now_us(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the traffic of one run.
+    pub(super) fn add(&mut self, injections: &[Injection], run: &CaseRun) {
+        self.experience.add(Experience::of(&run.trace));
+        // A stopped command had no chance to clean up.
+        if run.end == CommandEnd::Cancelled {
+            return;
+        }
+        for warning in &run.warnings {
+            let mut known = self.warnings.iter();
+            if !known.any(|(other, _)| (other.kind, &other.path) == (warning.kind, &warning.path)) {
+                self.warnings.push((warning.clone(), injections.to_vec()));
+            }
+        }
+    }
+}
+
+/// A run in which the command failed.
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    /// Names of the faults, joined by `+`. Empty if the run had none.
+    fault: String,
+    /// The kind of request that the last fault hit, and its parts.
+    request: String,
+    op: String,
+    path: String,
+    pub(crate) message: String,
+    /// How the command ended.
+    pub(crate) end: String,
+    pub(crate) ms: f64,
+    /// The last lines of the command's output.
+    pub(crate) tail: Vec<String>,
+    pub(crate) repro: String,
+    pub(crate) folder: String,
+}
+
+/// A traffic warning, and the run in which it first appeared.
+#[derive(Debug, Serialize)]
+pub(crate) struct SweepWarning {
+    #[serde(flatten)]
+    pub(crate) warning: TrafficWarning,
+    pub(crate) repro: String,
+}
+
+/// The cases of a sweep, by result.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct SweepCases {
+    /// Result of the run without faults.
+    baseline: Option<ProgramResult>,
+    kinds: Vec<String>,
+    pub(crate) runs: usize,
+    planned: usize,
+    passed: usize,
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) unconfirmed: Vec<Finding>,
+    /// A run that failed although no fault had taken effect.
+    pub(crate) without_fault: Option<Finding>,
+    pub(crate) not_fired: Vec<String>,
+    not_run: Vec<String>,
+}
+
+/// Result of a sweep, or of one run with `--inject`.
+#[derive(Debug, Serialize)]
+pub(crate) struct SweepOutcome {
+    v: u32,
+    cmd: &'static str,
+    pub(crate) verdict: Verdict,
+    exit: u8,
+    pub(crate) message: String,
+    pub(crate) ms: f64,
+    pub(crate) sweep: SweepCases,
+    pub(crate) experience: Experience,
+    pub(crate) warnings: Vec<SweepWarning>,
+    /// Limits of the run that the user may not expect, such as a shortened session timeout.
+    pub(crate) notices: Vec<String>,
+}
+
+/// Builder of a [`SweepOutcome`].
+pub(super) struct OutcomeWriter<'s> {
+    sweep: &'s Sweep,
+    seen: Observations,
+    /// Number of run directories so far.
+    saved: usize,
+}
+
+impl<'s> OutcomeWriter<'s> {
+    pub(super) fn new(sweep: &'s Sweep, seen: Observations) -> Self {
+        Self {
+            sweep,
+            seen,
+            saved: 0,
+        }
+    }
+
+    /// Returns the outcome of a whole sweep.
+    pub(super) fn of_sweep(
+        mut self,
+        baseline: &CaseRun,
+        mut tally: Tally,
+    ) -> Result<SweepOutcome, LabError> {
+        let texts = |cases: &[Vec<Injection>]| cases.iter().map(|case| join(case)).collect();
+        let kinds = plan::kinds(&baseline.trace);
+        let mut cases = SweepCases {
+            baseline: Some(baseline.result.clone()),
+            kinds: kinds.iter().map(ToString::to_string).collect(),
+            planned: tally.finished(),
+            passed: tally.passed,
+            not_fired: texts(&tally.not_fired),
+            not_run: texts(&tally.not_run),
+            ..SweepCases::default()
+        };
+        if self.has_failed(baseline) {
+            cases.without_fault = Some(self.save(&[], baseline)?);
+            let message = "the command fails without any fault, so no fault was tried";
+            return Ok(self.finish(Verdict::Failed, message.to_owned(), cases, baseline));
+        }
+        if let Some(run) = &tally.spontaneous {
+            cases.without_fault = Some(self.save(&[], run)?);
+            // The faults may not be the cause of these failures.
+            tally.unconfirmed.append(&mut tally.confirmed);
+        }
+        cases.findings = self.save_all(tally.confirmed)?;
+        cases.unconfirmed = self.save_all(tally.unconfirmed)?;
+        let (verdict, message) = self.verdict(&cases, baseline);
+        Ok(self.finish(verdict, message, cases, baseline))
+    }
+
+    /// Returns the outcome of one run with `--inject`.
+    pub(super) fn of_one(
+        mut self,
+        injections: &[Injection],
+        run: &CaseRun,
+    ) -> Result<SweepOutcome, LabError> {
+        let (mut fired, mut cases) = (Vec::new(), SweepCases::default());
+        for (injection, has_fired) in injections.iter().zip(&run.fired) {
+            if *has_fired {
+                fired.push(injection.clone());
+            } else {
+                cases.not_fired.push(injection.to_string());
+            }
+        }
+        cases.planned = 1;
+        cases.kinds = Vec::from_iter(plan::kinds(&run.trace).iter().map(ToString::to_string));
+        let (verdict, message) = if self.has_failed(run) {
+            let finding = self.save(&fired, run)?;
+            if fired.is_empty() {
+                cases.without_fault = Some(finding);
+            } else {
+                cases.findings.push(finding);
+            }
+            (Verdict::Failed, "the command failed".to_owned())
+        } else if cases.not_fired.is_empty() && run.result.ok {
+            cases.passed = 1;
+            let message = format!("the command passes when {}", describe(injections));
+            (Verdict::Pass, message)
+        } else {
+            let sent = match cases.kinds.as_slice() {
+                [] => "the command sent no request".to_owned(),
+                kinds => format!("the command sent: {}", kinds.join("; ")),
+            };
+            (
+                Verdict::Inconclusive,
+                format!("a fault never took effect; {sent}"),
+            )
+        };
+        Ok(self.finish(verdict, message, cases, run))
+    }
+
+    fn has_failed(&self, run: &CaseRun) -> bool {
+        let has_warning = self.sweep.is_strict && !run.warnings.is_empty();
+        run.end != CommandEnd::Cancelled && (!run.result.ok || has_warning)
+    }
+
+    fn verdict(&self, cases: &SweepCases, baseline: &CaseRun) -> (Verdict, String) {
+        let inconclusive = |message: &str| (Verdict::Inconclusive, message.to_owned());
+        if baseline.end == CommandEnd::Cancelled {
+            return inconclusive("the run without faults did not finish in time; raise --budget");
+        }
+        if cases.kinds.is_empty() {
+            return inconclusive(
+                "no fault reached the application: it sent no request to the servers in ZK_HOSTS",
+            );
+        }
+        if cases.planned == 0 {
+            let kinds = cases.kinds.join("; ");
+            return inconclusive(&format!(
+                "--faults, --only and --ignore leave no case; the command sent: {kinds}"
+            ));
+        }
+        let not_run = match (self.seen.is_out_of_time, self.seen.is_interrupted) {
+            (true, false) => "not run because the time ran out (raise --budget)",
+            _ => "not run",
+        };
+        let others = [
+            (cases.findings.len(), "failed"),
+            (cases.unconfirmed.len(), "failed once and not confirmed"),
+            (cases.not_fired.len(), "never reached by their fault"),
+            (cases.not_run.len(), not_run),
+        ];
+        let mut message = format!(
+            "{} of {} passed",
+            cases.passed,
+            count_noun(cases.planned, "case")
+        );
+        for (count, what) in others.into_iter().filter(|(count, _)| *count > 0) {
+            message.push_str(&format!(", {count} {what}"));
+        }
+        if cases.without_fault.is_some() {
+            inconclusive(&format!(
+                "the command sometimes fails without any fault; {message}"
+            ))
+        } else if !cases.findings.is_empty() {
+            (Verdict::Failed, message)
+        } else if cases.passed == cases.planned {
+            (Verdict::Pass, message)
+        } else {
+            inconclusive(&message)
+        }
+    }
+
+    fn finish(
+        self,
+        verdict: Verdict,
+        message: String,
+        mut cases: SweepCases,
+        first: &CaseRun,
+    ) -> SweepOutcome {
+        let (verdict, message) = match (self.seen.is_interrupted, cases.planned > 1) {
+            (false, _) => (verdict, message),
+            (true, true) => (Verdict::Interrupted, format!("interrupted; {message}")),
+            (true, false) => (Verdict::Interrupted, "interrupted".to_owned()),
+        };
+        cases.runs = self.seen.runs;
+        let mut notices = notices(&first.trace);
+        if !self.sweep.template.case.plan.own.apps.is_empty() {
+            notices.push("only the command is tested, not the applications of --app".to_owned());
+        }
+        let warnings = self
+            .seen
+            .warnings
+            .iter()
+            .map(|(warning, injections)| SweepWarning {
+                warning: warning.clone(),
+                repro: self.repro(injections, false),
+            });
+        SweepOutcome {
+            v: 1,
+            cmd: "test",
+            verdict,
+            exit: verdict.exit().code(),
+            message,
+            ms: ms(now_us() - self.seen.start_us),
+            sweep: cases,
+            experience: self.seen.experience,
+            warnings: warnings.collect(),
+            notices,
+        }
+    }
+
+    /// Returns the command line that runs the command once with these faults.
+    fn repro(&self, injections: &[Injection], has_timed_out: bool) -> String {
+        let mut options = Vec::new();
+        for injection in injections {
+            options.extend(["--inject".into(), injection.to_string().into()]);
+        }
+        if injections.is_empty() {
+            options.push("--calm".into());
+        }
+        if has_timed_out && self.sweep.template.command.within.is_none() {
+            let limit = format!("{}s", self.seen.limit.as_secs() + 1);
+            options.extend(["--timeout".into(), limit.into()]);
+        }
+        let (before, after) = &self.sweep.repro;
+        format!("{before} {} {after}", shell_join(&options))
+    }
+
+    /// Saves the failures, those with the fewest and earliest faults first.
+    fn save_all(&mut self, mut cases: Vec<FailedCase>) -> Result<Vec<Finding>, LabError> {
+        cases.sort_by_cached_key(|case| {
+            let last = case.injections.last().map(|one| (one.nth > 1, one.fault));
+            (case.injections.len(), last, join(&case.injections))
+        });
+        let saved = cases
+            .iter()
+            .map(|case| self.save(&case.injections, &case.run));
+        saved.collect()
+    }
+
+    /// Writes the run directory of a failure.
+    fn save(&mut self, injections: &[Injection], run: &CaseRun) -> Result<Finding, LabError> {
+        self.saved += 1;
+        let faults: Vec<&str> = injections.iter().map(|one| one.fault.name()).collect();
+        let kind = injections.last().map(|one| &one.kind);
+        let (name, message) = match kind {
+            Some(kind) => (
+                format!("{}-{}", faults.join("+"), kind.op),
+                format!("fails when {}", describe(injections)),
+            ),
+            None => ("no-fault".to_owned(), "fails without any fault".to_owned()),
+        };
+        let run_dir = RunDir::create(&self.sweep.home.join(format!("{}-{name}", self.saved)))?;
+        let finding = Finding {
+            fault: faults.join("+"),
+            request: kind.map(ToString::to_string).unwrap_or_default(),
+            op: kind.map(|kind| kind.op.clone()).unwrap_or_default(),
+            path: kind.map(|kind| kind.path.clone()).unwrap_or_default(),
+            message,
+            end: match run.warnings.first().filter(|_| run.result.ok) {
+                Some(_) => "a traffic warning".to_owned(),
+                None => run.result.end.clone(),
+            },
+            ms: run.result.ms,
+            tail: run.result.tail.clone(),
+            repro: self.repro(injections, run.end == CommandEnd::TimedOut),
+            folder: run_dir.path().display().to_string(),
+        };
+        run_dir.write_json("run.json", &self.record(&finding, injections, run))?;
+        run_dir.write_ndjson(TRACE_FILE, &run.trace)?;
+        output::save(&run_dir, &run.output)?;
+        Ok(finding)
+    }
+
+    /// Returns the contents of a failure's `run.json`.
+    fn record(&self, finding: &Finding, injections: &[Injection], run: &CaseRun) -> RunRecord {
+        let message = format!("the command {}", finding.message);
+        RunRecord {
+            name: format!("The command {}", finding.message.replace('`', "")),
+            file: SWEEP_FILE.to_owned(),
+            ms: run.result.ms,
+            server: run.server.clone(),
+            verdict: Verdict::Failed,
+            exit: Verdict::Failed.exit().code(),
+            expects: vec![ExpectationResult {
+                what: "your command".to_owned(),
+                wanted: "exit code 0".to_owned(),
+                got: finding.end.clone(),
+                ok: false,
+            }],
+            programs: vec![run.result.clone()],
+            faults: injections.len(),
+            story: injections.iter().map(ToString::to_string).collect(),
+            repro: finding.repro.clone(),
+            folder: finding.folder.clone(),
+            ..self.sweep.template.case.skipped_record(&message)
+        }
+    }
+}
+
+/// Formats the faults of one case.
+fn join(injections: &[Injection]) -> String {
+    let texts: Vec<String> = injections.iter().map(ToString::to_string).collect();
+    texts.join(" + ")
+}

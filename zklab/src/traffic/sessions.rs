@@ -1,0 +1,107 @@
+//! Groups a trace by session, and tracks which ephemeral znodes each session owns.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::{applied_writes, is_ephemeral, is_sequential, is_success, op};
+use crate::relay::{SessionKey, TraceKind, TraceRecord};
+
+/// One session of an application, and its records.
+#[derive(Debug)]
+pub(crate) struct SessionHistory<'t> {
+    pub(crate) id: SessionKey,
+    pub(crate) app: &'t str,
+    pub(crate) records: Vec<&'t TraceRecord>,
+    /// The expired session that this one replaces. The protocol does not link them, so it is the
+    /// session of the same application whose reconnect was rejected just before.
+    pub(crate) replaces: Option<SessionKey>,
+}
+
+/// Returns the sessions of a trace in the order of their creation.
+pub(crate) fn histories(trace: &[TraceRecord]) -> Vec<SessionHistory<'_>> {
+    let mut sessions: Vec<SessionHistory<'_>> = Vec::new();
+    let mut index: HashMap<SessionKey, usize> = HashMap::new();
+    let mut rejected: HashMap<&str, Vec<SessionKey>> = HashMap::new();
+    for record in trace {
+        let Some(id) = record.session.filter(|id| id.0 != 0) else {
+            continue;
+        };
+        let waiting = rejected.entry(&record.app).or_default();
+        let at = *index.entry(id).or_insert_with(|| {
+            sessions.push(SessionHistory {
+                id,
+                app: &record.app,
+                records: Vec::new(),
+                replaces: waiting.pop(),
+            });
+            sessions.len() - 1
+        });
+        sessions[at].records.push(record);
+        if is_expiry(record) && op(record) == "connect" && !waiting.contains(&id) {
+            waiting.push(id);
+        }
+    }
+    sessions
+}
+
+/// Returns true if the record shows that its session has expired.
+pub(crate) fn is_expiry(record: &TraceRecord) -> bool {
+    match record.kind {
+        TraceKind::Fault => record.fault.as_deref() == Some("expire"),
+        TraceKind::Response => record.error.as_deref() == Some("SessionExpired"),
+        _ => false,
+    }
+}
+
+/// Returns true if the record completes a handshake, so that its connection has a session.
+pub(crate) fn is_connected(record: &TraceRecord) -> bool {
+    is_success(record) && op(record) == "connect" && !record.dropped
+}
+
+/// The ephemeral znodes that exist at one point of a trace.
+#[derive(Debug, Default)]
+pub(crate) struct Ephemerals {
+    /// For each session, its znodes with their creation times and whether they are sequential.
+    owned: HashMap<SessionKey, BTreeMap<String, (u64, bool)>>,
+    owners: HashMap<String, SessionKey>,
+}
+
+impl Ephemerals {
+    /// Applies the next record of the trace.
+    pub(crate) fn observe(&mut self, record: &TraceRecord) {
+        let Some(session) = record.session else {
+            return;
+        };
+        if is_expiry(record) || op(record) == "closeSession" {
+            self.owned.remove(&session);
+        }
+        for write in applied_writes(record) {
+            if is_ephemeral(write.mode) {
+                self.owners.insert(write.znode.to_owned(), session);
+                let znode = (record.t_us, is_sequential(write.mode));
+                let owned = self.owned.entry(session).or_default();
+                owned.insert(write.znode.to_owned(), znode);
+            } else if write.op == "delete"
+                && let Some(owner) = self.owners.remove(write.path)
+                && let Some(owned) = self.owned.get_mut(&owner)
+            {
+                owned.remove(write.path);
+            }
+        }
+    }
+
+    /// Returns the creation time of a session's oldest ephemeral znode.
+    pub(crate) fn oldest_us(&self, session: SessionKey) -> Option<u64> {
+        let znodes = self.owned.get(&session)?.values();
+        znodes.map(|(created_us, _)| *created_us).min()
+    }
+
+    /// Returns the paths of a session's ephemeral znodes, and whether each is sequential.
+    pub(crate) fn owned_by(
+        &self,
+        session: Option<SessionKey>,
+    ) -> impl Iterator<Item = (&str, bool)> {
+        let owned = session.and_then(|session| self.owned.get(&session));
+        let owned = owned.into_iter().flatten();
+        owned.map(|(path, (_, is_sequential))| (path.as_str(), *is_sequential))
+    }
+}

@@ -1,0 +1,366 @@
+//! Detects request patterns that usually indicate a bug in an application.
+//!
+//! The traffic does not show what the application intended, so the results are warnings. Each
+//! detector ignores the patterns of the established recipes, such as a client that lists a lock's
+//! children to find its own znode after a lost response.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use serde::Serialize;
+
+use super::sessions::{Ephemerals, SessionHistory, histories, is_connected, is_expiry};
+use super::{
+    AppliedWrite, applied_writes, is_application_request, is_ephemeral, is_sequential, is_success,
+    is_versioned, op, parent, path, pattern,
+};
+use crate::relay::{SessionKey, TraceKind, TraceRecord};
+
+/// Failed connection attempts per session within [`LOOP_WINDOW_US`] that count as a loop.
+const LOOP_ATTEMPTS: usize = 50;
+/// Period in which failed connection attempts are counted, in microseconds.
+const LOOP_WINDOW_US: u64 = 500_000;
+
+/// The pattern that a warning reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum WarningKind {
+    DuplicateWrite,
+    OrphanedZnode,
+    StaleLockHolder,
+    ReconnectLoop,
+}
+
+/// A suspicious pattern in the traffic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct TrafficWarning {
+    pub(crate) kind: WarningKind,
+    /// Pattern of the affected path, or the application's name for a reconnect loop.
+    pub(crate) path: String,
+    pub(crate) message: String,
+    /// When the pattern appeared, in microseconds on the event timeline.
+    pub(crate) t_us: u64,
+}
+
+/// Returns the first warning of each kind and path pattern, in time order.
+pub(crate) fn detect(trace: &[TraceRecord]) -> Vec<TrafficWarning> {
+    let sessions = histories(trace);
+    let mut warnings = after_lost_responses(trace, &sessions);
+    warnings.extend(stale_lock_holders(trace, &sessions));
+    warnings.extend(reconnect_loops(trace));
+    warnings.sort_by_key(|warning| warning.t_us);
+    let mut seen = HashSet::new();
+    warnings.retain(|warning| seen.insert((warning.kind, warning.path.clone())));
+    warnings
+}
+
+/// Examines what each session did after a write whose response was lost.
+fn after_lost_responses(
+    trace: &[TraceRecord],
+    sessions: &[SessionHistory<'_>],
+) -> Vec<TrafficWarning> {
+    let writes = trace.iter().flat_map(applied_writes);
+    let deletes = writes.filter(|write| write.op == "delete");
+    let deleted: HashSet<&str> = deletes.map(|write| write.path).collect();
+    let mut warnings = Vec::new();
+    for session in sessions {
+        let records = session.records.iter().enumerate();
+        for (at, lost) in records.filter(|(_, record)| record.dropped) {
+            let later = &session.records[at + 1..];
+            for write in applied_writes(lost) {
+                let mode = write.mode;
+                let (kind, message) = if is_ephemeral(mode) && is_sequential(mode) {
+                    (WarningKind::OrphanedZnode, orphan(&write, later, &deleted))
+                } else {
+                    let message = duplicate(trace, lost, &write, later);
+                    (WarningKind::DuplicateWrite, message)
+                };
+                warnings.extend(message.map(|message| TrafficWarning {
+                    kind,
+                    path: pattern::of_path(write.path),
+                    message,
+                    t_us: lost.t_us,
+                }));
+            }
+        }
+    }
+    warnings
+}
+
+/// Returns the write in `record` that repeats `write`, if it was applied.
+fn repetition<'t>(record: &'t TraceRecord, write: &AppliedWrite<'_>) -> Option<AppliedWrite<'t>> {
+    let mut writes = applied_writes(record).into_iter();
+    writes.find(|other| {
+        (other.op, other.path, other.data_hash) == (write.op, write.path, write.data_hash)
+    })
+}
+
+/// Describes an ephemeral sequential znode whose owner continued without knowing its name.
+fn orphan(
+    write: &AppliedWrite<'_>,
+    later: &[&TraceRecord],
+    deleted: &HashSet<&str>,
+) -> Option<String> {
+    let created = write.znode;
+    let directory = parent(created);
+    let mut has_listed = false;
+    let mut second = None;
+    for record in later.iter().filter(|record| is_success(record)) {
+        has_listed |= op(record) == "getChildren" && path(record) == directory;
+        let is_sibling = op(record) == "create" && parent(path(record)) == directory;
+        if is_sibling && (!has_listed || repetition(record, write).is_some()) {
+            second = record.created.as_ref();
+            break;
+        }
+    }
+    let has_continued = later.iter().any(|record| is_application_request(record));
+    if deleted.contains(created) || !has_continued || (has_listed && second.is_none()) {
+        return None;
+    }
+    let then = second.map_or_else(
+        || "never looked for it".to_owned(),
+        |second| format!("created {second} instead"),
+    );
+    Some(format!(
+        "orphaned ephemeral znode {created}: the response to its create was lost, and the session \
+         {then}. Put a unique id in the name, and search for it after a connection loss"
+    ))
+}
+
+/// Describes a write that the session retried without checking, so that it took effect twice.
+fn duplicate(
+    trace: &[TraceRecord],
+    lost: &TraceRecord,
+    write: &AppliedWrite<'_>,
+    later: &[&TraceRecord],
+) -> Option<String> {
+    let is_create = write.op == "create" && is_sequential(write.mode);
+    let target = if is_create {
+        parent(write.path)
+    } else {
+        write.path
+    };
+    let responses = later.iter().filter(|one| one.kind == TraceKind::Response);
+    let mut related = responses.filter(|one| {
+        let is_check = matches!(op(one), "getChildren" | "getData") && path(one) == target;
+        is_check || path(one) == path(lost)
+    });
+    let retry = related.next()?;
+    let second = repetition(retry, write)?;
+    if is_create {
+        return Some(format!(
+            "write applied twice: the response to the create of {} was lost, and the retry \
+             created {} with the same data. Check whether the first attempt succeeded",
+            write.znode, second.znode
+        ));
+    }
+    // Setting the same data twice is harmless unless it overwrites another session's write.
+    let from = trace.partition_point(|record| record.t_us < lost.t_us);
+    let between = trace[from..].iter();
+    let between = between.take_while(|record| record.t_us < retry.t_us);
+    let others = between.filter(|record| record.session != lost.session);
+    let mut overwritten = others.flat_map(applied_writes);
+    let has_overwritten = overwritten.any(|other| other.op == "setData" && other.path == target);
+    (write.op == "setData" && has_overwritten).then(|| {
+        format!(
+            "write applied twice: the response to setData {target} was lost, and the retry \
+             overwrote a newer write of another session. Pass the expected version"
+        )
+    })
+}
+
+/// Returns the lock that an ephemeral znode represents: the parent of a sequential znode, or else
+/// the znode itself.
+fn lock_of((path, is_sequential): (&str, bool)) -> String {
+    if is_sequential { parent(path) } else { path }.to_owned()
+}
+
+/// Returns true if the record is a successful write that no version check protects.
+fn is_unfenced_write(record: &TraceRecord) -> bool {
+    let writes = applied_writes(record);
+    let is_exempt =
+        |write: &AppliedWrite<'_>| is_versioned(write.version) || is_ephemeral(write.mode);
+    !writes.is_empty() && !writes.iter().any(is_exempt)
+}
+
+/// How the sessions of a trace used one lock.
+#[derive(Default)]
+struct LockUsage {
+    contenders: HashSet<SessionKey>,
+    /// Operation and path pattern of the writes that sessions made while they had a lock znode.
+    guarded: HashSet<(String, String)>,
+}
+
+/// Finds clients that lost a contended lock with their session, and then made a write that is
+/// otherwise made under that lock, without acquiring it again.
+fn stale_lock_holders(
+    trace: &[TraceRecord],
+    sessions: &[SessionHistory<'_>],
+) -> Vec<TrafficWarning> {
+    if sessions.iter().all(|session| session.replaces.is_none()) {
+        return Vec::new();
+    }
+    let key = |record: &TraceRecord| (op(record).to_owned(), pattern::of_path(path(record)));
+    let mut locks: HashMap<String, LockUsage> = HashMap::new();
+    let mut lost: HashMap<SessionKey, Vec<String>> = HashMap::new();
+    let mut ephemerals = Ephemerals::default();
+    for record in trace {
+        let Some(id) = record.session else { continue };
+        if is_expiry(record) {
+            let held = ephemerals.owned_by(Some(id)).map(lock_of);
+            lost.entry(id).or_default().extend(held);
+        }
+        ephemerals.observe(record);
+        for lock in ephemerals.owned_by(Some(id)).map(lock_of) {
+            let is_guarded = is_unfenced_write(record) && parent(path(record)) != lock;
+            let usage = locks.entry(lock).or_default();
+            usage.contenders.insert(id);
+            usage.guarded.extend(is_guarded.then(|| key(record)));
+        }
+    }
+    let mut warnings = Vec::new();
+    for session in sessions {
+        let Some(old) = session.replaces else {
+            continue;
+        };
+        for lock in lost.get(&old).into_iter().flatten() {
+            let Some(usage) = locks.get(lock) else {
+                continue;
+            };
+            let mut contenders = usage.contenders.iter();
+            let is_contended = contenders.any(|id| ![old, session.id].contains(id));
+            let records = session.records.iter();
+            let mut unlocked = records.take_while(|record| !is_acquisition(record, lock));
+            let stale = unlocked
+                .find(|record| is_unfenced_write(record) && usage.guarded.contains(&key(record)));
+            warnings.extend(stale.filter(|_| is_contended).map(|write| TrafficWarning {
+                kind: WarningKind::StaleLockHolder,
+                path: pattern::of_path(path(write)),
+                message: format!(
+                    "write from a former lock holder: session {old} expired and lost {lock}, and \
+                     its client then sent {} {} without acquiring the lock again. Make the write \
+                     a multi that checks the lock's znode",
+                    op(write),
+                    path(write)
+                ),
+                t_us: write.t_us,
+            }));
+        }
+    }
+    warnings
+}
+
+/// Returns true if the record creates a znode of this lock.
+fn is_acquisition(record: &TraceRecord, lock: &str) -> bool {
+    applied_writes(record).iter().any(|write| {
+        let mode = write.mode;
+        is_ephemeral(mode) && lock_of((write.path, is_sequential(mode))) == lock
+    })
+}
+
+/// Finds applications that retry failed connections without a pause.
+fn reconnect_loops(trace: &[TraceRecord]) -> Vec<TrafficWarning> {
+    let connected = trace.iter().filter(|record| is_connected(record));
+    let connected: HashSet<u64> = connected.map(|record| record.conn).collect();
+    let mut live: HashMap<&str, HashSet<Option<SessionKey>>> = HashMap::new();
+    // For each application, the time of each failed attempt and the number of its sessions then.
+    let mut failures: BTreeMap<&str, Vec<(u64, usize)>> = BTreeMap::new();
+    for record in trace {
+        let sessions = live.entry(&record.app).or_default();
+        if is_connected(record) {
+            sessions.insert(record.session);
+        } else if is_expiry(record) || op(record) == "closeSession" {
+            sessions.remove(&record.session);
+        } else if record.kind == TraceKind::Close
+            && !connected.contains(&record.conn)
+            && record.by.as_deref() != Some("client")
+        {
+            let attempts = failures.entry(&record.app).or_default();
+            attempts.push((record.t_us, sessions.len().max(1)));
+        }
+    }
+    let find_loop = |(app, attempts): (&str, Vec<(u64, usize)>)| {
+        attempts
+            .iter()
+            .enumerate()
+            .find_map(|(at, (t_us, sessions))| {
+                let count = attempts[at..].partition_point(|(end, _)| *end < t_us + LOOP_WINDOW_US);
+                (count >= LOOP_ATTEMPTS * sessions).then(|| TrafficWarning {
+                kind: WarningKind::ReconnectLoop,
+                path: app.to_owned(),
+                message: format!(
+                    "reconnect loop without back-off: {count} failed connection attempts within \
+                     {} ms. Wait between attempts, and longer after each failure",
+                    LOOP_WINDOW_US / 1000
+                ),
+                t_us: *t_us,
+            })
+            })
+    };
+    failures.into_iter().filter_map(find_loop).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::test_trace::TestTrace;
+    use super::*;
+
+    const LOCK: &str = "create /l/n- ephemeral-sequential";
+    const ENQUEUE: &str = "create /q/n- persistent-sequential";
+
+    /// Returns the kinds of warning for a trace that starts with sessions 1 and 2 connected.
+    fn kinds(build: impl FnOnce(&mut TestTrace) -> &mut TestTrace) -> Vec<WarningKind> {
+        let mut trace = TestTrace::default();
+        build(trace.connect(1).connect(2));
+        let warnings = detect(&trace.records);
+        warnings.iter().map(|warning| warning.kind).collect()
+    }
+
+    #[test]
+    fn blind_retry_is_a_duplicate_write() {
+        let duplicate = [WarningKind::DuplicateWrite];
+        assert_eq!(kinds(|t| t.lose(1, ENQUEUE).call(1, ENQUEUE)), duplicate);
+        let checked = kinds(|t| {
+            t.lose(1, ENQUEUE)
+                .call(1, "getChildren /q")
+                .call(1, ENQUEUE)
+        });
+        assert_eq!(checked, []);
+        let set = "setData /a";
+        assert_eq!(kinds(|t| t.lose(1, set).call(1, set)), []);
+        let overwritten = kinds(|t| t.lose(1, set).call(2, set).call(1, set));
+        assert_eq!(overwritten, duplicate);
+    }
+
+    #[test]
+    fn unclaimed_lock_znode_is_an_orphan() {
+        let orphan = [WarningKind::OrphanedZnode];
+        assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, LOCK)), orphan);
+        assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, "getData /a")), orphan);
+        assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, "getChildren /l")), []);
+        let cleaned = kinds(|t| t.lose(1, LOCK).call(1, LOCK).call(1, "delete /l/n-0"));
+        assert_eq!(cleaned, []);
+        assert_eq!(kinds(|t| t.lose(1, LOCK)), []);
+    }
+
+    #[test]
+    fn write_after_losing_a_lock_is_stale() {
+        fn lose_lock(trace: &mut TestTrace) -> &mut TestTrace {
+            trace.call(1, LOCK).call(2, LOCK).expire(1, 3);
+            trace.call(2, "setData /a")
+        }
+        let stale = kinds(|t| lose_lock(t).call(3, "setData /a"));
+        assert_eq!(stale, [WarningKind::StaleLockHolder]);
+        let locked = kinds(|t| lose_lock(t).call(3, LOCK).call(3, "setData /a"));
+        assert_eq!(locked, []);
+        assert_eq!(kinds(|t| lose_lock(t).call(3, "setData /a versioned")), []);
+        assert_eq!(kinds(|t| lose_lock(t).call(3, "setData /other")), []);
+    }
+
+    #[test]
+    fn rapid_failed_connections_are_a_loop() {
+        let attempts =
+            |count: usize| kinds(|t| (0..count).fold(t, |t, _| t.open(1).close(1, "unreachable")));
+        assert_eq!(attempts(2 * LOOP_ATTEMPTS), [WarningKind::ReconnectLoop]);
+        assert_eq!(attempts(LOOP_ATTEMPTS), []);
+    }
+}

@@ -1,0 +1,158 @@
+//! Tests the faults that `zklab test` aims at an application, by default and in a sweep. The
+//! applications are shell scripts that call `zkd cli`.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::fixture::{LabFixture, expect_exit};
+
+/// Runs `zklab test` on a script in which `zk` is the client, asserts the exit code, and returns
+/// stdout followed by stderr.
+#[track_caller]
+fn test_script(lab: &LabFixture, code: i32, options: &[&str], script: &str) -> String {
+    let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let client = r#"zk() { "$ZKD" cli --server "$ZK_HOSTS" --waitforconnection "$@"; }"#;
+    let output = lab
+        .command("test")
+        .args(options)
+        .args(["--", "sh", "-c", &format!("{client}; {script}")])
+        .env("ZKD", zkd)
+        .current_dir(lab.dir.path())
+        .output();
+    expect_exit(code, &options.join(" "), &output.unwrap())
+}
+
+fn first_line_as_json(text: &str) -> Value {
+    serde_json::from_str(text.lines().next().unwrap()).unwrap()
+}
+
+#[test]
+fn sweep_names_the_request_and_its_command_reproduces_the_failure() {
+    let lab = LabFixture::new();
+    // The retry fails if the first attempt was applied.
+    let script = "zk ls /; echo '<b>'; zk create /job-17 || zk create /job-17";
+    let text = test_script(&lab, 7, &["--sweep", "--json"], script);
+    let sweep = &first_line_as_json(&text)["sweep"];
+    assert_eq!(
+        (&sweep["planned"], &sweep["passed"]),
+        (&3.into(), &2.into())
+    );
+    let finding = &sweep["findings"][0];
+    let message = "fails when the response to `create /job-*` is lost";
+    assert_eq!(finding["message"], message);
+    let repro = finding["repro"].as_str().unwrap();
+    assert!(repro.starts_with("zklab test --inject 'lost-response:create /job-*' -- sh -c '"));
+    let folder = lab.dir.path().join(finding["folder"].as_str().unwrap());
+    let html = std::fs::read_to_string(folder.join("report.html")).unwrap();
+    for part in ["/job-17; response lost", "class=\"sessions\"", "&lt;b&gt;"] {
+        assert!(html.contains(part), "{part}");
+    }
+    assert!(!html.contains("is missing") && !html.contains("Workload"));
+    let text = test_script(
+        &lab,
+        7,
+        &["--inject", "lost-response:create /job-*"],
+        script,
+    );
+    assert!(text.contains(message), "{text}");
+}
+
+#[test]
+fn sweep_passes_only_if_every_fault_took_effect() {
+    let lab = LabFixture::new();
+    let script = "zk create /a || zk stat /a || zk create /a";
+    let text = test_script(&lab, 0, &["--sweep"], script);
+    assert!(text.contains("PASS 2 of 2 cases passed"), "{text}");
+    assert!(text.contains("1 lost request, 1 lost response"), "{text}");
+    assert!(!lab.dir.path().join("runs").exists());
+    for (options, script, reason) in [
+        (&["--sweep"][..], "true", "no fault reached the application"),
+        (&["--sweep", "--only", "/b"], script, "leave no case"),
+        (
+            &["--sweep", "--budget", "1ms"],
+            "sleep 1000",
+            "raise --budget",
+        ),
+        (
+            &["--inject", "expire:delete /a"],
+            script,
+            "never took effect",
+        ),
+        (
+            &["--sweep"],
+            "[ -e once ] || { touch once; zk ls /; }",
+            "did not send",
+        ),
+    ] {
+        let text = test_script(&lab, 4, options, script);
+        assert!(text.contains(reason) && !text.contains("PASS"), "{text}");
+    }
+    let text = test_script(&lab, 7, &["--sweep"], "false");
+    assert!(text.contains("fails without any fault"), "{text}");
+    assert!(lab.expect(0, "ls --json").contains("\"labs\":[]"));
+}
+
+#[test]
+fn traffic_warning_fails_only_a_strict_run() {
+    let lab = LabFixture::new();
+    // `zkd cli` reconnects within its session, and then sends the same request again.
+    let script = "printf 'create -s /q- x\\ncreate -s /q- x\\n' | zk";
+    let options = ["--inject", "lost-response:create /q-* (sequential)"];
+    let text = test_script(&lab, 0, &options, script);
+    assert!(text.contains("WARN write applied twice"), "{text}");
+    test_script(&lab, 7, &[&options[..], &["--strict"]].concat(), script);
+    let options = ["--faults", "lost-response", "--nodes", "1", "--strict"];
+    let text = test_script(&lab, 7, &options, script);
+    assert!(text.contains("FAIL the traffic: 1 warning"), "{text}");
+}
+
+#[test]
+fn default_faults_reach_the_application() {
+    let lab = LabFixture::new();
+    // The client runs until epoch 4, so every fault has had its turn.
+    let script = format!(
+        r#"zk create -s /q-; {{ echo create -e /member; echo get -w /member
+        until {} status --json | grep -Eq '"epoch":([4-9]|[0-9][0-9])'; do sleep 0.05; echo ls /; done; }} | zk; true"#,
+        env!("CARGO_BIN_EXE_zklab")
+    );
+    let text = test_script(&lab, 0, &["--json", "--every", "300ms"], &script);
+    let experience = &first_line_as_json(&text)["experience"];
+    for count in ["disconnections", "lost_responses", "expired_sessions"] {
+        assert!(experience[count].as_u64().unwrap() > 0, "{text}");
+    }
+}
+
+#[test]
+fn strict_run_is_inconclusive_if_no_fault_arrived() {
+    let text = test_script(&LabFixture::new(), 4, &["--strict"], "true");
+    assert!(text.contains("WARN no fault reached"), "{text}");
+}
+
+#[test]
+fn session_timeout_is_kept_or_the_limit_is_reported() {
+    let lab = LabFixture::new();
+    let options = ["--calm", "--nodes", "1", "--tick", "100ms"];
+    let text = test_script(&lab, 0, &options, "zk ls /");
+    assert!(!text.contains("session timeout"), "{text}");
+    let limited = [&options[..], &["--set", "maxSessionTimeout=5000"]].concat();
+    let text = test_script(&lab, 0, &limited, "zk ls /");
+    assert!(text.contains("30000 ms and was granted 5000 ms"), "{text}");
+}
+
+#[test]
+fn invalid_options_are_usage_errors() {
+    let lab = LabFixture::new();
+    for (options, problem) in [
+        ("--sett a=b", "unexpected argument '--sett'"),
+        ("--faults pause", "unknown fault"),
+        ("--sweep --faults election", "unknown request fault"),
+        ("--sweep --chaos", "cannot be used with"),
+        ("--jvm -Xmx1g", "no server in this lab runs on a JVM"),
+        ("--budget 1m", "--sweep"),
+        ("--no-relay --faults expire", "need the client relay"),
+    ] {
+        let text = lab.expect(2, &format!("test {options} -- true"));
+        assert!(text.contains(problem), "{text}");
+    }
+}
