@@ -18,17 +18,21 @@ fn acknowledged_writes_survive_power_loss_of_all_servers() {
         "load --for 3s --clients 4 --rate 600 --seed 5 --session-timeout 4s --history {}",
         history.display()
     );
-    let load = lab
+    let mut load = lab
         .command(&args)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     for _ in 0..3 {
-        // Waits until the history grows, which shows that the clients are active again.
+        // Waits until the history grows, which shows that the clients are active again. On a slow
+        // host, the workload may have ended by now.
         let size = || std::fs::metadata(&history).map_or(0, |file| file.len());
         let (before, deadline) = (size(), Instant::now() + Duration::from_secs(60));
         while size() < before + 20_000 && Instant::now() < deadline {
+            if load.try_wait().unwrap().is_some() {
+                break;
+            }
             std::thread::sleep(Duration::from_millis(10));
         }
         let output = lab.expect(0, "kill all --lose-unsynced --torn");
