@@ -252,7 +252,7 @@ impl ClientFault {
         let checks = [
             (
                 self.session.is_some() && self.owner.is_some() || self.all && names_client,
-                "takes only one of \"session\", \"owner\" and \"all\", and \"all\" excludes \"app\"",
+                "takes only one of \"session\", \"owner\" and \"all\"; \"all\" excludes \"app\"",
             ),
             (
                 is_immediate && *action != A::Disconnect && !names_client && !self.all,

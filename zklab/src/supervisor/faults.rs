@@ -71,27 +71,19 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
                 .finish(members::rm(lab, &node, &progress).await)
                 .await
         }
-        Fault::Resume { nodes } => {
-            connection
-                .finish(process::resume(ensemble, &nodes).await)
-                .await
-        }
-        Fault::Client(request) => {
-            connection
-                .finish(client::handle(ensemble, request).await)
-                .await
-        }
-        Fault::Disk(request) => {
-            connection
-                .finish(disk::disk(ensemble, &request).await)
-                .await
-        }
-        Fault::Clock(request) => {
-            connection
-                .finish(clock::clock(ensemble, &request).await)
-                .await
-        }
+        Fault::Resume { nodes } => respond(connection, process::resume(ensemble, &nodes)).await,
+        Fault::Client(request) => respond(connection, client::handle(ensemble, request)).await,
+        Fault::Disk(request) => respond(connection, disk::disk(ensemble, &request)).await,
+        Fault::Clock(request) => respond(connection, clock::clock(ensemble, &request)).await,
     }
+}
+
+/// Runs `work` to completion and sends its result.
+async fn respond<T: serde::Serialize>(
+    connection: CommandConnection,
+    work: impl Future<Output = Result<T, crate::error::LabError>>,
+) {
+    connection.finish(work.await).await;
 }
 
 async fn restart(
