@@ -81,7 +81,7 @@ def test_one_worker_at_a_time(zk):
 
 
 def test_everybody_hears_of_a_change(zk):
-    zk.retry(zk.create, "/setting", b"0", makepath=True)
+    zk.retry(zk.ensure_path, "/setting")
     heard = threading.Event()
     other = connect()
     other.DataWatch("/setting", lambda data, stat: heard.set() if data == b"9" else None)
@@ -89,4 +89,4 @@ def test_everybody_hears_of_a_change(zk):
         zk.retry(zk.set, "/setting", b"%d" % number)
     assert heard.wait(30)
     close(other)
-    zk.retry(zk.delete, "/setting")
+    zk.retry(zk.delete, "/setting", recursive=True)  # Unlike a plain delete, this can be repeated.
