@@ -94,6 +94,9 @@ pub mod cli;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod command;
 
+// Layer 7: labs for Rust tests.
+pub mod testing;
+
 #[doc(hidden)]
 pub use crate::compat::in_root::*;
 

@@ -4,6 +4,7 @@
 mod background_load;
 mod fixture;
 mod load_servers;
+mod testing_api;
 
 use std::path::Path;
 
