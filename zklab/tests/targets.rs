@@ -344,3 +344,26 @@ fn watch_exits_when_its_terminal_is_closed() {
     terminal.wait().unwrap();
     wait_until("watch exits", || reader.is_finished());
 }
+
+#[test]
+fn workloads_fail_when_their_lab_stops() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 1");
+    let commands = [
+        "load --for 1h --rate 10",
+        "-L default test --calm -- sleep 999",
+    ];
+    let mut children = commands.map(|args| {
+        let mut command = lab.command(args);
+        command.current_dir(lab.dir.path());
+        spawn(command)
+    });
+    wait_until("both workloads run", || {
+        lab.expect(0, "cli ls /").matches("load-").count() == commands.len()
+    });
+    lab.expect(0, "down");
+    for (args, child) in commands.iter().zip(&mut children) {
+        wait_for_exit(args, child);
+        assert_eq!(child.wait().unwrap().code(), Some(5), "{args}");
+    }
+}

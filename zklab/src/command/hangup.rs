@@ -4,15 +4,25 @@
 
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
+use std::sync::OnceLock;
 use std::thread;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::SigSet;
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::unistd::Pid;
 
+use super::Context;
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::supervisor::client::Connection;
 use crate::supervisor::lab_dir::RuntimeDir;
+
+/// Time that a command gets to write its results after its lab has stopped.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+/// The error with which the command must exit, once the lab that it needs has stopped.
+static LAB_STOPPED: OnceLock<LabError> = OnceLock::new();
 
 /// Exits the process as soon as stdout is closed: with status 130 for a terminal, and with status 0
 /// for a pipe whose reader has exited.
@@ -62,6 +72,52 @@ pub(super) fn when_lab_stops(
         connection.wait_closed();
         on_stop();
     })
+}
+
+/// Makes the command fail if its lab stops. Calls `stop` to end the command's work, and exits the
+/// process after [`GRACE_PERIOD`], or at once if `stop` returns false.
+///
+/// # Errors
+/// Fails if the lab does not exist or a thread cannot be started.
+pub(super) fn fail_when_lab_stops(
+    context: &Context,
+    stop: impl FnOnce() -> bool + Send + 'static,
+) -> Result<(), LabError> {
+    let out = context.out.clone();
+    let failure = LabError::environment(format!(
+        "lab {} stopped while this command was using it",
+        context.lab
+    ));
+    when_lab_stops(&context.lab, move || {
+        let failure = LAB_STOPPED.get_or_init(|| failure);
+        if stop() {
+            thread::sleep(GRACE_PERIOD);
+        }
+        out.error(failure);
+        std::process::exit(failure.exit.code().into());
+    })
+}
+
+/// Checks that no lab passed to [`fail_when_lab_stops`] has stopped.
+///
+/// # Errors
+/// Fails if one has.
+pub(super) fn check_lab_is_running() -> Result<(), LabError> {
+    LAB_STOPPED.get().cloned().map_or(Ok(()), Err)
+}
+
+/// Sends SIGTERM to this process, which ends a run and the programs that it started. Returns false,
+/// and sends nothing, if the command does not catch or block that signal yet.
+pub(super) fn interrupt_self() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let masks = status.lines().filter_map(|line| {
+        let mask = line
+            .strip_prefix("SigCgt:")
+            .or(line.strip_prefix("SigBlk:"))?;
+        u64::from_str_radix(mask.trim(), 16).ok()
+    });
+    let handled = masks.fold(0, |all, mask| all | mask);
+    handled & (1 << (Signal::SIGTERM as i32 - 1)) != 0 && kill(Pid::this(), Signal::SIGTERM).is_ok()
 }
 
 fn wait_for_hangup(timeout: PollTimeout) -> bool {

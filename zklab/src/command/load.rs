@@ -55,7 +55,10 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     runtime.spawn(stop_on_interrupt(handle.clone()));
     if !is_external {
         let handle = handle.clone();
-        hangup::when_lab_stops(&plan.lab, move || handle.stop())?;
+        hangup::fail_when_lab_stops(context, move || {
+            handle.stop();
+            true
+        })?;
         hangup::exit_when_terminal_closes()?;
     }
     let (summary, left) = runtime.block_on(async {

@@ -164,11 +164,14 @@ pub fn main() -> ExitCode {
         is_lab_explicit: is_named,
         out,
     };
-    let done = dispatch(&mut context, cli.command).and_then(|exit| match exit {
-        Exit::Ok => crate::report::check_written().map(|()| exit),
-        // A failure exit code is more informative than a report of incomplete output.
-        _ => Ok(exit),
-    });
+    let done = dispatch(&mut context, cli.command);
+    let done = hangup::check_lab_is_running()
+        .and(done)
+        .and_then(|exit| match exit {
+            Exit::Ok => crate::report::check_written().map(|()| exit),
+            // A failure exit code is more informative than a report of incomplete output.
+            _ => Ok(exit),
+        });
     let exit = done.unwrap_or_else(|failure| {
         context.out.error(&failure);
         failure.exit

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 
 use serde_json::Value;
 
-use super::{Context, call_supervisor, delete_all};
+use super::{Context, call_supervisor, delete_all, hangup};
 use crate::error::LabError;
 use crate::scenario::{Case, ExistingLab};
 use crate::supervisor::protocol::{LabInfo, Request};
@@ -33,7 +33,9 @@ pub(super) fn select(
             format!("{option} applies only to a new lab, but -L {name} selects a running one");
         return Err(LabError::usage(cause).hint("remove one of the two options"));
     }
-    ExistingLab::inspect(name).map(Some)
+    let lab = ExistingLab::inspect(name)?;
+    hangup::fail_when_lab_stops(context, hangup::interrupt_self)?;
+    Ok(Some(lab))
 }
 
 /// Aborts a case: stops its activity and, if it ran on an existing lab, restores that lab.
