@@ -30,6 +30,8 @@ use crate::traffic::{self, is_from_application};
 /// Time for which a session does not expire after the response to its lock znode was lost. The
 /// expiry would delete an orphaned znode, and so hide the hang that it causes.
 const ORPHAN_GRACE: Duration = Duration::from_secs(10);
+/// Like [`ORPHAN_GRACE`], for an ephemeral znode with a fixed name, which a retry runs into at once.
+const RETRY_GRACE: Duration = Duration::from_secs(1);
 /// Interval at which the trace is read between two faults.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Time until a killed leader restarts, in milliseconds.
@@ -116,7 +118,7 @@ struct LiveSession {
     /// When the session first connected, in microseconds on the lab's timeline.
     since_us: u64,
     has_watched: bool,
-    /// An ephemeral sequential znode whose name the client did not receive, and since when.
+    /// An ephemeral znode whose create response was lost, and until when it defers an expiry.
     unclaimed: Option<(String, Instant)>,
 }
 
@@ -292,8 +294,15 @@ impl FaultInjector {
         } else if let Some(session) = self.sessions.get_mut(&id) {
             let is_internal = traffic::path(record).starts_with("/zookeeper/");
             session.has_watched |= traffic::sets_watch(record) && !is_internal;
-            if record.dropped && record.mode.as_deref() == Some("ephemeral-sequential") {
-                session.unclaimed = record.created.clone().map(|znode| (znode, Instant::now()));
+            let mode = record.mode.as_deref();
+            if record.dropped && traffic::is_ephemeral(mode) {
+                let grace = if traffic::is_sequential(mode) {
+                    ORPHAN_GRACE
+                } else {
+                    RETRY_GRACE
+                };
+                let until = Instant::now() + grace;
+                session.unclaimed = record.created.clone().map(|znode| (znode, until));
             }
         }
     }
@@ -357,9 +366,9 @@ impl FaultInjector {
     async fn expire_session(&mut self, needs_state: bool) -> bool {
         let mut ranked = Vec::new();
         for (id, session) in &self.sessions {
-            let is_spared = session.unclaimed.as_ref().is_some_and(|(znode, since)| {
+            let is_spared = session.unclaimed.as_ref().is_some_and(|(znode, until)| {
                 let mut owned = self.ephemerals.owned_by(Some(*id));
-                since.elapsed() < ORPHAN_GRACE && owned.any(|(path, _)| path == znode)
+                Instant::now() < *until && owned.any(|(path, _)| path == znode)
             });
             let oldest_us = self.ephemerals.oldest_us(*id);
             if !is_spared && (!needs_state || oldest_us.is_some() || session.has_watched) {
