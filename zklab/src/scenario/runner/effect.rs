@@ -8,7 +8,8 @@ use std::collections::{HashMap, HashSet};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::event::{LabEvent, LabEventKind};
+use crate::event::{FaultKind, LabEvent, LabEventKind};
+use crate::fault::message::NEVER_MATCHED;
 use crate::fault::registry::{ParsedStep, is_modifier};
 use crate::id::NodeId;
 use crate::relay::RuleStatus;
@@ -283,6 +284,13 @@ pub(crate) fn resolve(
         .iter()
         .filter_map(|event| match &event.kind {
             LabEventKind::FaultOn(fault) if fault.fault.contains(": matched at") => Some(&fault.id),
+            // A match just before the fault was registered appears only at the fault's end.
+            LabEventKind::FaultOff(fault)
+                if matches!(fault.what, FaultKind::Drop | FaultKind::Hold)
+                    && !fault.fault.ends_with(NEVER_MATCHED) =>
+            {
+                Some(&fault.id)
+            }
             _ => None,
         });
     let matched: HashSet<&String> = matched.collect();
