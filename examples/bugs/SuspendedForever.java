@@ -32,11 +32,11 @@ public final class SuspendedForever implements ConnectionStateListener {
         CuratorFramework client = Common.connect();
         client.getConnectionStateListenable().addListener(job);
         int taken = 0;
-        while (taken < 3 && Common.eventually(() -> !job.isPaused)) {
+        while (taken < 20 && Common.eventually(() -> !job.isPaused)) {
             Common.createIfMissing(client, "/checkpoint-" + taken++);
-            Thread.sleep(50);
+            Thread.sleep(10);
         }
 
-        Common.exit(taken == 3, "the job is connected, but took only " + taken + " of 3 checkpoints");
+        Common.exit(taken == 20, "the job stopped after " + taken + " of 20 checkpoints");
     }
 }

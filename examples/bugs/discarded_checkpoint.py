@@ -11,33 +11,35 @@ from common import choose, connect, require
 from kazoo.exceptions import NodeExistsError
 
 
-def publish_buggy(zk: Any, handle: bytes) -> bool:
+def publish_buggy(zk: Any, path: str, handle: bytes) -> bool:
     try:
-        zk.retry(zk.create, "/checkpoint", handle)
+        zk.retry(zk.create, path, handle)
     except NodeExistsError:
         return False
     return True
 
 
-def publish_fixed(zk: Any, handle: bytes) -> bool:
+def publish_fixed(zk: Any, path: str, handle: bytes) -> bool:
     """Checks whether the existing znode is the result of an earlier attempt."""
     try:
-        zk.retry(zk.create, "/checkpoint", handle)
+        zk.retry(zk.create, path, handle)
     except NodeExistsError:
-        return zk.retry(zk.get, "/checkpoint")[0] == handle
+        return zk.retry(zk.get, path)[0] == handle
     return True
 
 
 def main() -> None:
     publish = choose(publish_buggy, publish_fixed)
     zk = connect()
-    handle = uuid.uuid4().hex.encode()
-    storage = {handle: "the job's state"}
-    if not publish(zk, handle):
-        del storage[handle]
+    storage = {}
+    for number in range(20):
+        path, handle = f"/checkpoint-{number}", uuid.uuid4().hex.encode()
+        storage[handle] = "the job's state"
+        if not publish(zk, path, handle):
+            del storage[handle]
 
-    latest, _ = zk.retry(zk.get, "/checkpoint")
-    require(latest in storage, "the latest checkpoint has been discarded")
+        published, _ = zk.retry(zk.get, path)
+        require(published in storage, f"{path} points to state that has been discarded")
 
 
 main()

@@ -16,7 +16,7 @@ JAVA = os.environ["EXAMPLES_JAVA"].split()
 # For each buggy program, a pattern for the faults and requests that the sweep must name.
 BUGS = {
     "orphaned_lock": "lost-response:create /locks/lock-",
-    "discarded_checkpoint": "lost-response:create /checkpoint",
+    "discarded_checkpoint": "lost-response:create /checkpoint-",
     "double_increment": "lost-response:setData /account",
     "half_created_topic": "lost-request:create /topic/partitions",
     "failed_recovery": "expire:.* lost-request:create /service",
@@ -42,14 +42,14 @@ COMMAND_FAILED = 7
 
 
 def zklab_test(runs: str, options: list[str], command: list[str]) -> dict[str, Any]:
-    """Runs `zklab test` and returns its result, with its standard error under "log"."""
+    """Runs `zklab test` and returns its result, with all its output under "log"."""
     if "--server" not in options and "ZKD" in os.environ:
         options = [*options, "--server", os.environ["ZKD"]]
     line = [os.environ["ZKLAB"], "test", "--json", "--runs", runs, *options, "--", *command]
     done = subprocess.run(line, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     if done.returncode not in (0, 4, COMMAND_FAILED):
         sys.exit(f"{shlex.join(line)} exited with status {done.returncode}:\n{done.stderr}")
-    return json.loads(done.stdout.splitlines()[-1]) | {"log": done.stderr}
+    return json.loads(done.stdout.splitlines()[-1]) | {"log": done.stderr + done.stdout}
 
 
 def injections(finding: dict[str, Any]) -> list[str]:
@@ -109,7 +109,8 @@ def evaluate_recipe(runs: str, name: str) -> bool:
     for finding in sweep["findings"]:
         options = ["--server", "apache", *(f"--inject={one}" for one in injections(finding))]
         apache = zklab_test(runs, options, RECIPES[name])
-        violation = re.search(r"invariant violated: (.*)", apache["log"])
+        output = "\n".join(line for one in apache["sweep"]["findings"] for line in one["tail"])
+        violation = re.search(r"invariant violated: (.*)", output)
         is_confirmed = apache["exit"] == COMMAND_FAILED and violation is not None
         outcome = violation[1] if violation and is_confirmed else "NOT CONFIRMED\n" + apache["log"]
         print(f"  {finding['message']}\n    on Apache ZooKeeper: {outcome}", flush=True)
