@@ -351,10 +351,16 @@ impl DataTree {
             due && node.first_child == NONE
         };
         let all = self.containers.iter().chain(&self.ttls).copied();
-        all.filter(due)
-            .take(max)
-            .map(|id| self.path_of(id))
-            .collect()
+        let mut due: Vec<_> = all.filter(due).collect();
+        if due.len() > max {
+            // Oldest first, so that containers that are emptied again and again starve no znode.
+            due.sort_by_key(|id| {
+                let stat = self.arena.get(*id).stat();
+                stat.mzxid.max(stat.pzxid)
+            });
+            due.truncate(max);
+        }
+        due.into_iter().map(|id| self.path_of(id)).collect()
     }
 
     fn path_of(&self, id: NodeId) -> String {
@@ -701,7 +707,7 @@ mod tests {
             tree.reap_candidates(1051, 50, 10),
             ["/used", "/fresh", "/ttl"]
         );
-        assert_eq!(tree.reap_candidates(1051, 50, 2), ["/used", "/fresh"]);
+        assert_eq!(tree.reap_candidates(1051, 50, 2), ["/fresh", "/ttl"]);
         assert!(
             tree.reap_candidates(i64::MIN, 1, 9)
                 .contains(&"/used".to_owned())
