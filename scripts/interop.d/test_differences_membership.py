@@ -223,8 +223,11 @@ def test_configuration_version_above_the_zxids(t):
     use_dynamic_file(server, version)
     write_snapshot(server, 1 << 32 | 5)
     assert starts(server)
-    reconfig(server, observer_line(t))
-    t.expect("members", member_ids(server), zkd=[1, 5], apache=[1])
+    with connect(server) as admin:
+        admin.auth("digest", b"super:test")
+        error = admin.call(wire.RECONFIG, reconfig_body(observer_line(t), None)).err
+    t.expect("reconfig", error, zkd=wire.BAD_VERSION, apache=0)
+    same("members", member_ids(server), [1])
 
 
 @on_both("own")

@@ -77,6 +77,9 @@ pub(crate) fn run_restore(args: &RestoreArgs) -> ExitCode {
         } else {
             load_snapshot(&args.from)?
         };
+        if let Some(version) = to.config_version {
+            backup::skip_to_version(&disk, &tree, version)?;
+        }
         finish(&disk, &to, &tree)
     });
     report_result(copied)

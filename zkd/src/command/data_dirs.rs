@@ -25,6 +25,8 @@ pub(super) struct DataDirs {
     pub(super) data: PathBuf,
     /// `dataLogDir`, which often equals `dataDir`.
     pub(super) logs: PathBuf,
+    /// The version of the member list, if the configuration is known and allows `reconfig`.
+    pub(super) config_version: Option<i64>,
 }
 
 impl DataDirs {
@@ -42,6 +44,7 @@ impl DataDirs {
         Self {
             data: config.data_dir.clone(),
             logs: config.data_log_dir.clone(),
+            config_version: config.reconfig_enabled.then_some(config.servers.version),
         }
     }
 
@@ -54,6 +57,7 @@ impl DataDirs {
         Self {
             data: data.to_owned(),
             logs: data.to_owned(),
+            config_version: None,
         }
     }
 

@@ -59,6 +59,7 @@ fn init(args: &InitArgs) -> Result<String, CommandError> {
         _ => {}
     }
     let dirs = DataDirs {
+        config_version: None,
         data: config.data_dir,
         logs: config.data_log_dir,
     };

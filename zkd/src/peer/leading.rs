@@ -13,7 +13,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
-use super::conflict::is_unused;
 use super::looking::NextRole;
 
 use super::{Control, Envelope, HistoryDefect, Input, PeerCore, Role, StartServing, WriteBatch};
@@ -82,8 +81,7 @@ impl Leading {
             observer_syncs_max: [config.load.diff_syncs_max, config.load.snap_syncs_max],
         };
         let now = core.now.instant;
-        let has_data = !is_unused(&core.server.tree().read());
-        let mut zab = Leader::with_tree(leader, history, core.next_batch, now, has_data);
+        let mut zab = Leader::new(leader, history, core.next_batch, now);
         zab.accept_version(core.equivalent_version());
         for (link, packets) in waiting {
             zab.step(now, LeaderInput::Connected(link));

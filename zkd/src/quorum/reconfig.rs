@@ -83,8 +83,9 @@ impl ReconfigRules {
                 code: ErrorCode::BadVersion,
                 why: format!(
                     "the configuration version {version:x} is not below the next zxid {zxid}, so the \
-                     other servers would ignore the change; after a restore, write any znode and restart \
-                     the leader; otherwise correct the name of the dynamic file"
+                     other servers would ignore the change; restart the leader until its epoch \
+                     is above {}, or correct the name of the dynamic file",
+                    Zxid(version).epoch()
                 ),
             });
         }

@@ -14,6 +14,7 @@
 
 use super::disk::{Dir, Disk, DiskFile};
 use super::{StorageError, epoch, snapshot, write_database};
+use crate::ids::Zxid;
 use crate::tree::DataTree;
 
 const INCOMPLETE: &str = "copy.incomplete";
@@ -61,7 +62,7 @@ pub fn existing_data<D: Disk>(disk: &D) -> Result<Option<(Dir, String)>, Storage
     let is_leftover = |name: &String| {
         [INCOMPLETE, COMPLETE, RESTORED].contains(&name.as_str())
             || snapshot::is_tmp(name)
-            || is_incomplete && name.starts_with("snapshot.")
+            || is_incomplete && (name.starts_with("snapshot.") || name.starts_with(epoch::ACCEPTED))
     };
     for dir in [Dir::Snap, Dir::Log] {
         if let Some(name) = list(disk, dir)?.into_iter().find(|name| !is_leftover(name)) {
@@ -92,6 +93,28 @@ pub fn begin<D: Disk>(disk: &D) -> Result<(), StorageError> {
             disk.remove(Dir::Snap, &name)
                 .map_err(|e| failed("remove", &name, e))?;
         }
+    }
+    Ok(())
+}
+
+/// Makes the next leader of a restored ensemble choose an epoch above that of the configuration
+/// `version`. Call it between [`begin`] and [`finish`].
+///
+/// A version is a zxid, and the zxids continue from those of `tree`. A reconfiguration would be
+/// rejected until they pass the version. A leader must not skip epochs by itself: servers that lost
+/// their disks would then overtake a server that still has the data, and overwrite it.
+///
+/// # Errors
+/// If the disk fails.
+pub fn skip_to_version<D: Disk>(
+    disk: &D,
+    tree: &DataTree,
+    version: i64,
+) -> Result<(), StorageError> {
+    let accepted = Zxid(version).epoch();
+    let can_rise = accepted.0 < i64::from(i32::MAX - 1);
+    if can_rise && accepted > tree.last_processed_zxid().epoch() {
+        epoch::store(disk, epoch::ACCEPTED, accepted, true)?;
     }
     Ok(())
 }

@@ -24,17 +24,6 @@ impl Leader {
         self.equivalent_version = version;
     }
 
-    /// Raises the proposed epoch above that of the configuration version.
-    ///
-    /// A version is a zxid, and after a restore the zxids continue from the backup's. Followers
-    /// would then ignore the next reconfiguration, because its version is lower than theirs.
-    pub(super) fn skip_configuration_epochs(&mut self) {
-        let epoch = Zxid(self.config.view.version()).epoch();
-        if self.config.is_dynamic && epoch.0 < i64::from(i32::MAX - 1) {
-            self.discovery.raise_above(epoch);
-        }
-    }
-
     /// Returns the conflicts found since the last call. Call it before [`Self::ready`], so that
     /// [`Self::resign`] can still withdraw the packets for those voters.
     pub(crate) fn take_conflicts(&mut self) -> Vec<Conflict> {

@@ -198,17 +198,6 @@ impl Leader {
     /// earlier role.
     #[must_use]
     pub fn new(config: LeaderConfig, history: History, first_batch: BatchId, now: Instant) -> Self {
-        Self::with_tree(config, history, first_batch, now, true)
-    }
-
-    /// Like [`Self::new`]. `has_data` is false if no client has ever changed the data tree.
-    pub(crate) fn with_tree(
-        config: LeaderConfig,
-        history: History,
-        first_batch: BatchId,
-        now: Instant,
-        has_data: bool,
-    ) -> Self {
         let own = StateSummary {
             current_epoch: history.current_epoch,
             last_zxid: history.last_zxid,
@@ -240,10 +229,6 @@ impl Leader {
             config,
         };
         leader.update_rule();
-        // Wiped servers must stay below the epoch of a survivor, or they would overwrite its data.
-        if has_data {
-            leader.skip_configuration_epochs();
-        }
         leader.enter(LeaderPhase::AwaitingInfo);
         leader.try_propose_epoch();
         leader

@@ -1,6 +1,8 @@
 //! Member lists from peers, stale servers and restores over HTTP, on real ensembles.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use nix::sys::signal::Signal;
 use zkd::event::{PeerEvent, ServerState};
@@ -117,6 +119,55 @@ fn wiped_servers_with_a_versioned_list_do_not_overwrite_the_survivor() {
     start(&mut ensemble.nodes[..2]);
     assert_eq!(ensemble.nodes[2].start(), ServerState::Leading);
     assert!(has(&ensemble.nodes[2], "/old"));
+}
+
+/// Gives a stopped server's member list the version `0x500000000`.
+fn raise_list_version(node: &Node) {
+    let text = fs::read_to_string(node.config_file()).unwrap();
+    let (_, file) = text.split_once("dynamicConfigFile=").unwrap();
+    let file = file.lines().next().unwrap();
+    let raised = format!("{}.500000000", file.rsplit_once('.').unwrap().0);
+    fs::rename(file, &raised).unwrap();
+    fs::write(node.config_file(), text.replace(file, &raised)).unwrap();
+}
+
+fn current_epoch(node: &Node) -> String {
+    fs::read_to_string(node.version_dir().join("currentEpoch")).unwrap()
+}
+
+#[test]
+fn only_a_restore_skips_to_the_epoch_of_the_member_list() {
+    let mut ensemble = Ensemble::start(3, DYNAMIC);
+    create(&ensemble.nodes[0], "/old");
+    for node in &mut ensemble.nodes {
+        assert_eq!(node.stop(), Some(0));
+        raise_list_version(node);
+    }
+    // Wiped servers that skipped epochs would overwrite a survivor from epoch 5.
+    ensemble.nodes.iter().for_each(wipe);
+    ensemble.start_all();
+    create(&ensemble.nodes[0], "/new");
+    kill(&mut ensemble.nodes);
+    ensemble.start_all();
+    let epoch: u32 = current_epoch(&ensemble.nodes[0]).parse().unwrap();
+    assert!(epoch < 5, "{epoch}");
+
+    kill(&mut ensemble.nodes);
+    let backup = tempfile::tempdir().unwrap();
+    let run = |command: &str, from: &Path, to: &Path| {
+        let mut zkd = Command::new(env!("CARGO_BIN_EXE_zkd"));
+        let output = zkd.arg(command).args([from, to]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    run("backup", &ensemble.nodes[0].config_file(), backup.path());
+    for node in &ensemble.nodes {
+        wipe(node);
+        run("restore", backup.path(), &node.config_file());
+    }
+    ensemble.start_all();
+    let epoch: u32 = current_epoch(&ensemble.nodes[0]).parse().unwrap();
+    assert!(epoch > 5, "{epoch}");
+    assert!(has(&ensemble.nodes[0], "/new"));
 }
 
 #[test]

@@ -29,9 +29,14 @@ impl Backup {
     }
 
     /// Does what `zkd restore` does, after emptying the directories.
-    fn restore_on(&self, disk: &FaultyDisk) {
+    fn restore_on(&self, server: &SimServer, is_dynamic: bool) {
+        let (disk, tree) = (&server.disk, self.tree());
         disk.remove_files(|_| true);
-        storage::write_database(disk, &self.tree()).expect("an idle disk has no pending fault");
+        let views = server.views.as_ref().filter(|_| is_dynamic);
+        let version = views.map_or(0, |views| views.view.version());
+        storage::backup::skip_to_version(disk, &tree, version)
+            .and_then(|()| storage::write_database(disk, &tree))
+            .expect("an idle disk has no pending fault");
     }
 }
 
@@ -101,6 +106,7 @@ impl World {
         self.trace(format_args!("operator: restores the backup ({method:?})"));
         // Like Apache, a server rejects files that are newer than its `currentEpoch`.
         let is_older = |server: &SimServer| server.served_epoch < backup.point.zxid.epoch();
+        let is_dynamic = self.profile.spares > 0;
         let keeps_epochs = !self.servers.iter().any(is_older);
         for id in self.profile.servers().collect::<Vec<_>>() {
             self.restart(id, DOWNTIME_US);
@@ -115,7 +121,7 @@ impl World {
                 });
                 server.disk.copy_files(&backup.files, is_data_file);
             } else {
-                backup.restore_on(&server.disk);
+                backup.restore_on(server, is_dynamic);
             }
         }
         self.checks.on_offline_restore(backup.point);
@@ -165,7 +171,7 @@ impl World {
         }
         self.trace(format_args!("operator: restores the backup on n{id} too"));
         self.restart(id, DOWNTIME_US);
-        backup.restore_on(&self.server(id).disk);
+        backup.restore_on(self.server(id), false);
         Progress::Done
     }
 
