@@ -79,19 +79,15 @@ impl fmt::Display for CloseReason {
                 "the client started a TLS handshake on a plaintext port; use secureClientPort or \
                  set client.portUnification"
             ),
-            Self::Length(length, max) => {
-                write!(
-                    f,
-                    "Len error: invalid frame length {length}; jute.maxbuffer allows 0 to {max}"
-                )
-            }
+            Self::Length(length, max) => write!(
+                f,
+                "Len error: invalid frame length {length}; jute.maxbuffer allows 0 to {max}"
+            ),
             Self::FirstFrame(error) => write!(f, "invalid connect request: {error}"),
-            Self::Short(length) => {
-                write!(
-                    f,
-                    "a request of {length} bytes is too short for an xid and an opcode"
-                )
-            }
+            Self::Short(length) => write!(
+                f,
+                "a request of {length} bytes is too short for an xid and an opcode"
+            ),
             Self::Opcode(code) => write!(f, "opcode {code} is unknown or not allowed for clients"),
             Self::Credentials(error) => error.fmt(f),
             Self::Sasl(error) => write!(f, "SASL authentication failed: {error}"),
@@ -101,28 +97,22 @@ impl fmt::Display for CloseReason {
                 "the client sent a request without the authentication that enforce.auth.schemes \
                  or sessionRequireClientSASLAuth requires"
             ),
-            Self::Ahead(seen, last) => {
-                write!(
-                    f,
-                    "the client has seen zxid {seen}, our last zxid is {last}; client must try \
+            Self::Ahead(seen, last) => write!(
+                f,
+                "the client has seen zxid {seen}, our last zxid is {last}; client must try \
                      another server"
-                )
-            }
-            Self::NotReading(bytes, ms) => {
-                write!(
-                    f,
-                    "the client is not reading its responses: {bytes} bytes are pending and none \
+            ),
+            Self::NotReading(bytes, ms) => write!(
+                f,
+                "the client is not reading its responses: {bytes} bytes are pending and none \
                      was read for {} s",
-                    ms / 1000
-                )
-            }
-            Self::Memory(bytes, max) => {
-                write!(
-                    f,
-                    "all clients together exceed clientMemoryMaxBytes ({max}), and this \
+                ms / 1000
+            ),
+            Self::Memory(bytes, max) => write!(
+                f,
+                "all clients together exceed clientMemoryMaxBytes ({max}), and this \
                      connection is among the largest with {bytes} bytes pending"
-                )
-            }
+            ),
             Self::Watches(bytes, max) => write!(
                 f,
                 "all watches together exceed clientMemoryMaxBytes ({max}), and this connection's \
@@ -142,13 +132,11 @@ impl fmt::Display for CloseReason {
             Self::Gap(reason) => write!(f, "the leader was lost, and {reason}"),
             Self::LeaseEnded => f.write_str("its session lease ended: the leader may expire it"),
             Self::Ended(session) => write!(f, "its session {session} has ended"),
-            Self::Silent(ms) => {
-                write!(
-                    f,
-                    "timed out: the client sent nothing for {ms} ms, which exceeds its session \
+            Self::Silent(ms) => write!(
+                f,
+                "timed out: the client sent nothing for {ms} ms, which exceeds its session \
                      timeout"
-                )
-            }
+            ),
         }
     }
 }

@@ -235,7 +235,6 @@ impl ServerCnxn {
             peer: self.peer(),
             touch: self.touch(),
         };
-        let max = server.options().jute_max_buffer;
         if !processor.check_ready(self, &mut state, !input.is_empty()) {
             return ReadInterest::Hold;
         }
@@ -248,41 +247,7 @@ impl ServerCnxn {
                 &mut processor.stats,
             );
         }
-        let interest = loop {
-            if state.has_ready_response() {
-                // `Hold` resumes only after output is taken. Without output, ask for a slice.
-                let has_output = has_slice && !state.output.bytes.is_empty();
-                break if has_output {
-                    ReadInterest::Hold
-                } else {
-                    ReadInterest::Large
-                };
-            }
-            if let Some(interest) = processor.check_phase(&mut state, input) {
-                break interest;
-            }
-            match frame_length(input, max) {
-                FrameLength::Incomplete => break ReadInterest::Read,
-                FrameLength::Complete(length) if length >= 8 => {
-                    if self.apply_backpressure(server, &mut state, length, input.len(), now.instant)
-                    {
-                        break ReadInterest::Hold;
-                    }
-                    if !has_slice && state.is_idle() && processor.is_large(&input[4..4 + length]) {
-                        break ReadInterest::Large;
-                    }
-                    processor.admit_frame(&mut state, input, length);
-                }
-                FrameLength::Complete(length) => {
-                    state.close_reason = Some(CloseReason::Short(length));
-                    state.shut_down();
-                }
-                FrameLength::Invalid(length) => {
-                    state.close_reason = Some(CloseReason::Length(length, max));
-                    state.shut_down();
-                }
-            }
-        };
+        let interest = self.serve_frames(&mut processor, &mut state, input, has_slice);
         state.report_usage(&self.load);
         let stats = processor.stats;
         drop(tree);
@@ -296,6 +261,53 @@ impl ServerCnxn {
         server.record_batch(&stats);
         server.enforce_limits();
         interest
+    }
+
+    /// Admits the complete frames in `input`, until one has to wait.
+    #[inline(always)]
+    fn serve_frames(
+        &self,
+        processor: &mut FrameProcessor<'_, '_>,
+        state: &mut ConnectionState,
+        input: &mut BytesMut,
+        has_slice: bool,
+    ) -> ReadInterest {
+        let (server, now) = (processor.server, processor.now);
+        let max = server.options().jute_max_buffer;
+        loop {
+            if state.has_ready_response() {
+                // `Hold` resumes only after output is taken. Without output, ask for a slice.
+                let has_output = has_slice && !state.output.bytes.is_empty();
+                break if has_output {
+                    ReadInterest::Hold
+                } else {
+                    ReadInterest::Large
+                };
+            }
+            if let Some(interest) = processor.check_phase(state, input) {
+                break interest;
+            }
+            match frame_length(input, max) {
+                FrameLength::Incomplete => break ReadInterest::Read,
+                FrameLength::Complete(length) if length >= 8 => {
+                    if self.apply_backpressure(server, state, length, input.len(), now.instant) {
+                        break ReadInterest::Hold;
+                    }
+                    if !has_slice && state.is_idle() && processor.is_large(&input[4..4 + length]) {
+                        break ReadInterest::Large;
+                    }
+                    processor.admit_frame(state, input, length);
+                }
+                FrameLength::Complete(length) => {
+                    state.close_reason = Some(CloseReason::Short(length));
+                    state.shut_down();
+                }
+                FrameLength::Invalid(length) => {
+                    state.close_reason = Some(CloseReason::Length(length, max));
+                    state.shut_down();
+                }
+            }
+        }
     }
 }
 
@@ -409,12 +421,8 @@ impl FrameProcessor<'_, '_> {
             Some(OpCode::Sasl) => self.handle_sasl(state, xid, body),
             _ if !self.read_ctx.auth.admits(&state.session.ids) => {
                 let err = ErrorCode::SessionClosedRequireAuth;
-                self.respond(
-                    state,
-                    xid,
-                    code,
-                    PreparedResponse::new(Some(Zxid::ZERO), err),
-                );
+                let response = PreparedResponse::new(Some(Zxid::ZERO), err);
+                self.respond(state, xid, code, response);
                 state.close_reason = Some(CloseReason::NoCredentials);
                 state.phase = ConnectionPhase::Closing;
             }
@@ -426,17 +434,7 @@ impl FrameProcessor<'_, '_> {
                 if is_unblocked && !needs_steps(op, body.len()) {
                     self.serve_read(state, xid, op, body);
                 } else {
-                    let ids = Arc::clone(&state.session.ids);
-                    let body = split_body(input, length);
-                    state.push(PendingRequest::Read {
-                        xid,
-                        op,
-                        body,
-                        ids,
-                        received: self.now.instant,
-                    });
-                    self.record_queue_len(state);
-                    return;
+                    return self.queue_read(state, xid, op, split_body(input, length));
                 }
             }
             Some(OpCode::CloseSession)
@@ -447,12 +445,8 @@ impl FrameProcessor<'_, '_> {
                 state.phase = ConnectionPhase::Closing;
             }
             Some(op) if (op == OpCode::Sync || is_client_write(op)) && state.session.read_only => {
-                self.respond(
-                    state,
-                    xid,
-                    code,
-                    PreparedResponse::new(None, ErrorCode::NotReadOnly),
-                );
+                let response = PreparedResponse::new(None, ErrorCode::NotReadOnly);
+                self.respond(state, xid, code, response);
             }
             // Reject malformed requests locally. An Apache ZooKeeper 3.9 leader that receives one
             // stops committing.
@@ -479,6 +473,19 @@ impl FrameProcessor<'_, '_> {
             }
         }
         input.advance(4 + length);
+    }
+
+    /// Queues a read behind the connection's earlier requests.
+    fn queue_read(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, body: Bytes) {
+        let ids = Arc::clone(&state.session.ids);
+        state.push(PendingRequest::Read {
+            xid,
+            op,
+            body,
+            ids,
+            received: self.now.instant,
+        });
+        self.record_queue_len(state);
     }
 
     /// Returns true if the request in `frame` has a large response or is expensive. Only called

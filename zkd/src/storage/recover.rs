@@ -262,17 +262,15 @@ impl Replay {
             self.duplicates
                 .map(|(zxid, count)| RecoveryNote::Repeated { zxid, count }),
         );
+        // Copy each transaction, so that it does not keep its whole read chunk alive.
+        let copy = |(zxid, txn): (Zxid, Bytes)| (zxid, Bytes::copy_from_slice(&txn));
+        let recent = self.recent.into_iter().map(copy).collect();
         Ok(History {
             tree: self.tree,
             last: self.last,
             base,
             fuzzy_until: self.fuzzy_until,
-            // Copy each transaction, so that it does not keep its whole read chunk alive.
-            recent: self
-                .recent
-                .into_iter()
-                .map(|(zxid, txn)| (zxid, Bytes::copy_from_slice(&txn)))
-                .collect(),
+            recent,
             replayed: self.replayed,
             replayed_bytes: self.replayed_bytes,
             scanned_logs,

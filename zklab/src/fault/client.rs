@@ -70,6 +70,7 @@ const TLS_NOTE: &str = "request faults are unavailable for TLS connections, beca
 /// Request that concerns the lab's clients.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
+#[expect(clippy::large_enum_variant, reason = "one value exists per command")]
 pub enum ClientRequest {
     /// Injects a fault. The response is a [`ClientFaultReport`].
     Inject {

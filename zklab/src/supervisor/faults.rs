@@ -34,9 +34,7 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
             wait,
         } => {
             let duration = FaultDuration { for_ms, wait };
-            connection
-                .finish(process::stop(faults, &nodes, duration).await)
-                .await;
+            respond(connection, process::stop(faults, &nodes, duration)).await;
         }
         Fault::Restart {
             nodes,
@@ -56,21 +54,9 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
             nodes,
             for_ms,
             wait,
-        } => {
-            connection
-                .finish(process::pause(ensemble, &nodes, for_ms, wait).await)
-                .await;
-        }
-        Fault::Add(request) => {
-            connection
-                .finish(members::add(lab, &request, &progress).await)
-                .await
-        }
-        Fault::Rm { node } => {
-            connection
-                .finish(members::rm(lab, &node, &progress).await)
-                .await
-        }
+        } => respond(connection, process::pause(ensemble, &nodes, for_ms, wait)).await,
+        Fault::Add(request) => respond(connection, members::add(lab, &request, &progress)).await,
+        Fault::Rm { node } => respond(connection, members::rm(lab, &node, &progress)).await,
         Fault::Resume { nodes } => respond(connection, process::resume(ensemble, &nodes)).await,
         Fault::Client(request) => respond(connection, client::handle(ensemble, request)).await,
         Fault::Disk(request) => respond(connection, disk::disk(ensemble, &request)).await,

@@ -113,7 +113,7 @@ impl Sweep {
             let cpu_before = children_cpu_s();
             let baseline = runner.run_alone(Vec::new()).await?;
             let mut tally = Tally::default();
-            if baseline.result.ok && !(self.is_strict && !baseline.warnings.is_empty()) {
+            if baseline.result.ok && (!self.is_strict || baseline.warnings.is_empty()) {
                 let default = || self.default_jobs(&baseline, children_cpu_s() - cpu_before);
                 let jobs = self.jobs.unwrap_or_else(default);
                 tally = runner.run_cases(&baseline, jobs, report).await?;

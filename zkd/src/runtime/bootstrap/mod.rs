@@ -161,23 +161,11 @@ async fn start_services(
     let fd_budget = FdBudget::raise_and_divide(my_id.is_some());
     let (sender, inputs) = DriverSender::new();
     let server = new_zk_server(config, my_id, &metrics)?;
-    let (tree, state) = RecoveredState::split(recovered);
-    server.replace_tree(tree);
-
-    if my_id.is_some() {
-        let view = &peer_config.view;
-        server.set_config_node(view.text().to_string(), view.version(), clock::wall_ms());
-    }
-
+    let state = install_tree(&server, recovered, my_id.map(|_| &peer_config));
     let (limits, dir) = (link_limits(config, fd_budget), config.data_dir.clone());
     let tls_sasl = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
-    let links = QuorumLinks::new(
-        sender.clone(),
-        server.clone(),
-        limits,
-        tls_sasl.clone(),
-        dir,
-    );
+    let handshake = tls_sasl.clone();
+    let links = QuorumLinks::new(sender.clone(), server.clone(), limits, handshake, dir);
     let links = Arc::new(links);
     let (election, quorum_port) = open_ensemble_ports(
         config,
@@ -199,28 +187,20 @@ async fn start_services(
     )
     .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
     let peer = QuorumPeer::new(peer_config.clone(), Arc::clone(&server), state);
-    let status = StatusSource::new(&server, config, &metrics, &sender, &disk);
-    let status = Arc::new(status);
+    let status = Arc::new(StatusSource::new(&server, config, &metrics, &sender, &disk));
     let limiter = Arc::default();
-    open_client_port(
-        &status,
-        &mut event_log,
-        fd_budget.clients,
-        Arc::clone(&limiter),
-    )
-    .await?;
+    let slots = fd_budget.clients;
+    open_client_port(&status, &mut event_log, slots, Arc::clone(&limiter)).await?;
     admin::open(&status, &mut event_log, storage.snapshots()).await?;
     start_autopurge(config, storage.purge_handle());
     start_monitors(config, &server);
     oracle::spawn_poller(config, sender.clone());
     handle_signals(sender.clone(), config.auth.audit_user())?;
+    let addresses = config.my_spec().map(|mine| mine.addresses.clone());
     let driver = RuntimeDriver {
         peer,
         current_config: status.current_config.clone(),
-        addresses: config
-            .my_spec()
-            .map(|mine| mine.addresses.clone())
-            .unwrap_or_default(),
+        addresses: addresses.unwrap_or_default(),
         sender,
         config: peer_config,
         server,
@@ -239,6 +219,21 @@ async fn start_services(
         leader_serves: config.leader_serves,
     };
     Ok((driver, inputs))
+}
+
+/// Gives the recovered tree to the server and returns the rest of the recovered state. A member of
+/// an ensemble also publishes its member list in `/zookeeper/config`.
+fn install_tree(
+    server: &ZkServer,
+    recovered: RecoveredData,
+    member: Option<&PeerConfig>,
+) -> RecoveredState {
+    let (tree, state) = RecoveredState::split(recovered);
+    server.replace_tree(tree);
+    if let Some(PeerConfig { view, .. }) = member {
+        server.set_config_node(view.text().to_string(), view.version(), clock::wall_ms());
+    }
+    state
 }
 
 fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {

@@ -259,12 +259,8 @@ impl ConnectionTask<'_> {
                 if self.cnxn.is_aborted() {
                     return Err(Disconnected);
                 }
-                self.cnxn.on_waiting_bytes(
-                    server,
-                    &self.input,
-                    &mut self.touched_offset,
-                    now.instant,
-                );
+                let (cnxn, now) = (&self.cnxn, now.instant);
+                cnxn.on_waiting_bytes(server, &self.input, &mut self.touched_offset, now);
                 self.report_buffer_usage();
                 return Ok(ReadInterest::Hold);
             }

@@ -208,8 +208,8 @@ impl Sim {
                     *self.modes.entry(format!("{mode:?}")).or_default() += 1;
                 }
             }
-            let send = self.to_messages(node, ready.send);
-            let after = self.to_messages(node, ready.send_after_write);
+            let send = self.convert_outgoing(node, ready.send);
+            let after = self.convert_outgoing(node, ready.send_after_write);
             self.send(node, send);
             self.submit_batch(node, ready.write, ready.mark, after);
             for txn in &ready.committed {
@@ -235,7 +235,11 @@ impl Sim {
         }
     }
 
-    fn to_messages(&mut self, node: usize, out: Vec<(LinkId, Outgoing)>) -> Vec<(LinkId, Msg)> {
+    fn convert_outgoing(
+        &mut self,
+        node: usize,
+        out: Vec<(LinkId, Outgoing)>,
+    ) -> Vec<(LinkId, Msg)> {
         out.into_iter()
             .map(|(link, out)| match out {
                 Outgoing::Packet(packet) => (link, Msg::Packet(packet)),
