@@ -65,7 +65,8 @@ pub struct ReplayArgs {
     /// Run directory of a case: runs/TIME_SEED, runs/TIME/CASE or runs/last
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
-    /// Repeat the recorded faults, at the recorded times and on the same nodes
+    /// Inject the faults at the recorded times and on the recorded nodes, instead of evaluating the
+    /// scenario's conditions and roles again
     #[arg(long)]
     pub as_it_happened: bool,
     /// Number of attempts

@@ -8,7 +8,7 @@ use clap::Args;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Running ensemble", about = None, long_about = None)]
 pub(crate) struct ExternalArgs {
-    /// Use this running ensemble instead of a lab: HOST:PORT,HOST:PORT[/CHROOT]
+    /// Connect to this running ensemble: HOST:PORT,HOST:PORT[/CHROOT]
     #[arg(long, value_name = "CONNECT_STRING")]
     pub(crate) servers: Option<String>,
     /// Authenticate as with zkCli's addauth: digest:USER:PASSWORD (repeatable; default: the

@@ -126,7 +126,7 @@ pub struct PartitionArgs {
 /// Arguments of `zklab heal`.
 #[derive(Debug, Args)]
 pub struct HealArgs {
-    /// A fault id such as f1, or a group: all, net, proc, disk, clock (default: all)
+    /// A fault id such as f1, or a group: all, net, proc, disk, clock, client (default: all)
     #[arg(value_name = "FAULT", conflicts_with = "core")]
     pub what: Option<String>,
     /// Heal only these nodes and the links between them

@@ -182,8 +182,8 @@ pub(crate) struct TestLabArgs {
     /// Also intercept writes, which enables `disk --full`
     #[arg(long)]
     pub(crate) disk_writes: bool,
-    /// Connect the command directly to the servers. This leaves only faults of the servers, and no
-    /// record of the traffic
+    /// Connect the command directly to the servers. Only server faults can then be injected, and
+    /// the traffic is not recorded
     #[arg(long)]
     pub(crate) no_relay: bool,
 }
