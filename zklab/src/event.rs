@@ -531,7 +531,7 @@ pub enum LabEventKind {
     NetReady {
         /// The kind of network.
         net: String,
-        /// Time that the creation took.
+        /// Time to create the namespaces and links, in µs.
         took_us: u64,
     },
     /// A fault was injected.

@@ -8,7 +8,7 @@
 //! `bounds` computes the range of possible zxids, and a rule counts as violated only if it is
 //! violated for the whole range.
 //!
-//! Every violation names its rule and has a witness of two or three operations, so a slow host is
+//! Every violation names its rule and has a witness of at most three operations, so a slow host is
 //! never mistaken for a bug.
 
 mod bounds;

@@ -99,7 +99,7 @@ pub struct Reelection {
     pub notes: PhaseNotes,
     /// Explanation of each skipped epoch, if the epoch increased by more than 1.
     pub failed_attempts: Vec<String>,
-    /// `pass`, or the expectation that was missed.
+    /// `pass`, `over budget`, or `inconclusive` if a stall of the host explains the excess.
     pub verdict: String,
 }
 

@@ -14,7 +14,7 @@ use crate::id::NodeId;
 /// Time for which a session without a connection is remembered after its timeout, in microseconds.
 /// A session outlives its timeout while the ensemble has no quorum.
 const RETENTION_US: u64 = 600_000_000;
-/// Number of connections after which forgotten sessions are removed.
+/// Sessions that are overdue by `RETENTION_US` are removed once per this many connections.
 const PRUNE_EVERY: u64 = 1024;
 
 /// Id and action name of the fault that closed a connection.
