@@ -33,7 +33,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         &["partition", "link", "drop", "hold", "disk", "clock", "heal"],
     ),
     (
-        "Client faults and traffic",
+        "Request faults and client traffic",
         &[
             "drop-request",
             "drop-response",

@@ -96,7 +96,7 @@ pub struct LinkSetArgs {
     \n  isolate NODE…   cut these nodes off from the others\
     \n  leader          cut the leader off from the others\
     \n  bridge          split into two halves, with one node connected to both\n  \
-    ring            connect every node to a different majority\
+    ring            leave each node connected to a different majority\
     \n  one-way A>B     block traffic from A to B\
     \n  cut A:B         block traffic between A and B\
     \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times")]

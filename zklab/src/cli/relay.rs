@@ -61,7 +61,7 @@ pub enum RelayCommand {
     },
     /// Make servers reject clients as after a restore from backup
     Rewind(ClientRuleArgs),
-    /// List the client faults and how often each has fired
+    /// List the request faults and how often each has fired
     Rules,
     /// List the client sessions and their ephemeral znodes
     Sessions,
