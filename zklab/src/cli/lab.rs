@@ -49,7 +49,8 @@ pub struct UpArgs {
     /// With network namespaces: link profile, one of lan, wan3, lossy, or a TOML file
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
-    /// With network namespaces: random seed for loss and jitter (default: random)
+    /// Random seed for packet loss and jitter, and for disk faults such as `disk --bitflip`
+    /// (default: random)
     #[arg(long, value_name = "SEED")]
     pub seed: Option<HexSeed>,
     /// With --net tun: do not decode traffic between servers; this disables `drop` and `hold`, and
@@ -82,7 +83,8 @@ pub struct UpArgs {
     /// JVM options for Apache ZooKeeper, appended to SERVER_JVMFLAGS: --jvm -Xmx1g (repeatable)
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
     pub jvm: Vec<String>,
-    /// Intercept fsync calls, which enables `kill --lose-unsynced` and `disk`
+    /// Intercept fsync calls, which enables `kill --lose-unsynced`, `disk --slow-fsync` and
+    /// `disk --fail-fsync`
     #[arg(long)]
     pub disk_faults: bool,
     /// Also intercept writes, which enables `disk --full`; adds a few microseconds to each write

@@ -124,7 +124,8 @@ pub struct ClientFaultArgs {
     /// Match only messages above this size
     #[arg(long, value_name = "BYTES")]
     pub larger_than: Option<u64>,
-    /// Select all clients (expire and pause-client need a selection)
+    /// Select all clients. Without OP or PATH, expire and pause-client require --all, --app,
+    /// --session or --owner
     #[arg(long)]
     pub all: bool,
     /// For disconnect, expire and pause-client with OP: act this long after the response

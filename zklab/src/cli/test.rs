@@ -100,7 +100,8 @@ pub struct TestArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Sweep options")]
 pub(crate) struct SweepArgs {
-    /// Run the command once for each kind of request and fault, and name those that make it fail
+    /// Run the command once for each combination of a kind of request and a fault, and report the
+    /// combinations that make it fail
     #[arg(long, conflicts_with_all = NOT_IN_SWEEP)]
     pub(crate) sweep: bool,
     /// Stop the sweep after this time
