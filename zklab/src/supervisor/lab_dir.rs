@@ -237,7 +237,6 @@ impl RuntimeDir {
             }
             lab_dir.remove_stale()?;
         }
-        let data = cleanup.claim_data()?;
         let context = || format!("cannot create {}", lab_dir.dir.display());
         DirBuilder::new()
             .mode(0o700)
@@ -245,7 +244,11 @@ impl RuntimeDir {
             .doing(context)?;
         let held = File::open(&lab_dir.dir).doing(context)?;
         held.try_lock().doing(context)?;
+        // Save the list first, so that the reaper knows the data directory as soon as it exists.
         lab_dir.save_cleanup_list(cleanup)?;
+        let data = cleanup.claim_data().inspect_err(|_| {
+            let _ = lab_dir.remove_with(None);
+        })?;
         self.remove_startup_logs(name);
         let held = LabLock {
             _dir: held,
