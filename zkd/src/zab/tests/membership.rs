@@ -23,13 +23,13 @@ fn the_ping_interval_is_not_zero_with_a_tick_of_1_ms() {
 }
 
 #[test]
-fn the_epoch_after_a_restore_is_above_that_of_the_configuration_version() {
+fn a_leader_does_not_skip_to_the_epoch_of_the_configuration_version() {
     let leader = leader_with(LeaderConfig {
         is_dynamic: true,
         view: view(3).at_version(z(7, 3).0),
         ..leader_config(1, 3)
     });
-    assert_eq!(leader.epoch(), Epoch(8));
+    assert_eq!(leader.epoch(), Epoch(2));
 }
 
 #[test]
