@@ -10,8 +10,8 @@ use super::value::duration;
 /// Arguments of `zklab pcap`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The capture has one interface per directed link (n1>n2). Packets are \
-    recorded as and when their receiver got them. A packet that a fault dropped or delayed has a \
+    after_help = "The capture has one interface per directed link (n1>n2). Each packet has \
+    the contents and the time of its delivery. A packet that a fault dropped or delayed has a \
     comment. On links without faults, a packet can be up to 64 KiB. Capturing never slows the \
     lab down: if the file cannot be written fast enough, packets are skipped, and their number \
     is reported at the end and in the file. Ctrl-C stops the capture and leaves a valid file.\n\n\

@@ -10,9 +10,9 @@ pub struct ReportArgs {
     /// Run directories, or directories that contain them
     #[arg(value_name = "RUN", required_unless_present = "compare")]
     pub runs: Vec<PathBuf>,
-    /// Where to write HTML: a file (the report of one run or of a comparison, or the index of
-    /// several runs) or a directory (default: report.html in each run directory, and index.html in
-    /// their parent)
+    /// Write HTML to this file or directory. A file gets the report of one run or of a comparison,
+    /// or the index of several runs. Default: report.html in each run directory, and index.html in
+    /// their parent
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     pub html: Option<Option<PathBuf>>,
     /// Write JUnit XML for all runs
