@@ -4,7 +4,7 @@ mod fixture;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use zklab::probe::session::{Session, SessionError};
@@ -35,6 +35,14 @@ async fn open(address: SocketAddr) -> Session {
 
 async fn resume(address: SocketAddr, old: &Session) -> Result<Session, SessionError> {
     Session::open(address, TIMEOUT, Some(&old.session_state()), TIMEOUT).await
+}
+
+#[track_caller]
+fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out");
+    }
 }
 
 fn is_lost<T>(result: &Result<T, SessionError>) -> bool {
@@ -210,4 +218,52 @@ fn scenario_steps_hit_the_workload_and_traffic_is_saved() {
     let records = zklab::relay::read_trace(&folder.join("traffic.ndjson")).unwrap();
     assert_eq!(records.iter().filter(|record| record.dropped).count(), 1);
     assert!(records.iter().all(|record| record.app == "workload"));
+}
+
+#[tokio::test]
+async fn successful_selector_skips_failed_writes() {
+    let (lab, hosts) = up("--nodes 1 --relay");
+    lab.expect(0, "drop-response create --successful");
+    let mut session = open(hosts[0]).await;
+    assert!(!is_lost(&session.create_ephemeral("/missing/a", b"").await));
+    assert!(is_lost(&session.create_ephemeral("/a", b"").await));
+}
+
+#[test]
+fn pauses_stack_and_failed_expiry_resumes_the_client() {
+    let lab = LabFixture::new();
+    let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let app = r#"web=echo $$ >pid; mkfifo in$$; exec <>in$$; echo ls / >in$$
+        exec "$ZKD" cli --server "$ZK_HOSTS""#;
+    let mut up = lab.command("up --nodes 1 --net loopback --relay --app");
+    up.arg(app).env("ZKD", zkd).current_dir(lab.dir.path());
+    expect_exit(0, "up", &up.output().unwrap());
+    let is_stopped = || {
+        let pid = std::fs::read_to_string(lab.dir.path().join("pid")).unwrap();
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap();
+        stat.contains(") T ")
+    };
+    let session_count = || lab.expect(0, "sessions").matches("web").count();
+    let (pause, pause_client) = ("pause web", "pause-client --app web --for 1h");
+    wait_until(|| session_count() == 1);
+    for (long, short) in [
+        (pause, "pause-client --app web"),
+        (pause_client, "pause-client --app web"),
+        (pause_client, pause),
+    ] {
+        lab.expect(0, long);
+        wait_until(is_stopped);
+        lab.expect(0, &format!("{short} --for 1ms"));
+        wait_until(|| json(&lab, "status")["faults"].as_array().unwrap().len() == 1);
+        assert!(is_stopped(), "{long}, {short}");
+        lab.expect(0, "resume web");
+        assert!(!is_stopped(), "{long}, {short}");
+    }
+    lab.expect(0, pause_client);
+    lab.expect(0, "restart web");
+    assert_eq!(json(&lab, "status")["faults"].to_string(), "[]");
+    wait_until(|| session_count() == 2);
+    lab.expect(0, "kill n1");
+    let error = lab.expect(3, "pause-client --app web --expire --for 1h");
+    assert!(error.contains("needs a quorum") && !is_stopped(), "{error}");
 }

@@ -121,6 +121,9 @@ pub struct ClientFaultArgs {
     /// Match only requests without an expected version
     #[arg(long, conflicts_with = "versioned")]
     pub unversioned: bool,
+    /// Match only responses without an error
+    #[arg(long)]
+    pub successful: bool,
     /// Match only messages above this size
     #[arg(long, value_name = "BYTES")]
     pub larger_than: Option<u64>,

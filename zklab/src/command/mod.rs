@@ -51,6 +51,7 @@ use crate::ensemble::status::Status;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::id::NodeId;
 use crate::report::Printer;
+use crate::scenario::runner::program::{WATCHDOG, run_watchdog};
 use crate::supervisor::client::{Connection, SUPERVISE, TRY_NETWORK, try_network};
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{Fault, LabInfo, NodeInfo, Request};
@@ -114,6 +115,7 @@ fn run_internal_command() -> Option<ExitCode> {
     let done = match name.to_str()? {
         SUPERVISE => crate::supervisor::run(),
         REAPER => reaper::run(&arg).doing(|| "the lab's cleanup process failed".to_owned()),
+        WATCHDOG => run_watchdog(&arg),
         TRY_NETWORK => try_network(&arg),
         bench::WORKER_COMMAND => bench::run_worker(),
         baseline::RELAY => baseline::relay(&arg).doing(|| "a relay process exited".to_owned()),

@@ -72,6 +72,7 @@ fn request_fault(
         mode: args.mode,
         watch: (args.watch || args.no_watch).then_some(args.watch),
         versioned: (args.versioned || args.unversioned).then_some(args.versioned),
+        successful: args.successful,
         larger_than: args.larger_than,
         all: args.all,
         after_ms: args.after.map_or(0, millis),

@@ -281,6 +281,7 @@ impl Ensemble {
         };
         self.journal.push(at_us, None, EventSource::Proc, kind);
         self.end_faults_of(Target::App(index), at_us, |what| what == FaultKind::Pause);
+        self.end_client_pauses(Target::App(index));
     }
 
     /// Sends a signal to an application and all its descendants.

@@ -4,11 +4,14 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use nix::sys::signal::Signal;
 use tokio::net::TcpSocket;
 
 use super::Ensemble;
+use super::target::Target;
 use crate::clock::now_us;
 use crate::error::{ErrorContext, LabError};
+use crate::event::FaultKind;
 use crate::id::NodeId;
 use crate::net::PendingDial;
 use crate::relay::{ClientGroup, OTHER_CLIENTS, Relay, RelayHost, RelayInfo, WORKLOAD};
@@ -37,6 +40,19 @@ impl RelayHost for EnsembleHost {
         Some(self.0.upgrade()?.app(app)?.view().process?.pid())
     }
 
+    fn paused_groups(&self) -> Vec<u32> {
+        let Some(lab) = self.0.upgrade() else {
+            return Vec::new();
+        };
+        let apps = (0..lab.apps.len()).map(Target::App);
+        apps.filter(|app| {
+            !lab.effects_on(*app, |what| what == FaultKind::Pause)
+                .is_empty()
+        })
+        .filter_map(|app| Some(lab.process_of(app)?.pid()))
+        .collect()
+    }
+
     fn on_rule_finished(&self, id: &str) {
         if let Some(lab) = self.0.upgrade() {
             lab.fault_off(now_us(), id);
@@ -49,6 +65,36 @@ impl Ensemble {
     pub(crate) fn relay(self: &Arc<Self>) -> &Arc<Relay> {
         let host = || Box::new(EnsembleHost(Arc::downgrade(self)));
         self.relay.get_or_init(|| Relay::new(host(), self.start_us))
+    }
+
+    /// Returns the relay if `pause-client` holds a process of the target.
+    fn pausing_relay(&self, target: Target) -> Option<&Arc<Relay>> {
+        let relay = self
+            .relay
+            .get()
+            .filter(|_| matches!(target, Target::App(_)));
+        relay.filter(|relay| relay.has_pause(&self.target_name(target)))
+    }
+
+    /// Returns true if `pause-client` holds a process of the target.
+    pub(crate) fn has_client_pause(&self, target: Target) -> bool {
+        self.pausing_relay(target).is_some()
+    }
+
+    /// Ends the pauses of the target's processes by `pause-client`.
+    pub(crate) fn end_client_pauses(&self, target: Target) {
+        if let Some(relay) = self.pausing_relay(target) {
+            relay.end_pauses(&self.target_name(target));
+        }
+    }
+
+    /// Sends SIGCONT to the target's processes, except to those that `pause-client` holds.
+    pub(crate) fn resume_processes(&self, target: Target) {
+        match self.pausing_relay(target).zip(self.process_of(target)) {
+            Some((relay, process)) => relay.resume_group(process.pid()),
+            // Ignore the error: a process that has exited is no longer paused.
+            None => drop(self.signal_target(target, Signal::SIGCONT)),
+        }
     }
 
     /// Opens the relay's ports at all nodes and starts recording to `trace`.

@@ -53,11 +53,12 @@ const KEYS: [&str; 10] = [
     "for",
 ];
 /// Step keywords without a value.
-const FLAGS: [&str; 6] = [
+const FLAGS: [&str; 7] = [
     "watch",
     "no-watch",
     "versioned",
     "unversioned",
+    "successful",
     "all",
     "expire",
 ];
@@ -318,6 +319,7 @@ fn parse_fault(words: &[&str], for_ms: Option<u64>) -> Result<ClientFault, StepP
         match (key, &mut fault.action) {
             ("watch" | "no-watch", _) => fault.watch = Some(key == "watch"),
             ("versioned" | "unversioned", _) => fault.versioned = Some(key == "versioned"),
+            ("successful", _) => fault.successful = true,
             ("all", _) => fault.all = true,
             ("expire", ClientAction::Pause { expire, .. }) => *expire = true,
             _ if KEYS.contains(&key) => {
@@ -325,7 +327,7 @@ fn parse_fault(words: &[&str], for_ms: Option<u64>) -> Result<ClientFault, StepP
                 set_option(&mut fault, key, value).map_err(StepParseError::new)?;
             }
             _ => {
-                let known = [&KEYS[..], &FLAGS[..5]].concat();
+                let known = [&KEYS[..], &FLAGS[..6]].concat();
                 return Err(StepParseError::unknown("option", key, &known));
             }
         }
@@ -418,6 +420,7 @@ mod tests {
         for text in [
             "drop-request create,delete /a/* mode ephemeral app clients nth 2 times all for 3s",
             "drop-response /a larger-than 100 session 0x1f outage 250ms",
+            "drop-response create successful",
             "delay event 2s /config",
             "disconnect",
             "expire getData watch unversioned after 50ms",
@@ -448,6 +451,7 @@ mod tests {
             ("drop-request nth", "has no value"),
             ("drop-request after 1s", "does not accept"),
             ("drop-request mode ephemeal", "did you mean ephemeral?"),
+            ("drop-request successful", "selects responses"),
             ("delay 2s", "needs a message type"),
             ("delay event 2s getData", "no operation"),
             ("delay event 25h", "at most 24h"),

@@ -64,11 +64,11 @@ pub(crate) fn end_pause(lab: &Ensemble, id: &str) {
     }
 }
 
-/// Resumes the target's process and heals all its pause faults.
+/// Heals all pause faults of the target, and resumes the processes that `pause-client` does not
+/// hold.
 pub(crate) fn resume(lab: &Ensemble, target: Target) {
     let at_us = now_us();
-    // Ignore the error: a process that has exited is no longer paused.
-    let _ = lab.signal_target(target, Signal::SIGCONT);
+    lab.resume_processes(target);
     for (id, _) in pauses_of(lab, target) {
         lab.fault_off(at_us, &id);
     }

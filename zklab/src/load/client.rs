@@ -202,23 +202,35 @@ impl BuiltinClient {
         until: Instant,
     ) -> Option<Result<(Zxid, T), i32>> {
         while Instant::now() < until {
-            if self.connection.is_none() {
-                self.connect().await;
-                continue;
+            if let Some(response) = self.call_once(op, &body, &read, until).await {
+                return Some(response);
             }
-            let number = Xid(self.next_xid);
-            self.next_xid += 1;
-            let Some(conn) = &mut self.connection else {
-                continue;
-            };
-            if conn.send(number, op, &body).await.is_err() {
-                self.drop_connection();
-                continue;
-            }
-            let Some((header, bytes)) = self.wait_for_response(number).await else {
-                self.drop_connection();
-                continue;
-            };
+        }
+        None
+    }
+
+    /// Like [`Self::call_unrecorded`], but sends the request at most once. After `None`, the request
+    /// may or may not have been applied.
+    pub(super) async fn call_once<T>(
+        &mut self,
+        op: OpCode,
+        body: impl Fn(&mut Writer<'_>),
+        read: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
+        until: Instant,
+    ) -> Option<Result<(Zxid, T), i32>> {
+        while self.connection.is_none() && Instant::now() < until {
+            self.connect().await;
+        }
+        let number = Xid(self.next_xid);
+        self.next_xid += 1;
+        if self
+            .connection
+            .as_mut()?
+            .send(number, op, &body)
+            .await
+            .is_ok()
+            && let Some((header, bytes)) = self.wait_for_response(number).await
+        {
             let mut reader = Reader::new(&bytes[REPLY_HEADER_LENGTH..]);
             self.session.last_zxid = header.zxid.max(self.session.last_zxid);
             if header.err != 0 {
@@ -227,8 +239,8 @@ impl BuiltinClient {
             if let Ok(response) = read(&mut reader) {
                 return Some(Ok((header.zxid, response)));
             }
-            self.drop_connection();
         }
+        self.drop_connection();
         None
     }
 

@@ -1,5 +1,6 @@
 //! Creates, reads and deletes a workload's subtree, with requests that the history does not record.
 
+use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,9 @@ use zkd::error::ErrorCode;
 use zkd::ids::{Xid, Zxid};
 use zkd::jute::{DecodeError, Reader, Record, Writer};
 use zkd::prng::Prng;
+use zkd::record::data::Acl;
 use zkd::record::opcode::OpCode;
-use zkd::record::proto::{DataResponse, OptPathRequest, PathWatchRequest};
+use zkd::record::proto::{CreateRequest, DataResponse, OptPathRequest, PathWatchRequest};
 
 use super::access::ServerAccess;
 use super::client::{BuiltinClient, CONNECT_TIMEOUT};
@@ -27,6 +29,8 @@ use crate::probe::session::SessionError;
 
 /// Name prefix of the workload's root znode, which is created as a sequential znode.
 const ROOT_PREFIX: &str = "load-";
+/// Create flags of a persistent sequential znode.
+const SEQUENTIAL: i32 = 2;
 /// Session timeout of a [`SubtreeClient`], which has no ephemerals.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of deletes per `multi`, chosen to stay below the servers' request size limit.
@@ -78,20 +82,59 @@ impl SubtreeClient {
     }
 
     /// Creates the workload's root znode. It is sequential, so that each workload has its own.
+    /// Its data is a random token, by which it is found if the response is lost.
     pub(super) async fn create_root(&mut self) -> Result<String, LabError> {
-        let chroot = &self.access.chroot;
-        let mut request = LoadRequest::new(OpKind::Create, format!("{chroot}/{ROOT_PREFIX}"));
-        request.sequential = true;
-        let response = self.client.call_unrecorded(
-            request.opcode(),
-            |out| request.encode(0, out),
-            |from| from.string("path"),
-            Instant::now() + READY_TIMEOUT,
-        );
-        match response.await.ok_or_else(no_server_error)? {
-            Ok((_, root)) => Ok(root),
-            Err(code) => Err(create_error(chroot, code)),
+        let chroot = self.access.chroot.clone();
+        // The token does not come from the seed, because two workloads may have the same seed.
+        let token = format!("token {:016x}", RandomState::new().hash_one(now_us()));
+        let request = CreateRequest {
+            path: format!("{chroot}/{ROOT_PREFIX}"),
+            data: Some(token.clone().into()),
+            acl: Some(Acl::open()),
+            flags: SEQUENTIAL,
+        };
+        let until = Instant::now() + READY_TIMEOUT;
+        loop {
+            let response = self.client.call_once(
+                OpCode::Create,
+                |out| request.encode(out),
+                |from| from.string("path"),
+                until,
+            );
+            match response.await {
+                Some(Ok((_, root))) => return Ok(root),
+                Some(Err(code)) => return Err(create_error(&chroot, code)),
+                None if Instant::now() >= until => return Err(no_server_error()),
+                None => {}
+            }
+            let found = self.find_root(&request.path, &token).await;
+            if let Some(root) = found.ok_or_else(no_server_error)? {
+                return Ok(root);
+            }
         }
+    }
+
+    /// Searches the znodes whose paths start with `prefix` for the one whose data is `token`.
+    /// Returns `None` if the search could not be completed.
+    async fn find_root(&mut self, prefix: &str, token: &str) -> Option<Option<String>> {
+        let chroot = self.access.chroot.clone();
+        let parent = if chroot.is_empty() { "/" } else { &chroot };
+        self.sync(parent).await?;
+        let (_, children) = self.list_children(parent).await?;
+        for path in children.into_iter().filter(|path| path.starts_with(prefix)) {
+            let (request, until) = (read_request(&path), Instant::now() + READY_TIMEOUT);
+            let body = |out: &mut Writer<'_>| request.encode(out);
+            let response =
+                self.client
+                    .call_unrecorded(OpCode::GetData, body, DataResponse::decode, until);
+            // A znode that cannot be read is not the root, which anyone may read.
+            if let Ok((_, found)) = response.await?
+                && found.data.as_deref() == Some(token.as_bytes())
+            {
+                return Some(Some(path));
+            }
+        }
+        Some(None)
     }
 
     /// Returns whether `root` exists after a `sync` request, or `None` if no server responds.
@@ -211,11 +254,11 @@ impl SubtreeClient {
 
     /// Returns the paths of a znode's children. The list is empty if the znode does not exist.
     async fn list_children(&mut self, path: &str) -> Option<(Zxid, Vec<String>)> {
-        let request = read_request(path);
+        let (request, parent) = (read_request(path), path.trim_end_matches('/'));
         let read = |from: &mut Reader<'_>| -> Result<Vec<String>, DecodeError> {
             let count = from.int("children")?;
             (0..count)
-                .map(|_| Ok(format!("{path}/{}", from.string("child")?)))
+                .map(|_| Ok(format!("{parent}/{}", from.string("child")?)))
                 .collect()
         };
         let found = self.call(OpCode::GetChildren, |out| request.encode(out), read);

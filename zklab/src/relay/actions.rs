@@ -41,7 +41,8 @@ impl Relay {
         }
         // Stop all processes first, so that the fault applies to all of them or to none.
         let mut stopped = Vec::new();
-        if matches!(fault.action, ClientAction::Pause { .. }) {
+        let is_pause = matches!(fault.action, ClientAction::Pause { .. });
+        if is_pause {
             let all = targets.iter().map(|session| self.stop_process(*session));
             stopped = all.collect::<Result<_, _>>().map_err(LabError::usage)?;
         }
@@ -58,13 +59,19 @@ impl Relay {
         let (mut tasks, mut stopped) = (JoinSet::new(), stopped.into_iter());
         for (effect, session) in effects.into_iter().zip(targets) {
             match stopped.next() {
-                Some(processes) => drop(tokio::spawn(stay_paused(effect, session, processes))),
+                Some(processes) => drop(tasks.spawn(pause(effect, session, processes))),
                 None => drop(tasks.spawn(apply(effect, session))),
             }
         }
         tasks.join_all().await;
         match self.rule(id).map(|status| (status.error, status.fired)) {
-            Some((Some(error), _)) => Err(LabError::new(Exit::Missed, error)),
+            Some((Some(error), _)) => {
+                if is_pause {
+                    // Resume the processes of the other sessions too.
+                    self.heal(id).await;
+                }
+                Err(LabError::new(Exit::Missed, error))
+            }
             Some((None, 1..)) => Ok(()),
             _ => Err(missed()),
         }
@@ -129,7 +136,7 @@ async fn apply(effect: Effect, id: SessionKey) {
     match (&effect.fault.action, relay.session(id)) {
         (ClientAction::Expire, _) => expire(effect, id).await,
         (ClientAction::Pause { .. }, _) => match relay.stop_process(id) {
-            Ok(processes) => drop(tokio::spawn(stay_paused(effect, id, processes))),
+            Ok(processes) => pause(effect, id, processes).await,
             Err(error) => effect.retract(Some(id), Some(error)),
         },
         (_, Some(session)) => {
@@ -190,22 +197,47 @@ async fn expire(effect: Effect, id: SessionKey) {
     }
 }
 
-/// Keeps the processes of a session stopped until the pause is over or the fault is healed.
-async fn stay_paused(effect: Effect, id: SessionKey, processes: StoppedProcesses) {
-    let relay = &effect.relay;
-    let (ClientAction::Pause { ms, expire }, Some(session)) =
-        (&effect.fault.action, relay.session(id))
+/// Starts the pause of a session's stopped processes. If the session is to expire at once, returns
+/// when it has expired, or resumes the processes if it cannot.
+async fn pause(effect: Effect, id: SessionKey, processes: StoppedProcesses) {
+    let (&ClientAction::Pause { ms, expire }, Some(session)) =
+        (&effect.fault.action, effect.relay.session(id))
     else {
         return effect.retract(Some(id), None);
     };
-    effect.record(id, &session);
-    // The servers expire sessions only once per tick, so the lab ends the session at its timeout.
-    if *expire || ms.is_none() && effect.sleep(session.timeout_ms).await {
-        match relay.end_session(id).await {
-            Ok(_) => relay.forget(id),
-            Err(error) => effect.retract(Some(id), Some(error)),
-        }
+    if expire && !end_paused_session(&effect, id).await {
+        return;
     }
-    effect.sleep(ms.unwrap_or(TAKEOVER_MS)).await;
-    drop(processes);
+    effect.record(id, &session);
+    tokio::spawn(async move {
+        let hold = |duration_ms| stay_paused(&effect, &processes, duration_ms);
+        // The servers expire sessions only once per tick, so the lab ends the session at its
+        // timeout.
+        let awaits_timeout = !expire && ms.is_none();
+        if !awaits_timeout
+            || hold(session.timeout_ms).await && end_paused_session(&effect, id).await
+        {
+            hold(ms.unwrap_or(TAKEOVER_MS)).await;
+        }
+        drop(processes);
+    });
+}
+
+/// Sleeps for `ms` milliseconds. Returns false, early, if the pause is healed or released.
+async fn stay_paused(effect: &Effect, processes: &StoppedProcesses, ms: u64) -> bool {
+    tokio::select! {
+        has_elapsed = effect.sleep(ms) => has_elapsed,
+        () = processes.released() => false,
+    }
+}
+
+/// Ends the session of a paused client. Returns false, and takes the hit back, if that fails.
+async fn end_paused_session(effect: &Effect, id: SessionKey) -> bool {
+    let error = effect.relay.end_session(id).await.err();
+    if error.is_some() {
+        effect.retract(Some(id), error);
+        return false;
+    }
+    effect.relay.forget(id);
+    true
 }

@@ -63,6 +63,10 @@ pub(super) const EVENT_XID: i32 = -1;
 const PING: i32 = 11;
 /// Opcode of an operation that creates a znode and returns only its path.
 const CREATE: i32 = 1;
+/// Opcodes that a `multi` or a `multiRead` may contain.
+const PART_CODES: [i32; 9] = [1, 2, 4, 5, 8, 13, 15, 19, 21];
+/// Maximum number of recorded operations of one `multi`, which bounds the size of its record.
+const PARTS_MAX: usize = 1000;
 /// Size of the length prefix and the response header.
 const RESPONSE_HEADER_BYTES: usize = 20;
 /// Size of a `Stat`, and the offset of its `dataLength`.
@@ -125,7 +129,10 @@ pub(super) fn request(frame: &[u8], record: &mut TraceRecord) -> Result<(), Deco
     let name = operation_name(reader.int("type")?);
     record.op = Some(name.clone());
     if matches!(name.as_str(), "multi" | "multiRead") {
-        while let Some(code) = multi_header(&mut reader)? {
+        while record.ops.len() < PARTS_MAX
+            && let Some(code) = multi_header(&mut reader)?
+            && PART_CODES.contains(&code)
+        {
             record.ops.push(operation(code, &mut reader)?.0);
         }
         return Ok(());
@@ -213,7 +220,8 @@ pub(super) fn response(frame: &[u8], record: &mut TraceRecord) -> Result<(), Dec
 }
 
 fn multi_results(reader: &mut Reader<'_>, record: &mut TraceRecord) -> Result<(), DecodeError> {
-    for op in &mut record.ops {
+    let mut ops = record.ops.iter_mut();
+    loop {
         match multi_header(reader)? {
             None => break,
             // The first error is the cause. The operations after it were only skipped.
@@ -222,6 +230,8 @@ fn multi_results(reader: &mut Reader<'_>, record: &mut TraceRecord) -> Result<()
                 record.error = record.error.take().or(error);
             }
             Some(code) => {
+                // Either all results are errors or none is, so no error can follow.
+                let Some(op) = ops.next() else { break };
                 let is_create = op.op == "create";
                 if is_create {
                     op.created = reader.opt_string("path")?;
@@ -275,4 +285,37 @@ pub(super) fn rewrite_config(
         out.string(&text);
         out.raw(&stat);
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::TraceKind;
+    use super::*;
+
+    /// Returns a frame with `header`, and then a part for each pair of opcode and body.
+    fn multi(header: &[u8], parts: impl Iterator<Item = (i32, Vec<u8>)>) -> Vec<u8> {
+        let mut frame = [&[0; 4], header].concat();
+        for (code, body) in parts {
+            frame.extend(code.to_be_bytes().into_iter().chain([0; 5]).chain(body));
+        }
+        frame.extend([1; 9]);
+        frame
+    }
+
+    #[test]
+    fn record_of_a_multi_is_bounded_and_has_its_error() {
+        let decode = |code| {
+            let parts = std::iter::repeat_n((code, vec![0; 8]), 2 * PARTS_MAX);
+            let mut record = TraceRecord::new(TraceKind::Request, 1, "web", NodeId(1));
+            request(&multi(&[0, 0, 0, 1, 0, 0, 0, 14], parts), &mut record).unwrap();
+            record
+        };
+        assert!(decode(PING).ops.is_empty());
+        let mut record = decode(13);
+        assert_eq!(record.ops.len(), PARTS_MAX);
+        let errors = std::iter::repeat_n(0, PARTS_MAX).chain([ErrorCode::NoNode.code()]);
+        let results = errors.map(|error| (-1, error.to_be_bytes().to_vec()));
+        response(&multi(&[0; 16], results), &mut record).unwrap();
+        assert_eq!(record.error, Some(ErrorCode::NoNode.to_string()));
+    }
 }

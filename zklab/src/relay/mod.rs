@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use self::clients::ClientTable;
+use self::process::ProcessHold;
 pub use self::record::{SessionKey, TraceKind, TraceOp, TraceRecord};
 pub use self::rules::RuleStatus;
 use self::rules::RuleTable;
@@ -77,6 +78,9 @@ pub(crate) trait RelayHost: Send + Sync + std::fmt::Debug {
     /// Returns the process id of a running application of the lab.
     fn app_pid(&self, app: &str) -> Option<u32>;
 
+    /// Returns the process groups of the applications that a `pause` fault holds.
+    fn paused_groups(&self) -> Vec<u32>;
+
     /// Reports that a rule is no longer active.
     fn on_rule_finished(&self, id: &str);
 }
@@ -116,6 +120,8 @@ pub(crate) struct Relay {
     clients: Mutex<ClientTable>,
     /// Processes whose descendants may be paused, each with its start time.
     adopted: Mutex<Vec<(u32, u64)>>,
+    /// The pauses that are in effect.
+    holds: Mutex<Vec<Arc<ProcessHold>>>,
     tls_connections: AtomicU64,
 }
 
@@ -130,6 +136,7 @@ impl Relay {
             rules_changed: watch::Sender::default(),
             clients: Mutex::default(),
             adopted: Mutex::default(),
+            holds: Mutex::default(),
             tls_connections: AtomicU64::new(0),
         })
     }

@@ -1,9 +1,13 @@
-//! Finds the process behind a client connection, among those that the lab started.
+//! Finds the process behind a client connection, among those that the lab started, and pauses it.
+//!
+//! Invariant: pauses stack. A process is resumed only when no `pause-client` or `pause` holds it.
 
 use std::fs;
+use std::sync::Arc;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::sync::Notify;
 
 use super::record::SessionKey;
 use super::{OTHER_CLIENTS, Relay, lock};
@@ -13,20 +17,68 @@ const PARENT_FIELD: usize = 4;
 const GROUP_FIELD: usize = 5;
 const START_TIME_FIELD: usize = 22;
 
-/// Processes that were stopped with SIGSTOP. Dropping the value resumes them.
+/// One pause of a client's processes.
 #[derive(Debug)]
-pub(super) struct StoppedProcesses(Vec<u32>);
+pub(super) struct ProcessHold {
+    app: String,
+    pids: Vec<u32>,
+    /// Notified when the application exits or is resumed by a command.
+    released: Notify,
+}
+
+/// Processes that were stopped with SIGSTOP. Dropping the value resumes those that no other fault
+/// holds.
+#[derive(Debug)]
+pub(super) struct StoppedProcesses {
+    relay: Arc<Relay>,
+    hold: Arc<ProcessHold>,
+}
+
+impl StoppedProcesses {
+    /// Waits until [`Relay::end_pauses`] ends this pause.
+    pub(super) async fn released(&self) {
+        self.hold.released.notified().await;
+    }
+}
 
 impl Drop for StoppedProcesses {
     fn drop(&mut self) {
-        for pid in &self.0 {
-            // Ignore the error: the process may have been killed.
-            let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGCONT);
-        }
+        lock(&self.relay.holds).retain(|hold| !Arc::ptr_eq(hold, &self.hold));
+        let groups = self.relay.host.paused_groups();
+        let pids = self.hold.pids.iter().copied();
+        let is_paused = |pid| groups.iter().any(|group| is_in_group(pid, *group));
+        self.relay
+            .resume_unless_held(pids.filter(|pid| !is_paused(*pid)));
     }
 }
 
 impl Relay {
+    /// Returns true if `pause-client` holds a process of the application.
+    pub(crate) fn has_pause(&self, app: &str) -> bool {
+        lock(&self.holds).iter().any(|hold| hold.app == app)
+    }
+
+    /// Ends the pauses of an application's processes.
+    pub(crate) fn end_pauses(&self, app: &str) {
+        for hold in lock(&self.holds).extract_if(.., |hold| hold.app == app) {
+            hold.released.notify_one();
+        }
+    }
+
+    /// Resumes the members of a process group that `pause-client` does not hold.
+    pub(crate) fn resume_group(&self, group: u32) {
+        let members = process_trees(vec![group]).into_iter();
+        self.resume_unless_held(members.filter(|pid| is_in_group(*pid, group)));
+    }
+
+    fn resume_unless_held(&self, pids: impl Iterator<Item = u32>) {
+        let holds = lock(&self.holds);
+        for pid in pids.filter(|pid| !holds.iter().any(|hold| hold.pids.contains(pid))) {
+            // Ignore the error: the process may have been killed.
+            let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGCONT);
+        }
+    }
+
     /// Allows pausing a process and its descendants. Returns false if the process does not exist.
     pub(crate) fn adopt(&self, pid: u32) -> bool {
         let started = stat_field(pid, START_TIME_FIELD);
@@ -36,7 +88,10 @@ impl Relay {
 
     /// Stops the process that holds a session's connection. For a disconnected session of an
     /// application, stops the whole application.
-    pub(super) fn stop_process(&self, id: SessionKey) -> Result<StoppedProcesses, String> {
+    pub(super) fn stop_process(
+        self: &Arc<Self>,
+        id: SessionKey,
+    ) -> Result<StoppedProcesses, String> {
         let session = (self.session(id)).ok_or_else(|| format!("session {id} has ended"))?;
         let ports = (lock(&self.clients).connections.get(&session.conn)).map(|c| c.ports);
         let app = self.host.app_pid(&session.app);
@@ -52,6 +107,7 @@ impl Relay {
         if pids.is_empty() && app.is_some() {
             pids = candidates;
         }
+        let mut holds = lock(&self.holds);
         pids.retain(|pid| kill(Pid::from_raw(pid.cast_signed()), Signal::SIGSTOP).is_ok());
         if pids.is_empty() {
             return Err(format!(
@@ -59,8 +115,19 @@ impl Relay {
                  start the client with --app, or use `expire` with an outage"
             ));
         }
-        Ok(StoppedProcesses(pids))
+        let hold = Arc::new(ProcessHold {
+            app: session.app,
+            pids,
+            released: Notify::new(),
+        });
+        holds.push(Arc::clone(&hold));
+        let relay = Arc::clone(self);
+        Ok(StoppedProcesses { relay, hold })
     }
+}
+
+fn is_in_group(pid: u32, group: u32) -> bool {
+    stat_field(pid, GROUP_FIELD) == Some(u64::from(group))
 }
 
 fn stat_field(pid: u32, number: usize) -> Option<u64> {

@@ -125,6 +125,9 @@ pub struct ClientFault {
     pub watch: Option<bool>,
     /// Selects only requests with an expected version, or only those without one.
     pub versioned: Option<bool>,
+    /// Selects only responses without an error.
+    #[serde(default)]
+    pub successful: bool,
     /// Size in bytes that the message must exceed.
     pub larger_than: Option<u64>,
     /// Name of the application.
@@ -159,6 +162,7 @@ impl ClientFault {
             mode: None,
             watch: None,
             versioned: None,
+            successful: false,
             larger_than: None,
             app: None,
             session: None,
@@ -191,6 +195,7 @@ impl ClientFault {
             || self.mode.is_some()
             || self.watch.is_some()
             || self.versioned.is_some()
+            || self.successful
             || self.larger_than.is_some()
     }
 
@@ -282,6 +287,10 @@ impl ClientFault {
                 self.after_ms > 0 && !action.is_on_session(),
                 "does not accept \"after\"",
             ),
+            (
+                self.successful && action.trigger() != TraceKind::Response,
+                "accepts \"successful\" only if it selects responses",
+            ),
             (self.outage_ms > 0 && !closes, "does not accept \"outage\""),
         ];
         let found = checks.into_iter().find(|(is_misused, _)| *is_misused);
@@ -307,6 +316,7 @@ impl ClientFault {
                 || record.ops.iter().any(|op| mode == op.mode.as_ref()))
             && (self.versioned).is_none_or(|wanted| wanted == versions.any(|version| version >= 0))
             && self.watch.is_none_or(|wanted| wanted == record.watch)
+            && !(self.successful && record.error.is_some())
             && (self.larger_than).is_none_or(|limit| record.bytes.unwrap_or(0) > limit)
     }
 }
@@ -336,6 +346,7 @@ impl fmt::Display for ClientFault {
             ("no-watch", self.watch == Some(false)),
             ("versioned", self.versioned == Some(true)),
             ("unversioned", self.versioned == Some(false)),
+            ("successful", self.successful),
             ("all", self.all),
             ("expire", expires),
         ];

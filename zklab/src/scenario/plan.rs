@@ -67,6 +67,8 @@ pub struct Plan {
     pub session_timeout_us: u64,
     /// The explicit steps, followed by the random faults.
     pub steps: Vec<PlannedStep>,
+    /// Whether the scenario asks for random faults and none was drawn.
+    pub lacks_random_faults: bool,
     /// The faults to heal at the start of the convergence phase.
     pub heal: FinalHeal,
     /// The conditions and actions of the convergence phase, in order.
@@ -183,6 +185,7 @@ impl Plan {
             mix: scenario.load.mix.clone(),
             session_timeout_us: scenario.load.session_timeout.draw_time(&mut load),
             steps: resolve(&scenario.steps, &mut steps),
+            lacks_random_faults: false,
             heal: scenario.finale.heal.clone(),
             then: scenario.finale.then.clone(),
             expect: scenario.expect.clone(),
@@ -190,6 +193,7 @@ impl Plan {
         };
         if !scenario.faults.is_empty() {
             let random = random_faults::draw(scenario, &plan, &mut faults);
+            plan.lacks_random_faults = random.is_empty();
             plan.steps.extend(random);
         }
         if plan.heal == FinalHeal::RandomCore {

@@ -171,7 +171,7 @@ fn is_unaffected(lab: &Ensemble, app: Target, operation: AppOperation) -> bool {
     match operation {
         AppOperation::Start => lab.process_of(app).is_some(),
         AppOperation::Pause(_) => signal::is_paused(lab, app),
-        AppOperation::Resume => !signal::is_paused(lab, app),
+        AppOperation::Resume => !signal::is_paused(lab, app) && !lab.has_client_pause(app),
         AppOperation::Terminate(..) | AppOperation::Restart { .. } => false,
     }
 }
@@ -190,7 +190,10 @@ async fn apply(
         }
         AppOperation::Resume => {
             lab.require_running(apps)?;
-            apps.iter().for_each(|app| signal::resume(lab, *app));
+            for app in apps {
+                lab.end_client_pauses(*app);
+                signal::resume(lab, *app);
+            }
         }
         AppOperation::Pause(for_ms) => {
             let ids = signal::pause(lab, apps, for_ms.is_some())?;

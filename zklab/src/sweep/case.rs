@@ -112,6 +112,7 @@ async fn run_on_lab(
     }
     let scratch = ScratchDir::create(&request.scratch)?;
     let programs = ProgramRunner::new(&info, &request.scratch);
+    let _watchdog = programs.start_watchdog()?;
     let mut recorder = OutputRecorder::new(lab.start_us);
     let start_us = now_us();
     let mut child = spawn(&template.command, &programs, &scratch, &mut recorder)?;

@@ -111,10 +111,16 @@ impl fmt::Display for Injection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.fault.name(), self.kind)?;
         match self.nth {
-            1 => Ok(()),
+            1 if split_occurrence(&self.kind.to_string()).is_none() => Ok(()),
             nth => write!(f, " #{nth}"),
         }
     }
+}
+
+/// Splits `REQUEST #N`. A `#` that is not followed by a number is part of the path.
+fn split_occurrence(text: &str) -> Option<(&str, &str)> {
+    let is_number = |nth: &str| !nth.is_empty() && nth.bytes().all(|byte| byte.is_ascii_digit());
+    text.rsplit_once(" #").filter(|(_, nth)| is_number(nth))
 }
 
 impl FromStr for Injection {
@@ -126,7 +132,7 @@ impl FromStr for Injection {
                 "{text:?} is not of the form FAULT:REQUEST, such as 'expire:getData /a (watch)'"
             )
         })?;
-        let (kind, nth) = request.rsplit_once(" #").unwrap_or((request, "1"));
+        let (kind, nth) = split_occurrence(request).unwrap_or((request, "1"));
         let number = nth.parse().ok().filter(|nth| *nth > 0);
         Ok(Self {
             fault: fault.parse()?,
@@ -149,6 +155,25 @@ mod tests {
             "pause:setData /a (versioned)",
         ] {
             assert_eq!(text.parse::<Injection>().unwrap().to_string(), text);
+        }
+    }
+
+    #[test]
+    fn any_path_round_trips() {
+        let plain: Injection = "expire:create /a".parse().unwrap();
+        for path in [
+            "/job #1",
+            "/job #*",
+            "/config (old)",
+            "/a (ttl)",
+            "/a ()",
+            "/a ",
+        ] {
+            let injection = Injection {
+                kind: plain.kind.with_path(path.to_owned()),
+                ..plain.clone()
+            };
+            assert_eq!(injection.to_string().parse(), Ok(injection));
         }
     }
 

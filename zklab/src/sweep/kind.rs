@@ -149,8 +149,35 @@ impl RequestKind {
 
 impl fmt::Display for RequestKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}{}", self.op, self.path, self.flags())
+        let mut flags = self.flags();
+        // Empty parentheses mark the end of a path that would otherwise be parsed differently.
+        if flags.is_empty() && split_flags(self.path.trim_end()).0 != self.path {
+            " ()".clone_into(&mut flags);
+        }
+        write!(f, "{} {}{flags}", self.op, self.path)
     }
+}
+
+/// Splits `PATH (FLAGS)`. Parentheses are part of the path unless they are empty or contain a word
+/// that is a flag or a misspelled one.
+fn split_flags(text: &str) -> (&str, &str) {
+    const FLAGS: [&str; 6] = [
+        "ephemeral",
+        "sequential",
+        "container",
+        "ttl",
+        "watch",
+        "versioned",
+    ];
+    let is_flag = |word: &str| {
+        FLAGS.contains(&word) || word.len() > 4 && closest_match(word, FLAGS).is_some()
+    };
+    let split = text
+        .strip_suffix(')')
+        .and_then(|rest| rest.rsplit_once(" ("));
+    split
+        .filter(|(_, flags)| flags.is_empty() || flags.split([',', ' ']).any(is_flag))
+        .unwrap_or((text, ""))
 }
 
 impl FromStr for RequestKind {
@@ -167,10 +194,7 @@ impl FromStr for RequestKind {
                 closest_match(op, OPERATIONS).map_or_else(|| OPERATIONS.join(", "), Into::into);
             return Err(format!("unknown operation {op:?}; use {known}"));
         }
-        let split = rest
-            .strip_suffix(')')
-            .and_then(|rest| rest.rsplit_once(" ("));
-        let (path, flags) = split.unwrap_or((rest, ""));
+        let (path, flags) = split_flags(rest);
         let mode = MODES.iter().find(|(_, known)| *known == flags);
         let is_valid = match op {
             "create" => mode.is_some(),

@@ -17,7 +17,7 @@ use crate::scenario::artifacts::read::SWEEP_FILE;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
 use crate::traffic::count_noun;
-use crate::traffic::experience::{Experience, notices};
+use crate::traffic::experience::{Experience, FaultPeriods, notices};
 use crate::traffic::warnings::TrafficWarning;
 
 /// What all runs of a sweep showed, whatever their results.
@@ -44,7 +44,8 @@ impl Observations {
 
     /// Adds the traffic of one run.
     pub(super) fn add(&mut self, injections: &[Injection], run: &CaseRun) {
-        self.experience.add(Experience::of(&run.trace));
+        self.experience
+            .add(Experience::of(&run.trace, &FaultPeriods::default()));
         // A stopped command had no chance to clean up.
         if run.end == CommandEnd::Cancelled {
             return;

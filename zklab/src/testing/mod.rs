@@ -54,14 +54,25 @@ pub struct FaultId {
 pub struct ClientSession {
     /// Session id in hexadecimal, as [`Select::session`] takes it.
     pub id: String,
-    /// Name of the application, or `clients` for a client that the lab did not start.
+    /// Name of the application, or `clients` for a client that the lab did not start. It is
+    /// empty if the session does not use the relay.
+    #[serde(deserialize_with = "null_as_default")]
     pub app: String,
     /// Node to which the session is connected, if any.
     pub server: Option<String>,
-    /// Negotiated session timeout.
+    /// Negotiated session timeout, or 0 if it is unknown.
+    #[serde(deserialize_with = "null_as_default")]
     pub timeout_ms: u64,
     /// Paths of the session's ephemeral znodes.
     pub ephemerals: Vec<String>,
+}
+
+fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Kind of message that [`TestLab::delay`] delays.

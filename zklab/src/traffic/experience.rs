@@ -1,20 +1,64 @@
 //! Counts what the applications experienced: disconnections, lost messages and expired sessions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::ops::RangeInclusive;
+use std::path::Path;
 
 use serde::Serialize;
 
 use super::sessions::{histories, is_connected, is_expiry};
 use super::{count_noun, is_application_request, op};
+use crate::event::{FaultKind, LabEvent, LabEventKind};
 use crate::relay::{TraceKind, TraceRecord};
+
+/// Time after the end of a fault in which a server may still close connections because of it, in
+/// microseconds.
+const AFTERMATH_US: u64 = 1_000_000;
+
+/// The periods of a run in which a fault affected the servers or their network.
+#[derive(Debug, Default)]
+pub(crate) struct FaultPeriods(Vec<RangeInclusive<u64>>);
+
+impl FaultPeriods {
+    /// Reads the periods from the events in a run directory. A sweep's case has none.
+    pub(crate) fn read(dir: &Path) -> Self {
+        let Ok(file) = File::open(dir.join("events.ndjson")) else {
+            return Self::default();
+        };
+        let lines = BufReader::new(file).lines().map_while(Result::ok);
+        let lines = lines.filter(|line| line.contains("\"fault.o"));
+        let (mut active, mut periods) = (HashMap::new(), Vec::new());
+        for event in lines.filter_map(|line| serde_json::from_str::<LabEvent>(&line).ok()) {
+            match event.kind {
+                // A client fault tags the connections that it hits.
+                LabEventKind::FaultOn(fault) if fault.what != FaultKind::Client => {
+                    active.entry(fault.id).or_insert(event.t_us);
+                }
+                LabEventKind::FaultOff(fault) => {
+                    let from_us = active.remove(&fault.id);
+                    periods.extend(from_us.map(|from_us| from_us..=event.t_us + AFTERMATH_US));
+                }
+                _ => {}
+            }
+        }
+        periods.extend(active.into_values().map(|from_us| from_us..=u64::MAX));
+        Self(periods)
+    }
+
+    fn contains(&self, t_us: u64) -> bool {
+        self.0.iter().any(|period| period.contains(&t_us))
+    }
+}
 
 /// What the applications experienced in one or more runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Experience {
     pub(crate) sessions: usize,
     pub(crate) requests: usize,
-    /// Established connections that the client did not close itself.
+    /// Established connections that were closed by a client fault, or during another fault.
     pub(crate) disconnections: usize,
     /// Requests that the relay did not forward.
     pub(crate) lost_requests: usize,
@@ -25,7 +69,7 @@ pub(crate) struct Experience {
 
 impl Experience {
     /// Counts the events of a trace.
-    pub(crate) fn of(trace: &[TraceRecord]) -> Self {
+    pub(crate) fn of(trace: &[TraceRecord], faults: &FaultPeriods) -> Self {
         let sessions = histories(trace);
         // A session that expires without a connection may belong to a process that has exited.
         let is_noticed = |record: &&TraceRecord| is_expiry(record) && record.conn != 0;
@@ -37,7 +81,9 @@ impl Experience {
         };
         // The xids of the requests in flight on each established connection.
         let mut pending: HashMap<u64, Vec<Option<i32>>> = HashMap::new();
+        let mut tagged = HashSet::new();
         for record in trace {
+            tagged.extend(record.rule.as_ref().map(|_| record.conn));
             if is_connected(record) {
                 pending.insert(record.conn, Vec::new());
             } else if op(record) == "closeSession" && !record.dropped {
@@ -57,6 +103,7 @@ impl Experience {
             } else if record.kind == TraceKind::Close
                 && let Some(xids) = pending.remove(&record.conn)
                 && record.by.as_deref() != Some("client")
+                && (tagged.contains(&record.conn) || faults.contains(record.t_us))
             {
                 total.disconnections += 1;
                 total.lost_responses += xids.len();
@@ -135,15 +182,24 @@ mod tests {
         let mut trace = TestTrace::default();
         trace.connect(1).call(1, "create /a persistent");
         trace.close(1, "client");
-        assert!(!Experience::of(&trace.records).has_fault());
+        assert!(!Experience::of(&trace.records, &FaultPeriods::default()).has_fault());
         trace.push(1, "fault", serde_json::json!({"fault": "expire"}));
         trace.records.last_mut().unwrap().conn = 0;
-        assert!(!Experience::of(&trace.records).has_fault());
+        assert!(!Experience::of(&trace.records, &FaultPeriods::default()).has_fault());
         trace.records.pop();
         trace.connect(1).lose(1, "setData /a").expire(1, 2);
         assert_eq!(
-            Experience::of(&trace.records).to_string(),
+            Experience::of(&trace.records, &FaultPeriods::default()).to_string(),
             "2 disconnections, 1 lost response, 1 expired session (2 sessions, 2 requests)"
         );
+    }
+
+    #[test]
+    fn close_by_a_server_counts_only_during_a_fault() {
+        let mut trace = TestTrace::default();
+        trace.connect(1).close(1, "server");
+        let during = |period| Experience::of(&trace.records, &FaultPeriods(vec![period]));
+        assert!(during(0..=5000).has_fault());
+        assert!(!during(5000..=9000).has_fault());
     }
 }

@@ -42,7 +42,8 @@ impl TestTrace {
 
     /// Closes the session's connection.
     pub(crate) fn close(&mut self, session: i64, by: &str) -> &mut Self {
-        self.push(session, "close", json!({"by": by}))
+        let rule = (by == "fault").then_some("q1");
+        self.push(session, "close", json!({"by": by, "rule": rule}))
     }
 
     /// Appends a successful request, written as `OP PATH [MODE | watch | versioned]`.

@@ -94,6 +94,13 @@ fn repetition<'t>(record: &'t TraceRecord, write: &AppliedWrite<'_>) -> Option<A
     })
 }
 
+/// Returns the operation and the path of a request, and of each part of a `multi` or `multiRead`.
+fn targets(record: &TraceRecord) -> impl Iterator<Item = (&str, &str)> {
+    let parts = record.ops.iter();
+    let parts = parts.map(|part| (part.op.as_str(), part.path.as_deref().unwrap_or_default()));
+    parts.chain([(op(record), path(record))])
+}
+
 /// Describes an ephemeral sequential znode whose owner continued without knowing its name.
 fn orphan(
     write: &AppliedWrite<'_>,
@@ -104,8 +111,19 @@ fn orphan(
     let directory = parent(created);
     let mut has_listed = false;
     let mut second = None;
-    for record in later.iter().filter(|record| is_success(record)) {
-        has_listed |= op(record) == "getChildren" && path(record) == directory;
+    for record in later {
+        // After a second create, a request for the orphan only waits for it as for a predecessor.
+        if record.kind == TraceKind::Request && targets(record).any(|(_, path)| path == created) {
+            return None;
+        }
+        if !is_success(record) {
+            continue;
+        }
+        has_listed |= targets(record).any(|(op, path)| match op {
+            "getChildren" => path == directory,
+            "getEphemerals" => created.starts_with(path),
+            _ => false,
+        });
         let is_sibling = op(record) == "create" && parent(path(record)) == directory;
         if is_sibling && (!has_listed || repetition(record, write).is_some()) {
             second = record.created.as_ref();
@@ -337,6 +355,18 @@ mod tests {
         assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, LOCK)), orphan);
         assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, "getData /a")), orphan);
         assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, "getChildren /l")), []);
+        assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, "getEphemerals /")), []);
+        assert_eq!(kinds(|t| t.lose(1, LOCK).call(1, "setData /l/n-0")), []);
+        let waits = kinds(|t| t.lose(1, LOCK).call(1, LOCK).call(1, "exists /l/n-0 watch"));
+        assert_eq!(waits, orphan);
+        let parts = serde_json::json!([{"op": "getChildren", "path": "/l"}]);
+        let read = serde_json::json!({"op": "multiRead", "ops": parts});
+        let listed = kinds(|t| {
+            t.lose(1, LOCK)
+                .call(1, "getData /a")
+                .push(1, "response", read)
+        });
+        assert_eq!(listed, []);
         let cleaned = kinds(|t| t.lose(1, LOCK).call(1, LOCK).call(1, "delete /l/n-0"));
         assert_eq!(cleaned, []);
         assert_eq!(kinds(|t| t.lose(1, LOCK)), []);

@@ -156,3 +156,38 @@ fn invalid_options_are_usage_errors() {
         assert!(text.contains(problem), "{text}");
     }
 }
+
+#[test]
+fn default_faults_lose_the_response_to_a_successful_write() {
+    let script = "zk create -s /missing/q-; zk create -s /q- || echo second-was-lost";
+    let options = ["--faults", "lost-response", "--nodes", "1", "--every", "1h"];
+    let text = test_script(&LabFixture::new(), 0, &options, script);
+    assert!(text.lines().any(|line| line == "second-was-lost"), "{text}");
+}
+
+#[test]
+fn command_and_its_children_die_with_zklab() {
+    for mode in ["--calm", "--sweep"] {
+        let lab = LabFixture::new();
+        let fifo = lab.dir.path().join("alive");
+        nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let mut command = lab.command(&format!("test {mode} --nodes 1 -- sh -c"));
+        command.arg("exec >alive; sleep 60 & wait; echo survived");
+        let mut zklab = command.current_dir(lab.dir.path()).spawn().unwrap();
+        let alive = std::fs::File::open(fifo).unwrap();
+        zklab.kill().unwrap();
+        zklab.wait().unwrap();
+        assert_eq!(std::io::read_to_string(alive).unwrap(), "", "{mode}");
+    }
+}
+
+#[test]
+fn run_that_draws_no_fault_is_inconclusive() {
+    let lab = LabFixture::new();
+    let scenario = "name = \"none\"\nduration = \"200ms\"\npace = \"50ms\"\nlab = { nodes = 1 }\n\
+        fault = [{ kind = \"process\", do = [\"kill\"] }]\n";
+    std::fs::write(lab.dir.path().join("none.toml"), scenario).unwrap();
+    let mut command = lab.command("run none.toml --count 1");
+    let output = command.current_dir(lab.dir.path()).output().unwrap();
+    assert!(expect_exit(4, "run", &output).contains("no random fault was drawn"));
+}

@@ -137,3 +137,13 @@ fn workload_uses_tls_and_authentication() {
         assert!(!output.contains("znodes are under"), "{options}: {output}");
     }
 }
+
+#[test]
+fn lost_response_leaves_no_second_root() {
+    let lab = LabFixture::new();
+    let servers = start(&lab, "--nodes 1 --relay");
+    lab.expect(0, "drop-response create /load-*");
+    expect(&lab, 0, &format!("{LOAD} --servers {servers}"));
+    assert!(lab.expect(0, "--json rules").contains("\"fired\":1"));
+    assert!(!lab.expect(0, "cli ls /").contains("load-"));
+}

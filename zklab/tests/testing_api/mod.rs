@@ -44,3 +44,10 @@ fn finish_reports_faults_that_never_fired() {
         "these faults never fired: drop-response create /b"
     );
 }
+
+#[test]
+fn session_without_application_or_timeout_is_parsed() {
+    let json = r#"{"id":"0x1","app":null,"server":null,"timeout_ms":null,"ephemerals":[]}"#;
+    let session: zklab::testing::ClientSession = serde_json::from_str(json).unwrap();
+    assert_eq!((session.app.as_str(), session.timeout_ms), ("", 0));
+}

@@ -6,11 +6,12 @@ use std::path::Path;
 
 use serde_json::json;
 
+use crate::relay::{OTHER_CLIENTS, TraceRecord};
 use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
 use crate::report::{Printer, format_ms};
 use crate::scenario::runner::application_faults::{FaultRotation, count_lost_responses};
 use crate::scenario::{Case, RunRecord, Verdict};
-use crate::traffic::experience::{Experience, notices};
+use crate::traffic::experience::{Experience, FaultPeriods, notices};
 use crate::traffic::warnings::{self, TrafficWarning};
 use crate::traffic::{self, count_noun, incidents};
 
@@ -29,6 +30,8 @@ struct WonElection {
 pub(crate) struct ApplicationSummary {
     /// `None` if the lab had no relay.
     experience: Option<Experience>,
+    /// The same counts for the command, and for each application that connected.
+    by_app: BTreeMap<String, Experience>,
     pub(crate) warnings: Vec<TrafficWarning>,
     notices: Vec<String>,
     /// Description of the last fault that hit the application, with its time.
@@ -42,8 +45,17 @@ impl ApplicationSummary {
     pub(crate) fn read(dir: &Path, expects_faults: bool) -> Self {
         let recorded = traffic::read_run_dir(dir);
         let trace = recorded.as_deref().unwrap_or_default();
+        let faults = FaultPeriods::read(dir);
+        let mut by_app = BTreeMap::from([(OTHER_CLIENTS, Vec::<TraceRecord>::new())]);
+        for record in trace {
+            by_app.entry(&record.app).or_default().push(record.clone());
+        }
+        let by_app = by_app
+            .into_iter()
+            .map(|(app, own)| (app.to_owned(), Experience::of(&own, &faults)));
         Self {
-            experience: recorded.as_deref().map(Experience::of),
+            experience: recorded.as_ref().map(|_| Experience::of(trace, &faults)),
+            by_app: by_app.collect(),
             warnings: warnings::detect(trace),
             notices: notices(trace),
             last_fault: incidents::of(trace).pop().map(|incident| incident.text),
@@ -53,21 +65,27 @@ impl ApplicationSummary {
 
     /// Returns why the run says nothing about the application's fault handling, if it does not.
     pub(crate) fn untested_reason(&self) -> Option<String> {
-        let advice =
-            match self.experience {
-                _ if !self.expects_faults => return None,
-                Some(experience) if experience.has_fault() => return None,
-                None => return Some(
-                    "unknown whether a fault reached the application: the lab has no client relay"
-                        .to_owned(),
-                ),
-                Some(Experience { sessions: 0, .. }) => {
-                    "it opened no session on the servers in ZK_HOSTS"
-                }
-                Some(_) => "let it run longer, or use --sweep",
-            };
+        if !self.expects_faults {
+            return None;
+        }
+        let Some(total) = self.experience else {
+            let reason = "the lab has no client relay";
+            return Some(format!(
+                "unknown whether a fault reached the application: {reason}"
+            ));
+        };
+        let (app, own) = self.by_app.iter().find(|(_, own)| !own.has_fault())?;
+        let (subject, sessions) = match app.as_str() {
+            _ if !total.has_fault() => ("the application".to_owned(), total.sessions),
+            OTHER_CLIENTS => ("the command".to_owned(), own.sessions),
+            app => (format!("the application {app}"), own.sessions),
+        };
+        let advice = match sessions {
+            0 => "it opened no session on the servers in ZK_HOSTS",
+            _ => "let it run longer, or use --sweep",
+        };
         Some(format!(
-            "no fault reached the application, so its error handling was not tested; {advice}"
+            "no fault reached {subject}, so its error handling was not tested; {advice}"
         ))
     }
 }
@@ -306,5 +324,28 @@ fn elections(won: &[WonElection]) -> String {
             format_ms(*first),
             format_ms(*last)
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_is_judged_separately_from_applications() {
+        let mut trace = traffic::test_trace::TestTrace::default();
+        trace.connect(1).lose(1, "delete /a");
+        let dir = tempfile::tempdir().unwrap();
+        let mut reason = |app: &str| {
+            let mut text = String::new();
+            for record in &mut trace.records {
+                app.clone_into(&mut record.app);
+                text += &(serde_json::to_string(record).unwrap() + "\n");
+            }
+            std::fs::write(dir.path().join(crate::relay::TRACE_FILE), text).unwrap();
+            ApplicationSummary::read(dir.path(), true).untested_reason()
+        };
+        assert_eq!(reason(OTHER_CLIENTS), None);
+        assert!(reason("web").unwrap().contains("reached the command"));
     }
 }

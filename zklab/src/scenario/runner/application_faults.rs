@@ -350,6 +350,8 @@ impl FaultInjector {
                 let rule = ClientFault {
                     ops: ops.iter().map(ToString::to_string).collect(),
                     mode: mode.map(str::to_owned),
+                    // A write that failed changed nothing, so its retry cannot reveal a bug.
+                    successful: true,
                     app: Some(app.clone()),
                     nth: u32::try_from(nth).unwrap_or(1),
                     ..ClientFault::new(ClientAction::DropResponse)

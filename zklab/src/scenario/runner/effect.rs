@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::event::{FaultKind, LabEvent, LabEventKind};
+use crate::fault::client::ClientRequest;
 use crate::fault::message::NEVER_MATCHED;
 use crate::fault::registry::{ParsedStep, is_modifier};
 use crate::id::NodeId;
@@ -32,6 +33,10 @@ pub(crate) enum Effect {
     None(String),
     /// The step has an effect if the fault with this id intercepts a message.
     IfMatched(String),
+    /// The step has its full effect if the client fault with this id fires this many times.
+    IfFired(String, u32),
+    /// The step had only a part of its effect, as described.
+    Partial(String),
     /// The step has an effect if one of these nodes, which are down, starts while the fault is
     /// active. Holds the fault's duration in microseconds, or 0 if it has none.
     IfStarted(Vec<NodeId>, u64),
@@ -85,7 +90,9 @@ impl StepSummary {
             }
             Fault::Network(_) => FaultReport::deserialize(response).map(|r| Self::of_links(&r)),
             Fault::Withhold(_) => WithholdReport::deserialize(response).map(Self::of_rule),
-            Fault::Client(_) => RuleStatus::deserialize(response).map(Self::of_client_rule),
+            Fault::Client(request) => {
+                RuleStatus::deserialize(response).map(|rule| Self::of_client_rule(request, rule))
+            }
             _ => ActionReport::deserialize(response).map(|r| Self::of_action(parsed, &r)),
         };
         summary.unwrap_or_else(|_| Self::new("done".to_owned(), Effect::Certain))
@@ -131,9 +138,14 @@ impl StepSummary {
         Self::new(text, Effect::IfMatched(id))
     }
 
-    fn of_client_rule(rule: RuleStatus) -> Self {
+    fn of_client_rule(request: &ClientRequest, rule: RuleStatus) -> Self {
+        // With a lifetime, `times` is only an upper limit.
+        let times = match request {
+            ClientRequest::Inject { fault, .. } if fault.for_ms.is_none() => fault.times,
+            _ => None,
+        };
         let text = format!("{} {}: {}", rule.id, rule.fault, rule.outcome());
-        Self::new(text, Effect::IfMatched(rule.id))
+        Self::new(text, Effect::IfFired(rule.id, times.unwrap_or(1)))
     }
 
     fn of_action(parsed: &ParsedStep, report: &ActionReport) -> Self {
@@ -225,17 +237,16 @@ pub(crate) struct StepEffect {
 impl StepEffect {
     /// Resolves the effect of a client fault from the final state of the relay's rules.
     pub(crate) fn apply_client_rules(&mut self, rules: &[RuleStatus]) {
-        let is_own =
-            |rule: &&RuleStatus| matches!(&self.effect, Effect::IfMatched(id) if *id == rule.id);
-        match rules
-            .iter()
-            .find(is_own)
-            .map(|rule| (rule.fired, &rule.error))
-        {
-            Some((1.., _)) => self.effect = Effect::Certain,
-            Some((0, Some(error))) => self.effect = Effect::None(error.clone()),
-            _ => {}
-        }
+        let Effect::IfFired(id, times) = &self.effect else {
+            return;
+        };
+        let rule = rules.iter().find(|rule| rule.id == *id);
+        self.effect = match rule.map(|rule| (rule.fired, &rule.error)) {
+            Some((fired, _)) if fired >= u64::from(*times) => Effect::Certain,
+            Some((fired @ 1.., _)) => Effect::Partial(format!("it fired {fired} of {times} times")),
+            Some((0, Some(error))) => Effect::None(error.clone()),
+            _ => return,
+        };
     }
 
     pub(crate) fn new(step: &PlannedStep, line: usize, effect: Effect) -> Self {
@@ -279,21 +290,7 @@ pub(crate) fn resolve(
     schedule: &mut [ScheduleLine],
     evidence: &RunEvidence<'_>,
 ) -> IneffectiveSteps {
-    let matched = evidence
-        .events
-        .iter()
-        .filter_map(|event| match &event.kind {
-            LabEventKind::FaultOn(fault) if fault.fault.contains(": matched at") => Some(&fault.id),
-            // A match just before the fault was registered appears only at the fault's end.
-            LabEventKind::FaultOff(fault)
-                if matches!(fault.what, FaultKind::Drop | FaultKind::Hold)
-                    && !fault.fault.ends_with(NEVER_MATCHED) =>
-            {
-                Some(&fault.id)
-            }
-            _ => None,
-        });
-    let matched: HashSet<&String> = matched.collect();
+    let matched = evidence.matched_faults();
     let mut found = IneffectiveSteps::default();
     // For each step id, the reason why it has had no effect so far.
     let mut reasons: HashMap<String, Option<String>> = HashMap::new();
@@ -302,6 +299,12 @@ pub(crate) fn resolve(
         let (reason, faults) = match &attempt.effect {
             Effect::None(reason) => (reason.as_str(), 0),
             Effect::IfMatched(id) if !matched.contains(id) => ("it never matched a message", 1),
+            Effect::IfFired(..) => ("it never matched a message", 1),
+            Effect::Partial(part) if !attempt.is_optional => {
+                let reason = reasons.entry(line.step.clone());
+                reason.or_insert_with(|| Some(format!("was incomplete: {part}")));
+                continue;
+            }
             Effect::IfStarted(nodes, lasts_us)
                 if !evidence.has_started(nodes, line.t_us, *lasts_us) =>
             {
@@ -317,7 +320,7 @@ pub(crate) fn resolve(
         };
         reasons
             .entry(line.step.clone())
-            .or_insert_with(|| Some(reason.to_owned()));
+            .or_insert_with(|| Some(format!("had no effect: {reason}")));
         found.optional += usize::from(attempt.is_optional);
         found.faults += faults;
         if std::mem::take(&mut line.ok) {
@@ -336,12 +339,8 @@ pub(crate) fn resolve(
         .filter_map(|step| {
             let reason = reasons
                 .get(&step.id)
-                .map_or(Some("the run ended first"), Option::as_deref)?;
-            Some(format!(
-                "step {} ({}) had no effect: {reason}",
-                step.id,
-                step.text()
-            ))
+                .map_or(Some("had no effect: the run ended first"), Option::as_deref)?;
+            Some(format!("step {} ({}) {reason}", step.id, step.text()))
         });
     found.required = required.collect();
     if found.required.len() > LISTED_MAX {
@@ -352,6 +351,22 @@ pub(crate) fn resolve(
 }
 
 impl RunEvidence<'_> {
+    /// Returns the ids of the faults that intercepted a message between servers.
+    fn matched_faults(&self) -> HashSet<&String> {
+        let matched = self.events.iter().filter_map(|event| match &event.kind {
+            LabEventKind::FaultOn(fault) if fault.fault.contains(": matched at") => Some(&fault.id),
+            // A match just before the fault was registered appears only at the fault's end.
+            LabEventKind::FaultOff(fault)
+                if matches!(fault.what, FaultKind::Drop | FaultKind::Hold)
+                    && !fault.fault.ends_with(NEVER_MATCHED) =>
+            {
+                Some(&fault.id)
+            }
+            _ => None,
+        });
+        matched.collect()
+    }
+
     fn has_started(&self, nodes: &[NodeId], from_us: u64, lasts_us: u64) -> bool {
         let until_us = if lasts_us == 0 {
             self.end_us
@@ -432,6 +447,27 @@ mod tests {
         ] {
             let found = resolve_attempts(step("s1", "drop SNAP", false), &effects);
             assert_eq!(!found.required.is_empty(), is_reported, "{effects:?}");
+        }
+    }
+
+    #[test]
+    fn required_client_fault_must_fire_as_often_as_its_step_says() {
+        for (action, is_reported) in [
+            ("drop-response create times 5", true),
+            ("drop-response create times 5 for 1s", false),
+            ("drop-response create times all", false),
+            ("drop-response create times 2", false),
+        ] {
+            let rule = serde_json::json!({
+                "id": "q1", "fault": "", "active": true, "matched": 2, "fired": 2, "sessions": [],
+            });
+            let parsed = crate::fault::registry::parse(action, &StepOptions::default(), 3).unwrap();
+            let step = step("s1", action, false);
+            let effect = StepSummary::from_response(&parsed, &rule).effect;
+            let mut attempt = StepEffect::new(&step, 0, effect);
+            attempt.apply_client_rules(&[serde_json::from_value(rule).unwrap()]);
+            let found = resolve_attempts(step, &[attempt.effect]);
+            assert_eq!(!found.required.is_empty(), is_reported, "{action}");
         }
     }
 

@@ -56,12 +56,8 @@ pub(super) fn evaluate(
     record.checks.extend(log_check);
     record.load = execution.load.as_ref().map(load_record).unwrap_or_default();
     record.expects = expectations(case, execution, &record.load, &history, events);
-    // The user's command may end before more than a few random faults have been attempted.
-    if ineffective.is_every_random_fault && case.subject.is_none() {
-        ineffective
-            .required
-            .push("none of the random faults had an effect".to_owned());
-    }
+    let gap = random_fault_gap(case, &ineffective);
+    ineffective.required.extend(gap.map(str::to_owned));
     let refusing = exits::refusing_nodes(events);
     let lost_quorum = (refusing.len() * 2 >= usize::from(case.plan.nodes)).then(|| {
         format!(
@@ -94,6 +90,20 @@ pub(super) fn evaluate(
     if may_be_host_fault && let Some(why) = resource_exhaustion::detect(dirs, events, oom_kills) {
         let text = format!("{why} ({})", record.message);
         (record.verdict, record.rule, record.message) = (Verdict::Environment, None, text);
+    }
+}
+
+/// Returns why the case's random faults tested nothing, if they did not.
+fn random_fault_gap(case: &Case, ineffective: &IneffectiveSteps) -> Option<&'static str> {
+    // The user's command may end before more than a few random faults have been attempted.
+    if case.subject.is_some() {
+        None
+    } else if case.plan.lacks_random_faults {
+        Some(
+            "no random fault was drawn: the run is too short, or every fault would break the quorum",
+        )
+    } else {
+        (ineffective.is_every_random_fault).then_some("none of the random faults had an effect")
     }
 }
 

@@ -2,10 +2,12 @@
 //! kills their descendants.
 //!
 //! Each program gets an environment marker that is unique to the run and is inherited by its
-//! children. The marker identifies leftover processes when the run ends.
+//! children. The marker identifies leftover processes when the run ends. If zklab is killed, a
+//! watchdog process kills them.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -16,11 +18,14 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 use crate::clock::{ms, now_us};
+use crate::error::{ErrorContext, LabError};
 use crate::node::descendants;
 use crate::node::process::ExitReason;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::supervisor::protocol::LabInfo;
 
+/// Hidden subcommand that runs a [`Watchdog`]. Its argument is the value of the run's marker.
+pub(crate) const WATCHDOG: &str = "__watchdog";
 /// Default timeout of an `exec` step.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between SIGTERM and SIGKILL for a program that has timed out.
@@ -44,6 +49,32 @@ pub fn kill_all(run_dir: &Path) {
     descendants::kill_all(std::process::id(), run_dir);
 }
 
+/// Process that kills a run's programs if this process dies. Dropping the value ends only the
+/// watchdog.
+#[derive(Debug)]
+pub(crate) struct Watchdog(std::process::Child);
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        // Ignore the errors: the watchdog may have been killed.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Entry point of the watchdog process. Its standard input ends when its parent dies.
+pub(crate) fn run_watchdog(marker: &str) -> Result<(), LabError> {
+    let (parent, run_dir) = (marker.split_once(':'))
+        .and_then(|(parent, run_dir)| Some((parent.parse().ok()?, run_dir)))
+        .ok_or_else(|| LabError::usage(format!("invalid marker {marker:?}")))?;
+    // Blocked signals are never delivered, so they are effectively ignored.
+    let _ = SigSet::all().thread_block();
+    (std::io::stdin().read_to_end(&mut Vec::new()))
+        .doing(|| "cannot wait for the parent process".to_owned())?;
+    descendants::kill_all(parent, Path::new(run_dir));
+    Ok(())
+}
+
 /// Launcher of a run's user programs.
 #[derive(Clone, Debug)]
 pub(crate) struct ProgramRunner {
@@ -64,6 +95,8 @@ impl ProgramRunner {
     pub(crate) async fn run_step(&self, id: &str, text: &str, within: Duration) -> ProgramResult {
         let start_us = now_us();
         let log = self.run_dir.join(format!("{}.log", id.replace('/', "_")));
+        // Without a watchdog, the step still runs correctly.
+        let _watchdog = self.start_watchdog();
         let (end, succeeded) = match self
             .spawn_shell(text, &log)
             .map(|child| wait_or_kill(child, within))
@@ -103,6 +136,23 @@ impl ProgramRunner {
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.env(marker, value);
         unblock_signals(command);
+    }
+
+    /// Starts a watchdog for the programs of this run.
+    pub(crate) fn start_watchdog(&self) -> Result<Watchdog, LabError> {
+        let context = || "cannot start the watchdog of the command".to_owned();
+        let (marker, value) = descendants::marker(std::process::id(), &self.run_dir);
+        std::process::Command::new(std::env::current_exe().doing(context)?)
+            .args([WATCHDOG, &value])
+            // The watchdog must survive whatever kills this process by its group or its marker.
+            .env_remove(marker)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .map(Watchdog)
+            .doing(context)
     }
 
     /// Kills the processes that the programs have left running.

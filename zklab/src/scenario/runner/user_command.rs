@@ -91,6 +91,7 @@ pub(crate) async fn run_with_faults(
     run_dir: &RunDir,
 ) -> Result<CommandOutcome, LabError> {
     let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
+    let _watchdog = executor.programs.start_watchdog()?;
     let mut recorder = OutputRecorder::new(executor.lab.start_us);
     let mut process = command.process(&executor.programs, &scratch);
     let is_recorded = (command.record_output(&mut process, &mut recorder))

@@ -14,7 +14,7 @@ use crate::report::capitalize;
 use crate::report::markup::Markup;
 use crate::scenario::artifacts::output::{self, OutputLine};
 use crate::scenario::artifacts::read::RunData;
-use crate::traffic::experience::{Experience, notices};
+use crate::traffic::experience::{Experience, FaultPeriods, notices};
 use crate::traffic::incidents::{self, Incident};
 use crate::traffic::sessions::{SessionHistory, histories};
 use crate::traffic::{self, warnings};
@@ -89,7 +89,7 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
     page.open("section", &[("id", &"applications")]);
     page.element("h2", &[], "What the application experienced");
     match &recorded {
-        Some(trace) => summary(page, trace),
+        Some(trace) => summary(page, trace, &FaultPeriods::read(&run_dir.dir)),
         None => {
             let text = "The lab had no client relay, so the requests were not recorded.";
             page.element("p", &[("class", &"note")], text);
@@ -106,8 +106,8 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
 }
 
 /// Writes the counts of the faults that reached the applications, and the warnings.
-fn summary(page: &mut Markup, trace: &[TraceRecord]) {
-    let experience = Experience::of(trace);
+fn summary(page: &mut Markup, trace: &[TraceRecord], faults: &FaultPeriods) {
+    let experience = Experience::of(trace, faults);
     page.element("p", &[("class", &"meaning")], format!("{experience}."));
     let mut alerts = notices(trace);
     if !experience.has_fault() {
