@@ -75,8 +75,8 @@ pub struct LinkSetArgs {
     /// Link profile: lan, wan3, lossy or a TOML file; the other options override it
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
-    /// Vary bandwidth and delay over time, from a file with lines `MS RATE [DELAY]`; a last line
-    /// `MS again` repeats it
+    /// Vary bandwidth and delay over time. Each line of the file is `MS RATE [DELAY]` and applies
+    /// from millisecond MS on. To repeat the trace, end the file with the line `MS again`
     #[arg(long, value_name = "FILE", conflicts_with = "profile")]
     pub trace: Option<PathBuf>,
     /// Heal the fault after this time
