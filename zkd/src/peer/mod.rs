@@ -714,7 +714,7 @@ impl QuorumPeer {
     }
 }
 
-/// The part of [`Recovered`] that is not the tree.
+/// The part of [`RecoveredData`] that is not the tree.
 #[derive(Clone, Debug)]
 pub struct RecoveredState {
     /// The zxid of the last transaction on disk.

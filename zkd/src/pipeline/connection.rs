@@ -29,7 +29,7 @@ pub enum ReadInterest {
     /// Stop reading. Call [`ServerCnxn::on_bytes`] again, even without new bytes, after a wake-up
     /// and after taking output.
     Hold,
-    /// The next response is large and needs a time slice ([`ZkServer::set_slice_demand`]). When the
+    /// The next response is large and needs a time slice (`ZkServer::set_slice_demand`). When the
     /// connection gets one, call [`ServerCnxn::grant_slice`] and then [`ServerCnxn::on_bytes`].
     Large,
     /// The client sent a Kerberos token. Get it with [`ServerCnxn::take_token`], verify it, pass

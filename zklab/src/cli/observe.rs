@@ -131,7 +131,8 @@ pub struct LoadArgs {
 #[derive(Debug, Args)]
 #[command(
     after_help = "With --servers, the history is checked against the data that each server has \
-    now, instead of the recorded final state. Record it with `zklab load --keep`."
+    now, instead of the recorded final state. The workload's znodes must still exist, so record \
+    the history with `zklab load --keep`."
 )]
 pub struct CheckArgs {
     /// A history file, or a directory that contains history.ndjson
