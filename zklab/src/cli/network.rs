@@ -108,8 +108,9 @@ pub struct PartitionArgs {
     /// them by 500 ms) or reset (reset TCP connections, then drop)
     #[arg(long, default_value = "drop", value_parser = partition::parse_style, value_name = "STYLE")]
     pub style: PartitionStyle,
-    /// By default, all traffic between the separated nodes is blocked, and clients outside them
-    /// reach every node. include: also cut the isolated nodes off from their clients. exclude:
+    /// By default, all traffic between the separated nodes is blocked. Clients still reach every
+    /// node, unless they run in a node's network namespace (`zklab exec`).
+    /// include: also cut the isolated nodes off from their clients. exclude:
     /// block only the quorum and election ports, so that clients started with `zklab exec` reach
     /// every node too
     #[arg(long, value_parser = parse_clients, value_name = "include|exclude")]

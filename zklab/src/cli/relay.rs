@@ -10,7 +10,8 @@ use crate::relay::SessionKey;
 const SELECTOR_HELP: &str = "OP is an operation such as create, delete, setData, multi, getData, \
     exists, getChildren, addWatch, setWatches or connect; or read, write or any; or a \
     comma-separated list. PATH is a pattern in which * matches within a segment and ** across \
-    segments. The lab must have been started with --relay, and TLS connections are not affected.\
+    segments. The lab must have been started with --relay, except for `expire --session` and \
+    `expire --owner`. TLS connections are not affected.\
     \n\nExamples:\
     \n  zklab drop-response create '/locks/*'\
     \n  zklab drop-request setData /config --app web --nth 2\
