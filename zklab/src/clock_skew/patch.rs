@@ -229,8 +229,9 @@ mod tests {
             let (low, high) = (before + offset - slack, after + offset);
             (low - shown).max(shown - high).max(0.0)
         };
-        // `time` truncates to seconds, and `gettimeofday` to microseconds.
-        outside(time as f64, 1.0).max(outside(timeofday, 2e-6))
+        // `time` truncates to seconds, and reads the coarse clock, which lags by a few timer ticks.
+        // `gettimeofday` truncates to microseconds.
+        outside(time as f64, 1.1).max(outside(timeofday, 2e-6))
     }
 
     #[test]
