@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// `None`.
 pub(super) fn patch(pid: u32, vdso: &Vdso, skew: Option<Skew>) -> Result<(), LabError> {
     let context = || format!("cannot set the clock of process {pid}");
-    let (begin, _) = vdso_range(&pid.to_string())?
+    let begin = wait_for_vdso(pid)?
         .ok_or_else(|| LabError::environment(format!("{}: the process has no vDSO", context())))?;
     let memory = File::options()
         .read(true)
@@ -71,6 +71,24 @@ pub(super) fn patch(pid: u32, vdso: &Vdso, skew: Option<Skew>) -> Result<(), Lab
         }
     }
     Ok(())
+}
+
+/// Returns the address of a process's vDSO, or `None` if it has none.
+///
+/// `spawn` returns as soon as `exec` has closed the child's descriptors, and the kernel maps the
+/// vDSO only after that. A process that has just been started may therefore not have one yet.
+fn wait_for_vdso(pid: u32) -> Result<Option<usize>, LabError> {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    loop {
+        if let Some((begin, _)) = vdso_range(&pid.to_string())? {
+            return Ok(Some(begin));
+        }
+        let state = read_state(Path::new(&format!("/proc/{pid}/stat")));
+        if matches!(state, None | Some('Z' | 'X')) || Instant::now() > deadline {
+            return Ok(None);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// Guard that keeps a process stopped until it is dropped. A process that was already stopped stays
