@@ -108,7 +108,7 @@ pub(crate) const LAB_KEEPS_RUNNING: &str = "the lab keeps running";
 pub(crate) const PROGRAM_SUCCEEDS: &str = "exit code 0";
 
 impl CheckResult {
-    /// Returns true if the check applies to the run but could not be carried out.
+    /// Returns true if the check applies to the run but could not be performed.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.verdict == "skipped" && self.message != LAB_KEEPS_RUNNING
     }
