@@ -13,7 +13,12 @@ use zkd::storage::{self, Dir, Disk, RealDisk, StorageError};
 use zkd::tree::DataTree;
 
 use super::data_dirs::{self, DataDirs};
-use super::{CommandError, format, print, print_stderr};
+use super::timeline::{self, Point, Selection, SourceArgs};
+use super::{CommandError, print, print_stderr};
+
+/// The first line of a restore. A server rejects a client that has seen a later zxid than its own.
+const RESTART_CLIENTS: &str = "Restart every client that was connected before the restore: the \
+    zxids go back, and the servers reject clients that have seen a later zxid\n";
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
@@ -27,10 +32,10 @@ pub(crate) struct BackupArgs {
     #[arg(value_name = "DIR")]
     to: PathBuf,
 
-    /// Back up the database as it was at this zxid. Requires a snapshot at least that old; `zkd
-    /// txnlog show` lists zxids.
-    #[arg(long, value_name = "ZXID", value_parser = format::parse_zxid)]
-    until: Option<Zxid>,
+    /// Back up the database as it was after this zxid or at this time, as `zkd tree show --at`
+    /// prints it: 0x100000010, 2026-03-01T14:05:00Z or '15m ago'.
+    #[arg(long, value_name = "ZXID|TIME", value_parser = Point::parse)]
+    until: Option<Point>,
 }
 
 /// Arguments of `restore`.
@@ -58,7 +63,10 @@ pub(crate) fn run_backup(args: &BackupArgs) -> ExitStatus {
                 from.logs.display()
             ));
         }
-        let tree = load_database(&from, args.until)?;
+        let tree = match args.until.map(Selection::At) {
+            Some(point) => SourceArgs::of(&args.from).load_tree(point)?.0,
+            None => load_database(&from)?,
+        };
         let to = DataDirs::from_dir(&args.to);
         finish_writing_database(&lock_and_mark_incomplete(&to)?, &to, &tree)
     });
@@ -73,14 +81,14 @@ pub(crate) fn run_restore(args: &RestoreArgs) -> ExitStatus {
         // must not leave a directory from which a server starts with an empty database.
         let disk = lock_and_mark_incomplete(&to)?;
         let tree = if args.from.is_dir() {
-            load_database(&DataDirs::from_dir(&args.from), None)?
+            load_database(&DataDirs::from_dir(&args.from))?
         } else {
             load_snapshot(&args.from)?
         };
         if let Some(version) = to.config_version {
             backup::raise_epoch_above_config(&disk, &tree, version)?;
         }
-        finish_writing_database(&disk, &to, &tree)
+        Ok(RESTART_CLIENTS.to_owned() + &finish_writing_database(&disk, &to, &tree)?)
     });
     report_result(copied)
 }
@@ -130,8 +138,9 @@ fn report_result(result: Result<String, CommandError>) -> ExitStatus {
     }
 }
 
-fn load_database(dirs: &DataDirs, until: Option<Zxid>) -> Result<DataTree, CommandError> {
-    let (tree, notes) = storage::read_database(&dirs.open_read_only(), until)?;
+fn load_database(dirs: &DataDirs) -> Result<DataTree, CommandError> {
+    timeline::guard_memory();
+    let (tree, notes) = storage::read_database(&dirs.open_read_only(), None)?;
     for note in notes {
         print_stderr(&format!("warning: {note}"));
     }

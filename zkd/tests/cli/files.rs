@@ -227,8 +227,9 @@ fn a_backup_is_restored() {
         stdout.starts_with("copy/version-2/snapshot.300000053: "),
         "{stdout}"
     );
-    let (code, _, stderr) = run(&dir, "restore copy zoo.cfg");
+    let (code, stdout, stderr) = run(&dir, "restore copy zoo.cfg");
     assert_eq!((code, stderr.as_str()), (0, ""));
+    assert!(stdout.contains("Restart every client"), "{stdout}");
     assert_eq!(
         run(&dir, "snapshot diff copy new"),
         (0, String::new(), String::new())

@@ -316,6 +316,12 @@ fn snapshot_that_hides_its_fuzziness_gives_no_wrong_tree() {
         generator.roll(1);
         let files = generator.files;
         files.expect("tree show --at 0x2", 0, &["/a null\n/b null\n"]);
+        let backup = zkd(
+            &["backup", ".", "copy", "--until", "1970-01-01T00:00:02Z"],
+            files.0.path(),
+        );
+        assert!(backup.status.success(), "{}", text(&backup.stderr));
+        files.expect("tree show --from copy", 0, &["/a null\n/b null\n"]);
         files.remove("snapshot.0");
         files.run("tree show --at 0x2", 3);
         files.expect("tree show /a --at 0x3", 1, &["does not exist"]);

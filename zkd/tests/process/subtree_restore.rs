@@ -285,7 +285,8 @@ fn sequence_counters_and_ephemerals_are_reported() {
         0,
         &["1 ephemeral", "sequence counter of /q", "/zookeeper"],
     );
-    zkd(&node, &format!("{restore} --advance-sequences"), 0);
+    let advance = format!("{restore} --advance-sequences");
+    expect(&node, &advance, 0, &["costs 4 operations"]);
     shell(&node, "create -s /q/n-");
     assert_eq!(owner.children("/q"), ["n-0000000001", "n-0000000003"]);
 }
@@ -299,30 +300,45 @@ fn suggestion(node: &Node, arguments: &str) -> (String, String) {
 }
 
 #[test]
-fn suggested_point_covers_a_delete_by_several_sessions() {
+fn suggested_point_undoes_one_session_and_lists_the_other_deletes() {
     let node = started("");
     shell(&node, "create /a; create /a/x; create /a/y; create /a/z");
-    let (before, _) = show(&node, "/a");
+    let (_, early) = show(&node, "/a");
     shell(&node, "delete /a/x; delete /a/y");
     shell(&node, "create /a/late");
-    let (_, halfway) = show(&node, "/a");
-    shell(&node, "deleteall /a");
+    let (before, _) = show(&node, "/a");
+    shell(&node, "delete /a/late; deleteall /a");
     let (output, zxid) = suggestion(&node, "/a");
-    for part in ["shortly before: 2 znodes by", "lacks 1 later write"] {
+    for part in ["earlier deletes of 2 znodes", "2 znodes by session"] {
         assert!(output.contains(part), "{output}");
     }
-    assert_eq!(suggestion(&node, &format!("/a --since {halfway}")).1, zxid);
     let restore = "tree restore /a --from zoo.cfg --server SERVER";
+    let parts = ["lacks 1 later write", "create /a/late"];
+    expect(&node, &format!("{restore} -n --at {early}"), 0, &parts);
     let advice = format!("only part of the subtree; use --before {zxid}");
-    expect(
-        &node,
-        &format!("{restore} -n --at {halfway}"),
-        0,
-        &[&advice],
-    );
+    expect(&node, &format!("{restore} -n --at {zxid}"), 0, &[&advice]);
     let (_, stderr) = zkd(&node, &format!("{restore} --before {zxid}"), 0);
     assert!(!stderr.contains("warning"), "{stderr}");
     assert_eq!(show(&node, "/a").0, before);
+}
+
+#[test]
+fn a_failed_restore_leaves_no_temporary_acl() {
+    let node = started("");
+    shell(&node, "create /q; create -s /q/n-; create /r");
+    let (_, zxid) = show(&node, "/q");
+    shell(&node, "deleteall /q; delete /r");
+    let (mut other, mut create_count) = (node.connect(), 0);
+    // Another client creates a znode of the plan after the comparison.
+    let interfere = |op| {
+        create_count += i32::from(op == Some(OpCode::Create));
+        create_count != 1 || other.create("/r", b"").err == 0
+    };
+    through_proxy(&node, interfere, |proxy| {
+        let line = format!("tree restore / --from zoo.cfg --at {zxid} --server {proxy}");
+        expect(&node, &line, 1, &["The temporary ACLs were removed"]);
+    });
+    shell(&node, "create -s /q/n-");
 }
 
 #[test]

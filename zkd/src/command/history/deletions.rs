@@ -1,7 +1,7 @@
 //! Finds the series of deletes in a subtree, over all sessions, and the point to restore it from.
 //!
-//! A recursive delete can pause, fail and be repeated by another session, and the transaction logs
-//! do not show which deletes were intended. The choice of the point is therefore a heuristic.
+//! The transaction logs do not show which deletes were intended. The point therefore undoes only
+//! those of one session, and the others are listed.
 //!
 //! Invariant: a [`RestorePoint`] counts the earlier deletes and the later writes that it lacks.
 
@@ -16,14 +16,14 @@ use super::super::changes::{self, Change, ChangeKind};
 use super::super::progress::Progress;
 use super::super::timeline::{self, Position, Stamp, Timeline};
 use super::super::znode_text::counted;
-use super::super::{CommandError, print_stderr, walk};
+use super::super::{CommandError, format, print_stderr, walk};
 
 /// A longer pause between two deletes of a session starts a new series.
 const SERIES_PAUSE_MAX_MS: i64 = 10_000;
-/// A series that ended at most this long before another may be an earlier attempt of it.
+/// A series that ended at most this long before the next one of its session is an earlier attempt.
 const RETRY_WINDOW_MS: i64 = 10 * 60_000;
-/// A restore warns if the subtree was larger within this time before the selected point.
-const WARNING_WINDOW_MS: i64 = 60 * 60_000;
+/// Number of later writes that a restore lists.
+const WRITES_SHOWN: u64 = 10;
 /// Number of the largest series that a [`RestorePoint`] names on each side of the point.
 const SERIES_SHOWN: usize = 3;
 
@@ -84,11 +84,11 @@ pub(super) struct RestorePoint {
     pub(super) series: DeleteSeries,
     /// The value for `--before`.
     pub(super) before: Zxid,
-    /// The largest series from the point up to `series`.
+    /// The largest of the session's series from the point up to `series`.
     pub(super) attempts: Vec<DeleteSeries>,
     /// Number of znodes in the series that started before the point.
     pub(super) earlier_delete_count: u64,
-    /// The largest of those series, and the recent one before which the subtree was largest.
+    /// The largest of those series, and the last one.
     pub(super) earlier: Vec<DeleteSeries>,
     /// Number of changes other than deletes from the point to the end of `series`.
     pub(super) later_write_count: u64,
@@ -219,28 +219,30 @@ impl<'a> DeleteTracker<'a> {
 }
 
 impl RestorePoint {
-    /// Chooses the start of `series` or of an earlier attempt, whichever has the largest subtree.
-    /// `all` is the result of [`DeleteTracker::finish`].
+    /// Chooses the first delete of `series` or of its session's earlier attempts. `all` is the
+    /// result of [`DeleteTracker::finish`].
     pub(super) fn new(series: DeleteSeries, all: &[DeleteSeries]) -> Self {
         let preceding = &all[..all.partition_point(|s| s.first.zxid < series.first.zxid)];
-        let recent = || preceding.iter().filter(|s| s.ended_shortly_before(&series));
-        let start = *recent()
-            .filter(|s| s.first.zxid >= series.attempts_since)
-            .chain([&series])
-            .max_by_key(|s| s.before.growth)
-            .unwrap_or(&series);
+        let (mut start, mut attempts) = (series, Vec::new());
+        for own in preceding
+            .iter()
+            .rev()
+            .filter(|s| s.session == series.session)
+        {
+            if own.first.zxid < series.attempts_since || !own.ended_shortly_before(&start) {
+                break;
+            }
+            start = *own;
+            attempts.push(start);
+        }
         let before = start.first.zxid;
-        let (earlier, attempts) =
-            preceding.split_at(preceding.partition_point(|s| s.first.zxid < before));
-        let peak = recent()
-            .filter(|s| s.before.growth > start.before.growth)
-            .max_by_key(|s| s.before.growth);
+        let earlier = &preceding[..preceding.partition_point(|s| s.first.zxid < before)];
         Self {
             series,
             before,
-            attempts: largest(attempts, attempts.first()),
+            attempts: largest(&attempts, attempts.last()),
             earlier_delete_count: earlier.iter().map(|s| s.count).sum(),
-            earlier: largest(earlier, peak),
+            earlier: largest(earlier, earlier.last()),
             later_write_count: series.after.write_count - start.before.write_count,
             unknown_before: start.unknown_before,
         }
@@ -258,41 +260,51 @@ fn largest(all: &[DeleteSeries], required: Option<&DeleteSeries>) -> Vec<DeleteS
     chosen.into_iter().copied().collect()
 }
 
-/// Warns if clients had made the subtree at `root` smaller shortly before `position`, which may
-/// then be in the middle of a recursive delete.
-pub(in crate::command) fn warn_of_earlier_deletes(
+/// Reports what the subtree at `root` lacks at `position`: the later writes, and the start of a
+/// series of deletes that was in progress.
+pub(in crate::command) fn report_omissions(
     timeline: &Timeline,
     root: &str,
     position: &Position,
 ) -> Result<(), CommandError> {
-    let Some(time) = position.time else {
-        return Ok(());
-    };
-    let total_count = timeline.txn_count(Zxid::ZERO, position.zxid);
-    let progress = Progress::start("searching for earlier deletes", Some(total_count));
+    let total_count = timeline.txn_count(Zxid::ZERO, timeline.end());
+    let progress = Progress::start("searching for later writes", Some(total_count));
     let mut tracker = DeleteTracker::new(root);
-    timeline.read_txns(Zxid::ZERO, position.zxid, |record| {
+    let (mut later_count, mut later) = (0_u64, Vec::new());
+    timeline.read_txns(Zxid::ZERO, timeline.end(), |record| {
         progress.add(1);
-        if time.0.saturating_sub(timeline::decode_header(record)?.time) > WARNING_WINDOW_MS {
-            return Ok(());
-        }
         let txn = timeline::decode(record)?;
         changes::for_each(&txn.txn, txn.header.zxid, |change| {
             tracker.record(&txn, &change);
+            if record.zxid > position.zxid
+                && change.kind != ChangeKind::Delete
+                && walk::is_within(change.path, root)
+            {
+                later_count += 1;
+                if later_count <= WRITES_SHOWN {
+                    let (stamp, path) = (Stamp::from(&txn.header), change.path);
+                    let (name, path) = (change.kind.name(), format::escape_control(path));
+                    later.push(format!("\n  {stamp} {name} {path}"));
+                }
+            }
             Ok(())
         })
     })?;
     drop(progress);
-    let growth = tracker.totals.growth;
-    let peak = tracker.finish().into_iter().max_by_key(|s| s.before.growth);
-    if let Some(peak) = peak.filter(|peak| peak.before.growth > growth) {
+    if later_count > 0 {
         print_stderr(&format!(
-            "warning: {root} was larger by {} before session {} started to delete at {}. If that \
-             was not intended, this point has only part of the subtree; use --before {}",
-            counted(peak.before.growth - growth, "znode"),
-            peak.session,
-            peak.first,
-            peak.first.zxid
+            "note: this point lacks {} in {root}. `zkd history -R` lists all; the first are:{}",
+            counted(later_count, "later write"),
+            later.concat()
+        ));
+    }
+    let is_in_progress = |s: &DeleteSeries| (s.first.zxid..s.last.zxid).contains(&position.zxid);
+    let in_progress = tracker.finish().into_iter().filter(is_in_progress);
+    if let Some(series) = in_progress.max_by_key(DeleteSeries::severity) {
+        print_stderr(&format!(
+            "warning: this point is within the deletes of {series}. If they were not intended, it \
+             has only part of the subtree; use --before {}",
+            series.first.zxid
         ));
     }
     Ok(())

@@ -19,7 +19,7 @@ use zkd::ids::{SessionId, Zxid};
 use zkd::record::txn::{Txn, TxnHeader, TxnRecord};
 
 use self::deletions::DeleteTracker;
-pub(super) use self::deletions::warn_of_earlier_deletes;
+pub(super) use self::deletions::report_omissions;
 use self::output::{LogsStart, Notice, Printer};
 use self::replica::Replica;
 use self::sessions::Involvement;

@@ -12,6 +12,7 @@ mod error;
 mod gaps;
 mod index;
 mod locate;
+mod memory;
 mod pinned_disk;
 mod point;
 mod rebuild;
@@ -26,6 +27,7 @@ use zkd::storage::{Dir, Disk, LogFileScanner, LogItem, LogRecord};
 
 pub(super) use self::error::TimelineError;
 pub(super) use self::locate::{Position, Selection};
+pub(super) use self::memory::{guard_memory, release_memory_guard};
 use self::pinned_disk::PinnedDisk;
 pub(super) use self::point::{Point, Stamp, UtcTime};
 pub(super) use self::source::{PointArgs, SourceArgs};

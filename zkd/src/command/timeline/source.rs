@@ -14,7 +14,7 @@ use super::super::{CommandError, print_stderr};
 use super::error::TimelineError;
 use super::locate::{Position, Selection};
 use super::point::Point;
-use super::{Timeline, rebuild};
+use super::{Timeline, guard_memory, rebuild};
 
 /// Options that name the files to read.
 #[derive(Debug, Args)]
@@ -57,6 +57,15 @@ impl PointArgs {
 }
 
 impl SourceArgs {
+    /// Selects the files of a `zoo.cfg` or a directory.
+    pub(in crate::command) fn of(from: &Path) -> Self {
+        Self {
+            from: Some(from.to_owned()),
+            log_dir: None,
+            ignore_digest: false,
+        }
+    }
+
     /// Indexes the snapshots and transaction logs.
     pub(in crate::command) fn open(&self) -> Result<Timeline, CommandError> {
         if let Some(file) = self.snapshot_file() {
@@ -94,6 +103,7 @@ impl SourceArgs {
                 )),
             }
         }
+        guard_memory();
         Timeline::open(disk, !self.ignore_digest)
     }
 
@@ -140,6 +150,7 @@ fn has_magic(path: &Path, magic: [u8; 4]) -> bool {
 /// Loads one snapshot without transaction logs, and warns unless it is provably exact.
 fn load_snapshot_file(path: &Path) -> Result<(DataTree, Position), CommandError> {
     let (disk, names) = data_dirs::resolve_files(path, "snapshots", storage::snapshot_names)?;
+    guard_memory();
     let progress = Progress::start(format!("loading {}", names[0]), None);
     let read = storage::read_snapshot(&disk, &names[0])?;
     drop(progress);

@@ -20,7 +20,9 @@ use super::super::shell::connection::{
     BATCH_ZNODES, Connection, ConnectionError, Lookup, Request, error_name, read_request,
 };
 use super::super::{CommandError, print_stderr, walk};
+use super::interrupt;
 use super::plan::{Action, Plan, Step};
+use super::restore::TargetArgs;
 use super::survey::{self, LiveState};
 
 /// Size in bytes of a request's header, which counts against `jute.maxbuffer`.
@@ -52,6 +54,8 @@ enum WriteError {
          servers' jute.maxbuffer may be lower than --max-buffer"
     )]
     Lost(String),
+    #[error("interrupted by a signal")]
+    Interrupted,
     #[error(transparent)]
     Connection(#[from] ConnectionError),
 }
@@ -72,8 +76,12 @@ fn advice(code: i32) -> &'static str {
     }
 }
 
-/// Makes the writes of `plan`.
-pub(super) fn run(connection: &Connection, plan: &Plan<'_>) -> Result<(), CommandError> {
+/// Makes the writes of `plan`. After a failure, removes the temporary ACLs if that is possible.
+pub(super) fn run(
+    connection: &Connection,
+    plan: &Plan<'_>,
+    options: &TargetArgs,
+) -> Result<(), CommandError> {
     let mut writer = PlanWriter {
         connection,
         plan,
@@ -98,12 +106,47 @@ pub(super) fn run(connection: &Connection, plan: &Plan<'_>) -> Result<(), Comman
     let mut message =
         format!("{error}\nstopped after {done_count} of {total_count} writes; {remedy}");
     if plan.steps.iter().any(|s| s.action == Action::FinishAcl) {
-        message.push_str(
-            ". Until then, some parents keep an ACL entry for this client, and may not let other \
-             clients create children",
-        );
+        message.push_str(match remove_temporary_acls(connection, plan, options) {
+            Ok(true) => ". The temporary ACLs were removed, so a protected parent now needs --auth",
+            Ok(false) | Err(_) => {
+                ". Until then, some parents keep an ACL entry for this client, and may not let \
+                 other clients create children"
+            }
+        });
     }
     Err(CommandError::new(status, message))
+}
+
+/// Compares the subtree again, because the outcome of the last writes may be unknown, and gives
+/// each znode with a temporary ACL its final one. Returns true if none can be left.
+fn remove_temporary_acls(
+    connection: &Connection,
+    failed: &Plan<'_>,
+    options: &TargetArgs,
+) -> Result<bool, ConnectionError> {
+    let plan = Plan::new(connection, failed.wanted, options)?;
+    let is_left =
+        |step: &&Step| step.action == Action::FinishAcl && plan.expected(**step).is_some();
+    let requests: Vec<_> = (plan.steps.iter().filter(is_left))
+        .map(|step| request(&plan, *step))
+        .collect();
+    // Servers before ZooKeeper 3.7 do not reveal which entry is this client's.
+    let mut is_complete = !failed.temporary.iter().any(
+        |index| matches!(plan.states[*index], LiveState::Present(live) if live.acl.is_conflict()),
+    );
+    for batch in requests.chunks(BATCH_ZNODES) {
+        let responses = connection.write_all(batch)?;
+        let is_done = |it: &&Response| it.err == 0 || it.err == ErrorCode::NoNode.code();
+        is_complete &= responses.iter().filter(is_done).count() == batch.len();
+    }
+    Ok(is_complete)
+}
+
+fn check_interrupt() -> Result<(), WriteError> {
+    match interrupt::is_requested() {
+        true => Err(WriteError::Interrupted),
+        false => Ok(()),
+    }
 }
 
 /// State of carrying out a plan.
@@ -120,6 +163,7 @@ impl PlanWriter<'_> {
         // A batch has one action, so that no temporary ACL entry is removed after a failed create.
         for mut steps in plan.steps.chunk_by(|a, b| a.action == b.action) {
             while let Some(&first) = steps.first() {
+                check_interrupt()?;
                 let mut requests = Vec::new();
                 if first.action == Action::AdvanceSequence {
                     self.advance_sequence(first)?;
@@ -183,7 +227,9 @@ impl PlanWriter<'_> {
         let path = || self.plan.path(step).to_owned();
         let response = response.ok_or_else(|| WriteError::Lost(path()))?;
         match (ErrorCode::from_code(response.err), step.action) {
-            (Some(ErrorCode::Ok | ErrorCode::NoNode), Action::Delete)
+            // The server removes an empty container or an expired TTL znode at any time.
+            (Some(ErrorCode::NoNode), Action::FinishAcl)
+            | (Some(ErrorCode::Ok | ErrorCode::NoNode), Action::Delete)
             | (Some(ErrorCode::Ok), Action::Create) => Ok(()),
             (Some(ErrorCode::Ok), _) => {
                 let stat: Stat = response.read().map_err(ConnectionError::from)?;
@@ -219,6 +265,7 @@ impl PlanWriter<'_> {
         let label = format!("advancing the sequence counter of {path}");
         let progress = Progress::start(label, Some(left_count as u64));
         while left_count > 0 {
+            check_interrupt()?;
             let count = left_count.min(pairs_max);
             let body = [pair.repeat(count), end.clone()].concat();
             let responses = self.connection.write_all(&[(OpCode::Multi, body)])?;

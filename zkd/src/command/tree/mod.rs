@@ -8,6 +8,7 @@ mod diff;
 mod execute;
 mod export;
 mod import;
+mod interrupt;
 mod plan;
 mod report;
 mod restore;

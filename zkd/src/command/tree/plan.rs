@@ -25,7 +25,8 @@ use super::survey::{self, AclMatch, LiveState, LiveZnode, Survey};
 const SEQUENCE_DIGITS: usize = 10;
 
 /// Kind of a write. The writes are made in the order of the variants, except that a counter is
-/// advanced among the creates: after its znode, and before the children.
+/// advanced among the creates: after its znode, and before the children. The counter of a container
+/// is advanced after them, because the server removes a container that has become empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     /// Sets an ACL that permits more writes, which the later steps may need.
@@ -157,7 +158,9 @@ impl<'a> Plan<'a> {
         let last_steps = plan.temporary.iter().map(|&index| Step { action, index });
         plan.steps.extend(last_steps);
         plan.steps.sort_unstable_by_key(|step| match step.action {
-            Action::AdvanceSequence => (Action::Create, step.index, step.action),
+            Action::AdvanceSequence if !wanted.znodes[step.index].is_container() => {
+                (Action::Create, step.index, step.action)
+            }
             action => (action, step.index, action),
         });
         plan.check_requests();
@@ -293,13 +296,16 @@ impl<'a> Plan<'a> {
     fn add_sequences(&mut self, options: &TargetArgs) {
         let wanted = self.wanted;
         let mut created_counts = vec![0_i32; wanted.znodes.len()];
-        let mut parents = BTreeSet::new();
+        let (mut parents, mut nonempty) = (BTreeSet::new(), BTreeSet::new());
         for (index, parent) in wanted.parent_indexes().enumerate() {
             let (Some(parent), znode) = (parent, &wanted.znodes[index]) else {
                 continue;
             };
             let is_missing = matches!(self.states[index], LiveState::Missing);
             created_counts[parent] += i32::from(is_missing && !znode.is_ephemeral());
+            if !znode.is_ephemeral() && wanted.znodes[parent].is_container() {
+                nonempty.insert(parent);
+            }
             let old_counter = wanted.znodes[parent].next_sequence;
             if sequence_number(&znode.path).is_some_and(|number| number < old_counter) {
                 parents.insert(parent);
@@ -310,12 +316,13 @@ impl<'a> Plan<'a> {
             let is_requested = options.advance_sequences && index >= wanted.root_index;
             let (mut counter, is_missing) = match self.states[index] {
                 _ if znode.is_ephemeral() || !(has_sequential_child || is_requested) => continue,
+                _ if znode.is_container() && !nonempty.contains(&index) => continue,
                 LiveState::Missing => (0, true),
                 LiveState::Present(live) if !live.is_ephemeral => (live.next_sequence, false),
                 LiveState::Present(_) | LiveState::Unreadable => continue,
             };
             // The counter must pass the names of sequential children before they are created.
-            if !(has_sequential_child && options.advance_sequences) {
+            if !(has_sequential_child && options.advance_sequences) || znode.is_container() {
                 counter = counter.saturating_add(created_counts[index]);
             }
             let lag = znode.next_sequence.saturating_sub(counter);

@@ -7,6 +7,7 @@ use zkd::tree::EphemeralKind;
 
 use super::super::znode_text::{self, DataPreview, counted};
 use super::super::{CommandError, format, print_stderr};
+use super::execute;
 use super::plan::{Action, Plan};
 use super::restore::TargetArgs;
 use super::survey::LiveState;
@@ -88,11 +89,33 @@ pub(super) fn check_obstacles(plan: &Plan<'_>, options: &TargetArgs) -> Result<(
     Err(CommandError::new(ExitStatus::Failure, problems.join("\n")))
 }
 
-/// Reports the temporary ACLs before they are set, because a signal can end the command any time.
+/// Reports what advancing the sequence counters writes.
+pub(super) fn announce_sequence_cost(plan: &Plan<'_>) {
+    let (mut numbers, mut bytes) = (0, 0);
+    for step in plan
+        .steps
+        .iter()
+        .filter(|s| s.action == Action::AdvanceSequence)
+    {
+        let lag = u64::from(plan.sequence_lags[&step.index]);
+        numbers += lag;
+        bytes += lag * execute::request_bytes(plan, *step) as u64;
+    }
+    if numbers > 0 {
+        print_stderr(&format!(
+            "note: --advance-sequences costs {} operations, each of which triggers watches, and \
+             about {} MB of transaction log on every server",
+            2 * numbers,
+            bytes.div_ceil(1_000_000)
+        ));
+    }
+}
+
+/// Reports the temporary ACLs before they are set, because the command can be killed.
 pub(super) fn announce_temporary_acls(plan: &Plan<'_>) {
     if !plan.temporary.is_empty() {
         print_stderr(&format!(
-            "note: using a temporary ACL for {}; if this command is interrupted, repeat it",
+            "note: using a temporary ACL for {}; if this command is killed, repeat it",
             counted(plan.temporary.len(), "parent")
         ));
     }
@@ -217,7 +240,7 @@ fn describe_unrestorable(plan: &Plan<'_>, options: &TargetArgs) -> Vec<String> {
     if !plan.sequence_lags.is_empty() && !options.advance_sequences {
         lines.push(format!(
             "the sequence counter of {}. New sequential children may sort before the old ones or \
-             fail with NodeExists; use --advance-sequences",
+             fail with NodeExists; see --advance-sequences",
             paths(plan, plan.sequence_lags.keys())
         ));
     }

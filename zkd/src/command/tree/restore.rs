@@ -16,11 +16,11 @@ use zkd::record::data::Acl;
 use zkd::tree::{EphemeralKind, NodeRef};
 
 use super::super::shell::connection::{ConnectArgs, Connection};
-use super::super::timeline::{PointArgs, SourceArgs};
+use super::super::timeline::{self, PointArgs, SourceArgs};
 use super::super::walk::{self, SubtreeWalk};
 use super::super::{CommandError, history, znode_text};
 use super::plan::Plan;
-use super::{execute, import, report, require_root};
+use super::{execute, import, interrupt, report, require_root};
 
 /// Arguments of `tree restore`.
 #[derive(Debug, Args)]
@@ -79,7 +79,8 @@ pub(super) struct TargetArgs {
     pub(super) delete_extra: bool,
 
     /// Raise the sequence counter of each parent to at least its old value, by creating and
-    /// deleting a temporary child that many times.
+    /// deleting a temporary child that many times. This can write gigabytes; --dry-run states the
+    /// cost.
     #[arg(long)]
     pub(super) advance_sequences: bool,
 
@@ -121,6 +122,10 @@ impl<'a> WantedZnode<'a> {
             kind: node.ephemeral_kind(),
             next_sequence: node.stat_persisted().cversion,
         }
+    }
+
+    pub(super) fn is_container(&self) -> bool {
+        self.kind == EphemeralKind::Container
     }
 
     pub(super) fn is_ephemeral(&self) -> bool {
@@ -195,12 +200,13 @@ fn rebase(path: &str, from: &str, to: &str) -> String {
 }
 
 pub(super) fn restore(args: &SubtreeRestoreArgs) -> Result<ExitStatus, CommandError> {
+    interrupt::install();
     let source_root = walk::prefixed(&args.target.server.chroot, &args.path);
     let target_root = args.target.target_root(&args.path)?;
     // Connect first, so that a wrong address does not cost a long replay.
     let connection = args.target.client.connect(&args.target.server)?;
     let loaded = (args.source).load_tree_and_inspect(args.point.selection(), |timeline, at| {
-        history::warn_of_earlier_deletes(timeline, &source_root, at)
+        history::report_omissions(timeline, &source_root, at)
     })?;
     let (tree, _) = require_root(&source_root, loaded)?;
     let mut znodes = Vec::new();
@@ -224,6 +230,7 @@ pub(super) fn restore(args: &SubtreeRestoreArgs) -> Result<ExitStatus, CommandEr
 }
 
 pub(super) fn import(args: &ImportArgs) -> Result<ExitStatus, CommandError> {
+    interrupt::install();
     let imported = import::read(&args.file)
         .map_err(|error| CommandError::invalid(format!("{}: {error}", args.file.display())))?;
     import::warn_of_unknown_schemes(&imported);
@@ -254,9 +261,12 @@ fn write_tree(
         report::print_steps(&plan)?;
     }
     report::check_obstacles(&plan, options)?;
+    report::announce_sequence_cost(&plan);
     if !options.dry_run {
+        timeline::release_memory_guard();
+        interrupt::defer();
         report::announce_temporary_acls(&plan);
-        execute::run(connection, &plan)?;
+        execute::run(connection, &plan, options)?;
     }
     report::print_summary(&plan, options)?;
     Ok(ExitStatus::Success)

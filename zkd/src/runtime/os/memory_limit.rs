@@ -28,6 +28,25 @@ pub(in crate::runtime) fn process_limit() -> u64 {
         .unwrap_or(FALLBACK_BYTES)
 }
 
+/// Returns the limit and the anonymous memory, in bytes, of the cgroup of this process that has
+/// the least memory to spare.
+pub(super) fn tightest_cgroup() -> Option<(u64, u64)> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let read = |file: &PathBuf| {
+        let limit: u64 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
+        let stat = fs::read_to_string(file.with_file_name("memory.stat")).ok()?;
+        let used = stat.lines().filter_map(|line| {
+            let (name, bytes) = line.split_once(' ')?;
+            let is_counted = ["anon", "sock", "total_rss"].contains(&name);
+            bytes.parse::<u64>().ok().filter(|_| is_counted)
+        });
+        Some((limit, used.sum::<u64>()))
+    };
+    let files = limit_files(&groups, Path::new("/sys/fs/cgroup"));
+    let groups = files.iter().filter_map(read);
+    groups.min_by_key(|(limit, used)| limit.saturating_sub(*used))
+}
+
 /// Parses `MemTotal` from the text of `/proc/meminfo`, and returns it in bytes.
 fn parse_mem_total(text: &str) -> Option<u64> {
     let line = text

@@ -35,6 +35,24 @@ pub(crate) fn status() -> ProcessStatus {
     }
 }
 
+impl ProcessStatus {
+    /// Returns the resident bytes of this process that no file backs.
+    #[must_use]
+    pub fn anonymous_bytes() -> u64 {
+        let text = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+        let pages = |index| parse_or_zero(text.split(' ').nth(index));
+        pages(1).saturating_sub(pages(2)) * sysconf_or(SysconfVar::PAGE_SIZE, 4096)
+    }
+
+    /// Returns the memory limit of this process's cgroup, if it has one, and the bytes of it that
+    /// other processes use.
+    #[must_use]
+    pub fn container_limit_and_use_by_others() -> Option<(u64, u64)> {
+        let (limit, used) = memory_limit::tightest_cgroup()?;
+        Some((limit, used.saturating_sub(Self::anonymous_bytes())))
+    }
+}
+
 fn parse_or_zero(text: Option<&str>) -> u64 {
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
