@@ -3,7 +3,8 @@
 # Number of servers, 1 to 9. It may change by any step. 0 stops the ensemble and keeps its data.
 replicas: 3
 
-# Name of the StatefulSet and of the clients' Service. Default: the name of the release.
+# Name of the StatefulSet and of the clients' Service. Default: the name of the release or, as a
+# subchart, RELEASE-zkd.
 name: ""
 
 image:
@@ -60,7 +61,7 @@ disruptionBudget:
 antiAffinity: preferred
 
 networkPolicy:
-  # Allows only the ensemble's own pods to connect to the quorum and election ports.
+  # Allows only the ensemble's own pods to connect to the quorum, election and probe ports.
   enabled: true
   # Further ports that every pod may connect to, such as that of the admin server.
   extraPorts: []

@@ -1,9 +1,54 @@
 {{- define "zkd.name" -}}
 {{- $name := .Values.name | default .Release.Name -}}
+{{- if and (not .Values.name) (contains "/charts/" .Template.BasePath) -}}
+{{- $name = include "zkd.subchartName" . -}}
+{{- end -}}
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,50}[a-z0-9])?$" $name) -}}
 {{- fail (printf "invalid name %q: expected at most 52 lower-case letters, digits and hyphens, starting with a letter; set the value `name`" $name) -}}
 {{- end -}}
 {{- $name -}}
+{{- end }}
+
+{{/* The default name of a subchart. The release's name belongs to the parent, but an existing
+ensemble must keep it, or it would start again on empty volumes. Only the cluster shows which applies. */}}
+{{- define "zkd.subchartName" -}}
+{{- $own := printf "%s-%s" .Release.Name (lower .Chart.Name) -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name -}}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" .Release.Name) -}}
+{{- if or (eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $set) "zkd") (dig "metadata" "annotations" "zkd/volume" "" $claim) -}}
+{{- .Release.Name -}}
+{{- else if lookup "v1" "ServiceAccount" .Release.Namespace "default" -}}
+{{- $own -}}
+{{- else -}}
+{{- fail (printf "set %s.name, because the namespace cannot be inspected: to the name of the existing StatefulSet if there is one, otherwise for example to %s" .Chart.Name $own) -}}
+{{- end -}}
+{{- end }}
+
+{{/* The image tag. Helm reads a number in a values file as a float. */}}
+{{- define "zkd.tag" -}}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+{{- if not (kindIs "float64" $tag) -}}
+{{- $tag -}}
+{{- else if lt $tag 1e15 -}}
+{{- int64 $tag -}}
+{{- else -}}
+{{- fail "image.tag has too many digits for a number; put it in quotes" -}}
+{{- end -}}
+{{- end }}
+
+{{/* Copies the map `from` into `into`. `--set config.a.b=1` makes a nested map, which stands for the
+key a.b and overrides it. */}}
+{{- define "zkd.flatten" -}}
+{{- range $key, $value := .from -}}
+{{- if not (kindIs "map" $value) -}}
+{{- $_ := set $.into (print $.prefix $key) $value -}}
+{{- end -}}
+{{- end -}}
+{{- range $key, $value := .from -}}
+{{- if kindIs "map" $value -}}
+{{- include "zkd.flatten" (dict "from" $value "into" $.into "prefix" (print $.prefix $key ".")) -}}
+{{- end -}}
+{{- end -}}
 {{- end }}
 
 {{- define "zkd.labels" -}}
@@ -43,7 +88,9 @@ client-tls: 2281
 {{- define "zkd.config" -}}
 {{- $name := include "zkd.name" . -}}
 {{- $settings := dict "dataDir" "/data" "dataLogDir" "/datalog" "quorumListenOnAllIPs" true "reconfigEnabled" true -}}
-{{- range $key, $_ := .Values.config -}}
+{{- $config := dict -}}
+{{- include "zkd.flatten" (dict "from" .Values.config "into" $config "prefix" "") -}}
+{{- range $key, $_ := $config -}}
 {{- if or (hasKey $settings $key) (regexMatch "^(server\\.|group\\.|weight\\.|dynamicConfigFile$|clientPort$|secureClientPort$)" $key) -}}
 {{- fail (printf "config.%s is set by the chart; remove it" $key) -}}
 {{- end -}}
@@ -67,7 +114,11 @@ client-tls: 2281
 {{- if .Values.metrics.enabled -}}
 {{- $_ := set $settings "metricsProvider.className" "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider" -}}
 {{- end -}}
-{{- range $key, $value := .Values.config -}}
+{{- range $key, $value := $config -}}
+{{- /* YAML reads yes and no as booleans, and these settings understand only the words. */ -}}
+{{- if and (kindIs "bool" $value) (has (trimPrefix "zookeeper." $key) (list "forceSync" "leaderServes" "skipACL")) -}}
+{{- $value = ternary "yes" "no" $value -}}
+{{- end -}}
 {{- $_ := set $settings $key $value -}}
 {{- end -}}
 {{- range $key, $value := $settings -}}

@@ -1,5 +1,6 @@
 {{- if .Values.networkPolicy.enabled -}}
-# Only the ensemble's own pods may connect to the quorum and election ports.
+# Only the ensemble's own pods may connect to the quorum, election and probe ports. The kubelet's
+# probes are exempt from network policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -16,7 +17,6 @@ spec:
         {{- range include "zkd.clientPorts" . | fromYaml }}
         - port: {{ . }}
         {{- end }}
-        - port: 2180
         {{- if .Values.metrics.enabled }}
         - port: 7000
         {{- end }}

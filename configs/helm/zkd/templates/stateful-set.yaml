@@ -72,7 +72,7 @@ spec:
       {{- end }}
       containers:
         - name: zkd
-          image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ printf "%s:%s" .Values.image.repository (include "zkd.tag" .) | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [zkd, serve, --kubernetes, {{ quote $name }}]
           ports:
