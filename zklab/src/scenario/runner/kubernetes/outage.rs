@@ -36,6 +36,8 @@ pub(super) const POD_START_TIMEOUT: Duration = Duration::from_secs(180);
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum time for a kill to be prepared, or to take effect.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
+/// A graceful stop that takes longer than this is reported.
+const SLOW_STOP: Duration = Duration::from_secs(10);
 /// Kubernetes' default for `terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_SECONDS: u64 = 30;
 
@@ -305,6 +307,15 @@ impl ClusterLab {
         let exit_us = self.await_exit(node, limit).await?.ok_or_else(|| {
             LabError::environment(format!("Kubernetes did not stop the deleted pod {pod}"))
         })?;
+        let took = Duration::from_micros(exit_us.saturating_sub(begin_us));
+        if took > SLOW_STOP {
+            let note = format!(
+                "stopping pod {pod} took {} s, which delayed the plan; a server of zkd's chart \
+                 keeps running while the quorum needs it, so use `kill` for a sudden outage",
+                took.as_secs()
+            );
+            self.update(|state| state.note_difference(note));
+        }
         Ok(self.record_outage(node, kind, Signal::SIGTERM, (begin_us, exit_us)))
     }
 
