@@ -2,10 +2,15 @@
 
 import os
 import pathlib
+import random
 import re
+import shutil
+import subprocess
+import tempfile
 
 import wire
-from harness import same
+from harness import same, test
+from test_curator import java
 from test_differences import (
     QUIET_S,
     as_peer,
@@ -254,3 +259,96 @@ def test_unreadable_next_file(t):
     use_dynamic_file(server, 1 << 32)
     pathlib.Path(f"{server.cfg}.dynamic.next").write_text("server.1=garbage\n")
     t.expect("it starts", starts(server), zkd=True, apache=False)
+
+
+@on_both("own")
+def test_volume_of_another_ensemble(t):
+    volumes = []
+    for name in ("own", "other"):
+        ensemble = t.servers(2, name)
+        start_first_two(ensemble)
+        connect(ensemble[1]).made(f"/{name}")
+        for server in ensemble.servers:
+            if t.kind == "zkd":
+                wait_for_log(server, "belongs to the ensemble with the id")
+            same("znodes", znodes(server), [name])
+        for server in ensemble.servers:
+            server.stop()
+        volumes.append(ensemble)
+    own, other = volumes
+    shutil.rmtree(own[2].data)
+    shutil.copytree(other[2].data, own[2].data)
+    write_epochs(own[2], 50)
+    own[1].start()
+    own[2].start()
+    if t.kind == "zkd":
+        for server in own.servers:
+            wait_for_log(server, "belongs to another ensemble")
+    else:
+        own[2].wait_mode("leader")
+        same("the leader's znodes", znodes(own[2]), ["other"])
+
+
+@on_both("own")
+def test_lost_log_directory(t):
+    server = t.standalone()
+    logs = pathlib.Path(server.dir, "logs")
+    server.extra_lines = [f"dataLogDir={logs}"]
+    assert starts(server)
+    connect(server).made("/acknowledged")
+    server.stop()
+    shutil.rmtree(logs)
+    t.expect("znodes", starts(server) and znodes(server), zkd=False, apache=[])
+
+
+@on_both("own")
+def test_database_in_a_subdirectory(t):
+    server = t.standalone()
+    assert starts(server)
+    connect(server).made("/acknowledged")
+    server.stop()
+    os.renames(f"{server.data}/version-2", f"{server.data}/data/version-2")
+    t.expect("znodes", starts(server) and znodes(server), zkd=False, apache=[])
+
+
+def random_member_list(rng):
+    """Returns a member list with groups, weights, observers and several addresses."""
+    lines, groups = [], {}
+    for sid in range(1, rng.randint(3, 7) + 1):
+        is_observer = sid > 2 and rng.random() < 0.4
+        hosts = [f"127.0.{net}.{sid}" for net in rng.sample(range(3), rng.randint(1, 2))]
+        role = ":observer" if is_observer else ""
+        lines.append(f"server.{sid}=" + "|".join(f"{host}:2888:3888{role}" for host in hosts))
+        is_grouped = not is_observer or rng.random() < 0.7
+        if is_grouped:
+            groups.setdefault(rng.randint(1, 3), []).append(str(sid))
+        # Apache's parser has no default weight for an observer in a group.
+        if is_observer and is_grouped or rng.random() < 0.6:
+            lines.append(f"weight.{sid}={rng.randint(0, 2)}")
+    lines += [f"group.{group}={':'.join(ids)}" for group, ids in groups.items()]
+    return "".join(f"{line}\n" for line in lines)
+
+
+@test("differences-own-zkd")
+def test_apache_reads_random_member_lists_as_the_same_quorums(t):
+    rng, files_to_parse = random.Random(1), []
+    with tempfile.TemporaryDirectory() as root:
+        config = pathlib.Path(root, "zoo.cfg")
+        pathlib.Path(root, "myid").write_text("1")
+        for index in range(60):
+            written = random_member_list(rng)
+            config.write_text(f"dataDir={root}\nclientPort=2181\ninitLimit=5\nsyncLimit=5\nmultiAddress.enabled=true\n{written}")
+            done = subprocess.run([t.run.zkd, "check", config], capture_output=True, text=True, check=False)
+            if "allow no quorum" in done.stderr:
+                continue
+            same(f"status of zkd check: {done.stderr}", done.returncode, 0)
+            rewritten = re.findall(r"^#   ((?:server|group|weight)\..*\n)", done.stdout, re.MULTILINE)
+            for kind, text in (("written", written), ("rewritten", "".join(rewritten))):
+                files_to_parse.append(pathlib.Path(root, f"{kind}-{index}"))
+                files_to_parse[-1].write_text(text)
+        parsed = subprocess.run(java("MemberLists.java", *files_to_parse), capture_output=True, text=True, check=False)
+    same(f"status of Apache's parser: {parsed.stderr[-600:]}", parsed.returncode, 0)
+    systems = parsed.stdout.splitlines()
+    assert len(systems) == len(files_to_parse) >= 60, len(systems)
+    for index in range(0, len(systems), 2):
+        same(files_to_parse[index].name, systems[index + 1], systems[index])

@@ -44,7 +44,9 @@ impl DataDirs {
         Self {
             data: config.data_dir.clone(),
             logs: config.data_log_dir.clone(),
-            config_version: config.reconfig_enabled.then_some(config.servers.version),
+            config_version: config
+                .reconfig_enabled
+                .then(|| config.latest_list_version()),
         }
     }
 

@@ -256,7 +256,7 @@ fn remedy(sid: ServerId) -> String {
 }
 
 /// Returns true if no client has ever changed the tree. Sessions do not count.
-fn has_no_client_changes(tree: &DataTree) -> bool {
+pub(crate) fn has_no_client_changes(tree: &DataTree) -> bool {
     let root = tree.node("/").map(|node| node.stat());
     tree.node_count() <= DataTree::new().node_count()
         && root.is_some_and(|stat| stat.mzxid.max(stat.pzxid) == Zxid::ZERO && stat.aversion == 0)

@@ -11,14 +11,14 @@
 //! Apache counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
 
 mod configuration;
-mod conflict;
+pub(crate) mod conflict;
 pub mod dispatch;
 mod end_session;
 mod expiry;
 mod failover;
 mod leading;
 mod learner;
-mod lease;
+pub(crate) mod lease;
 mod looking;
 mod newcomer;
 mod quorum_decoder;

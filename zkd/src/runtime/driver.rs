@@ -2,6 +2,7 @@
 //! [`dispatch`]. It makes no protocol decisions.
 
 pub(crate) mod dynamic_config;
+pub(super) mod identity;
 pub(crate) mod metrics;
 pub(crate) mod oracle;
 mod reconfig;
@@ -30,6 +31,7 @@ use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{BatchId, Outgoing, Write};
 
+use self::identity::IdentityState;
 use self::metrics::DriverMetrics;
 use self::slow_log::SlowLog;
 use super::client_port::wakeup_limiter::WakeupLimiter;
@@ -91,6 +93,7 @@ pub(super) struct RuntimeDriver {
     /// The learner port that is currently listening, if any.
     pub(super) listening_learner_port: Option<LearnerPort>,
     pub(super) election: Option<ElectionPort>,
+    pub(super) identity: IdentityState,
     pub(super) event_log: EventLog,
     pub(super) metrics: DriverMetrics,
     pub(super) slow_log: SlowLog,
@@ -294,6 +297,9 @@ impl RuntimeDriver {
     }
 
     fn step(&mut self, input: Input) {
+        if !self.screen_identity(&input) {
+            return;
+        }
         dispatch::release_durable_packets(self, &input);
         let now = clock::now();
         self.metrics.record_input(&input, now);
@@ -335,6 +341,9 @@ impl RuntimeDriver {
             }
             self.steps_since_ready += 1;
             let input = to_input(packet);
+            if !self.screen_identity(&input) {
+                continue;
+            }
             self.metrics.record_input(&input, now);
             self.peer.step(now, input);
         }
@@ -352,7 +361,9 @@ impl RuntimeDriver {
         self.slow_log.record_ready(&ready, state, now.instant);
         let opened = self.open_or_close_quorum_port();
         self.event_log.emit_listening("quorum", &opened);
-        dispatch::execute(self, ready).map(|(code, reason)| ShutdownCause {
+        let exit = dispatch::execute(self, ready);
+        self.choose_ensemble_id_if_safe();
+        exit.map(|(code, reason)| ShutdownCause {
             status: ExitStatus::from_code(code),
             reason,
         })
@@ -479,7 +490,8 @@ impl Driver for RuntimeDriver {
             Envelope::Learner(link, outgoing) => Some((link, outgoing)),
             Envelope::Leader(link, packet) => Some((link, Outgoing::Packet(packet))),
         });
-        self.links.send(packets);
+        self.links
+            .send(packets.map(|(link, outgoing)| (link, self.identity.sign(outgoing))));
     }
 
     fn store(&mut self, writes: Vec<Write>, mark: BatchId) {
@@ -512,6 +524,7 @@ impl Driver for RuntimeDriver {
     fn serve(&mut self, serving: StartServing) {
         serving.execute(&self.server, self.leader_serves);
         self.serving_since = clock::now().instant;
+        self.record_identity_on_serving();
         if let Some(election) = &self.election {
             election.stop_redialing();
         }

@@ -13,7 +13,7 @@
 //! Each step renames the marker, so exactly one exists. Apache ZooKeeper ignores these files.
 
 use super::disk::{Dir, Disk, DiskFile};
-use super::{StorageError, epoch, snapshot, write_database};
+use super::{IDENTITY_FILE, StorageError, epoch, snapshot, write_database};
 use crate::ids::Zxid;
 use crate::tree::DataTree;
 
@@ -64,6 +64,7 @@ pub fn find_blocking_file<D: Disk>(disk: &D) -> Result<Option<(Dir, String)>, St
             INCOMPLETE_MARKER_FILE,
             COMPLETE_MARKER_FILE,
             RESTORED_MARKER_FILE,
+            IDENTITY_FILE,
         ]
         .contains(&name.as_str())
             || snapshot::is_tmp(name)

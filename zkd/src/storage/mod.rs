@@ -57,6 +57,9 @@ use self::txn_log::LogWriter;
 #[doc(hidden)]
 pub use crate::compat::in_storage::*;
 
+/// Name of the file in which the runtime records who wrote a directory.
+pub(crate) const IDENTITY_FILE: &str = "identity";
+
 /// Storage configuration. The defaults are those of Apache ZooKeeper.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {

@@ -158,6 +158,7 @@ fn a_deleted_pod_keeps_running_while_the_quorum_needs_it() {
     let mut set = StatefulSet::new(3);
     set.scale(3);
     set.pod(2).kill();
+    set.objects().stale_ready.insert(2);
     set.delete(3);
     set.pod(3)
         .await_log("the other ready pods are not a quorum");
@@ -279,4 +280,54 @@ fn a_server_reports_the_size_that_its_quorum_needs() {
     set.start(1..=1);
     set.pod(1).await_log("Set the StatefulSet's replicas to 2");
     set.scale(2);
+}
+
+#[test]
+fn idle_connections_do_not_fail_the_probes() {
+    let mut set = StatefulSet::new(2);
+    set.scale(1);
+    let host = set.pod(1).address.host.clone();
+    let connect = |_| std::net::TcpStream::connect((host.as_str(), api::PROBE_PORT)).unwrap();
+    let _idle: Vec<_> = (0..100).map(connect).collect();
+    assert!(api::is_ready(&host));
+}
+
+#[test]
+fn check_prints_the_member_list_of_the_pod() {
+    let mut set = StatefulSet::new(3);
+    set.scale(1);
+    let file = set.pod(1).config_file();
+    fs::write(
+        &file,
+        fs::read_to_string(&file).unwrap() + "reconfigEnabled=true\n",
+    )
+    .unwrap();
+    let mut check = std::process::Command::new(env!("CARGO_BIN_EXE_zkd"));
+    let output = String::from_utf8(check.arg("check").arg(file).output().unwrap().stdout).unwrap();
+    let list = output.split_once("# Member list").unwrap().1;
+    assert!(
+        list.contains("server.1=") && !list.contains("server.2="),
+        "{list}"
+    );
+}
+
+/// The manual's steps for a restore, with the data of a server outside the StatefulSet.
+#[test]
+fn a_backup_on_the_first_volume_becomes_the_ensemble() {
+    let mut old = Node::standalone("");
+    old.start();
+    assert_eq!(old.connect().create("/kept", b"").err, 0);
+    let mut set = StatefulSet::new(3);
+    let (backup, volume) = (old.dir.path().join("backup"), set.pod(1).data_dir());
+    for (command, paths) in [
+        ("backup", [&old.data_dir(), &backup]),
+        ("restore", [&backup, &volume]),
+    ] {
+        let mut zkd = std::process::Command::new(env!("CARGO_BIN_EXE_zkd"));
+        let output = zkd.arg(command).args(paths).output().unwrap();
+        assert!(output.status.success());
+    }
+    fs::write(volume.join("start-alone"), "").unwrap();
+    set.scale(3);
+    assert!(set.read(3, "/kept").is_some());
 }

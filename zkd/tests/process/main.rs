@@ -14,6 +14,7 @@ mod diagnostics;
 mod ensemble;
 mod four_letter;
 mod harness;
+mod identity;
 mod kubernetes;
 mod large_session_close;
 mod limits;

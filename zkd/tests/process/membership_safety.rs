@@ -12,28 +12,28 @@ use crate::harness::{Ensemble, Node};
 
 const DYNAMIC: &str = "reconfigEnabled=true\n";
 
-fn create(node: &Node, path: &str) {
+pub(crate) fn create(node: &Node, path: &str) {
     assert_eq!(node.connect().create(path, b"").err, 0);
 }
 
-fn has(node: &Node, path: &str) -> bool {
+pub(crate) fn has(node: &Node, path: &str) -> bool {
     let mut client = node.connect();
     client.sync("/");
     client.get(path).is_some()
 }
 
-fn wipe(node: &Node) {
+pub(crate) fn wipe(node: &Node) {
     fs::remove_dir_all(node.version_dir()).unwrap();
 }
 
-fn start(nodes: &mut [Node]) {
+pub(crate) fn start(nodes: &mut [Node]) {
     nodes.iter_mut().for_each(Node::spawn);
     for node in nodes {
         node.await_serving();
     }
 }
 
-fn kill(nodes: &mut [Node]) {
+pub(crate) fn kill(nodes: &mut [Node]) {
     nodes.iter_mut().for_each(Node::kill);
 }
 

@@ -17,7 +17,7 @@ use crate::error::ExitStatus;
 use crate::event::{FeedTarget, PeerEvent};
 use crate::ids::ServerId;
 use crate::metrics::Metrics;
-use crate::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
+use crate::peer::{HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::audit::{self, Outcome};
 use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
 use crate::quorum::{ReconfigRules, View};
@@ -28,6 +28,8 @@ use self::listeners::{open_client_port, open_ensemble_ports};
 use self::validate::ValidatedConfig;
 use super::admin;
 use super::driver::RuntimeDriver;
+use super::driver::identity::IdentityState;
+use super::driver::identity::files::IdentityFiles;
 use super::driver::metrics::DriverMetrics;
 use super::driver::oracle;
 use super::driver::slow_log::SlowLog;
@@ -35,8 +37,8 @@ use super::error::ServeError;
 use super::event_log::EventLog;
 use super::inbox::{DriverInput, DriverSender};
 use super::kubernetes::{KubernetesOptions, Pod};
-use super::net::PeerHandshake;
 use super::net::endpoints::reserve_master_port;
+use super::net::{Identity, PeerHandshake, SharedIdentity};
 use super::os::clock;
 use super::os::fd_budget::FdBudget;
 use super::os::memory_budget::MemoryBudget;
@@ -126,6 +128,7 @@ fn serve_on(
         &config.data_log_dir,
         config.datadir_autocreate,
     )?;
+    let files = IdentityFiles::open(config, pod.as_ref().map(Pod::stateful_set))?;
     members.log_and_persist()?;
     let open = if config.history_trust_damaged {
         Storage::open_trusting_damaged
@@ -141,7 +144,7 @@ fn serve_on(
         recovered.notes.retain(|note| !is_expected(note));
     }
     emit_recovered(&mut event_log, &recovered, begin);
-    let database = (storage, recovered);
+    let database = (storage, recovered, files);
     let started = runtime.block_on(start_services(
         config, peer, disk, database, event_log, metrics, pod,
     ));
@@ -188,7 +191,7 @@ async fn start_services(
     config: &Config,
     peer_config: PeerConfig,
     disk: RealDisk,
-    (storage, recovered): (Storage<RealDisk>, RecoveredData),
+    (storage, recovered, files): (Storage<RealDisk>, RecoveredData, IdentityFiles),
     mut event_log: EventLog,
     metrics: Arc<Metrics>,
     pod: Option<Pod>,
@@ -197,9 +200,9 @@ async fn start_services(
     let fd_budget = FdBudget::raise_limit_and_divide(my_id.is_some());
     let (sender, inputs) = DriverSender::new();
     let server = new_zk_server(config, my_id, &metrics)?;
-    let state = install_tree(&server, recovered, my_id.map(|_| &peer_config));
+    let state = install_tree(&server, recovered, &files, my_id.map(|_| &peer_config));
     let (limits, dir) = (link_limits(config, fd_budget), config.data_dir.clone());
-    let tls = peer_handshake(config, pod.as_ref())?;
+    let (tls, identity) = peer_handshake(config, pod.as_ref(), files)?;
     let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone(), dir);
     let links = Arc::new(links);
     let (election, quorum_port) = open_ensemble_ports(
@@ -244,6 +247,7 @@ async fn start_services(
         master_port: reserve_master_port(config).await?,
         listening_learner_port: None,
         election,
+        identity,
         event_log,
         metrics: DriverMetrics::new(metrics),
         slow_log: SlowLog::default(),
@@ -262,9 +266,13 @@ async fn start_services(
 fn install_tree(
     server: &ZkServer,
     recovered: RecoveredData,
+    files: &IdentityFiles,
     member: Option<&PeerConfig>,
 ) -> RecoveredState {
-    let (tree, state) = RecoveredState::split(recovered);
+    let (tree, mut state) = RecoveredState::split(recovered);
+    if files.is_outdated() {
+        state.doubt = HistoryDefect::Loss;
+    }
     server.replace_tree(tree);
     if let Some(PeerConfig { view, .. }) = member {
         server.set_config_node(view.text().to_string(), view.version(), clock::wall_ms());
@@ -277,10 +285,19 @@ fn own_addresses(config: &Config) -> Vec<ServerAddress> {
     mine.unwrap_or_default()
 }
 
-fn peer_handshake(config: &Config, pod: Option<&Pod>) -> Result<PeerHandshake, ServeError> {
+fn peer_handshake(
+    config: &Config,
+    pod: Option<&Pod>,
+    files: IdentityFiles,
+) -> Result<(PeerHandshake, IdentityState), ServeError> {
     let mut handshake = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
     handshake.recent = pod.map(Pod::addresses).unwrap_or_default();
-    Ok(handshake)
+    handshake.identity = SharedIdentity::new(Identity {
+        ensemble: files.ensemble_id().map(str::to_owned),
+        stateful_set: pod.map(Pod::stateful_set),
+    });
+    let identity = IdentityState::new(handshake.identity.clone(), files);
+    Ok((handshake, identity))
 }
 
 fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {

@@ -4,9 +4,10 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::io::{AsyncReadExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -29,13 +30,15 @@ pub(super) struct ConnectionContext {
 }
 
 /// Why a connection ended.
-enum CloseReason {
+pub(super) enum CloseReason {
     /// The peer closed it between two notifications.
     Closed,
     /// An I/O error occurred, or the peer closed the connection in the middle of a notification.
     Io(io::Error),
     /// The length prefix is out of range.
     InvalidLength(i32),
+    /// The peer belongs to another ensemble.
+    OtherEnsemble,
     /// A newer connection is in use.
     Replaced,
     /// This server is shutting down.
@@ -48,6 +51,7 @@ impl fmt::Display for CloseReason {
             Self::Closed => write!(f, "the peer closed it"),
             Self::Io(error) => write!(f, "{error}"),
             Self::InvalidLength(length) => write!(f, "invalid notification length {length}"),
+            Self::OtherEnsemble => write!(f, "the peer belongs to another ensemble"),
             Self::Replaced => write!(f, "replaced by a newer connection"),
             Self::PortClosed => write!(f, "this server is shutting down"),
         }
@@ -67,20 +71,31 @@ pub(super) async fn serve_connection(
     context: ConnectionContext,
     stream: Stream,
 ) {
-    let (input, output) = stream.into_split();
+    let peer = stream.socket().peer_addr();
+    let peer = peer.unwrap_or(([0; 4], 0).into());
+    let (input, mut output) = stream.into_split();
     let sid = context.sid;
     let reason = tokio::select! {
-        end = run_read_loop(&shared, sid, input) => end,
-        end = run_write_loop(&shared, &context, output) => end,
+        end = run_read_loop(&shared, sid, peer, input) => end,
+        end = run_write_loop(&shared, &context, &mut output) => end,
         end = wait_until_replaced(&context) => end,
         end = wait_until_port_closed(&shared) => end,
     };
     let in_use = shared.remove_connection(sid, context.generation);
-    if let CloseReason::InvalidLength(_) = reason {
+    if let CloseReason::OtherEnsemble = reason {
+        // A frame with only the identity lets the peer log the rejection too.
+        let frame = shared
+            .handshake
+            .identity
+            .sign_frame(&[])
+            .unwrap_or_default();
+        let _ = tokio::time::timeout(REPLACED_DRAIN_TIMEOUT, output.send(&frame)).await;
+    } else if let CloseReason::InvalidLength(_) = reason {
         warn!(%sid, reason = %reason, "Connection broken: closed an election connection after a protocol error");
     } else {
         info!(%sid, reason = %reason, "election connection closed");
     }
+    drop(output);
     if in_use {
         shared.emit(ElectionEvent::Unreachable(sid)).await;
         if matches!(&reason, CloseReason::Io(error) if is_no_response(error)) {
@@ -113,11 +128,12 @@ async fn wait_until_port_closed(shared: &PortState) -> CloseReason {
 async fn run_write_loop(
     shared: &PortState,
     context: &ConnectionContext,
-    mut output: WriteHalf,
+    output: &mut WriteHalf,
 ) -> CloseReason {
     loop {
         while let Some(frame) = shared.take_frame(context.sid, context.generation) {
-            if let Err(error) = output.send(&frame).await {
+            let signed = shared.handshake.identity.sign_frame(&frame);
+            if let Err(error) = output.send(signed.as_deref().unwrap_or(&frame)).await {
                 return error.into();
             }
         }
@@ -125,13 +141,25 @@ async fn run_write_loop(
     }
 }
 
-async fn run_read_loop(shared: &PortState, from: ServerId, input: ReadHalf) -> CloseReason {
+async fn run_read_loop(
+    shared: &PortState,
+    from: ServerId,
+    peer: SocketAddr,
+    input: ReadHalf,
+) -> CloseReason {
     let mut input = BufReader::with_capacity(READ_BUFFER_LENGTH, input);
     let mut payload = Vec::new();
     let mut has_warned = false;
     loop {
         if let Err(end) = read_frame(&mut input, &mut payload).await {
             return end;
+        }
+        if shared
+            .handshake
+            .identity
+            .rejects_frame(&payload, from, peer)
+        {
+            return CloseReason::OtherEnsemble;
         }
         match Notification::decode(&payload) {
             Ok(notification) => {
@@ -148,8 +176,8 @@ async fn run_read_loop(shared: &PortState, from: ServerId, input: ReadHalf) -> C
     }
 }
 
-async fn read_frame(
-    input: &mut BufReader<ReadHalf>,
+pub(super) async fn read_frame(
+    input: &mut (impl AsyncRead + Unpin),
     payload: &mut Vec<u8>,
 ) -> Result<(), CloseReason> {
     let mut length = [0; 4];

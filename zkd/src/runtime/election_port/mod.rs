@@ -23,6 +23,7 @@
 mod connection;
 mod initial_message;
 mod redial;
+mod screen;
 mod standalone;
 #[cfg(test)]
 mod tests;
@@ -619,12 +620,7 @@ async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: Socke
         net::log_rejected("election", peer, &error);
         return;
     }
-    // A service mesh forwards all connections from a loopback address.
-    if let [(host, _)] = initial.addresses.as_slice()
-        && !peer.ip().is_loopback()
-    {
-        shared.handshake.recent.record(host, peer.ip());
-    }
+    shared.handshake.recent.request_refresh();
     let sid = match initial.sid {
         initial_message::ANONYMOUS => {
             ServerId(shared.next_anonymous_id.fetch_sub(1, Ordering::Relaxed))
@@ -649,6 +645,8 @@ async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: Socke
         PortState::start_dial_unless_pending(shared, sid, entry, initial.addresses);
     } else if let Err(error) = shared.set_socket_options(&stream) {
         debug!(%sid, %error, "failed to set socket options: the connection is already closed");
+    } else if let Err(error) = screen::screen_replacement(shared, sid, &mut stream).await {
+        debug!(%sid, %peer, %error, "kept the existing election connection");
     } else {
         info!(%sid, %peer, "Received connection request on the election port");
         if PortState::register_connection(shared, sid, stream, false) {
@@ -749,6 +747,7 @@ async fn send_initial_message(
         .handshake
         .authenticate_self(&mut stream, host)
         .await?;
+    screen::screen_replacement(shared, sid, &mut stream).await?;
     if PortState::register_connection(shared, sid, stream, true) {
         Ok(None)
     } else {

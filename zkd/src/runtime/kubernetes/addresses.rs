@@ -1,36 +1,43 @@
-//! Reads the voters' addresses from their pods while this server does not serve.
-//!
-//! After several pods were replaced, DNS caches may hide all of them from each other, so that none
-//! can reveal its address by connecting.
+//! Reads the other servers' addresses from their pods, because DNS caches hide a replaced pod for
+//! some time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::PodContext;
 use super::api::ApiError;
-use crate::config::Membership;
+use super::{POLL_INTERVAL, PodContext};
+use crate::ids::ServerId;
 use crate::runtime::inbox::DriverSender;
 
-/// Interval between two rounds of requests, each with one request per member.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between two rounds of requests while this server does not serve.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(1500);
 
-/// Runs until the server stops.
+/// Runs until the server stops. A serving server reads the addresses only after an incoming
+/// election connection.
 pub(super) async fn run(context: Arc<PodContext>, driver: DriverSender) {
+    let mut is_requested = false;
     while let Some(status) = driver.member_status().await {
-        if !status.is_serving
-            && let Err(error) = refresh(&context, status.view.members()).await
-        {
-            tracing::debug!(%error, "failed to read the addresses of the pods; relying on DNS");
+        let mut ids = context.other_ids();
+        // A pod that connects may not be a member yet.
+        ids.retain(|id| is_requested || !status.is_serving && status.view.server(*id).is_some());
+        for id in ids {
+            if let Err(error) = refresh(&context, id).await {
+                tracing::debug!(%error, "failed to read the addresses of the pods; relying on DNS");
+                break;
+            }
         }
-        tokio::time::sleep(REFRESH_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let requested = context.addresses.refresh_requested();
+        is_requested = tokio::time::timeout(REFRESH_INTERVAL, requested)
+            .await
+            .is_ok();
     }
 }
 
-async fn refresh(context: &PodContext, members: &Membership) -> Result<(), ApiError> {
-    for server in members.servers.values() {
-        if let Some(ip) = context.api.pod(server.id).await?.and_then(|pod| pod.ip) {
-            context.addresses.record(&server.first_address().host, ip);
-        }
+async fn refresh(context: &PodContext, id: ServerId) -> Result<(), ApiError> {
+    let ip = context.api.pod(id).await?.and_then(|pod| pod.ip);
+    if let Some((server, ip)) = context.candidates.server(id).zip(ip) {
+        context.addresses.record(&server.first_address().host, ip);
     }
     Ok(())
 }

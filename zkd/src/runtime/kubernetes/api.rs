@@ -124,6 +124,10 @@ impl StatefulSetApi {
         })
     }
 
+    pub(super) fn qualified_name(&self) -> String {
+        format!("{}/{}", self.namespace, self.name)
+    }
+
     pub(super) fn claim_name(&self, id: ServerId) -> String {
         format!("data-{}-{id}", self.name)
     }

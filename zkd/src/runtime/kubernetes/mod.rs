@@ -25,8 +25,9 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-use self::api::{ApiError, StatefulSetApi};
+use self::api::StatefulSetApi;
 use super::driver::dynamic_config;
+use super::driver::identity::files::reject_database_elsewhere;
 use super::error::ServeError;
 use super::inbox::DriverSender;
 use super::net::{PortListener, RecentAddresses};
@@ -60,6 +61,7 @@ struct PodContext {
     /// The lines of all servers that may be members.
     candidates: Membership,
     addresses: RecentAddresses,
+    probe_port: u16,
     /// This pod's grace period, once it has been read.
     default_grace: OnceLock<Duration>,
 }
@@ -102,16 +104,18 @@ impl Pod {
             ServeError::unexpected("failed to install the signal handlers", &error)
         })?;
         let (my_id, candidates) = candidates(config).map_err(ServeError::invalid_config)?;
+        reject_other_ordinal(config, my_id)?;
+        reject_database_elsewhere(config)?;
         let context = Arc::new(PodContext {
             api: StatefulSetApi::new(options).map_err(ServeError::invalid_config)?,
             my_id,
             candidates,
-            addresses: RecentAddresses::enabled(),
+            addresses: RecentAddresses::default(),
+            probe_port: options.probe_port,
             default_grace: OnceLock::new(),
         });
         let mut config = config.clone();
         config.reconfig_enabled = true;
-        config.standalone_enabled = false;
         config.db_autocreate = false;
         dynamic_config::keep_list_in_data_dir(&mut config);
         tokio::select! {
@@ -129,6 +133,11 @@ impl Pod {
     /// Returns the table in which this pod records the other servers' addresses.
     pub(super) fn addresses(&self) -> RecentAddresses {
         self.context.addresses.clone()
+    }
+
+    /// Returns `NAMESPACE/NAME` of this pod's StatefulSet.
+    pub(super) fn stateful_set(&self) -> String {
+        self.context.api.qualified_name()
     }
 
     /// Runs beside the server. Returns when SIGTERM has arrived and the server may stop.
@@ -173,20 +182,17 @@ fn candidates(config: &Config) -> Result<(ServerId, Membership), CandidatesError
     found.ok_or(CandidatesError)
 }
 
-/// Returns those of the servers `ids` whose pod satisfies `is_wanted`.
-async fn select_pods(
-    context: &PodContext,
-    ids: BTreeSet<ServerId>,
-    is_wanted: fn(ServerId, ServerId, api::PodState) -> bool,
-) -> Result<BTreeSet<ServerId>, ApiError> {
-    let mut found = BTreeSet::new();
-    for id in ids {
-        let pod = context.api.pod(id).await?;
-        if pod.is_some_and(|pod| is_wanted(context.my_id, id, pod)) {
-            found.insert(id);
-        }
+/// Fails if a `myid` file has overridden the pod's ordinal, which the chart passes in `ZOO_MY_ID`.
+fn reject_other_ordinal(config: &Config, my_id: ServerId) -> Result<(), ServeError> {
+    let ordinal = std::env::var("ZOO_MY_ID").ok();
+    match ordinal.and_then(|text| text.trim().parse::<i64>().ok()) {
+        Some(ordinal) if ordinal != my_id.0 => Err(ServeError::invalid_config(format!(
+            "{}: this is the volume of server {my_id}, but the pod has the ordinal {ordinal}. Bind \
+             the volume to the claim of pod {my_id}, or give this pod an empty one",
+            config.data_dir.join("myid").display()
+        ))),
+        _ => Ok(()),
     }
-    Ok(found)
 }
 
 /// Logs why a task waits: at once if the reason is new, otherwise every [`LOG_INTERVAL`].

@@ -3,19 +3,21 @@
 //! `/live` succeeds if the event loop responds. `/ready` also requires that the server serves as a
 //! voter, so that a rolling update continues only when the quorum has regained this server.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 
 use crate::config::Config;
 use crate::ids::ServerId;
 use crate::runtime::inbox::DriverSender;
 use crate::runtime::net::{BindError, PortListener};
 
-/// Maximum number of open connections. Further ones are closed.
+/// Maximum number of open connections. A further one displaces the oldest, because a probe sends
+/// its request at once.
 const CONNECTIONS_MAX: usize = 32;
 /// Maximum size of a request.
 const REQUEST_BYTES_MAX: u64 = 8 << 10;
@@ -29,18 +31,34 @@ pub(super) async fn bind(config: &Config, port: u16) -> Result<PortListener, Bin
 }
 
 pub(super) async fn serve(mut port: PortListener, my_id: ServerId, driver: DriverSender) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
         let (stream, _) = port.next_connection().await;
-        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
-            continue;
-        };
+        open.retain(|task| !task.is_finished());
+        if open.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
         let driver = driver.clone();
-        tokio::spawn(async move {
+        open.push_back(tokio::spawn(async move {
             let _ = tokio::time::timeout(TIMEOUT, respond(stream, my_id, &driver)).await;
-            drop(slot);
-        });
+        }));
+        // A probe must be able to finish before a burst of further connections displaces it.
+        tokio::task::yield_now().await;
     }
+}
+
+/// Sends the readiness probe to the pod at `host`.
+pub(super) async fn is_ready(host: &str, port: u16) -> io::Result<bool> {
+    let probe = async {
+        let mut stream = TcpStream::connect((host, port)).await?;
+        stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await?;
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await?;
+        Ok(status.ends_with(b" 200"))
+    };
+    tokio::time::timeout(TIMEOUT, probe).await?
 }
 
 async fn respond(mut stream: TcpStream, my_id: ServerId, driver: &DriverSender) -> Option<()> {

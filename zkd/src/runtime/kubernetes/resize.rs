@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::api::{ApiError, ClaimState};
-use super::{PodContext, WaitLog, select_pods};
+use super::{PodContext, WaitLog};
 use crate::ids::ServerId;
 use crate::quorum::ReconfigError;
 use crate::runtime::inbox::{DriverSender, MemberStatus};
@@ -84,7 +84,10 @@ async fn check_quorum_is_possible(
     if replicas == 0 || rule.is_quorum(|id| id.0 <= replicas) {
         return Ok(());
     }
-    let existing = select_pods(context, rule.voters().clone(), |_, _, _| true).await?;
+    let mut existing = BTreeSet::new();
+    for &id in rule.voters() {
+        existing.extend(context.api.pod(id).await?.map(|_| id));
+    }
     if rule.is_quorum(|id| id.0 <= replicas || existing.contains(&id)) {
         return Ok(());
     }

@@ -5,14 +5,15 @@
 //! data.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::api::ApiError;
+use super::api::{ApiError, StatefulSetSize};
 use super::resize::CHECK_INTERVAL;
-use super::{FIRST, LOG_INTERVAL, POLL_INTERVAL, PodContext, WaitLog, select_pods};
+use super::{FIRST, LOG_INTERVAL, POLL_INTERVAL, PodContext, WaitLog, probes};
 use crate::ids::ServerId;
 use crate::quorum::QuorumVerifier;
 use crate::runtime::inbox::DriverSender;
@@ -100,7 +101,8 @@ impl Termination {
             return Ok(true);
         };
         self.delay_max = grace.saturating_sub(SHUTDOWN_RESERVE);
-        let replicas = context.api.size().await?.replicas;
+        let size = context.api.size().await?;
+        let replicas = size.replicas;
         let Some(status) = driver.member_status().await.filter(|_| replicas > 0) else {
             return Ok(true);
         };
@@ -115,15 +117,40 @@ impl Termination {
         if !status.is_serving {
             return Ok(true);
         }
-        // Of several deleted pods, the one with the highest id stops first.
-        let staying = select_pods(context, rule.voters().clone(), |me, id, pod| {
-            pod.is_ready && (pod.deletion_grace.is_none() || id < me)
-        });
-        if is_needed(rule, me, &staying.await?) {
+        if is_needed(rule, me, &staying_voters(context, rule, size).await?) {
             return Err(StopObstacle::NeededForQuorum);
         }
         Ok(true)
     }
+}
+
+/// Returns the other voters that serve and do not stop before this one. Each is asked directly,
+/// because a pod's Ready condition stays true for up to a minute after its node has died.
+async fn staying_voters(
+    context: &PodContext,
+    rule: &QuorumVerifier,
+    size: StatefulSetSize,
+) -> Result<BTreeSet<ServerId>, ApiError> {
+    let mut staying = BTreeSet::new();
+    for &id in rule.voters().iter().filter(|id| **id != context.my_id) {
+        let (Some(pod), Some(server)) = (context.api.pod(id).await?, context.candidates.server(id))
+        else {
+            continue;
+        };
+        // Of several deleted pods, the one with the highest id stops first.
+        if !pod.is_ready || pod.deletion_grace.is_some() && id > context.my_id {
+            continue;
+        }
+        let name = || server.first_address().host.clone();
+        let host = pod.ip.map_or_else(name, |ip| ip.to_string());
+        let probed = probes::is_ready(&host, context.probe_port).await;
+        // A server of a static ensemble that is being taken over has no probe port.
+        let may_be_static = size.static_replicas.is_some_and(|count| id.0 <= count);
+        if probed.unwrap_or_else(|it| may_be_static && it.kind() == ErrorKind::ConnectionRefused) {
+            staying.insert(id);
+        }
+    }
+    Ok(staying)
 }
 
 /// Returns true if the `staying` servers are no quorum, but waiting for more of them can help.

@@ -9,6 +9,7 @@
 
 mod dial;
 pub(super) mod endpoints;
+mod identity;
 mod listen;
 mod peer_handshake;
 mod quorum_auth;
@@ -23,6 +24,7 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 
 pub(super) use self::dial::connect_any;
+pub(super) use self::identity::{Identity, SharedIdentity, is_ensemble_id};
 pub use self::listen::BindError;
 pub(super) use self::listen::{PortListener, ReservedPort};
 pub(super) use self::peer_handshake::{DialedConnection, PeerHandshake, log_rejected};

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use super::super::tls::{self, HostnameRules, ReloadableTls, TlsMode};
 use super::quorum_auth::QuorumSasl;
-use super::{RecentAddresses, Stream};
+use super::{RecentAddresses, SharedIdentity, Stream};
 use crate::config::Config;
 
 /// Outgoing TCP connection to another server, before any handshake.
@@ -42,6 +42,8 @@ pub(in crate::runtime) struct PeerHandshake {
     sasl: Option<Arc<QuorumSasl>>,
     /// Addresses that a dial tries in addition to those from DNS.
     pub(in crate::runtime) recent: RecentAddresses,
+    /// The ensemble that this server belongs to.
+    pub(in crate::runtime) identity: SharedIdentity,
 }
 
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::harness::WAIT_TIMEOUT;
 
 /// The default port of the probes.
-const PROBE_PORT: u16 = 2180;
+pub(super) const PROBE_PORT: u16 = 2180;
 
 /// The objects that the API returns.
 #[derive(Default)]
@@ -21,6 +21,8 @@ pub(super) struct Objects {
     pub(super) pods: BTreeMap<usize, String>,
     /// The pods that are being deleted.
     pub(super) deleted: BTreeSet<usize>,
+    /// The pods that are reported as ready whatever their state, as after the death of their node.
+    pub(super) stale_ready: BTreeSet<usize>,
     /// Each claim that exists, by server id.
     pub(super) claims: BTreeMap<usize, Value>,
     /// True if the API closes each connection without a response.
@@ -81,7 +83,7 @@ impl Objects {
             return Some(claim.clone());
         }
         let id = name.strip_prefix("pods/zk-")?.parse().ok()?;
-        let status = if is_ready(self.pods.get(&id)?) {
+        let status = if is_ready(self.pods.get(&id)?) || self.stale_ready.contains(&id) {
             "True"
         } else {
             "False"

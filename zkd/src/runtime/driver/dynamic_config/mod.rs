@@ -28,9 +28,11 @@ use std::path::{Path, PathBuf};
 use tracing::{info, warn};
 
 use self::error::MemberListError;
+pub(super) use self::paths::write_atomically;
 use self::paths::{NEXT_SUFFIX, config_path_with_suffix, in_data_dir, read_list};
 use self::state_file::StateFile;
 pub(crate) use self::store::store;
+use super::identity::files::is_volume_of_a_pod;
 use crate::config::{Config, Membership};
 use crate::ids::Zxid;
 use crate::jute::{Reader, Record};
@@ -74,6 +76,16 @@ impl StartupMemberList {
     /// # Errors
     /// If the stored list is unreadable or ambiguous, or the data belong to another ensemble.
     pub(crate) fn resolve(config: &Config) -> Result<Self, MemberListError> {
+        // `zkd check` in a pod has no `--kubernetes`.
+        if config.reconfig_enabled
+            && !StateFile::is_only_source(config)
+            && StateFile::path(config).exists()
+            && is_volume_of_a_pod(&config.data_dir)
+        {
+            let mut config = config.clone();
+            keep_list_in_data_dir(&mut config);
+            return Self::resolve(&config);
+        }
         let mut list = Self {
             members: config.servers.clone(),
             pending_reconfig: None,
@@ -282,6 +294,16 @@ impl StartupMemberList {
 /// Makes the state file in `dataDir` the only source of the member list.
 pub(crate) fn keep_list_in_data_dir(config: &mut Config) {
     config.dynamic_config_file = Some(StateFile::path(config));
+    config.standalone_enabled = false;
+}
+
+impl Config {
+    /// Returns the highest version among the configured member list and the one in `dataDir`.
+    #[must_use]
+    pub fn latest_list_version(&self) -> i64 {
+        let stored = stored_list(self).ok().flatten();
+        (stored.map_or(0, |list| list.version)).max(self.servers.version)
+    }
 }
 
 /// Returns the list in the state file, if that file exists.

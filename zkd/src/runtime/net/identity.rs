@@ -1,0 +1,167 @@
+//! Which ensemble a server belongs to, and how it announces that to other servers.
+//!
+//! The announcement is a trailer after the last field of a message, where Apache ZooKeeper and
+//! earlier releases of zkd do not read: the identity as text, its length (2 bytes) and [`MAGIC`].
+//!
+//! Invariant: two servers are rejected only if both announce a value and the values differ.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::ServerId;
+
+/// The last bytes of a message with a trailer. Invalid as UTF-8, so no member list ends with them.
+const MAGIC: &[u8] = b"\xffzkd-id\xff";
+
+/// The ensemble that a server belongs to, as far as the server can prove it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::runtime) struct Identity {
+    /// The ensemble id: random hex digits that a leader chose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::runtime) ensemble: Option<String>,
+    /// `NAMESPACE/NAME` of a pod's StatefulSet. A pod has it even before it has data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::runtime) stateful_set: Option<String>,
+}
+
+impl Identity {
+    /// Returns true if there is nothing to announce.
+    pub(in crate::runtime) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns true if `other` is certainly of another ensemble.
+    pub(in crate::runtime) fn conflicts_with(&self, other: &Self) -> bool {
+        let differ = |a: &Option<String>, b: &Option<String>| a.is_some() && b.is_some() && a != b;
+        differ(&self.ensemble, &other.ensemble) || differ(&self.stateful_set, &other.stateful_set)
+    }
+
+    /// Returns `message` followed by this identity as a trailer.
+    pub(in crate::runtime) fn append_to(&self, message: &[u8]) -> Vec<u8> {
+        let text = serde_json::to_vec(self).expect("strings can be serialized");
+        let length = u16::try_from(text.len()).expect("ids and object names are short");
+        [message, &text, &length.to_be_bytes(), MAGIC].concat()
+    }
+
+    /// Splits `bytes` into the message and the identity, if they end with a valid trailer.
+    pub(in crate::runtime) fn split_from(bytes: &[u8]) -> Option<(&[u8], Self)> {
+        let (rest, length) = bytes.strip_suffix(MAGIC)?.split_last_chunk()?;
+        let start = rest.len().checked_sub(u16::from_be_bytes(*length).into())?;
+        let identity: Self = serde_json::from_slice(&rest[start..]).ok()?;
+        let is_valid = identity.ensemble.as_deref().is_none_or(is_ensemble_id);
+        is_valid.then_some((&rest[..start], identity))
+    }
+}
+
+/// Returns true if `text` has the form of an ensemble id.
+pub(in crate::runtime) fn is_ensemble_id(text: &str) -> bool {
+    (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.ensemble.as_deref().unwrap_or("no id yet"))?;
+        match &self.stateful_set {
+            Some(name) => write!(f, ", StatefulSet {}", name.escape_debug()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// This server's identity, shared by the driver and the ports. The default announces nothing.
+#[derive(Clone, Debug, Default)]
+pub(in crate::runtime) struct SharedIdentity(Arc<Mutex<Identity>>);
+
+impl SharedIdentity {
+    pub(in crate::runtime) fn new(identity: Identity) -> Self {
+        Self(Arc::new(Mutex::new(identity)))
+    }
+
+    pub(in crate::runtime) fn get(&self) -> Identity {
+        self.0.lock().clone()
+    }
+
+    pub(in crate::runtime) fn set_ensemble(&self, id: String) {
+        self.0.lock().ensemble = Some(id);
+    }
+
+    /// Returns an election frame with this server's identity added, if there is one.
+    pub(in crate::runtime) fn sign_frame(&self, frame: &[u8]) -> Option<Vec<u8>> {
+        let own = Some(self.get()).filter(|own| !own.is_empty())?;
+        let payload = own.append_to(frame.get(4..).unwrap_or_default());
+        let length = i32::try_from(payload.len()).ok()?;
+        Some([&length.to_be_bytes()[..], &payload].concat())
+    }
+
+    /// Returns true, and logs it, if the payload of an election frame is from another ensemble.
+    pub(in crate::runtime) fn rejects_frame(
+        &self,
+        payload: &[u8],
+        sid: ServerId,
+        peer: SocketAddr,
+    ) -> bool {
+        let Some((message, theirs)) = Identity::split_from(payload) else {
+            return false;
+        };
+        let own = self.get();
+        if !own.conflicts_with(&theirs) {
+            return false;
+        }
+        // A notification starts with the sender's state, and 0 is LOOKING.
+        let outcome = if message.starts_with(&[0; 4]) {
+            format!("keeping server {sid} out")
+        } else {
+            format!("staying out of the ensemble of server {sid}")
+        };
+        tracing::warn!(
+            %peer,
+            "{outcome}: it belongs to another ensemble ({theirs}) than this server ({own}). Check \
+             the addresses and the volumes of both. To discard a server's data and let it join, \
+             stop it and move its version-2 directories away"
+        );
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity(ensemble: Option<&str>, stateful_set: Option<&str>) -> Identity {
+        Identity {
+            ensemble: ensemble.map(str::to_owned),
+            stateful_set: stateful_set.map(str::to_owned),
+        }
+    }
+
+    #[test]
+    fn only_two_different_values_conflict() {
+        let own = identity(Some("a"), Some("prod/zk"));
+        assert!(own.conflicts_with(&identity(Some("b"), None)));
+        assert!(own.conflicts_with(&identity(Some("a"), Some("staging/zk"))));
+        assert!(!own.conflicts_with(&identity(None, Some("prod/zk"))));
+        assert!(!own.conflicts_with(&Identity::default()));
+    }
+
+    #[test]
+    fn a_trailer_round_trips_and_a_damaged_one_is_ignored() {
+        let own = identity(Some("a1"), Some("prod/zk"));
+        let bytes = own.append_to(b"vote");
+        assert_eq!(Identity::split_from(&bytes), Some((&b"vote"[..], own)));
+        for cut in 5..bytes.len() {
+            assert_eq!(Identity::split_from(&bytes[cut..]), None);
+            assert_eq!(Identity::split_from(&bytes[..cut]), None);
+        }
+        let invalid = identity(Some("not hex"), None).append_to(b"");
+        assert_eq!(Identity::split_from(&invalid), None);
+    }
+
+    #[test]
+    fn a_server_without_an_identity_sends_unchanged_frames() {
+        assert_eq!(SharedIdentity::default().sign_frame(b"\0\0\0\x01x"), None);
+    }
+}

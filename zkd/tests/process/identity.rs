@@ -1,0 +1,240 @@
+//! Ensembles and data directories have an identity, which must never stop a legitimate ensemble.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use zkd::prng::Prng;
+
+use crate::harness::{Ensemble, Node};
+use crate::membership_safety::{create, has, kill, start, wipe};
+
+/// Waits until each server logs that it has adopted an id, and returns that id.
+fn await_id(nodes: &mut [Node]) -> String {
+    let mut ids = nodes.iter_mut().map(|node| {
+        let line = node.await_log("belongs to the ensemble with the id");
+        line.rsplit(' ').next().unwrap().to_owned()
+    });
+    let first = ids.next().unwrap();
+    assert!(ids.all(|id| id == first));
+    first
+}
+
+fn stop(nodes: &mut [Node]) {
+    for node in nodes {
+        assert_eq!(node.stop(), Some(0));
+    }
+}
+
+/// Returns a stopped ensemble with the znode `path`, and its id.
+fn used_ensemble(path: &str) -> (Ensemble, String) {
+    let mut ensemble = Ensemble::start(3, "");
+    create(&ensemble.nodes[0], path);
+    let id = await_id(&mut ensemble.nodes);
+    assert!(ensemble.nodes.iter().all(|node| has(node, path)));
+    stop(&mut ensemble.nodes);
+    (ensemble, id)
+}
+
+fn copy(from: &Path, to: &Path) {
+    let _ = fs::remove_dir_all(to);
+    let status = Command::new("cp").arg("-r").args([from, to]).status();
+    assert!(status.unwrap().success());
+}
+
+fn swap(a: &Path, b: &Path) {
+    let spare = a.with_extension("spare");
+    for (from, to) in [(a, &*spare), (b, a), (&spare, b)] {
+        fs::rename(from, to).unwrap();
+    }
+}
+
+fn set_myid(node: &Node, id: usize) {
+    fs::write(node.data_dir().join("myid"), id.to_string()).unwrap();
+}
+
+#[test]
+fn a_server_of_another_ensemble_is_rejected_by_both_sides() {
+    let (mut prod, _) = used_ensemble("/prod");
+    let (mut staging, _) = used_ensemble("/staging");
+    // With the later epoch, the stranger would win the election.
+    staging.start_all();
+    stop(&mut staging.nodes);
+    swap(&prod.nodes[2].data_dir(), &staging.nodes[2].data_dir());
+    prod.nodes[2].spawn();
+    prod.nodes[0].spawn();
+    for index in [0, 2] {
+        prod.nodes[index].await_log("belongs to another ensemble");
+    }
+    prod.nodes[1].start();
+    assert!(has(&prod.nodes[1], "/prod") && !has(&prod.nodes[1], "/staging"));
+
+    prod.nodes[2].kill();
+    wipe(&prod.nodes[2]);
+    prod.nodes[2].start();
+    assert!(has(&prod.nodes[2], "/prod"));
+}
+
+/// In each round, the six servers get random addresses, and one server of each ensemble is
+/// confused with the other ensemble's. `ZKD_SHUFFLES` sets the number of rounds.
+#[test]
+fn two_ensembles_keep_their_data_when_their_addresses_are_shuffled() {
+    let paths = ["/a", "/b"];
+    let ensembles = paths.map(|path| used_ensemble(path).0.nodes);
+    let mut nodes: Vec<Node> = ensembles.into_iter().flatten().collect();
+    let rounds = std::env::var("ZKD_SHUFFLES").map_or(4, |text| text.parse().unwrap());
+    let mut prng = Prng::new(36);
+    for _ in 0..rounds {
+        for index in 1..6 {
+            let other = prng.below(index as u64 + 1) as usize;
+            if let Ok([a, b]) = nodes.get_disjoint_mut([index, other]) {
+                std::mem::swap(&mut a.address, &mut b.address);
+            }
+        }
+        let hosts: Vec<_> = nodes.iter().map(|node| node.address.host.clone()).collect();
+        let stale = [prng.below(3) as usize, 3 + prng.below(3) as usize];
+        for (index, node) in nodes.iter().enumerate() {
+            let own = index / 3;
+            let mut config = format!(
+                "initLimit=10\nsyncLimit=5\nclientPort=2181\nclientPortAddress={}\n",
+                hosts[index]
+            );
+            for member in own * 3..own * 3 + 3 {
+                let host = match (index == stale[own], member == stale[own]) {
+                    (true, false) => &hosts[(member + 3) % 6],
+                    (false, true) => &hosts[stale[1 - own]],
+                    _ => &hosts[member],
+                };
+                config += &format!("server.{}={host}:2888:3888\n", member % 3 + 1);
+            }
+            node.configure(&config);
+        }
+        nodes.iter_mut().for_each(Node::spawn);
+        for (index, node) in nodes.iter_mut().enumerate() {
+            if !stale.contains(&index) {
+                node.await_serving();
+                assert!(has(node, paths[index / 3]) && !has(node, paths[1 - index / 3]));
+            }
+        }
+        kill(&mut nodes);
+    }
+}
+
+#[test]
+fn copies_and_restores_keep_the_id_of_their_ensemble() {
+    let (mut ensemble, id) = used_ensemble("/kept");
+    let nodes = &mut ensemble.nodes;
+    for index in [1, 2] {
+        copy(&nodes[0].version_dir(), &nodes[index].version_dir());
+    }
+    start(nodes);
+    stop(nodes);
+
+    for index in [1, 2] {
+        copy(&nodes[0].data_dir(), &nodes[index].data_dir());
+        set_myid(&nodes[index], index + 1);
+    }
+    start(nodes);
+    stop(nodes);
+
+    let backup = nodes[0].dir.path().join("backup");
+    let zkd = |command, from: &Path, to: &Path| {
+        let mut zkd = Command::new(env!("CARGO_BIN_EXE_zkd"));
+        assert!(
+            zkd.arg(command)
+                .args([from, to])
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
+    };
+    zkd("backup", &nodes[0].config_file(), &backup);
+    for node in nodes.iter() {
+        wipe(node);
+        zkd("restore", &backup, &node.config_file());
+    }
+    start(nodes);
+    assert_eq!(await_id(nodes), id);
+    assert!(has(&nodes[2], "/kept"));
+}
+
+#[test]
+fn an_ensemble_that_is_seeded_from_another_gets_its_own_id() {
+    let (prod, id) = used_ensemble("/prod");
+    let mut staging = Ensemble::new(3, "");
+    for node in &staging.nodes {
+        copy(&prod.nodes[0].version_dir(), &node.version_dir());
+    }
+    staging.start_all();
+    assert_ne!(await_id(&mut staging.nodes), id);
+    assert!(has(&staging.nodes[0], "/prod"));
+}
+
+/// As after a rollback to Apache ZooKeeper, during which two servers were replaced.
+#[test]
+fn a_quorum_without_an_id_adopts_that_of_the_last_server() {
+    let (mut ensemble, id) = used_ensemble("/kept");
+    for node in &ensemble.nodes[..2] {
+        fs::remove_file(node.data_dir().join("identity")).unwrap();
+    }
+    start(&mut ensemble.nodes[..2]);
+    create(&ensemble.nodes[0], "/later");
+    ensemble.nodes[2].start();
+    assert_eq!(await_id(&mut ensemble.nodes[..2]), id);
+}
+
+#[test]
+fn a_server_copies_the_leaders_data_instead_of_voting_with_another_servers() {
+    let (mut ensemble, _) = used_ensemble("/kept");
+    let nodes = &mut ensemble.nodes;
+    fs::remove_dir_all(nodes[2].data_dir()).unwrap();
+    fs::rename(nodes[1].data_dir(), nodes[2].data_dir()).unwrap();
+    copy(&nodes[0].data_dir(), &nodes[1].data_dir());
+    (2..=3).for_each(|id| set_myid(&nodes[id - 1], id));
+    nodes[2].spawn();
+    nodes[2].await_log("server 2 wrote these data, but this is server 3");
+    start(&mut nodes[..2]);
+    assert_eq!(nodes[2].await_serving(), zkd::event::ServerState::Following);
+    assert!(has(&nodes[2], "/kept"));
+    stop(nodes);
+    start(&mut nodes[1..]);
+}
+
+#[test]
+fn a_standalone_server_does_not_start_without_its_log_volume() {
+    let logs = tempfile::tempdir().unwrap();
+    let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+    node.start();
+    create(&node, "/kept");
+    node.stop();
+    let (mounted, unmounted) = (logs.path().join("version-2"), logs.path().join("away"));
+    fs::rename(&mounted, &unmounted).unwrap();
+    for _ in 0..2 {
+        let (code, log) = node.run_to_exit();
+        assert_eq!(code, Some(3));
+        assert!(log.contains("were in dataLogDir"), "{log}");
+    }
+    fs::remove_dir(&mounted).unwrap();
+    fs::rename(&unmounted, &mounted).unwrap();
+    node.start();
+    assert!(has(&node, "/kept"));
+}
+
+#[test]
+fn a_server_does_not_start_empty_beside_a_database_in_a_subdirectory() {
+    let mut node = Node::standalone("");
+    node.start();
+    node.stop();
+    let nested = node.data_dir().join("data");
+    fs::create_dir(&nested).unwrap();
+    fs::rename(node.version_dir(), nested.join("version-2")).unwrap();
+    let (code, log) = node.run_to_exit();
+    assert_eq!(code, Some(3));
+    assert!(
+        log.contains("data/data/version-2: found a database"),
+        "{log}"
+    );
+    fs::write(node.data_dir().join("initialize"), "").unwrap();
+    node.start();
+}
