@@ -18,7 +18,7 @@ use crate::peer::Input;
 const CONNECTION_TIMEOUT_US: u64 = 5_000_000;
 /// Time until a sender detects that a host has lost power.
 const POWER_LOSS_DETECTION_US: u64 = 3_000_000;
-/// Delay before redialing after a dial got no response or a connection was lost.
+/// Interval between attempts while a dial gets no response, and the first delay before a redial.
 const REDIAL_DELAY_US: u64 = 200_000;
 /// Time to wait for a dial-back before requesting it once more.
 const DIAL_BACK_US: u64 = 50_000;
@@ -32,6 +32,10 @@ struct PeerEntry {
     last: Option<Vec<u8>>,
     is_looking: bool,
     is_dialing: bool,
+    /// Number of failed dials and lost connections since the peer's last notification.
+    failures: u64,
+    /// When the latest failure is retried. Earlier failures are not.
+    redial_at_us: u64,
     /// Arrival time of the last notification sent. Messages on one connection arrive in order.
     last_arrival_us: u64,
     /// Id of the connection that this side uses. It works only while the peer has the same id.
@@ -133,6 +137,8 @@ impl World {
             let entry = self.election_ports.entry(from, to);
             if !responds && entry.is_looking && entry.next.is_some() {
                 self.dial_election(from, to);
+            } else if responds {
+                self.schedule_redial(from, to);
             }
         } else if to < from {
             self.connect_election(from, to);
@@ -282,21 +288,31 @@ impl World {
             self.redial_and_resend(at, peer);
             return;
         }
+        self.schedule_redial(at, peer);
+    }
+
+    fn schedule_redial(&mut self, at: ServerId, peer: ServerId) {
+        let entry = self.election_ports.entry(at, peer);
+        let delay_us = REDIAL_DELAY_US << entry.failures.min(2);
+        entry.failures += 1;
+        entry.redial_at_us = self.now_us + delay_us;
         let incarnation = self.server(at).incarnation;
         let redial = Event::ElectionRedial {
             at,
             incarnation,
             peer,
         };
-        self.schedule(REDIAL_DELAY_US, redial);
+        self.schedule(delay_us, redial);
     }
 
     /// Redials if the server is LOOKING, because the last notification may have been lost with its
     /// connection.
     pub(super) fn on_redial(&mut self, at: ServerId, incarnation: u64, peer: ServerId) {
         let entry = self.election_ports.entry(at, peer);
-        let is_due = entry.conn.is_none() && entry.is_looking;
-        if is_due && self.is_current_incarnation(at, incarnation) {
+        let is_due = entry.conn.is_none() && entry.is_looking && self.now_us >= entry.redial_at_us;
+        let process = self.server(at).process.as_ref();
+        let is_serving = process.is_some_and(|process| process.zk.is_tree_committed());
+        if is_due && !is_serving && self.is_current_incarnation(at, incarnation) {
             self.redial_and_resend(at, peer);
         }
     }
@@ -362,6 +378,7 @@ impl World {
             return;
         }
         let notification = Notification::decode(&bytes).expect("our own notification decodes");
+        self.election_ports.entry(to, from).failures = 0;
         if self.plan.tells_votes {
             let (state, vote) = (notification.state, notification.vote);
             self.trace(format_args!(

@@ -137,7 +137,7 @@ impl Default for ThrottleConfig {
             txn_log_size_limit_bytes: None,
             connect_limit: 0,
             election_silence_ms: None,
-            election_keep_alive: false,
+            election_keep_alive: true,
             client_keep_alive: false,
             observer_reconnect_delay_ms: 0,
             observer_election_delay_ms: 0,

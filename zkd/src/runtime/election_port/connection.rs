@@ -3,16 +3,17 @@
 //! Counterpart: `QuorumCnxManager.SendWorker` and `RecvWorker`.
 
 use std::fmt;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::super::net::{ReadHalf, WriteHalf};
-use super::{ElectionEvent, PortState, REPLACED_DRAIN_TIMEOUT, Stream, is_no_response};
+use super::{ElectionEvent, PortState, REPLACED_DRAIN_TIMEOUT, Stream};
 use crate::election::Notification;
 use crate::ids::ServerId;
 
@@ -101,9 +102,18 @@ pub(super) async fn serve_connection(
         if matches!(&reason, CloseReason::Io(error) if is_no_response(error)) {
             PortState::resend_last_frame(&shared, sid);
         } else {
-            PortState::on_connection_lost(&shared, sid).await;
+            PortState::redial_if_looking(&shared, sid, Instant::now()).await;
         }
     }
+}
+
+/// Returns true if the error means that the peer did not respond. Unlike a reset, this does not
+/// show that the server is down.
+fn is_no_response(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable
+    )
 }
 
 /// Completes [`DRAIN_TIMEOUT`] after the connection was replaced, so that notifications in flight
@@ -163,6 +173,7 @@ async fn run_read_loop(
         }
         match Notification::decode(&payload) {
             Ok(notification) => {
+                shared.reset_back_off(from);
                 let event = ElectionEvent::Notification { from, notification };
                 shared.emit(event).await;
             }
@@ -194,7 +205,7 @@ pub(super) async fn read_frame(
     let length = u64::try_from(length).expect("checked above");
     let got = input.take(length).read_to_end(payload).await?;
     if (got as u64) < length {
-        return Err(CloseReason::Io(io::ErrorKind::UnexpectedEof.into()));
+        return Err(CloseReason::Io(ErrorKind::UnexpectedEof.into()));
     }
     Ok(())
 }

@@ -7,10 +7,8 @@
 //! - A peer is dialed when there is something to send and no connection. At most one dial per peer
 //!   is in progress, and each dial resolves the host name again.
 //! - A newer notification replaces an unsent one. The last one sent is resent on a new connection.
-//! - A peer whose connection times out may have missed the last notification. It is redialed at
-//!   once, and repeatedly while this server is LOOKING, because the election's own retries back
-//!   off. A peer whose connection is lost while this server is LOOKING is redialed after a short
-//!   delay. A peer with a host name is redialed every second while this server is LOOKING.
+//! - A peer whose connection times out may have missed the last notification, and is redialed at
+//!   once. While this server is LOOKING, every other failure causes a redial with a back-off.
 //! - Each notification submitted without a connection results in [`ElectionEvent::Reachable`] or
 //!   [`ElectionEvent::Unreachable`]. A closed connection is reported at once.
 //! - Invalid framing closes the connection and is logged once.
@@ -37,7 +35,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -47,7 +45,6 @@ use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use self::initial_message::InitialMessage;
-use self::redial::is_no_response;
 pub use super::net::BindError;
 use super::net::{self, HostPort, PeerHandshake, PortListener, Stream};
 use crate::config::Config;
@@ -69,6 +66,10 @@ const UNREACHABLE_WARN_INTERVAL: Duration = Duration::from_secs(60);
 const NEW_REASON_WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum time for which a replaced connection is still read, until its peer closes it.
 const REPLACED_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between unanswered TCP keepalive probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum idle time of a connection. A NAT or a firewall may forget it after a few minutes.
+const KEEPALIVE_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Timeouts and limits of the election port.
 #[derive(Clone, Debug)]
@@ -94,7 +95,7 @@ impl Default for ElectionPortOptions {
             connect_timeout: Duration::from_secs(5),
             handshake_timeout: Duration::from_secs(10),
             user_timeout: Duration::from_secs(10),
-            keep_alive: false,
+            keep_alive: true,
             strangers_max: 64,
             bind_attempts: 3,
         }
@@ -166,8 +167,8 @@ struct PeerEntry {
     link: Option<ConnectionHandle>,
     /// Set while a dial is in progress, and notified when a connection is established.
     pending_dial: Option<Arc<Notify>>,
-    /// Number of dials that have failed and were eligible for a redial.
-    failed_dials: u64,
+    /// Number of failed dials and lost connections since the peer's last notification.
+    failures: u64,
     /// Set while the peer is needed but unreachable.
     unreachable: Option<UnreachableWarningState>,
 }
@@ -562,7 +563,11 @@ impl PortState {
 
     fn set_socket_options(&self, stream: &Stream) -> io::Result<()> {
         if self.options.keep_alive {
-            SockRef::from(stream.socket()).set_keepalive(true)?;
+            // `user_timeout` includes the idle time; its other half allows for lost probes.
+            let idle =
+                (self.options.user_timeout / 2).clamp(KEEPALIVE_INTERVAL, KEEPALIVE_IDLE_MAX);
+            let probes = TcpKeepalive::new().with_interval(KEEPALIVE_INTERVAL);
+            SockRef::from(stream.socket()).set_tcp_keepalive(&probes.with_time(idle))?;
         }
         net::set_socket_options(stream.socket(), self.options.user_timeout)
     }
@@ -662,6 +667,7 @@ async fn dial(
     addresses: Vec<HostPort>,
     linked: Arc<Notify>,
 ) {
+    let started = Instant::now();
     let mut outcome = connect_peer(&shared, sid, &addresses).await;
     if outcome.is_ok()
         && tokio::time::timeout(DIAL_BACK_WAIT, linked.notified())
@@ -680,7 +686,6 @@ async fn dial(
     if shared.finish_dial(sid) {
         return;
     }
-    let redial_delay = redial::delay_after(&outcome, &addresses);
     match outcome {
         Ok(()) => {
             let reason = "the peer accepts connections but does not dial back; check that it can reach \
@@ -693,9 +698,7 @@ async fn dial(
             shared.emit(ElectionEvent::Unreachable(sid)).await;
         }
     }
-    if let Some(delay) = redial_delay {
-        PortState::redial_if_looking(&shared, sid, delay).await;
-    }
+    PortState::redial_if_looking(&shared, sid, started).await;
 }
 
 /// Connects to the first address that responds, and keeps the connection or requests a dial-back.

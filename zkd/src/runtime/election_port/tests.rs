@@ -245,6 +245,7 @@ async fn every_refused_dial_is_reported() {
             ElectionEvent::Unreachable(ServerId(1))
         );
     }
+    let (port, mut events) = self::port(3).await;
     port.send(ServerId(8), &notification(1));
     assert_eq!(
         next(&mut events).await,
@@ -549,6 +550,36 @@ async fn notification_lost_with_its_connection_is_resent_while_looking() {
     assert_eq!(got, wanted);
 }
 
+/// A proxy accepts connections for a server that is down, and closes them.
+#[tokio::test]
+async fn only_a_notification_resets_the_back_off() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (port, mut events) = port(2).await;
+    set_peer_address(&port, 1, listener.local_addr().unwrap());
+    port.send(ServerId(1), &notification(7));
+    for _ in 0..2 {
+        drop(with_timeout(listener.accept()).await.unwrap());
+    }
+    let (mut stream, _) = with_timeout(listener.accept()).await.unwrap();
+    let failures = || port.shared.peers.lock().by_id[&ServerId(1)].failures;
+    assert!(failures() >= 2);
+    stream.write_all(&frame(&notification(8))).await.unwrap();
+    next_notification(&mut events).await;
+    assert_eq!(failures(), 0);
+}
+
+/// A NAT forgets a connection that carries no packets, and then drops the next election's votes.
+#[tokio::test]
+async fn idle_connections_are_probed_by_default() {
+    assert!(Config::default().load.election_keep_alive);
+    let (port, _events) = port(2).await;
+    let stream = Stream::Plain(TcpStream::connect(address_of(&port)).await.unwrap());
+    port.shared.set_socket_options(&stream).unwrap();
+    let socket = SockRef::from(stream.socket());
+    assert!(socket.keepalive().unwrap());
+    assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(5));
+}
+
 /// Another server may have the peer's address by then, and would adopt the member list in the vote.
 #[tokio::test]
 async fn an_old_vote_is_not_sent_again_once_this_server_serves() {
@@ -567,7 +598,8 @@ async fn an_old_vote_is_not_sent_again_once_this_server_serves() {
         }
     })
     .await;
-    PortState::on_connection_lost(&port.shared, ServerId(1)).await;
+    let now = tokio::time::Instant::now();
+    PortState::redial_if_looking(&port.shared, ServerId(1), now).await;
     assert!(!is_dialling());
 }
 
