@@ -6,6 +6,9 @@ use crate::auth::{self, sasl::SaslError};
 use crate::ids::{SessionId, Zxid};
 use crate::jute::DecodeError;
 
+/// The first 4 bytes of common HTTP requests. `PRI ` starts an HTTP/2 connection.
+const HTTP_PREFIXES: [&[u8; 4]; 6] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI", b"PRI "];
+
 /// Reason why the server closed a client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloseReason {
@@ -79,6 +82,11 @@ impl fmt::Display for CloseReason {
                 "the client started a TLS handshake on a plaintext port; use secureClientPort or \
                  set client.portUnification"
             ),
+            Self::Length(length, _) if HTTP_PREFIXES.contains(&&length.to_be_bytes()) => write!(
+                f,
+                "the client sent an HTTP request to the client port; HTTP is served on \
+                 admin.serverPort and metricsProvider.httpPort"
+            ),
             Self::Length(length, max) => write!(
                 f,
                 "Len error: invalid frame length {length}; jute.maxbuffer allows 0 to {max}"
@@ -138,5 +146,17 @@ impl fmt::Display for CloseReason {
                      timeout"
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_http_request_is_not_reported_as_a_large_frame() {
+        let text = |start| CloseReason::Length(i32::from_be_bytes(start), 1024).to_string();
+        assert!(text(*b"GET ").contains("HTTP request"));
+        assert!(text(*b"GETS").contains("jute.maxbuffer"));
     }
 }

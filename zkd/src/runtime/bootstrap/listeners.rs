@@ -15,7 +15,7 @@ use crate::runtime::error::ServeError;
 use crate::runtime::event_log::EventLog;
 use crate::runtime::inbox::DriverSender;
 use crate::runtime::kerberos::KerberosHelperHandle;
-use crate::runtime::net::endpoints::reserve_quorum_port;
+use crate::runtime::net::endpoints::{own_address_warning, reserve_quorum_port};
 use crate::runtime::net::{BindError, HostPort, PeerHandshake, PortListener, ReservedPort};
 use crate::runtime::os::fd_budget::{ClientSlots, FdBudget};
 use crate::runtime::quorum_port::QuorumLinks;
@@ -51,6 +51,11 @@ pub(crate) async fn open_ensemble_ports(
             config.file
         ))
     })?;
+    // Slow name lookups must not delay the start.
+    let copy = config.clone();
+    tokio::task::spawn_blocking(move || {
+        own_address_warning(&copy).map(|text| tracing::warn!("{text}"))
+    });
     let quorum = reserve_quorum_port(config, spec, config.election_port_bind_retry).await?;
     let (election, events) = ElectionPort::open_with_handshake(
         handshake,

@@ -14,6 +14,7 @@ use crate::ids::Zxid;
 use crate::quorum::View;
 use crate::runtime::driver::dynamic_config::StartupMemberList;
 use crate::runtime::error::ServeError;
+use crate::runtime::net::endpoints::own_address_warning;
 use crate::runtime::tls::{TlsReport, check_tls};
 use crate::storage::{Dir, Disk, LogReader, ReadOnlyDisk, RealDisk, StorageError, snapshot_names};
 
@@ -69,6 +70,7 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
         members.warnings,
         tls.warnings,
         unwritable_dir_warnings(&config),
+        Vec::from_iter(own_address_warning(&config)),
     ]
     .concat();
     Ok(ValidationReport { warnings, summary })
