@@ -89,6 +89,13 @@ def test_digest_mismatch_at_startup(t):
     server = crashed_server(t)
     alter_txn(server, b"data of n5", b"DATA OF N5")
     t.expect("znodes", znodes_after_start(server), zkd="refuses to start", apache=NAMES)
+    # Apache writes no sync markers. Its digests stop neither server.
+    server.kill()
+    for marker in files(server, "synced.*"):
+        marker.unlink()
+    same("znodes if Apache may have written the log", znodes_after_start(server), NAMES)
+    if t.kind == "zkd":
+        same("mismatches", figure(server, "digest_mismatches_count"), 1)
 
 
 @on_both("own")

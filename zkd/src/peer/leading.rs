@@ -318,6 +318,7 @@ impl Leading {
             );
         }
         core.server.clear_digest_mismatch();
+        core.server.set_zkd_epoch(epoch);
         core.restart_leases();
         core.renew_leases_now();
         core.finish_failover(epoch, true);

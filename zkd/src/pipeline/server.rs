@@ -38,7 +38,7 @@ use super::stats::{BatchStats, ConnectionStats, ServerStats};
 use super::{Delivery, ServerOptions, Waker};
 use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
-use crate::ids::{ConnId, SessionId, Zxid};
+use crate::ids::{ConnId, Epoch, SessionId, Zxid};
 use crate::metrics::Metrics;
 use crate::prng::Prng;
 use crate::session::{Leases, LocalSessions, TouchTable, session_id_start};
@@ -130,8 +130,10 @@ pub struct ZkServer {
     state: Mutex<ServerState>,
     /// The member list for `/zookeeper/config`; `None` on a standalone server.
     config_node: Mutex<Option<ConfigNode>>,
-    /// Whether the tree's digest differed from the expected digest in a transaction.
-    has_digest_mismatch: AtomicBool,
+    /// Epoch of the last transaction whose digest differed from the tree's, or [`Epoch::NONE`].
+    digest_mismatch_epoch: AtomicI64,
+    /// Newest epoch whose leader is known to be zkd, or [`Epoch::NONE`].
+    zkd_epoch: AtomicI64,
     /// Whether digests are known to be incomparable: even a copy of the leader's tree gives a
     /// different digest on this server.
     ignores_digests: AtomicBool,
@@ -207,7 +209,8 @@ impl ZkServer {
             mode: AtomicU8::new(ServingMode::Stopped as u8),
             state: Mutex::new(ServerState::Looking),
             config_node: Mutex::default(),
-            has_digest_mismatch: AtomicBool::new(false),
+            digest_mismatch_epoch: AtomicI64::new(Epoch::NONE.0),
+            zkd_epoch: AtomicI64::new(Epoch::NONE.0),
             ignores_digests: AtomicBool::new(false),
             nonce_key: NonceKey::default(),
         }
@@ -271,7 +274,7 @@ impl ZkServer {
         let last_zxid = tree.last_processed_zxid();
         *self.tree.write() = tree;
         self.on_truncated(last_zxid);
-        self.has_digest_mismatch.store(false, Ordering::Relaxed);
+        self.clear_digest_mismatch();
         self.ignores_digests.store(false, Ordering::Relaxed);
     }
 
@@ -284,14 +287,26 @@ impl ZkServer {
     /// Clears a digest mismatch, because this tree is now the authoritative copy for the other
     /// servers.
     pub fn clear_digest_mismatch(&self) {
-        self.has_digest_mismatch.store(false, Ordering::Relaxed);
+        self.digest_mismatch_epoch
+            .store(Epoch::NONE.0, Ordering::Relaxed);
     }
 
-    /// Returns true if the tree's digest has differed from a transaction's expected digest.
-    /// Replacing or accepting the tree clears this.
+    /// Records that zkd computes the digests of `epoch`.
+    pub(crate) fn set_zkd_epoch(&self, epoch: Epoch) {
+        self.zkd_epoch.store(epoch.0, Ordering::Relaxed);
+    }
+
+    /// Returns the newest epoch whose leader is known to be zkd.
+    pub(crate) fn zkd_epoch(&self) -> Epoch {
+        Epoch(self.zkd_epoch.load(Ordering::Relaxed))
+    }
+
+    /// Returns true if the tree's digest has differed from one that zkd computed; Apache's can
+    /// differ for intact data. Replacing or accepting the tree clears this.
     #[must_use]
     pub fn is_diverged(&self) -> bool {
-        self.has_digest_mismatch.load(Ordering::Relaxed)
+        let epoch = Epoch(self.digest_mismatch_epoch.load(Ordering::Relaxed));
+        epoch != Epoch::NONE && epoch == self.zkd_epoch()
     }
 
     /// Sets whether the server is above its soft memory limit, in which case creates are rejected.

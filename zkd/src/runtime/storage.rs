@@ -242,6 +242,10 @@ impl Host<RealDisk> for BatchExecutorContext {
         self.server.tree()
     }
 
+    fn zkd_epoch(&self) -> Epoch {
+        self.server.zkd_epoch()
+    }
+
     fn deliver_completion(&mut self, completion: Completion) {
         self.driver.send_input(match completion {
             Completion::BatchDurable(mark) => Input::Wrote(mark),

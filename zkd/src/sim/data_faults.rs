@@ -67,6 +67,7 @@ impl World {
         let epoch = process.peer.epoch();
         let follows = process.zk.is_tree_committed()
             && process.peer.zab_leader().is_none()
+            && epoch == process.zk.zkd_epoch()
             && epoch != server.diverged_epoch;
         if !std::mem::replace(&mut server.will_diverge, !follows) || !follows {
             return;

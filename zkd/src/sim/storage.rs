@@ -55,6 +55,10 @@ impl Host<FaultyDisk> for SimHost<'_> {
         self.zk.tree()
     }
 
+    fn zkd_epoch(&self) -> Epoch {
+        self.zk.zkd_epoch()
+    }
+
     fn deliver_completion(&mut self, completion: Completion) {
         self.results.push(JobResult::Input(match completion {
             Completion::BatchDurable(mark) => Input::Wrote(mark),

@@ -120,7 +120,7 @@ pub fn raise_epoch_above_config<D: Disk>(
     let accepted = Zxid(version).epoch();
     let can_rise = accepted.0 < i64::from(i32::MAX - 1);
     if can_rise && accepted > tree.last_processed_zxid().epoch() {
-        epoch::store(disk, epoch::ACCEPTED, accepted, true)?;
+        epoch::store(disk, epoch::ACCEPTED, accepted)?;
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 
 /// Size in bytes of the unit in which a crash loses data.
-const SECTOR: u64 = 512;
+pub(super) const SECTOR: u64 = 512;
 /// Number of bytes after an apparently clean end that are checked for leftovers. A torn batch that
 /// left data further out has also left data within this range.
 const TAIL_LOOK_AHEAD_BYTES: u64 = 4 * 1024 * 1024;

@@ -17,12 +17,14 @@
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-use nix::unistd::{AccessFlags, access};
+use std::sync::{Arc, Once};
+use std::thread;
 use std::time::UNIX_EPOCH;
+
+use nix::libc::{EBADF, EINVAL, ENOSYS, EOPNOTSUPP};
+use nix::unistd::{AccessFlags, access};
 
 use super::StorageError;
 
@@ -85,6 +87,15 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
     /// # Errors
     /// Any I/O error. It is then unknown which of these changes are durable.
     fn sync_dir(&self, dir: Dir) -> io::Result<()>;
+
+    /// Fsyncs `files` and their directory, in any order or concurrently.
+    ///
+    /// # Errors
+    /// Any I/O error. It is then unknown what is durable.
+    fn sync_with_dir(&self, dir: Dir, files: &[&Self::File]) -> io::Result<()> {
+        files.iter().try_for_each(|file| file.sync())?;
+        self.sync_dir(dir)
+    }
 
     /// Returns the path of a file, for messages.
     fn path(&self, dir: Dir, name: &str) -> PathBuf;
@@ -319,10 +330,28 @@ fn create_dir(path: &Path) -> Result<(), StorageError> {
     std::fs::create_dir_all(path).map_err(|e| StorageError::io("create", path, e))?;
     if let Some(parent) = path.parent() {
         File::open(parent)
-            .and_then(|dir| dir.sync_all())
+            .and_then(|dir| fsync_directory(&dir))
             .map_err(|e| StorageError::io("fsync", parent, e))?;
     }
     Ok(())
+}
+
+/// Fsyncs an open directory. Some network and FUSE file systems do not support that. Apache
+/// ZooKeeper never attempts it and runs on them, so this is only logged, once.
+pub(crate) fn fsync_directory(dir: &File) -> io::Result<()> {
+    static WARNING: Once = Once::new();
+    match dir.sync_all() {
+        Err(e) if matches!(e.raw_os_error(), Some(EINVAL | EOPNOTSUPP | ENOSYS | EBADF)) => {
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    "the file system cannot fsync a directory ({e}); continuing, but a power \
+                     failure may lose a newly created file; prefer a local file system"
+                );
+            });
+            Ok(())
+        }
+        result => result,
+    }
 }
 
 impl OpenDir {
@@ -372,6 +401,8 @@ impl Disk for RealDisk {
         // process owns.
         let tmp_path = self.path(dir, &format!("{name}.tmp"));
         let mut copy = File::create(&tmp_path)?;
+        let mode = std::fs::metadata(&path)?.mode() | 0o600;
+        copy.set_permissions(std::fs::Permissions::from_mode(mode))?;
         io::copy(&mut File::open(&path)?, &mut copy)?;
         copy.sync_all()?;
         std::fs::rename(&tmp_path, &path)?;
@@ -396,7 +427,22 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: Dir) -> io::Result<()> {
-        self.dir(dir).handle.sync_all()
+        fsync_directory(&self.dir(dir).handle)
+    }
+
+    /// Runs the fsyncs concurrently, so that a slow disk delays the caller only once.
+    fn sync_with_dir(&self, dir: Dir, files: &[&File]) -> io::Result<()> {
+        thread::scope(|scope| {
+            let spawn = |file| thread::Builder::new().spawn_scoped(scope, move || File::sync(file));
+            let threads: Vec<_> = files.iter().map(|file| (file, spawn(file))).collect();
+            self.sync_dir(dir)?;
+            threads
+                .into_iter()
+                .try_for_each(|(file, thread)| match thread {
+                    Ok(thread) => thread.join().expect("an fsync does not panic"),
+                    Err(_) => file.sync(),
+                })
+        })
     }
 
     fn path(&self, dir: Dir, name: &str) -> PathBuf {
@@ -513,8 +559,6 @@ impl DiskFile for File {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     #[test]
@@ -543,7 +587,7 @@ mod tests {
             result.or_else(ignore_permission_denied).unwrap();
         }
         // Root bypasses permission checks, so drop that privilege in a separate thread.
-        let unprivileged = std::thread::spawn(move || {
+        let unprivileged = thread::spawn(move || {
             nix::unistd::setfsuid(nix::unistd::Uid::from_raw(NOBODY_UID));
             let file = disk.open(Dir::Log, "log.1").unwrap();
             assert!(file.write_all_at(b"H", 0).is_err());
@@ -606,10 +650,22 @@ mod tests {
         }
     }
 
-    /// Only a power failure would reveal an omitted fsync, so use two files on which fsync fails.
+    /// Only a power failure would reveal an omitted fsync, so use a file on which fsync fails.
     #[test]
     fn fsync_reaches_the_kernel() {
-        assert!(DiskFile::sync(&File::open("/dev/null").unwrap()).is_err());
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+        let good = disk.create(Dir::Log, "log.1").unwrap();
+        let bad = File::open("/dev/null").unwrap();
+        assert!(bad.sync().is_err());
+        assert!(disk.sync_with_dir(Dir::Log, &[&good, &bad]).is_err());
+        assert!(disk.sync_with_dir(Dir::Log, &[&bad, &good]).is_err());
+        disk.sync_with_dir(Dir::Log, &[&good]).unwrap();
+    }
+
+    /// `/proc` is such a file system. The warning also shows that the fsync reached the kernel.
+    #[test]
+    fn a_directory_that_cannot_be_fsynced_causes_one_warning() {
         let snap = OpenDir {
             path: "/proc".into(),
             handle: File::open("/proc").unwrap(),
@@ -618,6 +674,14 @@ mod tests {
             snap,
             separate_log_dir: None,
         });
-        assert!(RealDisk { dirs }.sync_dir(Dir::Log).is_err());
+        let disk = RealDisk { dirs };
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+        tracing::subscriber::with_default(subscriber.finish(), || {
+            disk.sync_with_dir(Dir::Log, &[]).unwrap();
+            disk.sync_dir(Dir::Log).unwrap();
+        });
+        let log = std::fs::read_to_string(log.path()).unwrap();
+        assert_eq!(log.matches("cannot fsync a directory").count(), 1, "{log}");
     }
 }

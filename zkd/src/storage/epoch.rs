@@ -1,22 +1,19 @@
 //! The `acceptedEpoch` and `currentEpoch` files, which a quorum peer keeps across restarts.
 //!
-//! Each file holds the epoch as decimal text without a newline. It is replaced by writing
-//! `<name>.tmp`, fsyncing it, renaming it and fsyncing the directory. A crash leaves the old or the
-//! new value, and possibly the `.tmp` file.
+//! Each file holds the epoch as decimal text without a newline. A value of the same length
+//! overwrites the old one in place. That is atomic because it lies in one sector, takes one fsync,
+//! and works on a volume that old snapshots have filled. A longer value is written to `<name>.tmp`,
+//! which is fsynced and renamed before the directory is fsynced. A crash leaves the old or the new
+//! value, and possibly the `.tmp` file. As in Apache ZooKeeper, `forceSync` does not apply.
 //!
 //! The new value is used or sent to another server only after that. Otherwise a restarted server
 //! could accept the same epoch twice, and two leaders could issue the same zxids (ZOOKEEPER-335,
-//! 1081, 2307).
-//!
-//! If the volume is full, a value of the same length overwrites the old one in place, which is also
-//! atomic because it lies in one sector. Old snapshots can fill their volume while the log's volume
-//! is healthy, and the server must still be able to join a new epoch. Counterpart:
-//! `QuorumPeer.readEpochFromFile`, `AtomicFileWritingIdiom`.
+//! 1081, 2307). Counterpart: `QuorumPeer.readEpochFromFile`, `AtomicFileWritingIdiom`.
 
 use std::io;
 
 use super::disk::{Dir, Disk, DiskFile, read_full};
-use super::{RecoveryNote, StorageError};
+use super::{RecoveryNote, StorageError, recover};
 use crate::ids::{Epoch, Zxid};
 
 /// Name of the file with the highest epoch that this server has accepted from a prospective leader.
@@ -27,72 +24,41 @@ pub(super) const CURRENT: &str = "currentEpoch";
 pub(super) const TMP_SUFFIX: &str = ".tmp";
 
 /// Durably stores `epoch` in the file `name`.
-pub(super) fn store<D: Disk>(
-    disk: &D,
-    name: &str,
-    epoch: Epoch,
-    force_sync: bool,
-) -> Result<(), StorageError> {
+pub(super) fn store<D: Disk>(disk: &D, name: &str, epoch: Epoch) -> Result<(), StorageError> {
     let text = epoch.0.to_string();
-    match replace(disk, name, &text, force_sync) {
-        Err(StorageError::Io { source, .. })
-            if source.kind() == io::ErrorKind::StorageFull
-                && matches!(
-                    try_overwrite_in_place(disk, name, &text, force_sync),
-                    Ok(true)
-                ) =>
-        {
-            // The temporary file is empty or holds a prefix of the value just stored.
-            let _ = disk.remove(Dir::Snap, &format!("{name}{TMP_SUFFIX}"));
-            Ok(())
-        }
-        result => result,
-    }
-}
-
-/// Atomically replaces the file `name` by renaming a temporary file.
-fn replace<D: Disk>(
-    disk: &D,
-    name: &str,
-    text: &str,
-    force_sync: bool,
-) -> Result<(), StorageError> {
-    let tmp = format!("{name}{TMP_SUFFIX}");
     let failed = |what, file: &str, e| StorageError::io(what, &disk.path(Dir::Snap, file), e);
-    let file = disk
-        .create(Dir::Snap, &tmp)
-        .map_err(|e| failed("create", &tmp, e))?;
-    file.write_at(0, text.as_bytes())
-        .map_err(|e| failed("write", &tmp, e))?;
-    if force_sync {
-        file.sync().map_err(|e| failed("fsync", &tmp, e))?;
+    let write = |file: D::File, name: &str| {
+        file.write_at(0, text.as_bytes())
+            .map_err(|e| failed("write", name, e))?;
+        file.sync().map_err(|e| failed("fsync", name, e))
+    };
+    let existing = disk.own(Dir::Snap, name).and_then(|()| {
+        let file = disk.open(Dir::Snap, name)?;
+        Ok((file.size()?, file))
+    });
+    match existing {
+        Ok((size, file)) if size == text.len() as u64 => return write(file, name),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed("open", name, e)),
+        _ => {}
     }
+    let tmp = format!("{name}{TMP_SUFFIX}");
+    let file = disk.create(Dir::Snap, &tmp);
+    write(file.map_err(|e| failed("create", &tmp, e))?, &tmp)?;
     disk.rename(Dir::Snap, &tmp, name)
         .map_err(|e| failed("rename", &tmp, e))?;
-    if force_sync {
-        disk.sync_dir(Dir::Snap)
-            .map_err(|e| failed("fsync the directory of", name, e))?;
-    }
-    Ok(())
+    disk.sync_dir(Dir::Snap)
+        .map_err(|e| failed("fsync the directory of", name, e))
 }
 
-/// Overwrites the file `name` in place, which needs no free space. Returns false, without writing,
-/// if its length differs from that of `text`.
-fn try_overwrite_in_place<D: Disk>(
-    disk: &D,
-    name: &str,
-    text: &str,
-    force_sync: bool,
-) -> io::Result<bool> {
-    let file = disk.open(Dir::Snap, name)?;
-    if file.size()? != text.len() as u64 {
-        return Ok(false);
-    }
-    file.write_at(0, text.as_bytes())?;
-    if force_sync {
-        file.sync()?;
-    }
-    Ok(true)
+/// Makes both epoch files durable as they are. After a kill or a failed fsync, the values that a
+/// restarted server reads may exist only in the page cache.
+fn fsync_recovered_epochs<D: Disk>(disk: &D) -> io::Result<()> {
+    let open = |name| {
+        disk.own(Dir::Snap, name)?;
+        let file = disk.open(Dir::Snap, name)?;
+        recover::rewrite_to_dirty_pages(&file, 0, file.size()?).map(|()| file)
+    };
+    disk.sync_with_dir(Dir::Snap, &[&open(ACCEPTED)?, &open(CURRENT)?])
 }
 
 /// Reads the epoch in the file `name`. Returns `None` if there is no such file.
@@ -143,11 +109,10 @@ pub(super) fn is_tmp(name: &str) -> bool {
 pub(super) fn recover_epochs<D: Disk>(
     disk: &D,
     last: Zxid,
-    force_sync: bool,
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<(Epoch, Epoch), StorageError> {
     let history_epoch = Epoch(last.epoch().0.max(0));
-    let put = |name: &str, epoch| store(disk, name, epoch, force_sync).map(|()| epoch);
+    let put = |name: &str, epoch| store(disk, name, epoch).map(|()| epoch);
     let mut current = match load(disk, CURRENT)? {
         Some(epoch) => epoch,
         None => put(CURRENT, history_epoch)?,
@@ -195,5 +160,7 @@ pub(super) fn recover_epochs<D: Disk>(
             ),
         });
     }
+    fsync_recovered_epochs(disk)
+        .map_err(|e| StorageError::io("fsync the epoch files in", &disk.path(Dir::Snap, ""), e))?;
     Ok((accepted, current))
 }

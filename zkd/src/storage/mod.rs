@@ -65,7 +65,7 @@ pub(crate) const IDENTITY_FILE: &str = "identity";
 pub struct StorageOptions {
     /// `preAllocSize`: the step in bytes by which a log file grows; 0 disables preallocation.
     pub prealloc_bytes: u64,
-    /// `forceSync`: whether files are fsynced.
+    /// `forceSync`: whether the transaction log is fsynced.
     pub force_sync: bool,
     /// `snapshot.compression.method`: the compression of new snapshots.
     pub compression: Compression,
@@ -270,7 +270,7 @@ impl<D: Disk> Storage<D> {
             }
         }
         let (accepted, current) = if options.distributed {
-            epoch::recover_epochs(&disk, last, options.force_sync, &mut notes)?
+            epoch::recover_epochs(&disk, last, &mut notes)?
         } else {
             let epoch = Epoch(last.epoch().0.max(0));
             (epoch, epoch)
@@ -451,7 +451,7 @@ impl<D: Disk> Storage<D> {
     /// If the disk fails.
     pub fn set_accepted_epoch(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         self.unless_failed(|storage| {
-            epoch::store(&storage.disk, epoch::ACCEPTED, epoch, storage.force_sync())?;
+            epoch::store(&storage.disk, epoch::ACCEPTED, epoch)?;
             storage.accepted_epoch = epoch;
             Ok(())
         })
@@ -475,7 +475,7 @@ impl<D: Disk> Storage<D> {
             "currentEpoch {epoch} must not be stored before the history is"
         );
         self.unless_failed(|storage| {
-            epoch::store(&storage.disk, epoch::CURRENT, epoch, storage.force_sync())?;
+            epoch::store(&storage.disk, epoch::CURRENT, epoch)?;
             storage.current_epoch = epoch;
             Ok(())
         })

@@ -10,8 +10,11 @@
 //!
 //! The first transaction of a new epoch may follow any zxid, so zxids alone cannot reveal a gap
 //! before it. The sync marker ([`super::sync_marker`]) and the leader's digests can, and the
-//! history is then returned as untrusted. Counterpart: `FileTxnSnapLog.restore`,
-//! `ZKDatabase.loadDataBase`.
+//! history is then returned as untrusted.
+//!
+//! That applies only to digests that zkd computed, according to the sync marker. Any other mismatch
+//! is only reported, because Apache ZooKeeper's digest can differ for intact data: it depends on
+//! the JVM's default charset. Counterpart: `FileTxnSnapLog.restore`, `ZKDatabase.loadDataBase`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,7 +27,7 @@ use super::snapshot::{self, LoadedSnapshot};
 use super::sync_marker::{self, SyncMarker};
 use super::txn_log::{self, LogEnding, LogReader, LogRecord, ScannedLog};
 use super::{RecoveryNote, StorageError, StorageOptions};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::jute::DecodeError;
 use crate::planted::{self, Planted};
 use crate::record::persistence::FileHeader;
@@ -95,6 +98,7 @@ pub(super) fn load<D: Disk>(
         fuzzy_until: fuzzy_until.unwrap_or(Zxid::ZERO),
         integrity_error: None,
         digest_mismatch: None,
+        is_diverged: false,
         first_duplicate_and_count: None,
         recent: VecDeque::new(),
         recent_max: options.commit_log_count,
@@ -192,6 +196,8 @@ struct Replay {
     /// may contain transactions after its name, up to an unknown zxid, and the digests agree again
     /// once those are replayed.
     digest_mismatch: Option<IntegrityError>,
+    /// Whether that run includes a digest that zkd computed.
+    is_diverged: bool,
     /// The first duplicate zxid and the number of duplicates.
     first_duplicate_and_count: Option<(Zxid, u64)>,
     recent: VecDeque<(Zxid, Bytes)>,
@@ -234,7 +240,8 @@ impl Replay {
                     last: self.last,
                 });
             }
-            let preceding = logs.zxid_before_current_file();
+            let marker = logs.current_marker();
+            let preceding = marker.map(|marker| marker.prev_zxid);
             if let Some(missing) = preceding.filter(|zxid| *zxid > self.last) {
                 self.integrity_error.get_or_insert(IntegrityError::Hole {
                     path: disk.path(Dir::Log, logs.file()),
@@ -242,16 +249,17 @@ impl Replay {
                     missing,
                 });
             }
-            self.apply(&record, options.digest_enabled).map_err(|e| {
-                StorageError::corrupt(
-                    &disk.path(Dir::Log, logs.file()),
-                    record.offset,
-                    format!("failed to decode transaction {}: {e}", record.zxid),
-                )
+            let zkd_epoch = marker.and_then(|marker| marker.zkd_epoch);
+            let digest = self.apply(&record).map_err(|e| {
+                let what = format!("failed to decode transaction {}: {e}", record.zxid);
+                StorageError::corrupt(&disk.path(Dir::Log, logs.file()), record.offset, what)
             })?;
+            if options.digest_enabled {
+                self.compare_digest(record.zxid, digest, zkd_epoch);
+            }
         }
         let scanned_logs = logs.into_scanned();
-        self.integrity_error = self.integrity_error.or(self.digest_mismatch);
+        self.report_findings(notes);
         if self.integrity_error.is_none() && truncate_at.is_none() {
             self.integrity_error = integrity::find_lost_tail(
                 disk,
@@ -262,8 +270,6 @@ impl Replay {
                 notes,
             )?;
         }
-        let duplicates = self.first_duplicate_and_count;
-        notes.extend(duplicates.map(|(zxid, count)| RecoveryNote::Repeated { zxid, count }));
         // Copy each transaction, so that it does not keep its whole read chunk alive.
         let copy = |(zxid, txn): (Zxid, Bytes)| (zxid, Bytes::copy_from_slice(&txn));
         let recent = self.recent.into_iter().map(copy).collect();
@@ -283,16 +289,26 @@ impl Replay {
         })
     }
 
-    fn apply(&mut self, record: &LogRecord, check_digest: bool) -> Result<(), DecodeError> {
+    /// Reports duplicate transactions, and a digest mismatch that lasted until the end.
+    fn report_findings(&mut self, notes: &mut Vec<RecoveryNote>) {
+        let duplicates = self.first_duplicate_and_count;
+        notes.extend(duplicates.map(|(zxid, count)| RecoveryNote::Repeated { zxid, count }));
+        match self.digest_mismatch.take() {
+            Some(why) if self.is_diverged => {
+                self.integrity_error.get_or_insert(why);
+            }
+            mismatch => notes.extend(mismatch.map(RecoveryNote::DigestMismatchAccepted)),
+        }
+    }
+
+    /// Applies a transaction to the tree, and returns the digest that it carries.
+    fn apply(&mut self, record: &LogRecord) -> Result<Option<TxnDigest>, DecodeError> {
         let txn = TxnRecord::from_bytes(&record.txn)?;
         // Ignore the result: on a fuzzy tree, the znode may already exist or be gone.
         let _applied = self.tree.apply(&txn, &mut ());
         self.last = record.zxid;
         self.replayed += 1;
         self.replayed_bytes += record.txn.len() as u64;
-        if check_digest {
-            self.compare_digest(record.zxid, txn.digest);
-        }
         if self.recent_max > 0 {
             self.recent_bytes += record.txn.len();
             self.recent.push_back((record.zxid, record.txn.clone()));
@@ -302,11 +318,16 @@ impl Replay {
                 self.recent_bytes -= self.recent.pop_front().map_or(0, |(_, txn)| txn.len());
             }
         }
-        Ok(())
+        Ok(txn.digest)
     }
 
     /// Compares the tree's digest with the expected digest in the transaction `zxid`.
-    fn compare_digest(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
+    fn compare_digest(
+        &mut self,
+        zxid: Zxid,
+        expected: Option<TxnDigest>,
+        zkd_epoch: Option<Epoch>,
+    ) {
         let known = expected.filter(|digest| digest.version == DIGEST_VERSION);
         let Some(digest) = known.filter(|_| zxid >= self.fuzzy_until) else {
             return;
@@ -314,7 +335,9 @@ impl Replay {
         let found = self.tree.digest();
         if found == digest.tree_digest {
             self.digest_mismatch = None;
+            self.is_diverged = false;
         } else {
+            self.is_diverged |= zkd_epoch == Some(zxid.epoch());
             self.digest_mismatch.get_or_insert(IntegrityError::Digest {
                 zxid,
                 found,
@@ -455,11 +478,16 @@ fn make_log_durable<D: Disk>(
         last_record_offset: record,
         end: log.records_end,
         last_fsynced_zxid: last,
+        zkd_epoch: log.marker.and_then(|marker| marker.zkd_epoch),
     }))
 }
 
 /// Reads `at..end` and writes it back unchanged, so that its pages become dirty again.
-fn rewrite_to_dirty_pages(file: &impl DiskFile, mut at: u64, end: u64) -> io::Result<()> {
+pub(super) fn rewrite_to_dirty_pages(
+    file: &impl DiskFile,
+    mut at: u64,
+    end: u64,
+) -> io::Result<()> {
     let mut bytes = vec![0; TAIL_REWRITE_STEP_BYTES];
     while at < end {
         let want = usize::try_from(end - at).map_or(TAIL_REWRITE_STEP_BYTES, |left| {
@@ -590,6 +618,7 @@ fn write_truncated_marker<D: Disk>(
         last_record_offset: 0,
         end: point.offset,
         last_fsynced_zxid: last,
+        zkd_epoch: old_marker.and_then(|marker| marker.zkd_epoch),
     };
     sync_marker::create(disk, &point.name, marker).map(drop)
 }

@@ -48,6 +48,8 @@ pub enum RecoveryNote {
         /// Whether the history was accepted anyway because `history.trust.damaged` is set.
         told: bool,
     },
+    /// The tree differs from digests that Apache ZooKeeper may have computed, and is used anyway.
+    DigestMismatchAccepted(IntegrityError),
     /// The history ends earlier than it once did, which is expected after restoring a backup.
     Shorter(IntegrityError),
     /// `currentEpoch` was brought up to date from `currentEpoch.tmp`.
@@ -114,6 +116,12 @@ impl fmt::Display for RecoveryNote {
                 "{why}; this server will not lead until it has copied its leader's data (if all \
                  servers report this and no leader is elected, start them once with {})",
                 integrity::OVERRIDE_SETTING
+            ),
+            Self::DigestMismatchAccepted(why) => write!(
+                f,
+                "First digest mismatch on txn: {why}. Continuing, because Apache ZooKeeper may \
+                 have computed this digest, which also differs for intact non-ASCII paths unless \
+                 its JVM uses UTF-8. If there are no such paths, check for a missing log file"
             ),
             Self::Shorter(why) => write!(
                 f,

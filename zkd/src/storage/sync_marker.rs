@@ -30,6 +30,13 @@
 //!  8 bytes   i64 Adler-32 of the trailer
 //! ```
 //!
+//! The last part is absent until the log has a digest that zkd is known to have computed.
+//!
+//! ```text
+//!  8 bytes   i64 newest epoch in this log whose leader was zkd
+//!  8 bytes   i64 Adler-32 of the epoch
+//! ```
+//!
 //! Programs that do not know markers also change logs. A log without a marker is classified by its
 //! contents alone. If the log is a copy, for example from a backup, the marker applies only if the
 //! copy contains the marker's last record; a backup of a running server may have copied the log
@@ -43,7 +50,7 @@ use super::corruption::valid_record_zxid_at;
 use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::snapshot;
 use super::txn_log::{self, RECORD_FRAMING_LEN, first_zxid};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::record::persistence::FileHeader;
 
 /// File name prefix of sync markers.
@@ -51,6 +58,8 @@ const PREFIX: &str = "synced.";
 const MAGIC: [u8; 8] = *b"ZKDS\0\0\0\x01";
 const MARKER_LEN: usize = MAGIC.len() + 6 * 8 + 8;
 const TRAILER_LEN: usize = 3 * 8;
+const ZKD_EPOCH_OFFSET: usize = MARKER_LEN + TRAILER_LEN;
+const ZKD_EPOCH_LEN: usize = 2 * 8;
 
 /// Contents of one log's sync marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +77,8 @@ pub(super) struct SyncMarker {
     pub end: u64,
     /// Zxid of the last fsynced transaction, or `prev_zxid` if the log has none.
     pub last_fsynced_zxid: Zxid,
+    /// Newest epoch in the log whose digests are known to have been computed by zkd.
+    pub zkd_epoch: Option<Epoch>,
 }
 
 impl SyncMarker {
@@ -80,6 +91,7 @@ impl SyncMarker {
             last_record_offset: 0,
             end: FileHeader::LEN as u64,
             last_fsynced_zxid: prev_zxid,
+            zkd_epoch: None,
         })
     }
 
@@ -102,7 +114,9 @@ impl SyncMarker {
         bytes
     }
 
-    fn from_bytes(bytes: &[u8; MARKER_LEN]) -> Option<Self> {
+    fn from_bytes(bytes: &[u8; ZKD_EPOCH_OFFSET + ZKD_EPOCH_LEN]) -> Option<Self> {
+        let rest = &bytes[ZKD_EPOCH_OFFSET..];
+        let zkd_epoch = Epoch(i64::from_be_bytes(*rest.first_chunk()?));
         let field = |at: usize| {
             let at = MAGIC.len() + at * 8;
             u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the slice has 8 bytes"))
@@ -115,12 +129,20 @@ impl SyncMarker {
             last_record_offset: field(3),
             end: field(4),
             last_fsynced_zxid: Zxid(field(5).cast_signed()),
+            zkd_epoch: (encode_epoch(zkd_epoch) == rest).then_some(zkd_epoch),
         })
     }
 
     /// Writes the marker without an fsync.
     pub(super) fn write(self, into: &impl DiskFile) -> io::Result<()> {
         into.write_at(0, &self.to_bytes())
+    }
+
+    /// Writes `zkd_epoch`, which rarely changes and is not part of [`Self::write`].
+    pub(super) fn write_zkd_epoch(self, into: &impl DiskFile) -> io::Result<()> {
+        self.zkd_epoch.map_or(Ok(()), |epoch| {
+            into.write_at(ZKD_EPOCH_OFFSET as u64, &encode_epoch(epoch))
+        })
     }
 
     /// Returns true if this marker describes `log`: it is the same file, or a copy that contains
@@ -141,6 +163,12 @@ impl SyncMarker {
         valid_record_zxid_at(log, log.size()?, self.last_record_offset, length)
             .map(|zxid| zxid == Some(self.last_fsynced_zxid))
     }
+}
+
+fn encode_epoch(epoch: Epoch) -> Vec<u8> {
+    let bytes = epoch.0.to_be_bytes();
+    let sum = u64::from(simd_adler32::adler32(&&bytes[..]));
+    [bytes, sum.to_be_bytes()].concat()
 }
 
 /// Identities ([`DiskFile::identity`]) of a marker file and of the newest snapshot when the marker
@@ -282,6 +310,18 @@ pub(super) fn create<D: Disk>(
     log: &str,
     marker: SyncMarker,
 ) -> Result<D::File, StorageError> {
+    let file = create_unsynced(disk, log, marker)?;
+    file.sync()
+        .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, &marker_name(log)), e))?;
+    Ok(file)
+}
+
+/// Creates the marker of a log. The caller must fsync the file and the directory.
+pub(super) fn create_unsynced<D: Disk>(
+    disk: &D,
+    log: &str,
+    marker: SyncMarker,
+) -> Result<D::File, StorageError> {
     let name = marker_name(log);
     let failed = |what, e| StorageError::io(what, &disk.path(Dir::Log, &name), e);
     let file = (disk.create(Dir::Log, &name)).map_err(|e| failed("create", e))?;
@@ -292,8 +332,9 @@ pub(super) fn create<D: Disk>(
             .iter()
             .flat_map(FileIdentityTrailer::to_bytes),
     );
-    file.write_at(0, &bytes).map_err(|e| failed("write", e))?;
-    file.sync().map_err(|e| failed("fsync", e))?;
+    file.write_at(0, &bytes)
+        .and_then(|()| marker.write_zkd_epoch(&file))
+        .map_err(|e| failed("write", e))?;
     Ok(file)
 }
 
@@ -318,7 +359,7 @@ pub(super) fn read<D: Disk>(disk: &D, log: &str) -> Result<Option<SyncMarker>, S
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(failed(e)),
     };
-    let mut bytes = [0; MARKER_LEN];
+    let mut bytes = [0; ZKD_EPOCH_OFFSET + ZKD_EPOCH_LEN];
     read_full(&file, 0, &mut bytes).map_err(failed)?;
     Ok(SyncMarker::from_bytes(&bytes))
 }

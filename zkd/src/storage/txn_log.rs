@@ -18,8 +18,9 @@
 //! - The writer starts a new file with the first transaction after opening, a roll or a truncation,
 //!   and never appends to an older file. It thus only overwrites zeros, so leftovers of a torn
 //!   write cannot end up between valid records.
-//! - A file's header and name are durable before its first transaction is written. Recovery can
+//! - A file's header is durable before anything outside its first sector is written. Recovery can
 //!   therefore delete a file with a torn header without losing anything.
+//! - The first fsync of a file also covers its name and its sync marker, concurrently.
 //! - After each fsync, the writer updates the log's sync marker ([`super::sync_marker`]).
 //!
 //! # Preallocation
@@ -47,7 +48,7 @@ use super::StorageError;
 use super::corruption::{self, TailKind};
 use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::sync_marker::{self, SyncMarker};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::jute::Record;
 use crate::record::persistence::FileHeader;
 
@@ -123,6 +124,10 @@ pub(super) struct LogWriter<D: Disk> {
     last_record_offset: usize,
     /// Zxid of the last transaction of the history, whether written or still in `batch`.
     last: Zxid,
+    /// Whether zkd computed the digest of the next transaction. True unless the worker changes it.
+    pub(super) is_digest_from_zkd: bool,
+    /// Newest epoch in `batch` whose digests zkd computed.
+    batch_zkd_epoch: Option<Epoch>,
 }
 
 #[derive(Debug)]
@@ -131,6 +136,8 @@ struct OpenLog<F> {
     path: PathBuf,
     /// The sync marker's file and contents; `None` if `forceSync` is off.
     marker: Option<(F, SyncMarker)>,
+    /// True until the first fsync.
+    is_new: bool,
     /// Offset after the last written record.
     position: u64,
     /// Offset up to which the file's blocks are allocated; `position <= filled`.
@@ -151,6 +158,8 @@ impl<D: Disk> LogWriter<D> {
             batch: Vec::new(),
             last_record_offset: 0,
             last,
+            is_digest_from_zkd: true,
+            batch_zkd_epoch: None,
         }
     }
 
@@ -170,6 +179,9 @@ impl<D: Disk> LogWriter<D> {
         }
         self.last_record_offset = self.batch.len();
         self.last = zxid;
+        if self.is_digest_from_zkd {
+            self.batch_zkd_epoch = Some(zxid.epoch());
+        }
         self.batch
             .extend_from_slice(&i64::from(simd_adler32::adler32(&txn)).to_be_bytes());
         self.batch.extend_from_slice(&length.to_be_bytes());
@@ -188,13 +200,16 @@ impl<D: Disk> LogWriter<D> {
             .as_mut()
             .expect("append starts a file before it adds to the batch");
         let batch_start = log.position;
+        let exceeds_sector = batch_start + self.batch.len() as u64 > corruption::SECTOR;
+        if self.force_sync && log.is_new && exceeds_sector {
+            log.fsync(&self.disk)?;
+        }
         log.write(&self.batch, self.prealloc_bytes)?;
         self.batch.clear();
         self.batch.shrink_to(BATCH_RETAINED_CAPACITY);
         if self.force_sync {
-            log.file
-                .sync()
-                .map_err(|e| StorageError::io("fsync", &log.path, e))?;
+            log.fsync(&self.disk)?;
+            log.record_zkd_epoch(self.batch_zkd_epoch.take())?;
             log.update_marker(
                 batch_start,
                 batch_start + self.last_record_offset as u64,
@@ -240,7 +255,7 @@ impl<D: Disk> LogWriter<D> {
         self.batch.is_empty()
     }
 
-    /// Creates the log file that starts with `first`. Its header and name are durable on return.
+    /// Creates the log file that starts with `first`.
     fn create_file(&self, first: Zxid) -> Result<OpenLog<D::File>, StorageError> {
         let name = file_name(first);
         let path = self.disk.path(Dir::Log, &name);
@@ -253,21 +268,17 @@ impl<D: Disk> LogWriter<D> {
             file,
             path,
             marker: None,
+            is_new: true,
             position: 0,
             allocated_end: 0,
             length: FileHeader::LEN as u64,
         };
         log.write(&FileHeader::log().to_vec(), self.prealloc_bytes)?;
         if self.force_sync {
-            log.file
-                .sync()
-                .map_err(|e| StorageError::io("fsync", &log.path, e))?;
             let marker = SyncMarker::for_new_log(&log.file, self.last)
                 .map_err(|e| StorageError::io("stat", &log.path, e))?;
-            log.marker = Some((sync_marker::create(&self.disk, &name, marker)?, marker));
-            self.disk
-                .sync_dir(Dir::Log)
-                .map_err(|e| StorageError::io("fsync the directory of", &log.path, e))?;
+            let file = sync_marker::create_unsynced(&self.disk, &name, marker)?;
+            log.marker = Some((file, marker));
         } else {
             // A stale marker of an earlier log with the same name would be applied to this one.
             sync_marker::remove(&self.disk, &name)?;
@@ -324,6 +335,15 @@ impl<F: DiskFile> OpenLog<F> {
         Ok(())
     }
 
+    /// Makes the file durable and, the first time, also its name and its sync marker.
+    fn fsync(&mut self, disk: &impl Disk<File = F>) -> Result<(), StorageError> {
+        match (&self.marker, std::mem::take(&mut self.is_new)) {
+            (Some((marker, _)), true) => disk.sync_with_dir(Dir::Log, &[&self.file, marker]),
+            _ => self.file.sync(),
+        }
+        .map_err(|e| StorageError::io("fsync", &self.path, e))
+    }
+
     /// Records in the sync marker that everything written is fsynced. The last batch starts at
     /// `batch_start`, and its last transaction, `last`, at `record_start`.
     fn update_marker(
@@ -344,6 +364,21 @@ impl<F: DiskFile> OpenLog<F> {
         };
         marker
             .write(file)
+            .map_err(|e| StorageError::io("update the sync marker of", &self.path, e))
+    }
+
+    /// Records in the sync marker that zkd computed the digests of `epoch`.
+    fn record_zkd_epoch(&mut self, epoch: Option<Epoch>) -> Result<(), StorageError> {
+        let Some((file, marker)) = self
+            .marker
+            .as_mut()
+            .filter(|(_, old)| epoch > old.zkd_epoch)
+        else {
+            return Ok(());
+        };
+        marker.zkd_epoch = epoch;
+        marker
+            .write_zkd_epoch(file)
             .map_err(|e| StorageError::io("update the sync marker of", &self.path, e))
     }
 
@@ -691,10 +726,10 @@ impl<D: Disk> LogReader<D> {
         self.current.as_ref().map_or("", |(name, _)| name)
     }
 
-    /// Returns the zxid that precedes the current file according to its sync marker, if it has one.
-    pub(super) fn zxid_before_current_file(&self) -> Option<Zxid> {
+    /// Returns the sync marker of the current file, if it has one.
+    pub(super) fn current_marker(&self) -> Option<&SyncMarker> {
         let (_, reader) = self.current.as_ref()?;
-        reader.marker.map(|synced| synced.prev_zxid)
+        reader.marker.as_ref()
     }
 
     /// Returns the files that were read to their end.

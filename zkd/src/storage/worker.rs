@@ -25,6 +25,7 @@ pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
 
 use super::snapshot::UNSYNCED_MAX_NOT_SERVING;
 use super::{Disk, RecoveredData, Storage, StorageError};
+use crate::ids::Epoch;
 use crate::planted::{self, Planted};
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
@@ -33,6 +34,11 @@ use crate::zab::{BatchId, Write};
 pub trait Host<D: Disk> {
     /// Returns the data tree that the server applies transactions to.
     fn tree(&self) -> &RwLock<DataTree>;
+
+    /// Returns the newest epoch whose leader is known to be zkd.
+    fn zkd_epoch(&self) -> Epoch {
+        Epoch::NONE
+    }
 
     /// Delivers a completion to the peer. Completions arrive in the order of their batches.
     fn deliver_completion(&mut self, completion: Completion);
@@ -215,6 +221,8 @@ impl<D: Disk> Worker<D> {
             match write {
                 Write::Txn(proposal) => {
                     self.unsynced_txns += 1;
+                    self.storage.log.is_digest_from_zkd = !self.storage.options.distributed
+                        || host.zkd_epoch() == proposal.zxid.epoch();
                     self.storage.append(proposal.zxid, &proposal.txn)?;
                 }
                 Write::AcceptedEpoch(epoch) => {

@@ -168,6 +168,9 @@ impl LearnerRole {
             Some(Requester::KeeperProbe) => self.on_keeper_probe_response(core, valid),
             Some(Requester::Server) if session == LEASE_PROBE_SESSION_ID => {
                 self.leader_grants_leases = Some(valid);
+                if valid {
+                    core.server.set_zkd_epoch(self.zab.epoch());
+                }
                 core.server.leases().set_enforced(valid);
                 core.renew_leases_now();
             }

@@ -10,6 +10,7 @@ use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::jute::Record;
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
+use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::peer::{
     DriverCommand, Envelope, HistoryDefect, Input, QuorumPeer, RecoveredState, StartServing,
 };
@@ -192,6 +193,11 @@ impl Follower {
         assert!(self.server.is_serving());
     }
 
+    /// Delivers the response to the lease probe, which shows whether the leader is zkd.
+    fn identify_leader(&mut self, is_zkd: bool) -> Actions {
+        self.receive(wire::revalidated(LEASE_PROBE_SESSION_ID, is_zkd))
+    }
+
     /// Delivers the PROPOSAL and the COMMIT of a transaction.
     fn commit(&mut self, counter: u32, kind: OpCode, txn: Txn, tree_digest: i64) -> Actions {
         let zxid = Zxid::new(EPOCH, counter);
@@ -305,6 +311,7 @@ fn diverged_server_requests_a_snapshot() {
     let _ = server.elect();
     let _ = server.run_discovery();
     server.synchronize(None, &text("0"));
+    server.identify_leader(true);
     let mut done = server.commit(1, OpCode::CreateSession, session(), 12345);
     // The transaction is applied after the step that commits it.
     done.control.extend(server.step(Input::Timeout).control);
@@ -340,9 +347,29 @@ fn diverged_server_votes_with_epoch_zero() {
     let _ = server.elect();
     let _ = server.run_discovery();
     server.synchronize(None, &text("0"));
+    server.identify_leader(true);
     let _ = server.commit(1, OpCode::CreateSession, session(), 12345);
     let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
     assert_eq!(gone.notifications[0].1.vote.peer_epoch, Epoch(0));
+}
+
+/// The mismatch precedes the response that shows which kind of server the leader is.
+#[test]
+fn only_a_mismatch_with_a_zkd_leader_has_consequences() {
+    for is_zkd in [false, true] {
+        let (mut server, _) = Follower::start(HistoryDefect::None);
+        let _ = server.elect();
+        let _ = server.run_discovery();
+        server.synchronize(None, &text("0"));
+        let _ = server.commit(1, OpCode::CreateSession, session(), 12345);
+        server.identify_leader(is_zkd);
+        assert_eq!(server.server.metrics().digest_mismatches_count.count(), 1);
+        assert_eq!(server.server.is_serving(), !is_zkd);
+        assert_eq!(server.server.can_snapshot(), !is_zkd);
+        let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
+        let vote = gone.notifications[0].1.vote;
+        assert_eq!(vote.peer_epoch, if is_zkd { Epoch(0) } else { EPOCH });
+    }
 }
 
 /// The leader dies between the snapshot and UPTODATE. The server now has that leader's tree and

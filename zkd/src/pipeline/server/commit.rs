@@ -124,10 +124,9 @@ impl<'a> CommitBatch<'a> {
 
     /// Compares the tree's digest with the expected digest in `record`, if it has one.
     ///
-    /// A mismatch is logged as an error and marks the tree as diverged. As in Apache ZooKeeper, it
-    /// does not stop the server: the difference predates this transaction. Mismatches are ignored
-    /// until the server leads or follows, because a tree from a fuzzy snapshot may still be
-    /// catching up.
+    /// A mismatch is counted and, once per epoch, logged. If zkd computed the digest, it also marks
+    /// the tree as diverged. Mismatches are ignored until the server leads or follows, because a
+    /// tree from a fuzzy snapshot may still be catching up.
     fn compare_digest(&self, tree: &DataTree, record: &TxnRecord) {
         let Some(expected) = record.digest.filter(|d| d.version == digest::VERSION) else {
             return;
@@ -139,17 +138,23 @@ impl<'a> CommitBatch<'a> {
         {
             return;
         }
-        self.server
-            .has_digest_mismatch
-            .store(true, Ordering::Relaxed);
-        let metrics = self.server.metrics();
-        if metrics.digest_mismatches_count.count() == 0 {
-            let consequence = if self.server.state() == ServerState::Leading {
+        let (server, epoch) = (self.server, record.header.zxid.epoch());
+        let metrics = server.metrics();
+        if server
+            .digest_mismatch_epoch
+            .swap(epoch.0, Ordering::Relaxed)
+            != epoch.0
+        {
+            let consequence = if matches!(
+                server.state(),
+                ServerState::Leading | ServerState::Standalone
+            ) {
+                server.set_zkd_epoch(epoch);
                 "the leader's data tree differs from the digest it proposed; the next election \
                  will prefer a server with an intact tree"
             } else {
-                "this server's znodes differ from the leader's; it will copy the leader's data \
-                 tree"
+                "this server's znodes differ from the leader's digest; it will copy the leader's \
+                 data tree unless the leader is Apache ZooKeeper"
             };
             tracing::error!(
                 zxid = %record.header.zxid,

@@ -143,7 +143,7 @@ fn serve_on(
         let is_expected = |note: &_| matches!(note, RecoveryNote::NoDatabase { .. });
         recovered.notes.retain(|note| !is_expected(note));
     }
-    emit_recovered(&mut event_log, &recovered, begin);
+    emit_recovered(&mut event_log, &metrics, &recovered, begin);
     let database = (storage, recovered, files);
     let started = runtime.block_on(start_services(
         config, peer, disk, database, event_log, metrics, pod,
@@ -176,9 +176,17 @@ fn run_driver(runtime: Runtime, started: StartupResult) -> Result<(), ServeError
     Err(ServeError::new(shutdown.status, shutdown.reason))
 }
 
-fn emit_recovered(event_log: &mut EventLog, recovered: &RecoveredData, begin: StdInstant) {
+fn emit_recovered(
+    event_log: &mut EventLog,
+    metrics: &Metrics,
+    recovered: &RecoveredData,
+    begin: StdInstant,
+) {
     for note in &recovered.notes {
         tracing::warn!("{note}");
+        if matches!(note, RecoveryNote::DigestMismatchAccepted(_)) {
+            metrics.digest_mismatches_count.increment();
+        }
     }
     event_log.emit(PeerEvent::Recovered {
         zxid: recovered.last_zxid.0,

@@ -70,7 +70,7 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
         members.warnings,
         tls.warnings,
         unwritable_dir_warnings(&config),
-        Vec::from_iter(own_address_warning(&config)),
+        own_address_warning(&config).into_iter().collect(),
     ]
     .concat();
     Ok(ValidationReport { warnings, summary })

@@ -380,7 +380,7 @@ fn remove_file(path: &Path) -> Result<(), StorageError> {
 }
 
 fn fsync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.with_file_name("."))?.sync_all()
+    crate::storage::disk::fsync_directory(&File::open(path.with_file_name("."))?)
 }
 
 fn io_error(action: &'static str, path: &Path, source: io::Error) -> StorageError {

@@ -256,3 +256,40 @@ fn epochs_are_stored_on_a_volume_that_is_full() {
     assert!(error.to_string().contains("acceptedEpoch.tmp"), "{error}");
     assert_eq!(disk.get(Dir::Snap, "acceptedEpoch"), b"9");
 }
+
+#[test]
+fn epochs_are_durable_without_force_sync() {
+    let disk = FaultyDisk::with_unique_device_id();
+    let options = StorageOptions {
+        force_sync: false,
+        ..options()
+    };
+    let (mut storage, _) = Storage::open(disk.clone(), options).unwrap();
+    for value in (1..=21).map(Epoch) {
+        storage.set_accepted_epoch(value).unwrap();
+        storage.set_current_epoch(value).unwrap();
+        assert_epochs_survive_power_loss(&disk, value);
+    }
+}
+
+/// A server was killed between writing an epoch and the fsync. After its restart it uses the value.
+#[test]
+fn recovered_epochs_are_durable() {
+    let disk = FaultyDisk::with_unique_device_id();
+    drop(open(&disk).unwrap());
+    for name in [epoch::ACCEPTED, epoch::CURRENT] {
+        let file = disk.open(Dir::Snap, name).unwrap();
+        file.write_at(0, b"7").unwrap();
+    }
+    assert_eq!(open(&disk).unwrap().1.current_epoch, Epoch(7));
+    assert_epochs_survive_power_loss(&disk, Epoch(7));
+}
+
+fn assert_epochs_survive_power_loss(disk: &FaultyDisk, expected: Epoch) {
+    for seed in 0..16 {
+        let disk = disk.copy_after_power_loss(seed);
+        for name in [epoch::ACCEPTED, epoch::CURRENT] {
+            assert_eq!(epoch::load(&disk, name).unwrap(), Some(expected), "{name}");
+        }
+    }
+}

@@ -274,9 +274,10 @@ fn gap_before_a_later_epoch_is_detected() {
     );
 }
 
-/// Apache ZooKeeper writes no sync markers, but stores the tree's digest in every transaction.
+/// Apache ZooKeeper writes no sync markers, but stores the tree's digest in every transaction. A
+/// mismatch does not prove corruption, also after the first start has created markers.
 #[test]
-fn gap_in_apache_logs_is_detected_by_digest() {
+fn mismatch_with_apache_digests_is_only_reported() {
     let disk = captured_disk("A-393/s3");
     disk.remove(Dir::Log, "log.100000059").unwrap();
     for file in snapshot::list(&disk).unwrap() {
@@ -284,23 +285,35 @@ fn gap_in_apache_logs_is_detected_by_digest() {
             disk.remove(Dir::Snap, &file.name).unwrap();
         }
     }
-    let (_, recovered) = open(&disk).unwrap();
-    assert!(
-        matches!(recovered.untrusted, Some(IntegrityError::Digest { .. })),
-        "{:?}",
-        recovered.untrusted
-    );
-    let (mut storage, _) = open(&disk).unwrap();
-    let recovered = storage.truncate(Zxid(0x3_0000_0050)).unwrap();
-    assert_eq!(recovered.last_zxid, Zxid::NONE, "the history is unusable");
-    assert_eq!(
-        Storage::open_trusting_damaged(disk.clone(), options())
-            .unwrap()
-            .1
-            .last_zxid,
-        Zxid(0x3_0000_0053)
-    );
-    assert_eq!(recover_clean(&disk).last_zxid, Zxid(0x3_0000_0053));
+    for options in [options(), options(), standalone()] {
+        let (_, recovered) = Storage::open(disk.clone(), options).unwrap();
+        assert_eq!(recovered.untrusted, None);
+        assert_eq!(recovered.last_zxid, Zxid(0x3_0000_0053));
+        let notes = recovered.notes;
+        assert!(
+            matches!(notes[..], [RecoveryNote::DigestMismatchAccepted(_)]),
+            "{notes:?}"
+        );
+    }
+}
+
+#[test]
+fn diverged_history_is_not_truncated_and_needs_the_override() {
+    let disk = FaultyDisk::with_unique_device_id();
+    append_with_digests(&mut open(&disk).unwrap().0, |_| 1);
+    for _ in 0..2 {
+        let (mut storage, recovered) = open(&disk).unwrap();
+        let why = recovered.untrusted;
+        assert!(
+            matches!(why, Some(IntegrityError::Digest { .. })),
+            "{why:?}"
+        );
+        let recovered = storage.truncate(Zxid(2)).unwrap();
+        assert_eq!(recovered.last_zxid, Zxid::NONE, "the history is unusable");
+    }
+    let (_, recovered) = Storage::open_trusting_damaged(disk.clone(), options()).unwrap();
+    assert_eq!(recovered.last_zxid, Zxid(3));
+    assert_eq!(recover_clean(&disk).last_zxid, Zxid(3));
 }
 
 /// Logs 3 transactions whose digests are wrong by `off_by(zxid)`, and returns the resulting tree.
@@ -452,6 +465,7 @@ fn no_markers_without_force_sync() {
     drop(Storage::open(disk.clone(), standalone()).unwrap());
     let (mut storage, _) = Storage::open(disk.clone(), no_fsync).unwrap();
     let stale = SyncMarker {
+        zkd_epoch: None,
         prev_zxid: Zxid(0),
         log_identity: 0,
         last_batch_offset: 16,
@@ -665,18 +679,6 @@ fn lost_tail_covered_by_a_snapshot_is_accepted() {
     let at = usize::try_from(raw_records(&disk, "log.1")[6].offset).unwrap();
     disk.edit(Dir::Log, "log.1", |log| log[at..].fill(0));
     assert_eq!(open_standalone(&disk).last_zxid, Zxid(9));
-}
-
-#[test]
-fn epoch_is_not_fsynced_without_force_sync() {
-    let disk = FaultyDisk::with_unique_device_id();
-    let no_fsync = StorageOptions {
-        force_sync: false,
-        ..small_options()
-    };
-    let (mut storage, _) = Storage::open(disk.clone(), no_fsync).unwrap();
-    disk.fail_after_n_fsyncs(0);
-    assert!(storage.set_accepted_epoch(Epoch(1)).is_ok());
 }
 
 #[test]

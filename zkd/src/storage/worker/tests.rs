@@ -4,7 +4,7 @@ use super::*;
 use crate::ids::{Epoch, SessionId, Xid, Zxid};
 use crate::jute::Record;
 use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
+use crate::record::txn::{CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use crate::storage::StorageOptions;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::snapshot::{self, SnapshotFile};
@@ -14,11 +14,16 @@ use crate::zab::Proposal;
 struct Recorder {
     tree: RwLock<DataTree>,
     calls: Vec<String>,
+    zkd_epoch: Epoch,
 }
 
 impl Host<FaultyDisk> for Recorder {
     fn tree(&self) -> &RwLock<DataTree> {
         &self.tree
+    }
+
+    fn zkd_epoch(&self) -> Epoch {
+        self.zkd_epoch
     }
 
     fn deliver_completion(&mut self, completion: Completion) {
@@ -95,6 +100,38 @@ fn batches_share_one_fsync_and_are_reported_before_a_truncation() {
         host.calls,
         ["fsync 3", "wrote 1", "wrote 2", "reloaded 3 at 2"]
     );
+}
+
+/// One log holds two epochs. The digest of the first is right, and that of the second is wrong.
+#[test]
+fn a_wrong_digest_counts_only_if_the_leader_of_its_epoch_was_zkd() {
+    for (zkd_epoch, is_diverged) in [(Epoch::NONE, false), (Epoch(1), false), (Epoch(2), true)] {
+        let disk = FaultyDisk::with_unique_device_id();
+        let mut worker = open(&disk).0;
+        let mut host = Recorder {
+            zkd_epoch,
+            ..Recorder::default()
+        };
+        for (counter, epoch) in [(1, Epoch(1)), (2, Epoch(2))] {
+            let (mut record, zxid) = (create(counter), Zxid::new(epoch, 1));
+            record.header.zxid = zxid;
+            let _ = host.tree.write().apply(&record, &mut ());
+            record.digest = Some(TxnDigest {
+                version: 2,
+                tree_digest: host.tree.read().digest() + epoch.0 - 1,
+            });
+            let txn = record.to_vec().into();
+            let writes = vec![
+                Write::AcceptedEpoch(epoch),
+                Write::Txn(Proposal { zxid, txn }),
+                Write::CurrentEpoch(epoch),
+            ];
+            worker.submit(writes, BatchId(1), &mut host).unwrap();
+        }
+        let recovered = open(&disk).1;
+        assert_eq!(recovered.untrusted.is_some(), is_diverged, "{zkd_epoch}");
+        assert_eq!(recovered.notes.len(), 1, "the mismatch is reported");
+    }
 }
 
 /// Installs a leader's tree of five znodes while the sixth is applied and then logged.

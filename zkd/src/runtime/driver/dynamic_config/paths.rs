@@ -93,7 +93,11 @@ pub(in crate::runtime) fn write_atomically(
         // The write error is the one to report.
         let _ = fs::remove_file(&temporary);
     }
-    written.and_then(|()| File::open(directory_of(path))?.sync_all())
+    written.and_then(|()| fsync_parent(path))
+}
+
+fn fsync_parent(path: &Path) -> io::Result<()> {
+    crate::storage::disk::fsync_directory(&File::open(directory_of(path))?)
 }
 
 /// Durably removes a file if it exists. A file that cannot be removed must not stop the server.
@@ -101,7 +105,7 @@ pub(super) fn remove_or_warn(path: &Path) {
     if !path.exists() {
         return;
     }
-    let removed = fs::remove_file(path).and_then(|()| File::open(directory_of(path))?.sync_all());
+    let removed = fs::remove_file(path).and_then(|()| fsync_parent(path));
     if let Err(error) = removed {
         warn!(%error, "failed to remove the obsolete file {}", path.display());
     }
