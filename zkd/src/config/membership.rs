@@ -240,7 +240,11 @@ impl Membership {
                 .expect("writing to a String cannot fail");
         }
         if self.is_hierarchical() {
-            for id in self.voters() {
+            // An observer adds to the weight of its group, and Apache's parser has no default for it.
+            let grouped = self.groups.values().flatten();
+            let mut weighted = self.voters();
+            weighted.extend(grouped.chain(self.weights.keys()));
+            for id in weighted {
                 writeln!(text, "weight.{id}={}", self.weight(id))
                     .expect("writing to a String cannot fail");
             }
