@@ -23,13 +23,10 @@ fi
 export ZOOCFGDIR
 
 # Prints assignments of the named variables, with the values that the operator's scripts give them.
-# The scripts run in a subshell, because zkd evaluates them itself for the server's JVM flags.
+# zkd evaluates them, so that root never runs a script that the server's user can write.
 operator_variables() (
-    for script in "$ZOOCFGDIR/zookeeper-env.sh" "$ZOOCFGDIR/java.env"; do
-        # shellcheck source=/dev/null
-        [ ! -f "$script" ] || . "$script" >&2
-    done
-    for name; do printf '%s=%q\n' "$name" "${!name-}"; done
+    export ZOOCFG ZOO_LOG_DIR ZOOPIDFILE
+    "$ZKD" script-settings --variables "$@"
 )
 
 eval "$(operator_variables ZOOCFG ZOO_LOG_DIR ZOOPIDFILE)"

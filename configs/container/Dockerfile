@@ -33,7 +33,7 @@ FROM ${BINARIES}-zklab AS zklab-binaries
 FROM ${BASE} AS runtime
 # Health checks written for the official image call nc, curl, wget and pgrep.
 RUN apt-get update \
- && apt-get install -y --no-install-recommends ca-certificates curl libssl3 netcat-openbsd procps wget \
+ && apt-get install -y --no-install-recommends ca-certificates curl libgssapi-krb5-2 libssl3 netcat-openbsd procps wget \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /var/cache/apt/archives/*.deb \
  && groupadd --gid 1000 zookeeper \
  && useradd --uid 1000 --gid zookeeper --home-dir /data --no-create-home --shell /usr/sbin/nologin zookeeper \

@@ -188,6 +188,21 @@ def test_zkcli_with_tickets(t):
         shell.end()
 
 
+def zkd(run, *arguments, cwd=None, **variables):
+    done = subprocess.run([run.zkd, *arguments], cwd=cwd, env={**os.environ, **variables}, capture_output=True, text=True, timeout=60)
+    return done.returncode, done.stdout + done.stderr
+
+
+@test("kerberos", "standalone")
+def test_zkd_cli_with_tickets(t):
+    kdc = realm(t.run)
+    flags = f"-Djava.security.krb5.conf={kdc.conf} -Dzookeeper.sasl.client.canonicalize.hostname=false"
+    for keytab, status, expected in (("users", 0, f"bob@{REALM}"), ("nowhere", 4, f"keytab {kdc.at('nowhere')}")):
+        jaas = kdc.write("zkd-client.conf", section("Client", kdc.at(keytab), "bob"))
+        found, output = zkd(t.run, "cli", "--jaas", jaas, "-server", f"{t.host}:2181", "whoami", CLIENT_JVMFLAGS=flags)
+        assert (found, expected in output) == (status, True), f"{keytab}: status {found}: {output}"
+
+
 @test("kerberos-faults")
 def test_what_is_wrong_is_told_and_costs_a_login(t):
     kdc, name = realm(t.run), f"zookeeper/{t.run.net.prefix}.9"
@@ -236,13 +251,13 @@ def test_whoever_has_a_ticket_needs_no_kdc(t):
             kdc.start()
 
 
-def with_principals(run, name, kinds):
+def with_principals(run, name, kinds, zkd_life="5 seconds"):
     """An ensemble in which each server has keys of its own. zkd's tickets are short; Apache logs in once a minute at most."""
     kdc, ensemble = realm(run), Ensemble(run, name, kinds, keys=QUORUM_KEYS)
     ensemble.keys |= {"java.security.krb5.conf": kdc.conf, "java.security.auth.login.config": "jaas.conf"}
     for server in ensemble.servers:
         names = [f"{service}/{server.host}" for service in ("zkquorum", "learner")]
-        life = "5 seconds" if server.kind == "zkd" else "1 hour"
+        life = zkd_life if server.kind == "zkd" else "1 hour"
         keytab = kdc.add(f"{name}-{server.sid}", *names, options=f'-maxlife "{life}"')
         with open(os.path.join(server.dir, "jaas.conf"), "w") as f:
             f.write(section("QuorumServer", keytab, names[0]) + section("QuorumLearner", keytab, names[1]))
@@ -278,3 +293,33 @@ def test_mixed_ensemble_with_tickets(t):
         eventually("server 1 has another ticket", is_renewed, 60)
     finally:
         ensemble.stop()
+
+
+@test("kerberos-faults")
+def test_elections_survive_new_keys_and_a_kdc_outage(t):
+    kdc = realm(t.run)
+    ensemble = with_principals(t.run, "kerberos-keys", ["zkd", "zkd", "zkd"], zkd_life="1 hour").start()
+    try:
+        load = Load(ensemble, t.path)
+        load.progress()
+        for server in ensemble.servers:
+            keytab, names = f"kerberos-keys-{server.sid}", [f"{service}/{server.host}" for service in ("zkquorum", "learner")]
+            kdc.add("next", *names)
+            status, output = zkd(t.run, "check", server.cfg, cwd=server.dir)
+            assert status == 2 and "keytab" in output, f"zkd check with old keys: status {status}: {output}"
+            os.replace(kdc.at("next"), kdc.at(keytab))
+        # The tickets that the servers hold are for keys that no keytab has any more.
+        ensemble.change_leader(load)
+        ensemble.ready()
+        for server in ensemble.servers:
+            server.stop()
+            server.start()
+            ensemble.ready()
+        kdc.stop()
+        ensemble.leader().stop()
+        load.progress()
+        load.end()
+    finally:
+        ensemble.stop()
+        if kdc.process.poll() is not None:
+            kdc.start()

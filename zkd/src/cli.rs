@@ -1,9 +1,9 @@
 //! Top level of the command line: the list of subcommands and the general help text.
 
 use clap::{CommandFactory, Parser, Subcommand};
+use nix::sys::stat::{Mode, SFlag, fchmod, fstat, umask};
 use zkd::error::ExitStatus;
 
-#[cfg(feature = "kerberos")]
 use crate::command::kerberos;
 use crate::command::{
     backup, check, du, end_session, history, init, manual, purge, script_settings, serve, shell,
@@ -100,14 +100,41 @@ pub(crate) enum Command {
     #[command(hide = true)]
     ScriptSettings(script_settings::ScriptSettingsArgs),
     /// Run as the Kerberos helper process of a server (internal).
-    #[cfg(feature = "kerberos")]
     #[command(hide = true)]
     Kerberos(kerberos::KerberosArgs),
 }
 
+/// Makes the files that this process creates private, and also an empty file to which stdout is
+/// redirected. The source of a copy may be protected by ACLs or by any of its parent directories,
+/// so only a private copy is sure to be no more readable.
+fn restrict_output_to_owner() {
+    let others = Mode::S_IRWXG | Mode::S_IRWXO;
+    umask(others);
+    let stdout = std::io::stdout();
+    if let Ok(file) = fstat(&stdout)
+        && file.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFREG.bits()
+        && file.st_size == 0
+    {
+        // This fails for a file of another user, who has then chosen its mode.
+        let _ = fchmod(&stdout, Mode::from_bits_truncate(file.st_mode) - others);
+    }
+}
+
 impl Command {
+    /// Returns true if the subcommand can write the contents of znodes to files or to stdout.
+    fn copies_data(&self) -> bool {
+        use Command::{Backup, History, Restore, Snapshot, Tree, Txnlog};
+        matches!(
+            self,
+            Backup(_) | History(_) | Restore(_) | Snapshot(_) | Tree(_) | Txnlog(_)
+        )
+    }
+
     /// Runs the subcommand and returns its exit status.
     pub(crate) fn run(&self) -> ExitStatus {
+        if self.copies_data() {
+            restrict_output_to_owner();
+        }
         match self {
             Self::Serve(args) => serve::run(args),
             Self::Check(args) => check::run(args),
@@ -128,7 +155,6 @@ impl Command {
             Self::Completions(args) => manual::completions(args, Cli::command()),
             Self::Man(args) => manual::man(args, Cli::command()),
             Self::ScriptSettings(args) => script_settings::run(args),
-            #[cfg(feature = "kerberos")]
             Self::Kerberos(args) => kerberos::run(args),
         }
     }

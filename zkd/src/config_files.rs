@@ -1,11 +1,15 @@
 //! Loads a configuration from this host: `zoo.cfg` and the files it names, environment scripts,
 //! JVM flags and the variables of the official container image.
 //!
-//! Invariant: files and the environment are read and nothing is written. The `config` module
-//! interprets the text. Counterpart: `QuorumPeerConfig.parse`, `zkServer.sh`.
+//! Invariant: files and the environment are read, and only an operator's script can write
+//! anything. The `config` module interprets the text.
+//! Counterpart: `QuorumPeerConfig.parse`, `zkServer.sh`.
 
+mod bash;
 mod client;
+mod running_server;
 mod scripts;
+mod trust;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,10 +18,11 @@ use std::path::{Path, PathBuf};
 use nix::unistd::{User, getuid};
 
 pub use self::client::{ClientConfigError, ClientOptions, load_client_login};
-use self::scripts::{HostFiles, standard_properties};
+pub use self::running_server::compare_with_running_apache;
+pub use self::scripts::script_assignments;
 use crate::config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, Jaas, ParsedConfig,
-    Property, SourceLocation, client_flags, jvm_flags, server_flags, system_properties,
+    Property, SourceLocation, client_flags, jvm_flags, system_properties,
 };
 
 #[doc(hidden)]
@@ -141,10 +146,25 @@ fn load_flags(
     let file = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
     let directory = file.as_deref().and_then(Path::parent);
     let directory = directory.map(Path::to_string_lossy);
-    match server_flags(directory.as_deref(), variables, &HostFiles) {
-        Ok(flags) => Ok((flags, Vec::new())),
-        Err(error) => Ok((jvm_flags(variables), downgrade_to_warnings(error, mode)?)),
-    }
+    scripts::load_server_flags(directory.as_deref(), variables)
+        .or_else(|error| Ok((jvm_flags(variables), downgrade_to_warnings(error, mode)?)))
+}
+
+/// Returns the system properties that a JVM would derive from this process.
+fn standard_properties() -> BTreeMap<String, String> {
+    let user = User::from_uid(getuid()).ok().flatten();
+    let text = |path: &Path| path.display().to_string();
+    let properties = [
+        ("user.name", user.as_ref().map(|user| user.name.clone())),
+        ("user.home", user.as_ref().map(|user| text(&user.dir))),
+        ("user.dir", std::env::current_dir().ok().map(|it| text(&it))),
+        ("file.separator", Some("/".to_owned())),
+        ("path.separator", Some(":".to_owned())),
+        ("java.io.tmpdir", Some("/tmp".to_owned())),
+    ];
+    let known = properties.into_iter();
+    let known = known.filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    known.collect()
 }
 
 /// Turns `error` into warnings, unless a server is to be started.

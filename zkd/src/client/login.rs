@@ -1,8 +1,7 @@
-//! Client side of SASL DIGEST-MD5 authentication, which precedes all other requests on a
-//! connection.
+//! Client side of SASL authentication, which precedes all other requests on a connection.
 //!
-//! The client sends only a digest, never the password, and the server must prove that it also knows
-//! the password. Apache counterpart: `ZooKeeperSaslClient`.
+//! With DIGEST-MD5, the client sends only a digest, never the password, and the server must prove
+//! that it also knows the password. The caller provides other mechanisms. Apache counterpart: `ZooKeeperSaslClient`.
 
 use std::fmt;
 
@@ -30,6 +29,47 @@ impl fmt::Debug for SaslCredentials {
     }
 }
 
+/// One connection's authentication with a SASL mechanism that needs I/O, such as Kerberos.
+pub trait SaslExchange: fmt::Debug + Send + Sync {
+    /// Returns the response to the server's token. The first call gets an empty one.
+    ///
+    /// # Errors
+    /// A message for the user that explains why authentication failed.
+    fn respond(&mut self, challenge: &[u8]) -> Result<SaslResponse, String>;
+}
+
+/// A token for the server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SaslResponse {
+    /// The token's bytes.
+    pub token: Vec<u8>,
+    /// True if the server is authenticated, and only has to accept this token.
+    pub is_last: bool,
+}
+
+/// Passes the server's SASL response to `exchange`.
+pub(super) fn step_exchange(
+    exchange: &mut dyn SaslExchange,
+    stage: &mut LoginStage,
+    err: i32,
+    token: Option<&[u8]>,
+) -> Result<LoginStep, String> {
+    match (&stage, token) {
+        _ if err != 0 => {
+            Err("the server rejected the credentials; its server log has the reason".to_owned())
+        }
+        (LoginStage::AwaitingAcceptance, _) => Ok(LoginStep::Done),
+        (_, None) => Err("SASL is not configured on the server".to_owned()),
+        (_, Some(token)) => {
+            let response = exchange.respond(token)?;
+            if response.is_last {
+                *stage = LoginStage::AwaitingAcceptance;
+            }
+            Ok(LoginStep::Send(response.token))
+        }
+    }
+}
+
 /// Progress of SASL authentication.
 #[derive(Debug)]
 pub(super) enum LoginStage {
@@ -37,6 +77,8 @@ pub(super) enum LoginStage {
     AwaitingChallenge,
     /// The client has responded to the challenge and expects this `rspauth` token from the server.
     AwaitingProof(Vec<u8>),
+    /// The client has sent the last token of a [`SaslExchange`].
+    AwaitingAcceptance,
 }
 
 /// Action to take after a token from the server.
@@ -88,14 +130,14 @@ impl SaslCredentials {
                 let (answer, proof) = answer.map_err(|error| {
                     format!(
                         "cannot authenticate as {user:?}: the server's challenge is not \
-                         DIGEST-MD5, the only supported mechanism: {error}"
+                         DIGEST-MD5: {error}"
                     )
                 })?;
                 *stage = LoginStage::AwaitingProof(proof);
                 Ok(LoginStep::Send(answer))
             }
             LoginStage::AwaitingProof(proof) if *proof == token => Ok(LoginStep::Done),
-            LoginStage::AwaitingProof(_) => Err(format!(
+            _ => Err(format!(
                 "the server failed to prove that it knows the password of {user:?}; it may be an \
                  impostor"
             )),

@@ -22,8 +22,8 @@ use bytes::Bytes;
 
 pub use self::address::ConnectString;
 pub use self::frame::{FRAME_MAX, FrameDecoder, frame, request};
-pub use self::login::SaslCredentials;
 use self::login::{LoginStage, LoginStep};
+pub use self::login::{SaslCredentials, SaslExchange, SaslResponse};
 pub use self::session::SessionState;
 use self::watches::Watches;
 use crate::error::ErrorCode;
@@ -119,6 +119,7 @@ pub struct Client {
     events: VecDeque<ClientEvent>,
     identities: Vec<AuthPacket>,
     login: Option<SaslCredentials>,
+    exchange: Option<Box<dyn SaslExchange>>,
     login_stage: LoginStage,
     /// Number of connections so far. Makes each SASL client nonce unique.
     connection_count: u64,
@@ -145,6 +146,7 @@ impl Client {
             events: VecDeque::new(),
             identities: Vec::new(),
             login: None,
+            exchange: None,
             login_stage: LoginStage::AwaitingChallenge,
             connection_count: 0,
             deferred_attached_event: None,
@@ -155,6 +157,11 @@ impl Client {
     /// Makes every later connection authenticate with SASL before it sends any other request.
     pub fn set_sasl_login(&mut self, login: SaslCredentials) {
         self.login = Some(login);
+    }
+
+    /// Makes the next connection authenticate with `exchange`. Call it before each connection.
+    pub fn set_sasl_exchange(&mut self, exchange: Box<dyn SaslExchange>) {
+        self.exchange = Some(exchange);
     }
 
     /// Returns the session id, password and last zxid seen.
@@ -284,12 +291,14 @@ impl Client {
             is_new: self.session.id != before,
             read_only: response.read_only == Some(true),
         });
-        if self.login.is_some() {
-            self.phase = ConnectionPhase::Authenticating;
-            self.login_stage = LoginStage::AwaitingChallenge;
-            self.send_sasl_token(Bytes::new());
-        } else {
-            self.finish_handshake();
+        if self.login.is_none() && self.exchange.is_none() {
+            return self.finish_handshake();
+        }
+        self.phase = ConnectionPhase::Authenticating;
+        self.login_stage = LoginStage::AwaitingChallenge;
+        match self.exchange {
+            Some(_) => self.step_login(0, Some(&[])),
+            None => self.send_sasl_token(Bytes::new()),
         }
     }
 
@@ -304,16 +313,22 @@ impl Client {
             0 => SaslToken::decode(body)?.token,
             _ => None,
         };
-        let Some(login) = &self.login else {
-            return Ok(());
-        };
+        self.step_login(header.err, token.as_deref());
+        Ok(())
+    }
+
+    fn step_login(&mut self, err: i32, token: Option<&[u8]>) {
         let stage = &mut self.login_stage;
-        match login.step(stage, header.err, token.as_deref(), self.connection_count) {
+        let step = match (&mut self.exchange, &self.login) {
+            (Some(exchange), _) => login::step_exchange(exchange.as_mut(), stage, err, token),
+            (None, Some(login)) => login.step(stage, err, token, self.connection_count),
+            (None, None) => return,
+        };
+        match step {
             Ok(LoginStep::Send(token)) => self.send_sasl_token(token.into()),
             Ok(LoginStep::Done) => self.finish_handshake(),
             Err(why) => self.events.push_back(ClientEvent::NoLogin(why)),
         }
-        Ok(())
     }
 
     /// Completes the handshake: resends the credentials and watches, then reports the session as

@@ -131,10 +131,15 @@ pub(super) enum AdminError {
     )]
     NoSocket(String),
     #[error(
-        "ignoring the local socket @{name}, because its user (uid {uid}) does not own the client \
+        "ignoring the local socket {name}, because its user (uid {uid}) does not own the client \
          port. If the server is starting, try again; otherwise `ss -xlp` shows the socket's process"
     )]
     ForeignSocket { name: String, uid: u32 },
+    #[error(
+        "failed to connect to the local socket {path}: {cause}; run this command on the server's \
+         host or in its container, as root or as the server's user, for example with sudo"
+    )]
+    InaccessibleSocket { path: String, cause: io::Error },
     #[error(
         "failed to connect to the admin server at {0}: {1}. Set admin.enableServer=true on that \
          server, or run the command on its host. Apache ZooKeeper does not have this command"
@@ -180,6 +185,11 @@ impl AdminError {
             | Self::Connect(..)
             | Self::TimedOut
             | Self::Io(_) => ExitStatus::Unreachable,
+            Self::InaccessibleSocket { cause, .. }
+                if cause.kind() != ErrorKind::PermissionDenied =>
+            {
+                ExitStatus::Unreachable
+            }
             Self::NeedsTls => ExitStatus::InvalidInput,
             _ => ExitStatus::Failure,
         }

@@ -1,5 +1,5 @@
 //! `zkd check`: validates a configuration as `zkd serve` does and prints the effective settings. It
-//! starts nothing and changes nothing.
+//! also tests the server's credentials, and compares its flags with those of a running Apache server.
 
 use std::path::PathBuf;
 
@@ -26,9 +26,20 @@ fn check(args: &CheckArgs) -> Result<ExitStatus, CommandError> {
     for warning in &parsed.warnings {
         print_stderr(&format!("warning: {warning}"));
     }
+    let mut errors = Vec::new();
+    for difference in config_files::compare_with_running_apache(&parsed) {
+        match difference.is_error {
+            true => errors.push(difference.message),
+            false => print_stderr(&format!("warning: {}", difference.message)),
+        }
+    }
     let report = zkd::runtime::validate(&parsed.config)?;
     for warning in &report.warnings {
         print_stderr(&format!("warning: {warning}"));
+    }
+    errors.extend(zkd::runtime::credential_errors(&parsed.config));
+    if !errors.is_empty() {
+        return Err(CommandError::invalid(errors.join("\n")));
     }
     let listing = parsed.config.annotated_effective_text(&parsed.lines) + &report.summary;
     Ok(print(&listing, ExitStatus::Success))

@@ -1,4 +1,4 @@
-//! `zkd kerberos`: the Kerberos helper process of a server. Only `zkd serve` starts it, so it is
+//! `zkd kerberos`: the Kerberos helper process of a server or client. Only zkd starts it, so it is
 //! hidden from the help.
 
 use clap::{Args, ValueEnum};

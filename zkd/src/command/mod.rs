@@ -14,7 +14,6 @@ pub(crate) mod end_session;
 mod format;
 pub(crate) mod history;
 pub(crate) mod init;
-#[cfg(feature = "kerberos")]
 pub(crate) mod kerberos;
 mod logging;
 pub(crate) mod manual;

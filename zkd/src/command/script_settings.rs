@@ -15,12 +15,24 @@ use super::{CommandError, print};
 pub(crate) struct ScriptSettingsArgs {
     /// The configuration file (zoo.cfg). Default: as for `zkd serve`.
     file: Option<PathBuf>,
+
+    /// Instead, print assignments of these variables, as the scripts in ZOOCFGDIR set them.
+    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "file")]
+    variables: Vec<String>,
 }
 
 /// Prints one `name=value` per line. The client port is empty if the server has none.
 pub(crate) fn run(args: &ScriptSettingsArgs) -> ExitStatus {
-    match config_files::load(args.file.as_deref(), LoadMode::Look, &config_files::env_var) {
-        Ok(parsed) => print(&format_settings(&parsed.config), ExitStatus::Success),
+    let names: Vec<&str> = args.variables.iter().map(String::as_str).collect();
+    let text = if names.is_empty() {
+        let parsed =
+            config_files::load(args.file.as_deref(), LoadMode::Look, &config_files::env_var);
+        parsed.map(|parsed| format_settings(&parsed.config))
+    } else {
+        config_files::script_assignments(&names, &config_files::env_var)
+    };
+    match text {
+        Ok(text) => print(&text, ExitStatus::Success),
         Err(error) => CommandError::from(error).report(),
     }
 }

@@ -8,8 +8,10 @@ use std::path::PathBuf;
 use clap::Args;
 use zkd::client::SaslCredentials;
 use zkd::config::ClientSettings;
-use zkd::config_files::{ClientConfigError, ClientOptions, env_var, load_client_login};
-use zkd::runtime::TlsClient;
+use zkd::config_files::{
+    ClientConfigError, ClientOptions, env_var, load_client_jaas, load_client_login,
+};
+use zkd::runtime::{KerberosClient, TlsClient};
 
 use super::{CommandError, print_stderr};
 
@@ -37,8 +39,8 @@ pub(super) struct SecurityArgs {
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 
-    /// Authenticate with SASL, using the user name and password in the Client section of this JAAS
-    /// file.
+    /// Authenticate with SASL, using the password or the Kerberos login in the Client section of this
+    /// JAAS file.
     #[arg(long, value_name = "FILE")]
     jaas: Option<PathBuf>,
 
@@ -54,6 +56,8 @@ pub(super) struct ClientSecurity {
     pub(super) tls: Option<TlsClient>,
     /// SASL credentials, if configured.
     pub(super) login: Option<SaslCredentials>,
+    /// Kerberos credentials, which take the place of `login`.
+    pub(super) kerberos: Option<KerberosClient>,
 }
 
 impl SecurityArgs {
@@ -77,9 +81,15 @@ impl SecurityArgs {
             // Name the option that the user typed, not the property.
             caller.map_err(|what| self.replace_keys_with_options(what))
         });
+        let kerberos = load_kerberos(&settings)?;
         Ok(ClientSecurity {
             tls: caller.transpose().map_err(CommandError::invalid)?,
-            login: load_login(&settings)?,
+            login: if kerberos.is_some() {
+                None
+            } else {
+                load_login(&settings)?
+            },
+            kerberos,
         })
     }
 
@@ -97,6 +107,20 @@ impl SecurityArgs {
     }
 }
 
+/// Loads the Kerberos credentials, if SASL is enabled and the JAAS section uses Kerberos.
+fn load_kerberos(settings: &ClientSettings) -> Result<Option<KerberosClient>, CommandError> {
+    let Some(path) = settings.jaas.as_deref().filter(|_| settings.logs_in) else {
+        return Ok(None);
+    };
+    let section = &settings.section;
+    let login = load_client_jaas(path, section, &env_var)?.kerberos(section);
+    let client = login.map(|login| KerberosClient::new(settings.clone(), login));
+    client.transpose().map_err(|reason| {
+        let file = path.display();
+        CommandError::invalid(format!("{file}: section {section} uses Kerberos: {reason}"))
+    })
+}
+
 /// Loads the SASL user name and password, if SASL is enabled.
 fn load_login(settings: &ClientSettings) -> Result<Option<SaslCredentials>, CommandError> {
     let error = match load_client_login(settings, &env_var) {
@@ -112,8 +136,7 @@ fn load_login(settings: &ClientSettings) -> Result<Option<SaslCredentials>, Comm
             ": expected a section with username and password"
         }
         ClientConfigError::NoCredentials { .. } => {
-            "; this shell supports only DIGEST-MD5, not Kerberos (set zookeeper.sasl.client=false \
-             to connect without SASL)"
+            "; set zookeeper.sasl.client=false to connect without SASL"
         }
         _ => "",
     };

@@ -4,7 +4,7 @@
 //! A rule is either supported in full or rejected. Regular expressions with lookaround or
 //! backreferences are rejected. Apache counterpart: `KerberosName`.
 
-use regex::Regex;
+use regex::bytes::{Regex, RegexBuilder};
 
 /// Syntax of one rule: `DEFAULT` or `RULE:[parts:format](pattern)s/from/to/g`. Only the bracketed
 /// part is required.
@@ -12,6 +12,12 @@ const RULE_SYNTAX: &str = r"(?x)
     ^\s* (?: DEFAULT | RULE:\[ (?<parts>\d+) : (?<format>[^\]]*) \]
     (?: \( (?<fits>[^)]*) \) )?
     (?: s/ (?<from>[^/]*) / (?<to>[^/]*) / (?<all>g)? )? )";
+
+/// The names of POSIX character classes in Java's `\p{Name}`.
+const POSIX_CLASSES: [&str; 13] = [
+    "Alnum", "Alpha", "ASCII", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct",
+    "Space", "Upper", "XDigit",
+];
 
 /// A list of `auth_to_local` rules. The first one that matches applies.
 #[derive(Debug)]
@@ -44,7 +50,7 @@ impl AuthToLocalRules {
     /// error.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let syntax = Regex::new(RULE_SYNTAX).ok()?;
+        let syntax = regex::Regex::new(RULE_SYNTAX).ok()?;
         let mut rest = text.trim();
         let mut rules = Vec::new();
         while !rest.is_empty() {
@@ -57,12 +63,14 @@ impl AuthToLocalRules {
                     format: format.to_owned(),
                     pattern: match part("fits") {
                         None => None,
-                        Some(fits) => Some(Regex::new(&format!(r"\A(?:{fits})\z")).ok()?),
+                        Some(fits) => {
+                            Some(compile(&format!(r"\A(?:{})\z", convert_pattern(fits)))?)
+                        }
                     },
                     substitution: match part("from") {
                         None => None,
                         Some(from) => Some(Substitution {
-                            from: Regex::new(from).ok()?,
+                            from: compile(&convert_pattern(from))?,
                             to: convert_replacement(part("to")?),
                             is_global: part("all").is_some(),
                         }),
@@ -94,7 +102,10 @@ impl AuthToLocalRules {
             } => {
                 let base =
                     (*parts + 1 == values.len()).then(|| expand_format(format, &values))??;
-                if fits.as_ref().is_some_and(|fits| !fits.is_match(&base)) {
+                if fits
+                    .as_ref()
+                    .is_some_and(|fits| !fits.is_match(base.as_bytes()))
+                {
                     return None;
                 }
                 let Some(Substitution {
@@ -106,7 +117,7 @@ impl AuthToLocalRules {
                     return Some(base);
                 };
                 let count = usize::from(!everywhere); // 0 replaces all matches
-                Some(from.replacen(&base, count, to).into_owned())
+                String::from_utf8(from.replacen(base.as_bytes(), count, to.as_bytes()).into()).ok()
             }
         });
         found.filter(|name| !name.contains(['/', '@']))
@@ -124,6 +135,38 @@ fn expand_format(format: &str, values: &[&str]) -> Option<String> {
         text += rest;
     }
     Some(text)
+}
+
+/// Compiles a pattern. One that ignores case does so only for ASCII letters, as in Java.
+fn compile(pattern: &str) -> Option<Regex> {
+    let compiled = Regex::new(pattern);
+    (compiled.or_else(|_| RegexBuilder::new(pattern).unicode(false).build())).ok()
+}
+
+/// Converts a Java pattern to the syntax of the `regex` crate, which has no `\Q...\E`, writes POSIX
+/// classes differently, and gives `\<` and `\>` a meaning.
+fn convert_pattern(java: &str) -> String {
+    let (mut text, mut rest) = (String::new(), java);
+    while let Some((before, escaped)) = rest.split_once('\\') {
+        text += before;
+        let class = escaped.strip_prefix("p{").and_then(|it| it.split_once('}'));
+        if let Some(quoted) = escaped.strip_prefix('Q') {
+            let literal;
+            (literal, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+            text += &regex::escape(literal);
+        } else if let Some((name, after)) = class.filter(|it| POSIX_CLASSES.contains(&it.0)) {
+            text += &format!("[[:{}:]]", name.to_ascii_lowercase());
+            rest = after;
+        } else {
+            let mut chars = escaped.chars();
+            match chars.next() {
+                Some(c @ ('<' | '>')) => text.push(c),
+                other => text.extend(['\\'].into_iter().chain(other)),
+            }
+            rest = chars.as_str();
+        }
+    }
+    text + rest
 }
 
 /// Converts a Java replacement string to the syntax of the `regex` crate. In Java, `$1` is a group
@@ -154,6 +197,7 @@ mod tests {
     #[test]
     fn applies_first_matching_rule() {
         let hadoop = "RULE:[2:$1@$0](zk.*@A)s/^zk(.)(.*)@.*/$2$1x/\nRULE:[1:$1;$0](ann;.*)s/n/N/g RULE:[2:$1/$2](odd.*)DEFAULT";
+        let cloudera = r"RULE:[1:$1@$0](.*@\QA.B\E$)s/@\QA.B\E$//";
         for (rules, principal, name) in [
             ("DEFAULT", ("bob", None, "A"), Some("bob")),
             ("DEFAULT", ("bob", Some("h"), "A"), Some("bob")),
@@ -163,6 +207,23 @@ mod tests {
             (hadoop, ("ann", None, "B"), Some("aNN;B")),
             (hadoop, ("annie", None, "A"), Some("annie")),
             (hadoop, ("odd", Some("h"), "A"), None),
+            (cloudera, ("bob", None, "A.B"), Some("bob")),
+            (cloudera, ("bob", None, "AxB"), None),
+            (
+                r"RULE:[2:$1@$0]([nd]n\@.*)s/.*/hdfs/",
+                ("dn", Some("h"), "B"),
+                Some("hdfs"),
+            ),
+            (
+                r"RULE:[1:$1@$0](.*@b)s/(?i)@B//",
+                ("bob", None, "b"),
+                Some("bob"),
+            ),
+            (
+                r"RULE:[1:$1](\p{Lower}+\p{Digit})s/[\p{Digit}\<]//",
+                ("bob1", None, "B"),
+                Some("bob"),
+            ),
             ("RULE:[1:$3]", ("bob", None, "A"), None),
             ("RULE:[1:$1]s/b/\\$/", ("bob", None, "B"), Some("$ob")),
         ] {

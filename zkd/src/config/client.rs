@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::env::{self, EnvLookup};
 use super::error::{ConfigError, Problem};
 use super::properties::{self, Property};
-use super::{Config, TlsSettings, settings, unknown_keys};
+use super::{Config, KerberosSettings, TlsSettings, settings, unknown_keys};
 
 /// Default JAAS section for a client.
 const DEFAULT_SECTION: &str = "Client";
@@ -29,6 +29,12 @@ pub struct ClientSettings {
     pub section: String,
     /// Makes a missing section an error, because the user requested it explicitly.
     pub needs_section: bool,
+    /// Where the KDC is, and how the servers' principals are derived.
+    pub kerberos: KerberosSettings,
+    /// The servers' Kerberos principal (`zookeeper.server.principal`).
+    pub(crate) server_principal: Option<String>,
+    /// First part of that principal if it is not set (`zookeeper.sasl.client.username`).
+    pub(crate) service_name: String,
 }
 
 impl Default for ClientSettings {
@@ -43,6 +49,12 @@ impl Default for ClientSettings {
             jaas: None,
             section: DEFAULT_SECTION.to_owned(),
             needs_section: false,
+            kerberos: KerberosSettings {
+                canonicalizes_hosts: true,
+                ..KerberosSettings::default()
+            },
+            server_principal: None,
+            service_name: "zookeeper".to_owned(),
         }
     }
 }
@@ -95,10 +107,7 @@ impl ClientSettings {
         };
         // The JVM's trust store properties are aliases for ZooKeeper's.
         let key = match property.key.as_str() {
-            "java.security.auth.login.config" => {
-                self.jaas = Some(value.into());
-                return Ok(());
-            }
+            key if key.starts_with("java.security.") => key,
             "javax.net.ssl.trustStore" => "ssl.trustStore.location",
             "javax.net.ssl.trustStorePassword" => "ssl.trustStore.password",
             key => match key.strip_prefix("zookeeper.") {
@@ -109,6 +118,16 @@ impl ClientSettings {
             },
         };
         match key {
+            "java.security.auth.login.config" => self.jaas = Some(value.into()),
+            "java.security.krb5.conf" => self.kerberos.file = Some(value.into()),
+            "java.security.krb5.realm" => self.kerberos.default_realm = Some(value.to_owned()),
+            "java.security.krb5.kdc" => self.kerberos.kdcs = Some(value.to_owned()),
+            "server.realm" => self.kerberos.server_realm = Some(value.to_owned()),
+            "server.principal" => self.server_principal = Some(value.to_owned()),
+            "sasl.client.username" => value.clone_into(&mut self.service_name),
+            "sasl.client.canonicalize.hostname" => {
+                self.kerberos.canonicalizes_hosts = parse_bool()?
+            }
             "client.secure" => self.secure = parse_bool()?,
             "sasl.client" => self.logs_in = parse_bool()?,
             "sasl.clientconfig" => {

@@ -77,7 +77,9 @@ impl LoginModule {
         };
         let file = |key| {
             let name = self.option(key)?;
-            Some(PathBuf::from(name.strip_prefix("FILE:").unwrap_or(name)))
+            let typed = name.split_once(':');
+            let typed = typed.filter(|(kind, _)| kind.eq_ignore_ascii_case("file"));
+            Some(PathBuf::from(typed.map_or(name, |(_, path)| path)))
         };
         let source = if is_on("useKeyTab") {
             KerberosSource::KeyTab(file("keyTab"))

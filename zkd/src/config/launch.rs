@@ -1,154 +1,110 @@
-//! The system properties that Apache's start scripts and the JVM would give a server.
+//! The system properties that Apache's start scripts and the JVM give a server.
 //!
 //! Invariant: a flag that zkd reads has the value that `zkServer.sh` would pass, or the start fails
-//! with the line that could not be evaluated. Counterpart: `zkServer.sh`, `zkEnv.sh`, `java`.
+//! with the line that could not be evaluated. Counterpart: `zkServer.sh`, `java`.
 
-use super::env::{self, EnvLookup};
-use super::error::{ConfigError, SourceLocation};
-use super::properties::Property;
-use super::script::{
-    Evaluated, ScriptFiles, ShellEvaluator, UNKNOWN_TEXT_PLACEHOLDER, Unevaluable,
-};
-use super::unknown_keys;
+use super::effective::LineStatus;
+use super::error::{ConfigError, ConfigWarning, Problem, SourceLocation};
+use super::properties::{self, Property};
+use super::script::{Script, ShellVariables, UNKNOWN_TEXT_PLACEHOLDER};
+use super::unknown_keys::{self, KeyScope};
+use super::{ParsedConfig, env, parse, unsupported};
 
 /// Options of `java` whose value is the next argument.
 const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path --add-modules \
     --add-opens --add-exports --add-reads --patch-module --upgrade-module-path --limit-modules \
     --enable-native-access";
 
-/// Returns the `-D` flags in the order in which the JVM reads them. `directory` is the absolute
-/// path of the directory that contains `zoo.cfg`, if there is one. Its scripts apply unless
-/// `ZOOCFGDIR` names another directory.
+/// Variable that holds the value which Debian's `environment` file leaves in `JAVA_OPTS`.
+pub(crate) const DEBIAN_FLAGS_VARIABLE: &str = "JAVA_OPTS_OF_ENVIRONMENT";
+
+/// The variables that give a server its flags, in the order in which the JVM reads them.
+pub(crate) const FLAG_VARIABLES: [&str; 8] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "ZOO_DATADIR_AUTOCREATE_DISABLE",
+    DEBIAN_FLAGS_VARIABLE,
+    "ZK_SERVER_HEAP",
+    "SERVER_JVMFLAGS",
+    "JVMFLAGS",
+    "_JAVA_OPTIONS",
+];
+
+/// Creates the error for flags that cannot be determined.
+pub(crate) fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
+    let (key, value) = (None, None);
+    let what = format!("cannot determine the JVM flags: {reason}");
+    let problems = vec![Problem {
+        place,
+        key,
+        value,
+        what,
+    }];
+    ConfigError { problems }
+}
+
+/// Returns the `-D` flags in the variables that `scripts` have left, in the order in which the JVM
+/// reads them.
 pub(crate) fn server_flags(
-    directory: Option<&str>,
-    variables: EnvLookup<'_>,
-    files: &dyn ScriptFiles,
-) -> Result<Vec<Property>, ConfigError> {
-    let mut shell = ShellEvaluator::new(variables, files);
-    let inherited = variables("ZOOCFGDIR").filter(|it| !it.is_empty());
-    let debian_flags = match inherited.as_deref().or(directory) {
-        Some(scripts) => source_scripts(&mut shell, scripts, directory.unwrap_or(scripts), files)?,
-        None => Vec::new(),
-    };
-    let mut found = flags_in_jvm_variable(&shell, "JAVA_TOOL_OPTIONS")?;
-    found.extend(flags_in_jvm_variable(&shell, "JDK_JAVA_OPTIONS")?);
-    let no_autocreate = "ZOO_DATADIR_AUTOCREATE_DISABLE";
-    if shell.value(no_autocreate)?.is_some_and(|it| !it.is_empty()) {
-        let flag = "-Dzookeeper.datadir.autocreate=false";
-        found.extend(env::parse_jvm_flag(flag, shell.place_of(no_autocreate)));
+    shell: &ShellVariables,
+    scripts: &[Script],
+) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
+    let (mut flags, mut warnings) = (Vec::new(), Vec::new());
+    for name in FLAG_VARIABLES {
+        let arguments = arguments_in(shell, name);
+        let mut arguments = arguments.iter().filter(|argument| !argument.is_empty());
+        while let Some(argument) = arguments.next() {
+            if OPTIONS_WITH_VALUE.split(' ').any(|it| it == argument) {
+                arguments.next();
+                continue;
+            }
+            let is_output = argument.starts_with(UNKNOWN_TEXT_PLACEHOLDER);
+            let place = origin(scripts, if is_output { name } else { argument });
+            let place = place.unwrap_or(SourceLocation::without_line(name));
+            let flag = parse_property_flag(argument, &place);
+            flags.extend(flag.map_err(|why| flags_error(place.clone(), &format!("{name} {why}")))?);
+            if !argument.starts_with('-') {
+                let what = format!(
+                    "ignoring a word in {name} that is not an option; look for a stray space or quote"
+                );
+                warnings.push(ConfigWarning { place, what });
+            }
+        }
     }
-    found.extend(debian_flags);
-    found.extend(command_line_flags(&shell)?);
-    found.extend(flags_in_jvm_variable(&shell, "_JAVA_OPTIONS")?);
-    Ok(found)
+    warnings.dedup();
+    Ok((flags, warnings))
 }
 
 /// Returns the flags that the script `text`, named `file`, assigns in an empty environment.
 ///
-/// A script that cannot be evaluated yields no flags. To start a server, use
-/// `config_files::load`, which reports such a script as an error.
+/// No program is run, and a script with more than plain assignments yields no flags. To start a
+/// server, use `config_files::load`.
 #[must_use]
 pub fn script_flags(file: &str, text: &str) -> Vec<Property> {
-    let files = SingleScriptFileSystem { path: file, text };
-    let mut shell = ShellEvaluator::new(&|_| None, &files);
-    let flags = shell.source(file).and_then(|()| command_line_flags(&shell));
-    flags.unwrap_or_default()
+    let (path, text) = (file.to_owned(), text.to_owned());
+    let (script, mut shell) = (Script { path, text }, ShellVariables::default());
+    let flags =
+        (shell.assign_from(&script).ok()).and_then(|()| server_flags(&shell, &[script]).ok());
+    flags.unwrap_or_default().0
 }
 
-/// A file system that contains one script.
-struct SingleScriptFileSystem<'a> {
-    path: &'a str,
-    text: &'a str,
-}
-
-impl ScriptFiles for SingleScriptFileSystem<'_> {
-    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
-        let bytes = (path == self.path).then(|| self.text.into());
-        bytes.ok_or_else(|| "no such file".to_owned())
-    }
-
-    fn eval_file_test(&self, operator: &str, path: &str) -> Option<bool> {
-        (operator == "-f").then_some(path == self.path)
+/// Returns the arguments of `java` that come from the variable `name`.
+fn arguments_in(shell: &ShellVariables, name: &str) -> Vec<String> {
+    let text = shell.get(name);
+    // The shell splits at whitespace, and leaves quotes in the words.
+    let split = |text: &str| text.split([' ', '\t', '\n']).map(str::to_owned).collect();
+    match name {
+        _ if text.is_empty() => Vec::new(),
+        "ZOO_DATADIR_AUTOCREATE_DISABLE" => split("-Dzookeeper.datadir.autocreate=false"),
+        "ZK_SERVER_HEAP" => split(&format!("-Xmx{text}m")),
+        _ if !name.ends_with("_OPTIONS") => split(text),
+        _ if shell.exported.contains(name) => split_jvm_arguments(text),
+        _ => Vec::new(),
     }
 }
 
-/// Sources the scripts in `directory`, and returns the flags in Debian's `JAVA_OPTS`. A script in
-/// `config_directory`, beside `zoo.cfg`, is an error if none of that name is sourced in its place.
-fn source_scripts(
-    shell: &mut ShellEvaluator<'_>,
-    directory: &str,
-    config_directory: &str,
-    files: &dyn ScriptFiles,
-) -> Evaluated<Vec<Property>> {
-    let existing = |directory: &str, name: &str| {
-        let path = format!("{}/{name}", directory.trim_end_matches('/'));
-        files
-            .eval_file_test("-f", &path)
-            .unwrap_or(false)
-            .then_some(path)
-    };
-    for name in ["environment", "zookeeper-env.sh", "java.env"] {
-        if let (None, Some(path)) = (existing(directory, name), existing(config_directory, name)) {
-            return Err(Unevaluable {
-                place: SourceLocation::without_line("ZOOCFGDIR"),
-                reason: format!(
-                    "{directory} has no {name}, so it is unclear whether {path} applies"
-                ),
-            });
-        }
-    }
-    let mut debian_flags = Vec::new();
-    shell.assign("ZOOCFGDIR", Ok(Some(directory.to_owned())));
-    if let Some(path) = existing(directory, "environment") {
-        shell.source(&path)?;
-        debian_flags = flags_in_shell_variable(shell, "JAVA_OPTS")?;
-        shell.assign("ZOOCFGDIR", Ok(Some(directory.to_owned())));
-    }
-    if let Some(path) = existing(directory, "zookeeper-env.sh") {
-        shell.source(&path)?;
-    }
-    // zkEnv.sh looks for java.env in the directory that zookeeper-env.sh leaves in ZOOCFGDIR.
-    let chosen = shell.value("ZOOCFGDIR")?.unwrap_or_default();
-    let script = existing(&chosen, "java.env");
-    if chosen.contains(UNKNOWN_TEXT_PLACEHOLDER)
-        || script.is_none() && existing(directory, "java.env").is_some()
-    {
-        return Err(Unevaluable {
-            place: shell.place_of("ZOOCFGDIR"),
-            reason: "ZOOCFGDIR is changed, so it is unclear which java.env applies".to_owned(),
-        });
-    }
-    if let Some(path) = script {
-        shell.assign(
-            "ZOOCFG",
-            Ok(Some(format!("{chosen}/{UNKNOWN_TEXT_PLACEHOLDER}"))),
-        );
-        shell.source(&path)?;
-    }
-    Ok(debian_flags)
-}
-
-fn command_line_flags(shell: &ShellEvaluator<'_>) -> Evaluated<Vec<Property>> {
-    // zkEnv.sh pastes the heap size into the command line unquoted. A size that is computed at run
-    // time is taken to be a number.
-    let heap = shell.value("ZK_SERVER_HEAP").ok().flatten();
-    let heap = format!("-Xmx{}m", heap.unwrap_or_default());
-    let mut found =
-        properties_from_arguments(shell, "ZK_SERVER_HEAP", heap.split([' ', '\t', '\n']))?;
-    found.extend(flags_in_shell_variable(shell, "SERVER_JVMFLAGS")?);
-    found.extend(flags_in_shell_variable(shell, "JVMFLAGS")?);
-    Ok(found)
-}
-
-/// Returns the flags in a variable that the shell splits at whitespace. Quotes stay in the values.
-fn flags_in_shell_variable(shell: &ShellEvaluator<'_>, name: &str) -> Evaluated<Vec<Property>> {
-    let text = shell.value(name)?.unwrap_or_default();
-    properties_from_arguments(shell, name, text.split([' ', '\t', '\n']))
-}
-
-/// Returns the flags in a variable that the JVM reads and splits itself, removing quotes.
-fn flags_in_jvm_variable(shell: &ShellEvaluator<'_>, name: &str) -> Evaluated<Vec<Property>> {
-    let text = shell.exported_value(name)?.unwrap_or_default();
+/// Splits text as the JVM splits its own variables and argument files, removing quotes.
+pub(crate) fn split_jvm_arguments(text: &str) -> Vec<String> {
     let (mut arguments, mut argument, mut quote) = (Vec::new(), String::new(), None);
     for c in text.chars() {
         match quote {
@@ -159,31 +115,19 @@ fn flags_in_jvm_variable(shell: &ShellEvaluator<'_>, name: &str) -> Evaluated<Ve
         }
     }
     arguments.push(argument);
-    properties_from_arguments(shell, name, arguments.iter().map(String::as_str))
+    arguments
 }
 
-/// Picks the `-D` flags from the arguments of `java` that come from the variable `name`.
-fn properties_from_arguments<'a>(
-    shell: &ShellEvaluator<'_>,
-    name: &str,
-    arguments: impl Iterator<Item = &'a str>,
-) -> Evaluated<Vec<Property>> {
-    let mut arguments = arguments.filter(|argument| !argument.is_empty());
-    let mut found = Vec::new();
-    while let Some(argument) = arguments.next() {
-        if OPTIONS_WITH_VALUE.split(' ').any(|it| it == argument) {
-            arguments.next();
-            continue;
-        }
-        let place = shell.origin(name, argument);
-        found.extend(
-            parse_property_flag(argument, &place).map_err(|reason| Unevaluable {
-                place,
-                reason: format!("{name} {reason}"),
-            })?,
-        );
-    }
-    Ok(found)
+/// Returns the last line of `scripts` that mentions the name of the option `argument`.
+fn origin(scripts: &[Script], argument: &str) -> Option<SourceLocation> {
+    let name = argument.split_inclusive('=').next()?;
+    let files = scripts.iter().filter(|script| !script.path.is_empty());
+    let lines = files.flat_map(|script| script.text.lines().zip(1..).map(move |it| (script, it)));
+    let mut mentions =
+        lines.filter(|(_, (line, _))| line.contains(name) && !line.trim_start().starts_with('#'));
+    let first = mentions.next()?;
+    let (script, (_, number)) = mentions.last().unwrap_or(first);
+    Some(script.location(number))
 }
 
 fn parse_property_flag(
@@ -196,14 +140,136 @@ fn parse_property_flag(
     if option_files.iter().any(|start| argument.starts_with(start)) {
         return Err("names a file with more options, which zkd does not read");
     }
-    if !argument.starts_with('-') || argument[1..].starts_with(UNKNOWN_TEXT_PLACEHOLDER) {
-        return Err("contains a word that is not an option (look for a stray space or quote)");
+    if argument
+        .trim_start_matches('-')
+        .starts_with(UNKNOWN_TEXT_PLACEHOLDER)
+    {
+        return Err("contains the output of a command, and zkd cannot run this script with bash");
+    }
+    let names_setting = ["zookeeper.", "java.security."].map(|it| argument.contains(it));
+    if !argument.starts_with('-') && argument.contains('=') && names_setting.contains(&true) {
+        return Err("contains a setting that is not an option (look for a stray space or quote)");
     }
     match env::parse_jvm_flag(argument, place.clone()) {
         Some(flag) if !is_unknown(argument) => Ok(Some(flag)),
-        Some(flag) if is_unknown(&flag.key) || !unknown_keys::is_ignored(&flag) => {
-            Err("has a setting whose value is computed at run time or is not UTF-8")
-        }
+        Some(flag) if is_unknown(&flag.key) || !unknown_keys::is_ignored(&flag) => Err(
+            "has a setting that is not UTF-8, or that a command computes although zkd cannot run \
+             this script with bash",
+        ),
         _ => Ok(None),
+    }
+}
+
+/// A difference between the flags of a running Apache server and the configuration of zkd.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FlagDifference {
+    /// True if zkd would lose a flag that controls access or a protection.
+    pub is_error: bool,
+    /// The flag's name, without its value, and the remedy.
+    pub message: String,
+}
+
+/// Compares the JVM `arguments` of an Apache server, whose configuration file contains `zoo_cfg`,
+/// with what zkd would use.
+pub(crate) fn compare_flags(
+    arguments: &[String],
+    zoo_cfg: &str,
+    own: &ParsedConfig,
+) -> Vec<FlagDifference> {
+    let to_flag = |it: &String| env::parse_jvm_flag(it, SourceLocation::without_line(""));
+    let flags = properties::keep_last_per_key(arguments.iter().filter_map(to_flag).collect());
+    let lines = properties::parse(zoo_cfg, "").unwrap_or_default();
+    let mut found = Vec::new();
+    let mut report = |is_error, message| found.push(FlagDifference { is_error, message });
+    for flag in &flags {
+        let (name, mut changed) = (&flag.key, own.config.clone());
+        // A line of `zoo.cfg` overrides the property with the prefix.
+        if lines
+            .iter()
+            .any(|it| name.strip_prefix("zookeeper.") == Some(&it.key))
+            && matches!(unknown_keys::classify(flag), KeyScope::Key(_))
+        {
+            continue;
+        }
+        match (
+            unknown_keys::classify(flag),
+            unsupported::startup_rejection_reason(flag, &changed),
+        ) {
+            (KeyScope::Misplaced(..), _) | (KeyScope::NotForZooKeeper, None) => {}
+            (_, Some(reason)) => report(true, format!("has -D{name}: {reason}")),
+            (KeyScope::Key(key), None) => {
+                let is_valid = parse::store(&mut changed, key, &flag.value);
+                if !is_valid || changed != own.config {
+                    let message = format!(
+                        "has -D{name}, which zkd would lose or use with another value; add the \
+                         flag to SERVER_JVMFLAGS in java.env, or set {key} in zoo.cfg"
+                    );
+                    report(unknown_keys::is_about_security(key), message);
+                }
+            }
+        }
+    }
+    for agent in arguments.iter().filter(|it| it.starts_with("-javaagent:")) {
+        let agent = agent.split('=').next().unwrap_or_default();
+        report(
+            false,
+            format!("has {agent}, and zkd cannot load Java agents"),
+        );
+    }
+    for line in own.lines.iter().filter(|it| it.effect == LineStatus::Used) {
+        let is_shared = (flags.iter().chain(&lines))
+            .any(|it| unknown_keys::canonical_name(&it.key) == line.key);
+        if !is_shared && unknown_keys::is_about_security(&line.key) {
+            report(
+                false,
+                format!(
+                    "lacks {}, which zkd would take from {}",
+                    line.key, line.place
+                ),
+            );
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn only_a_flag_that_changes_the_configuration_is_lost() {
+        let text = "dataDir=/d\nclientPort=1\nsnapCount=7\n";
+        let own = env::split_flags("JVMFLAGS", "-Dzookeeper.superUser=ann");
+        let own = Config::parse_with_extra(text, "zoo.cfg", own).unwrap();
+        for (flag, expected) in [
+            ("-Xmx1g", None),
+            ("-Dzookeeper.log.dir=/l", None),
+            ("-Dzookeeper.snapCount=9", None),
+            ("-Dzookeeper.admin.enableServer=false", None),
+            ("-Dzookeeper.sslQuorum=true", None),
+            ("-Djute.maxbuffer=4096", Some(false)),
+            ("-javaagent:/jmx.jar=secret", Some(false)),
+            ("-Dzookeeper.superUser=secret", Some(true)),
+            ("-Dzookeeper.sessionRequireClientSASLAuth=true", Some(true)),
+            ("-Dzookeeper.ssl.keyStore.password=secret", Some(true)),
+            (
+                "-Dzookeeper.authProvider.1=com.example.Provider",
+                Some(true),
+            ),
+            ("-Djava.security.auth.login.config=/j", Some(true)),
+            ("-Djava.security.manager", Some(true)),
+        ] {
+            let arguments = ["-Dzookeeper.superUser=ann", flag].map(str::to_owned);
+            let found = compare_flags(&arguments, text, &own);
+            let errors: Vec<_> = found.iter().map(|it| it.is_error).collect();
+            assert_eq!(errors, expected.as_slice(), "{flag}: {found:?}");
+            assert!(!format!("{found:?}").contains("secret"), "{found:?}");
+        }
+        assert!(
+            compare_flags(&[], text, &own)[0]
+                .message
+                .starts_with("lacks superUser")
+        );
     }
 }

@@ -41,14 +41,17 @@ pub(crate) use env::{client_flags, system_properties};
 pub use error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 pub use four_letter::{FourLetterWord, Whitelist};
 pub use jaas::{Jaas, KerberosLogin, KerberosSource, LoginModule};
-pub use launch::script_flags;
-pub(crate) use launch::server_flags;
+pub(crate) use launch::{
+    DEBIAN_FLAGS_VARIABLE, FLAG_VARIABLES, compare_flags, flags_error, server_flags,
+    split_jvm_arguments,
+};
+pub use launch::{FlagDifference, script_flags};
 pub use membership::{
     LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
 };
 pub use parse::ParsedConfig;
 pub use properties::Property;
-pub(crate) use script::ScriptFiles;
+pub(crate) use script::{Script, ShellVariables};
 pub use settings::ThrottleConfig;
 pub use settings::admin::{AdminConfig, MetricsProvider};
 pub use settings::auth::{AuthSettings, DigestAlgorithm, JaasRole, Scheme, Schemes};

@@ -84,6 +84,19 @@ pub(super) fn build_config(
     reader.finish(file, lines, properties)
 }
 
+/// Stores the value of `key` if that is a setting. Returns false if the value would stop the start.
+pub(super) fn store(config: &mut Config, key: &str, value: &str) -> bool {
+    let Some(setting) = settings::find(key) else {
+        settings::auth::apply_prefixed_key(config, key, value);
+        return true;
+    };
+    let is_strict = matches!(
+        setting.source,
+        settings::SettingSource::ZooCfgOnly | settings::SettingSource::StrictProperty
+    );
+    (setting.parse_and_store)(config, value).is_some() || !is_strict
+}
+
 impl ConfigBuilder {
     fn new(file: &str) -> Self {
         let config = Config {
@@ -122,6 +135,15 @@ impl ConfigBuilder {
 
     /// Applies the property that has the highest precedence for its key.
     fn apply_property(&mut self, key: &str, property: &Property) -> LineStatus {
+        if unknown_keys::is_prefixed_and_weakening(property) {
+            let mut changed = self.config.clone();
+            if store(&mut changed, key, &property.value) && changed != self.config {
+                let why = "Apache ZooKeeper ignores this line, and applying it could grant access or \
+                           lift a protection; remove the prefix \"zookeeper.\" to apply it, or delete \
+                           the line";
+                self.reject(property, why.to_owned());
+            }
+        }
         if let Some(setting) = settings::find(key) {
             return self.apply_setting(setting, property);
         }

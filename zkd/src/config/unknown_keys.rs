@@ -46,7 +46,6 @@ pub(super) const UNIMPLEMENTED: &[(&str, Option<&str>)] = &[
         "audit.impl.class",
         Some("org.apache.zookeeper.audit.Slf4jAuditLogger"),
     ),
-    ("kerberos.canonicalizeHostNames", None),
     ("metricsProvider.httpsPort", None),
     ("multiAddress.reachabilityCheckEnabled", None),
     ("multiAddress.reachabilityCheckTimeoutMs", None),
@@ -60,8 +59,8 @@ pub(super) const UNIMPLEMENTED: &[(&str, Option<&str>)] = &[
 const UNIMPLEMENTED_PREFIXES: &[&str] = &["metricsProvider."];
 
 /// Keys that can grant access, open a port or disable a protection, separated by spaces. An entry
-/// that ends with a dot is a prefix. Apache ignores `zookeeper.<key>` in `zoo.cfg`, and for these
-/// keys so does zkd.
+/// that ends with a dot is a prefix. Apache ignores `zookeeper.<key>` in `zoo.cfg` and zkd 0.1.0
+/// applied it, so for these keys such a line is ambiguous and stops the start.
 const SECURITY_KEYS: &str = "4lw. admin. allowSaslFailedClients audit. authProvider. client. clientPort \
     DigestAuthenticationProvider. dynamicConfigFile enforce.auth.enabled fips-mode forceSync \
     history.trust. IPAuthenticationProvider. java.security. kerberos. letAnySaslUserDoX \
@@ -79,8 +78,10 @@ const NON_WEAKENING_SETTINGS: &str = "admin.forceHttps=true admin.needClientAuth
     quorum.auth.serverRequireSasl=true sessionRequireClientSASLAuth=true sslQuorum=true \
     ssl.allowReverseDnsLookup=false ssl.authProvider ssl.ciphersuites \
     ssl.clientHostnameVerification=true ssl.context.supplier.class ssl.crl=true ssl.crl.location \
-    ssl.enabledProtocols ssl.keyStore. ssl.ocsp ssl.trustStore.password \
-    ssl.trustStore.passwordPath ssl.trustStore.type";
+    ssl.enabledProtocols ssl.keyStore. ssl.ocsp ssl.trustStore. ssl.protocol \
+    ssl.handshakeDetectionTimeoutMillis admin.commandURL admin.idleTimeout admin.serverPort \
+    authProvider. client.certReload kerberos.canonicalizeHostNames metricsProvider.httpPort \
+    server.realm sslQuorumReloadCertFiles";
 
 /// Prefixes of keys outside the settings table that Apache reads only from `zoo.cfg`.
 const ZOO_CFG_ONLY_PREFIXES: &[&str] = &[
@@ -266,7 +267,12 @@ pub(super) fn is_known(key: &str) -> bool {
         || NON_SERVER_KEYS.iter().any(|(name, _)| *name == key)
 }
 
-fn can_weaken_security(key: &str, value: &str) -> bool {
+/// Returns true for a line `zookeeper.<key>` in `zoo.cfg` that could weaken security.
+pub(super) fn is_prefixed_and_weakening(property: &Property) -> bool {
+    let (key, value) = (canonical_name(&property.key), &property.value);
+    if property.is_jvm_flag || !property.key.starts_with("zookeeper.") {
+        return false;
+    }
     let general = key.replacen("ssl.quorum.", "ssl.", 1);
     let mut restrictive = NON_WEAKENING_SETTINGS.split(' ');
     let is_restrictive = restrictive.any(|listed| match listed.split_once('=') {
@@ -290,7 +296,8 @@ pub(super) fn classify(property: &Property) -> KeyScope<'_> {
         };
     }
     if !property.is_jvm_flag {
-        return if has_prefix && can_weaken_security(name, &property.value) {
+        // No release has applied these two.
+        return if has_prefix && matches!(name, "skipACL" | "forceSync") {
             KeyScope::Misplaced(
                 name,
                 "in zoo.cfg, write this key without the prefix \"zookeeper.\"",
@@ -464,19 +471,25 @@ mod tests {
         let weakening = "ssl.clientAuth=none ssl.quorum.clientAuth=want superUser=a superUser.1=a \
             DigestAuthenticationProvider.superDigest=super:x X509AuthenticationProvider.superUser=a \
             SASLAuthenticationProvider.superPassword=x ssl.hostnameVerification=false \
-            ssl.quorum.clientHostnameVerification=false client.portUnification=true skipACL=yes \
-            portUnification=true ssl.trustStore.location=/t ssl.allowWeakAlgorithms=true \
+            ssl.quorum.clientHostnameVerification=false client.portUnification=true \
+            portUnification=true ssl.allowWeakAlgorithms=true \
             4lw.commands.whitelist=* admin.enableServer=true reconfigEnabled=true fips-mode=false \
             allowSaslFailedClients=true letAnySaslUserDoX=a kerberos.removeRealmFromPrincipal=true \
             java.security.auth.login.config=/j IPAuthenticationProvider.usexforwardedfor=true";
         for line in weakening.split(' ') {
-            let (config, warnings) = parse(&format!("zookeeper.{line}"));
-            assert_eq!(config, parse("").0, "{line}");
-            assert!(warnings.iter().any(|it| it.what.contains("has no effect")));
+            let text = format!("dataDir=/d\nclientPort=1\nzookeeper.{line}\n");
+            let error = crate::config::Config::parse(&text, "zoo.cfg").expect_err(line);
+            assert!(error.to_string().contains("remove the prefix"), "{error}");
         }
+        for line in ["skipACL=yes", "forceSync=no", "admin.enableServer=false"] {
+            assert_eq!(parse(&format!("zookeeper.{line}")).0, parse("").0, "{line}");
+        }
+        let overridden = parse("zookeeper.superUser=a\nsuperUser=b");
+        assert_eq!(overridden.0, parse("superUser=b").0);
         for line in [
             "audit.enable=true",
             "ssl.quorum.enabledProtocols=TLSv1.3",
+            "ssl.trustStore.location=/t",
             "snapCount=9",
         ] {
             assert_eq!(parse(&format!("zookeeper.{line}")).0, parse(line).0);

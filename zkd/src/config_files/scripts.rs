@@ -1,52 +1,207 @@
-//! What environment scripts and JAAS files can observe of this host: files and system properties.
+//! Evaluates `environment`, `zookeeper-env.sh` and `java.env`, in which operators keep JVM flags.
+//!
+//! Invariant: bash runs the scripts only if all of them are trusted (`trust`). Otherwise they may
+//! contain only plain assignments. Counterpart: `zkEnv.sh`.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use nix::unistd::{AccessFlags, User, access, getuid};
+use super::bash::{self, BashError, quote};
+use super::trust::check_trusted;
+use crate::config::{
+    ConfigError, ConfigWarning, DEBIAN_FLAGS_VARIABLE, EnvLookup, FLAG_VARIABLES, Property, Script,
+    ShellVariables, SourceLocation, flags_error, server_flags,
+};
 
-use crate::config::ScriptFiles;
-
-/// The file system of this host.
-pub(super) struct HostFiles;
-
-impl ScriptFiles for HostFiles {
-    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
-        if fs::metadata(path).is_ok_and(|file| !file.is_file()) {
-            return Err("not a regular file".to_owned());
+/// Returns the server's flags. `directory` is the absolute path of the directory of `zoo.cfg`, if
+/// there is one. Its scripts apply unless `ZOOCFGDIR` names another directory.
+pub(super) fn load_server_flags(
+    directory: Option<&str>,
+    variables: EnvLookup<'_>,
+) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
+    let inherited = variables("ZOOCFGDIR").filter(|it| !it.is_empty());
+    let mut scripts = Vec::new();
+    if let Some(chosen) = inherited.as_deref().or(directory) {
+        for name in ["environment", "zookeeper-env.sh", "java.env"] {
+            let beside = directory.and_then(|it| existing_path(it, name));
+            if let (None, Some(path)) = (existing_path(chosen, name), beside) {
+                let reason =
+                    format!("{chosen} has no {name}, so it is unclear whether {path} applies");
+                return Err(flags_error(
+                    SourceLocation::without_line("ZOOCFGDIR"),
+                    &reason,
+                ));
+            }
         }
-        fs::read(path).map_err(|error| error.to_string())
+        scripts = server_scripts(chosen, variables)?;
     }
-
-    fn eval_file_test(&self, operator: &str, path: &str) -> Option<bool> {
-        let path = Path::new(path);
-        Some(match operator {
-            "-e" => path.exists(),
-            "-f" => path.is_file(),
-            "-d" => path.is_dir(),
-            "-s" => path.metadata().is_ok_and(|file| file.len() > 0),
-            "-r" => access(path, AccessFlags::R_OK).is_ok(),
-            "-w" => access(path, AccessFlags::W_OK).is_ok(),
-            "-x" => access(path, AccessFlags::X_OK).is_ok(),
-            _ => return None,
-        })
-    }
+    let (shell, mut warnings) = evaluate(&scripts, variables, &FLAG_VARIABLES)?;
+    let (flags, more) = server_flags(&shell, &scripts)?;
+    warnings.extend(more);
+    Ok((flags, warnings))
 }
 
-/// Returns the system properties that a JVM would derive from this process.
-pub(super) fn standard_properties() -> BTreeMap<String, String> {
-    let user = User::from_uid(getuid()).ok().flatten();
-    let text = |path: &Path| path.display().to_string();
-    let properties = [
-        ("user.name", user.as_ref().map(|user| user.name.clone())),
-        ("user.home", user.as_ref().map(|user| text(&user.dir))),
-        ("user.dir", std::env::current_dir().ok().map(|it| text(&it))),
-        ("file.separator", Some("/".to_owned())),
-        ("path.separator", Some(":".to_owned())),
-        ("java.io.tmpdir", Some("/tmp".to_owned())),
+/// Returns the values that `zookeeper-env.sh` and `java.env` in `ZOOCFGDIR` give the variables
+/// `names`, as assignments for a shell.
+///
+/// # Errors
+/// If a name is invalid or a script cannot be evaluated.
+pub fn script_assignments(names: &[&str], variables: EnvLookup<'_>) -> Result<String, ConfigError> {
+    if let Some(name) = names.iter().find(|name| identifiers(name).ne([**name])) {
+        return Err(ConfigError::without_line_number(
+            name,
+            "invalid variable name".to_owned(),
+        ));
+    }
+    let (directory, mut scripts) = (variables("ZOOCFGDIR").unwrap_or_default(), Vec::new());
+    for name in ["zookeeper-env.sh", "java.env"] {
+        scripts.extend(read_script(&directory, name)?);
+    }
+    let (shell, _) = evaluate(&scripts, variables, names)?;
+    // A value that depends on a command which was not run contains NUL.
+    let known = names.iter().filter(|name| !shell.get(name).contains('\0'));
+    Ok(known
+        .map(|name| format!("{name}={}\n", quote(shell.get(name))))
+        .collect())
+}
+
+/// Returns the scripts in `directory`, with the assignments that Apache's scripts make between them.
+fn server_scripts(directory: &str, variables: EnvLookup<'_>) -> Result<Vec<Script>, ConfigError> {
+    let lines = |text: String| Script {
+        path: String::new(),
+        text,
+    };
+    let assign = |name: &str, value: &str| lines(format!("{name}={}", quote(value)));
+    let bin = Some(format!("{directory}/../bin")).filter(|it| Path::new(it).is_dir());
+    let bin = variables("ZOOBINDIR")
+        .or(bin)
+        .unwrap_or(directory.to_owned());
+    let prefix = variables("ZOOKEEPER_PREFIX").unwrap_or(format!("{bin}/.."));
+    let mut scripts = vec![
+        assign("ZOOBINDIR", &bin),
+        assign("ZOOKEEPER_PREFIX", &prefix),
     ];
-    let known = properties.into_iter();
-    let known = known.filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    known.collect()
+    if let Some(script) = read_script(directory, "environment")? {
+        let keep_flags = lines(format!("{DEBIAN_FLAGS_VARIABLE}=$JAVA_OPTS"));
+        scripts.extend([assign("ZOOCFGDIR", directory), script, keep_flags]);
+    }
+    scripts.push(assign("ZOOCFGDIR", directory));
+    let mut chosen = directory.to_owned();
+    if let Some(script) = read_script(directory, "zookeeper-env.sh")? {
+        // zkEnv.sh looks for java.env in the directory that this script leaves in ZOOCFGDIR.
+        let (may_change, place) = (
+            script.text.contains("ZOOCFGDIR="),
+            SourceLocation::without_line(&script.path),
+        );
+        scripts.push(script);
+        if may_change {
+            evaluate(&scripts, variables, &["ZOOCFGDIR"])?
+                .0
+                .get("ZOOCFGDIR")
+                .clone_into(&mut chosen);
+        }
+        if existing_path(&chosen, "java.env").is_none()
+            && existing_path(directory, "java.env").is_some()
+        {
+            return Err(flags_error(
+                place,
+                "ZOOCFGDIR is changed, so it is unclear which java.env applies",
+            ));
+        }
+    }
+    scripts.push(assign("ZOOCFG", &format!("{chosen}/zoo.cfg")));
+    scripts.extend(read_script(&chosen, "java.env")?);
+    Ok(scripts)
+}
+
+/// Returns the variables that `scripts` leave, at least those in `names`.
+fn evaluate(
+    scripts: &[Script],
+    variables: EnvLookup<'_>,
+    names: &[&str],
+) -> Result<(ShellVariables, Vec<ConfigWarning>), ConfigError> {
+    let mut shell = inherited_variables(scripts, variables, names);
+    let files: Vec<_> = scripts.iter().filter(|it| !it.path.is_empty()).collect();
+    let obstacle = match files
+        .iter()
+        .try_for_each(|it| check_trusted(Path::new(&it.path)))
+    {
+        Ok(()) if files.is_empty() => String::new(),
+        Ok(()) => match bash::source(scripts, &shell, names) {
+            Ok(result) => return Ok(result),
+            Err(BashError::Invalid(error)) => return Err(error),
+            Err(BashError::Incomplete(cause)) => cause,
+        },
+        Err(cause) => format!(
+            "zkd does not run bash because {cause}; let only root or the user who runs zkd write it"
+        ),
+    };
+    let explain = |place| {
+        flags_error(
+            place,
+            &format!("this line is not a plain assignment, and {obstacle}"),
+        )
+    };
+    (scripts.iter().try_for_each(|it| shell.assign_from(it))).map_err(explain)?;
+    Ok((shell, Vec::new()))
+}
+
+/// Returns the environment. `variables` cannot be listed, so it is asked for every plausible name.
+fn inherited_variables(
+    scripts: &[Script],
+    variables: EnvLookup<'_>,
+    names: &[&str],
+) -> ShellVariables {
+    let own: Vec<_> = std::env::vars_os()
+        .filter_map(|(name, _)| name.into_string().ok())
+        .collect();
+    let mentioned = scripts.iter().flat_map(|script| identifiers(&script.text));
+    let all = mentioned
+        .chain(names.iter().copied())
+        .chain(own.iter().map(String::as_str));
+    let mut shell = ShellVariables::default();
+    shell
+        .values
+        .extend(all.filter_map(|name| Some((name.to_owned(), variables(name)?))));
+    shell.exported.extend(shell.values.keys().cloned());
+    shell
+}
+
+fn identifiers(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.filter(|word| !word.is_empty())
+}
+
+fn existing_path(directory: &str, name: &str) -> Option<String> {
+    let path = std::path::absolute(directory).ok()?.join(name);
+    path.is_file().then(|| path.display().to_string())
+}
+
+/// Reads a script, if it exists. Rejects encodings in which bash would read other commands and
+/// values than the author meant.
+fn read_script(directory: &str, name: &str) -> Result<Option<Script>, ConfigError> {
+    let Some(path) = existing_path(directory, name) else {
+        return Ok(None);
+    };
+    let bytes = fs::read(&path).map_err(|error| {
+        flags_error(
+            SourceLocation::without_line(&path),
+            &format!("failed to read the script: {error}"),
+        )
+    })?;
+    let text = String::from_utf8_lossy(&bytes).into_owned();
+    let script = Script { path, text };
+    for (line, number) in script.text.split('\n').zip(1..) {
+        let reason = if line.contains('\0') {
+            "the file is UTF-16 or binary, which bash cannot read"
+        } else if line.starts_with('\u{feff}') {
+            "the file has a byte-order mark, which bash reads as part of a command"
+        } else if line.contains('\r') && !line.starts_with('#') {
+            "the line has a Windows line ending, which bash reads as part of the value"
+        } else {
+            continue;
+        };
+        return Err(flags_error(script.location(number), reason));
+    }
+    Ok(Some(script))
 }

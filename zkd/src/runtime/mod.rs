@@ -21,10 +21,10 @@ mod storage;
 mod tls;
 
 pub use admin::local_socket_name;
-pub use bootstrap::validate::{ValidationReport, validate};
+pub use bootstrap::validate::{ValidationReport, credential_errors, validate};
 pub use bootstrap::{ServeOptions, serve, serve_in_kubernetes};
 pub use error::ServeError;
-#[cfg(feature = "kerberos")]
+pub use kerberos::client::KerberosClient;
 pub use kerberos::helper::{HelperOptions as KerberosTask, run as speak_kerberos};
 pub use kubernetes::KubernetesOptions;
 pub use os::fd_budget::grow_descriptor_table;

@@ -4,4 +4,5 @@
 mod audit;
 mod check;
 mod cli;
+mod copies;
 mod scripts;

@@ -1,10 +1,12 @@
 //! Finds the Unix socket of a server on this host, and checks that it belongs to that server.
 //!
-//! Any user can bind any name in the abstract namespace. A socket is therefore trusted only if its
-//! user is root, the caller, or the owner of the client port that it is named after.
+//! The kernel lists the sockets of this network namespace, and any user can create one with any
+//! name. A socket is therefore trusted only if its user is root, the caller, or the owner of the
+//! client port that it is named after.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixStream};
@@ -24,19 +26,56 @@ pub(super) fn connect(local_socket_addresses: &[(String, u16)]) -> Result<UnixSt
         .first()
         .map(|(host, _)| bracket_host(host));
     let mut error = AdminError::NoSocket(host.unwrap_or_default());
+    let table = fs::read("/proc/net/unix").unwrap_or_default();
+    let table = String::from_utf8_lossy(&table);
+    // The path is the last column, and the only one with a slash.
+    let paths = table
+        .lines()
+        .filter_map(|line| Some(&line[line.find(" /").or(line.find(" @"))? + 1..]));
+    let paths: BTreeSet<&str> = paths.collect();
     for name in local_socket_addresses.iter().flat_map(socket_names) {
-        let address = unix::SocketAddr::from_abstract_name(&name);
-        let Ok(stream) = address.and_then(|it| UnixStream::connect_addr(&it)) else {
-            continue;
+        let has_name = |path: &&&str| {
+            path.strip_suffix(&name)
+                .is_some_and(|it| it.ends_with(['/', '@']))
         };
-        let peer = getsockopt(&stream, sockopt::PeerCredentials);
-        let uid = peer.map_err(std::io::Error::from)?.uid();
-        if uid == 0 || uid == nix::unistd::geteuid().as_raw() || owns_client_port(uid, &name) {
-            return Ok(stream);
+        for path in paths.iter().filter(has_name) {
+            let path = (*path).to_owned();
+            let stream = match connect_path(&path) {
+                Ok(stream) => stream,
+                Err(cause) => {
+                    error = AdminError::InaccessibleSocket { path, cause };
+                    continue;
+                }
+            };
+            let peer = getsockopt(&stream, sockopt::PeerCredentials);
+            let uid = peer.map_err(io::Error::from)?.uid();
+            if uid == 0 || uid == nix::unistd::geteuid().as_raw() || owns_client_port(uid, &name) {
+                return Ok(stream);
+            }
+            error = AdminError::ForeignSocket { name: path, uid };
         }
-        error = AdminError::ForeignSocket { name, uid };
     }
     Err(error)
+}
+
+/// Connects to a socket that `/proc/net/unix` lists.
+fn connect_path(path: &str) -> io::Result<UnixStream> {
+    // A server that still runs an earlier release has its socket in the abstract namespace.
+    if let Some(name) = path.strip_prefix('@') {
+        return UnixStream::connect_addr(&unix::SocketAddr::from_abstract_name(name)?);
+    }
+    UnixStream::connect(path).or_else(|error| {
+        // The server may have a mount namespace of its own, as with systemd's PrivateTmp. The
+        // kernel opens it only to a caller that may trace one of its processes.
+        let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let mut roots = processes.map(|process| process.path().join("root"));
+        let is_elsewhere = error.kind() == ErrorKind::NotFound;
+        let connect = |root: std::path::PathBuf| UnixStream::connect(root.join(&path[1..])).ok();
+        is_elsewhere
+            .then(|| roots.find_map(connect))
+            .flatten()
+            .ok_or(error)
+    })
 }
 
 /// Returns the names that the socket of a server with this client port may have on this host.

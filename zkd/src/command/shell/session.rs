@@ -379,7 +379,7 @@ impl SharedSession {
                 self.options.security.tls.as_ref(),
                 self.options.timeout,
             ) {
-                Ok(stream) => self.run_connection(stream),
+                Ok(stream) => self.run_connection(stream, host),
                 Err(error) => Some(error.to_string()),
             };
             let mut state = self.state.lock();
@@ -405,7 +405,13 @@ impl SharedSession {
     }
 
     /// Runs one connection until it closes. Returns the reason if it never established a session.
-    fn run_connection(&self, stream: Transport) -> Option<String> {
+    fn run_connection(&self, stream: Transport, host: &str) -> Option<String> {
+        if let Some(kerberos) = &self.options.security.kerberos {
+            match kerberos.start_exchange(host) {
+                Ok(exchange) => self.state.lock().client.set_sasl_exchange(exchange),
+                Err(reason) => return Some(reason),
+            }
+        }
         let mut reader = match stream.try_clone() {
             Ok(reader) => reader,
             Err(error) => return Some(error.to_string()),

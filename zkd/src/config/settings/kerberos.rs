@@ -1,14 +1,12 @@
 //! Kerberos settings from outside the JAAS file, and validation of Kerberos JAAS sections.
 //!
-//! An unusable section is reported with what it lacks. A build without the `kerberos` feature
-//! reports every such section.
+//! An unusable section is reported with what it lacks.
 
 use std::path::PathBuf;
 
 use super::SettingSource::{LenientProperty, StrictProperty, UnprefixedProperty};
 use super::auth::JaasRole;
 use super::{EXPECTED_BOOLEAN, Setting, java_bool, path, text};
-use crate::config::jaas::KERBEROS_MODULE;
 use crate::config::{AuthToLocalRules, KerberosLogin, KerberosSource};
 
 /// Settings for mapping Kerberos principals to ACL ids, and for locating the KDC.
@@ -24,6 +22,12 @@ pub struct KerberosSettings {
     pub server_realm: Option<String>,
     /// The `krb5.conf` to use instead of the system's (`java.security.krb5.conf`).
     pub file: Option<PathBuf>,
+    /// The default realm, which overrides `krb5.conf` (`java.security.krb5.realm`).
+    pub(crate) default_realm: Option<String>,
+    /// The hosts of that realm's KDCs, separated by `:` (`java.security.krb5.kdc`).
+    pub(crate) kdcs: Option<String>,
+    /// Uses the canonical names of hosts in principals (`kerberos.canonicalizeHostNames`).
+    pub(crate) canonicalizes_hosts: bool,
 }
 
 impl Default for KerberosSettings {
@@ -34,18 +38,15 @@ impl Default for KerberosSettings {
             auth_to_local: "DEFAULT".to_owned(),
             server_realm: None,
             file: None,
+            default_realm: None,
+            kdcs: None,
+            canonicalizes_hosts: false,
         }
     }
 }
 
 /// Returns the reason why a Kerberos JAAS section cannot be used for `role`, if there is one.
 pub(super) fn login_problem(login: &KerberosLogin, role: JaasRole) -> Option<String> {
-    if !cfg!(feature = "kerberos") {
-        return Some(format!(
-            "requires Kerberos ({KERBEROS_MODULE}), but this zkd was built without it: install \
-             the Debian package, or build with --features kerberos"
-        ));
-    }
     let what = match (&login.source, role) {
         (KerberosSource::Nowhere, _) | (KerberosSource::TicketCache(_), JaasRole::Accepts) => {
             "has no keytab: expected useKeyTab=true and keyTab=\"/path\""
@@ -96,6 +97,33 @@ pub(super) const TABLE: &[Setting] = &[
         },
         format_value: |config| config.auth.kerberos.server_realm.clone(),
     },
+    setting!(
+        "kerberos.canonicalizeHostNames",
+        LenientProperty,
+        auth.kerberos.canonicalizes_hosts,
+        EXPECTED_BOOLEAN,
+        java_bool
+    ),
+    Setting {
+        key: "java.security.krb5.realm",
+        source: UnprefixedProperty,
+        expected_value_text: "a Kerberos realm",
+        parse_and_store: |config, value| {
+            config.auth.kerberos.default_realm = Some(text(value)?);
+            Some(())
+        },
+        format_value: |config| config.auth.kerberos.default_realm.clone(),
+    },
+    Setting {
+        key: "java.security.krb5.kdc",
+        source: UnprefixedProperty,
+        expected_value_text: "host names, separated by colons",
+        parse_and_store: |config, value| {
+            config.auth.kerberos.kdcs = Some(text(value)?);
+            Some(())
+        },
+        format_value: |config| config.auth.kerberos.kdcs.clone(),
+    },
     Setting {
         key: "java.security.krb5.conf",
         source: UnprefixedProperty,
@@ -130,11 +158,6 @@ mod tests {
             let jaas = format!("Server {{ {module} {options}; }};");
             let (_, warnings) = config.with_jaas(&jaas, "jaas.conf").unwrap();
             let found: String = warnings.iter().map(ToString::to_string).collect();
-            let expected = if cfg!(feature = "kerberos") {
-                expected
-            } else {
-                Some("build with --features kerberos")
-            };
             assert!(found.contains(expected.unwrap_or_default()), "{found}");
             assert_eq!(found.is_empty(), expected.is_none(), "{found}");
         }

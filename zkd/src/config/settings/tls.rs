@@ -456,10 +456,14 @@ pub(super) const GENERAL_TLS_SETTINGS: &[Setting] = &[
     // This key selects Java's TLS implementation and has no effect on what is accepted.
     Setting {
         key: "ssl.sslProvider",
-        source: StrictProperty,
+        source: super::SettingSource::LenientProperty,
         expected_value_text: "JDK, OPENSSL or OPENSSL_REFCNT",
         parse_and_store: |_, value| {
-            matches!(value, "JDK" | "OPENSSL" | "OPENSSL_REFCNT").then_some(())
+            matches!(
+                &*value.to_ascii_uppercase(),
+                "JDK" | "OPENSSL" | "OPENSSL_REFCNT"
+            )
+            .then_some(())
         },
         format_value: |_| None,
     },
@@ -701,12 +705,12 @@ mod tests {
             "ssl.ocsp=true",
             "ssl.quorum.ocsp=true",
             "ssl.authProvider=listed",
-            "ssl.sslProvider=other",
             &format!("secureClientPort=2281\n{stores}ssl.context.supplier.class=a.B"),
             "secureClientPortAddress=h",
         ] {
             assert!(read(bad).is_err(), "{bad}");
         }
+        assert!(read("ssl.sslProvider=jdk").is_ok() && read("ssl.sslProvider=other").is_ok());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! the transaction log is first replayed onto it.
 
 use std::fs::File;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -171,7 +172,7 @@ async fn restore_upload(
     let scratch = server.status.startup_config.data_dir.join("restore.admin");
     // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
-    std::fs::create_dir(&scratch)
+    (std::fs::DirBuilder::new().mode(0o700).create(&scratch))
         .map_err(|error| internal(format!("{}: {error}", scratch.display())))?;
     let dir = ScratchDir(scratch);
     let name = save_upload(request, &dir.0).await?;

@@ -1,16 +1,13 @@
 //! Unix sockets through which `zkd top` and `zkd end-session` reach a server without configuration.
 //!
-//! Invariant: only root and the server's own user are served. They can already read the data
-//! directory and stop the server. The kernel reports the caller's user id.
+//! Invariant: only root and the server's own user are served, and only if they can reach the
+//! server's files. The kernel reports the caller's user id.
 //!
-//! The sockets are in Linux's abstract namespace, so they need no file and disappear with the
-//! process. Each is named after an address of a client port. A request is one line, such as
-//! `top?sort=bytes`, and the response is the admin command's JSON.
+//! Each socket is named after an address of a client port, and clients find it in `/proc/net/unix`.
+//! A request is one line, such as `top?sort=bytes`, and the response is the admin command's JSON.
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net as unix;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +18,7 @@ use tokio::task::JoinSet;
 
 use super::diagnostics::{DiagnosticCommand, Diagnostics};
 use super::end_session::Operator;
+use super::socket_directory::SocketDirectory;
 use crate::config::Config;
 use crate::status::admin::bare_response;
 
@@ -33,7 +31,8 @@ const CONNECTIONS_MAX: usize = 40;
 /// Pause after a failed `accept`, which usually means that no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns the abstract name of the socket of the server whose client port is bound to `address`.
+/// Returns the last two components of the path of the socket of the server whose client port is
+/// bound to `address`.
 #[must_use]
 pub fn local_socket_name(address: SocketAddr) -> String {
     let (ip, port) = (address.ip().to_canonical(), address.port());
@@ -46,17 +45,21 @@ pub fn local_socket_name(address: SocketAddr) -> String {
 
 /// Opens the sockets, and renames them when a reconfiguration moves the client port.
 pub(super) async fn open(diagnostics: &Arc<Diagnostics>) {
+    let directory = match SocketDirectory::create(&diagnostics.status.startup_config.data_dir) {
+        Ok(directory) => directory,
+        Err(error) => return log_failure("a directory for the Unix socket", &error),
+    };
     let diagnostics = Arc::clone(diagnostics);
     let mut configs = diagnostics.status.current_config.subscribe();
     let mut ports = client_ports(&configs.borrow_and_update());
-    let mut listeners = listen(&ports, &diagnostics).await;
+    let mut listeners = listen(&ports, &directory, &diagnostics).await;
     tokio::spawn(async move {
         while configs.changed().await.is_ok() {
             let next = client_ports(&configs.borrow_and_update());
             if next != ports {
                 ports = next;
                 listeners.shutdown().await;
-                listeners = listen(&ports, &diagnostics).await;
+                listeners = listen(&ports, &directory, &diagnostics).await;
             }
         }
     });
@@ -71,9 +74,13 @@ fn client_ports(config: &Config) -> Vec<(String, u16)> {
     ports.collect()
 }
 
-/// Starts a task for each address of `ports`. A failure is only logged, because any local user
-/// could take a name and so keep the server from starting.
-async fn listen(ports: &[(String, u16)], diagnostics: &Arc<Diagnostics>) -> JoinSet<()> {
+/// Starts a task for each address of `ports`.
+async fn listen(
+    ports: &[(String, u16)],
+    directory: &SocketDirectory,
+    diagnostics: &Arc<Diagnostics>,
+) -> JoinSet<()> {
+    directory.clear();
     let mut names = Vec::new();
     for (host, port) in ports {
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -84,21 +91,20 @@ async fn listen(ports: &[(String, u16)], diagnostics: &Arc<Diagnostics>) -> Join
     names.dedup();
     let mut listeners = JoinSet::new();
     for name in names {
-        match bind(&name) {
+        match directory.bind(&name) {
             Ok(listener) => drop(listeners.spawn(accept(listener, Arc::clone(diagnostics)))),
-            Err(error) => tracing::warn!(
-                "failed to open the Unix socket @{name}: {error}; `zkd top` and `zkd end-session` \
-                 can reach this server only through the admin server"
-            ),
+            Err(error) => log_failure(&format!("the Unix socket {name}"), &error),
         }
     }
     listeners
 }
 
-fn bind(name: &str) -> io::Result<UnixListener> {
-    let listener = unix::UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(name)?)?;
-    listener.set_nonblocking(true)?;
-    UnixListener::from_std(listener)
+/// Logs a failure, which is no reason to stop a server.
+fn log_failure(object: &str, error: &io::Error) {
+    tracing::warn!(
+        "failed to create {object}: {error}; `zkd top` and `zkd end-session` can reach this server \
+         only through the admin server"
+    );
 }
 
 async fn accept(listener: UnixListener, diagnostics: Arc<Diagnostics>) {

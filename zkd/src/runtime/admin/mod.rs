@@ -12,6 +12,7 @@ mod diagnostics;
 mod end_session;
 mod http;
 mod local_socket;
+mod socket_directory;
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ use super::net::PortListener;
 use super::os::clock;
 use super::status_source::StatusSource;
 use super::storage::SnapshotHandle;
-use super::tls::{ReloadableTls, ReloadableTrust};
+use super::tls::{ReloadableTls, ReloadableTrust, expiry_metric};
 
 /// Listen backlog of both ports.
 const BACKLOG: i32 = 64;
@@ -147,7 +148,7 @@ impl Handler for MetricsHandler {
         let process = process.then(super::os::process_stats::status);
         let (now, metrics) = (clock::monotonic_us() / 1000, &self.status.metrics);
         let mut scrapes = self.exporter.lock();
-        let page = scrapes.render(&status, metrics, process.as_ref(), now);
+        let page = scrapes.render(&status, metrics, process.as_ref(), now) + &expiry_metric();
         http::response(
             StatusCode::OK,
             "text/plain; version=0.0.4; charset=utf-8",

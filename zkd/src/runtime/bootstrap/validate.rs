@@ -1,6 +1,6 @@
 //! The validation that `zkd serve` runs before it starts, and that `zkd check` runs alone.
 //!
-//! Invariant: nothing here writes a file, takes a lock or opens a socket, so it is safe beside a
+//! Invariant: nothing here writes a file, takes a lock or listens on a port, so it is safe beside a
 //! running server. It does not replay the data and cannot know whether a port is in use.
 
 use std::collections::BTreeSet;
@@ -14,8 +14,9 @@ use crate::ids::Zxid;
 use crate::quorum::View;
 use crate::runtime::driver::dynamic_config::StartupMemberList;
 use crate::runtime::error::ServeError;
+use crate::runtime::kerberos;
 use crate::runtime::net::endpoints::own_address_warning;
-use crate::runtime::tls::{TlsReport, check_tls};
+use crate::runtime::tls::{TlsReport, check_tls, own_certificate_errors};
 use crate::storage::{Dir, Disk, LogReader, ReadOnlyDisk, RealDisk, StorageError, snapshot_names};
 
 /// Result of validating a configuration that a server can start with.
@@ -76,6 +77,23 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
     Ok(ValidationReport { warnings, summary })
 }
 
+/// Returns the reasons why peers or clients would reject a server that [`validate`] accepts, or be
+/// rejected by it: errors in its certificate and its Kerberos keys. They do not stop the start,
+/// because they can be corrected while the server runs.
+///
+/// Only the `zkd` program can call this, because it starts the running executable as a Kerberos
+/// helper process.
+#[must_use]
+pub fn credential_errors(config: &Config) -> Vec<String> {
+    let Ok(members) = StartupMemberList::resolve(config) else {
+        return Vec::new();
+    };
+    let config = members.effective_config();
+    let mut errors = own_certificate_errors(&config);
+    errors.extend(kerberos::check::credential_errors(&config));
+    errors
+}
+
 impl ValidatedConfig {
     pub(crate) fn new(config: &Config) -> Result<Self, ServeError> {
         let members = StartupMemberList::resolve(config).map_err(ServeError::invalid_config)?;
@@ -96,6 +114,7 @@ impl ValidatedConfig {
         if let Some(obstacle) = config.quorum_auth_problem() {
             return Err(ServeError::invalid_config(obstacle));
         }
+        kerberos::check::require_library(&config).map_err(ServeError::invalid_config)?;
         let tls = check_tls(&config).map_err(ServeError::invalid_config)?;
         validate_ports(&config)?;
         validate_data(&config)?;

@@ -11,6 +11,8 @@ use crate::auth::sasl::kerberos::{GssOutcome, Identity};
 pub(in crate::runtime) const TOKEN_MAX: usize = 64 << 10;
 /// Length of the frame header: an 8-byte exchange id and a 4-byte body length.
 pub(super) const HEADER_LEN: usize = 12;
+/// Exchange id of the helper's warnings, which respond to no request.
+pub(super) const NOTICE_ID: u64 = u64::MAX;
 /// Maximum body length. A response may contain names in addition to a token.
 const BODY_MAX: usize = TOKEN_MAX + 4096;
 
@@ -72,7 +74,6 @@ impl HelperResponse {
         }
     }
 
-    #[cfg(any(feature = "kerberos", test))]
     pub(super) fn to_frame(&self, exchange: u64) -> Vec<u8> {
         match self {
             Self::Token(token) => encode_frame(exchange, &[b"t", token]),

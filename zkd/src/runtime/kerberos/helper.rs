@@ -4,25 +4,23 @@
 //! Its standard input is a socket to the server, and it exits when that closes. The library finds
 //! its keys through the environment.
 //!
-//! As in Apache ZooKeeper, no integrity or privacy layer is negotiated. Credentials are acquired
-//! for each exchange, so a new keytab takes effect at once, and the library renews tickets before
-//! they expire.
+//! As in Apache ZooKeeper, no integrity or privacy layer is negotiated. An acceptor reads its keytab
+//! for each exchange and an initiator for each renewal, so a new keytab needs no restart.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use libgssapi::context::{ClientCtx, CtxFlags, SecurityContext, ServerCtx};
-use libgssapi::credential::{Cred, CredUsage};
-use libgssapi::error::Error;
-use libgssapi::name::Name;
-use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, GSS_NT_USER_NAME, OidSet};
 use parking_lot::Mutex;
 
 use super::SELF_TEST_ID;
-use super::frame::{self, HEADER_LEN, HelperResponse};
+use super::frame::{self, HEADER_LEN, HelperResponse, NOTICE_ID};
+use super::gss::{self, Credentials, SecurityContext};
+use super::process::PRIVATE_CACHE;
+use super::tickets::{Ticket, TicketStore};
 use crate::auth::sasl::kerberos::{Identity, split_principal};
 use crate::config::{AuthToLocalRules, JaasRole};
 
@@ -53,8 +51,16 @@ pub fn run(task: HelperOptions) -> io::Result<()> {
     let helper = Arc::new(Helper {
         options: task,
         exchanges: Mutex::default(),
+        tickets: TicketStore::default(),
         output: Mutex::new(stream.try_clone()?),
     });
+    if helper.options.role == JaasRole::LogsIn && has_own_keytab() {
+        let helper = Arc::clone(&helper);
+        std::thread::spawn(move || {
+            let report = |notice| helper.reply(NOTICE_ID, &HelperResponse::Failed(notice));
+            helper.tickets.renew_forever(&|| helper.log_in(), report)
+        });
+    }
     loop {
         let mut head = [0; HEADER_LEN];
         if stream.read_exact(&mut head).is_err() {
@@ -76,62 +82,94 @@ pub fn run(task: HelperOptions) -> io::Result<()> {
     }
 }
 
+/// Returns true if an initiator logs in with a keytab, and not with another process's tickets.
+fn has_own_keytab() -> bool {
+    std::env::var_os("KRB5CCNAME").is_some_and(|name| name == PRIVATE_CACHE)
+}
+
 struct Helper {
     options: HelperOptions,
     /// Unfinished exchanges, by id.
-    exchanges: Mutex<BTreeMap<u64, GssContext>>,
+    exchanges: Mutex<BTreeMap<u64, (SecurityContext, ExchangeStage)>>,
+    tickets: TicketStore,
     output: Mutex<UnixStream>,
 }
 
-/// GSSAPI context of one exchange.
-enum GssContext {
-    Accepting(ServerCtx, AcceptStage),
-    Initiating(ClientCtx, String),
-}
-
-/// The message that the acceptor expects next from the client.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum AcceptStage {
+/// The message that an exchange expects next from the peer.
+enum ExchangeStage {
+    /// The initiator's ticket.
     Ticket,
     /// An empty message, after which the acceptor offers its security layers.
     EmptyReply,
     /// The chosen security layer and the authorization id.
     LayerChoice,
+    /// The acceptor's proof that it could decrypt this ticket.
+    Proof(Arc<Ticket>),
+    /// The acceptor's security layers.
+    LayerOffer(Arc<Ticket>),
 }
+
+/// The response to a token, and the next stage unless the exchange is over.
+type StepResult = Result<(HelperResponse, Option<ExchangeStage>), String>;
 
 impl Helper {
     fn process_token_and_reply(&self, exchange: u64, token: &[u8]) {
         let response = if exchange == SELF_TEST_ID {
-            // Querying the name forces the library to check that the credentials exist.
-            let named = self
-                .credentials()
-                .and_then(|it| it.name().map_err(error_text));
-            named.map(|_| HelperResponse::FinalToken(Vec::new()))
+            self.self_test()
+                .map(|()| HelperResponse::FinalToken(Vec::new()))
         } else {
             self.step(exchange, token)
         };
-        let frame = response
-            .unwrap_or_else(HelperResponse::Failed)
-            .to_frame(exchange);
+        self.reply(exchange, &response.unwrap_or_else(HelperResponse::Failed));
+    }
+
+    fn reply(&self, exchange: u64, response: &HelperResponse) {
         // If the server is gone, this process exits at its next read.
-        let _ = self.output.lock().write_all(&frame);
+        let _ = self.output.lock().write_all(&response.to_frame(exchange));
+    }
+
+    fn self_test(&self) -> Result<(), String> {
+        match self.options.role {
+            JaasRole::Accepts => self.open_keytab().map(drop),
+            JaasRole::LogsIn => self.log_in()?.principal().map(drop),
+        }
+    }
+
+    /// Opens the keytab and finds the principal's key. An error names the keytab.
+    fn open_keytab(&self) -> Result<Credentials, String> {
+        let name = std::env::var("KRB5_KTNAME").unwrap_or_default();
+        let path = name.strip_prefix("FILE:");
+        let opened = path.map_or(Ok(()), |path| File::open(path).map(drop));
+        let keys = (opened.map_err(|error| error.to_string()))
+            .and_then(|()| Credentials::from_keytab(self.options.principal.as_deref()));
+        keys.map_err(|error| format!("keytab {}: {error}", path.unwrap_or("of the system")))
+    }
+
+    fn log_in(&self) -> Result<Credentials, String> {
+        let principal = self.options.principal.as_deref();
+        if !has_own_keytab() {
+            return Credentials::from_ticket_cache(principal);
+        }
+        // For a missing key, the library would report only that it has no tickets.
+        self.open_keytab()?;
+        Credentials::log_in(principal)
     }
 
     fn step(&self, exchange: u64, token: &[u8]) -> Result<HelperResponse, String> {
         let known = self.exchanges.lock().remove(&exchange);
-        let (mut gss, first) = match known {
-            Some(side) => (side, false),
-            None => (self.new_context(token)?, true),
-        };
-        let response = match &mut gss {
-            GssContext::Accepting(context, stage) => self.acceptor_step(context, stage, token)?,
-            GssContext::Initiating(context, own_name) => {
-                initiator_step(context, own_name, Some(token).filter(|_| !first))?
-            }
-        };
-        if matches!(response, HelperResponse::Token(_)) {
+        let (context, stage) = known.unzip();
+        let mut context = context.unwrap_or_else(SecurityContext::new);
+        let (response, next) = match stage {
+            None if self.options.role == JaasRole::LogsIn => self.initiate(&mut context, token),
+            None | Some(ExchangeStage::Ticket) => self.on_ticket(&mut context, token),
+            Some(ExchangeStage::EmptyReply) => offer_layers(&mut context),
+            Some(ExchangeStage::LayerChoice) => self.on_layer_choice(&mut context, token),
+            Some(ExchangeStage::Proof(ticket)) => self.on_proof(&mut context, ticket, token),
+            Some(ExchangeStage::LayerOffer(ticket)) => choose_layer(&mut context, &ticket, token),
+        }?;
+        if let Some(next) = next {
             let mut exchanges = self.exchanges.lock();
-            exchanges.insert(exchange, gss);
+            exchanges.insert(exchange, (context, next));
             if exchanges.len() > EXCHANGES_MAX {
                 exchanges.pop_first();
             }
@@ -139,147 +177,95 @@ impl Helper {
         Ok(response)
     }
 
-    /// Creates the context for a new exchange. For an initiator, `token` is the target's principal
-    /// name.
-    fn new_context(&self, token: &[u8]) -> Result<GssContext, String> {
-        let credentials = self.credentials()?;
-        if self.options.role == JaasRole::Accepts {
-            return Ok(GssContext::Accepting(
-                ServerCtx::new(Some(credentials)),
-                AcceptStage::Ticket,
-            ));
-        }
-        let own_name = credentials.name().and_then(|name| name_to_string(&name));
-        let own_name = own_name.map_err(error_text)?;
-        let mut target = String::from_utf8_lossy(token).into_owned();
-        // A target without a realm is in this server's realm.
-        if let Some((_, _, realm)) = split_principal(&own_name).filter(|_| !target.contains('@')) {
-            target = format!("{target}@{realm}");
-        }
-        let target = Name::new(target.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL));
-        let target = target.map_err(error_text)?;
-        let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG;
-        let context = ClientCtx::new(Some(credentials), target, flags, Some(GSS_MECH_KRB5));
-        Ok(GssContext::Initiating(context, own_name))
-    }
-
-    /// Acquires this server's credentials.
-    fn credentials(&self) -> Result<Cred, String> {
-        let usage = match self.options.role {
-            JaasRole::Accepts => CredUsage::Accept,
-            JaasRole::LogsIn => CredUsage::Initiate,
+    fn initiate(&self, context: &mut SecurityContext, target: &[u8]) -> StepResult {
+        // The token of an exchange that has ended must not be taken for a principal.
+        let target = str::from_utf8(target).ok().filter(|it| !it.is_empty());
+        let target = target.ok_or("the exchange has ended")?;
+        let ticket = if has_own_keytab() {
+            self.tickets.get(target, &|| self.log_in())?
+        } else {
+            Arc::new(Ticket::new(self.log_in()?, target)?)
         };
-        let name = self.options.principal.as_ref();
-        let name = name.map(|name| Name::new(name.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)));
-        let acquired = name.transpose().and_then(|name| {
-            let mechanism = OidSet::singleton(GSS_MECH_KRB5)?;
-            Cred::acquire(name.as_ref(), None, usage, Some(&mechanism))
-        });
-        acquired.map_err(error_text)
+        let token = context.initiate(&ticket.credentials, &ticket.target, &[])?;
+        Ok((
+            HelperResponse::Token(token),
+            Some(ExchangeStage::Proof(ticket)),
+        ))
     }
 
-    fn acceptor_step(
+    fn on_proof(
         &self,
-        context: &mut ServerCtx,
-        stage: &mut AcceptStage,
-        token: &[u8],
-    ) -> Result<HelperResponse, String> {
-        match *stage {
-            AcceptStage::Ticket if token.is_empty() => {
-                return Err(
-                    "the client sent an empty token, as for DIGEST-MD5, but this server requires \
-                     Kerberos (GSSAPI)"
-                        .to_owned(),
-                );
-            }
-            AcceptStage::Ticket => {
-                let reply = context.step(token, None).map_err(error_text)?;
-                if context.is_complete() {
-                    *stage = AcceptStage::EmptyReply;
-                }
-                if let Some(reply) = reply {
-                    return Ok(HelperResponse::Token(reply.to_vec()));
-                }
-            }
-            AcceptStage::EmptyReply => {}
-            AcceptStage::LayerChoice => {
-                let choice = context.unwrap(token).map_err(error_text)?;
-                let Some((layer, acts_as)) = choice.split_first_chunk::<4>() else {
-                    return Err("the client's final token is too short".to_owned());
-                };
-                if layer[0] != NO_SECURITY_LAYER_MESSAGE[0] {
-                    return Err(
-                        "the client requested an unsupported SASL integrity or privacy layer; use \
-                         TLS instead"
-                            .to_owned(),
-                    );
-                }
-                return self
-                    .identity(context, acts_as)
-                    .map(HelperResponse::Authenticated);
-            }
-        }
-        *stage = AcceptStage::LayerChoice;
-        let offer = context
-            .wrap(false, &NO_SECURITY_LAYER_MESSAGE)
-            .map_err(error_text)?;
-        Ok(HelperResponse::Token(offer.to_vec()))
+        context: &mut SecurityContext,
+        ticket: Arc<Ticket>,
+        proof: &[u8],
+    ) -> StepResult {
+        let reply = match proof {
+            [] => Err("the peer rejected the ticket".to_owned()),
+            _ => context.initiate(&ticket.credentials, &ticket.target, proof),
+        };
+        let reply = reply.inspect_err(|_| self.tickets.replace_rejected(&ticket))?;
+        let next = match context.is_complete {
+            true => ExchangeStage::LayerOffer(ticket),
+            false => ExchangeStage::Proof(ticket),
+        };
+        Ok((HelperResponse::Token(reply), Some(next)))
     }
 
-    fn identity(&self, context: &ServerCtx, acts_as: &[u8]) -> Result<Identity, String> {
-        let principal = context.source_name().and_then(|name| name_to_string(&name));
-        let principal = principal.map_err(error_text)?;
-        // Find the default realm by canonicalizing a name that has none.
-        let canonical = Name::new(b"x", Some(GSS_NT_USER_NAME))
-            .and_then(|name| name.canonicalize(Some(GSS_MECH_KRB5)))
-            .and_then(|name| name_to_string(&name));
-        let canonical = canonical.unwrap_or_default();
-        let default_realm = canonical.split_once('@').map_or("", |(_, realm)| realm);
-        let parts = split_principal(&principal);
-        Ok(Identity {
-            local_name: parts.and_then(|parts| {
-                self.options
-                    .auth_to_local_rules
-                    .short_name(parts, default_realm)
-            }),
+    fn on_ticket(&self, context: &mut SecurityContext, token: &[u8]) -> StepResult {
+        if token.is_empty() {
+            return Err(
+                "the client sent an empty token, as for DIGEST-MD5, but this server \
+                        requires Kerberos (GSSAPI)"
+                    .to_owned(),
+            );
+        }
+        let reply = context.accept(&self.open_keytab()?, token)?;
+        let next = match context.is_complete {
+            true if reply.is_empty() => return offer_layers(context),
+            true => ExchangeStage::EmptyReply,
+            false => ExchangeStage::Ticket,
+        };
+        Ok((HelperResponse::Token(reply), Some(next)))
+    }
+
+    fn on_layer_choice(&self, context: &mut SecurityContext, token: &[u8]) -> StepResult {
+        let choice = context.unwrap(token)?;
+        let Some((layer, acts_as)) = choice.split_first_chunk::<4>() else {
+            return Err("the client's final token is too short".to_owned());
+        };
+        if layer[0] != NO_SECURITY_LAYER_MESSAGE[0] {
+            return Err(
+                "the client requested an unsupported SASL integrity or privacy layer; \
+                        use TLS instead"
+                    .to_owned(),
+            );
+        }
+        let (rules, principal) = (&self.options.auth_to_local_rules, context.initiator.clone());
+        let default_realm = gss::default_realm().unwrap_or_default();
+        let identity = Identity {
+            local_name: split_principal(&principal)
+                .and_then(|it| rules.short_name(it, &default_realm)),
             acts_as: String::from_utf8_lossy(acts_as).into_owned(),
             principal,
-        })
+        };
+        Ok((HelperResponse::Authenticated(identity), None))
     }
 }
 
-/// Performs one initiator step. As in Java, the authorization id is the initiator's own principal.
-fn initiator_step(
-    context: &mut ClientCtx,
-    own_name: &str,
-    token: Option<&[u8]>,
-) -> Result<HelperResponse, String> {
-    if !context.is_complete() {
-        let reply = context.step(token, None).map_err(error_text)?;
-        return Ok(HelperResponse::Token(
-            reply.map_or_else(Vec::new, |answer| answer.to_vec()),
-        ));
-    }
-    let offer = context
-        .unwrap(token.unwrap_or_default())
-        .map_err(error_text)?;
-    if offer
-        .first()
-        .is_none_or(|layers| layers & NO_SECURITY_LAYER_MESSAGE[0] == 0)
-    {
+fn offer_layers(context: &mut SecurityContext) -> StepResult {
+    let offer = context.wrap(&NO_SECURITY_LAYER_MESSAGE)?;
+    Ok((
+        HelperResponse::Token(offer),
+        Some(ExchangeStage::LayerChoice),
+    ))
+}
+
+/// Creates the initiator's last token. As in Java, the authorization id is its own principal.
+fn choose_layer(context: &mut SecurityContext, ticket: &Ticket, offer: &[u8]) -> StepResult {
+    let layers = context.unwrap(offer)?.first().copied().unwrap_or_default();
+    if layers & NO_SECURITY_LAYER_MESSAGE[0] == 0 {
         return Err("the peer requires an unsupported SASL integrity or privacy layer".to_owned());
     }
-    let choice = [&NO_SECURITY_LAYER_MESSAGE, own_name.as_bytes()].concat();
-    let choice = context.wrap(false, &choice).map_err(error_text)?;
-    Ok(HelperResponse::FinalToken(choice.to_vec()))
-}
-
-fn name_to_string(name: &Name) -> Result<String, Error> {
-    let text = name.display_name()?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
-/// Formats a library error. Must run on the failing thread, because the details are thread-local.
-fn error_text(error: Error) -> String {
-    error.to_string()
+    let choice = [&NO_SECURITY_LAYER_MESSAGE, ticket.own_principal.as_bytes()].concat();
+    Ok((HelperResponse::FinalToken(context.wrap(&choice)?), None))
 }

@@ -3,7 +3,7 @@
 //! The library's own wording is kept, so that operators can search for it.
 
 /// Substrings of library errors, each with its hint.
-const HINTS: [(&str, &str); 11] = [
+const HINTS: [(&str, &str); 14] = [
     (
         "Clock skew",
         "the clocks of client, server and KDC have to agree within 5 minutes",
@@ -13,7 +13,7 @@ const HINTS: [(&str, &str); 11] = [
         "the clocks of client, server and KDC have to agree within 5 minutes",
     ),
     (
-        "Key table file",
+        "No such file",
         "check that keyTab in the JAAS file names the right file, and that the server's user can \
          read it",
     ),
@@ -42,8 +42,21 @@ const HINTS: [(&str, &str); 11] = [
         "check that the KDC is running and that krb5.conf names it",
     ),
     (
-        "Server not found in Kerberos database",
-        "the KDC does not know the other server by this name: see quorum.auth.kerberos.servicePrincipal",
+        "not found in Kerberos database",
+        "the KDC does not know this principal; check its name, and whether its host is an alias \
+         (kerberos.canonicalizeHostNames)",
+    ),
+    (
+        "Preauthentication failed",
+        "the keytab's key differs from the KDC's; recreate the keytab (ktadd in kadmin)",
+    ),
+    (
+        "Decrypt integrity check failed",
+        "the keytab's key differs from the KDC's; recreate the keytab (ktadd in kadmin)",
+    ),
+    (
+        "Password incorrect",
+        "the keytab's key differs from the KDC's; recreate the keytab (ktadd in kadmin)",
     ),
     (
         "replay cache",
@@ -51,16 +64,8 @@ const HINTS: [(&str, &str); 11] = [
     ),
 ];
 
-/// Generic prefixes of library errors, which carry no information.
-const GENERIC_PREFIXES: [&str; 2] = ["Unspecified GSS failure", "No credentials were supplied"];
-
-/// Returns the library's error without its generic prefix, and with a hint if one matches.
+/// Returns the library's error, with a hint if one matches.
 pub(super) fn with_hint(error: &str) -> String {
-    let is_vague = GENERIC_PREFIXES
-        .iter()
-        .any(|phrase| error.starts_with(phrase));
-    let minor = error.split_once(" (").filter(|_| is_vague);
-    let error = minor.map_or(error, |(_, rest)| rest.strip_suffix(')').unwrap_or(rest));
     let found = HINTS.iter().find(|(part, _)| error.contains(part));
     found.map_or_else(
         || error.to_owned(),
@@ -73,14 +78,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_lose_generic_prefix_and_gain_a_hint() {
-        let error = "Unspecified GSS failure.  Minor code may provide more information (Clock skew too great)";
+    fn errors_gain_a_hint() {
         assert_eq!(
-            with_hint(error),
+            with_hint("Clock skew too great"),
             "Clock skew too great; the clocks of client, server and KDC have to agree within 5 minutes"
         );
         assert_eq!(with_hint("A token was invalid"), "A token was invalid");
-        let error = "No credentials were supplied, or the credentials were unavailable or inaccessible (x (y))";
-        assert_eq!(with_hint(error), "x (y)");
     }
 }

@@ -9,19 +9,20 @@
 //! - Every wait has a timeout.
 //! - If a helper exits, its pending authentications fail, and the next one starts a new helper.
 
+pub(super) mod check;
+pub(super) mod client;
 mod frame;
-#[cfg(feature = "kerberos")]
+mod gss;
 pub(super) mod helper;
 mod hints;
+pub(super) mod names;
+mod process;
+mod tickets;
 
 use std::collections::HashMap;
-use std::ffi::OsString;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as StdStream;
-use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -32,9 +33,10 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
 
-use self::frame::HEADER_LEN;
+use self::frame::{HEADER_LEN, NOTICE_ID};
 pub(super) use self::frame::{HelperResponse, TOKEN_MAX};
-use crate::config::{Config, JaasRole, KerberosSource};
+use self::process::HelperCommand;
+use crate::config::{Config, JaasRole};
 
 /// Capacity of the request queue to a helper. Senders wait while it is full.
 const REQUESTS_MAX: usize = 1024;
@@ -42,6 +44,7 @@ const REQUESTS_MAX: usize = 1024;
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Id of the exchange that only checks whether the helper can acquire its credentials.
 const SELF_TEST_ID: u64 = 0;
+const FIRST_EXCHANGE_ID: u64 = 1;
 
 /// Handle of the helper process for one JAAS section.
 #[derive(Clone, Debug)]
@@ -67,7 +70,7 @@ pub(super) enum ExchangeError {
     Failed(String),
     #[error("the Kerberos helper process exited; it will be restarted")]
     HelperExited,
-    #[error("the Kerberos helper process did not respond within {} s", HELPER_TIMEOUT.as_secs())]
+    #[error("the KDC or the Kerberos helper process did not respond within {} s", HELPER_TIMEOUT.as_secs())]
     TimedOut,
 }
 
@@ -86,12 +89,17 @@ impl KerberosHelperHandle {
     /// self-test.
     pub(super) fn from_config(config: &Config, section: &str, role: JaasRole) -> Option<Self> {
         let auth = &config.auth;
-        auth.jaas
+        let login = auth
+            .jaas
             .kerberos(section)
             .filter(|_| auth.section_problem(section, role).is_none())?;
         let source = format!("section {section} of {}", auth.jaas.file);
-        let (args, variables) = helper_command(config, section, role);
-        let kerberos = Self::start(move || launch(&args, &variables));
+        let command = HelperCommand::new(&auth.kerberos, &login, role);
+        let kerberos = Self::start(move || {
+            let command = command.as_ref().map_err(|it| io::Error::from(it.kind()))?;
+            let (stream, child) = command.spawn()?;
+            Ok((stream, Some(child)))
+        });
         let self_test = GssExchange {
             requests: kerberos.requests.clone(),
             id: SELF_TEST_ID,
@@ -114,7 +122,7 @@ impl KerberosHelperHandle {
         tokio::spawn(run_helper_supervisor(launch, receiver));
         Self {
             requests,
-            next_id: Arc::new(AtomicU64::new(SELF_TEST_ID + 1)),
+            next_id: Arc::new(AtomicU64::new(FIRST_EXCHANGE_ID)),
         }
     }
 
@@ -129,7 +137,8 @@ impl KerberosHelperHandle {
 
 impl GssExchange {
     /// Passes the peer's token to the helper and returns its response. When this server is the
-    /// initiator, the first call passes the target's principal name instead.
+    /// initiator, the first call passes the target's principal name instead, and an empty
+    /// token reports that the target has rejected the ticket.
     ///
     /// # Errors
     /// If the token is too long or rejected, or the helper fails or times out.
@@ -154,68 +163,6 @@ impl GssExchange {
             Err(_) => Err(ExchangeError::TimedOut),
         }
     }
-}
-
-/// Returns the arguments and extra environment variables of a helper. It inherits the server's
-/// other variables.
-fn helper_command(
-    config: &Config,
-    section: &str,
-    role: JaasRole,
-) -> (Vec<OsString>, Vec<(&'static str, OsString)>) {
-    let auth = &config.auth;
-    let login = auth.jaas.kerberos(section);
-    let principal = login.as_ref().and_then(|login| login.principal.clone());
-    let role_arg = match role {
-        JaasRole::Accepts => "accept",
-        JaasRole::LogsIn => "log-in",
-    };
-    let mut args = vec!["kerberos".into(), role_arg.into()];
-    args.push(auth.kerberos.auth_to_local.clone().into());
-    args.extend(principal.map(OsString::from));
-    let file = |path: &Path| {
-        let mut name = OsString::from("FILE:");
-        name.push(path);
-        name
-    };
-    let mut variables = Vec::new();
-    if let Some(path) = &auth.kerberos.file {
-        variables.push(("KRB5_CONFIG", path.clone().into()));
-    }
-    match (login.map(|login| login.source), role) {
-        (Some(KerberosSource::KeyTab(path)), JaasRole::Accepts) => {
-            variables.extend(path.map(|path| ("KRB5_KTNAME", file(&path))));
-        }
-        (Some(KerberosSource::KeyTab(path)), JaasRole::LogsIn) => {
-            // Default to the system's service keytab, not to the library's default client keytab.
-            let path = path.unwrap_or_else(|| "/etc/krb5.keytab".into());
-            variables.push(("KRB5_CLIENT_KTNAME", file(&path)));
-            // Tickets are obtained and renewed with this keytab, and cached privately in memory.
-            variables.push(("KRB5CCNAME", "MEMORY:zkd".into()));
-        }
-        (Some(KerberosSource::TicketCache(path)), _) => {
-            variables.extend(path.map(|path| ("KRB5CCNAME", file(&path))));
-        }
-        _ => {}
-    }
-    (args, variables)
-}
-
-/// Spawns the helper. It exits when the returned socket closes, which also covers a killed server.
-fn launch(
-    args: &[OsString],
-    variables: &[(&'static str, OsString)],
-) -> io::Result<(StdStream, Option<Child>)> {
-    let (ours, theirs) = StdStream::pair()?;
-    // `/proc/self/exe` is the running executable, even if an upgrade has replaced the file on disk.
-    let child = Command::new("/proc/self/exe")
-        .arg0("zkd")
-        .args(args)
-        .envs(variables.iter().map(|(name, value)| (name, value)))
-        .stdin(Stdio::from(OwnedFd::from(theirs)))
-        .stdout(Stdio::null())
-        .spawn()?;
-    Ok((ours, Some(child)))
 }
 
 /// Forwards requests to the helper, and starts a helper whenever a request finds none running.
@@ -276,6 +223,9 @@ async fn read_responses(mut read: OwnedReadHalf, pending: &PendingRequests) -> i
         let mut body = vec![0; length];
         read.read_exact(&mut body).await?;
         let response = HelperResponse::decode(&body)?;
+        if let (NOTICE_ID, HelperResponse::Failed(notice)) = (exchange, &response) {
+            tracing::warn!("{}", hints::with_hint(notice));
+        }
         let reply = pending.lock().remove(&exchange);
         if let Some(reply) = reply {
             let _ = reply.send(response); // the requester may be gone
@@ -332,38 +282,5 @@ mod tests {
             let error = error.to_string();
             assert!(error.ends_with("helper process: no such thing"), "{error}");
         }
-    }
-
-    /// Keytabs are passed in the environment, and the arguments contain no secrets.
-    #[test]
-    fn each_section_has_its_own_keys() {
-        const MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required";
-        let jaas = format!(
-            "Server {{ {MODULE} useKeyTab=true keyTab=\"/s\" principal=\"zookeeper/a\"; }};\n\
-             QuorumLearner {{ {MODULE} useKeyTab=true keyTab=\"/l\" principal=\"learner/a\"; }};\n\
-             Cached {{ {MODULE} useTicketCache=true ticketCache=\"/c\"; }};"
-        );
-        let text = "dataDir=/d\njava.security.krb5.conf=/k\n";
-        let (config, _) = Config::parse(text, "zoo.cfg").unwrap();
-        let (config, _) = config.with_jaas(&jaas, "jaas.conf").unwrap();
-        let command_line = |section, role| {
-            let (args, variables) = helper_command(&config, section, role);
-            let variables = variables.into_iter();
-            let variables = variables.map(|(name, value)| format!(" {name}={}", value.display()));
-            let args: Vec<String> = args.iter().map(|arg| arg.display().to_string()).collect();
-            args.join(" ") + &variables.collect::<String>()
-        };
-        assert_eq!(
-            command_line("Server", JaasRole::Accepts),
-            "kerberos accept DEFAULT zookeeper/a KRB5_CONFIG=/k KRB5_KTNAME=FILE:/s"
-        );
-        assert_eq!(
-            command_line("QuorumLearner", JaasRole::LogsIn),
-            "kerberos log-in DEFAULT learner/a KRB5_CONFIG=/k KRB5_CLIENT_KTNAME=FILE:/l KRB5CCNAME=MEMORY:zkd"
-        );
-        assert_eq!(
-            command_line("Cached", JaasRole::LogsIn),
-            "kerberos log-in DEFAULT KRB5_CONFIG=/k KRB5CCNAME=FILE:/c"
-        );
     }
 }

@@ -121,10 +121,16 @@ impl QuorumSasl {
         self.authenticates_outgoing
     }
 
-    /// Adds the host of a member to the hosts that Kerberos principals may name.
+    /// Adds the host of a member to the hosts that Kerberos principals may name, and gets a ticket
+    /// for it.
     pub(super) fn add_member_host(&self, host: &str) {
         if let SaslAcceptor::Kerberos(acceptor) = &self.acceptor {
             acceptor.add_member_host(host);
+        }
+        if let SaslInitiator::Kerberos(initiator) = &self.initiator
+            && self.authenticates_outgoing
+        {
+            initiator.add_member_host(host);
         }
     }
 

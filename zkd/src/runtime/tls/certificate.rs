@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use openssl::error::ErrorStack;
 use openssl::nid::Nid;
 use openssl::pkey::{Id, PKey, Public};
 use openssl::x509::X509;
@@ -78,12 +79,21 @@ impl Certificate {
         order.is_ok_and(std::cmp::Ordering::is_eq)
     }
 
+    /// Returns true if this certificate names `issuer` and has its signature.
+    pub(super) fn is_signed_by(&self, issuer: &Self) -> bool {
+        let verify = || self.x509.verify(&*issuer.x509.public_key()?);
+        let is_signed = self.issuer_is_subject_of(issuer) && verify().unwrap_or(false);
+        // A failed signature check leaves entries in this thread's OpenSSL error queue.
+        drop(ErrorStack::get());
+        is_signed
+    }
+
     /// Returns true if this certificate may issue others when it is in a trust store. Version 1
-    /// has no extensions, so a self-issued version 1 certificate counts as a root CA.
+    /// has no extensions, so a self-signed version 1 certificate counts as a root CA.
     pub(super) fn is_ca(&self) -> bool {
         let fields = self.fields();
         if fields.version() == X509Version::V1 {
-            return self.issuer_is_subject_of(self);
+            return self.is_signed_by(self);
         }
         let usage = fields.key_usage();
         fields.is_ca() && usage.is_ok_and(|usage| usage.is_none_or(|u| u.value.key_cert_sign()))

@@ -12,13 +12,13 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use x509_parser::time::ASN1Time;
 
+use super::algorithm_policy;
 use super::certificate::{Certificate, CertificateRole, WeakAlgorithmPolicy};
 use super::hosts::HostnameRules;
 use super::keystore::{self, KeyEntry};
 use super::load_error::{StoreError, TlsLoadError};
 use super::signature::SigningKey;
 use super::validator::prefix_error_with_subject;
-use super::{algorithm_policy, expiry};
 use crate::config::TlsSettings;
 
 /// The usable entries of a key store. There is at least one.
@@ -69,34 +69,23 @@ impl Identities {
         self.entries.iter().map(|entry| &entry.chain[0])
     }
 
-    /// Returns warnings about skipped entries and about the entries chosen for `purposes`.
-    pub(super) fn warnings(&self, purposes: &[CertificateRole]) -> Vec<String> {
+    /// Returns the chain, leaf first, that is presented in `role` to a peer without preferences.
+    pub(super) fn preferred_chain(&self, role: CertificateRole) -> &[Certificate] {
+        let entry = self.choose(role, |_| true, |_| true);
+        &entry.expect("there is at least one entry").chain
+    }
+
+    /// Returns warnings about skipped entries and about the purpose of those chosen for `roles`.
+    pub(super) fn warnings(&self, roles: &[CertificateRole]) -> Vec<String> {
         let skipped = self.skipped.iter();
-        let mut warnings: Vec<_> = skipped
-            .map(|it| format!("ignoring an entry: {it}"))
-            .collect();
-        for &purpose in purposes {
-            let Some(entry) = self.choose(purpose, |_| true, |_| true) else {
-                continue;
-            };
-            let leaf = &entry.chain[0];
-            let problems = [
-                expiry::certificate_warning(leaf),
-                leaf.check_purpose(purpose).err(),
-            ];
-            for problem in problems
-                .into_iter()
-                .flatten()
-                .map(prefix_error_with_subject(leaf))
-            {
-                let warning = problem.to_string();
-                if !warnings.contains(&warning) {
-                    warnings.push(warning);
-                }
-            }
-        }
+        let skipped = skipped.map(|it| format!("ignoring an entry: {it}"));
+        let misused = roles.iter().filter_map(|&role| {
+            let leaf = &self.preferred_chain(role)[0];
+            let defect = leaf.check_purpose(role).err()?;
+            Some(prefix_error_with_subject(leaf)(defect).to_string())
+        });
         let with_source = |warning| format!("{}: {warning}", self.source);
-        warnings.into_iter().map(with_source).collect()
+        skipped.chain(misused).map(with_source).collect()
     }
 
     fn choose(

@@ -96,11 +96,18 @@ pub(super) fn read_private_keys(
 /// Returns the path of `tls.key` if the store is the `tls.crt` of a Kubernetes TLS secret, which
 /// keeps the private key in that second file.
 fn key_of_tls_secret(file: &StoreFile, contents: &[u8]) -> Option<PathBuf> {
-    let certificate = file.location.as_deref()?;
     let is_keyless =
         !is_binary(contents) && !String::from_utf8_lossy(contents).contains("PRIVATE KEY");
-    let key = certificate.with_file_name("tls.key");
-    (certificate.ends_with("tls.crt") && is_keyless && key.exists()).then_some(key)
+    key_path_of_tls_secret(file).filter(|key| is_keyless && key.exists())
+}
+
+/// Returns the path that `tls.key` would have, if the store is named `tls.crt`.
+pub(super) fn key_path_of_tls_secret(file: &StoreFile) -> Option<PathBuf> {
+    let certificate = file
+        .location
+        .as_deref()
+        .filter(|it| it.ends_with("tls.crt"));
+    Some(certificate?.with_file_name("tls.key"))
 }
 
 /// Reads the certificates of a trust store. There is at least one.

@@ -26,6 +26,7 @@ mod rejection;
 mod reload;
 mod report;
 mod revocation;
+mod same_subject;
 mod signature;
 mod subject;
 #[cfg(test)]
@@ -51,6 +52,7 @@ use crate::config::{ClientAuth, TlsSettings};
 
 use self::certificate::{CertificateRole, WeakAlgorithmPolicy};
 pub use self::client::{SecureStream, TlsClient};
+use self::expiry::{ExpiringKind, Validity};
 use self::handshake_limiter::HandshakeLimiter;
 pub(super) use self::hosts::HostnameRules;
 use self::identity::Identities;
@@ -59,7 +61,8 @@ pub(super) use self::load_error::TlsLoadError;
 pub use self::local_client::LocalTlsClient;
 use self::rejection::ChainError;
 use self::reload::FromFiles;
-pub(super) use self::reload::Reloadable;
+pub(super) use self::reload::{Reloadable, expiry_metric};
+pub(super) use self::report::own_certificate_errors;
 pub use self::report::{TlsReport, check_tls, tls_problems};
 use self::revocation::RevocationLists;
 pub(super) use self::subject::subject;
@@ -101,7 +104,8 @@ pub(super) struct TlsContext {
     identities: Arc<Identities>,
     validator: Option<Arc<Validator>>,
     handshake_limiter: HandshakeLimiter,
-    warnings: Vec<String>,
+    /// The ends of a connection that this server can be.
+    roles: &'static [CertificateRole],
 }
 
 impl ReloadableTls {
@@ -196,7 +200,6 @@ pub(super) fn peer_chain(stream: &TlsStream<TcpStream>) -> Option<&[CertificateD
 #[derive(Debug)]
 pub(super) struct ClientTrust {
     validator: Validator,
-    warnings: Vec<String>,
 }
 
 /// A [`ClientTrust`] that is reloaded when its files change.
@@ -205,14 +208,11 @@ pub(super) type ReloadableTrust = Reloadable<ClientTrust>;
 impl FromFiles for ClientTrust {
     fn read(settings: &TlsSettings) -> Result<Self, TlsLoadError> {
         let validator = load_validator(settings)?;
-        Ok(Self {
-            warnings: validator.warnings(),
-            validator,
-        })
+        Ok(Self { validator })
     }
 
-    fn warnings(&self) -> &[String] {
-        &self.warnings
+    fn validities(&self) -> Vec<Validity> {
+        self.validator.crl_validities()
     }
 }
 
@@ -233,12 +233,6 @@ impl FromFiles for TlsContext {
         let identities = Arc::new(Identities::load(settings, None)?);
         let validator = settings.needs_trust().then(|| load_validator(settings));
         let validator = validator.transpose()?.map(Arc::new);
-        let mut warnings = identities.warnings(match settings.dials {
-            true => &[CertificateRole::Server, CertificateRole::Client],
-            false => &[CertificateRole::Server],
-        });
-        warnings.extend(validator.iter().flat_map(|validator| validator.warnings()));
-
         let verifier = validator.clone().and_then(|it| match settings.client_auth {
             ClientAuth::None => None,
             ClientAuth::Want => Some(PeerVerifier::new(it, false)),
@@ -261,12 +255,37 @@ impl FromFiles for TlsContext {
             identities,
             validator,
             handshake_limiter: HandshakeLimiter::default(),
-            warnings,
+            roles: match settings.dials {
+                true => &[CertificateRole::Server, CertificateRole::Client],
+                false => &[CertificateRole::Server],
+            },
         })
     }
 
-    fn warnings(&self) -> &[String] {
-        &self.warnings
+    fn validities(&self) -> Vec<Validity> {
+        let mut chains: Vec<_> = (self.roles.iter())
+            .map(|&role| self.identities.preferred_chain(role))
+            .collect();
+        chains.dedup_by_key(|chain| chain.as_ptr());
+        let (source, validator) = (&self.identities.source, self.validator.as_ref());
+        let mut found = validator.map_or_else(Vec::new, |it| it.crl_validities());
+        for chain in chains {
+            let mut kind = ExpiringKind::Certificate;
+            // The path ends at the first trusted CA, whatever else the key store lists.
+            for certificate in chain {
+                found.push(Validity::of_certificate(source, certificate, kind));
+                kind = ExpiringKind::Ca;
+                if let Some(anchor) = validator.and_then(|it| it.issuer_validity(certificate)) {
+                    found.push(anchor);
+                    break;
+                }
+            }
+        }
+        found
+    }
+
+    fn unchanging_warnings(&self) -> Vec<String> {
+        self.identities.warnings(self.roles)
     }
 }
 

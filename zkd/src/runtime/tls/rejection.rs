@@ -61,9 +61,6 @@ pub(super) enum CertificateDefect {
     NotYetValid(ASN1Time),
     #[error("expired on {0}")]
     Expired(ASN1Time),
-    /// Only a warning about this server's own certificate. No peer is rejected for it.
-    #[error("expires on {0}; renew it")]
-    ExpiresSoon(ASN1Time),
     #[error("is not valid for a TLS {role}: its {extension} lacks {usage}")]
     WrongPurpose {
         role: &'static str,

@@ -1,17 +1,20 @@
 //! Reloading of TLS files when they change and on SIGHUP.
 //!
-//! Invariant: if the new files cannot be used, the previous state stays in use and the error is
-//! logged.
+//! Invariant: if the new files cannot be used, the previous state stays in use, the error is
+//! logged, and every later check tries again.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
+use x509_parser::time::ASN1Time;
 
+use super::expiry::{self, Validity};
+use super::keystore;
 use super::load_error::TlsLoadError;
 use crate::config::TlsSettings;
 
@@ -21,6 +24,23 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which warnings about usable files are logged again.
 const WARNING_REPEAT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// Function that returns the validity periods in one [`Reloadable`], or `None` once that is gone.
+type ValiditySource = Box<dyn Fn() -> Option<Vec<Validity>> + Send>;
+
+/// All TLS files that this process has loaded. Each port loads its own.
+static LOADED: Mutex<Vec<ValiditySource>> = Mutex::new(Vec::new());
+
+/// Returns the time until each certificate and CRL in use expires, as Prometheus text.
+pub(in crate::runtime) fn expiry_metric() -> String {
+    let validities: Vec<_> = LOADED
+        .lock()
+        .iter()
+        .filter_map(|it| it())
+        .flatten()
+        .collect();
+    expiry::format_metric(&validities, ASN1Time::now())
+}
+
 /// State that is loaded from TLS files.
 pub(in crate::runtime) trait FromFiles: Sized + Send + Sync + 'static {
     /// Reads the files of `settings`.
@@ -29,8 +49,20 @@ pub(in crate::runtime) trait FromFiles: Sized + Send + Sync + 'static {
     /// If a file or a setting cannot be used.
     fn read(settings: &TlsSettings) -> Result<Self, TlsLoadError>;
 
-    /// Returns the problems that do not prevent the use of the files.
-    fn warnings(&self) -> &[String];
+    /// Returns the validity periods of the certificates and revocation lists in use.
+    fn validities(&self) -> Vec<Validity>;
+
+    /// Returns the warnings that are not about a validity period.
+    fn unchanging_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns the current problems that do not prevent the use of the files.
+    fn warnings(&self) -> Vec<String> {
+        let (mut warnings, now) = (self.unchanging_warnings(), ASN1Time::now());
+        warnings.extend(self.validities().iter().filter_map(|it| it.warning(now)));
+        warnings
+    }
 }
 
 /// A `T` that is reloaded from the files of `settings`.
@@ -46,17 +78,21 @@ struct LoadedState<T> {
     current: Arc<T>,
     /// The metadata of the files at the last check.
     stamps: Vec<FileStamp>,
+    /// The error of the last reload, until one succeeds.
+    failure: Option<String>,
+    /// The warnings that were logged last, and when.
+    logged: (Vec<String>, SystemTime),
 }
 
-/// Inode, size and modification time of a file. They change when the file is written or replaced,
-/// or when a symlink to it is redirected.
+/// Inode, size and status change time of a file. They change when the file is written, replaced or
+/// given other permissions, or when a symlink to it is redirected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct FileStamp(Option<(u64, u64, i64, i64)>);
 
 impl FileStamp {
     fn of(path: &Path) -> Self {
         let found = std::fs::metadata(path).ok();
-        Self(found.map(|file| (file.ino(), file.len(), file.mtime(), file.mtime_nsec())))
+        Self(found.map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec())))
     }
 }
 
@@ -85,16 +121,26 @@ impl<T: FromFiles> Reloadable<T> {
             .chain([&settings.crl_location])
             .flatten()
             .cloned()
+            .chain(keystore::key_path_of_tls_secret(&settings.key_store))
             .collect();
         let stamps = files.iter().map(|file| FileStamp::of(file)).collect();
         let current = Arc::new(T::read(settings)?);
         let reloadable = Arc::new(Self {
             settings: settings.clone(),
             files,
-            state: Mutex::new(LoadedState { current, stamps }),
+            state: Mutex::new(LoadedState {
+                current,
+                stamps,
+                failure: None,
+                logged: (Vec::new(), SystemTime::now()),
+            }),
         });
         let hangup = signal(SignalKind::hangup()).map_err(TlsLoadError::SignalHandler)?;
         reloadable.log_warnings();
+        let weak = Arc::downgrade(&reloadable);
+        LOADED.lock().push(Box::new(move || {
+            Some(weak.upgrade()?.current().validities())
+        }));
         tokio::spawn(watch_files(Arc::downgrade(&reloadable), hangup));
         Ok(reloadable)
     }
@@ -109,21 +155,33 @@ impl<T: FromFiles> Reloadable<T> {
         Arc::clone(&self.state.lock().current)
     }
 
+    /// Logs the current warnings if they have changed, and otherwise once a day.
     fn log_warnings(&self) {
-        for warning in self.current().warnings() {
+        let (warnings, mut state) = (self.current().warnings(), self.state.lock());
+        let is_due = !(state.logged.1.elapsed()).is_ok_and(|age| age < WARNING_REPEAT_INTERVAL);
+        if !is_due && warnings == state.logged.0 {
+            return;
+        }
+        state.logged = (warnings.clone(), SystemTime::now());
+        let failure = state.failure.clone().filter(|_| is_due);
+        drop(state);
+        for warning in warnings.iter().chain(&failure) {
             warn!("{warning}");
         }
     }
 
-    /// Reloads the files on SIGHUP, or if they have changed and automatic reloading is on.
+    /// Reloads the files on SIGHUP, after a failed reload, or if they have changed and automatic
+    /// reloading is on.
     pub(super) fn reload_if_needed(&self, trigger: ReloadTrigger) {
         let now: Vec<FileStamp> = self.files.iter().map(|file| FileStamp::of(file)).collect();
         let has_changed = std::mem::replace(&mut self.state.lock().stamps, now.clone()) != now;
-        if !has_changed && trigger == ReloadTrigger::Interval {
+        let previous_failure = self.state.lock().failure.clone();
+        let is_requested = trigger == ReloadTrigger::Hangup || previous_failure.is_some();
+        if !has_changed && !is_requested {
             return;
         }
         let TlsSettings { prefix, with, .. } = self.settings;
-        if trigger == ReloadTrigger::Interval && !self.settings.reloads {
+        if !is_requested && !self.settings.reloads {
             let key = self.settings.reload_key;
             warn!(
                 "the TLS files of {prefix}* have changed, but {key}=false keeps the previous ones \
@@ -133,20 +191,27 @@ impl<T: FromFiles> Reloadable<T> {
         }
         match T::read(&self.settings) {
             Ok(read) => {
-                self.state.lock().current = Arc::new(read);
+                let mut state = self.state.lock();
+                (state.current, state.failure) = (Arc::new(read), None);
+                state.logged.0.clear();
+                drop(state);
                 info!("reloaded the TLS files of {prefix}* for new connections with {with}");
-                self.log_warnings();
             }
-            Err(reason) => error!(
-                "failed to reload the TLS files of {prefix}*; the previous ones stay in use for \
-                 {with}: {reason}"
-            ),
+            Err(reason) => {
+                let failure = format!(
+                    "failed to reload the TLS files of {prefix}*; the previous ones stay in use \
+                     for {with}: {reason}"
+                );
+                if trigger == ReloadTrigger::Hangup || previous_failure.as_ref() != Some(&failure) {
+                    error!("{failure}");
+                }
+                self.state.lock().failure = Some(failure);
+            }
         }
     }
 }
 
 async fn watch_files<T: FromFiles>(reloadable: Weak<Reloadable<T>>, mut hangup: Signal) {
-    let mut last_warning = Instant::now();
     loop {
         let trigger = tokio::select! {
             () = tokio::time::sleep(CHECK_INTERVAL) => ReloadTrigger::Interval,
@@ -155,11 +220,11 @@ async fn watch_files<T: FromFiles>(reloadable: Weak<Reloadable<T>>, mut hangup: 
         let Some(reloadable) = reloadable.upgrade() else {
             return;
         };
-        if last_warning.elapsed() >= WARNING_REPEAT_INTERVAL {
-            last_warning = Instant::now();
-            reloadable.log_warnings();
-        }
         // Reading the files and deriving keys from passwords blocks for milliseconds.
-        let _ = tokio::task::spawn_blocking(move || reloadable.reload_if_needed(trigger)).await;
+        let check = move || {
+            reloadable.reload_if_needed(trigger);
+            reloadable.log_warnings();
+        };
+        let _ = tokio::task::spawn_blocking(check).await;
     }
 }

@@ -12,8 +12,9 @@ use x509_parser::prelude::{
 use x509_parser::time::ASN1Time;
 
 use super::certificate::Certificate;
-use super::expiry;
+use super::expiry::{ExpiringKind, Validity};
 use super::rejection::CertificateDefect;
+use super::subject;
 
 /// The revocation lists of one group of TLS settings.
 pub(super) struct RevocationLists {
@@ -27,7 +28,8 @@ pub(super) struct RevocationList {
     this_update: ASN1Time,
     next_update: Option<ASN1Time>,
     scope: CrlScope,
-    warning: Option<String>,
+    /// The issuer, quoted for messages.
+    issuer: String,
 }
 
 /// The certificates of its issuer for which a list is complete.
@@ -48,7 +50,7 @@ impl RevocationList {
             this_update: fields.last_update(),
             next_update: fields.next_update(),
             scope: CrlScope::of(&fields),
-            warning: expiry::crl_warning(&fields),
+            issuer: subject::quote_for_log(&subject::format(fields.issuer())),
         })
     }
 }
@@ -105,10 +107,17 @@ impl RevocationLists {
         Self { prefix, lists }
     }
 
-    /// Returns warnings about lists that are out of date or soon will be.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let warnings = self.lists.iter().filter_map(|list| list.warning.as_ref());
-        warnings.map(|warning| format!("{}crl=true: {warning}", self.prefix))
+    /// Returns the validity periods of the lists.
+    pub(super) fn validities(&self) -> impl Iterator<Item = Validity> {
+        self.lists.iter().filter_map(|list| {
+            Some(Validity {
+                source: format!("{}crl=true", self.prefix),
+                kind: ExpiringKind::Crl,
+                subject: list.issuer.clone(),
+                begin: list.this_update,
+                end: list.next_update?,
+            })
+        })
     }
 
     /// Checks that `certificate` is not revoked. `key` is the public key of `issuer`.

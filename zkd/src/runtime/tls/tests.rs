@@ -568,3 +568,66 @@ fn the_key_of_a_kubernetes_tls_secret_is_read_from_its_own_file() {
         assert_eq!(load_keys(&file).is_ok(), has_key, "{name}");
     }
 }
+
+#[tokio::test]
+async fn failed_reload_is_retried_until_the_files_are_usable() {
+    let (dir, ca) = (TempDir::new().unwrap(), TestCa::new("ca"));
+    let mut settings = settings(dir.path(), "server", &ca.issue("old", &[], 2999), &ca.pem());
+    settings.reloads = false;
+    let side = ReloadableTls::load_and_watch(&settings).unwrap();
+    let (first, own) = (side.current(), settings.key_store.location.unwrap());
+    fs::write(&own, "half written").unwrap();
+    for trigger in [ReloadTrigger::Hangup, ReloadTrigger::Interval] {
+        side.reload_if_needed(trigger);
+        assert!(Arc::ptr_eq(&first, &side.current()));
+    }
+    fs::write(&own, ca.issue("new", &[], 2999)).unwrap();
+    side.reload_if_needed(ReloadTrigger::Interval);
+    let validities = side.current().validities();
+    let subjects: Vec<_> = validities
+        .iter()
+        .map(|it| (it.kind, &*it.subject))
+        .collect();
+    assert_eq!(
+        subjects,
+        [
+            (ExpiringKind::Certificate, "\"CN=new\""),
+            (ExpiringKind::Ca, "\"CN=ca\"")
+        ]
+    );
+}
+
+#[test]
+fn certificate_may_have_the_subject_of_its_ca_but_gains_no_rights() {
+    let issue = |is_ca: IsCa, issuer: Option<&CertifiedIssuer<'static, KeyPair>>| {
+        let mut params = CertificateParams::default();
+        (params.is_ca, params.use_authority_key_identifier_extension) = (is_ca, false);
+        let key = KeyPair::generate().unwrap();
+        match issuer {
+            Some(issuer) => CertifiedIssuer::signed_by(params, key, issuer).unwrap(),
+            None => CertifiedIssuer::self_signed(params, key).unwrap(),
+        }
+    };
+    let ca = || IsCa::Ca(BasicConstraints::Unconstrained);
+    let (root, impostor) = (issue(ca(), None), issue(ca(), None));
+    let (leaf, middle) = (issue(IsCa::NoCa, Some(&root)), issue(ca(), Some(&root)));
+    let trusted = vec![certificate::Certificate::parse(root.der()).unwrap()];
+    let policy = algorithm_policy(&TlsConfig::default().servers);
+    let validator = Validator::new(String::new(), trusted, None, policy).unwrap();
+    for (issuer, is_accepted) in [
+        (&root, true),
+        (&middle, true),
+        (&leaf, false),
+        (&impostor, false),
+    ] {
+        let own = issue(IsCa::NoCa, Some(issuer));
+        let issuers = [issuer.der().clone()];
+        let result = validator.validate(
+            own.der(),
+            &issuers,
+            CertificateRole::Client,
+            ASN1Time::now(),
+        );
+        assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+    }
+}

@@ -8,6 +8,7 @@
 //! - Every CA in the trust store is a trust anchor, whether or not it is self-signed or expired.
 //!   A certificate that is not a CA is never an anchor.
 //! - Name constraints also apply to common names without a dot, and to addresses (`constraints`).
+//! - A certificate may have the subject of its issuer (`same_subject`).
 //! - Only the leaf's purpose is checked.
 //!
 //! Host names are checked after the handshake, in `hosts`.
@@ -23,10 +24,11 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::time::ASN1Time;
 
 use super::certificate::{Certificate, CertificateRole, WeakAlgorithmPolicy};
-use super::constraints;
+use super::expiry::{ExpiringKind, Validity};
 use super::load_error::{StoreError, TlsLoadError};
 use super::rejection::{CertificateDefect, CertificateError, ChainError};
 use super::revocation::RevocationLists;
+use super::{constraints, same_subject};
 
 /// Maximum number of certificates that a peer may present, as in Java.
 const CHAIN_LENGTH_MAX: usize = 10;
@@ -92,10 +94,22 @@ impl Validator {
         &self.trusted
     }
 
-    /// Returns warnings about revocation lists that are out of date or soon will be.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    /// Returns the validity periods of the revocation lists.
+    pub(super) fn crl_validities(&self) -> Vec<Validity> {
         let revocations = self.revocations.iter();
-        revocations.flat_map(RevocationLists::warnings).collect()
+        revocations.flat_map(RevocationLists::validities).collect()
+    }
+
+    /// Returns the validity period of the longest-lived trusted CA that has signed `certificate`.
+    pub(super) fn issuer_validity(&self, certificate: &Certificate) -> Option<Validity> {
+        let cas = self.anchors.iter().map(|(ca, _)| ca);
+        let issuers = cas.filter(|ca| ca.der != certificate.der && certificate.is_signed_by(ca));
+        let newest = issuers.max_by_key(|ca| ca.fields().validity().not_after)?;
+        Some(Validity::of_certificate(
+            &self.source,
+            newest,
+            ExpiringKind::Ca,
+        ))
     }
 
     /// Validates a leaf with the certificates that the peer sent after it.
@@ -128,7 +142,8 @@ impl Validator {
             if !presented.iter().any(|own| own.issuer_is_subject_of(anchor)) {
                 continue;
             }
-            match self.build_path(&presented, anchor, store, now) {
+            let path = self.build_path(&presented, anchor, store, now);
+            match path.or_else(|error| same_subject::build_path(&presented, anchor).ok_or(error)) {
                 Ok(path) => match self.check_path_beyond_openssl(&path, purpose, now) {
                     Ok(()) => return Ok(()),
                     Err(reason) => failure = Some(reason.into()),

@@ -135,7 +135,15 @@ fn check_and_serve_agree_on_random_configurations() {
             Ensemble::new(3, "").nodes
         };
         let files = write_random_configuration(&nodes[0], &mut prng);
-        let predicted = check(&nodes[0]);
+        let mut predicted = check(&nodes[0]);
+        // A server starts with a certificate that its peers reject, because it can be replaced.
+        if predicted
+            .1
+            .iter()
+            .any(|it| it.contains("would reject this server"))
+        {
+            predicted = (0, Vec::new());
+        }
         assert!(!nodes[0].version_dir().exists(), "check creates nothing");
         assert_eq!(predicted, serve(&nodes[0]), "seed {seed}:\n{files}");
         assert_eq!(predicted.0 == 0, predicted.1.is_empty(), "seed {seed}");
@@ -195,4 +203,27 @@ fn check_prints_members_users_and_certificates_without_secrets() {
         !text.contains("hunter2") && !text.contains("mellon"),
         "{text}"
     );
+}
+
+#[test]
+fn check_fails_if_the_other_members_would_reject_the_certificate() {
+    let stores = format!("sslQuorum=true\n{}", store_config("ssl.quorum."));
+    let unverified = "ssl.quorum.hostnameVerification=false\n";
+    let other_ca = "ssl.quorum.trustStore.location=ca.pem\n";
+    let ca = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
+    for (lines, expected) in [
+        (unverified.to_owned(), None),
+        (String::new(), Some("not for 127.")),
+        (format!("{unverified}{other_ca}"), Some("is not trusted")),
+    ] {
+        let ensemble = Ensemble::new(3, &format!("{stores}{lines}"));
+        let node = &ensemble.nodes[0];
+        fs::write(node.dir.path().join("ca.pem"), ca.cert.pem()).unwrap();
+        let (status, errors) = check(node);
+        assert_eq!(status, expected.map_or(0, |_| 2), "{lines}: {errors:?}");
+        assert!(
+            errors.concat().contains(expected.unwrap_or_default()),
+            "{errors:?}"
+        );
+    }
 }

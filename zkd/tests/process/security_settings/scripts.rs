@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -16,8 +17,8 @@ const ENVIRONMENT: [(&str, &str); 3] = [
     ("EMPTY", ""),
 ];
 
-/// Statements that zkd must evaluate. `@` stands for the start of a flag.
-const SUPPORTED: &[&str] = &[
+/// Statements that zkd evaluates without bash too. `@` stands for the start of a flag.
+const PLAIN: &[&str] = &[
     "export SERVER_JVMFLAGS=\"@a=1 \\\n  @b=2\"",
     "JVMFLAGS=\"\n@a=2\n\t@c=3\"",
     "SERVER_JVMFLAGS+=\" @d=$A\"",
@@ -27,49 +28,52 @@ const SUPPORTED: &[&str] = &[
     "# JVMFLAGS=@comment=2 \\",
     "A=one; B=\"$A\"'two'\\$three",
     "A=x B=$A",
-    "export A=y B=$A",
+    "export A=y \\\n B=$A",
     "MORE=\"@h=$B\"\nSERVER_JVMFLAGS=\"$MORE $SERVER_JVMFLAGS\"",
-    "JVMFLAGS=\"$JVMFLAGS @i=${A:-a}${EMPTY:-b}${EMPTY-c}${SET:+d}${NONE+e}\"",
-    ": ${A:=assigned}; : \"${B=\"$SET\"}\"",
+    "JVMFLAGS=\"$JVMFLAGS @i=${A:-a}${EMPTY:-b}${SET:-c}\"",
+    ": ${A:=assigned}",
     "JVMFLAGS+=\" @j=\\\"q\\\"\\\\\\x\\$\"",
-    "JVM\\\nFLAGS=\"$JVM\\\nFLAGS @k=a\\\nb\"",
     "unset A JVMFLAGS",
-    "if [ -z \"$A\" ]; then A=z; elif [ \"x$B\" != x ]; then B=; else JVMFLAGS=@l=1; fi",
-    "if ! test -n \"$B\"\nthen\n  SERVER_JVMFLAGS+=\" @m=1\"\nfi",
-    "[[ $SET == yes && -n $A || $B = x ]] && JVMFLAGS+=\" @n=1\" || JVMFLAGS+=\" @n=2\"",
-    "[ -f \"$ZOOCFGDIR/shared.sh\" ] && . \"$ZOOCFGDIR/shared.sh\"",
-    "[ -f /no/such/file ] && source /no/such/file",
-    "false || { A=grouped; B=; }",
-    "[ \"$A\" = z ] && return",
     "ulimit -n 1024 2>/dev/null; umask 027; echo \"a; JVMFLAGS=b\" >/dev/null",
     "JAVA_HOME=$(dirname \"$(echo /usr/bin/java | tr a b)\")",
-    "for jar in /no/such/*.jar; do CLASSPATH=\"$jar:$CLASSPATH\"; done",
-    "JVMFLAGS+=\" -Xloggc:gc-`date +%Y%m%d`.log -Djava.rmi.server.hostname=$(hostname -f)\"",
+    "JVMFLAGS+=\" -Xloggc:gc-`date +%Y%m%d`.log -Djava.rmi.server.hostname=$(echo h)\"",
     "JVMFLAGS+=\" -Xmx$((2 * 512))m --add-opens java.base/java.lang=ALL-UNNAMED\"",
+    "JVMFLAGS+=\" -XX:OnOutOfMemoryError='kill -9 %p'\"",
 ];
 
-/// Statements that make the flags unknown. The error must name their first line.
-const UNSUPPORTED: &[&str] = &[
+/// Statements that need bash.
+const COMPUTED: &[&str] = &[
     "JVMFLAGS=$(echo @o=1)",
     "JVMFLAGS=\"@o=`echo 1`\"",
     "JVMFLAGS=@o=$HOSTNAME",
-    "JVMFLAGS=@o=${SET/y/n}",
+    "JVMFLAGS=@o=${SET/y/n}${EMPTY-c}${SET:+d}",
     "JVMFLAGS=$'@o=1\\t'",
-    "JVMFLAGS=-Xmx1g @o=1",
-    "export JVMFLAGS=-Xmx1g @o=1",
-    "JVMFLAGS = \"@o=1\"",
-    "JVMFLAGS=\"@o=1, stray\"",
     "JVMFLAGS=(@o=1)",
-    "JVMFLAGS=\"@o=1\"\r",
-    "\u{feff}JVMFLAGS=@o=1",
     "eval JVMFLAGS=@o=1",
     "read JVMFLAGS </dev/null",
     "if grep -q a /dev/null; then\nJVMFLAGS=@o=1\nfi",
+    "if [ -z \"$A\" ]; then A=z; elif [ \"x$B\" != x ]; then B=; else JVMFLAGS=@l=1; fi",
+    "[[ $SET == yes && -n $A || $B = x ]] && JVMFLAGS+=\" @n=1\" || JVMFLAGS+=\" @n=2\"",
+    "[ -f \"$ZOOCFGDIR/shared.sh\" ] && . \"$ZOOCFGDIR/shared.sh\"",
+    "[ \"$A\" = z ] && return",
     "echo | JVMFLAGS=@o=1",
     "for a in 1 2; do JVMFLAGS+=\" @o=$a\"; done",
     "case $SET in yes) JVMFLAGS=@o=1;; esac",
     "add() { JVMFLAGS=@o=1; }; add",
-    "IFS=,",
+    "no-such-program --version",
+];
+
+/// Mistakes with which bash would lose a flag.
+const MISTAKES: &[&str] = &[
+    "JVMFLAGS=-Xmx1g @o=1",
+    "export JVMFLAGS=-Xmx1g @o=1",
+    "JVMFLAGS = \"@o=1\"",
+    "JVMFLAGS='\"@o=1\"'",
+    "JVMFLAGS=\"@o=1",
+    "JVMFLAGS=\"@o=1\"\r",
+    "\u{feff}JVMFLAGS=@o=1",
+    ". /no/such/file",
+    "exit 1",
 ];
 
 type Flags = BTreeMap<String, String>;
@@ -124,18 +128,26 @@ fn bash_flags(root: &Path, count: usize) -> Vec<Flags> {
     text.lines().map(parse).collect()
 }
 
-#[test]
-fn random_scripts_yield_the_flags_of_bash() {
+fn let_everyone_write(directory: &Path) {
+    fs::set_permissions(
+        directory.join("java.env"),
+        fs::Permissions::from_mode(0o666),
+    )
+    .unwrap();
+}
+
+fn assert_flags_of_bash(statements: &[&str], count: usize, prepare: fn(&Path)) {
     let root = tempfile::tempdir().unwrap();
     let mut prng = Prng::new(24);
-    let mut scripts: Vec<String> = SUPPORTED.iter().map(|&line| line.to_owned()).collect();
-    for _ in 0..300 {
-        let lines: Vec<&str> = (0..8).map(|_| *prng.pick(SUPPORTED)).collect();
+    let mut scripts: Vec<String> = statements.iter().map(|&line| line.to_owned()).collect();
+    for _ in 0..count {
+        let lines: Vec<&str> = (0..8).map(|_| *prng.pick(statements)).collect();
         scripts.push(lines.join("\n") + "\n");
     }
     let directory = |index: usize| root.path().join(index.to_string());
     for (index, script) in scripts.iter().enumerate() {
         write_directory(&directory(index), script);
+        prepare(&directory(index));
     }
     let expected = bash_flags(root.path(), scripts.len());
     assert_eq!(expected.len(), scripts.len());
@@ -145,14 +157,54 @@ fn random_scripts_yield_the_flags_of_bash() {
 }
 
 #[test]
+fn random_scripts_yield_the_flags_of_bash() {
+    assert_flags_of_bash(&[PLAIN, COMPUTED].concat(), 50, |_| ());
+}
+
+#[test]
+fn plain_assignments_yield_the_flags_of_bash_even_if_others_can_write_them() {
+    assert_flags_of_bash(PLAIN, 200, let_everyone_write);
+}
+
+#[test]
 fn a_line_that_cannot_be_evaluated_is_named_and_not_quoted() {
-    let directory = tempfile::tempdir().unwrap();
-    for statement in UNSUPPORTED {
-        write_directory(directory.path(), &format!("A=1\n\n{statement}\nB=2\n"));
-        let error = zkd_flags(directory.path()).expect_err(statement);
-        assert!(error.contains("/java.env:3: "), "{statement}: {error}");
-        assert!(!error.contains("superUser"), "{statement}: {error}");
+    for (statements, is_shared) in [(MISTAKES, false), (MISTAKES, true), (COMPUTED, true)] {
+        let directory = tempfile::tempdir().unwrap();
+        for statement in statements {
+            write_directory(directory.path(), &format!("A=1\n\n{statement}\nB=2\n"));
+            if is_shared {
+                let_everyone_write(directory.path());
+            }
+            let error = zkd_flags(directory.path()).expect_err(statement);
+            assert!(error.contains("/java.env:3: "), "{statement}: {error}");
+            assert!(!error.contains("superUser"), "{statement}: {error}");
+        }
     }
+}
+
+#[test]
+fn neither_zkd_nor_its_start_scripts_run_a_script_that_others_can_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, marker) = (directory.path(), directory.path().join("marker"));
+    write_directory(
+        path,
+        &format!("ZOO_LOG_DIR=/logs\nA=$(touch {})\n", marker.display()),
+    );
+    let zk_env = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/bin/zkEnv.sh");
+    let bin = Path::new(env!("CARGO_BIN_EXE_zkd")).parent().unwrap();
+    let evaluate = || {
+        zkd_flags(path).unwrap();
+        let mut bash = Command::new("bash");
+        bash.args(["-c", ". \"$0\"; echo $ZOO_LOG_DIR"])
+            .arg(&zk_env);
+        bash.env("ZOOCFGDIR", path)
+            .env("PATH", format!("{}:/usr/bin:/bin", bin.display()));
+        assert_eq!(bash.output().unwrap().stdout, b"/logs\n");
+        fs::remove_file(&marker).is_ok()
+    };
+    assert!(evaluate());
+    let_everyone_write(path);
+    assert!(!evaluate());
 }
 
 #[test]

@@ -3,34 +3,41 @@
 //! Invariant: a valid ticket is accepted only if its principal names a host of this ensemble. Other
 //! principals of the realm are rejected. Counterpart: `SaslQuorumServerCallbackHandler`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::super::super::kerberos::names::{self, check_member};
 use super::super::super::kerberos::{GssExchange, HelperResponse, KerberosHelperHandle};
 use super::{IN_PROGRESS, SUCCESS, Stream, denied, receive, send};
-use crate::auth::sasl::kerberos::{Identity, split_principal};
+use crate::auth::sasl::kerberos::Identity;
 use crate::config::Config;
 
-/// Placeholder in the service principal for the host of the target server.
-const HOST_PLACEHOLDER: &str = "_HOST";
+/// The hosts of the members, and the names that stand for them in principals.
+#[derive(Debug)]
+struct MemberHosts {
+    canonicalizes: bool,
+    /// The name in principals, by host. `None` until a lookup has succeeded.
+    names: Mutex<BTreeMap<String, Option<String>>>,
+}
 
 /// Authenticates this server to its peers with Kerberos.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct KerberosInitiator {
     kerberos: KerberosHelperHandle,
     /// The peers' service principal, which may contain `_HOST`.
     service: String,
+    hosts: Arc<MemberHosts>,
 }
 
 /// Verifies the Kerberos tickets of connecting peers.
 #[derive(Debug)]
 pub(super) struct KerberosAcceptor {
     kerberos: KerberosHelperHandle,
-    /// Host names of the members, in lowercase.
-    hosts: Mutex<BTreeSet<String>>,
+    hosts: MemberHosts,
 }
 
 /// Outgoing exchange for which the service ticket has been obtained.
@@ -40,19 +47,75 @@ pub(super) struct ExchangeWithTicket {
     service: String,
 }
 
+impl MemberHosts {
+    fn new(config: &Config) -> Self {
+        Self {
+            canonicalizes: config.auth.kerberos.canonicalizes_hosts,
+            names: Mutex::default(),
+        }
+    }
+
+    /// Adds a host, and returns true if it is new.
+    fn add(&self, host: &str) -> bool {
+        let mut names = self.names.lock();
+        let name = (!self.canonicalizes).then(|| host.to_owned());
+        !names.contains_key(host) && names.insert(host.to_owned(), name).is_none()
+    }
+
+    /// Returns the name of `host` in principals. A canonical name is kept once it is known, so that
+    /// later connections do not depend on reverse lookups.
+    async fn principal_host(&self, host: &str) -> String {
+        let known = self.names.lock().get(host).cloned().flatten();
+        if known.is_some() || !self.canonicalizes {
+            return known.unwrap_or_else(|| host.to_owned());
+        }
+        let alias = host.to_owned();
+        match tokio::task::spawn_blocking(move || names::canonical_host_name(&alias)).await {
+            Ok(Some(name)) => {
+                self.names
+                    .lock()
+                    .insert(host.to_owned(), Some(name.clone()));
+                name
+            }
+            _ => host.to_owned(),
+        }
+    }
+
+    /// Checks that `identity` is a member's. Looks up only as many names as that takes.
+    async fn check(&self, identity: &Identity) -> Result<(), String> {
+        let hosts = self.names.lock().clone();
+        let mut names: Vec<String> = hosts.values().flatten().cloned().collect();
+        for (host, name) in &hosts {
+            if name.is_none() && check_member(identity, &names).is_err() {
+                names.push(self.principal_host(host).await);
+            }
+        }
+        check_member(identity, &names)
+    }
+}
+
 impl KerberosInitiator {
     pub(super) fn new(kerberos: KerberosHelperHandle, config: &Config) -> Self {
-        let mut service = config.quorum_auth.service_principal.clone();
-        let realm = config.auth.kerberos.server_realm.as_ref();
-        if let Some(realm) = realm.filter(|_| !service.contains('@')) {
-            service = format!("{service}@{realm}");
+        Self {
+            kerberos,
+            service: names::quorum_service(config),
+            hosts: Arc::new(MemberHosts::new(config)),
         }
-        Self { kerberos, service }
+    }
+
+    /// Gets a ticket for a new member in advance, so that an election finds one even if the KDC is
+    /// down by then. The helper keeps the ticket valid, retries, and reports failures.
+    pub(super) fn add_member_host(&self, host: &str) {
+        if self.hosts.add(host) {
+            let (initiator, host) = (self.clone(), host.to_owned());
+            tokio::spawn(async move { initiator.get_ticket(&host).await.map(drop) });
+        }
     }
 
     /// Obtains a service ticket for the server at `host`.
     pub(super) async fn get_ticket(&self, host: &str) -> io::Result<ExchangeWithTicket> {
-        let service = principal_for_host(&self.service, host);
+        let host = self.hosts.principal_host(host).await;
+        let service = names::principal_for_host(&self.service, &host);
         let exchange = self.kerberos.new_exchange();
         let ticket = exchange.step(service.as_bytes()).await.map_err(|reason| {
             denied(format!(
@@ -64,18 +127,6 @@ impl KerberosInitiator {
             ticket,
             service,
         })
-    }
-}
-
-/// Returns the service principal with `_HOST` replaced by `host`.
-fn principal_for_host(service: &str, host: &str) -> String {
-    let (name, realm) = service.split_at(service.find('@').unwrap_or(service.len()));
-    match name
-        .strip_suffix(HOST_PLACEHOLDER)
-        .filter(|name| name.ends_with('/'))
-    {
-        Some(name) => format!("{name}{}{realm}", host.to_lowercase()),
-        None => service.to_owned(),
     }
 }
 
@@ -106,6 +157,8 @@ impl ExchangeWithTicket {
                     })?;
                 }
                 _ => {
+                    // The helper replaces the ticket, and responds with an error.
+                    let _ = self.exchange.step(&[]).await;
                     return Err(denied(format!(
                         "SASL authentication failed: the peer rejected this server's Kerberos \
                          ticket for {}; see the peer's server log",
@@ -119,17 +172,16 @@ impl ExchangeWithTicket {
 
 impl KerberosAcceptor {
     pub(super) fn new(kerberos: KerberosHelperHandle, config: &Config) -> Self {
+        let hosts = MemberHosts::new(config);
         let members = config.servers.servers.values();
-        let addresses = members.flat_map(|server| &server.addresses);
-        let hosts = addresses.map(|address| address.host.to_lowercase());
-        Self {
-            kerberos,
-            hosts: Mutex::new(hosts.collect()),
+        for address in members.flat_map(|server| &server.addresses) {
+            hosts.add(&address.host);
         }
+        Self { kerberos, hosts }
     }
 
     pub(super) fn add_member_host(&self, host: &str) {
-        self.hosts.lock().insert(host.to_lowercase());
+        self.hosts.add(host);
     }
 
     /// Runs the accepting side of the exchange, starting with the peer's `first` token.
@@ -145,7 +197,7 @@ impl KerberosAcceptor {
                     (_, token) = receive(stream).await?;
                 }
                 HelperResponse::Authenticated(identity) => {
-                    check_member(&identity, &self.hosts.lock()).map_err(reject)?;
+                    self.hosts.check(&identity).await.map_err(reject)?;
                     return send(stream, SUCCESS, Bytes::new()).await;
                 }
                 _ => {
@@ -154,70 +206,6 @@ impl KerberosAcceptor {
                     ));
                 }
             }
-        }
-    }
-}
-
-/// Checks that `identity` is a member's principal and has no different authorization id.
-fn check_member(identity: &Identity, hosts: &BTreeSet<String>) -> Result<(), String> {
-    let Identity {
-        principal, acts_as, ..
-    } = identity;
-    if !acts_as.is_empty() && acts_as != principal {
-        return Err(format!(
-            "the authorization id of {principal:?} differs from its principal"
-        ));
-    }
-    let host = split_principal(principal).and_then(|(_, host, _)| host);
-    if host.is_some_and(|host| hosts.contains(&host.to_lowercase())) {
-        return Ok(());
-    }
-    let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-    Err(format!(
-        "{principal:?} is not a server of this ensemble: expected a principal name/HOST@REALM \
-         with one of the hosts {}",
-        hosts.join(", ")
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn accepts_only_principals_of_members() {
-        let hosts = ["zk1".to_owned(), "zk2".to_owned()].into();
-        for (principal, acts_as, is_accepted) in [
-            ("learner/zk1@R", "learner/zk1@R", true),
-            ("learner/ZK2@R", "", true),
-            ("learner/zk3@R", "", false),
-            ("learner@R", "", false),
-            ("zk1@R", "", false),
-            ("learner/zk1/zk1@R", "", false),
-            ("learner/zk1@R", "learner/zk2@R", false),
-        ] {
-            let identity = Identity {
-                principal: principal.to_owned(),
-                local_name: None,
-                acts_as: acts_as.to_owned(),
-            };
-            assert_eq!(
-                check_member(&identity, &hosts).is_ok(),
-                is_accepted,
-                "{principal}"
-            );
-        }
-    }
-
-    #[test]
-    fn each_server_has_its_own_principal() {
-        for (service, principal) in [
-            ("zkquorum/_HOST", "zkquorum/zk1"),
-            ("zkquorum/_HOST@R", "zkquorum/zk1@R"),
-            ("zkquorum/localhost", "zkquorum/localhost"),
-            ("zkquorum_HOST", "zkquorum_HOST"),
-        ] {
-            assert_eq!(principal_for_host(service, "ZK1"), principal);
         }
     }
 }

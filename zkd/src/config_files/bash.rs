@@ -1,0 +1,145 @@
+//! Sources scripts in bash, and reads back the variables that they leave.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use regex::Regex;
+
+use crate::config::{
+    ConfigError, ConfigWarning, Script, ShellVariables, SourceLocation, flags_error,
+};
+
+/// Time that the scripts may take.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A diagnostic of bash about a line of a script.
+const DIAGNOSTIC: &str = r"(?m)^(?<path>/.*?): line (?<line>\d+): (?<text>.*)$";
+/// A diagnostic that shows a lost assignment, as opposed to a failed command such as `ulimit`.
+const LOST_ASSIGNMENT: &str = "syntax error|unexpected EOF|bad substitution|not a valid identifier|\
+    invalid option|^-|^[^:]*(=|JVMFLAGS)[^:]*:";
+/// A line that sources another file.
+const SOURCE_COMMAND: &str = r"(^|[\s;&|])(\.|source)\s";
+
+/// Reason why bash has produced no variables.
+pub(super) enum BashError {
+    /// Bash is missing, or a script has ended it. Holds a clause with the cause.
+    Incomplete(String),
+    /// A script has a mistake that loses flags.
+    Invalid(ConfigError),
+}
+
+/// Sources `scripts` in a shell that starts with `environment`, and returns the variables `names`.
+pub(super) fn source(
+    scripts: &[Script],
+    environment: &ShellVariables,
+    names: &[&str],
+) -> Result<(ShellVariables, Vec<ConfigWarning>), BashError> {
+    let mut program = String::from("exec 9>&1 >/dev/null\n");
+    for script in scripts {
+        program += &match script.path.as_str() {
+            "" => format!("{}\n", script.text),
+            path => format!(". {} 9>&-\nset +eux\n", quote(path)),
+        };
+    }
+    let values: String = names.iter().map(|name| format!(" \"${name}\"")).collect();
+    program += &format!("builtin printf '%s\\0'{values} >&9; builtin compgen -e >&9");
+    let (output, diagnostics) = run(&program, environment)
+        .map_err(|error| BashError::Incomplete(format!("bash failed: {error}")))?;
+    let warnings = classify_diagnostics(&diagnostics, scripts).map_err(BashError::Invalid)?;
+    let mut fields: Vec<&str> = output.split('\0').collect();
+    let exported = fields
+        .pop()
+        .unwrap_or_default()
+        .lines()
+        .map(str::to_owned)
+        .collect();
+    if fields.len() != names.len() {
+        return Err(BashError::Incomplete("a script makes bash exit".to_owned()));
+    }
+    let values = names
+        .iter()
+        .zip(fields)
+        .map(|(name, it)| ((*name).to_owned(), it.to_owned()));
+    let values = values.collect();
+    Ok((ShellVariables { values, exported }, warnings))
+}
+
+/// Quotes `text` as one word of the shell.
+pub(super) fn quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Returns the standard output and the standard error of `program`. Both go to files, because a
+/// background process of a script would keep a pipe open.
+fn run(program: &str, environment: &ShellVariables) -> io::Result<(String, String)> {
+    let create = || memfd_create("zkd-script", MFdFlags::MFD_CLOEXEC).map(File::from);
+    let (stdout, stderr) = (create()?, create()?);
+    let mut child = Command::new("bash")
+        .args(["--norc", "-c", program])
+        .env_clear()
+        .envs(&environment.values)
+        .env("LC_ALL", "C")
+        .stdin(Stdio::null())
+        .stdout(stdout.try_clone()?)
+        .stderr(stderr.try_clone()?)
+        .spawn()?;
+    let start = Instant::now();
+    // Waiting fails if this process ignores SIGCHLD, and then only after the child has exited.
+    while matches!(child.try_wait(), Ok(None)) {
+        if start.elapsed() > TIMEOUT {
+            child.kill()?;
+            child.wait()?;
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    let read = |mut file: File| {
+        let mut bytes = Vec::new();
+        file.rewind().and_then(|()| file.read_to_end(&mut bytes))?;
+        io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    Ok((read(stdout)?, read(stderr)?))
+}
+
+/// Turns bash's diagnostics into an error or warnings. These quote nothing, because a diagnostic
+/// may contain a password.
+fn classify_diagnostics(
+    stderr: &str,
+    scripts: &[Script],
+) -> Result<Vec<ConfigWarning>, ConfigError> {
+    let Some(last) = scripts
+        .iter()
+        .rfind(|it| !it.path.is_empty() && !stderr.is_empty())
+    else {
+        return Ok(Vec::new());
+    };
+    let [diagnostic, lost_assignment, source_command] =
+        [DIAGNOSTIC, LOST_ASSIGNMENT, SOURCE_COMMAND]
+            .map(|pattern| Regex::new(pattern).expect("the patterns are valid"));
+    let mut place = SourceLocation::without_line(&last.path);
+    for found in diagnostic.captures_iter(stderr) {
+        let number: usize = found["line"].parse().unwrap_or_default();
+        let script = scripts.iter().find(|it| it.path == found["path"]);
+        let line = script.and_then(|it| it.text.lines().nth(number.checked_sub(1)?));
+        (place.name, place.line) = (found["path"].to_owned(), Some(number));
+        if line.is_some_and(|line| source_command.is_match(line)) {
+            return Err(flags_error(
+                place,
+                "bash failed to source a file on this line",
+            ));
+        }
+        if lost_assignment.is_match(&found["text"]) {
+            return Err(flags_error(
+                place,
+                "bash rejects this line; check its quotes and spaces",
+            ));
+        }
+    }
+    let what =
+        "a command of a script wrote to stderr; source it in bash to see the message".to_owned();
+    Ok(vec![ConfigWarning { place, what }])
+}

@@ -1,0 +1,113 @@
+//! Finds a running Apache ZooKeeper server with the same configuration, and reads its JVM flags.
+//!
+//! Only the process shows the flags that come from an edited `zkServer.sh`, a systemd unit or
+//! `KAFKA_OPTS`.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::config::{
+    FlagDifference, ParsedConfig, compare_flags, split_jvm_arguments, system_properties,
+};
+
+const MAIN_CLASSES: [&str; 2] = [
+    "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+    "org.apache.zookeeper.server.ZooKeeperServerMain",
+];
+
+/// Compares `own` with each Apache server on this host that has the same configuration file or the
+/// same `dataDir`.
+#[must_use]
+pub fn compare_with_running_apache(own: &ParsedConfig) -> Vec<FlagDifference> {
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let differences = processes.filter_map(|entry| compare_process(&entry.path(), own));
+    differences.flatten().collect()
+}
+
+/// Returns `None` if `process`, a directory in `/proc`, is not such a server.
+fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDifference>> {
+    let pid: u32 = process.file_name()?.to_str()?.parse().ok()?;
+    let command = read_list(&process.join("cmdline"));
+    // A wrapper such as sudo has the JVM's arguments too.
+    let is_java = Path::new(command.first()?)
+        .file_name()?
+        .to_str()?
+        .starts_with("java");
+    let main = command
+        .iter()
+        .position(|it| is_java && MAIN_CLASSES.contains(&it.as_str()))?;
+    let file = resolve(process, command.get(main + 1)?)?;
+    let text = read_text(&file)?;
+    let data_dir = system_properties(&[], &text).remove("zookeeper.dataDir");
+    let data_dir = data_dir.and_then(|it| resolve(process, &it));
+    if !is_same_file(&file, Path::new(&own.config.file))
+        && !data_dir.is_some_and(|it| is_same_file(&it, &own.config.data_dir))
+    {
+        return None;
+    }
+    let environment = read_list(&process.join("environ"));
+    let variable = |name| {
+        let value = environment.iter().find_map(|it| it.strip_prefix(name));
+        split_jvm_arguments(value.unwrap_or_default())
+    };
+    let arguments = [
+        variable("JAVA_TOOL_OPTIONS="),
+        variable("JDK_JAVA_OPTIONS="),
+        command[..main].to_vec(),
+        variable("_JAVA_OPTIONS="),
+    ];
+    let arguments = arguments.into_iter().flatten();
+    let arguments: Vec<_> = arguments
+        .flat_map(|it| expand_option_file(process, it))
+        .collect();
+    let mut differences = compare_flags(&arguments, &text, own);
+    for difference in &mut differences {
+        difference
+            .message
+            .insert_str(0, &format!("the running Apache server (pid {pid}) "));
+    }
+    Some(differences)
+}
+
+/// Returns the arguments in the file that `argument` names, or else `argument` itself.
+fn expand_option_file(process: &Path, argument: String) -> Vec<String> {
+    let path = ["@", "-XX:VMOptionsFile="]
+        .iter()
+        .find_map(|it| argument.strip_prefix(it));
+    let Some(text) = path.and_then(|path| read_text(&resolve(process, path)?)) else {
+        return vec![argument];
+    };
+    let lines = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    lines.flat_map(split_jvm_arguments).collect()
+}
+
+/// Returns the path under which this process finds the file that `process` calls `path`.
+fn resolve(process: &Path, path: &str) -> Option<PathBuf> {
+    let Some(relative) = path.strip_prefix('/') else {
+        return Some(process.join("cwd").join(path));
+    };
+    // Only the process's own user and root may look into its root directory.
+    let candidates = [process.join("root").join(relative), path.into()];
+    candidates.into_iter().find(|it| it.exists())
+}
+
+fn read_text(path: &Path) -> Option<String> {
+    super::read(Some(path).filter(|it| it.is_file())?).ok()
+}
+
+/// Reads a file of strings that end with NUL. The result is empty if the file cannot be read.
+fn read_list(path: &Path) -> Vec<String> {
+    let bytes = fs::read(path).unwrap_or_default();
+    String::from_utf8_lossy(&bytes)
+        .split_terminator('\0')
+        .map(str::to_owned)
+        .collect()
+}
+
+fn is_same_file(a: &Path, b: &Path) -> bool {
+    let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    id(a).is_some_and(|a| Some(a) == id(b))
+}
