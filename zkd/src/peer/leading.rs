@@ -86,6 +86,7 @@ impl Leading {
         };
         let now = core.now.instant;
         let mut zab = Leader::new(leader, history, core.next_batch, now);
+        zab.limits = core.limits;
         zab.admit_learners_up_to_version(core.static_list_peer_version());
         zab.propose_epoch_above(core.conflicts.epoch_to_exceed);
         for (link, packets) in waiting {
@@ -158,12 +159,9 @@ impl Leading {
             }
             Input::LearnerClosed(link) => self.zab.step(now, LeaderInput::Closed(link)),
             Input::TxnsRead(link, txns) => {
-                let txns = txns.map(|txns| {
-                    let txns = txns.into_iter();
-                    txns.map(|(zxid, txn)| Proposal { zxid, txn }).collect()
-                });
-                self.zab.step(now, LeaderInput::TxnsRead(link, txns));
+                (self.zab).step(now, LeaderInput::TxnsRead(link, txns.map(into_proposals)));
             }
+            Input::Flushed(link) => self.zab.step(now, LeaderInput::Flushed(link)),
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
             Input::Oracle(is_granted) => self.zab.step(now, LeaderInput::Oracle(is_granted)),
             Input::Wrote(mark) => self.zab.step(now, LeaderInput::Wrote(mark)),
@@ -217,6 +215,7 @@ impl Leading {
         self.abandon_if_unviable(core);
         core.resolve_conflicts(&mut self.zab);
         loop {
+            self.drain_backlog(core);
             self.send_responses(core);
             let ready = self.zab.ready();
             for note in &ready.notes {
@@ -232,7 +231,9 @@ impl Leading {
             if let Some(reason) = ready.failed {
                 return (self.end_leadership(core, &reason), true);
             }
-            request_txns_for_diff(core, ready.read);
+            for read in ready.read {
+                core.read_txns(read, self.zab.is_feeding(read.link));
+            }
             core.out.send.extend(
                 ready
                     .send
@@ -275,7 +276,6 @@ impl Leading {
             if !can_propose {
                 return (Role::Leading(self), false);
             }
-            self.drain_backlog(core);
         }
     }
 
@@ -416,16 +416,22 @@ impl Leading {
     }
 }
 
-/// Requests ranges of the transaction log for DIFF synchronization, limited to the size at which a
-/// snapshot is cheaper.
-fn request_txns_for_diff(core: &mut PeerCore, wanted: Vec<ReadTxns>) {
-    for ReadTxns { link, after, until } in wanted {
-        let size = core.server.tree().read().approximate_data_size();
-        core.out.control.push(DriverCommand::ReadTxns {
+impl PeerCore {
+    /// Requests a range of the transaction log for a learner. Unless that learner `is_fed` already,
+    /// the range is limited to the size at which a snapshot is cheaper.
+    pub(super) fn read_txns(&mut self, ReadTxns { link, after, until }: ReadTxns, is_fed: bool) {
+        let size = self.server.tree().read().approximate_data_size();
+        let diff_max = diff_bytes_max(size.unsigned_abs(), self.config.load.diff_size_factor);
+        self.out.control.push(DriverCommand::ReadTxns {
             link,
             after,
             until,
-            bytes_max: diff_bytes_max(size.unsigned_abs(), core.config.load.diff_size_factor),
+            bytes_max: if is_fed { u64::MAX } else { diff_max },
         });
     }
+}
+
+pub(super) fn into_proposals(txns: Vec<(Zxid, bytes::Bytes)>) -> Vec<Proposal> {
+    let txns = txns.into_iter();
+    txns.map(|(zxid, txn)| Proposal { zxid, txn }).collect()
 }

@@ -108,6 +108,9 @@ impl LearnerRole {
             config_version: config.view.version(),
         };
         let mut zab = Learner::new(learner, history, core.next_batch, core.now.instant);
+        zab.diff_bytes_left = core.limits.held_diff_max;
+        let mut observers = ObserverMaster::default();
+        observers.limits = core.limits;
         if let Some(epoch) = core.epoch_requiring_snap {
             zab.force_snap_in_epoch(epoch);
         }
@@ -137,7 +140,7 @@ impl LearnerRole {
             blocks_keeper_writes: false,
             pending_lease_senders: VecDeque::new(),
             observer_master_id: master,
-            observers: ObserverMaster::default(),
+            observers,
             reconnected_via: BTreeMap::new(),
             disk_mismatch: None,
             close_reason: None,

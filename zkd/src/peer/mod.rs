@@ -48,7 +48,7 @@ use crate::time::{Instant, Now};
 use crate::tree::DataTree;
 use crate::zab::committed_log::CommittedLog;
 use crate::zab::learner::LearnerKind;
-use crate::zab::{BatchId, History, Outgoing, Write, ZabPhase};
+use crate::zab::{BatchId, FlowLimits, History, Outgoing, Write, ZabPhase};
 
 use self::configuration::PeerMemberLists;
 use self::conflict::Conflicts;
@@ -138,6 +138,8 @@ pub enum Input {
     TxnsRead(LinkId, Option<Vec<(Zxid, bytes::Bytes)>>),
     /// The snapshot for a learner's SNAP synchronization has been written to its socket.
     SnapshotSent(LinkId),
+    /// A learner's socket has taken everything before the oldest [`Outgoing::Flush`].
+    Flushed(LinkId),
     /// The connection requested by [`DriverCommand::ConnectLeader`] is established.
     LeaderConnected(LinkId),
     /// A packet other than SNAP arrived from the leader.
@@ -213,7 +215,7 @@ pub enum DriverCommand {
     CloseLearner(LinkId),
     /// Reload the database from disk. The result arrives as [`Input::Reloaded`] with this batch id.
     Reload(BatchId),
-    /// Read a range of transactions from the transaction log in the background. The result arrives
+    /// Read a range of transactions from the transaction log in the background. Its start arrives
     /// as [`Input::TxnsRead`].
     ReadTxns {
         /// The connection of the learner that needs the transactions.
@@ -222,7 +224,8 @@ pub enum DriverCommand {
         after: Zxid,
         /// The last zxid of the range, inclusive.
         until: Zxid,
-        /// Size limit of the range. Above it, a snapshot is cheaper.
+        /// Size limit of the range. Above it, a snapshot is cheaper. `u64::MAX` once the learner's
+        /// synchronization has begun.
         bytes_max: u64,
     },
 }
@@ -342,6 +345,7 @@ struct PeerCore {
     election: Option<Election>,
     next_batch: BatchId,
     next_link: u64,
+    limits: FlowLimits,
     /// The member lists that peers have sent.
     lists: PeerMemberLists,
     /// Why this server, or another one, is kept out of the ensemble.
@@ -382,6 +386,7 @@ impl PeerCore {
             election,
             next_batch: BatchId(1),
             next_link: FIRST_OUTGOING_LINK,
+            limits: FlowLimits::default(),
             lists: PeerMemberLists::default(),
             conflicts: Conflicts::default(),
             epoch_requiring_snap: None,
@@ -424,6 +429,11 @@ impl QuorumPeer {
             core,
             role: Role::Looking(Looking::new(history)),
         }
+    }
+
+    pub(crate) fn with_flow_limits(mut self, limits: FlowLimits) -> Self {
+        self.core.limits = limits;
+        self
     }
 
     /// Enters the first role: LOOKING in an ensemble, serving at once when standalone.

@@ -4,12 +4,11 @@
 //! learner's connection at once, even if this process is stalled, so no learner waits at the wrong
 //! server. A learner that dials before its leader listens retries immediately.
 //!
-//! Each link has one task. Memory is bounded in both directions: `outbox` moves a long send queue
-//! to disk, and a link is not read while too much of its input waits for the event loop or, on a
-//! learner, for the disk. TCP then slows the sender down.
+//! Each link has one task. Memory is bounded in both directions: the peer sends only as much as
+//! the socket takes, and a link is not read while too much of its input waits for the event loop
+//! or, on a learner, for the disk. TCP then slows the sender down.
 
 mod outbox;
-mod spill;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +16,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -37,7 +35,7 @@ use crate::record::txn::TXN_LEN_MAX;
 use crate::tree::SnapshotCursor;
 use crate::zab::Outgoing;
 
-use self::outbox::{Outbox, OutboxWriter, QueueLimits, Segment};
+use self::outbox::{Outbox, OutboxWriter, Segment};
 use super::inbox::{DriverInput, DriverSender};
 use super::net::{
     self, DialedConnection, HostPort, PeerHandshake, PortListener, ReadHalf, ReservedPort, Stream,
@@ -94,8 +92,6 @@ pub(super) struct QuorumLinks {
     handshake: PeerHandshake,
     limits: LinkLimits,
     budget: MemoryBudget,
-    /// Where send queues are spilled.
-    spill_dir: PathBuf,
     backlog: Arc<DiskBacklog>,
     /// Notified when a server announces that it leads, which implies that its port is open.
     leader_announced: Notify,
@@ -111,12 +107,10 @@ impl QuorumLinks {
         server: Arc<ZkServer>,
         limits: LinkLimits,
         handshake: PeerHandshake,
-        spill_dir: PathBuf,
     ) -> Self {
         let budget = MemoryBudget::from_config(&server.options().load);
         Self {
             budget,
-            spill_dir,
             backlog: Arc::new(DiskBacklog::new(budget.disk_backlog_max())),
             driver,
             server,
@@ -138,10 +132,6 @@ impl QuorumLinks {
     /// separately.
     pub(super) fn send(&self, packets: impl IntoIterator<Item = (LinkId, Outgoing)>) {
         let outboxes = self.outboxes.lock();
-        let limits = QueueLimits {
-            spill_threshold: self.budget.send_queues_max() / outboxes.len().max(1),
-            awaiting_spill_max: self.budget.link_awaiting_spill_max(),
-        };
         // Each queue is locked, and its task woken, only once.
         let mut writers: Vec<(LinkId, OutboxWriter<'_>)> = Vec::new();
         for (link, outgoing) in packets {
@@ -151,7 +141,7 @@ impl QuorumLinks {
                     let Some(outbox) = outboxes.get(&link) else {
                         continue;
                     };
-                    writers.insert(index, (link, outbox.writer(limits)));
+                    writers.insert(index, (link, outbox.writer()));
                     index
                 }
             };
@@ -318,14 +308,15 @@ impl QuorumLinks {
         let reading = self.run_read_loop(link, side, read);
         let writing = self.run_write_loop(link, &outbox, write);
         // The watcher rarely wakes, so it gets its own task instead of a poll for each packet.
-        let mut watcher = tokio::spawn(spill_and_enforce_close(
-            Arc::clone(&outbox),
-            self.spill_dir.clone(),
-        ));
+        let closing = Arc::clone(&outbox);
+        let mut watcher = tokio::spawn(async move {
+            closing.closing.notified().await;
+            tokio::time::sleep(CLOSE_GRACE).await;
+        });
         let end = tokio::select! {
             end = reading => end,
             end = writing => end,
-            end = &mut watcher => end.unwrap_or(CloseReason::ClosedLocally),
+            _ = &mut watcher => CloseReason::ClosedLocally,
         };
         watcher.abort();
         self.outboxes.lock().remove(&link);
@@ -334,7 +325,7 @@ impl QuorumLinks {
             LinkRole::Learner => Input::LeaderClosed(link, end.to_string()),
         });
         match end {
-            CloseReason::ProtocolOrSpillError(reason) => {
+            CloseReason::ProtocolError(reason) => {
                 tracing::warn!(%peer, "quorum connection closed: {reason}")
             }
             CloseReason::Lost(reason) => tracing::info!(%peer, "quorum connection lost: {reason}"),
@@ -394,12 +385,12 @@ impl QuorumLinks {
                         let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
                         self.driver.send_with_permit(input, permit);
                     }
-                    Err(reason) => return CloseReason::ProtocolOrSpillError(reason),
+                    Err(reason) => return CloseReason::ProtocolError(reason),
                 }
             }
             if decoder.in_snapshot() {
                 if side == LinkRole::Leader {
-                    return CloseReason::ProtocolOrSpillError(
+                    return CloseReason::ProtocolError(
                         "a learner sent a snapshot".to_owned(),
                     );
                 }
@@ -432,7 +423,10 @@ impl QuorumLinks {
             let written = match segment {
                 Some(Segment::Buffer(bytes)) => write.send(&bytes).await,
                 Some(Segment::Shared(bytes)) => write.send(&bytes).await,
-                Some(Segment::Spilled(spilled)) => spilled.send(&mut write).await,
+                Some(Segment::Flush) => {
+                    self.driver.send_input(Input::Flushed(link));
+                    Ok(())
+                }
                 Some(Segment::Snapshot(zxid)) => {
                     let written = write_snapshot(&self.server, outbox, zxid, &mut write).await;
                     if written.is_ok() {
@@ -497,8 +491,8 @@ impl SnapLoadMemoryMonitor {
 
 /// Why a link ended.
 enum CloseReason {
-    /// The peer violated the protocol, or the send queue could not be spilled.
-    ProtocolOrSpillError(String),
+    /// The peer violated the protocol.
+    ProtocolError(String),
     /// The peer closed the connection, or an I/O error occurred.
     Lost(String),
     /// This server closed it.
@@ -508,7 +502,7 @@ enum CloseReason {
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ProtocolOrSpillError(reason) | Self::Lost(reason) => {
+            Self::ProtocolError(reason) | Self::Lost(reason) => {
                 write!(f, "the connection ended: {reason}")
             }
             Self::ClosedLocally => write!(f, "the connection was closed by this server"),
@@ -533,22 +527,6 @@ impl LinkRole {
                 Ok(Input::LeaderSnapshot(link, zxid, tree))
             }
         }
-    }
-}
-
-/// Spills the link's send queue when needed. Returns when that fails, or when the link was closed
-/// here and the peer has not read the rest in time.
-async fn spill_and_enforce_close(outbox: Arc<Outbox>, spill_dir: PathBuf) -> CloseReason {
-    let closed = async {
-        outbox.closing.notified().await;
-        tokio::time::sleep(CLOSE_GRACE).await;
-    };
-    tokio::select! {
-        () = closed => CloseReason::ClosedLocally,
-        error = outbox.run_spill_loop(&spill_dir) => CloseReason::ProtocolOrSpillError(format!(
-            "failed to move its send queue to a file in {}: {error}",
-            spill_dir.display()
-        )),
     }
 }
 

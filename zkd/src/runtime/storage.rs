@@ -20,12 +20,13 @@ use crate::ids::{Epoch, LinkId, Zxid};
 use crate::metrics::Metrics;
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
+use crate::storage::catch_up::CatchUpReader;
 use crate::storage::worker::{
     self, Completion, FuzzySnapshot, Host, SnapshotStep, WrittenSnapshot,
 };
 use crate::storage::{
     RealDisk, RecoveredData, Storage, StorageError, StorageOptions, UNSYNCED_MAX_WHILE_SERVING,
-    purge, txns_between,
+    purge,
 };
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
@@ -48,6 +49,9 @@ const LARGE_SNAPSHOT_NODES_AND_DELAY: (usize, Duration) = (10_000, Duration::fro
 /// An fsync runs inline only if the last one was faster than this. Compared with a slower fsync,
 /// two context switches are negligible.
 const INLINE_FSYNC_LATENCY_MAX: Duration = Duration::from_millis(1);
+
+/// Size of the ensemble for which the chunks of the transaction log for learners are sized.
+const TYPICAL_MEMBERS: usize = 5;
 
 /// Minimum delay before a failed snapshot is retried.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
@@ -153,7 +157,7 @@ impl PurgeHandle {
 pub(super) struct StorageThread {
     pub(super) queue: JobQueue,
     thread: std::thread::JoinHandle<()>,
-    budget: MemoryBudget,
+    catch_up: Arc<Mutex<CatchUpReader>>,
 }
 
 impl StorageThread {
@@ -166,22 +170,22 @@ impl StorageThread {
         backlog: Arc<DiskBacklog>,
     ) -> std::io::Result<Self> {
         let worker = Worker::new(storage, server, metrics, driver, slow_sync, backlog);
-        let budget = worker.host.budget;
+        let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
         let (queue, thread) = JobQueue::spawn(worker)?;
         Ok(Self {
             queue,
             thread,
-            budget,
+            catch_up: Arc::new(Mutex::new(CatchUpReader::new(chunk_bytes))),
         })
     }
 
-    /// Reads the transactions in `after + 1..=until` for a learner's DIFF, and reports them as
-    /// [`Input::TxnsRead`]. If they exceed `bytes_max` or the memory budget, a SNAP is sent
-    /// instead.
+    /// Reads transactions for a learner ([`CatchUpReader::read`]), and reports them as
+    /// [`Input::TxnsRead`].
     pub(super) fn read_txns(&self, link: LinkId, after: Zxid, until: Zxid, bytes_max: u64) {
-        let bytes_max = bytes_max.min(self.budget.log_read_max());
+        let reader = Arc::clone(&self.catch_up);
         let read = move |disk: &RealDisk, driver: &DriverSender| {
-            let txns = txns_between(disk, after, until, bytes_max).unwrap_or_else(|error| {
+            let txns = reader.lock().read(disk, (after, until), bytes_max);
+            let txns = txns.unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
                 None
             });

@@ -214,6 +214,7 @@ impl World {
             Event::Accept { at, incarnation } => self.on_accept(at, incarnation),
             Event::LinkBytes(from) => self.on_link_bytes(from),
             Event::LinkEnded { at, incarnation } => self.on_link_ended(at, incarnation),
+            Event::Flushed { at, incarnation } => self.on_flushed(at, incarnation),
             Event::Retransmit(sent) => self.on_retransmit(sent),
             Event::SnapshotPart { at, incarnation } => self.on_snapshot_part(at, incarnation),
             _ => unreachable!("`World::handle` handles the other events"),
@@ -474,6 +475,7 @@ impl World {
                 }
                 self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
             }
+            Envelope::Learner(link, Outgoing::Flush) => self.flush(LinkEnd { server: id, link }),
             Envelope::Learner(link, Outgoing::Snapshot(zxid)) => {
                 self.send_snapshot(LinkEnd { server: id, link }, zxid);
             }

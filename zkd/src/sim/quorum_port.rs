@@ -56,6 +56,7 @@ pub(super) struct SnapshotTransfer {
 enum QueuedOutput {
     Bytes(Vec<u8>),
     Snapshot(Zxid),
+    Flush,
 }
 
 impl World {
@@ -372,6 +373,30 @@ impl World {
         }
     }
 
+    /// Reports a flush mark once the bytes before it have arrived.
+    pub(super) fn flush(&mut self, at: LinkEnd) {
+        let server = self.server(at.server);
+        let (incarnation, process) = (server.incarnation, server.process.as_mut());
+        if let Some(sending) = process.and_then(|it| it.snapshot_transfers.get_mut(&at.link)) {
+            sending.output_after_snapshot.push_back(QueuedOutput::Flush);
+        } else if let Some(at_us) = self.network.send_bytes(at, &[], self.now_us) {
+            self.schedule_at(at_us, Event::Flushed { at, incarnation });
+        }
+    }
+
+    pub(super) fn on_flushed(&mut self, at: LinkEnd, incarnation: u64) {
+        let is_running = self.is_current_incarnation(at.server, incarnation);
+        let Some(to) = self.network.peer_of(at).filter(|_| is_running) else {
+            return;
+        };
+        let is_blocked = self.is_paused(to.server) || !self.network.reaches(at.server, to.server);
+        if is_blocked || self.is_paused(at.server) {
+            self.schedule(20_000, Event::Flushed { at, incarnation });
+        } else {
+            self.step(at.server, Input::Flushed(at.link));
+        }
+    }
+
     /// Starts sending a fuzzy snapshot of the live tree.
     pub(super) fn send_snapshot(&mut self, at: LinkEnd, zxid: Zxid) {
         let incarnation = self.server(at.server).incarnation;
@@ -448,6 +473,7 @@ impl World {
         {
             match output {
                 QueuedOutput::Bytes(bytes) => self.send_bytes(at, bytes),
+                QueuedOutput::Flush => self.flush(at),
                 QueuedOutput::Snapshot(zxid) => self.send_snapshot(at, zxid),
             }
         }

@@ -21,13 +21,22 @@ use crate::peer::dispatch::BatchesAwaitingFsync;
 use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
 use crate::quorum::{CommittedAndNextViews, QuorumVerifier, ReconfigRules, View};
+use crate::storage::catch_up::CatchUpReader;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::worker::{FuzzySnapshot, Worker};
 use crate::storage::{RecoveryNote, Storage, StorageError, StorageOptions};
 use crate::time::Instant;
+use crate::zab::FlowLimits;
 
 /// Length of a tick. It is short, so that a run spans many ticks.
 pub(super) const TICK_MS: u64 = 1_000;
+
+/// Limits that a few transactions reach, so that flow control is at work in half of the processes.
+const TIGHT_LIMITS: FlowLimits = FlowLimits {
+    link_window: 2_000,
+    unsettled_max: 4_000,
+    held_diff_max: 3_000,
+};
 
 /// A simulated server. Its disk persists across restarts of its process.
 pub(super) struct SimServer {
@@ -99,6 +108,7 @@ pub(super) struct Process {
     pub(super) zk: Arc<ZkServer>,
     pub(super) worker: Worker<FaultyDisk>,
     pub(super) jobs: VecDeque<Job>,
+    pub(super) catch_up: CatchUpReader,
     /// Whether two trees exceed the memory limit, so that the old one is freed before a load.
     pub(super) frees_old_tree_before_load: bool,
     /// The last link on which a SNAP made the server free its tree.
@@ -246,7 +256,10 @@ impl SimServer {
         let zk = Arc::new(ZkServer::new(options, started));
         zk.replace_tree(tree);
         let config = self.peer_config(profile, mutation);
-        let peer = QuorumPeer::new(config, Arc::clone(&zk), state);
+        let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state);
+        if seed.is_multiple_of(2) && profile.has_eager_clients {
+            peer = peer.with_flow_limits(TIGHT_LIMITS);
+        }
         self.incarnation += 1;
         self.paused = false;
         self.is_powered_off = false;
@@ -326,6 +339,7 @@ impl Process {
             zk,
             worker: Worker::new(storage),
             jobs: VecDeque::new(),
+            catch_up: CatchUpReader::new(TIGHT_LIMITS.link_window),
             frees_old_tree_before_load: is_memory_tight,
             tree_freed_for_link: None,
             is_storage_run_scheduled: false,

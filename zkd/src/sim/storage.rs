@@ -12,7 +12,7 @@ use crate::pipeline::ZkServer;
 use crate::quorum::CommittedAndNextViews;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::worker::{Completion, FuzzySnapshot, Host, SnapshotStep};
-use crate::storage::{Compression, RecoveredData, Storage, StorageError, txns_between};
+use crate::storage::{Compression, RecoveredData, Storage, StorageError};
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
 
@@ -127,7 +127,8 @@ impl Process {
                 Job::ReadTxns(link, after, until, bytes_max) => {
                     worker.flush(host)?;
                     // A read error does not stop the server: it sends a SNAP instead.
-                    let txns = txns_between(worker.storage().disk(), after, until, bytes_max);
+                    let disk = worker.storage().disk();
+                    let txns = self.catch_up.read(disk, (after, until), bytes_max);
                     let read = Input::TxnsRead(link, txns.unwrap_or(None));
                     host.results.push(JobResult::Input(read));
                 }

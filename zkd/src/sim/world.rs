@@ -123,6 +123,11 @@ pub(super) enum Event {
         at: LinkEnd,
         incarnation: u64,
     },
+    /// A link has carried the bytes before a flush mark.
+    Flushed {
+        at: LinkEnd,
+        incarnation: u64,
+    },
     /// A host retransmits on a link whose other end is gone.
     Retransmit(Retransmission),
     /// The next step of a snapshot that is sent to a learner.

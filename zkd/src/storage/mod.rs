@@ -17,6 +17,7 @@ use crate::prng::Prng;
 use crate::tree::DataTree;
 
 pub mod backup;
+pub(crate) mod catch_up;
 mod corruption;
 pub mod disk;
 mod epoch;
@@ -586,23 +587,21 @@ const TXN_OVERHEAD: u64 = 64;
 /// Returns the size in bytes up to which a DIFF from the log files is preferred to a snapshot of
 /// `data_size` bytes.
 ///
-/// The result is the fraction `factor` (`snapshotSizeFactor`, in millionths) of `data_size`,
-/// clamped to between 1 and 64 MiB because a DIFF is held in memory. It is 0 if `factor` is 0 or
-/// `None`.
+/// The result is the fraction `factor` (`snapshotSizeFactor`, in millionths) of `data_size`, and at
+/// least 1 MiB. It is 0 if `factor` is 0 or `None`.
 #[must_use]
 pub fn diff_bytes_max(data_size: u64, factor: Option<u32>) -> u64 {
     match factor {
         None | Some(0) => 0,
-        Some(factor) => (data_size / 1000 * u64::from(factor) / 1000).clamp(1 << 20, 64 << 20),
+        Some(factor) => (data_size / 1000 * u64::from(factor) / 1000).max(1 << 20),
     }
 }
 
-/// Reads the transactions after `after`, up to and including `until`, from the log files. This
-/// serves a learner that lags behind the committed log in memory.
+/// Reads the transactions after `after`, up to and including `until`, from the log files.
 ///
 /// Returns `None` if `after` is not in the log, if a later transaction is missing, or if the total
-/// exceeds `bytes_max`. The learner then needs a snapshot. `until` must have been fsynced, because
-/// the log may still be written after it.
+/// exceeds `bytes_max`. `until` must have been fsynced, because the log may still be written after
+/// it.
 ///
 /// # Errors
 /// If a log cannot be read.

@@ -721,6 +721,17 @@ impl<D: Disk> LogReader<D> {
         }
     }
 
+    /// Starts at the record at `offset` if the first file is `name` and has that record there.
+    pub(super) fn skip_to(&mut self, name: &str, offset: u64) -> Result<(), StorageError> {
+        if self.open_next()?
+            && let Some((_, reader)) = self.current.as_mut().filter(|(open, _)| open == name)
+            && matches!(reader.new_size_if_record_appeared(offset), Ok(Some(_)))
+        {
+            (reader.chunk, reader.taken, reader.chunk_end) = (Bytes::new(), 0, offset);
+        }
+        Ok(())
+    }
+
     /// Returns the name of the file that the last record came from.
     pub(super) fn file(&self) -> &str {
         self.current.as_ref().map_or("", |(name, _)| name)

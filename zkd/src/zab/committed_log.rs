@@ -19,17 +19,17 @@ pub struct CommittedLog {
     capacity: usize,
     /// Total size of `txns` in bytes.
     bytes: usize,
-    /// Transactions from this zxid on are retained beyond the capacity, while earlier ones are read
-    /// from the transaction log.
+    /// Transactions from this zxid on are retained beyond the capacity, because a learner has not been
+    /// sent them yet.
     retained_from: Option<Zxid>,
 }
 
-/// Factor by which the log may exceed its capacity during a read of the transaction log.
+/// Factor by which the log may exceed its capacity for a learner that is behind.
 const RETAIN_CAPACITY_FACTOR_MAX: usize = 64;
 /// Size limit in bytes, which only a single transaction may exceed. Older transactions are read
 /// from the transaction log.
 const BYTES_MAX: usize = 4 << 20;
-/// Size limit in bytes during a read of the transaction log.
+/// Size limit in bytes while a learner is behind.
 const RETAIN_BYTES_MAX: usize = 2 * BYTES_MAX;
 
 impl CommittedLog {

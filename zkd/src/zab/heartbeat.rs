@@ -17,9 +17,10 @@ use crate::planted::{self, Planted};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 
+use super::feed::FeedStage;
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
-use super::learner_handler::LinkPhase;
+use super::learner_handler::{LearnerLink, LinkPhase};
 use super::{Outgoing, StepDownReason};
 
 /// Number of low bits of a [`PingId`] that distinguish PINGs sent in the same millisecond.
@@ -60,23 +61,17 @@ impl Leader {
     /// Sends a PING to every learner that has received NEWLEADER. Only serving learners get a
     /// [`PingId`]; for the others it is a keep-alive.
     ///
-    /// A follower that has left a proposal unacknowledged for `syncLimit` is disconnected instead.
-    /// It could otherwise keep replying to PINGs with a stalled disk, and block all writes.
+    /// A follower that is too slow ([`Self::is_overdue`]) is disconnected instead.
     pub(super) fn ping_all(&mut self) {
-        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
-        let ids: Vec<LinkId> = self
-            .links
-            .iter()
-            .filter(|(_, link)| link.phase >= LinkPhase::Syncing)
-            .map(|(&id, _)| id)
-            .collect();
+        let links = self.links.iter();
+        let ids = links.filter(|(_, link)| link.was_sent(FeedStage::NewLeader));
+        let ids: Vec<LinkId> = ids.map(|(&id, _)| id).collect();
         let ping = self.next_ping_id();
         for id in ids {
-            let link = &self.links[&id];
-            let overdue = link
-                .oldest_unacked_proposal
-                .is_some_and(|(_, since)| self.now - since >= timeout_ms);
-            if overdue {
+            let Some(link) = self.links.get(&id).filter(|_| !self.is_over()) else {
+                continue;
+            };
+            if self.is_overdue(link) {
                 self.close(
                     id,
                     "Closing connection to peer due to transaction timeout: a proposal was not \
@@ -85,10 +80,25 @@ impl Leader {
             } else if link.phase == LinkPhase::Serving {
                 self.out.send.push((id, ping.packet()));
             } else {
-                let last = self.proposals.last_proposed();
-                self.send(id, QuorumPacket::without_payload(packet::PING, last));
+                let packet = QuorumPacket::without_payload(packet::PING, self.last_proposed());
+                self.out.send.push((id, Outgoing::Packet(packet)));
             }
         }
+    }
+
+    /// Returns true if a follower has left a proposal unacknowledged for `syncLimit`. It would
+    /// otherwise serve ever older data, or block all writes with a stalled disk. A follower that
+    /// the quorum needs is only overdue if it has acknowledged nothing at all for that long.
+    fn is_overdue(&self, link: &LearnerLink) -> bool {
+        let is_late = |since| self.now - since >= self.ticks_to_ms(self.config.sync_limit);
+        let can_spare = || {
+            self.rule.is_quorum(|sid| {
+                sid == self.config.my_id
+                    || sid != link.sid && self.serving_followers().any(|other| other.sid == sid)
+            })
+        };
+        link.oldest_unacked_proposal
+            .is_some_and(|(_, since)| is_late(since) && (is_late(link.acked_at) || can_spare()))
     }
 
     pub(super) fn next_ping_id(&mut self) -> PingId {

@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::admission::Conflict;
 use super::discovery::{self, Discovery, StateSummary};
+use super::feed::{FlowLimits, TXN_OVERHEAD};
 use super::heartbeat::Heartbeats;
-use super::leader_sync::committed_packets;
 use super::learner::LearnerKind;
 use super::learner_handler::{LearnerLink, LinkPhase};
 use super::pending_writes::PendingWrites;
@@ -79,8 +79,10 @@ pub enum LeaderInput {
     Closed(LinkId),
     /// The last byte of an [`Outgoing::Snapshot`] was written, so NEWLEADER can follow.
     SnapshotSent(LinkId),
-    /// The result of an entry of [`LeaderReady::read`]: all transactions in the range, or `None` if
-    /// they are unavailable or a snapshot is cheaper.
+    /// The socket has taken everything before the oldest [`Outgoing::Flush`].
+    Flushed(LinkId),
+    /// The result of an entry of [`LeaderReady::read`]: the start of the range, or `None` if the
+    /// transactions are unavailable or a snapshot is cheaper.
     TxnsRead(LinkId, Option<Vec<Proposal>>),
     /// This batch and all earlier ones are durable.
     Wrote(BatchId),
@@ -151,6 +153,16 @@ struct SubmittedBatch {
     has_accepted_epoch: bool,
     has_current_epoch: bool,
     last_txn: Option<Zxid>,
+    /// [`ProposalBytes::proposed`] when the batch was submitted.
+    proposed_bytes: usize,
+}
+
+/// Running totals of the bytes that a leader has proposed.
+#[derive(Debug, Default)]
+struct ProposalBytes {
+    proposed: usize,
+    committed: usize,
+    durable: usize,
 }
 
 /// State machine of Zab's leader, for one epoch.
@@ -178,6 +190,8 @@ pub struct Leader {
     pub(super) now: Instant,
     pub(super) timers: TimerTable<LeaderTimer>,
     batches_awaiting_fsync: VecDeque<SubmittedBatch>,
+    pub(crate) limits: FlowLimits,
+    bytes: ProposalBytes,
     /// See [`LeaderInput::Elsewhere`].
     voters_supporting_others: BTreeSet<ServerId>,
     /// When the next half tick is due. A timer that fires much later shows that this process was
@@ -219,6 +233,8 @@ impl Leader {
             now,
             timers: TimerTable::default(),
             batches_awaiting_fsync: VecDeque::new(),
+            limits: FlowLimits::default(),
+            bytes: ProposalBytes::default(),
             voters_supporting_others: BTreeSet::new(),
             half_tick_at: now,
             next_half_tick_checks_quorum: false,
@@ -248,6 +264,7 @@ impl Leader {
             LeaderInput::Packet(link, packet) => self.on_packet(link, packet),
             LeaderInput::Closed(link) => self.on_closed(link),
             LeaderInput::SnapshotSent(link) => self.on_snapshot_sent(link),
+            LeaderInput::Flushed(link) => self.on_flushed(link),
             LeaderInput::TxnsRead(link, txns) => self.on_txns_read(link, txns),
             LeaderInput::Wrote(mark) => self.on_batch_durable(mark),
             LeaderInput::Elsewhere(voters) => {
@@ -284,10 +301,11 @@ impl Leader {
 
     /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> LeaderReady {
-        let mut ready = std::mem::take(&mut self.out);
         if self.is_over {
-            return ready;
+            return std::mem::take(&mut self.out);
         }
+        self.advance_feeds();
+        let mut ready = std::mem::take(&mut self.out);
         (ready.write, ready.mark) = self.writes.take_batch();
         assert!(
             ready.mark.is_some() || ready.send_after_write.is_empty(),
@@ -297,6 +315,7 @@ impl Leader {
             let has = |kind: fn(&Write) -> bool| ready.write.iter().any(kind);
             self.batches_awaiting_fsync.push_back(SubmittedBatch {
                 id: mark,
+                proposed_bytes: self.bytes.proposed,
                 has_accepted_epoch: has(|write| matches!(write, Write::AcceptedEpoch(_))),
                 has_current_epoch: has(|write| matches!(write, Write::CurrentEpoch(_))),
                 last_txn: ready.write.iter().rev().find_map(|write| match write {
@@ -337,17 +356,26 @@ impl Leader {
             self.next_zxid(),
             "a proposal takes the next zxid of an established epoch"
         );
-        let zxid = proposal.zxid;
-        for (&id, link) in &mut self.links {
-            if link.kind == LearnerKind::Participant && link.phase >= LinkPhase::Syncing {
-                link.on_proposal_sent(zxid, self.now);
-                let txn = proposal.txn.clone();
-                let packet = QuorumPacket::with_payload(packet::PROPOSAL, zxid, txn);
-                self.out.send.push((id, Outgoing::Packet(packet)));
-            }
+        for link in self.links.values_mut() {
+            link.on_proposed(proposal.zxid, self.now);
         }
+        self.bytes.proposed += proposal.txn.len() + TXN_OVERHEAD;
         self.writes.write(Write::Txn(proposal.clone()));
         self.proposals.propose(proposal);
+    }
+
+    /// Returns true if writes must wait, because too many proposals wait for a quorum or for this
+    /// server's disk.
+    pub(crate) fn is_congested(&self) -> bool {
+        let settled = self.bytes.committed.min(self.bytes.durable);
+        self.bytes.proposed - settled >= self.limits.unsettled_max
+    }
+
+    /// Returns the oldest batch that waits for this server's disk although a quorum of other
+    /// servers has logged it.
+    pub(crate) fn batch_behind_quorum(&self) -> Option<BatchId> {
+        let oldest = self.batches_awaiting_fsync.front()?;
+        (oldest.last_txn? <= self.last_committed()).then_some(oldest.id)
     }
 
     /// Queues a `sync` request. It completes when all earlier proposals are committed and a quorum
@@ -428,8 +456,15 @@ impl Leader {
         self.config.tick_time_ms * u64::from(count)
     }
 
+    /// Sends a packet after the commits so far, however far behind the learner is.
     pub(super) fn send(&mut self, link: LinkId, packet: QuorumPacket) {
-        self.out.send.push((link, Outgoing::Packet(packet)));
+        match self.links.get_mut(&link).and_then(|link| link.feed.as_mut()) {
+            Some(feed) => {
+                feed.hold(self.writes.last_txn(), packet);
+                self.advance_feeds();
+            }
+            None => self.out.send.push((link, Outgoing::Packet(packet))),
+        }
     }
 
     /// Ends the leadership immediately. Unsent packets and unsubmitted writes are dropped; the next
@@ -558,6 +593,7 @@ impl Leader {
                 self.new_leader_acks.add(&self.rule, me);
                 self.try_establish();
             }
+            self.bytes.durable = done.proposed_bytes;
             if let Some(zxid) = done.last_txn {
                 self.record_ack_and_commit(self.config.my_id, zxid);
             }
@@ -665,16 +701,12 @@ impl Leader {
             while let Some(from) = self.proposals.pop_sync_before(proposal.zxid) {
                 self.finish_sync(from);
             }
-            let designated = self.activate_view_if_committed(proposal.zxid);
-            for (&id, link) in &self.links {
-                if link.phase >= LinkPhase::Syncing {
-                    let packet = link.kind.commit_packet(&proposal, designated);
-                    self.out.send.push((id, Outgoing::Packet(packet)));
-                } else if link.is_receiving_snapshot() {
-                    let packets = committed_packets(&proposal);
-                    self.out.send.extend(packets.map(|packet| (id, packet)));
+            if let Some(leader) = self.activate_view_if_committed(proposal.zxid) {
+                for feed in self.links.values_mut().filter_map(|link| link.feed.as_mut()) {
+                    feed.designate(proposal.zxid, leader);
                 }
             }
+            self.bytes.committed += proposal.txn.len() + TXN_OVERHEAD;
             self.writes.add_to_committed_log(proposal.clone());
             self.out.committed.push(proposal);
             self.complete_sync_requests();

@@ -143,6 +143,8 @@ pub struct Learner {
     pub(super) proposals_during_sync: VecDeque<Proposal>,
     /// The number of entries at the front of `proposals_during_sync` that the leader has committed.
     pub(super) committed_during_sync_count: usize,
+    /// Bytes that a DIFF may still add to `proposals_during_sync`.
+    pub(crate) diff_bytes_left: usize,
     /// Proposals that are logged but not committed, oldest first. Empty on an observer.
     pub(super) logged_uncommitted: VecDeque<Proposal>,
     /// The zxid of the newest transaction received. The next one must follow it without a gap.
@@ -159,8 +161,8 @@ pub struct Learner {
     has_standalone_conflict: bool,
     /// The epoch of the leader's LEADERINFO, whether or not this server accepted it.
     offered_epoch: Option<Epoch>,
-    /// True if a SNAP or TRUNC has changed the database, and the result is not yet durable as a
-    /// snapshot.
+    /// True if a SNAP, a TRUNC or a large DIFF has changed the database, and the result is not yet
+    /// durable as a snapshot.
     pub(super) needs_reload: bool,
     pub(super) out: LearnerReady,
     pub(super) now: Instant,
@@ -191,6 +193,7 @@ impl Learner {
             newleader_config_text: None,
             proposals_during_sync: VecDeque::new(),
             committed_during_sync_count: 0,
+            diff_bytes_left: super::FlowLimits::default().held_diff_max,
             logged_uncommitted: VecDeque::new(),
             last_received: history.last_zxid,
             last_committed: history.last_zxid,

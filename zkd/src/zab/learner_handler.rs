@@ -9,6 +9,7 @@ use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use crate::time::Instant;
 
 use super::discovery::{AckEpochVerdict, StateSummary};
+use super::feed::{Feed, FeedStage};
 use super::heartbeat::PingId;
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
@@ -51,10 +52,12 @@ pub(super) struct LearnerLink {
     /// The last zxid that the learner reported, in its ACKEPOCH or a later ACK.
     pub(super) last_zxid: Zxid,
     /// The oldest unacknowledged proposal and its send time, as in Apache's `SyncLimitCheck`.
-    /// Tracked only after the ACK of NEWLEADER.
+    /// Tracked only after UPTODATE.
     pub(super) oldest_unacked_proposal: Option<(Zxid, Instant)>,
     /// The newest proposal sent, and its send time.
     newest_sent: Option<(Zxid, Instant)>,
+    /// When the learner last acknowledged a transaction.
+    pub(super) acked_at: Instant,
     /// The highest transaction ACK received before the ACK of NEWLEADER; Apache 3.8.0 sends these
     /// during synchronization. It counts only once NEWLEADER is acknowledged. Until then the
     /// learner's `currentEpoch` may be old, so a server without the transaction could beat it in an
@@ -64,8 +67,8 @@ pub(super) struct LearnerLink {
     pub(super) uses_snap: bool,
     /// The learner is a voter that has accepted a later epoch, and so can never follow this leader.
     pub(super) has_later_epoch: bool,
-    /// The last zxid of the range that is being read from the transaction log for this learner.
-    pub(super) log_read_end_zxid: Option<Zxid>,
+    /// The learner's position in the history, from its DIFF, TRUNC or SNAP on.
+    pub(super) feed: Option<Feed>,
     /// Set if the learner's id belongs to another connection, which has one tick to show that it is
     /// alive.
     contested_id_claim: Option<ServerIdClaim>,
@@ -83,16 +86,21 @@ struct ServerIdClaim {
 
 impl LearnerLink {
     /// Starts the `syncLimit` timer for a proposal, unless an older one is still unacknowledged.
-    pub(super) fn on_proposal_sent(&mut self, zxid: Zxid, now: Instant) {
-        if self.phase > LinkPhase::Syncing {
+    pub(super) fn on_proposed(&mut self, zxid: Zxid, now: Instant) {
+        if self.kind == LearnerKind::Participant && self.was_sent(FeedStage::UpToDate) {
             self.newest_sent = Some((zxid, now));
             self.oldest_unacked_proposal.get_or_insert((zxid, now));
         }
     }
 
+    pub(super) fn was_sent(&self, stage: FeedStage) -> bool {
+        self.feed.as_ref().is_some_and(|feed| feed.stage >= stage)
+    }
+
     /// Records an ACK. If it covers the timed proposal, the timer moves on to the newest
     /// unacknowledged one.
-    fn on_acked(&mut self, zxid: Zxid) {
+    fn on_acked(&mut self, zxid: Zxid, now: Instant) {
+        self.acked_at = now;
         self.last_zxid = self.last_zxid.max(zxid);
         if self
             .oldest_unacked_proposal
@@ -156,7 +164,8 @@ impl Leader {
             acked_ping: PingId::default(),
             uses_snap: false,
             has_later_epoch: false,
-            log_read_end_zxid: None,
+            feed: None,
+            acked_at: self.now,
             contested_id_claim: None,
         };
         self.links.insert(id, link);
@@ -171,7 +180,6 @@ impl Leader {
             if let Some(claim) = gone.contested_id_claim {
                 self.detect_duplicate(claim);
             }
-            self.retain_txns_during_log_reads();
             let claims = |link: &LearnerLink| {
                 link.contested_id_claim
                     .is_some_and(|claim| claim.sid == gone.sid)
@@ -550,7 +558,7 @@ impl Leader {
         if zxid.counter() == 0 || zxid > self.proposals.last_proposed() {
             return;
         }
-        link.on_acked(zxid);
+        link.on_acked(zxid, self.now);
         let (sid, kind) = (link.sid, link.kind);
         if kind == LearnerKind::Participant {
             self.record_ack_and_commit(sid, zxid);

@@ -11,9 +11,11 @@
 //!
 //! As in Apache 3.9.5, the committed transactions of a DIFF are logged and applied at NEWLEADER.
 //! After a SNAP or TRUNC they are applied as they arrive, and a snapshot is written at NEWLEADER.
+//! A DIFF that is too large to hold in memory is treated in the same way.
 //! Observers do the same, whereas Apache observers log a DIFF only at UPTODATE, after the epoch.
 //! Apache counterpart: `Learner.syncWithLeader`.
 
+use super::feed::TXN_OVERHEAD;
 use super::learner::{Learner, LearnerKind, LearnerState};
 use super::{Proposal, Write};
 use crate::error::ExitStatus;
@@ -187,6 +189,7 @@ impl Learner {
             return;
         }
         self.last_received = zxid;
+        self.diff_bytes_left = (self.diff_bytes_left).saturating_sub(txn.len() + TXN_OVERHEAD);
         self.proposals_during_sync.push_back(Proposal { zxid, txn });
     }
 
@@ -215,7 +218,8 @@ impl Learner {
             return self.log_and_commit_oldest();
         }
         self.committed_during_sync_count += 1;
-        if self.mode != SyncMode::Diff && self.state == LearnerState::Syncing {
+        self.needs_reload |= self.diff_bytes_left == 0;
+        if self.needs_reload {
             self.deliver_committed_in_sync();
         }
     }
@@ -286,7 +290,7 @@ impl Learner {
         }
         // A leader without a configuration sends a single byte.
         self.newleader_config_text = packet.data.filter(|text| text.len() > 1);
-        if self.mode == SyncMode::Diff {
+        if !self.needs_reload {
             for proposal in self
                 .proposals_during_sync
                 .iter()

@@ -26,6 +26,7 @@
 mod admission;
 pub mod committed_log;
 mod discovery;
+mod feed;
 mod heartbeat;
 pub mod leader;
 mod leader_sync;
@@ -47,6 +48,7 @@ pub mod wire;
 use bytes::Bytes;
 
 pub(crate) use admission::Conflict;
+pub(crate) use feed::FlowLimits;
 pub use phase::ZabPhase;
 pub(crate) use quorum_check::QuorumCheck;
 pub use transition::StepDownReason;
@@ -111,10 +113,12 @@ pub enum Outgoing {
     /// is serialized when it is sent and may be newer than the zxid; the learner applies the
     /// following transactions again.
     Snapshot(Zxid),
+    /// No data. The driver reports when the socket has taken everything before this mark.
+    Flush,
 }
 
 /// Request to read committed transactions from the transaction log, for a learner that is behind
-/// the in-memory committed log.
+/// the in-memory committed log. The result may end before `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadTxns {
     /// The learner's connection.

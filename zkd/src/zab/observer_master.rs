@@ -7,12 +7,13 @@
 //! The epoch is already established, so no quorum is needed. The caller forwards the observers'
 //! requests to the leader. Apache counterpart: `ObserverMaster`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use super::leader_sync::push_committed;
+use super::committed_log::CommittedLog;
+use super::feed::{Feed, FeedSource, FeedStage, FlowLimits};
 use super::learner::{Learner, LearnerKind};
 use super::sync_plan::SyncPlan;
-use super::{LearnerMessage, Outgoing, Proposal, wire};
+use super::{LearnerMessage, Outgoing, Proposal, ReadTxns, wire};
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::jute::DecodeError;
 use crate::quorum::View;
@@ -39,6 +40,15 @@ struct ObserverLink {
     active_at: Option<Instant>,
     /// Whether the observer closes a connection when a transaction records that its session moved.
     handles_session_moves: bool,
+    feed: Option<Feed>,
+}
+
+/// The transactions that a follower has passed to its observer master.
+#[derive(Debug)]
+struct InformedHistory {
+    committed: CommittedLog,
+    last_txn: Zxid,
+    epoch_start: Zxid,
 }
 
 /// The observers connected to one follower, and the pending actions for them.
@@ -52,6 +62,11 @@ pub struct ObserverMaster {
     /// Sessions that observers have reported as active, with their timeouts in ms. They go into the
     /// next reply to the leader's PING.
     pub touched: Vec<(SessionId, i32)>,
+    /// Ranges of the transaction log to read for observers that are behind.
+    pub(crate) read: Vec<ReadTxns>,
+    pub(crate) limits: FlowLimits,
+    /// `None` until the first observer is synchronized.
+    history: Option<InformedHistory>,
 }
 
 impl ObserverMaster {
@@ -64,6 +79,7 @@ impl ObserverMaster {
                 phase: ObserverPhase::Info,
                 active_at: Some(now),
                 handles_session_moves: false,
+                feed: None,
             },
         );
     }
@@ -109,6 +125,84 @@ impl ObserverMaster {
         }
     }
 
+    /// Opens an observer's window.
+    pub(crate) fn on_flushed(&mut self, now: Instant, id: LinkId) {
+        if let Some(link) = self.links.get_mut(&id) {
+            link.feed.iter_mut().for_each(Feed::on_flushed);
+            link.active_at = link.active_at.map(|_| now);
+        }
+        self.advance_feeds();
+    }
+
+    /// Continues an observer's feed with transactions from the transaction log.
+    pub(crate) fn on_txns_read(&mut self, id: LinkId, txns: Option<Vec<Proposal>>) {
+        let feed = self.links.get_mut(&id).and_then(|link| link.feed.as_mut());
+        if feed.is_some_and(|feed| !feed.on_read(txns)) {
+            self.links.remove(&id);
+            let reason = "the transactions that it lacks were purged";
+            self.close.push((id, reason.to_owned()));
+        }
+        self.advance_feeds();
+    }
+
+    fn advance_feeds(&mut self) {
+        let Some(history) = &mut self.history else {
+            return;
+        };
+        let source = FeedSource {
+            committed: &history.committed,
+            last_txn: history.last_txn,
+            epoch_start: history.epoch_start,
+            outstanding: &VecDeque::new(),
+            window: self.limits.link_window,
+        };
+        for feed in self.links.values_mut().filter_map(|link| link.feed.as_mut()) {
+            self.read.extend(feed.advance(&source, &mut self.send));
+        }
+    }
+
+    /// Sends the DIFF, TRUNC or SNAP that brings an observer from `peer_last` to the tree of
+    /// `follower`, and starts its feed. Returns true for a SNAP. Fails if the observer is ahead.
+    fn start_sync(
+        &mut self,
+        id: LinkId,
+        follower: &Learner,
+        peer_last: Zxid,
+    ) -> Result<bool, String> {
+        let (applied, epoch_start) = (
+            follower.writes.last_delivered_zxid(),
+            Zxid::new(follower.epoch, 0),
+        );
+        let last_processed = applied.max(epoch_start);
+        if peer_last > last_processed {
+            return Err(format!(
+                "the observer is ahead: it has {peer_last}, and this server only {last_processed}"
+            ));
+        }
+        let history = self.history.get_or_insert_with(|| {
+            let mut committed = follower.writes.history().committed.clone();
+            committed.truncate_after(applied);
+            let last_txn = committed.newest_zxid().unwrap_or(applied);
+            InformedHistory {
+                committed,
+                last_txn,
+                epoch_start,
+            }
+        });
+        let bare = |kind, zxid| Outgoing::Packet(QuorumPacket::without_payload(kind, zxid));
+        let plan = SyncPlan::new(peer_last, last_processed, applied, &history.committed);
+        let (first, cursor) = match plan {
+            SyncPlan::Diff { to, cursor } => (bare(packet::DIFF, to), cursor),
+            SyncPlan::Trunc { to, cursor } => (bare(packet::TRUNC, to), cursor),
+            SyncPlan::Snap => (Outgoing::Snapshot(last_processed), last_processed),
+        };
+        self.send.push((id, first));
+        if let Some(link) = self.links.get_mut(&id) {
+            link.feed = Some(Feed::new(id, LearnerKind::Observer, cursor));
+        }
+        Ok(plan == SyncPlan::Snap)
+    }
+
     /// Sends NEWLEADER after a snapshot and every transaction that the snapshot may contain.
     pub(crate) fn on_snapshot_sent(&mut self, id: LinkId, follower: &Learner, view: &View) {
         let link = self.links.get(&id);
@@ -148,9 +242,17 @@ impl ObserverMaster {
     /// Sends a committed transaction to the observers. `designated` is the next leader if the
     /// transaction is a reconfiguration.
     pub fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
-        self.broadcast(ObserverPhase::Snapshot, || {
-            LearnerKind::Observer.commit_packet(committed, designated)
-        });
+        let Some(history) = &mut self.history else {
+            return;
+        };
+        history.committed.push(committed.clone());
+        history.last_txn = committed.zxid;
+        if let Some(leader) = designated {
+            for feed in self.links.values_mut().filter_map(|link| link.feed.as_mut()) {
+                feed.designate(committed.zxid, leader);
+            }
+        }
+        self.advance_feeds();
     }
 
     /// Closes the connections that have timed out, and sends a PING to the serving observers. Call
@@ -169,31 +271,32 @@ impl ObserverMaster {
         });
         self.close
             .extend(silent.map(|(id, _)| (id, "timed out waiting for a packet".to_owned())));
-        self.broadcast(ObserverPhase::Serving, || {
-            QuorumPacket::without_payload(packet::PING, follower.last_committed)
-        });
+        for (&id, link) in &self.links {
+            if (link.feed.as_ref()).is_some_and(|feed| feed.stage == FeedStage::UpToDate) {
+                let ping = QuorumPacket::without_payload(packet::PING, follower.last_committed);
+                self.send.push((id, Outgoing::Packet(ping)));
+            }
+        }
     }
 
-    /// Queues a packet for an observer, if it is still connected.
+    /// Queues a packet for an observer, if it is still connected. Except for a lease response, it
+    /// follows the commits so far.
     pub fn send_to(&mut self, id: LinkId, packet: QuorumPacket) {
-        if self.links.contains_key(&id) {
-            self.send.push((id, Outgoing::Packet(packet)));
+        let Some(link) = self.links.get_mut(&id) else {
+            return;
+        };
+        match (&mut link.feed, &self.history) {
+            (Some(feed), Some(history)) if packet.kind != packet::LEASE => {
+                feed.hold(history.last_txn, packet);
+                self.advance_feeds();
+            }
+            _ => self.send.push((id, Outgoing::Packet(packet))),
         }
     }
 
     /// Returns the ids of all observer connections.
     pub fn links(&self) -> impl Iterator<Item = LinkId> {
         self.links.keys().copied()
-    }
-
-    /// Queues a packet for every observer that has reached `min_phase`.
-    fn broadcast(&mut self, min_phase: ObserverPhase, packet: impl Fn() -> QuorumPacket) {
-        let links = self
-            .links
-            .iter()
-            .filter(|(_, link)| link.phase >= min_phase);
-        self.send
-            .extend(links.map(|(&id, _)| (id, Outgoing::Packet(packet()))));
     }
 
     /// Handles a packet according to the connection's phase. An error is the reason to close the
@@ -220,15 +323,11 @@ impl ObserverMaster {
                 self.send_to(id, wire::leader_info(follower.epoch));
             }
             (ObserverPhase::AckEpoch, packet::ACKEPOCH) => {
-                let packets = sync_packets(follower, packet.zxid)?;
-                let is_snap = matches!(packets[0], Outgoing::Snapshot(_));
-                self.send
-                    .extend(packets.into_iter().map(|packet| (id, packet)));
-                if is_snap {
+                if !self.start_sync(id, follower, packet.zxid)? {
+                    self.send_new_leader(id, follower, view);
+                } else if let Some(link) = self.links.get_mut(&id) {
                     link.active_at = None;
                     link.phase = ObserverPhase::Snapshot;
-                } else {
-                    self.send_new_leader(id, follower, view);
                 }
             }
             (ObserverPhase::NewLeaderAck, packet::ACK) if packet.zxid == first => {
@@ -251,37 +350,4 @@ impl ObserverMaster {
         }
         Ok(None)
     }
-}
-
-/// Returns the packets that bring an observer from `peer_last` to the tree of `follower`. Fails if
-/// the observer is ahead.
-fn sync_packets(follower: &Learner, peer_last: Zxid) -> Result<Vec<Outgoing>, String> {
-    let (committed, applied) = (
-        &follower.writes.history().committed,
-        follower.writes.last_delivered_zxid(),
-    );
-    let last_processed = applied.max(Zxid::new(follower.epoch, 0));
-    if peer_last > last_processed {
-        return Err(format!(
-            "the observer is ahead: it has {peer_last}, and this server only {last_processed}"
-        ));
-    }
-    let (first, cursor) = match SyncPlan::new(peer_last, last_processed, applied, committed) {
-        SyncPlan::Diff { to, cursor } => (
-            QuorumPacket::without_payload(packet::DIFF, to.min(last_processed)),
-            cursor,
-        ),
-        SyncPlan::Trunc { to, cursor } => {
-            (QuorumPacket::without_payload(packet::TRUNC, to), cursor)
-        }
-        SyncPlan::Snap => return Ok(vec![Outgoing::Snapshot(last_processed)]),
-    };
-    let mut packets = vec![Outgoing::Packet(first)];
-    push_committed(
-        &mut packets,
-        committed
-            .after(cursor)
-            .take_while(|txn| txn.zxid <= applied),
-    );
-    Ok(packets)
 }

@@ -44,6 +44,11 @@ impl PendingWrites {
         self.last_delivered_zxid
     }
 
+    /// Returns the zxid of the newest committed transaction, delivered or not.
+    pub(super) fn last_txn(&self) -> Zxid {
+        (self.history.committed.newest_zxid()).unwrap_or(self.last_delivered_zxid)
+    }
+
     /// Returns the id that the next batch will have.
     pub(super) fn next_batch(&self) -> BatchId {
         self.next_batch
@@ -53,7 +58,7 @@ impl PendingWrites {
         self.queued.push(write);
     }
 
-    /// See [`super::committed_log::CommittedLog::retain_committed_from`].
+    /// See [`super::committed_log::CommittedLog::retain_from`].
     pub(super) fn retain_committed_from(&mut self, zxid: Option<Zxid>) {
         self.history.committed.retain_from(zxid);
     }

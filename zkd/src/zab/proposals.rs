@@ -73,11 +73,9 @@ impl Proposals {
         self.outstanding.is_empty()
     }
 
-    /// Returns the outstanding proposals after `zxid`, oldest first.
-    pub(super) fn after(&self, zxid: Zxid) -> impl Iterator<Item = &Proposal> {
-        self.outstanding
-            .iter()
-            .filter(move |proposal| proposal.zxid > zxid)
+    /// Returns the uncommitted proposals, oldest first.
+    pub(super) fn outstanding(&self) -> &VecDeque<Proposal> {
+        &self.outstanding
     }
 
     /// Starts numbering after `first`, the new epoch's zxid with counter 0. All earlier

@@ -7,7 +7,7 @@ use super::heartbeat::PingId;
 use super::leader::Leader;
 use super::learner::LearnerKind;
 use super::learner_handler::LinkPhase;
-use super::wire;
+use super::{Outgoing, wire};
 use crate::ids::{LinkId, SessionId};
 
 /// Handle of a quorum check: the newest PING when the check began. Replies to any later PING can
@@ -56,7 +56,7 @@ impl Leader {
     /// Responds to a learner's oldest LEASE packet.
     pub(crate) fn send_lease_response(&mut self, link: LinkId, rejected: &[(SessionId, i32)]) {
         if !self.is_over() && self.links.contains_key(&link) {
-            self.send(link, wire::lease(rejected));
+            (self.out.send).push((link, Outgoing::Packet(wire::lease(rejected))));
         }
     }
 }

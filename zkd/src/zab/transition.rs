@@ -211,7 +211,7 @@ impl Leader {
     }
 
     /// Returns the connections of the followers that have received UPTODATE.
-    fn serving_followers(&self) -> impl Iterator<Item = &LearnerLink> {
+    pub(super) fn serving_followers(&self) -> impl Iterator<Item = &LearnerLink> {
         // A follower that was just reconfigured as an observer is about to reconnect as one.
         let links = self
             .links

@@ -2,7 +2,8 @@
 //!
 //! Invariant: writes, `sync` requests and session moves are processed in arrival order. Otherwise a
 //! write from a session's old connection could be applied after one from its new connection. During
-//! a reconfiguration or a step-down, they all wait in one queue.
+//! a reconfiguration, a step-down or congestion, they all wait in one queue. Each server stops
+//! reading from clients with too many requests in flight, which slows the writers down.
 
 use bytes::Bytes;
 
@@ -102,18 +103,21 @@ impl Leading {
 
     /// Processes a request now, or queues it while nothing may be proposed.
     pub(super) fn process_or_queue(&mut self, core: &mut PeerCore, work: LeaderRequest) {
-        match self.next_zxid_or_step_down(core) {
+        let is_next = self.backlog.is_empty() && !self.zab.is_congested();
+        match self.next_zxid_or_step_down(core).filter(|_| is_next) {
             Some(zxid) => self.process(core, work, zxid),
             None if self.backlog.len() < BACKLOG_MAX => self.backlog.push_back(work),
-            None => self
-                .zab
-                .resign("too many requests are waiting for a reconfiguration or leader change"),
+            None => self.zab.resign("too many requests are waiting"),
         }
     }
 
     pub(super) fn drain_backlog(&mut self, core: &mut PeerCore) {
-        for work in std::mem::take(&mut self.backlog) {
-            self.process_or_queue(core, work);
+        while !self.backlog.is_empty()
+            && !self.zab.is_congested()
+            && let Some(zxid) = self.next_zxid_or_step_down(core)
+            && let Some(work) = self.backlog.pop_front()
+        {
+            self.process(core, work, zxid);
         }
     }
 

@@ -9,6 +9,7 @@ use super::LearnerRole;
 use super::pending_requests::Requester;
 use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId, SessionId};
+use crate::peer::leading::into_proposals;
 use crate::peer::lease::{
     LEASE_PROBE_SESSION_ID, keeper_probe_argument, lease_probe_timeout_field,
 };
@@ -62,6 +63,10 @@ impl LearnerRole {
                 core.out.control.push(DriverCommand::CloseLearner(link))
             }
             Input::LearnerClosed(link) => self.observers.on_closed(link),
+            Input::Flushed(link) => self.observers.on_flushed(now, link),
+            Input::TxnsRead(link, txns) => {
+                self.observers.on_txns_read(link, txns.map(into_proposals));
+            }
             Input::SnapshotSent(link) => {
                 self.observers.on_activity(now, link);
                 self.observers
@@ -144,6 +149,9 @@ impl LearnerRole {
         core.out
             .send
             .extend(send.map(|(link, out)| Envelope::Learner(link, out)));
+        for read in self.observers.read.drain(..) {
+            core.read_txns(read, true);
+        }
         for (link, reason) in self.observers.close.drain(..) {
             tracing::info!("closing an observer's connection: {reason}");
             core.out.control.push(DriverCommand::CloseLearner(link));

@@ -209,9 +209,9 @@ async fn start_services(
     let (sender, inputs) = DriverSender::new();
     let server = new_zk_server(config, my_id, &metrics)?;
     let state = install_tree(&server, recovered, &files, my_id.map(|_| &peer_config));
-    let (limits, dir) = (link_limits(config, fd_budget), config.data_dir.clone());
+    let limits = link_limits(config, fd_budget);
     let (tls, identity) = peer_handshake(config, pod.as_ref(), files)?;
-    let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone(), dir);
+    let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone());
     let links = Arc::new(links);
     let (election, quorum_port) = open_ensemble_ports(
         config,
@@ -232,7 +232,8 @@ async fn start_services(
         links.backlog(),
     )
     .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
-    let peer = QuorumPeer::new(peer_config.clone(), Arc::clone(&server), state);
+    let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
+    let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
     let status = Arc::new(StatusSource::new(&server, config, &metrics, &sender, &disk));
     let limiter = Arc::default();
     let slots = fd_budget.client_connections_max;

@@ -5,6 +5,7 @@
 //! reserve; the rest is for buffers of constant size, requests in flight and the page cache.
 
 use crate::config::ThrottleConfig;
+use crate::zab::FlowLimits;
 
 use super::malloc_trim;
 use super::memory_limit;
@@ -13,7 +14,7 @@ use super::memory_monitor::private_rss_bytes;
 const MIB: u64 = 1 << 20;
 /// The default reserve of a small container, where 10 % would not hold the constant buffers.
 const SMALL_CONTAINER_RESERVE: u64 = 32 * MIB;
-/// The shares are never computed from less, or an ordinary burst of writes would close links.
+/// The shares are never computed from less, or an ordinary burst of writes would be slowed down.
 const RESERVE_MIN: u64 = 16 * MIB;
 /// Below this reserve, free memory that the allocator holds could exhaust it.
 const LOW_RESERVE_THRESHOLD: u64 = 512 * MIB;
@@ -50,19 +51,20 @@ impl MemoryBudget {
         }
     }
 
-    /// Bytes of transactions that may be read from the log files at once, as for a DIFF.
+    /// Bytes of transactions that may be read from the log files at once.
     pub(crate) fn log_read_max(self) -> u64 {
         self.reserve_above_soft_limit / 8
     }
 
-    /// Bytes that may wait in memory on all quorum links together; the rest waits on disk.
-    pub(crate) fn send_queues_max(self) -> usize {
-        self.reserve_divided_by(8)
-    }
-
-    /// Bytes that may pile up on one link while the disk is too slow to take them.
-    pub(crate) fn link_awaiting_spill_max(self) -> usize {
-        self.reserve_divided_by(2)
+    /// Returns the limits of replication in an ensemble of `members` servers. A learner that is
+    /// behind costs its window twice: in its send queue, and as a chunk of the transaction log.
+    pub(crate) fn flow_limits(self, members: usize) -> FlowLimits {
+        let link_window = self.reserve_divided_by(8) / members.max(1);
+        FlowLimits {
+            link_window: link_window.clamp(256 << 10, 16 << 20),
+            unsettled_max: self.reserve_divided_by(8),
+            held_diff_max: self.reserve_divided_by(8),
+        }
     }
 
     /// Bytes received on one link that may wait for the event loop.

@@ -3,29 +3,22 @@
 //! The event loop encodes packets straight into the queue, so whatever gathers while the link's
 //! task is writing leaves in one system call. Large payloads are shared between links, not copied.
 //!
-//! Invariant: a slow peer costs a bounded amount of memory. What exceeds the link's share is
-//! *spilled* to a temporary file and sent from there, in order. The link is closed if more than
-//! [`QUEUED_BYTES_PER_LINK_MAX`] waits or the disk cannot keep up; the learner then synchronizes
-//! again.
+//! The queue has no limit of its own. The sender of transactions stops when too many of its
+//! [`Segment::Flush`] marks are still queued, and a learner's requests are limited by its clients'.
 
 use std::collections::VecDeque;
-use std::io;
-use std::path::Path;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::LinkRole;
-use super::spill::{SpillRangeAllocator, Spilled};
 use crate::ids::Zxid;
 use crate::jute::{Record, Writer};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::record::txn::TxnRecord;
 use crate::zab::Outgoing;
 
-/// Bytes that may wait on one link, in memory and on disk together.
-const QUEUED_BYTES_PER_LINK_MAX: usize = 256 << 20;
 /// A buffer of this length takes no more packets, so that it is freed soon after it is sent.
 const SEGMENT_BUFFER_BYTES_MAX: usize = 256 << 10;
 /// Initial capacity of a buffer, which holds a few small transactions without growing.
@@ -39,29 +32,10 @@ pub(super) enum Segment {
     Buffer(Vec<u8>),
     /// The payload of one packet.
     Shared(Bytes),
-    /// Encoded packets in a file.
-    Spilled(Spilled),
+    /// A mark that is reported to the peer when it is reached.
+    Flush,
     /// A SNAP packet, followed by the tree as it is when this segment is sent.
     Snapshot(Zxid),
-}
-
-impl Segment {
-    fn memory_len(&self) -> usize {
-        match self {
-            Self::Buffer(bytes) => bytes.len(),
-            Self::Shared(bytes) => bytes.len(),
-            Self::Spilled(_) | Self::Snapshot(_) => 0,
-        }
-    }
-}
-
-/// Bytes that one link may hold in memory.
-#[derive(Clone, Copy)]
-pub(super) struct QueueLimits {
-    /// Beyond this the queue is spilled.
-    pub(super) spill_threshold: usize,
-    /// Beyond this the link is closed if the previous spill is still being written.
-    pub(super) awaiting_spill_max: usize,
 }
 
 /// The outgoing side of a link.
@@ -72,15 +46,11 @@ pub(super) struct Outbox {
     pub(super) wake: Notify,
     /// Signals that the link is to be closed.
     pub(super) closing: Notify,
-    spill_needed: Notify,
 }
 
 #[derive(Default)]
 struct Queue {
     segments: VecDeque<Segment>,
-    memory_bytes: usize,
-    spilled_bytes: usize,
-    is_spilling: bool,
     /// True between a queued SNAP and its NEWLEADER.
     is_between_snap_and_newleader: bool,
     is_closed: bool,
@@ -93,29 +63,21 @@ impl Outbox {
             queue: Mutex::default(),
             wake: Notify::new(),
             closing: Notify::new(),
-            spill_needed: Notify::new(),
         }
     }
 
     /// Locks the queue for appending.
-    pub(super) fn writer(&self, limits: QueueLimits) -> OutboxWriter<'_> {
+    pub(super) fn writer(&self) -> OutboxWriter<'_> {
         OutboxWriter {
             outbox: self,
             queue: self.queue.lock(),
-            limits,
         }
     }
 
     /// Takes the oldest segment. The second value is whether the link is to be closed.
     pub(super) fn pop_with_close_flag(&self) -> (Option<Segment>, bool) {
         let mut queue = self.queue.lock();
-        let segment = queue.segments.pop_front();
-        match &segment {
-            Some(Segment::Spilled(spilled)) => queue.spilled_bytes -= spilled.len(),
-            Some(segment) => queue.memory_bytes -= segment.memory_len(),
-            None => {}
-        }
-        (segment, queue.is_closed)
+        (queue.segments.pop_front(), queue.is_closed)
     }
 
     pub(super) fn close(&self) {
@@ -127,46 +89,12 @@ impl Outbox {
     pub(super) fn is_closed(&self) -> bool {
         self.queue.lock().is_closed
     }
-
-    /// Moves the end of the queue to a file in `dir` whenever it overflows. Returns only if that
-    /// fails.
-    pub(super) async fn run_spill_loop(&self, dir: &Path) -> io::Error {
-        let mut writer = SpillRangeAllocator::new(dir);
-        loop {
-            self.spill_needed.notified().await;
-            // The socket may take it all: a burst is queued before the link's task first runs.
-            tokio::task::yield_now().await;
-            let write = {
-                let mut queue = self.queue.lock();
-                let pieces = queue.take_in_memory_tail();
-                if pieces.is_empty() {
-                    continue;
-                }
-                let (spilled, write) = writer.reserve_range(pieces);
-                queue.memory_bytes -= spilled.len();
-                queue.spilled_bytes += spilled.len();
-                queue.segments.push_back(Segment::Spilled(spilled));
-                queue.is_spilling = true;
-                write
-            };
-            if let Err(error) = write.run().await {
-                return error;
-            }
-            self.queue.lock().is_spilling = false;
-        }
-    }
-
-    #[cfg(test)]
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.queue.lock().memory_bytes
-    }
 }
 
 /// Appends packets to an [`Outbox`], and wakes the link's task when it is dropped.
 pub(super) struct OutboxWriter<'a> {
     outbox: &'a Outbox,
     queue: MutexGuard<'a, Queue>,
-    limits: QueueLimits,
 }
 
 impl OutboxWriter<'_> {
@@ -185,30 +113,13 @@ impl OutboxWriter<'_> {
                 queue.is_between_snap_and_newleader = true;
                 queue.segments.push_back(Segment::Snapshot(*zxid));
             }
-        }
-        let bytes = queue.memory_bytes + queue.spilled_bytes;
-        if bytes > QUEUED_BYTES_PER_LINK_MAX
-            || queue.is_spilling && queue.memory_bytes > self.limits.awaiting_spill_max
-        {
-            tracing::warn!(
-                bytes,
-                "closing a quorum connection: the peer does not read as fast as packets are \
-                 queued for it; the learner will synchronize again"
-            );
-            *queue = Queue {
-                is_closed: true,
-                ..Queue::default()
-            };
-            self.outbox.closing.notify_one();
+            Outgoing::Flush => queue.segments.push_back(Segment::Flush),
         }
     }
 }
 
 impl Drop for OutboxWriter<'_> {
     fn drop(&mut self) {
-        if self.queue.memory_bytes > self.limits.spill_threshold {
-            self.outbox.spill_needed.notify_one();
-        }
         self.outbox.wake.notify_one();
     }
 }
@@ -222,7 +133,6 @@ impl Queue {
                     out.long(packet.zxid.0);
                     out.int(i32::try_from(data.len()).expect("a payload is shorter than 2 GiB"));
                 });
-                self.memory_bytes += data.len();
                 self.segments.push_back(Segment::Shared(data.clone()));
                 // The null vector of identities.
                 self.encode(|out| out.int(-1));
@@ -241,26 +151,7 @@ impl Queue {
         let Some(Segment::Buffer(bytes)) = self.segments.back_mut() else {
             unreachable!("a buffer was just put at the end")
         };
-        let before = bytes.len();
         encode(&mut Writer::new(bytes));
-        self.memory_bytes += bytes.len() - before;
-    }
-
-    /// Removes the segments after the last one that is not in memory, and returns them in order.
-    fn take_in_memory_tail(&mut self) -> Vec<Bytes> {
-        let mut pieces = Vec::new();
-        while let Some(segment) = self.segments.pop_back() {
-            match segment {
-                Segment::Buffer(bytes) => pieces.push(bytes.into()),
-                Segment::Shared(bytes) => pieces.push(bytes),
-                other => {
-                    self.segments.push_back(other);
-                    break;
-                }
-            }
-        }
-        pieces.reverse();
-        pieces
     }
 }
 
@@ -305,18 +196,14 @@ mod tests {
     #[test]
     fn only_transactions_between_snap_and_newleader_lose_their_digest() {
         let outbox = Outbox::new(LinkRole::Leader);
-        let limits = QueueLimits {
-            spill_threshold: usize::MAX,
-            awaiting_spill_max: usize::MAX,
-        };
         let with_digest = proposal(Some(TxnDigest {
             version: 2,
             tree_digest: 7,
         }));
         let new_leader = QuorumPacket::without_payload(packet::NEWLEADER, Zxid(0));
-        outbox.writer(limits).push(&Outgoing::Snapshot(Zxid(1)));
+        outbox.writer().push(&Outgoing::Snapshot(Zxid(1)));
         for sent in [&with_digest, &new_leader, &with_digest] {
-            outbox.writer(limits).push(&Outgoing::Packet(sent.clone()));
+            outbox.writer().push(&Outgoing::Packet(sent.clone()));
         }
         assert!(matches!(
             outbox.pop_with_close_flag().0,

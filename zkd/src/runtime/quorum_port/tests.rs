@@ -1,4 +1,4 @@
-//! Links over loopback sockets: flow control, spilling and the reports to the event loop.
+//! Links over loopback sockets: flow control and the reports to the event loop.
 
 use std::collections::VecDeque;
 
@@ -22,24 +22,21 @@ type Inputs = tokio::sync::mpsc::UnboundedReceiver<DriverInput>;
 /// This server's end of a link, and the peer's socket.
 struct Pair {
     links: Arc<QuorumLinks>,
-    outbox: Arc<Outbox>,
     stream: TcpStream,
     inputs: Inputs,
-    spill_dir: tempfile::TempDir,
 }
 
-fn links(soft_limit: Option<u64>, spill_dir: PathBuf) -> (Arc<QuorumLinks>, Inputs) {
+fn links(soft_limit: Option<u64>) -> (Arc<QuorumLinks>, Inputs) {
     let (core, inputs) = DriverSender::new();
     let mut options = ServerOptions::default();
     options.load.memory_soft_limit_bytes = soft_limit;
     let server = Arc::new(ZkServer::new(options, Time(0)));
-    let links = QuorumLinks::new(core, server, LIMITS, PeerHandshake::default(), spill_dir);
+    let links = QuorumLinks::new(core, server, LIMITS, PeerHandshake::default());
     (Arc::new(links), inputs)
 }
 
 async fn link(side: LinkRole, soft_limit: Option<u64>) -> Pair {
-    let spill_dir = tempfile::tempdir().unwrap();
-    let (links, inputs) = links(soft_limit, spill_dir.path().to_owned());
+    let (links, inputs) = links(soft_limit);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let stream = TcpStream::connect(address).await.unwrap();
@@ -54,10 +51,8 @@ async fn link(side: LinkRole, soft_limit: Option<u64>) -> Pair {
     });
     Pair {
         links,
-        outbox,
         stream,
         inputs,
-        spill_dir,
     }
 }
 
@@ -73,34 +68,27 @@ fn proposal(number: u32) -> QuorumPacket {
 }
 
 #[tokio::test]
-async fn a_slow_learner_gets_every_packet_in_order_from_a_bounded_queue() {
+async fn a_mark_is_reported_only_after_the_packets_before_it_were_written() {
     let mut pair = link(LinkRole::Leader, NO_MEMORY).await;
-    let spill_beyond = pair.links.budget.send_queues_max();
-    // More than one spill file holds.
+    // Far more than the sockets buffer.
     let numbers = 0..4000;
-    for number in numbers.clone() {
-        let packet = Outgoing::Packet(proposal(number));
-        pair.links.send([(LinkId(1), packet)]);
-        let drained = async {
-            while pair.outbox.memory_bytes() > spill_beyond {
-                tokio::task::yield_now().await;
-            }
-        };
-        let drained = tokio::time::timeout(Duration::from_secs(60), drained).await;
-        drained.expect("the queue stays in memory");
-    }
+    let packets = numbers.clone().map(proposal).map(Outgoing::Packet);
+    let packets = packets.chain([Outgoing::Flush]);
+    pair.links.send(packets.map(|packet| (LinkId(1), packet)));
     for number in numbers {
         let expected = proposal(number).to_vec();
         let mut found = vec![0; expected.len()];
         pair.stream.read_exact(&mut found).await.unwrap();
         assert!(found == expected, "packet {number}");
+        assert!(number > 1000 || pair.inputs.is_empty());
     }
-    assert_eq!(pair.spill_dir.path().read_dir().unwrap().count(), 0);
+    let input = pair.inputs.recv().await.unwrap();
+    assert!(matches!(input, DriverInput::Peer(Input::Flushed(_))));
 }
 
 #[test]
 fn interleaved_packets_reach_their_own_links_in_order() {
-    let (links, _inputs) = links(None, PathBuf::new());
+    let (links, _inputs) = links(None);
     let open = [LinkId(1), LinkId(3)];
     for link in open {
         let outbox = Arc::new(Outbox::new(LinkRole::Leader));
@@ -116,18 +104,6 @@ fn interleaved_packets_reach_their_own_links_in_order() {
         };
         assert_eq!(bytes, zxids.map(|zxid| commit(zxid).to_vec()).concat());
     }
-}
-
-#[tokio::test]
-async fn a_link_whose_queue_cannot_be_spilled_is_closed() {
-    let mut pair = link(LinkRole::Leader, NO_MEMORY).await;
-    std::fs::remove_dir(pair.spill_dir.path()).unwrap();
-    for number in 0..2000 {
-        let packet = Outgoing::Packet(proposal(number));
-        pair.links.send([(LinkId(1), packet)]);
-    }
-    let input = pair.inputs.recv().await.unwrap();
-    assert!(matches!(input, DriverInput::Peer(Input::LearnerClosed(_))));
 }
 
 #[tokio::test]
@@ -170,7 +146,7 @@ async fn a_leader_does_not_load_a_snapshot_from_a_learner() {
 /// timeout would be too short.
 #[tokio::test]
 async fn tcp_user_timeout_follows_the_configuration() {
-    let (links, _inputs) = links(None, PathBuf::new());
+    let (links, _inputs) = links(None);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     let _stream = TcpStream::connect(at).await.unwrap();

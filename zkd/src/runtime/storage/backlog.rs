@@ -1,7 +1,8 @@
 //! Backpressure from the storage thread to the link that receives the leader's transactions.
 //!
 //! A leader commits with the fastest quorum, so nothing else bounds what waits for a slower
-//! learner's disk. While the backlog is full the link is not read, and the leader queues instead.
+//! learner's disk. While the backlog is full the link is not read, and the leader later sends the
+//! rest from its transaction log.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -25,13 +26,15 @@ impl DiskBacklog {
         }
     }
 
-    /// Returns the backlog bytes that a batch accounts for. A snapshot or a truncation fills the
-    /// backlog by itself: until it is done, the learner can only hold received packets in memory.
+    /// Returns the backlog bytes that a batch accounts for. A step of learner synchronization
+    /// fills the backlog by itself: until it is done, the learner can only hold received packets in memory.
     pub(crate) fn accounted_bytes(&self, writes: &[Write]) -> usize {
         let weight = |write: &Write| match write {
             Write::Txn(proposal) => proposal.txn.len(),
-            Write::Snapshot(_) | Write::Truncate(_) => self.bytes_max,
-            Write::AcceptedEpoch(_) | Write::CurrentEpoch(_) => 0,
+            Write::Snapshot(_) | Write::Truncate(_) | Write::CurrentEpoch(_) => {
+                self.bytes_max
+            }
+            Write::AcceptedEpoch(_) => 0,
         };
         writes.iter().map(weight).sum()
     }

@@ -181,6 +181,30 @@ fn tree_at_replays_the_log_and_checks_the_digest() {
 }
 
 #[test]
+fn catching_up_crosses_an_epoch_only_where_no_snap_can_lie_between() {
+    let (old, new) = (0x1_0000_0002, 0x2_0000_0001);
+    // The second log was started after the first one's last transaction, or after a SNAP.
+    for (before, is_gapless) in [(old, true), (old + 5, false), (new - 1, false)] {
+        let disk = disk_with_log(&[old - 1, old]);
+        let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid(before));
+        for zxid in [new, new + 1] {
+            writer.append(Zxid(zxid), &txn(zxid)).unwrap();
+        }
+        writer.sync().unwrap();
+        let mut reader = catch_up::CatchUpReader::new(1);
+        let mut next = |after, bytes_max| {
+            let chunk = reader.read(&disk, (Zxid(after), Zxid(new + 1)), bytes_max);
+            let zxids = chunk.unwrap()?.into_iter().map(|(zxid, _)| zxid.0);
+            Some(zxids.collect::<Vec<_>>())
+        };
+        assert_eq!(next(old - 1, 1 << 20), is_gapless.then(|| vec![old]));
+        assert_eq!(next(old, u64::MAX), is_gapless.then(|| vec![new]));
+        assert_eq!(next(new, u64::MAX), Some(vec![new + 1]));
+        assert_eq!(next(old - 1, 100), None, "a snapshot is cheaper");
+    }
+}
+
+#[test]
 fn diff_from_files_is_gapless_and_size_limited() {
     let between = |zxids, bytes_max| {
         let txns = txns_between(&disk_with_log(zxids), Zxid(1), Zxid(3), bytes_max).unwrap();
@@ -191,7 +215,7 @@ fn diff_from_files_is_gapless_and_size_limited() {
     assert_eq!(between(&[1, 2, 3], bytes - 1), None);
     assert_eq!(between(&[1, 3], bytes), None);
     let thirds = [0, 100_000_000, 1 << 40].map(|size| diff_bytes_max(size, Some(330_000)));
-    assert_eq!(thirds, [1 << 20, 33_000_000, 64 << 20]);
+    assert_eq!(thirds, [1 << 20, 33_000_000, 362_838_836_910]);
 }
 
 #[test]

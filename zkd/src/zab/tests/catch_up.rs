@@ -7,7 +7,7 @@ use crate::record::quorum::QuorumPacket;
 use crate::record::quorum::packet::{self, COMMIT, DIFF, NEWLEADER, PROPOSAL, SNAP};
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::learner::{Learner, LearnerInput};
-use crate::zab::{BatchId, Write, wire};
+use crate::zab::{BatchId, Outgoing, Write, wire};
 
 fn commit(leader: &mut Leader, counters: std::ops::RangeInclusive<u32>) {
     for zxid in counters.map(|counter| z(2, counter)) {
@@ -22,7 +22,7 @@ fn diff_from_the_txn_log_requires_no_gaps() {
         (&[2, 3, 4][..], DIFF),
         (&[2, 4], SNAP),
         (&[3, 4], SNAP),
-        (&[2, 3], SNAP),
+        (&[], SNAP),
     ] {
         let short = History {
             committed: CommittedLog::new(2),
@@ -34,18 +34,97 @@ fn diff_from_the_txn_log_requires_no_gaps() {
         let _ = connect(&mut leader, 3, info(3, 2));
         assert_eq!(
             send_to_leader(&mut leader, 3, wire::ack_epoch(z(2, 1), Epoch::NONE)).read[0].until,
-            z(2, 4)
+            z(2, 5)
         );
-        // The committed log must retain the transactions that follow the range being read.
-        commit(&mut leader, 6..=9);
         let read = read.iter().map(|&counter| txn(z(2, counter))).collect();
         leader.step(NOW, LeaderInput::TxnsRead(LinkId(3), Some(read)));
         let sent = sent(&leader.ready().send, 3);
         assert_eq!(
             (sent[0], sent.len()),
-            ((mode, z(2, 9)), if mode == DIFF { 2 + 2 * 8 } else { 1 })
+            ((mode, z(2, 5)), if mode == DIFF { 2 + 2 * 4 } else { 1 })
         );
     }
+}
+
+#[test]
+fn a_follower_that_does_not_read_is_fed_from_the_log_in_order() {
+    let short = History {
+        committed: CommittedLog::new(1),
+        ..history(1, 1, &[z(1, 1)])
+    };
+    let mut leader = Leader::new(leader_config(1, 3), short, BatchId(1), NOW);
+    establish(&mut leader, &[2, 3]);
+    // Each transaction gets a mark of its own.
+    leader.limits.link_window = 0;
+    let mut received = Vec::new();
+    let mut collect = |leader: &mut Leader| {
+        let mut ready = leader.ready();
+        let is_mark = |(_, outgoing): &mut (LinkId, Outgoing)| *outgoing == Outgoing::Flush;
+        let marks: Vec<_> = ready.send.extract_if(.., is_mark).collect();
+        received.extend(sent(&ready.send, 3));
+        if let Some(batch) = ready.mark {
+            leader.step(NOW, LeaderInput::Wrote(batch));
+        }
+        for _ in marks.iter().filter(|(link, _)| *link == LinkId(2)) {
+            leader.step(NOW, LeaderInput::Flushed(LinkId(2)));
+        }
+        assert_eq!(ready.close, []);
+        (ready.read, received.clone())
+    };
+    for counter in 1..=300 {
+        leader.propose(txn(z(2, counter)));
+        collect(&mut leader);
+        leader.step(NOW, LeaderInput::Packet(LinkId(2), ack(z(2, counter))));
+        if counter == 100 {
+            leader.send(LinkId(3), bare(packet::SYNC, Zxid::ZERO));
+        }
+    }
+    assert_eq!(collect(&mut leader).1.len(), 2 * 4, "one window was sent");
+    let mut reads = 0;
+    for _ in 0..400 {
+        leader.step(NOW, LeaderInput::Flushed(LinkId(3)));
+        for read in collect(&mut leader).0 {
+            let chunk = (1..=7).map(|step| txn(Zxid(read.after.0 + step)));
+            leader.step(NOW, LeaderInput::TxnsRead(read.link, Some(chunk.collect())));
+            reads += 1;
+        }
+    }
+    let pairs = (1..=300).flat_map(|counter| [(PROPOSAL, z(2, counter)), (COMMIT, z(2, counter))]);
+    let mut expected: Vec<_> = pairs.collect();
+    expected.insert(2 * 100, (packet::SYNC, Zxid::ZERO));
+    assert_eq!(collect(&mut leader).1, expected);
+    assert!(reads > 10, "the committed log has a limit");
+}
+
+#[test]
+fn writes_wait_for_the_leaders_own_disk_as_well_as_for_the_quorum() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2, 3]);
+    leader.limits.unsettled_max = 1;
+    leader.propose(txn(z(2, 1)));
+    let batch = leader.ready().mark.unwrap();
+    assert_eq!(leader.batch_behind_quorum(), None);
+    for follower in [2, 3] {
+        let _ = send_to_leader(&mut leader, follower, ack(z(2, 1)));
+    }
+    assert!(leader.is_congested());
+    assert_eq!(leader.batch_behind_quorum(), Some(batch));
+    leader.step(NOW, LeaderInput::Wrote(batch));
+    assert!(!leader.is_congested());
+}
+
+#[test]
+fn a_diff_too_large_to_hold_is_applied_at_once_and_stored_as_a_snapshot() {
+    let mut learner = syncing_learner();
+    learner.diff_bytes_left = 1;
+    let _ = send_to_learner(&mut learner, proposal(z(1, 2)));
+    let ready = send_to_learner(&mut learner, bare(COMMIT, z(1, 2)));
+    assert_eq!(ready.committed, [txn(z(1, 2))]);
+    assert!(learner.must_reload());
+    assert_eq!(
+        send_to_learner(&mut learner, bare(NEWLEADER, z(2, 0))).write,
+        [Write::Snapshot(z(1, 2)), Write::CurrentEpoch(Epoch(2))]
+    );
 }
 
 #[test]

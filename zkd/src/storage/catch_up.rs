@@ -1,0 +1,102 @@
+//! Reads committed transactions from the transaction log for learners that are behind, a chunk at
+//! a time.
+//!
+//! Invariant: a result has no gap. Within an epoch the zxids show that. The first transaction of an
+//! epoch may follow any zxid, and a SNAP may have replaced the history in between, so that step
+//! needs a log that zkd wrote: a SNAP starts a new log, whose sync marker names its predecessor.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::recover::continues_history;
+use super::{Disk, LogReader, StorageError, TXN_OVERHEAD};
+use crate::ids::Zxid;
+
+/// Number of chunk ends that are remembered. Each learner that is behind needs one.
+const RESUME_POINTS_MAX: usize = 64;
+
+/// The record at which a chunk ended, so that the next read need not scan its file from the start.
+#[derive(Clone, Debug)]
+struct ResumePoint {
+    zxid: Zxid,
+    file: String,
+    offset: u64,
+}
+
+/// Reader of consecutive chunks of the transaction log.
+#[derive(Debug)]
+pub(crate) struct CatchUpReader {
+    chunk_bytes: u64,
+    resume_points: VecDeque<ResumePoint>,
+}
+
+impl CatchUpReader {
+    pub(crate) fn new(chunk_bytes: usize) -> Self {
+        Self {
+            chunk_bytes: chunk_bytes as u64,
+            resume_points: VecDeque::new(),
+        }
+    }
+
+    /// Returns the first chunk of the transactions after `after`, up to and including `until`,
+    /// which must have been written. Returns `None` if one of them is missing.
+    ///
+    /// Unless `bytes_max` is `u64::MAX`, the rest of the range is checked too, and `None` is also
+    /// returned if the range is larger. A DIFF therefore starts only if it can finish.
+    pub(crate) fn read<D: Disk>(
+        &mut self,
+        disk: &D,
+        (after, until): (Zxid, Zxid),
+        bytes_max: u64,
+    ) -> Result<Option<Vec<(Zxid, Bytes)>>, StorageError> {
+        let mut logs = LogReader::new(disk, after)?;
+        if let Some(index) = self.resume_points.iter().position(|at| at.zxid == after) {
+            let at = self.resume_points.remove(index).expect("it was found");
+            logs.skip_to(&at.file, at.offset)?;
+        }
+        let (mut chunk, mut bytes, mut last) = (Vec::new(), 0, after);
+        // The file that holds `last`; `None` if `after` was not found.
+        let mut file_of_last = None::<String>;
+        while last < until && (bytes < self.chunk_bytes || bytes_max < u64::MAX) {
+            let Some(record) = logs.next_record()? else {
+                return Ok(None);
+            };
+            let (zxid, file) = (record.zxid, logs.file());
+            let is_same_file = file_of_last.as_deref() == Some(file);
+            if zxid == last && !is_same_file {
+                file_of_last = Some(file.to_owned());
+            }
+            if zxid <= last {
+                continue;
+            }
+            let is_proven = match logs.zxid_before_current_file() {
+                _ if zxid.epoch() == last.epoch() => true,
+                Some(before) => is_same_file || before == last,
+                None => false,
+            };
+            let is_in_chunk = bytes < self.chunk_bytes;
+            bytes += record.txn.len() as u64 + TXN_OVERHEAD;
+            if !is_proven || !continues_history(zxid, last) || zxid > until || bytes > bytes_max {
+                return Ok(None);
+            }
+            last = zxid;
+            if !is_same_file {
+                file_of_last = Some(file.to_owned());
+            }
+            if is_in_chunk {
+                chunk.push((zxid, record.txn));
+                if bytes >= self.chunk_bytes || zxid == until {
+                    self.remember(zxid, file, record.offset);
+                }
+            }
+        }
+        Ok(Some(chunk))
+    }
+
+    fn remember(&mut self, zxid: Zxid, file: &str, offset: u64) {
+        self.resume_points.truncate(RESUME_POINTS_MAX - 1);
+        let file = file.to_owned();
+        (self.resume_points).push_front(ResumePoint { zxid, file, offset });
+    }
+}
