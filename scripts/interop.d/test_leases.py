@@ -134,6 +134,24 @@ def test_a_leader_without_a_quorum_renews_no_lease(t):
 
 
 @on_both
+def test_a_frozen_leader_is_replaced(t):
+    with settled(t) as (leader, followers):
+        holder = holder_on(t, followers[0], timeout_ms=60000)
+        # The followers open their heartbeat links shortly after they begin to serve.
+        clock = Raw(leader.host, timeout_ms=SHORT_MS)
+        clock.made(t.path + "-clock", flags=EPHEMERAL)
+        eventually("a timeout has passed", lambda: holder.exists(t.path + "-clock") == NO_NODE)
+        leader.pause()
+        try:
+            eventually("a follower leads", lambda: "leader" in [s.mode() for s in followers], 60)
+        finally:
+            leader.resume()
+        # Followers that wait for syncLimit close their connections.
+        same("connected", is_connected(holder), is_zkd(t))
+        leader.wait_mode("follower")
+
+
+@on_both
 def test_no_connection_outlasts_the_sync_limit(t):
     with settled(t) as (leader, followers):
         holder = holder_on(t, followers[0], timeout_ms=60000)

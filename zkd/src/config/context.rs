@@ -30,7 +30,7 @@ const DEPENDENCIES: &[FeatureDependentKeys] = &[
         keys: "initLimit syncLimit leaderServes peerType quorumListenOnAllIPs cnxTimeout \
                electionPortBindRetry fastleader. quorum.auth. sslQuorum portUnification oraclePath \
                observerMasterPort localSessionsEnabled localSessionsUpgradingEnabled \
-               readonlymode.enabled leaderGapMaxMs",
+               readonlymode.enabled leaderGapMaxMs leaderTimeoutMs sessionLeases",
         is_active: Config::is_distributed,
         reason: "this server is standalone",
     },

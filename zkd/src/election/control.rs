@@ -1,4 +1,4 @@
-//! External inputs of the election: a new epoch, a new configuration, and a preferred leader.
+//! External inputs of the election: a new epoch, a new configuration, and a leader transfer.
 //!
 //! Votes are counted only in the committed configuration. Zab enforces that a pending
 //! reconfiguration also needs a quorum of the new configuration, as it enforces all other safety
@@ -11,6 +11,9 @@ use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId};
 use crate::quorum::View;
 use crate::time::Instant;
+
+/// Time in ms for which a leader that has transferred its leadership stands back.
+const TRANSFER_STAND_BACK_MS: u64 = 1_000;
 
 impl Election {
     /// Sets the established epoch in the advertised vote (Apache's `updateElectionVote`). All
@@ -67,11 +70,12 @@ impl Election {
             .unwrap_or_default();
     }
 
-    /// Makes the next election start with a vote for `successor`, which must have this server's
-    /// history. This server is then not a candidate, so it cannot win back the leadership that it
-    /// transfers.
+    /// Makes this server stand back in the next election, so that it does not win back the
+    /// leadership that it transfers. `successor` must have this server's history.
     pub fn yield_to(&mut self, successor: ServerId) {
-        self.transfer_target = Some(successor).filter(|heir| self.peers.contains_key(heir));
+        if self.peers.contains_key(&successor) {
+            self.stand_back(TRANSFER_STAND_BACK_MS);
+        }
     }
 
     /// Enters a role without an election, because a reconfiguration has designated `leader`.

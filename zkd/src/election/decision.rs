@@ -23,6 +23,7 @@ impl Election {
         if self.phase != ElectionPhase::Looking {
             return;
         }
+        self.run_if_needed();
         let candidate = Ballot::looking(self.proposal);
         if !self.received.has_quorum(&self.config.verifier, &candidate)
             || !self.is_quorum_sufficient()
@@ -63,7 +64,8 @@ impl Election {
     /// Returns true if the voter `sid` may still cast a better vote or join this round. A voter
     /// that is unreachable, has no weight or abstains is not waited for.
     fn must_wait_for_voter(&self, sid: ServerId, peer: &VoterState) -> bool {
-        if peer.reach == Reachability::Unreachable || self.config.verifier.weight(sid) == 0 {
+        let is_absent = peer.reach == Reachability::Unreachable || self.is_avoided(sid);
+        if is_absent || self.config.verifier.weight(sid) == 0 {
             return false;
         }
         let Some(last) = &peer.last else {
@@ -85,6 +87,7 @@ impl Election {
     fn may_be_leading(&self, sid: ServerId) -> bool {
         self.peers.get(&sid).is_some_and(|peer| {
             peer.reach == Reachability::Reachable
+                && !self.is_avoided(sid)
                 && !peer.last.as_ref().is_some_and(LastNotification::is_looking)
         })
     }

@@ -32,12 +32,16 @@ impl Election {
     /// lacks some of its transactions. Zab's discovery would reject it as ahead of that leader, and
     /// the election would repeat forever.
     pub(super) fn prefers(&self, vote: &Vote, current: &Vote) -> bool {
-        // A leader that transfers leadership cannot know that its successor has diverged, and votes
-        // for it as if it were intact.
-        let hides_divergence =
-            vote.leader == self.config.my_id && self.initial.is_diverged() && !vote.is_diverged();
-        !hides_divergence
-            && beats(&self.config.verifier, vote, current)
+        // An older zkd that transfers leadership votes for its successor as if that were intact.
+        let hides_divergence = self.initial.is_diverged() && !vote.is_diverged();
+        let is_better = match current.is_standing_back() {
+            true => vote.leader != self.config.my_id && !vote.is_diverged(),
+            false if vote.leader == self.config.my_id && hides_divergence => false,
+            false => beats(&self.config.verifier, vote, current),
+        };
+        is_better
+            && !vote.is_standing_back()
+            && self.config.verifier.weight(vote.leader) != 0
             && (vote.is_diverged() || (vote.peer_epoch, vote.zxid) >= self.own_epoch_and_zxid)
     }
 
@@ -48,7 +52,10 @@ impl Election {
         let is_trusted = !self.proposal.is_diverged()
             || self.unconfirmed_voters().next().is_none()
             || planted::is(Planted::DivergedLeads);
-        is_trusted && !self.is_excluded() && self.missing_voter_with_data().is_none()
+        is_trusted
+            && !self.proposal.is_standing_back()
+            && !self.is_excluded()
+            && self.missing_voter_with_data().is_none()
     }
 
     /// Returns the voters that have neither agreed to the proposal nor abstained, and so may have a
@@ -59,7 +66,8 @@ impl Election {
         let others = others.filter(|(_, peer)| {
             !peer.last.as_ref().is_some_and(|heard| {
                 let vote = heard.notification.vote;
-                vote == self.proposal || heard.is_looking() && vote.zxid == Zxid::NONE
+                let has_lost_data = vote.zxid == Zxid::NONE && !vote.is_standing_back();
+                vote == self.proposal || heard.is_looking() && has_lost_data
             })
         });
         others.map(|(&sid, _)| sid)

@@ -37,6 +37,8 @@ mod decision;
 mod diverged;
 mod notification;
 mod restrictions;
+mod stand_back;
+mod suspicion;
 #[cfg(test)]
 mod test_network;
 #[cfg(test)]
@@ -157,6 +159,8 @@ enum ElectionTimer {
     Resend,
     /// Ends the wait for better votes, which makes the quorum's vote final.
     Finalize,
+    /// Makes a server that stands back a candidate again.
+    StandBack,
 }
 
 /// Progress of the election state machine.
@@ -208,6 +212,10 @@ struct VoterState {
     /// voter may have restarted.
     reconnected_since_decision: bool,
     last: Option<LastNotification>,
+    /// True if the voter last voted with an empty history.
+    is_empty: bool,
+    /// True if the voter last stood back, or abstained because it has lost data.
+    has_abstained: bool,
 }
 
 impl VoterState {
@@ -217,6 +225,8 @@ impl VoterState {
             needs_resend: false,
             reconnected_since_decision: false,
             last: None,
+            is_empty: false,
+            has_abstained: false,
         }
     }
 }
@@ -251,8 +261,10 @@ pub struct Election {
     /// Current interval between repeated notifications.
     interval_ms: u64,
     restrictions: Restrictions,
-    /// The leader transfer target, which the next initial vote names instead of this server.
-    transfer_target: Option<ServerId>,
+    /// See [`Self::stand_back`].
+    next_stand_back_ms: Option<u64>,
+    /// The leader that this server has suspected or failed to reach, and until when it avoids that leader.
+    avoided: (ServerId, Instant),
     /// The voters of the pending configuration. They receive this server's votes too.
     next_voters: BTreeSet<ServerId>,
     /// The time of the last step.
@@ -296,7 +308,8 @@ impl Election {
             timers: TimerTable::default(),
             interval_ms: 0,
             restrictions: Restrictions::default(),
-            transfer_target: None,
+            next_stand_back_ms: None,
+            avoided: (ServerId::NONE, Instant::default()),
             next_voters: BTreeSet::new(),
             now: Instant::default(),
             decided_at: Instant::default(),
@@ -339,7 +352,7 @@ impl Election {
         let participates = self.config.is_participant && self.config.verifier.is_voter(my_id);
         self.initial = Vote {
             leader: if self.config.verifier.is_voter(my_id) {
-                self.transfer_target.take().unwrap_or(my_id)
+                my_id
             } else {
                 ServerId::NONE
             },
@@ -369,7 +382,11 @@ impl Election {
         self.timers
             .set(ElectionTimer::Resend, now + self.interval_ms);
         self.received_count = 0;
-        self.adopt_and_broadcast_vote(self.initial);
+        let is_candidate = participates && last_zxid != Zxid::NONE;
+        if let Some(duration_ms) = self.next_stand_back_ms.take().filter(|_| is_candidate) {
+            self.timers.set(ElectionTimer::StandBack, now + duration_ms);
+        }
+        self.adopt_and_broadcast_vote(self.opening_vote());
         let early_votes: Vec<_> = self
             .peers
             .iter_mut()
@@ -416,6 +433,7 @@ impl Election {
                     match timer {
                         ElectionTimer::Resend => self.on_resend(now),
                         ElectionTimer::Finalize => self.on_finalize(),
+                        ElectionTimer::StandBack => self.stop_standing_back(),
                     }
                 }
             }
@@ -474,6 +492,7 @@ impl Election {
         }
         self.on_reachable(from);
         self.track_voters_with_data(from, &notification);
+        self.track_fitness(from, &notification);
         let peer = self.peers.get_mut(&from).expect("looked up above");
         let before = peer.last.replace(LastNotification {
             received_at: now,
@@ -485,8 +504,8 @@ impl Election {
             ElectionPhase::New => {}
             ElectionPhase::Looking => {
                 self.received_count += 1;
-                let needs_reply =
-                    sender_is_looking && notification.vote.election_epoch < self.round;
+                let needs_reply = notification.is_suspicion()
+                    || sender_is_looking && notification.vote.election_epoch < self.round;
                 let missed_own_vote = before.is_some_and(|before| !before.is_looking());
                 self.on_vote(from, &notification, missed_own_vote);
                 if needs_reply && self.phase == ElectionPhase::Looking {
@@ -494,7 +513,8 @@ impl Election {
                 }
             }
             ElectionPhase::Decided => {
-                if sender_is_looking {
+                let has_other_leader = notification.vote.leader != self.winning_vote.leader;
+                if sender_is_looking || notification.is_suspicion() && has_other_leader {
                     self.notify(from);
                 }
                 self.ready.observed.push((from, notification));
@@ -509,7 +529,8 @@ impl Election {
     /// [`NON_VOTER_REPLY_GAP_MIN_MS`]. While LOOKING, the reply is the current proposal. Apache
     /// sends the previous election's result, which points the sender to a leader that is gone.
     fn on_non_voter(&mut self, now: Instant, from: ServerId, notification: &Notification) {
-        if notification.state != ServerState::Looking || self.phase == ElectionPhase::New {
+        let wants_reply = notification.state == ServerState::Looking || notification.is_suspicion();
+        if !wants_reply || self.phase == ElectionPhase::New {
             return;
         }
         let mut vote = self.vote();
@@ -535,7 +556,8 @@ impl Election {
     /// `missed_own_vote` is true if the sender has only just entered LOOKING. It was still in a
     /// role when this server's vote reached it, and may have dropped that vote.
     fn on_vote(&mut self, from: ServerId, notification: &Notification, missed_own_vote: bool) {
-        if !self.config.verifier.is_voter(notification.vote.leader) {
+        let vote = notification.vote;
+        if !self.config.verifier.is_voter(vote.leader) && !vote.is_standing_back() {
             return;
         }
         match notification.state {
@@ -556,7 +578,7 @@ impl Election {
         self.out_of_election.remove(from);
         // A server that has lost data neither votes nor is elected: it may lack transactions that
         // it acknowledged, so its vote could elect a leader without them.
-        if self.initial.zxid == Zxid::NONE || vote.zxid == Zxid::NONE {
+        if self.initial.zxid == Zxid::NONE || vote.zxid == Zxid::NONE && !vote.is_standing_back() {
             return;
         }
         if vote.election_epoch < self.round {
@@ -565,7 +587,7 @@ impl Election {
         if vote.election_epoch > self.round {
             self.round = vote.election_epoch;
             self.received.clear();
-            let mine = self.initial;
+            let mine = self.opening_vote();
             self.adopt_and_broadcast_vote(if self.prefers(&vote, &mine) {
                 vote
             } else {
@@ -585,7 +607,7 @@ impl Election {
     /// Such votes count in any round and are not compared with this server's own. A restarted
     /// server thus joins the established leader instead of forcing an election.
     fn on_decided_vote(&mut self, from: ServerId, notification: &Notification) {
-        if !self.may_join() {
+        if !self.may_join() || self.is_avoided(notification.vote.leader) {
             return;
         }
         let vote = notification.vote;
@@ -689,8 +711,6 @@ impl Election {
         self.timers
             .set(ElectionTimer::Resend, now + self.interval_ms);
     }
-
-    // ---- deciding ----
 
     // ---- sending ----
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Election, Notification, Vote};
 use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
+use crate::ids::{ServerId, Zxid};
 use crate::time::Instant;
 
 /// The conditions that currently keep this server from joining or electing a leader.
@@ -70,7 +70,7 @@ impl Election {
     /// Returns a voter with data if the current proposal would start an empty history without it.
     /// The election waits for that voter, because an empty leader would make it discard its data.
     pub(super) fn missing_voter_with_data(&self) -> Option<ServerId> {
-        let is_empty = (self.proposal.peer_epoch, self.proposal.zxid) == (Epoch(0), Zxid::ZERO);
+        let is_empty = self.proposal.is_empty();
         let mut voters = self.restrictions.voters_with_data.iter().copied();
         voters.find(|sid| is_empty && self.peers.contains_key(sid))
     }

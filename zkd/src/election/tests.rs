@@ -2,6 +2,7 @@
 //! scripted input.
 
 mod outlook;
+mod partial_failures;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

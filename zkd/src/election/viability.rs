@@ -129,6 +129,15 @@ impl Election {
             && verifier.is_quorum(|sid| has_joined(sid) || self.is_still_looking(sid))
     }
 
+    /// Returns true if a voter has given up on this elected leader and started a later round.
+    pub(crate) fn has_voter_given_up(&self) -> bool {
+        let mut votes = self
+            .peers
+            .keys()
+            .filter_map(|&sid| self.looking_vote_of(sid));
+        votes.any(|vote| vote.election_epoch > self.winning_vote.election_epoch)
+    }
+
     /// Returns true if the voter has sent a LOOKING notification since the decision, for another
     /// candidate or round.
     fn is_still_looking(&self, sid: ServerId) -> bool {

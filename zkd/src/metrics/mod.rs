@@ -12,6 +12,7 @@ mod event_meter;
 mod instrument;
 mod namespaces;
 mod operations;
+mod problems;
 
 pub use acks::AckLatencySampler;
 pub use event_meter::EventMeter;
@@ -27,6 +28,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::watch::EventKind;
+
+pub(crate) use problems::Problem;
 
 #[doc(hidden)]
 pub use crate::compat::in_metrics::*;
@@ -203,6 +206,7 @@ macro_rules! metrics {
             ack_latencies: ByFollower,
             pub(crate) activity: activity::Activity,
             pub(crate) namespaces: namespaces::Namespaces,
+            pub(crate) problems: problems::Problems,
         }
 
         impl Metrics {
@@ -301,6 +305,8 @@ metrics! {
     sessionless_connections_expired: Counter = "sessionless_connections_expired",
     /// Sessions that expired.
     stale_sessions_expired: Counter = "stale_sessions_expired",
+    /// Connections closed because this server could not prove that their session was alive.
+    lease_expired_count: Counter = "lease_expired_count",
     /// Failed authentication attempts.
     auth_failed_count: Counter = "auth_failed_count",
     /// Transactions after which the data tree's digest differed from the leader's.

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{LinkId, ServerId, Zxid};
+use crate::metrics::Problem;
 use crate::pipeline::{Delivery, Prep};
 use crate::planted::{self, Planted};
 
@@ -87,6 +88,9 @@ impl Leading {
         let now = core.now.instant;
         let mut zab = Leader::new(leader, history, core.next_batch, now);
         zab.limits = core.limits;
+        zab.allows_early_election = core.allows_early_election();
+        core.health.schedule_check(now);
+        core.health.attempt_began_at = now;
         zab.admit_learners_up_to_version(core.static_list_peer_version());
         zab.propose_epoch_above(core.conflicts.epoch_to_exceed);
         for (link, packets) in waiting {
@@ -115,6 +119,10 @@ impl Leading {
 
     pub(super) fn zab(&self) -> &Leader {
         &self.zab
+    }
+
+    pub(super) fn zab_mut(&mut self) -> &mut Leader {
+        &mut self.zab
     }
 
     /// See [`Leader::admit_learners_up_to_version`].
@@ -163,6 +171,7 @@ impl Leading {
             }
             Input::Flushed(link) => self.zab.step(now, LeaderInput::Flushed(link)),
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
+            Input::PortsProbed(sid, error) => core.on_ports_probed(sid, error),
             Input::Oracle(is_granted) => self.zab.step(now, LeaderInput::Oracle(is_granted)),
             Input::Wrote(mark) => self.zab.step(now, LeaderInput::Wrote(mark)),
             Input::Request(request) if self.serving => {
@@ -319,6 +328,7 @@ impl Leading {
         }
         core.server.clear_digest_mismatch();
         core.server.set_zkd_epoch(epoch);
+        core.report_own(Problem::Unreachable, false);
         core.restart_leases();
         core.renew_leases_now();
         core.finish_failover(epoch, true);
@@ -380,6 +390,7 @@ impl Leading {
             core.defect = core.defect.max(HistoryDefect::Content);
         }
         let planned = zab.step_down_reason();
+        core.health.has_failed_to_lead = !serving && core.record_failed_attempt();
         // Connections are held only in a planned step-down. A leader that has lost its quorum is
         // probably partitioned, and its clients should try another server.
         core.leave_role(

@@ -5,6 +5,7 @@
 //! its transaction by session and cxid, and a `sync` to its response by order. Apache counterparts:
 //! `Learner`, `Follower`, `Observer`, `LearnerZooKeeperServer`, `LearnerSessionTracker`.
 
+mod heartbeat;
 mod keeper;
 mod observer_master;
 mod pending_requests;
@@ -30,7 +31,7 @@ use self::pending_requests::Requester;
 use super::looking::{NextRole, Reloading};
 use super::{
     DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role, StartServing,
-    WriteBatch, initial_connect_timeout_ms,
+    WriteBatch,
 };
 
 /// State of a follower or observer.
@@ -59,6 +60,9 @@ pub(super) struct LearnerRole {
     /// Senders of the LEASE packets in flight, oldest first: an observer, or `None` for this
     /// server.
     pending_lease_senders: VecDeque<Option<LinkId>>,
+    /// The number of those packets that were sent on the main connection. They are the oldest.
+    leases_on_main_link: usize,
+    heartbeat: Option<heartbeat::HeartbeatLink>,
     /// The follower that this observer is connected to instead of the leader.
     observer_master_id: Option<ServerId>,
     observers: ObserverMaster,
@@ -103,7 +107,8 @@ impl LearnerRole {
             kind,
             tick_time_ms: config.tick_time_ms,
             init_limit: config.init_limit,
-            connect_ms: core.leader_connect_timeout_ms + config.connect_delay_max_ms(kind),
+            // The driver limits the TCP connection. TLS and SASL get twice as long.
+            connect_ms: 3 * core.attempt_limit_ms() + config.connect_delay_max_ms(kind),
             sync_limit: config.sync_limit,
             config_version: config.view.version(),
         };
@@ -117,8 +122,8 @@ impl LearnerRole {
         if core.defect == HistoryDefect::Content && !planted::is(Planted::DivergedVotes) {
             zab.accept_only_snap();
         }
-        let link = LinkId(core.next_link);
-        core.next_link += 1;
+        core.health.attempt_began_at = core.now.instant;
+        let link = core.allocate_link_id();
         let master = core.next_master(state, leader);
         core.out.control.push(
             master.map_or(DriverCommand::ConnectLeader(link, leader), |master| {
@@ -139,6 +144,8 @@ impl LearnerRole {
             leader_grants_leases: None,
             blocks_keeper_writes: false,
             pending_lease_senders: VecDeque::new(),
+            leases_on_main_link: 0,
+            heartbeat: None,
             observer_master_id: master,
             observers,
             reconnected_via: BTreeMap::new(),
@@ -169,7 +176,8 @@ impl LearnerRole {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.zab.poll_timeout()
+        let heartbeat = self.heartbeat.as_ref().and_then(|link| link.due_at);
+        self.zab.poll_timeout().into_iter().chain(heartbeat).min()
     }
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
@@ -232,7 +240,7 @@ impl LearnerRole {
                 core.schedule_lease(timeout_ms);
                 self.revalidate(core, None, session, timeout_ms);
             }
-            input => self.on_observer_input(core, input),
+            input => self.on_other_link_input(core, input),
         }
     }
 
@@ -260,6 +268,7 @@ impl LearnerRole {
 
     pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
+        self.on_heartbeat_timeout(core);
         if self.zab.poll_timeout().is_some_and(|at| at <= now) {
             self.zab.step(now, LearnerInput::Timeout);
             // The leader has been silent for `syncLimit`, so this server is probably partitioned.
@@ -383,6 +392,8 @@ impl LearnerRole {
         }
         for rejected in &ready.lease_responses {
             self.on_lease_response(core, rejected);
+            self.leases_on_main_link = self.leases_on_main_link.saturating_sub(1);
+            self.release_early_lease_responses(core);
         }
         if ready.ping {
             self.observers.expire_and_ping_observers(&self.zab);
@@ -460,7 +471,6 @@ impl LearnerRole {
 
         core.epoch_requiring_snap = None;
         core.master_choices_and_failures.1 = 0;
-        core.leader_connect_timeout_ms = initial_connect_timeout_ms(&core.config);
         if self.zab.received_snapshot() {
             core.defect = HistoryDefect::None;
         }
@@ -493,9 +503,11 @@ impl LearnerRole {
             designated,
             leader_records_session_moves: records_moves,
             observers,
+            heartbeat,
             ..
         } = *self;
-        core.out.control.push(DriverCommand::CloseLeader(link));
+        let links = [link].into_iter().chain(heartbeat.map(|it| it.link));
+        (core.out.control).extend(links.map(DriverCommand::CloseLeader));
         core.out
             .control
             .extend(observers.links().map(DriverCommand::CloseLearner));
@@ -516,11 +528,9 @@ impl LearnerRole {
         }
         let must_reload = zab.must_reload();
         core.epoch_requiring_snap = zab.epoch_requiring_snap();
-        if !connected {
-            // Start with a short timeout, to abandon a dead leader quickly, and double it to
-            // tolerate a slow network.
-            core.leader_connect_timeout_ms =
-                (core.leader_connect_timeout_ms * 2).min(core.config.connect_limit_ms());
+        if !connected && core.record_failed_attempt() {
+            let now = core.now.instant;
+            core.election.iter_mut().for_each(|it| it.avoid_leader(now));
         }
         let next_role = if let Some(leader) = designated {
             NextRole::Designated(leader)

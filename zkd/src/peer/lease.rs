@@ -196,9 +196,6 @@ impl PeerCore {
                 self.revoke_lease(cell);
             } else {
                 cell.renew_lease(renewal.sent);
-                if cell.take_awaits_renewal() {
-                    self.server.wake_connection(cell.session());
-                }
             }
         }
         match renewal.ended {

@@ -11,9 +11,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 use super::{DriverCommand, HistoryDefect, Input, PeerCore, Role};
-use crate::election::Vote;
+use crate::election::{Election, Vote};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
+use crate::metrics::Problem;
 use crate::planted::{self, Planted};
 use crate::record::quorum::QuorumPacket;
 use crate::time::Instant;
@@ -286,6 +287,7 @@ impl PeerCore {
         self.forget_newer_versions();
         let history = self.history_to_advertise(history);
         self.set_finalize_wait_for_history(&history);
+        self.stand_back_if_unfit();
         let participation = self.conflicts.participation();
         let election = self
             .election
@@ -332,12 +334,25 @@ impl PeerCore {
             reason: reason.to_owned(),
         });
         self.out.serve = None;
+        let me = self.server.options().server_id;
+        self.forget_problems(|sid| sid != me);
+        self.report_own(Problem::Lagging, false);
         if was_serving {
+            self.health.failed_attempts = 0;
+            self.election
+                .iter_mut()
+                .for_each(Election::forget_unfit_voters);
             self.stop_serving(resumable_epoch);
             self.out.events.push(PeerEvent::NotServing {
                 reason: reason.to_owned(),
             });
         }
+    }
+
+    /// Allocates the id of an outgoing connection.
+    pub(super) fn allocate_link_id(&mut self) -> LinkId {
+        self.next_link += 1;
+        LinkId(self.next_link - 1)
     }
 
     /// Allocates a batch id for a disk operation that the peer requests outside Zab.

@@ -16,12 +16,14 @@ pub mod dispatch;
 mod end_session;
 mod expiry;
 mod failover;
+mod health;
 mod leading;
 mod learner;
 pub(crate) mod lease;
 mod looking;
 mod newcomer;
 mod quorum_decoder;
+mod recovered;
 mod restore;
 mod standalone;
 #[cfg(test)]
@@ -32,6 +34,7 @@ use std::sync::Arc;
 
 pub(crate) use end_session::UnsupportedByLeader;
 pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE};
+pub use recovered::RecoveredState;
 pub use restore::RestoreState;
 
 use crate::config::ThrottleConfig;
@@ -43,12 +46,11 @@ use crate::planted::{self, Planted};
 use crate::quorum::{CommittedAndNextViews, View};
 use crate::record::quorum::QuorumPacket;
 use crate::session::SessionTracker;
-use crate::storage::{IntegrityError, RecoveredData};
+use crate::storage::RecoveredData;
 use crate::time::{Instant, Now};
 use crate::tree::DataTree;
-use crate::zab::committed_log::CommittedLog;
 use crate::zab::learner::LearnerKind;
-use crate::zab::{BatchId, FlowLimits, History, Outgoing, Write, ZabPhase};
+use crate::zab::{BatchId, FlowLimits, Outgoing, Write, ZabPhase};
 
 use self::configuration::PeerMemberLists;
 use self::conflict::Conflicts;
@@ -169,6 +171,8 @@ pub enum Input {
     /// Whether the oracle allows this server to continue without the other voter of a two-server
     /// ensemble.
     Oracle(bool),
+    /// The result of [`DriverCommand::ProbePorts`]: why that server cannot be connected to, if so.
+    PortsProbed(ServerId, Option<String>),
     /// The operator requests a leader transfer.
     HandOver,
     /// The deadline of [`QuorumPeer::poll_timeout`] has passed.
@@ -209,6 +213,10 @@ pub enum DriverCommand {
     /// Connect to the given follower's `observerMasterPort`. The connection is then treated as the
     /// one to the leader.
     ConnectMaster(LinkId, ServerId),
+    /// Open a second connection to the leader, which is read even while the disk is behind.
+    ConnectHeartbeat(LinkId, ServerId),
+    /// Find out whether the given server's election and quorum ports can be reached.
+    ProbePorts(ServerId),
     /// Close the connection to the leader.
     CloseLeader(LinkId),
     /// Close a learner's connection.
@@ -350,8 +358,7 @@ struct PeerCore {
     lists: PeerMemberLists,
     /// Why this server, or another one, is kept out of the ensemble.
     conflicts: Conflicts,
-    /// Timeout in ms for connecting to the next leader. It doubles after each failed attempt.
-    leader_connect_timeout_ms: u64,
+    health: health::Health,
     /// The epoch whose leader must send a SNAP, because a DIFF or TRUNC cannot repair this server's
     /// history.
     epoch_requiring_snap: Option<Epoch>,
@@ -380,7 +387,7 @@ impl PeerCore {
         // A static list has no pending change.
         config.next_view.take_if(|_| config.prep.reconfig.is_none());
         Self {
-            leader_connect_timeout_ms: initial_connect_timeout_ms(&config),
+            health: health::Health::default(),
             config,
             server,
             election,
@@ -510,6 +517,17 @@ impl QuorumPeer {
         }
     }
 
+    /// Returns how long a connection attempt to a leader may take, in ms.
+    pub(crate) fn dial_limit_ms(&self) -> u64 {
+        self.core.attempt_limit_ms()
+    }
+
+    /// Returns true if this server follows a leader whose silence it notices before `syncLimit`.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn detects_silence_early(&self) -> bool {
+        matches!(&self.role, Role::Learner(role) if role.detects_silence_early())
+    }
+
     /// Returns true if observers may connect to this follower (`observerMasterPort`).
     #[must_use]
     pub fn accepts_observers(&self) -> bool {
@@ -552,6 +570,9 @@ impl QuorumPeer {
     /// Processes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Now, input: Input) {
         self.core.now = now;
+        if let Input::Wrote(batch) = input {
+            self.core.health.on_durable(batch);
+        }
         match input {
             Input::Election(input) => self.on_election(input),
             Input::Timeout => self.on_timeout(),
@@ -581,7 +602,7 @@ impl QuorumPeer {
         let election = self.core.election.as_ref().and_then(Election::poll_timeout);
         let failover = self.core.failover.map(|failover| failover.check_at);
         let leases = self.core.leases.poll_timeout();
-        [role, election, failover, leases]
+        [role, election, failover, leases, self.core.health.check_at]
             .into_iter()
             .flatten()
             .min()
@@ -593,6 +614,8 @@ impl QuorumPeer {
         // because each role change consumes a stored result.
         while self.collect_output() {}
         self.track_restore();
+        let core = &mut self.core;
+        (core.health).on_submitted(&core.out.batches, core.now.instant);
         std::mem::take(&mut self.core.out)
     }
 
@@ -634,10 +657,11 @@ impl QuorumPeer {
             return;
         };
         election.step(now, input);
-        if let Role::Learner(role) = &mut self.role
-            && election.is_elected_leader_gone()
-        {
-            role.abandon_if_elected_leader_gone(now);
+        if let Role::Learner(role) = &mut self.role {
+            if election.is_elected_leader_gone() {
+                role.abandon_if_elected_leader_gone(now);
+            }
+            role.leave_if_leader_is_opposed(&mut self.core);
         }
         self.end_quarantine_if_peers_empty();
     }
@@ -682,6 +706,10 @@ impl QuorumPeer {
 
     fn on_timeout(&mut self) {
         self.core.on_failover_timeout();
+        self.core.on_health_timeout(match &mut self.role {
+            Role::Leading(role) => Some(role.zab_mut()),
+            _ => None,
+        });
         if self.core.on_lease_timeout() {
             match &mut self.role {
                 Role::Learner(role) => role.renew_leases(&mut self.core),
@@ -725,74 +753,6 @@ impl QuorumPeer {
             _ => {}
         }
     }
-}
-
-/// The part of [`RecoveredData`] that is not the tree.
-#[derive(Clone, Debug)]
-pub struct RecoveredState {
-    /// The zxid of the last transaction on disk.
-    pub last_zxid: Zxid,
-    /// The most recent transactions, oldest first, for the committed log.
-    pub committed: Vec<(Zxid, bytes::Bytes)>,
-    /// The content of the `acceptedEpoch` file.
-    pub accepted_epoch: Epoch,
-    /// The content of the `currentEpoch` file.
-    pub current_epoch: Epoch,
-    /// The defect that recovery found in the history, if any.
-    pub doubt: HistoryDefect,
-}
-
-impl RecoveredState {
-    /// Splits the result of recovery into the data tree and the rest.
-    #[must_use]
-    pub fn split(recovered: RecoveredData) -> (DataTree, Self) {
-        let RecoveredData {
-            tree,
-            last_zxid,
-            committed,
-            accepted_epoch,
-            current_epoch,
-            untrusted,
-            ..
-        } = recovered;
-        let defect = match untrusted {
-            None => HistoryDefect::None,
-            Some(IntegrityError::Digest { .. }) => HistoryDefect::Content,
-            Some(IntegrityError::Hole { .. } | IntegrityError::LostEnd { .. }) => {
-                HistoryDefect::Loss
-            }
-        };
-        (
-            tree,
-            Self {
-                last_zxid,
-                committed,
-                accepted_epoch,
-                current_epoch,
-                doubt: defect,
-            },
-        )
-    }
-
-    fn into_history(self, commit_log_count: usize) -> History {
-        let mut committed = CommittedLog::new(commit_log_count);
-        for (zxid, txn) in self.committed {
-            committed.push(crate::zab::Proposal { zxid, txn });
-        }
-        History {
-            accepted_epoch: self.accepted_epoch,
-            current_epoch: self.current_epoch,
-            last_zxid: self.last_zxid,
-            committed,
-        }
-    }
-}
-
-/// Returns the initial timeout in ms for connecting to a leader: one tick, but at least 1 s and at
-/// most the connect limit. With the full limit, an elected leader that hangs or is partitioned
-/// would stall the ensemble for `initLimit`.
-fn initial_connect_timeout_ms(config: &PeerConfig) -> u64 {
-    config.tick_time_ms.max(1000).min(config.connect_limit_ms())
 }
 
 fn election_config(my_id: ServerId, config: &PeerConfig) -> ElectionConfig {

@@ -4,7 +4,7 @@
 //! which its zxid wins. See `storage::restore` for why an interrupted restore loses no later write.
 
 use super::standalone::Standalone;
-use super::{HistoryDefect, QuorumPeer, RecoveredState, Role};
+use super::{HistoryDefect, PeerCore, QuorumPeer, RecoveredState, Role};
 use crate::error::ExitStatus;
 use crate::event::ServerState;
 use crate::storage::RecoveredData;
@@ -21,6 +21,12 @@ pub enum RestoreState {
     Committed,
     /// Another server became leader first, so this server takes over that leader's data.
     Superseded,
+}
+
+impl PeerCore {
+    pub(super) fn is_restore_pending(&self) -> bool {
+        self.restore == Some(RestoreState::Pending)
+    }
 }
 
 impl QuorumPeer {
@@ -65,7 +71,7 @@ impl QuorumPeer {
     /// Resolves a pending restore once this server is the established leader or follows another
     /// one.
     pub(super) fn track_restore(&mut self) {
-        if self.core.restore != Some(RestoreState::Pending) {
+        if !self.core.is_restore_pending() {
             return;
         }
         self.core.restore = Some(match &self.role {

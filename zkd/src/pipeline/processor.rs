@@ -249,7 +249,7 @@ impl ServerCnxn {
             peer: self.peer(),
             touch: self.touch(),
         };
-        if !processor.check_lease_and_leader(self, &mut state, !input.is_empty()) {
+        if !processor.check_lease_and_leader(self, &mut state) {
             return ReadInterest::Hold;
         }
         let has_slice = std::mem::take(&mut state.flow.has_slice)
@@ -387,24 +387,14 @@ fn is_client_write(op: OpCode) -> bool {
 }
 
 impl FrameProcessor<'_, '_> {
-    /// Returns false while requests must wait for a lease renewal, for the next leader, or for its
-    /// response to the probe for Keeper's extensions.
+    /// Closes the connection if its lease has ended. Returns false while requests must wait for the
+    /// next leader, or for its response to the probe for Keeper's extensions.
     #[inline]
-    fn check_lease_and_leader(
-        &mut self,
-        cnxn: &ServerCnxn,
-        state: &mut ConnectionState,
-        has_input: bool,
-    ) -> bool {
-        let now = self.now.instant;
+    fn check_lease_and_leader(&mut self, cnxn: &ServerCnxn, state: &mut ConnectionState) -> bool {
         state.flow.is_blocked = false;
-        let proven_until = self.server.leases().may_serve_until(self.touch);
-        if proven_until.is_some_and(|until| until <= now)
-            && self
-                .server
-                .must_wait_for_lease_renewal(cnxn, state, has_input, now)
-        {
-            return false;
+        // The timer that checks leases may be late, for example after the process was paused.
+        if self.server.leases().has_ended(self.touch, self.now.instant) {
+            self.server.end_lease(cnxn, state);
         }
         !self.server.awaits_keeper_support()
             && state.resubmit_unless_in_failover(cnxn.id(), self.submit)

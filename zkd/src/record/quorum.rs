@@ -115,6 +115,8 @@ pub mod packet {
     /// Renews session leases, in both directions. Only sent between zkd servers that have
     /// negotiated it.
     pub const LEASE: i32 = 100;
+    /// A learner's heartbeat and its echo. Only sent between zkd servers, on a connection of its own.
+    pub(crate) const HEARTBEAT: i32 = 101;
 
     /// Returns the name of a packet type, for the server log and reports.
     #[must_use]
@@ -140,6 +142,7 @@ pub mod packet {
             ACKEPOCH => "ACKEPOCH",
             INFORMANDACTIVATE => "INFORMANDACTIVATE",
             LEASE => "LEASE",
+            HEARTBEAT => "HEARTBEAT",
             _ => "unknown",
         }
     }

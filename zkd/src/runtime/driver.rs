@@ -40,7 +40,7 @@ use super::event_log::EventLog;
 use super::inbox::{DriverInput, DriverSender, PeerStatus};
 use super::net::{ReservedPort, endpoints};
 use super::os::clock;
-use super::quorum_port::QuorumLinks;
+use super::quorum_port::{LinkRole, QuorumLinks};
 use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::{Job, StorageThread};
 
@@ -447,7 +447,8 @@ impl Driver for RuntimeDriver {
     fn control(&mut self, control: DriverCommand) {
         match control {
             DriverCommand::ConnectLeader(link, leader)
-            | DriverCommand::ConnectMaster(link, leader) => {
+            | DriverCommand::ConnectMaster(link, leader)
+            | DriverCommand::ConnectHeartbeat(link, leader) => {
                 let config = self.current_config.borrow().clone();
                 let Some(spec) = config.servers.server(leader) else {
                     tracing::warn!(%leader, "the elected leader is not a member");
@@ -457,9 +458,25 @@ impl Driver for RuntimeDriver {
                     DriverCommand::ConnectMaster(..) => config.modes.observer_master_port,
                     _ => at.quorum_port,
                 });
-                let budget = Duration::from_millis(self.config.connect_limit_ms());
-                self.links
-                    .dial(link, leader, at, budget, self.random_observer_delay());
+                let (role, limit_ms, delay) = match control {
+                    DriverCommand::ConnectHeartbeat(..) => (
+                        LinkRole::Heartbeat,
+                        self.config.connect_limit_ms(),
+                        Duration::ZERO,
+                    ),
+                    _ => (
+                        LinkRole::Learner,
+                        self.peer.dial_limit_ms(),
+                        self.random_observer_delay(),
+                    ),
+                };
+                let limit = Duration::from_millis(limit_ms);
+                self.links.dial((link, role), leader, at, limit, delay);
+            }
+            DriverCommand::ProbePorts(sid) => {
+                if let Some(spec) = self.current_config.borrow().servers.server(sid) {
+                    self.links.probe_ports(sid, spec);
+                }
             }
             DriverCommand::CloseLeader(link) | DriverCommand::CloseLearner(link) => {
                 self.links.close(link)

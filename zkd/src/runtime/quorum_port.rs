@@ -26,6 +26,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 
+use crate::config::ServerSpec;
 use crate::ids::{LinkId, ServerId, Zxid};
 use crate::jute::{Record, Writer};
 use crate::peer::{Input, LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
@@ -63,10 +64,12 @@ const SNAPSHOT_CHUNK_NODES: usize = 512;
 /// Delays between attempts to dial a leader that is not listening yet, in ms. A learner is often
 /// early by less than 1 ms.
 const DIAL_PAUSES_MS: [u64; 10] = [1, 1, 1, 2, 2, 5, 10, 25, 50, 100];
-/// How long a learner retries refused connections. An elected leader listens within this time; one
+/// How long a learner retries rejected connections. An elected leader listens within this time; one
 /// that does not has hung since before the election, or does not consider itself the leader.
 /// (Apache's learners give up after 5 refusals, 100 ms apart.)
 const REFUSED_DIAL_RETRY_LIMIT: Duration = Duration::from_secs(1);
+/// Time after which a port that does not respond to a probe counts as unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay before retrying to listen on the quorum port.
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -208,7 +211,7 @@ impl QuorumLinks {
             accepting.abort();
         }
         self.outboxes.lock().retain(|_, outbox| {
-            let stays = outbox.side == LinkRole::Learner;
+            let stays = outbox.side != LinkRole::Leader;
             if !stays {
                 outbox.close();
             }
@@ -219,14 +222,14 @@ impl QuorumLinks {
     /// Dials the leader after `delay`, until it accepts, `timeout` elapses, or the link is closed.
     pub(super) fn dial(
         self: &Arc<Self>,
-        link: LinkId,
+        (link, role): (LinkId, LinkRole),
         leader: ServerId,
         addresses: Vec<HostPort>,
         timeout: Duration,
         delay: Duration,
     ) {
         let links = Arc::clone(self);
-        let outbox = Arc::new(Outbox::new(LinkRole::Learner));
+        let outbox = Arc::new(Outbox::new(role));
         links.outboxes.lock().insert(link, Arc::clone(&outbox));
         tokio::spawn(async move {
             let connecting = async {
@@ -255,12 +258,31 @@ impl QuorumLinks {
                 }
                 Err(error) => {
                     links.outboxes.lock().remove(&link);
-                    links.driver.send_input(Input::LeaderClosed(
-                        link,
-                        format!("Failed connect to server {leader}: {error}"),
-                    ));
+                    let reason = format!("Failed connect to server {leader}: {error}");
+                    if error.kind() != ErrorKind::ConnectionRefused {
+                        tracing::warn!("{reason}; check that its quorum port is open");
+                    }
+                    links.driver.send_input(Input::LeaderClosed(link, reason));
                 }
             }
+        });
+    }
+
+    /// Tries the ports that the server `sid` would need as the leader, and reports the result as
+    /// [`Input::PortsProbed`]. The quorum port of a follower is closed, so a refusal is normal there.
+    pub(super) fn probe_ports(self: &Arc<Self>, sid: ServerId, spec: &ServerSpec) {
+        let links = Arc::clone(self);
+        let election = net::endpoints::of_server(spec, |at| at.election_port);
+        let quorum = net::endpoints::of_server(spec, |at| at.quorum_port);
+        tokio::spawn(async move {
+            let try_port = async |addresses| {
+                let connected = net::connect_any(addresses, &links.handshake.recent, PROBE_TIMEOUT);
+                connected.await.err()
+            };
+            let (election, quorum) = tokio::join!(try_port(&election), try_port(&quorum));
+            let quorum = quorum.filter(|error| error.kind() != ErrorKind::ConnectionRefused);
+            let error = quorum.or(election).map(|error| error.to_string());
+            links.driver.send_input(Input::PortsProbed(sid, error));
         });
     }
 
@@ -322,7 +344,7 @@ impl QuorumLinks {
         self.outboxes.lock().remove(&link);
         self.driver.send_input(match side {
             LinkRole::Leader => Input::LearnerClosed(link),
-            LinkRole::Learner => Input::LeaderClosed(link, end.to_string()),
+            _ => Input::LeaderClosed(link, end.to_string()),
         });
         match end {
             CloseReason::ProtocolError(reason) => {
@@ -339,7 +361,7 @@ impl QuorumLinks {
             LinkRole::Leader => self.limits.learner_record_bytes_max + REQUEST_HEADER_LEN,
             // Accept any transaction size from the leader. The proposal is already in its log, so
             // disconnecting would only repeat the election.
-            LinkRole::Learner => TXN_LEN_MAX,
+            _ => TXN_LEN_MAX,
         });
         let input_limit = QueuedInputLimit::new(self.budget.link_input_max());
         let mut snapshot_memory = SnapLoadMemoryMonitor::default();
@@ -365,7 +387,7 @@ impl QuorumLinks {
                     let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
                     self.driver.send(match side {
                         LinkRole::Leader => DriverInput::LearnerPackets(link, packets, permit),
-                        LinkRole::Learner => DriverInput::LeaderPackets(link, packets, permit),
+                        _ => DriverInput::LeaderPackets(link, packets, permit),
                     });
                 }
                 let input = match decoder.next_item() {
@@ -390,9 +412,7 @@ impl QuorumLinks {
             }
             if decoder.in_snapshot() {
                 if side == LinkRole::Leader {
-                    return CloseReason::ProtocolError(
-                        "a learner sent a snapshot".to_owned(),
-                    );
+                    return CloseReason::ProtocolError("a learner sent a snapshot".to_owned());
                 }
                 if snapshot_memory.count_and_check_soft_limit(count, self.budget) {
                     self.ask_peer_to_free_old_tree(link, &input_limit).await;
@@ -512,9 +532,11 @@ impl fmt::Display for CloseReason {
 
 /// Which side of the link this server is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum LinkRole {
+pub(super) enum LinkRole {
     Leader,
     Learner,
+    /// The learner's side of a heartbeat link, which never waits for the disk.
+    Heartbeat,
 }
 
 impl LinkRole {
@@ -522,10 +544,8 @@ impl LinkRole {
         match (self, item) {
             (Self::Leader, LinkItem::Packet(packet)) => Ok(Input::LearnerPacket(link, packet)),
             (Self::Leader, LinkItem::Snapshot(..)) => Err("a learner sent a snapshot".to_owned()),
-            (Self::Learner, LinkItem::Packet(packet)) => Ok(Input::LeaderPacket(link, packet)),
-            (Self::Learner, LinkItem::Snapshot(zxid, tree)) => {
-                Ok(Input::LeaderSnapshot(link, zxid, tree))
-            }
+            (_, LinkItem::Packet(packet)) => Ok(Input::LeaderPacket(link, packet)),
+            (_, LinkItem::Snapshot(zxid, tree)) => Ok(Input::LeaderSnapshot(link, zxid, tree)),
         }
     }
 }
@@ -548,8 +568,7 @@ async fn dial_until(
         };
         pause = *pauses.next().unwrap_or(&pause);
         let now = tokio::time::Instant::now();
-        refused_since =
-            (error.kind() == ErrorKind::ConnectionRefused).then(|| refused_since.unwrap_or(now));
+        refused_since = (error.kind() != ErrorKind::TimedOut).then(|| refused_since.unwrap_or(now));
         if refused_since.is_some_and(|since| now - since >= REFUSED_DIAL_RETRY_LIMIT)
             || now + Duration::from_millis(pause) >= deadline
         {

@@ -19,15 +19,13 @@ use crate::time::Instant;
 /// another client sees the expiry.
 const LEASE_MARGIN_DIVISOR: u64 = 8;
 
-/// The connection of a silent client stays open for 1/4 of the timeout after the last confirmed
-/// renewal. See [`Leases::close_deadline`].
-const SILENT_CLIENT_GRACE_DIVISOR: u64 = 4;
-
 /// The part of the lease state that all connections of a server share.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     /// False on a standalone server and under a leader that grants no leases.
     is_enforced: AtomicBool,
+    /// True with `sessionLeases=false`. Leases are then renewed as usual, but never end.
+    is_unlimited: bool,
     /// Start of every connection's lease. Only a leader raises it: it knows its own deadlines and
     /// needs to prove only that it still leads.
     common_lease_start: AtomicU64,
@@ -36,6 +34,13 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
+    pub(crate) fn new(are_enabled: bool) -> Self {
+        Self {
+            is_unlimited: !are_enabled,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn set_enforced(&self, is_enforced: bool) {
         self.is_enforced.store(is_enforced, Ordering::Release);
     }
@@ -61,15 +66,18 @@ impl Leases {
         as_leader.max(self.last_confirmed_renewal_sent.load(Ordering::Acquire)) > at.0
     }
 
-    /// Returns until when requests may be served, or `None` if the connection needs no lease.
+    /// Returns when the connection must be closed, or `None` if it needs no lease.
     #[inline]
-    pub(crate) fn may_serve_until(&self, cell: &TouchCell) -> Option<Instant> {
+    pub(crate) fn close_deadline(&self, cell: &TouchCell) -> Option<Instant> {
         if !self.is_enforced() || cell.is_local() {
             return None;
         }
         let Some(start) = cell.lease_start() else {
             return Some(Instant(0));
         };
+        if self.is_unlimited {
+            return Some(Instant(u64::MAX));
+        }
         let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
         let start = start.0.max(self.common_lease_start.load(Ordering::Acquire));
         Some(Instant(
@@ -77,23 +85,7 @@ impl Leases {
         ))
     }
 
-    /// Returns when the connection must be closed, or `None` if it needs no lease.
-    ///
-    /// A client that is merely silent keeps its connection until its session expires, as with
-    /// Apache ZooKeeper, provided that the server stays in contact with the leader and the client
-    /// has received nothing for 2/3 of the timeout. Such a client no longer considers itself
-    /// connected, and if it sends again it gets no response before the next renewal.
-    pub(crate) fn close_deadline(&self, cell: &TouchCell) -> Option<Instant> {
-        let proven = self.may_serve_until(cell)?;
-        let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
-        let trusts_until = cell.last_output() + timeout_ms * 2 / 3;
-        if !cell.was_renewed() || cell.lease_start().is_none() || trusts_until > proven {
-            return Some(proven);
-        }
-        let last_renewal = Instant(self.last_confirmed_renewal_sent.load(Ordering::Acquire));
-        Some(proven.max(last_renewal + timeout_ms / SILENT_CLIENT_GRACE_DIVISOR))
-    }
-
+    #[inline]
     pub(crate) fn has_ended(&self, cell: &TouchCell, now: Instant) -> bool {
         self.close_deadline(cell).is_some_and(|end| end <= now)
     }
@@ -129,17 +121,10 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_client_stays_connected_while_the_leader_confirms_renewals() {
-        let (leases, cell) = leased_at(0);
-        cell.renew_lease(Instant(0));
-        leases.confirm_touches_up_to(Instant(7500));
-        assert_eq!(leases.close_deadline(&cell), Some(Instant(9500)));
-        cell.record_output(Instant(4000));
-        assert_eq!(
-            leases.close_deadline(&cell),
-            Some(Instant(7000)),
-            "the client has recently received an event"
-        );
+    fn a_lease_never_ends_if_leases_are_turned_off() {
+        let (leases, (_, cell)) = (Leases::new(false), leased_at(0));
+        leases.set_enforced(true);
+        assert!(!leases.has_ended(&cell, Instant(1 << 40)));
     }
 
     #[test]

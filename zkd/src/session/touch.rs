@@ -25,12 +25,7 @@ pub struct TouchCell {
     is_local: AtomicBool,
     /// Start of the connection's lease ([`super::Leases`]).
     lease_start: AtomicU64,
-    was_renewed: AtomicBool,
-    /// When a watch event or a delayed response was last queued for the client.
-    last_output: AtomicU64,
     is_revoked: AtomicBool,
-    /// The connection holds requests until the next renewal.
-    awaits_renewal: AtomicBool,
 }
 
 impl TouchCell {
@@ -82,38 +77,20 @@ impl TouchCell {
     /// Records that the leader has confirmed a touch that was sent to it at `sent`.
     pub(crate) fn renew_lease(&self, sent: Instant) {
         self.lease_start.fetch_max(sent.0, Ordering::AcqRel);
-        self.was_renewed.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn record_output(&self, now: Instant) {
-        self.last_output.store(now.0, Ordering::Release);
-    }
-
-    pub(super) fn last_output(&self) -> Instant {
-        Instant(self.last_output.load(Ordering::Acquire))
-    }
-
-    pub(crate) fn mark_awaiting_renewal(&self) {
-        self.awaits_renewal.store(true, Ordering::Release);
-    }
-
-    /// Returns true, once, if the connection has called [`Self::mark_awaiting_renewal`].
-    pub(crate) fn take_awaits_renewal(&self) -> bool {
-        self.awaits_renewal.swap(false, Ordering::AcqRel)
     }
 
     pub(crate) fn revoke_lease(&self) {
         self.is_revoked.store(true, Ordering::Release);
     }
 
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Acquire)
+    }
+
     /// Returns `None` if the leader has rejected the session.
     pub(super) fn lease_start(&self) -> Option<Instant> {
         let start = Instant(self.lease_start.load(Ordering::Acquire));
-        (!self.is_revoked.load(Ordering::Acquire)).then_some(start)
-    }
-
-    pub(super) fn was_renewed(&self) -> bool {
-        self.was_renewed.load(Ordering::Acquire)
+        (!self.is_revoked()).then_some(start)
     }
 }
 

@@ -3,6 +3,7 @@
 use super::check::TxnDelivery;
 use super::data_faults::DIVERGENT_ZNODE;
 use super::driver_bugs::Mutation;
+use super::faults::Degradation;
 use super::network::LinkEnd;
 use super::oracle::OracleGrant;
 use super::server::Process;
@@ -21,6 +22,9 @@ use crate::storage::StorageError;
 use crate::storage::worker::SnapshotStep;
 use crate::time::Instant;
 use crate::zab::{BatchId, Outgoing, Write};
+
+/// Duration of the occasional long fsync of a healthy disk.
+const LONG_FSYNC_US: u64 = 400_000;
 
 impl World {
     pub(super) fn start(&mut self, id: ServerId) {
@@ -162,9 +166,10 @@ impl World {
     }
 
     pub(super) fn resume(&mut self, id: ServerId, incarnation: u64) {
-        let now_us = self.now_us;
+        let (now_us, degradation) = (self.now_us, self.degradation_of(id));
         let server = self.server(id);
-        if server.incarnation != incarnation || !server.paused {
+        let is_frozen = degradation == Some(Degradation::Freeze);
+        if server.incarnation != incarnation || !server.paused || is_frozen {
             return;
         }
         server.paused = false;
@@ -256,7 +261,7 @@ impl World {
         if !self.is_current_incarnation(id, incarnation) {
             return;
         }
-        if self.is_paused(id) {
+        if self.is_paused(id) || self.is_disk_busy(id) {
             self.schedule(20_000, Event::RunStorage(id, incarnation));
             return;
         }
@@ -399,6 +404,12 @@ impl World {
                     QuorumPeer::accepts_learners,
                 );
             }
+            DriverCommand::ConnectHeartbeat(link, leader) => self.dial(
+                LinkEnd { server: id, link },
+                leader,
+                QuorumPeer::accepts_learners,
+            ),
+            DriverCommand::ProbePorts(sid) => self.schedule(1_000, Event::PortsProbed(id, sid)),
             DriverCommand::ConnectMaster(link, master) => self.dial(
                 LinkEnd { server: id, link },
                 master,
@@ -443,9 +454,12 @@ impl World {
     pub(super) fn queue_job(&mut self, id: ServerId, job: Job) {
         let mut delay = match self.plan.scripted {
             true => 1_000,
-            false if self.prng.one_in(50) => 400_000,
+            false if self.prng.one_in(50) => LONG_FSYNC_US,
             false => self.prng.between(50, 8_000),
         };
+        if delay == LONG_FSYNC_US {
+            self.liveness.excuse(delay);
+        }
         let now_us = self.now_us;
         let server = self.server(id);
         if server.slow_until_us > now_us {

@@ -128,7 +128,7 @@ impl World {
             self.election_ports.entry(from, to).is_dialing = false;
             return;
         }
-        let responds = !self.server(to).is_powered_off && self.network.are_connected(from, to);
+        let responds = !self.server(to).is_powered_off && self.can_connect(from, to);
         if !responds && self.now_us < attempt.deadline_us {
             self.schedule(REDIAL_DELAY_US, Event::ElectionDial(attempt));
         } else if !responds || !self.is_up(to) {

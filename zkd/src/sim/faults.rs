@@ -46,12 +46,39 @@ pub(super) enum Fault {
     FillDisk(ServerId),
     /// The disk is slow for a while.
     SlowDisk(ServerId),
+    /// The server is half broken, for a while or until the end of the faults.
+    Degrade(ServerId, Degradation),
     /// All client connections of these servers break.
     CutClients(Vec<ServerId>),
     /// A leader is requested to transfer its leadership.
     HandOver(ServerId),
     /// All partitions are healed.
     Heal,
+}
+
+/// Partial failure of one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Degradation {
+    /// Every fsync takes this many µs. The largest values amount to a hung disk.
+    Fsync(u64),
+    /// The server can connect to others, but cannot be connected to.
+    Firewall,
+    /// Its quorum links carry this many bytes per second.
+    Bandwidth(u64),
+    /// Its process does not run.
+    Freeze,
+}
+
+impl Degradation {
+    pub(super) fn draw(prng: &mut Prng) -> Self {
+        match prng.below(5) {
+            0 => Self::Fsync(prng.between(300_000, 8_000_000)),
+            1 => Self::Fsync(60_000_000),
+            2 => Self::Firewall,
+            3 => Self::Bandwidth(prng.between(5_000, 50_000)),
+            _ => Self::Freeze,
+        }
+    }
 }
 
 /// Draws the next fault, with a bias toward `leader`. Some faults target the observers.

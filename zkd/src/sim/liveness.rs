@@ -1,14 +1,15 @@
 //! Checks bounded liveness: a quorum of running, connected servers must elect a leader and serve
 //! soon.
 //!
-//! Time in which no server can know of a failure is excused: a learner of a partitioned or hung
-//! leader must wait for its timeout. Waiting for a server that never led is not excused.
+//! A silent leader must be replaced within the same time as a dead one, and one half-broken server
+//! must not delay that. The wait for a timeout is excused only for a learner that cannot detect the
+//! silence early, because it has no heartbeat link yet.
 
 use std::collections::BTreeSet;
 
 use super::Violation;
 use super::network::LinkEnd;
-use super::server::TICK_MS;
+use super::server::{SimServer, TICK_MS};
 use super::world::{Event, World};
 use crate::ids::ServerId;
 use crate::quorum::{QuorumVerifier, View};
@@ -52,10 +53,17 @@ impl Liveness {
         is_new
     }
 
-    /// Restarts the overall time limit after a server or link was lost. The server may just have
+    /// Excuses a delay that the simulator itself adds to a healthy server's work: a long fsync, or
+    /// the round trip of a tiny window. The overall limit still applies.
+    pub(super) fn excuse(&mut self, delay_us: u64) {
+        self.able_to_serve_since_us += delay_us;
+    }
+
+    /// Restarts the time limits after a server or link was lost. The server may just have
     /// been elected, and its loss must be detected too.
     pub(super) fn on_server_or_link_lost(&mut self, now_us: u64) {
         self.waiting_since_us = now_us;
+        self.able_to_serve_since_us = now_us;
     }
 }
 
@@ -83,7 +91,7 @@ impl World {
         }
         let within_us = self.plan.serves_within_ms * 1_000 + self.network.extra_election_time_us();
         let idle_us = self.now_us - self.liveness.waiting_since_us;
-        let unexcused_us = self.now_us - self.liveness.able_to_serve_since_us;
+        let unexcused_us = (self.now_us).saturating_sub(self.liveness.able_to_serve_since_us);
         if unexcused_us > within_us || idle_us > within_us + DETECTION_US {
             let states: Vec<_> = self
                 .servers
@@ -117,6 +125,7 @@ impl World {
                     // both member lists.
                     && server.views.as_ref().map_or(0, |kept| kept.view.version()) == self.liveness.newest_config_version
                     && server.slow_until_us <= self.now_us
+                    && self.degradation_of(id).is_none()
             })
         };
         let live = self.liveness.verifier.voters().iter().copied();
@@ -164,10 +173,12 @@ impl World {
     fn can_commit_writes(&self, quorum: &BTreeSet<ServerId>) -> bool {
         let is_slow = |id| {
             let server = self.servers.iter().find(|server| server.id == id);
-            server.is_some_and(|server| server.slow_until_us > self.now_us && !server.paused)
-                && quorum
-                    .iter()
-                    .all(|one| self.network.are_connected(*one, id))
+            let is_degraded = self.degradation_of(id).is_some();
+            server.is_some_and(|server| {
+                (server.slow_until_us > self.now_us || is_degraded) && !server.paused
+            }) && quorum
+                .iter()
+                .all(|one| self.network.are_connected(*one, id))
         };
         self.servers.iter().any(|server| {
             let process = server.process.as_ref();
@@ -175,7 +186,9 @@ impl World {
             let Some(leader) = process.and_then(|process| process.peer.zab_leader()) else {
                 return false;
             };
-            if leader.next_zxid().is_none() {
+            let is_available = quorum.contains(&server.id) || is_slow(server.id);
+            let waits_for_disk = leader.is_congested() && leader.batch_behind_quorum().is_some();
+            if leader.next_zxid().is_none() || !is_available || waits_for_disk {
                 return false;
             }
             let learners = leader.learners();
@@ -194,6 +207,7 @@ impl World {
         quorum.iter().any(|&server| {
             let known = self.servers.iter().find(|known| known.id == server);
             let process = known.and_then(|known| known.process.as_ref());
+            let process = process.filter(|process| !process.peer.detects_silence_early());
             let process = process.filter(|process| {
                 process.has_leader_info
                     || !process
@@ -203,10 +217,22 @@ impl World {
             let links = process
                 .into_iter()
                 .flat_map(|process| process.decoders.keys());
+            let is_hidden = |id| !quorum.contains(&id) && !self.is_failure_visible(id, quorum);
             links
                 .map(|&link| self.network.peer_of(LinkEnd { server, link }))
-                .any(|other| other.is_none_or(|other| !quorum.contains(&other.server)))
+                .any(|other| other.is_none_or(|other| is_hidden(other.server)))
         })
+    }
+
+    /// Returns true if `id` is only half broken: it runs and reaches `quorum`, so it can give way.
+    fn is_failure_visible(&self, id: ServerId, quorum: &BTreeSet<ServerId>) -> bool {
+        let runs =
+            |server: &SimServer| server.id == id && server.process.is_some() && !server.paused;
+        self.degradation_of(id).is_some()
+            && self.servers.iter().any(runs)
+            && quorum
+                .iter()
+                .all(|&one| self.network.are_connected(one, id))
     }
 
     /// Returns true if a member of `quorum` follows an unresponsive leader outside it and cannot
@@ -215,11 +241,14 @@ impl World {
         let leaders = self.servers.iter().filter_map(|server| {
             let process = server.process.as_ref();
             process
-                .filter(|_| quorum.contains(&server.id))
+                .filter(|process| {
+                    quorum.contains(&server.id) && !process.peer.detects_silence_early()
+                })
                 .and_then(|process| process.leader)
         });
         leaders
             .filter(|leader| !quorum.contains(leader))
+            .filter(|leader| !self.is_failure_visible(*leader, quorum))
             .any(|leader: ServerId| {
                 let server = self.servers.iter().find(|server| server.id == leader);
                 let process = server.and_then(|server| server.process.as_ref());

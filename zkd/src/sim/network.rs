@@ -40,6 +40,8 @@ pub(super) struct Network {
     /// The newest election message for each partitioned direction. It is delivered on healing, as a
     /// sender would resend it on a new connection.
     held: BTreeMap<(ServerId, ServerId), Vec<u8>>,
+    /// A server whose quorum links each carry only this many bytes per second.
+    pub(super) throttled: Option<(ServerId, u64)>,
 }
 
 impl Network {
@@ -55,6 +57,7 @@ impl Network {
             delay_us,
             loss_one_in: loss,
             held: BTreeMap::new(),
+            throttled: None,
         }
     }
 
@@ -179,9 +182,12 @@ impl Network {
     /// Sends bytes from the end `from`, and returns their arrival time.
     pub(super) fn send_bytes(&mut self, from: LinkEnd, bytes: &[u8], now_us: u64) -> Option<u64> {
         let delay = self.draw_delay_us();
+        let ends = [from.server, self.peer_of(from)?.server];
+        let rate = self.throttled.filter(|(server, _)| ends.contains(server));
+        let transfer_us = rate.map_or(0, |(_, rate)| bytes.len() as u64 * 1_000_000 / rate);
         let pipe = self.pipes.get_mut(&from)?;
         pipe.bytes.extend(bytes);
-        pipe.last_arrival_us = pipe.last_arrival_us.max(now_us + delay);
+        pipe.last_arrival_us = pipe.last_arrival_us.max(now_us + delay) + transfer_us;
         Some(pipe.last_arrival_us)
     }
 

@@ -69,12 +69,14 @@ impl World {
     ) {
         let incarnation = self.server(from.server).incarnation;
         let delay = self.network.draw_delay_us();
+        let process = self.server(from.server).process.as_ref();
+        let limit_ms = process.map_or(0, |process| process.peer.dial_limit_ms());
         let dial = LeaderDialState {
             from,
             incarnation,
             leader,
             is_target_listening: is_open,
-            deadline_us: self.now_us + 10 * TICK_MS * 1000,
+            deadline_us: self.now_us + limit_ms * 1000,
             backoff_us: 1_000,
         };
         if let Some(process) = &mut self.server(from.server).process {
@@ -99,7 +101,7 @@ impl World {
         }
         let process = self.server(leader).process.as_ref();
         let open = process.is_some_and(|process| (dial.is_target_listening)(&process.peer))
-            && self.network.are_connected(from.server, leader);
+            && self.can_connect(from.server, leader);
         if !open {
             if self.now_us >= dial.deadline_us {
                 let reason = "the connect budget is used up".to_owned();
@@ -380,6 +382,7 @@ impl World {
         if let Some(sending) = process.and_then(|it| it.snapshot_transfers.get_mut(&at.link)) {
             sending.output_after_snapshot.push_back(QueuedOutput::Flush);
         } else if let Some(at_us) = self.network.send_bytes(at, &[], self.now_us) {
+            self.liveness.excuse((at_us - self.now_us) / 2);
             self.schedule_at(at_us, Event::Flushed { at, incarnation });
         }
     }

@@ -79,6 +79,8 @@ pub(super) struct SimServer {
     pub(super) lost_its_data: bool,
     /// The disk is slower than usual until this time.
     pub(super) slow_until_us: u64,
+    /// When a degraded disk began its current fsync.
+    pub(super) disk_busy_since_us: Option<u64>,
     /// Offset of the server's wall clock, in ms.
     pub(super) clock_ahead_ms: i64,
     /// Connections and notifications that reached the election port while the process was paused.
@@ -215,6 +217,7 @@ impl SimServer {
             diverged_epoch: Epoch(0),
             lost_its_data: false,
             slow_until_us: 0,
+            disk_busy_since_us: None,
             clock_ahead_ms: 0,
             resumed_at_us: 0,
             paused_client_input: VecDeque::new(),

@@ -5,13 +5,13 @@ use std::collections::BinaryHeap;
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::check::{CheckerState, HistoryPoint};
+use super::check::CheckerState;
 use super::client::{Client, Connection};
 use super::client_port::ClientInput;
 use super::coverage::Coverage;
 use super::driver_bugs::Mutation;
 use super::election_port::{ConnectAttempt, ElectionPorts};
-use super::faults::{self, Fault};
+use super::faults::{self, Degradation, Fault};
 use super::liveness::Liveness;
 use super::network::{LinkEnd, Network};
 use super::operator::{Operator, Settings};
@@ -21,8 +21,7 @@ use super::quorum_port::{LeaderDialState, Retransmission};
 use super::scripted;
 use super::server::SimServer;
 use super::sessions::ExpiryTimes;
-use crate::event::PeerEvent;
-use crate::ids::{ConnId, Epoch, LinkId, ServerId};
+use crate::ids::{ConnId, LinkId, ServerId};
 use crate::peer::Input;
 use crate::prng::Prng;
 use crate::quorum::View;
@@ -171,6 +170,9 @@ pub(super) enum Event {
     /// The server briefly loses its leader.
     LoseLeader(ServerId),
     Resume(ServerId, u64),
+    EndDegradation,
+    /// The first server has tried the ports of the second.
+    PortsProbed(ServerId, ServerId),
 }
 
 /// Deterministic simulation of an ensemble with its clients, network and faults.
@@ -187,6 +189,8 @@ pub struct World {
     pub(super) oracle: OracleGrant,
     pub(super) operator: Operator,
     pub(super) session_expiry_times: ExpiryTimes,
+    /// The server that is half broken, if any.
+    pub(super) degraded: Option<(ServerId, Degradation)>,
     pub(super) checks: CheckerState,
     pub(super) trace_log: String,
     /// True once the fault phase has ended.
@@ -258,6 +262,7 @@ impl World {
             session_expiry_times: ExpiryTimes::new(),
             profile,
             oracle: OracleGrant::default(),
+            degraded: None,
             checks: CheckerState::default(),
             trace_log: String::new(),
             is_fault_phase_over: false,
@@ -316,6 +321,7 @@ impl World {
         self.heal_everything();
         let end_of_workload = self.now_us + FAULT_FREE_MS * 1000;
         self.run_until(end_of_workload, |_| false);
+        self.end_degradation();
         self.are_clients_closing = true;
         let limit = self.now_us + CONVERGENCE_TIMEOUT_MS * 1000;
         let converged = self.run_until(limit, Self::has_converged);
@@ -474,6 +480,8 @@ impl World {
                     self.power_cut_and_lose_database(id);
                 }
             }
+            Event::PortsProbed(id, sid) => self.on_ports_probed(id, sid),
+            Event::EndDegradation => self.end_degradation(),
             Event::LoseLeader(id) => self.lose_leader_of(id),
             Event::PowerCutAll(times) => self.cut_all_power_repeatedly(times),
             Event::ToServer { at, input: said } => self.on_client_input(at, said),
@@ -500,6 +508,11 @@ impl World {
         let leader = self.leader();
         let fault = match self.next_to_diverge(leader) {
             Some(id) => Fault::Diverge(id),
+            None if self.may_degrade() && self.prng.one_in(4) => {
+                let highest = ids[self.profile.voters() - 1];
+                let targets = [leader.unwrap_or(highest), highest, *self.prng.pick(&ids)];
+                Fault::Degrade(*self.prng.pick(&targets), Degradation::draw(&mut self.prng))
+            }
             None => faults::draw(&mut self.prng, &ids, &self.profile, leader),
         };
         self.trace(format_args!("fault {fault:?}"));
@@ -561,6 +574,7 @@ impl World {
                 let end = self.now_us + self.prng.between(1_000_000, 12_000_000);
                 self.server(id).slow_until_us = end;
             }
+            Fault::Degrade(id, degradation) => self.degrade(id, degradation),
             Fault::CutClients(group) => {
                 for id in group {
                     self.disconnect_clients_of(id, 2_000);
@@ -672,80 +686,6 @@ impl World {
                 self.schedule(10_000, Event::Start(id));
             } else {
                 self.schedule(1_000, Event::Resume(id, incarnation));
-            }
-        }
-    }
-
-    /// Records an event that a server reports.
-    pub(super) fn on_event(&mut self, id: ServerId, event: &PeerEvent) {
-        self.trace(format_args!("n{id} {}", scripted::describe(event)));
-        self.checks.coverage.on_event(id.0, event);
-        self.inject_faults_at_epoch_start(id, event);
-    }
-
-    /// Passes the start of an epoch to the checkers.
-    pub(super) fn check_leadership(&mut self, id: ServerId, event: &PeerEvent) {
-        if let PeerEvent::EpochEstablished { epoch } = event {
-            let leads = |server: &&SimServer| {
-                let leader = server.process.as_ref().and_then(|p| p.peer.zab_leader());
-                leader.is_some_and(|leader| leader.epoch().0 == *epoch)
-            };
-            let leading: Vec<_> = self.servers.iter().filter(leads).map(|s| s.id).collect();
-            if leading.contains(&id) {
-                self.checks.on_accepted(id, Epoch(*epoch), &leading);
-            }
-        }
-        if let PeerEvent::Established { epoch } = event
-            && let Some(process) = &self.server(id).process
-            && process.peer.zab_leader().is_some()
-        {
-            let zk = std::sync::Arc::clone(&process.zk);
-            let tree = zk.tree().read();
-            let (zxid, digest) = (tree.last_processed_zxid(), tree.digest());
-            let start = HistoryPoint { zxid, digest };
-            if let Some(removed) = self.checks.accept_loss(Epoch(*epoch), start) {
-                self.trace(format_args!(
-                    "{} and what followed are removed",
-                    removed.start
-                ));
-                for client in 0..self.clients.len() {
-                    if !self.clients[client].is_attached() {
-                        self.close_from_client_side(client);
-                    }
-                    self.clients[client].on_history_removed(removed.clone());
-                }
-            }
-            self.checks.on_established(id, Epoch(*epoch), zxid, digest);
-        }
-    }
-
-    /// Injects faults at the critical moments at the start of an epoch.
-    fn inject_faults_at_epoch_start(&mut self, id: ServerId, event: &PeerEvent) {
-        if let PeerEvent::Sync { learner, .. } = event
-            && self.profile.leader_wiped_during_late_sync
-            && self.profile.late_starting_server == Some(ServerId(*learner))
-            && id.0 != *learner
-        {
-            // Do this only once, because the late, empty server has now joined.
-            self.profile.late_starting_server = None;
-            let delay = self.prng.below(3_000);
-            self.schedule(delay, Event::LoseData(id));
-            return;
-        }
-        let is_critical = matches!(
-            event,
-            PeerEvent::Sync { .. }
-                | PeerEvent::EpochProposed { .. }
-                | PeerEvent::EpochEstablished { .. }
-                | PeerEvent::Established { .. }
-        );
-        if is_critical && !self.is_fault_phase_over && !self.plan.scripted && self.prng.one_in(25) {
-            let mut victims = vec![id];
-            victims.extend(self.leader().filter(|_| self.prng.one_in(2)));
-            for victim in victims {
-                let within_us = *self.prng.pick(&[1_000, 40_000]);
-                let delay = self.prng.below(within_us);
-                self.schedule(delay, Event::PowerCut(victim));
             }
         }
     }

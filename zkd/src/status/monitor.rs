@@ -91,6 +91,14 @@ pub(super) fn visit_numbers(
     metrics.visit_per_follower(|name, key, histogram| {
         emit_metric(emit, &format!("{key}_{name}"), histogram.value());
     });
+    for problem in crate::metrics::Problem::ALL {
+        for sid in metrics.problems.servers_with(problem) {
+            emit(
+                &format!("{sid}_{}", problem.metric_name()),
+                Number::Integer(1),
+            );
+        }
+    }
     for name in ALWAYS_ZERO_COUNTERS {
         emit(name, Number::Integer(0));
     }

@@ -75,6 +75,7 @@ impl PrometheusExporter {
             page.summary(name, None, (&empty, &empty), 1.0, has_percentiles);
         }
         page.namespaces(metrics);
+        page.problems(metrics);
         for name in PROMETHEUS_STUB_SUMMARIES
             .iter()
             .filter(|name| !name.ends_with("_per_namespace"))
@@ -154,6 +155,22 @@ impl ResponseWriter {
             for (namespace, number) in namespaces {
                 let namespace = escape_label(&namespace);
                 line!(self.text, "{name}{{key=\"{namespace}\"}} {number}");
+            }
+        }
+    }
+
+    /// Writes a gauge for each server with a partial failure.
+    fn problems(&mut self, metrics: &Metrics) {
+        for problem in crate::metrics::Problem::ALL {
+            let (name, servers) = (
+                problem.metric_name(),
+                metrics.problems.servers_with(problem),
+            );
+            if !servers.is_empty() {
+                self.header(name, "gauge");
+            }
+            for sid in servers {
+                line!(self.text, "{name}{{key=\"{sid}\"}} 1");
             }
         }
     }

@@ -70,7 +70,7 @@ impl CatchUpReader {
             if zxid <= last {
                 continue;
             }
-            let is_proven = match logs.zxid_before_current_file() {
+            let is_proven = match logs.current_marker().map(|marker| marker.prev_zxid) {
                 _ if zxid.epoch() == last.epoch() => true,
                 Some(before) => is_same_file || before == last,
                 None => false,

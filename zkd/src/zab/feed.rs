@@ -195,8 +195,8 @@ impl Feed {
     fn next_committed(&mut self, log: &CommittedLog) -> Option<Proposal> {
         self.read.pop_front().or_else(|| {
             let next = log.after(self.committed).next()?;
-            let is_adjacent =
-                log.oldest_zxid() <= Some(self.committed) || self.committed.next() == Some(next.zxid);
+            let is_adjacent = log.oldest_zxid() <= Some(self.committed)
+                || self.committed.next() == Some(next.zxid);
             is_adjacent.then(|| next.clone())
         })
     }

@@ -12,7 +12,7 @@
 //! so that field carries the [`PingId`]. Apache counterparts: the main loop of `Leader.lead`,
 //! `LearnerHandler.ping`, `Leader.processSync`.
 
-use crate::ids::{LinkId, ServerId, Zxid};
+use crate::ids::{LinkId, Zxid};
 use crate::planted::{self, Planted};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
@@ -34,6 +34,11 @@ impl PingId {
     /// Returns the first id of the millisecond `now`, or the id after `self` if that is greater.
     fn next(self, now: Instant) -> Self {
         Self((now.0 << SEQUENCE_BITS).cast_signed().max(self.0 + 1))
+    }
+
+    /// Returns the smallest id of a later PING.
+    pub(super) fn successor(self) -> Self {
+        Self(self.0 + 1)
     }
 
     /// Returns the send time that the id encodes.
@@ -78,7 +83,8 @@ impl Leader {
                      acknowledged within syncLimit",
                 );
             } else if link.phase == LinkPhase::Serving {
-                self.out.send.push((id, ping.packet()));
+                let both = [id].into_iter().chain(link.heartbeat_link());
+                self.out.send.extend(both.map(|id| (id, ping.packet())));
             } else {
                 let packet = QuorumPacket::without_payload(packet::PING, self.last_proposed());
                 self.out.send.push((id, Outgoing::Packet(packet)));
@@ -106,6 +112,29 @@ impl Leader {
         self.heartbeats.newest
     }
 
+    /// Sends a PING to the serving followers, past any backlog if they have a heartbeat link.
+    pub(super) fn ping_followers(&mut self) -> PingId {
+        let ping = self.next_ping_id();
+        for (&id, link) in &self.links {
+            if link.phase == LinkPhase::Serving && link.kind == LearnerKind::Participant {
+                (self.out.send).push((link.heartbeat_link().unwrap_or(id), ping.packet()));
+            }
+        }
+        ping
+    }
+
+    /// Returns true if a quorum has replied to `ping` or to a later PING.
+    pub(super) fn has_quorum_acked(&self, ping: PingId) -> bool {
+        self.rule.is_quorum(|sid| {
+            sid == self.config.my_id
+                || self.links.values().any(|link| {
+                    link.sid == sid
+                        && link.kind == LearnerKind::Participant
+                        && link.acked_ping >= ping
+                })
+        })
+    }
+
     /// Sends a PING to one serving learner and returns its id.
     pub(super) fn send_ping(&mut self, id: LinkId) -> PingId {
         let ping = self.next_ping_id();
@@ -127,13 +156,7 @@ impl Leader {
             self.complete_sync_requests();
             return;
         }
-        let ping = self.next_ping_id();
-        self.heartbeats.ping_for_sync_requests = Some((ping, newest));
-        for (&id, link) in &self.links {
-            if link.phase == LinkPhase::Serving && link.kind == LearnerKind::Participant {
-                self.out.send.push((id, ping.packet()));
-            }
-        }
+        self.heartbeats.ping_for_sync_requests = Some((self.ping_followers(), newest));
         // A leader that is a quorum by itself needs no reply.
         self.confirm_syncs_with_ping_quorum();
     }
@@ -168,16 +191,7 @@ impl Leader {
         let Some((ping, newest)) = self.heartbeats.ping_for_sync_requests else {
             return;
         };
-        let me = self.config.my_id;
-        let follows = |sid: ServerId| {
-            sid == me
-                || self.links.values().any(|link| {
-                    link.sid == sid
-                        && link.kind == LearnerKind::Participant
-                        && link.acked_ping >= ping
-                })
-        };
-        if self.rule.is_quorum(follows) {
+        if self.has_quorum_acked(ping) {
             self.heartbeats.ping_for_sync_requests = None;
             self.proposals.confirm_syncs(newest);
             self.complete_sync_requests();

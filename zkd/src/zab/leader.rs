@@ -192,6 +192,10 @@ pub struct Leader {
     batches_awaiting_fsync: VecDeque<SubmittedBatch>,
     pub(crate) limits: FlowLimits,
     bytes: ProposalBytes,
+    /// True if this server agrees to be replaced before `syncLimit`.
+    pub(crate) allows_early_election: bool,
+    /// The learners whose ports this server cannot connect to.
+    pub(crate) unreachable_learners: Vec<ServerId>,
     /// See [`LeaderInput::Elsewhere`].
     voters_supporting_others: BTreeSet<ServerId>,
     /// When the next half tick is due. A timer that fires much later shows that this process was
@@ -235,6 +239,8 @@ impl Leader {
             batches_awaiting_fsync: VecDeque::new(),
             limits: FlowLimits::default(),
             bytes: ProposalBytes::default(),
+            allows_early_election: false,
+            unreachable_learners: Vec::new(),
             voters_supporting_others: BTreeSet::new(),
             half_tick_at: now,
             next_half_tick_checks_quorum: false,
@@ -408,6 +414,11 @@ impl Leader {
         self.phase == LeaderPhase::Broadcast
     }
 
+    /// Returns true until a quorum has accepted the epoch.
+    pub(crate) fn is_in_discovery(&self) -> bool {
+        self.phase < LeaderPhase::Synchronizing
+    }
+
     /// Returns the status of each learner that has sent FOLLOWERINFO or OBSERVERINFO.
     #[must_use]
     pub fn learners(&self) -> Vec<LearnerStatus> {
@@ -458,7 +469,11 @@ impl Leader {
 
     /// Sends a packet after the commits so far, however far behind the learner is.
     pub(super) fn send(&mut self, link: LinkId, packet: QuorumPacket) {
-        match self.links.get_mut(&link).and_then(|link| link.feed.as_mut()) {
+        match self
+            .links
+            .get_mut(&link)
+            .and_then(|link| link.feed.as_mut())
+        {
             Some(feed) => {
                 feed.hold(self.writes.last_txn(), packet);
                 self.advance_feeds();
@@ -507,6 +522,8 @@ impl Leader {
             ..LeaderReady::default()
         };
         self.out.close.extend(self.links.keys());
+        let heartbeat_links = self.links.values().filter_map(LearnerLink::heartbeat_link);
+        self.out.close.extend(heartbeat_links);
     }
 
     /// Starts a one-tick timer to step down if the connected voters cannot form a quorum that
@@ -702,7 +719,11 @@ impl Leader {
                 self.finish_sync(from);
             }
             if let Some(leader) = self.activate_view_if_committed(proposal.zxid) {
-                for feed in self.links.values_mut().filter_map(|link| link.feed.as_mut()) {
+                for feed in self
+                    .links
+                    .values_mut()
+                    .filter_map(|link| link.feed.as_mut())
+                {
                     feed.designate(proposal.zxid, leader);
                 }
             }

@@ -85,7 +85,11 @@ impl Leader {
             window: self.limits.link_window,
         };
         let mut oldest = None::<Zxid>;
-        for feed in self.links.values_mut().filter_map(|link| link.feed.as_mut()) {
+        for feed in self
+            .links
+            .values_mut()
+            .filter_map(|link| link.feed.as_mut())
+        {
             (self.out.read).extend(feed.advance(&source, &mut self.out.send));
             oldest = Some(oldest.map_or(feed.position(), |zxid| zxid.min(feed.position())));
         }
@@ -157,7 +161,10 @@ impl Leader {
             SyncPlan::Snap => (SyncMode::Snap, self.last_processed(), self.last_processed()),
         };
         if planted::is(Planted::DiffHole) && committed.after(cursor).nth(1).is_some() {
-            cursor = committed.after(cursor).next().map_or(cursor, |txn| txn.zxid);
+            cursor = committed
+                .after(cursor)
+                .next()
+                .map_or(cursor, |txn| txn.zxid);
         }
         let first = |kind| Outgoing::Packet(QuorumPacket::without_payload(kind, to));
         self.out.send.push(match mode {

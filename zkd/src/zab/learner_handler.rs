@@ -13,7 +13,7 @@ use super::feed::{Feed, FeedStage};
 use super::heartbeat::PingId;
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
-use super::{LearnerMessage, LearnerRequest, Revalidation, wire};
+use super::{Heartbeat, LearnerMessage, LearnerRequest, Revalidation, wire};
 
 /// Progress of one learner's connection through Zab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +69,8 @@ pub(super) struct LearnerLink {
     pub(super) has_later_epoch: bool,
     /// The learner's position in the history, from its DIFF, TRUNC or SNAP on.
     pub(super) feed: Option<Feed>,
+    /// The learner's heartbeat link, and the last heartbeat on it.
+    pub(super) heartbeat: Option<(LinkId, Heartbeat)>,
     /// Set if the learner's id belongs to another connection, which has one tick to show that it is
     /// alive.
     contested_id_claim: Option<ServerIdClaim>,
@@ -165,6 +167,7 @@ impl Leader {
             uses_snap: false,
             has_later_epoch: false,
             feed: None,
+            heartbeat: None,
             acked_at: self.now,
             contested_id_claim: None,
         };
@@ -174,7 +177,10 @@ impl Leader {
     /// Removes a connection, admits a learner that waits for its id, and checks whether a quorum
     /// remains.
     pub(super) fn on_closed(&mut self, id: LinkId) {
-        if let Some(gone) = self.links.remove(&id) {
+        if let Some((_, owner)) = self.owner_of(id) {
+            owner.heartbeat = None;
+        } else if let Some(gone) = self.links.remove(&id) {
+            self.out.close.extend(gone.heartbeat_link());
             // Two servers with one id also displace each other on the election port, so the second
             // may disconnect before its tick is over. Log the duplicate now.
             if let Some(claim) = gone.contested_id_claim {
@@ -199,7 +205,7 @@ impl Leader {
     /// invalid.
     pub(super) fn on_packet(&mut self, id: LinkId, packet: QuorumPacket) {
         let Some(link) = self.links.get_mut(&id) else {
-            return; // The packet was in flight when the connection was closed.
+            return self.on_heartbeat_link_packet(id, packet);
         };
         let result = match (link.phase, packet.kind) {
             (LinkPhase::Info, kind) if link.contested_id_claim.is_some() => Err(format!(
@@ -212,6 +218,7 @@ impl Leader {
             (LinkPhase::Info, packet::OBSERVERINFO) => {
                 self.on_learner_info(id, &packet, LearnerKind::Observer)
             }
+            (LinkPhase::Info, packet::HEARTBEAT) => self.on_first_heartbeat(id, &packet),
             (LinkPhase::AckEpoch, packet::ACKEPOCH) => self.on_ackepoch(id, &packet),
             (LinkPhase::Syncing, packet::ACK) => self.on_ack_during_sync(id, packet.zxid),
             (LinkPhase::Synced | LinkPhase::Serving, _) => self.on_learner_packet(id, packet),

@@ -28,6 +28,7 @@ pub mod committed_log;
 mod discovery;
 mod feed;
 mod heartbeat;
+mod heartbeat_link;
 pub mod leader;
 mod leader_sync;
 pub mod learner;
@@ -49,6 +50,7 @@ use bytes::Bytes;
 
 pub(crate) use admission::Conflict;
 pub(crate) use feed::FlowLimits;
+pub(crate) use heartbeat_link::Heartbeat;
 pub use phase::ZabPhase;
 pub(crate) use quorum_check::QuorumCheck;
 pub use transition::StepDownReason;

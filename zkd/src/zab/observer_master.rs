@@ -156,7 +156,11 @@ impl ObserverMaster {
             outstanding: &VecDeque::new(),
             window: self.limits.link_window,
         };
-        for feed in self.links.values_mut().filter_map(|link| link.feed.as_mut()) {
+        for feed in self
+            .links
+            .values_mut()
+            .filter_map(|link| link.feed.as_mut())
+        {
             self.read.extend(feed.advance(&source, &mut self.send));
         }
     }
@@ -248,7 +252,11 @@ impl ObserverMaster {
         history.committed.push(committed.clone());
         history.last_txn = committed.zxid;
         if let Some(leader) = designated {
-            for feed in self.links.values_mut().filter_map(|link| link.feed.as_mut()) {
+            for feed in self
+                .links
+                .values_mut()
+                .filter_map(|link| link.feed.as_mut())
+            {
                 feed.designate(committed.zxid, leader);
             }
         }

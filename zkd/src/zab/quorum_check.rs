@@ -5,8 +5,6 @@
 
 use super::heartbeat::PingId;
 use super::leader::Leader;
-use super::learner::LearnerKind;
-use super::learner_handler::LinkPhase;
 use super::{Outgoing, wire};
 use crate::ids::{LinkId, SessionId};
 
@@ -26,15 +24,7 @@ impl Leader {
         if self.is_over() {
             return false;
         }
-        let me = self.config.my_id;
-        let has_passed = self.rule.is_quorum(|sid| {
-            sid == me
-                || self.links.values().any(|link| {
-                    link.sid == sid
-                        && link.kind == LearnerKind::Participant
-                        && link.acked_ping > began
-                })
-        });
+        let has_passed = self.has_quorum_acked(began.successor());
         if has_passed {
             self.heartbeats.ping_for_quorum_check = None;
         } else if self
@@ -42,20 +32,14 @@ impl Leader {
             .ping_for_quorum_check
             .is_none_or(|sent| sent <= began)
         {
-            let ping = self.next_ping_id();
-            self.heartbeats.ping_for_quorum_check = Some(ping);
-            for (&id, link) in &self.links {
-                if link.phase == LinkPhase::Serving && link.kind == LearnerKind::Participant {
-                    self.out.send.push((id, ping.packet()));
-                }
-            }
+            self.heartbeats.ping_for_quorum_check = Some(self.ping_followers());
         }
         has_passed
     }
 
     /// Responds to a learner's oldest LEASE packet.
     pub(crate) fn send_lease_response(&mut self, link: LinkId, rejected: &[(SessionId, i32)]) {
-        if !self.is_over() && self.links.contains_key(&link) {
+        if !self.is_over() && (self.links.contains_key(&link) || self.owner_of(link).is_some()) {
             (self.out.send).push((link, Outgoing::Packet(wire::lease(rejected))));
         }
     }

@@ -86,8 +86,15 @@ fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
     let count = fill(leader);
 
     lagging.kill();
-    // Less than a third of the tree, so only the memory budget rules out a DIFF.
+    // Less than a third of the tree, but more than a learner may hold in memory.
     overwrite(leader, count / 4);
+    lagging.spawn();
+    assert_eq!(await_sync(lagging), SyncMode::Diff);
+    lagging.await_serving();
+    assert_caught_up(lagging, leader, "DIFF");
+
+    lagging.kill();
+    overwrite(leader, count / 2);
     lagging.spawn();
     assert_eq!(await_sync(lagging), SyncMode::Snap);
     overwrite(leader, count / 2);

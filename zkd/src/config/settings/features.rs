@@ -12,6 +12,11 @@ pub struct FeatureConfig {
     /// Maximum ms for which client connections stay open while there is no leader
     /// (`leaderGapMaxMs`). 0 closes them at once.
     pub leader_gap_max_ms: u32,
+    /// Silence in ms after which a quorum of zkd servers replaces its leader (`leaderTimeoutMs`).
+    /// With 0, only `syncLimit` applies.
+    pub leader_timeout_ms: u32,
+    /// Disconnects a client whose session this server cannot prove to be alive (`sessionLeases`).
+    pub session_leases: bool,
     /// Makes new sessions local to their server (`localSessionsEnabled`).
     pub local_sessions: bool,
     /// Upgrades a local session to a global one when it creates an ephemeral znode
@@ -34,6 +39,8 @@ impl Default for FeatureConfig {
     fn default() -> Self {
         Self {
             leader_gap_max_ms: 2000,
+            leader_timeout_ms: 1400,
+            session_leases: true,
             local_sessions: false,
             upgrades_sessions: false,
             read_only: false,
@@ -89,6 +96,20 @@ pub(super) const TABLE: &[Setting] = &[
         modes.leader_gap_max_ms,
         EXPECTED_MS,
         |v: &str| v.parse().ok()
+    ),
+    setting!(
+        "leaderTimeoutMs",
+        StrictProperty,
+        modes.leader_timeout_ms,
+        EXPECTED_MS,
+        |v: &str| v.parse().ok()
+    ),
+    setting!(
+        "sessionLeases",
+        StrictProperty,
+        modes.session_leases,
+        EXPECTED_BOOLEAN,
+        boolean
     ),
     setting!(
         "clickhouseKeeperExtensions",

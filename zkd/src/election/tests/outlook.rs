@@ -220,7 +220,7 @@ fn the_oracle_elects_one_of_two_if_it_has_a_database() {
 }
 
 #[test]
-fn transfer_votes_for_the_successor_and_notifies_next_voters() {
+fn transfer_stands_back_and_notifies_next_voters() {
     let mut election = elected(3);
     election.yield_to(ServerId(1));
     election.set_next_view(Some(&view(4)));
@@ -230,7 +230,7 @@ fn transfer_votes_for_the_successor_and_notifies_next_voters() {
         .iter()
         .map(|(to, told)| (to.0, told.vote.leader.0))
         .collect();
-    assert_eq!(votes, [(1, 1), (2, 1), (4, 1)]);
+    assert_eq!(votes, [1, 2, 4].map(|to| (to, ServerId::NONE.0)));
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl LearnerRole {
                 {
                     Some(LearnerMessage::Request(request)) => self.forward(request),
                     Some(LearnerMessage::Lease(link, entries)) => {
-                        self.send_renewal(Some(link), &entries)
+                        self.send_renewal(core, Some(link), &entries)
                     }
                     Some(LearnerMessage::Revalidation(request))
                         if request.session == LEASE_PROBE_SESSION_ID

@@ -76,7 +76,7 @@ impl LearnerRole {
     pub(in crate::peer) fn renew_leases(&mut self, core: &mut PeerCore) {
         if self.leader_grants_leases == Some(true) {
             for entries in core.begin_renewal() {
-                self.send_renewal(None, &entries);
+                self.send_renewal(core, None, &entries);
             }
         }
     }
@@ -89,7 +89,7 @@ impl LearnerRole {
     ) -> Result<(), UnsupportedByLeader> {
         if self.leader_grants_leases == Some(true) {
             let entry = core.begin_end_request(session).ok_or(UnsupportedByLeader)?;
-            self.send_renewal(None, &[entry]);
+            self.send_renewal(core, None, &[entry]);
             // The response to this renewal proves that the leader has received the request.
             self.renew_leases(core);
         }
@@ -99,9 +99,14 @@ impl LearnerRole {
         }
     }
 
-    pub(super) fn send_renewal(&mut self, observer: Option<LinkId>, entries: &[(SessionId, i32)]) {
+    pub(super) fn send_renewal(
+        &mut self,
+        core: &mut PeerCore,
+        observer: Option<LinkId>,
+        entries: &[(SessionId, i32)],
+    ) {
         self.pending_lease_senders.push_back(observer);
-        self.zab.renew_leases(entries);
+        self.send_lease(core, entries);
     }
 
     pub(super) fn on_lease_response(&mut self, core: &mut PeerCore, rejected: &[(SessionId, i32)]) {
@@ -173,6 +178,9 @@ impl LearnerRole {
                 }
                 core.server.leases().set_enforced(valid);
                 core.renew_leases_now();
+                if valid && self.observer_master_id.is_none() {
+                    self.open_heartbeat_link(core);
+                }
             }
             Some(Requester::Server) => {
                 self.leader_records_session_moves =

@@ -78,7 +78,6 @@ impl TriggerSink for CommitBatch<'_> {
             state.activity.counts_mut(self.now).events += 1;
             state.report_usage(&self.server.outstanding_tracker);
             self.stats.sent += 1;
-            cnxn.touch().record_output(self.now);
             schedule_wake(&mut state, cnxn, &mut self.to_wake);
         }
         if events > 0 {
@@ -332,7 +331,6 @@ impl<'a> CommitBatch<'a> {
         if !matched && !closes {
             return;
         }
-        cnxn.touch().record_output(self.now);
         schedule_wake(&mut state, &cnxn, &mut self.to_wake);
         let is_closing = state.phase == ConnectionPhase::Closing;
         drop(state);
@@ -354,7 +352,6 @@ impl<'a> CommitBatch<'a> {
         let progressed = state.on_sync_done(&read_ctx, self.now, &mut self.stats);
         state.report_usage(&self.server.outstanding_tracker);
         if progressed {
-            cnxn.touch().record_output(self.now);
             schedule_wake(&mut state, &cnxn, &mut self.to_wake);
         }
     }

@@ -54,37 +54,16 @@ impl ZkServer {
         is_local
     }
 
-    /// Wakes the session's connection so that it processes the requests that waited for a lease
-    /// renewal.
-    pub(crate) fn wake_connection(&self, session: SessionId) {
-        if let Some(cnxn) = self.registry.lock().by_session.get(&session) {
-            cnxn.wake();
-        }
-    }
-
-    /// Handles a connection that is about to serve requests although its lease is no longer proven.
-    /// Returns true if they must wait for a renewal.
+    /// Closes a connection whose lease has ended.
     #[cold]
-    pub(in crate::pipeline) fn must_wait_for_lease_renewal(
-        &self,
-        cnxn: &ServerCnxn,
-        state: &mut ConnectionState,
-        has_input: bool,
-        now: Instant,
-    ) -> bool {
-        if state.phase == ConnectionPhase::Closing {
-            return false;
-        }
-        // The timer that checks leases may be late, for example after the process was paused.
-        if self.leases.has_ended(cnxn.touch(), now) {
+    pub(in crate::pipeline) fn end_lease(&self, cnxn: &ServerCnxn, state: &mut ConnectionState) {
+        if state.phase != ConnectionPhase::Closing {
             state.close_with(CloseReason::LeaseEnded);
-            return false;
+            // A revoked lease belongs to a session that the leader has ended.
+            if !cnxn.touch().is_revoked() {
+                self.metrics.lease_expired_count.increment();
+            }
         }
-        if has_input {
-            cnxn.touch().mark_awaiting_renewal();
-            self.touches.touch(cnxn.touch(), now);
-        }
-        has_input
     }
 
     /// Closes every connection whose lease has ended. Returns `None` if no lease remains.
@@ -107,7 +86,7 @@ impl ZkServer {
                 None => continue,
             };
             if end <= now {
-                state.close_with(CloseReason::LeaseEnded);
+                self.end_lease(cnxn, &mut state);
                 state.report_usage(&self.outstanding_tracker);
                 cnxn.wake();
                 continue;

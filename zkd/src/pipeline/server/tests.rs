@@ -140,7 +140,7 @@ fn session_id_zero_is_skipped() {
 }
 
 #[test]
-fn a_request_after_a_long_silence_waits_for_a_renewal() {
+fn a_request_after_the_end_of_the_lease_closes_the_connection() {
     let server = ZkServer::new(ServerOptions::default(), Instant(0));
     server.start_serving(ServerState::Following);
     let cnxn = connect(&server, 1).unwrap();
@@ -154,14 +154,8 @@ fn a_request_after_a_long_silence_waits_for_a_renewal() {
         wall_ms: 0,
     };
     let mut ping = bytes::BytesMut::from(&[8, -2, 11].map(i32::to_be_bytes).concat()[..]);
-    let mut gets_response = || {
-        let mut out = Vec::new();
-        cnxn.on_bytes(&server, &mut ping, now, &mut Vec::new());
-        assert!(!cnxn.take_output(&mut out).close);
-        !out.is_empty()
-    };
-    assert!(!gets_response());
-    assert_eq!(server.touches().take().len(), 1);
-    cnxn.touch().renew_lease(now.instant);
-    assert!(gets_response());
+    let mut out = Vec::new();
+    cnxn.on_bytes(&server, &mut ping, now, &mut Vec::new());
+    assert!(cnxn.take_output(&mut out).close && out.is_empty());
+    assert_eq!(server.metrics().lease_expired_count.count(), 1);
 }

@@ -61,7 +61,12 @@ fn newleader_follows_what_is_committed_while_a_snapshot_is_sent() {
     master.on_snapshot_sent(LINK, &serving_follower(), &view(3));
     assert_eq!(
         take_sent_kinds(&mut master),
-        [packet::SNAP, packet::INFORM, packet::NEWLEADER]
+        [
+            packet::SNAP,
+            packet::PROPOSAL,
+            packet::COMMIT,
+            packet::NEWLEADER
+        ]
     );
 }
 

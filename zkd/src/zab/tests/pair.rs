@@ -124,7 +124,9 @@ impl Ensemble {
                     Message::ToLearner(link, Outgoing::Packet(packet)) => {
                         self.learner(link, LearnerInput::Packet(packet));
                     }
-Message::ToLearner(link, Outgoing::Flush) => self.leader.step(NOW, LeaderInput::Flushed(link)),
+                    Message::ToLearner(link, Outgoing::Flush) => {
+                        self.leader.step(NOW, LeaderInput::Flushed(link))
+                    }
                     Message::ToLearner(link, Outgoing::Snapshot(zxid)) => {
                         self.leader.step(NOW, LeaderInput::SnapshotSent(link));
                         self.learner(link, LearnerInput::SnapshotLoaded(zxid));
@@ -500,7 +502,7 @@ fn sync_completes_between_the_surrounding_commits() {
         .iter()
         .map(|(_, outgoing)| match outgoing {
             Outgoing::Packet(packet) => packet.kind,
-Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
+            Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
             Outgoing::Snapshot(_) => packet::SNAP,
         })
         .collect();

@@ -138,7 +138,7 @@ pub(super) fn sent(all: &[(LinkId, Outgoing)], link: u64) -> Vec<(i32, Zxid)> {
     on_link
         .map(|(_, outgoing)| match outgoing {
             Outgoing::Packet(packet) => (packet.kind, packet.zxid),
-Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
+            Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
             Outgoing::Snapshot(zxid) => (packet::SNAP, *zxid),
         })
         .collect()

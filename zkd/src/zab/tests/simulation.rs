@@ -243,7 +243,7 @@ impl Sim {
         out.into_iter()
             .map(|(link, out)| match out {
                 Outgoing::Packet(packet) => (link, Msg::Packet(packet)),
-Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
+                Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
                 Outgoing::Snapshot(zxid) => {
                     let now = self.prng.one_in(2).then(|| self.nodes[node].tree.clone());
                     (link, Msg::Snapshot(zxid, now))

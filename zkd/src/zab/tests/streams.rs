@@ -368,7 +368,7 @@ impl<'a> Replay<'a> {
         for (_, outgoing) in ready.send.into_iter().chain(ready.send_after_write) {
             self.sent.push(match outgoing {
                 Outgoing::Packet(packet) => packet,
-Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
+                Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
                 Outgoing::Snapshot(zxid) => QuorumPacket::without_payload(packet::SNAP, zxid),
             });
         }

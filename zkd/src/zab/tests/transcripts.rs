@@ -305,7 +305,7 @@ impl TranscriptRunner {
                 self.print(&format!("leader -> {sid}: {}", show_packet(&packet)));
                 self.learner(sid, LearnerInput::Packet(packet));
             }
-Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
+            Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
             Outgoing::Snapshot(zxid) => {
                 self.print(&format!(
                     "leader -> {sid}: SNAP {} and the tree",

@@ -285,6 +285,7 @@ impl Driver for FuzzServer {
             DriverCommand::CloseLeader(link) | DriverCommand::CloseLearner(link) => {
                 self.links.remove(&link);
             }
+            DriverCommand::ConnectHeartbeat(..) | DriverCommand::ProbePorts(_) => {}
             DriverCommand::Reload(batch_id) => self.batches.push_back((Vec::new(), batch_id)),
         }
     }

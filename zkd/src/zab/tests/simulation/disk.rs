@@ -56,7 +56,9 @@ impl Disk {
         let mut last = after;
         let mut txns = Vec::new();
         for txn in &self.log[first + 1..] {
-            if txn.0 > until || !txn.0.is_valid_successor_of(last) {
+            // The real log shows a SNAP between two transactions in its sync marker.
+            let skips_snap = (self.snapshots.iter()).any(|(name, _)| last < *name && *name < txn.0);
+            if txn.0 > until || !txn.0.is_valid_successor_of(last) || skips_snap {
                 return None;
             }
             last = txn.0;

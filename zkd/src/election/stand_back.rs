@@ -1,0 +1,100 @@
+//! Lets a server that cannot lead, or does not want to, stand back in an election.
+//!
+//! Such a server opens the round with a vote for no server, which Apache ZooKeeper ignores. It then
+//! supports any candidate that has its history. If it is ahead of them all, the others elect one of
+//! themselves; Zab's discovery ensures that they have every committed transaction. The server
+//! becomes a candidate again if the others cannot form a quorum, or have not decided in time.
+
+use super::{Election, ElectionTimer, Notification, Reachability, Vote};
+use crate::event::ServerState;
+use crate::ids::{Epoch, ServerId, Zxid};
+
+impl Vote {
+    /// Returns true if the sender stands back and supports no candidate yet.
+    pub(super) fn is_standing_back(&self) -> bool {
+        self.leader == ServerId::NONE && self.zxid == Zxid::NONE
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        (self.peer_epoch, self.zxid) == (Epoch(0), Zxid::ZERO)
+    }
+}
+
+impl Election {
+    /// Makes this server stand back for the first `duration_ms` of the next election.
+    pub(crate) fn stand_back(&mut self, duration_ms: u64) {
+        self.next_stand_back_ms = Some(duration_ms);
+    }
+
+    /// Returns false if a voter is known to be empty while this server has data. That voter may have
+    /// lost writes, so a quorum with it cannot replace this server.
+    pub(crate) fn may_stand_back(&self) -> bool {
+        self.initial.is_empty() || !self.peers.values().any(|peer| peer.is_empty)
+    }
+
+    /// Returns true if the other voters, as far as is known, can elect a leader without this server.
+    pub(crate) fn can_be_replaced(&self) -> bool {
+        self.config.verifier.is_quorum(|sid| {
+            self.peers.get(&sid).is_some_and(|peer| {
+                peer.reach != Reachability::Unreachable
+                    && !peer.has_abstained
+                    && !self.is_avoided(sid)
+            })
+        })
+    }
+
+    /// Forgets which voters were empty or abstained, because a leader has served since.
+    pub(crate) fn forget_unfit_voters(&mut self) {
+        for peer in self.peers.values_mut() {
+            (peer.is_empty, peer.has_abstained) = (false, false);
+        }
+    }
+
+    /// Records what a notification shows about its sender's fitness. A vote for another candidate
+    /// shows nothing, unless that candidate is empty.
+    pub(super) fn track_fitness(&mut self, from: ServerId, notification: &Notification) {
+        let vote = notification.vote;
+        if let Some(peer) = self.peers.get_mut(&from)
+            && notification.state == ServerState::Looking
+            && (vote.leader == from || vote.zxid <= Zxid::ZERO)
+        {
+            (peer.is_empty, peer.has_abstained) = (vote.is_empty(), vote.zxid == Zxid::NONE);
+        }
+    }
+
+    /// Returns the vote with which this server opens a round.
+    pub(super) fn opening_vote(&self) -> Vote {
+        match self.timers.deadline(ElectionTimer::StandBack) {
+            Some(_) => Vote {
+                leader: ServerId::NONE,
+                zxid: Zxid::NONE,
+                ..self.initial
+            },
+            None => self.initial,
+        }
+    }
+
+    /// Stops standing back if this server supports no candidate, all others have voted, and they
+    /// need it.
+    pub(super) fn run_if_needed(&mut self) {
+        let has_voted = |(&sid, peer): (&ServerId, &super::VoterState)| {
+            peer.reach == Reachability::Unreachable
+                || peer.has_abstained
+                || self.is_avoided(sid)
+                || self.received.get(sid).is_some()
+        };
+        if self.proposal.is_standing_back()
+            && (!self.may_stand_back()
+                || !self.can_be_replaced() && self.peers.iter().all(has_voted))
+        {
+            self.stop_standing_back();
+        }
+    }
+
+    pub(super) fn stop_standing_back(&mut self) {
+        self.timers.stop(ElectionTimer::StandBack);
+        if self.proposal.is_standing_back() {
+            self.adopt_and_broadcast_vote(self.initial);
+        }
+    }
+}

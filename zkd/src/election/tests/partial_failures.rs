@@ -1,0 +1,89 @@
+//! Tests of the rules for a silent leader and for a server that stands back.
+
+use super::*;
+
+const LAST: Zxid = Zxid(0x1_0000_0005);
+
+fn candidate(leader: i64, zxid: Zxid) -> Vote {
+    Vote {
+        zxid,
+        ..vote(leader, 2, 1)
+    }
+}
+
+/// Returns the election of server 3 of three, which stands back in round 2.
+fn standing_back() -> Election {
+    let mut election = looking_election(3, 3);
+    election.stand_back(1_000);
+    election.look_for_leader(T0, LAST, Epoch(1));
+    assert!(election.vote().is_standing_back());
+    election
+}
+
+#[test]
+fn a_server_that_stands_back_supports_a_candidate_with_its_history() {
+    let mut election = standing_back();
+    let _ = receive(&mut election, T0, 1, Looking, candidate(1, LAST));
+    let ready = unreachable(&mut election, 2);
+    assert_eq!(ready.decided, Some((Following, candidate(1, LAST))));
+}
+
+#[test]
+fn a_server_that_is_ahead_runs_only_if_the_others_need_it() {
+    let behind = candidate(1, Zxid(LAST.0 - 1));
+    let mut election = standing_back();
+    let _ = receive(&mut election, T0, 1, Looking, behind);
+    assert!(election.vote().is_standing_back());
+    let _ = unreachable(&mut election, 2);
+    assert_eq!(election.vote(), candidate(3, LAST));
+
+    let mut election = standing_back();
+    let _ = receive(&mut election, T0, 1, Looking, behind);
+    election.step(T0 + 1_000, Input::Timeout);
+    assert_eq!(election.vote(), candidate(3, LAST), "the time is up");
+}
+
+#[test]
+fn servers_that_all_stand_back_elect_the_best_one() {
+    let mut election = standing_back();
+    let none = election.vote();
+    for from in [1, 2] {
+        assert_eq!(
+            receive(&mut election, T0, from, Looking, none).decided,
+            None
+        );
+    }
+    assert_eq!(election.vote(), candidate(3, LAST));
+}
+
+#[test]
+fn a_server_with_data_does_not_stand_back_for_an_empty_one() {
+    let mut election = standing_back();
+    let _ = receive(&mut election, T0, 1, Looking, vote(1, 2, 0));
+    assert_eq!(election.vote(), candidate(3, LAST));
+    assert!(!election.may_stand_back());
+}
+
+#[test]
+fn a_leader_is_opposed_only_by_a_quorum_of_fresh_suspicions() {
+    let following = |my_id| {
+        let mut election = looking_election(my_id, 3);
+        let ready = receive(&mut election, T0, 3, Leading, vote(3, 1, 0));
+        assert!(ready.decided.is_some());
+        election
+    };
+    let (mut first, mut second) = (following(1), following(2));
+    let rule = QuorumVerifier::majority((1..=3).map(ServerId));
+    let _ = receive(&mut second, T0, 1, Following, vote(3, 1, 0));
+    assert!(!second.is_leader_opposed(T0, &rule));
+
+    first.announce_suspicion();
+    let [(ServerId(2), sent)] = &first.ready().send[..] else {
+        panic!("only the other follower is notified");
+    };
+    let notification = Notification::decode(&sent.encode()).unwrap();
+    let from = ServerId(1);
+    second.step(T0, Input::Notification { from, notification });
+    assert!(second.is_leader_opposed(T0, &rule));
+    assert!(!second.is_leader_opposed(T0 + 1_000, &rule));
+}

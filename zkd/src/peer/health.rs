@@ -1,0 +1,281 @@
+//! Watches this server's disk and, on the leader, the learners. Names partial failures in the
+//! server log and the metrics, and decides whether this server is fit to lead.
+
+use std::collections::VecDeque;
+
+use super::{DriverCommand, HistoryDefect, PeerCore, WriteBatch};
+use crate::ids::ServerId;
+use crate::metrics::Problem;
+use crate::time::Instant;
+use crate::zab::leader::Leader;
+use crate::zab::{BatchId, Write};
+
+/// Interval between checks, in ms.
+const CHECK_INTERVAL_MS: u64 = 100;
+/// Time in ms after which an unfinished write is reported as a stalled disk.
+const DISK_STALL_MS: u64 = 2_000;
+/// Interval at which the leader tries the ports of its followers, in ms.
+const PORT_PROBE_INTERVAL_MS: u64 = 5_000;
+/// The initial value of [`Health::attempt_limit_ms`].
+const ATTEMPT_LIMIT_MS: u64 = 1_000;
+
+/// State of the health checks.
+#[derive(Default)]
+pub(super) struct Health {
+    /// `None` while this server does not lead and no write is pending.
+    pub(super) check_at: Option<Instant>,
+    /// The batches that are not durable yet, each with the time of its submission.
+    batches: VecDeque<(BatchId, Instant)>,
+    /// How long the disk has spent on the oldest batch, in ms. It is counted in intervals, so that
+    /// a pause of the process does not count.
+    disk_wait_ms: u64,
+    /// The last batch that the disk had not finished although a quorum had, and since when.
+    behind_quorum: Option<(BatchId, Instant)>,
+    probe_at: Instant,
+    /// Attempts to lead or to reach a leader that have failed since this server last served.
+    pub(super) failed_attempts: u32,
+    /// When this server took its current role.
+    pub(super) attempt_began_at: Instant,
+    /// True if this server's last role was a leadership that was never established.
+    pub(super) has_failed_to_lead: bool,
+}
+
+impl Health {
+    /// Starts timing `batches`. Snapshots and truncations may take long on a healthy disk.
+    #[inline]
+    pub(super) fn on_submitted(&mut self, batches: &[WriteBatch], now: Instant) {
+        for batch in batches {
+            let is_bulk = |write: &Write| matches!(write, Write::Snapshot(_) | Write::Truncate(_));
+            if !batch.write.first().is_some_and(is_bulk) {
+                self.batches.push_back((batch.mark, now));
+                self.schedule_check(now);
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn on_durable(&mut self, durable: BatchId) {
+        while self
+            .batches
+            .pop_front_if(|(id, _)| *id <= durable)
+            .is_some()
+        {}
+        self.disk_wait_ms = 0;
+    }
+
+    pub(super) fn schedule_check(&mut self, now: Instant) {
+        self.check_at.get_or_insert(now + CHECK_INTERVAL_MS);
+    }
+}
+
+impl PeerCore {
+    /// Returns how long an elected leader may take to accept connections or to store its epoch, in
+    /// ms. The limit doubles after every second failure, so that an ensemble that is slow as a whole still
+    /// gets a leader.
+    pub(super) fn attempt_limit_ms(&self) -> u64 {
+        let limit_ms = ATTEMPT_LIMIT_MS << (self.health.failed_attempts / 2).min(10);
+        limit_ms.min(self.config.connect_limit_ms())
+    }
+
+    /// Ends an attempt to lead or to reach a leader that did not succeed. Returns true if it counts as
+    /// a failure: one that ends sooner was only a premature decision.
+    pub(super) fn record_failed_attempt(&mut self) -> bool {
+        let has_failed =
+            self.now.instant - self.health.attempt_began_at >= ATTEMPT_LIMIT_MS * 3 / 4;
+        self.health.failed_attempts += u32::from(has_failed);
+        has_failed
+    }
+
+    /// Returns true if this server agrees to elections before `syncLimit`.
+    pub(super) fn allows_early_election(&self) -> bool {
+        let modes = &self.server.options().modes;
+        modes.leader_timeout_ms > 0 && modes.session_leases
+    }
+
+    /// Makes this server stand back in the election that is about to start, if it is unfit to lead.
+    /// A server that has restored a database must win, or the others would discard it.
+    pub(super) fn stand_back_if_unfit(&mut self) {
+        let is_unfit = std::mem::take(&mut self.health.has_failed_to_lead)
+            || self.health.disk_wait_ms >= ATTEMPT_LIMIT_MS
+            || self.has_problem(Problem::Unreachable);
+        let duration_ms = self.attempt_limit_ms();
+        if is_unfit
+            && self.defect == HistoryDefect::None
+            && !self.is_restore_pending()
+            && let Some(election) = self.election.as_mut().filter(|it| it.may_stand_back())
+        {
+            election.stand_back(duration_ms);
+        }
+    }
+
+    /// Runs the checks if they are due. `leader` is this server's leadership, if it has one.
+    pub(super) fn on_health_timeout(&mut self, leader: Option<&mut Leader>) {
+        let (now, health) = (self.now.instant, &mut self.health);
+        if health.check_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        if let Some(&(_, since)) = health.batches.front() {
+            health.disk_wait_ms = (health.disk_wait_ms + CHECK_INTERVAL_MS).min(now - since);
+        }
+        if leader.is_some() || !health.batches.is_empty() {
+            health.schedule_check(now);
+        }
+        self.report_own(
+            Problem::DiskStalled,
+            self.health.disk_wait_ms >= DISK_STALL_MS,
+        );
+        if let Some(leader) = leader {
+            self.check_learners(leader);
+            if leader.is_established() {
+                self.transfer_if_disk_is_stalled(leader);
+            } else {
+                self.resign_if_attempt_failed(leader);
+            }
+        }
+    }
+
+    fn check_learners(&mut self, leader: &mut Leader) {
+        let (now, me) = (self.now.instant, self.server.options().server_id);
+        let learners: Vec<_> = leader.learner_health().collect();
+        let is_probe_due = self.health.probe_at <= now;
+        if is_probe_due {
+            self.health.probe_at = now + PORT_PROBE_INTERVAL_MS;
+        }
+        for learner in &learners {
+            self.report(Problem::DiskStalled, learner.sid, learner.is_disk_stalled);
+            self.report(Problem::Lagging, learner.sid, learner.is_lagging);
+            if is_probe_due && learner.has_heartbeat_link && self.config.view.may_lead(learner.sid)
+            {
+                self.out
+                    .control
+                    .push(DriverCommand::ProbePorts(learner.sid));
+            }
+        }
+        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.sid != sid));
+        let problems = &self.server.metrics().problems;
+        leader.unreachable_learners = problems.servers_with(Problem::Unreachable);
+    }
+
+    /// Ends a leadership that is not established in time, if another election may do better. Apache
+    /// servers never give up this early, so they keep their timing.
+    fn resign_if_attempt_failed(&self, leader: &mut Leader) {
+        let limit_ms = self.attempt_limit_ms();
+        let Some(election) = self
+            .election
+            .as_ref()
+            .filter(|_| !self.is_restore_pending())
+        else {
+            return;
+        };
+        if self.health.disk_wait_ms >= limit_ms
+            && election.may_stand_back()
+            && election.can_be_replaced()
+        {
+            leader.resign("this server's disk is too slow to establish the epoch");
+        } else if self.now.instant - self.health.attempt_began_at >= limit_ms
+            && leader.is_in_discovery()
+            && election.has_voter_given_up()
+        {
+            leader.resign("no quorum has accepted the epoch in time, and a voter has given up");
+        }
+    }
+
+    /// Transfers a leadership that this server's disk holds up. A quorum of followers commits
+    /// without that disk, so the leader stays until writers have to wait for it, or it is as far
+    /// behind as a follower may be.
+    fn transfer_if_disk_is_stalled(&mut self, leader: &mut Leader) {
+        let now = self.now.instant;
+        let known = self.health.behind_quorum;
+        self.health.behind_quorum = leader
+            .batch_behind_quorum()
+            .map(|batch| known.filter(|(id, _)| *id == batch).unwrap_or((batch, now)));
+        let behind_ms = (self.health.behind_quorum).map_or(0, |(_, since)| now - since);
+        let limit_ms = match leader.is_congested() {
+            true => ATTEMPT_LIMIT_MS,
+            false => self.config.tick_time_ms * u64::from(self.config.sync_limit),
+        };
+        if behind_ms.min(self.health.disk_wait_ms) >= limit_ms.max(ATTEMPT_LIMIT_MS)
+            && leader.step_down_reason().is_none()
+            && leader.start_transfer(now)
+        {
+            tracing::warn!("transferring leadership, because this server's disk is stalled");
+        }
+    }
+
+    /// Handles the result of [`DriverCommand::ProbePorts`].
+    pub(super) fn on_ports_probed(&mut self, sid: ServerId, error: Option<String>) {
+        let problems = &self.server.metrics().problems;
+        if problems.set(Problem::Unreachable, sid, error.is_some()) {
+            let cause = error.map(|error| format!(" ({error})"));
+            log_change(Problem::Unreachable, &format!("server {sid}"), cause);
+        }
+    }
+
+    pub(super) fn has_problem(&self, problem: Problem) -> bool {
+        let servers = self.server.metrics().problems.servers_with(problem);
+        servers.contains(&self.server.options().server_id)
+    }
+
+    /// Records whether this server has `problem`, and logs a change.
+    pub(super) fn report_own(&self, problem: Problem, is_present: bool) {
+        self.report(problem, self.server.options().server_id, is_present);
+    }
+
+    fn report(&self, problem: Problem, sid: ServerId, is_present: bool) {
+        if !self.server.metrics().problems.set(problem, sid, is_present) {
+            return;
+        }
+        let is_own = sid == self.server.options().server_id;
+        let subject = match is_own {
+            true => "this server".to_owned(),
+            false => format!("server {sid}"),
+        };
+        let spec = self.config.view.server(sid);
+        let address = spec.and_then(|spec| spec.addresses.first());
+        let cause = address
+            .filter(|_| problem == Problem::Unreachable)
+            .map(|at| {
+                format!(
+                    " ({}, ports {} and {})",
+                    at.host, at.quorum_port, at.election_port
+                )
+            });
+        log_change(
+            problem,
+            &subject,
+            is_present.then(|| cause.unwrap_or_default()),
+        );
+    }
+
+    /// Drops the problems of the servers that this server can no longer observe.
+    pub(super) fn forget_problems(&self, is_out_of_sight: impl Fn(ServerId) -> bool) {
+        let problems = &self.server.metrics().problems;
+        for problem in Problem::ALL {
+            for sid in problems.servers_with(problem) {
+                problems.set(problem, sid, !is_out_of_sight(sid));
+            }
+        }
+    }
+}
+
+/// Logs that `subject` has a problem, with details in `cause`, or that it has ended.
+fn log_change(problem: Problem, subject: &str, cause: Option<String>) {
+    let Some(cause) = cause else {
+        return tracing::info!("{subject} has recovered ({})", problem.metric_name());
+    };
+    match problem {
+        Problem::DiskStalled => tracing::warn!(
+            "the disk of {subject} is stalled: a write or fsync has not finished for \
+             {DISK_STALL_MS} ms; check the volumes of dataLogDir and dataDir"
+        ),
+        Problem::Lagging => tracing::warn!(
+            "{subject} is falling behind the leader's proposals; check its disk, its CPU and its \
+             link to the leader"
+        ),
+        Problem::Unreachable => tracing::warn!(
+            "{subject} could not lead: the leader cannot connect to it{cause}; open its quorum and \
+             election ports in the firewall, and check that it listens on the address that the \
+             other servers use"
+        ),
+    }
+}

@@ -1,0 +1,191 @@
+//! The learner's side of its heartbeat link ([`crate::zab::Heartbeat`]): detects a silent leader
+//! long before `syncLimit`, and carries the lease renewals.
+//!
+//! Silence alone ends no role. The learner only *suspects* the leader, and leaves once a quorum of
+//! voters does ([`crate::election::Election::is_leader_opposed`]).
+
+use super::LearnerRole;
+use crate::ids::{LinkId, SessionId};
+use crate::metrics::Problem;
+use crate::peer::{DriverCommand, Envelope, Input, PeerCore};
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::time::Instant;
+use crate::zab::learner::LearnerInput;
+use crate::zab::{Heartbeat, wire};
+
+/// Interval between heartbeats, in ms.
+const INTERVAL_MS: u64 = 100;
+/// Round trips that are added to `leaderTimeoutMs`. TCP needs several to repair a loss.
+const ROUND_TRIPS_TOLERATED: u64 = 4;
+/// Time in ms that the main connection may outlast a closed heartbeat link. Its last packets may
+/// designate the next leader.
+const CLOSE_GRACE_MS: u64 = 500;
+
+/// State of a learner's heartbeat link.
+pub(super) struct HeartbeatLink {
+    pub(super) link: LinkId,
+    /// When the next heartbeat is due; `None` while connecting.
+    pub(super) due_at: Option<Instant>,
+    /// The leader's latest echo. An older zkd closes the link instead of sending one.
+    echo: Option<Heartbeat>,
+    /// Time since that echo. It is counted in intervals, so that a pause of this process or of the
+    /// whole host is not taken for the leader's silence.
+    silence_ms: u64,
+    /// The round-trip time. It rises slowly, so that a stall does not count as distance.
+    round_trip_ms: u64,
+    closed_at: Option<Instant>,
+    /// Lease responses that have overtaken those of earlier requests on the main connection.
+    early_responses: Vec<Vec<(SessionId, i32)>>,
+}
+
+impl LearnerRole {
+    pub(super) fn open_heartbeat_link(&mut self, core: &mut PeerCore) {
+        let link = core.allocate_link_id();
+        (core.out.control).push(DriverCommand::ConnectHeartbeat(link, self.leader));
+        self.heartbeat = Some(HeartbeatLink {
+            link,
+            due_at: None,
+            echo: None,
+            silence_ms: 0,
+            round_trip_ms: 0,
+            closed_at: None,
+            early_responses: Vec::new(),
+        });
+    }
+
+    /// Handles an input that does not concern the main connection.
+    pub(super) fn on_other_link_input(&mut self, core: &mut PeerCore, input: Input) {
+        let Some(heartbeat) = &mut self.heartbeat else {
+            return self.on_observer_input(core, input);
+        };
+        let now = core.now.instant;
+        match input {
+            Input::LeaderConnected(link) if link == heartbeat.link => heartbeat.due_at = Some(now),
+            Input::LeaderClosed(link, _) if link == heartbeat.link => match heartbeat.echo {
+                Some(_) => heartbeat.closed_at = Some(now),
+                None => self.heartbeat = None,
+            },
+            Input::LeaderPacket(link, packet) if link == heartbeat.link => {
+                if let Err(error) = self.on_heartbeat_link_packet(core, link, &packet) {
+                    self.close_reason = Some(format!("invalid heartbeat from the leader: {error}"));
+                }
+            }
+            input => self.on_observer_input(core, input),
+        }
+    }
+
+    fn on_heartbeat_link_packet(
+        &mut self,
+        core: &mut PeerCore,
+        link: LinkId,
+        packet: &QuorumPacket,
+    ) -> Result<(), crate::jute::DecodeError> {
+        let Some(heartbeat) = self.heartbeat.as_mut().filter(|_| !self.zab.is_over()) else {
+            return Ok(());
+        };
+        match packet.kind {
+            packet::HEARTBEAT => {
+                let echo = Heartbeat::decode(packet)?;
+                let sample_ms = core.now.instant - echo.sent_at;
+                heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + INTERVAL_MS);
+                heartbeat.silence_ms = 0;
+                heartbeat.echo = Some(echo);
+                core.report_own(Problem::Lagging, echo.is_lagging);
+                core.report_own(Problem::Unreachable, echo.is_unreachable);
+            }
+            packet::PING => {
+                let reply = wire::ping_reply(packet.zxid, &[]);
+                core.out.send.push(Envelope::Leader(link, reply));
+            }
+            packet::LEASE => {
+                (heartbeat.early_responses).push(wire::read_ping_reply(packet)?);
+                self.release_early_lease_responses(core);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Sends a LEASE packet, on the heartbeat link once that works.
+    pub(super) fn send_lease(&mut self, core: &mut PeerCore, entries: &[(SessionId, i32)]) {
+        if let Some(heartbeat) = self.heartbeat.as_ref().filter(|it| it.echo.is_some()) {
+            (core.out.send).push(Envelope::Leader(heartbeat.link, wire::lease(entries)));
+        } else {
+            self.leases_on_main_link += 1;
+            self.zab.renew_leases(entries);
+        }
+    }
+
+    /// Processes the responses from the heartbeat link once all earlier ones have arrived.
+    pub(super) fn release_early_lease_responses(&mut self, core: &mut PeerCore) {
+        let heartbeat = (self.heartbeat.as_mut()).filter(|_| self.leases_on_main_link == 0);
+        let responses = heartbeat.map(|heartbeat| std::mem::take(&mut heartbeat.early_responses));
+        for rejected in responses.unwrap_or_default() {
+            self.on_lease_response(core, &rejected);
+        }
+    }
+
+    /// Sends the next heartbeat if it is due, and acts on the leader's silence.
+    pub(super) fn on_heartbeat_timeout(&mut self, core: &mut PeerCore) {
+        let now = core.now.instant;
+        let is_due = |heartbeat: &&mut HeartbeatLink| heartbeat.due_at.is_some_and(|at| at <= now);
+        let Some(heartbeat) = self.heartbeat.as_mut().filter(is_due) else {
+            return;
+        };
+        let late_ms = heartbeat.due_at.map_or(0, |at| now - at);
+        heartbeat.silence_ms += INTERVAL_MS + late_ms.min(INTERVAL_MS);
+        heartbeat.due_at = Some(now + INTERVAL_MS);
+        let packet = Heartbeat {
+            sent_at: now,
+            learner: core.server.options().server_id,
+            allows_early_election: core.allows_early_election(),
+            is_disk_stalled: core.has_problem(Problem::DiskStalled),
+            is_lagging: false,
+            is_unreachable: false,
+        };
+        (core.out.send).push(Envelope::Leader(heartbeat.link, packet.encode()));
+        let limit_ms = core.config.tick_time_ms * u64::from(core.config.sync_limit);
+        let is_closed = (heartbeat.closed_at).is_some_and(|at| now - at >= CLOSE_GRACE_MS);
+        if is_closed || heartbeat.echo.is_some() && heartbeat.silence_ms > limit_ms + INTERVAL_MS {
+            // After `syncLimit`, clients are disconnected, as on the main connection.
+            self.leader_records_session_moves &= is_closed;
+            self.close_reason = Some("the heartbeat link to the leader failed".to_owned());
+        } else if self.suspects_leader(core)
+            && let Some(election) = &mut core.election
+        {
+            election.announce_suspicion();
+            self.leave_if_leader_is_opposed(core);
+        }
+    }
+
+    /// Returns true if this server would notice a silent leader before `syncLimit`.
+    pub(in crate::peer) fn detects_silence_early(&self) -> bool {
+        let echo = self.heartbeat.as_ref().and_then(|heartbeat| heartbeat.echo);
+        echo.is_some_and(|echo| echo.allows_early_election)
+    }
+
+    fn suspects_leader(&self, core: &PeerCore) -> bool {
+        let timeout_ms = u64::from(core.server.options().modes.leader_timeout_ms);
+        self.detects_silence_early()
+            && self.heartbeat.as_ref().is_some_and(|heartbeat| {
+                heartbeat.silence_ms >= timeout_ms + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms
+            })
+    }
+
+    /// Ends the role if this server suspects the leader, and so does a quorum.
+    pub(in crate::peer) fn leave_if_leader_is_opposed(&mut self, core: &mut PeerCore) {
+        let now = core.now.instant;
+        if self.suspects_leader(core)
+            && let Some(election) = &mut core.election
+            && election.is_leader_opposed(now, core.config.view.verifier())
+        {
+            election.avoid_leader(now);
+            let reason = format!(
+                "a quorum has received no heartbeat from the leader, server {}, for \
+                 leaderTimeoutMs",
+                self.leader
+            );
+            self.zab.step(now, LearnerInput::Closed(reason));
+        }
+    }
+}
