@@ -263,6 +263,28 @@ fn a_reconnect_that_waits_for_a_commit_does_not_delay_leases() {
     assert_eq!(leader.respond_to_pings().last(), Some(&packet::REVALIDATE));
 }
 
+#[test]
+fn a_reconnect_passes_congestion_but_not_the_writes_of_its_session() {
+    let mut leader = TestLeader::new();
+    leader.respond_to_pings();
+    leader
+        .leading
+        .as_mut()
+        .unwrap()
+        .zab_mut()
+        .limits
+        .unsettled_max = 1;
+    leader.submit(OpCode::Delete, Xid(1), delete());
+    leader.receive(wire::revalidate(SessionId(9), TIMEOUT_MS));
+    leader.run_until_idle();
+    assert_eq!(leader.outcomes(), [], "the write waits");
+    leader.move_to_follower();
+    leader.forward(Xid(2));
+    leader.run_until_idle();
+    assert_eq!(leader.outcomes(), [(Xid(1), EXECUTED)]);
+    assert_eq!(leader.proposed.len(), 3, "the move was recorded");
+}
+
 /// The last move determines the owner, whether it was to this server or to another.
 #[test]
 fn moves_in_one_burst_apply_in_arrival_order() {

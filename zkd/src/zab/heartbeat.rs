@@ -20,7 +20,7 @@ use crate::time::Instant;
 use super::feed::FeedStage;
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
-use super::learner_handler::{LearnerLink, LinkPhase};
+use super::learner_handler::LinkPhase;
 use super::{Outgoing, StepDownReason};
 
 /// Number of low bits of a [`PingId`] that distinguish PINGs sent in the same millisecond.
@@ -66,17 +66,21 @@ impl Leader {
     /// Sends a PING to every learner that has received NEWLEADER. Only serving learners get a
     /// [`PingId`]; for the others it is a keep-alive.
     ///
-    /// A follower that is too slow ([`Self::is_overdue`]) is disconnected instead.
+    /// A follower that is too slow (`LearnerLink::is_overdue`) is disconnected instead.
     pub(super) fn ping_all(&mut self) {
         let links = self.links.iter();
         let ids = links.filter(|(_, link)| link.was_sent(FeedStage::NewLeader));
         let ids: Vec<LinkId> = ids.map(|(&id, _)| id).collect();
-        let ping = self.next_ping_id();
+        let (ping, limit_ms) = (
+            self.next_ping_id(),
+            self.ticks_to_ms(self.config.sync_limit),
+        );
         for id in ids {
-            let Some(link) = self.links.get(&id).filter(|_| !self.is_over()) else {
+            let (is_over, committed) = (self.is_over(), self.last_committed());
+            let Some(link) = self.links.get_mut(&id).filter(|_| !is_over) else {
                 continue;
             };
-            if self.is_overdue(link) {
+            if link.is_overdue(self.now, committed, limit_ms) {
                 self.close(
                     id,
                     "Closing connection to peer due to transaction timeout: a proposal was not \
@@ -90,21 +94,6 @@ impl Leader {
                 self.out.send.push((id, Outgoing::Packet(packet)));
             }
         }
-    }
-
-    /// Returns true if a follower has left a proposal unacknowledged for `syncLimit`. It would
-    /// otherwise serve ever older data, or block all writes with a stalled disk. A follower that
-    /// the quorum needs is only overdue if it has acknowledged nothing at all for that long.
-    fn is_overdue(&self, link: &LearnerLink) -> bool {
-        let is_late = |since| self.now - since >= self.ticks_to_ms(self.config.sync_limit);
-        let can_spare = || {
-            self.rule.is_quorum(|sid| {
-                sid == self.config.my_id
-                    || sid != link.sid && self.serving_followers().any(|other| other.sid == sid)
-            })
-        };
-        link.oldest_unacked_proposal
-            .is_some_and(|(_, since)| is_late(since) && (is_late(link.acked_at) || can_spare()))
     }
 
     pub(super) fn next_ping_id(&mut self) -> PingId {

@@ -57,7 +57,9 @@ pub(super) struct LearnerLink {
     /// The newest proposal sent, and its send time.
     newest_sent: Option<(Zxid, Instant)>,
     /// When the learner last acknowledged a transaction.
-    pub(super) acked_at: Instant,
+    acked_at: Instant,
+    /// A committed zxid that the learner had not acknowledged, and when that was noticed.
+    behind_quorum: Option<(Zxid, Instant)>,
     /// The highest transaction ACK received before the ACK of NEWLEADER; Apache 3.8.0 sends these
     /// during synchronization. It counts only once NEWLEADER is acknowledged. Until then the
     /// learner's `currentEpoch` may be old, so a server without the transaction could beat it in an
@@ -93,6 +95,21 @@ impl LearnerLink {
             self.newest_sent = Some((zxid, now));
             self.oldest_unacked_proposal.get_or_insert((zxid, now));
         }
+    }
+
+    /// Returns true if a follower is `limit_ms` behind the quorum, or has acknowledged none of its
+    /// proposals for that long. It would otherwise serve ever older data, or block all writes with a
+    /// stalled disk. Followers that are equally slow are never behind. Call this every half tick.
+    pub(super) fn is_overdue(&mut self, now: Instant, committed: Zxid, limit_ms: u64) -> bool {
+        let Some((_, sent_at)) = self.oldest_unacked_proposal else {
+            self.behind_quorum = None;
+            return false;
+        };
+        let lacks = |(zxid, _): &(Zxid, Instant)| self.last_zxid < *zxid;
+        self.behind_quorum =
+            (self.behind_quorum.filter(lacks)).or(Some((committed, now)).filter(lacks));
+        let is_late = |since| now - since >= limit_ms;
+        is_late(sent_at.max(self.acked_at)) || self.behind_quorum.is_some_and(|(_, at)| is_late(at))
     }
 
     pub(super) fn was_sent(&self, stage: FeedStage) -> bool {
@@ -169,6 +186,7 @@ impl Leader {
             feed: None,
             heartbeat: None,
             acked_at: self.now,
+            behind_quorum: None,
             contested_id_claim: None,
         };
         self.links.insert(id, link);
@@ -534,6 +552,10 @@ impl Leader {
         };
         if link.phase == LinkPhase::Serving {
             link.silence_deadline = Some(self.now + timeout_ms);
+        }
+        // A learner that is still catching up cannot reply to PINGs.
+        if link.acked_ping == PingId::default() && packet.kind == packet::ACK {
+            link.assumed_alive_until = link.assumed_alive_until.max(self.now + timeout_ms);
         }
         let sid = link.sid;
         let describe = |error: crate::jute::DecodeError| error.to_string();

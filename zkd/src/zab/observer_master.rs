@@ -96,6 +96,12 @@ impl ObserverMaster {
         }
     }
 
+    /// Returns true if every serving observer is a zkd, whose clients have leases.
+    pub(crate) fn has_only_zkd_observers(&self) -> bool {
+        let mut links = self.links.values();
+        links.all(|link| link.handles_session_moves || link.phase < ObserverPhase::Serving)
+    }
+
     /// Handles a write of an observer that is dropped because its session has moved. The observer
     /// is disconnected unless it learns of the move from a transaction. Otherwise it would take the
     /// session's next transaction with the same xid for the result of that write.

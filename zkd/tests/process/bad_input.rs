@@ -29,7 +29,7 @@ fn invalid_handshake_is_closed_and_logged() {
         (length_prefix(4097), "length 4097"),
         (length_prefix(i32::MAX), "length 2147483647"),
         (frame(&[1, 2, 3]), "invalid connect request"),
-        (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "length 1195725856"),
+        (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "an HTTP request"),
     ] {
         // Each case needs its own server, because repeated messages about one host are only
         // counted.

@@ -45,7 +45,7 @@ fn repeated_warning_is_logged_once_and_then_counted() {
     let log = node.log();
     let warnings: Vec<&str> = log
         .lines()
-        .filter(|line| line.contains("invalid frame length"))
+        .filter(|line| line.contains("an HTTP request"))
         .collect();
     assert_eq!(warnings.len(), 2, "{log}");
     assert!(

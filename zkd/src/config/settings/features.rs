@@ -101,8 +101,8 @@ pub(super) const TABLE: &[Setting] = &[
         "leaderTimeoutMs",
         StrictProperty,
         modes.leader_timeout_ms,
-        EXPECTED_MS,
-        |v: &str| v.parse().ok()
+        "0, or at least 500 milliseconds",
+        |v: &str| v.parse().ok().filter(|ms| !(1..500).contains(ms))
     ),
     setting!(
         "sessionLeases",

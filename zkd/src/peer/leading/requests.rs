@@ -1,6 +1,6 @@
 //! The leader's handling of requests from its own clients and from learners, up to the proposal.
 //!
-//! Invariant: writes, `sync` requests and session moves are processed in arrival order. Otherwise a
+//! Invariant: a session's writes, `sync` requests and moves are processed in arrival order. Otherwise a
 //! write from a session's old connection could be applied after one from its new connection. During
 //! a reconfiguration, a step-down or congestion, they all wait in one queue. Each server stops
 //! reading from clients with too many requests in flight, which slows the writers down.
@@ -34,6 +34,26 @@ pub(super) enum LeaderRequest {
     ResumeLocalSession(SessionId, i32),
     /// A client of a learner resumes its session.
     Revalidate(Revalidation),
+}
+
+impl LeaderRequest {
+    /// Returns the session if this request resumes one.
+    fn resumed_session(&self) -> Option<SessionId> {
+        match self {
+            Self::ResumeLocalSession(session, _) => Some(*session),
+            Self::Revalidate(request) => Some(request.session),
+            _ => None,
+        }
+    }
+
+    /// Returns true if this request must be processed before `session` is resumed.
+    fn precedes_resumption_of(&self, session: SessionId) -> bool {
+        match self {
+            Self::Write(request) | Self::Reconfig(request, _) => request.session == session,
+            Self::Sync(_) => false,
+            Self::ResumeLocalSession(..) | Self::Revalidate(_) => true,
+        }
+    }
 }
 
 impl Leading {
@@ -101,9 +121,17 @@ impl Leading {
         }
     }
 
-    /// Processes a request now, or queues it while nothing may be proposed.
+    /// Processes a request now, or queues it while nothing may be proposed. A reconnect never waits
+    /// for congestion, because its session would expire meanwhile.
     pub(super) fn process_or_queue(&mut self, core: &mut PeerCore, work: LeaderRequest) {
-        let is_next = self.backlog.is_empty() && !self.zab.is_congested();
+        let is_next = match work.resumed_session() {
+            Some(session) => {
+                let mut queued = self.backlog.iter();
+                let last = queued.rposition(|queued| queued.precedes_resumption_of(session));
+                (0..last.map_or(0, |index| index + 1)).all(|_| self.process_oldest(core))
+            }
+            None => self.backlog.is_empty() && !self.zab.is_congested(),
+        };
         match self.next_zxid_or_step_down(core).filter(|_| is_next) {
             Some(zxid) => self.process(core, work, zxid),
             None if self.backlog.len() < BACKLOG_MAX => self.backlog.push_back(work),
@@ -112,13 +140,18 @@ impl Leading {
     }
 
     pub(super) fn drain_backlog(&mut self, core: &mut PeerCore) {
-        while !self.backlog.is_empty()
-            && !self.zab.is_congested()
-            && let Some(zxid) = self.next_zxid_or_step_down(core)
-            && let Some(work) = self.backlog.pop_front()
-        {
+        while !self.backlog.is_empty() && !self.zab.is_congested() && self.process_oldest(core) {}
+    }
+
+    /// Processes the oldest queued request. Returns false if nothing may be proposed.
+    fn process_oldest(&mut self, core: &mut PeerCore) -> bool {
+        let Some(zxid) = self.next_zxid_or_step_down(core) else {
+            return false;
+        };
+        if let Some(work) = self.backlog.pop_front() {
             self.process(core, work, zxid);
         }
+        true
     }
 
     /// Returns the zxid for the next transaction, or `None` during a reconfiguration or step-down.

@@ -138,7 +138,8 @@ impl LearnerRole {
         let packet = Heartbeat {
             sent_at: now,
             learner: core.server.options().server_id,
-            allows_early_election: core.allows_early_election(),
+            allows_early_election: core.allows_early_election()
+                && self.observers.has_only_zkd_observers(),
             is_disk_stalled: core.has_problem(Problem::DiskStalled),
             is_lagging: false,
             is_unreachable: false,

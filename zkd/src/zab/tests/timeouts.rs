@@ -45,6 +45,24 @@ fn follower_that_pings_but_does_not_ack_times_out() {
 }
 
 #[test]
+fn a_slow_follower_is_closed_only_if_it_is_behind_the_quorum() {
+    for (pace, closed) in [(1, None), (4, Some(3))] {
+        let mut leader = serving_leader();
+        (1..=200).for_each(|counter| leader.propose(txn(z(2, counter))));
+        let batch = leader.ready().mark.unwrap();
+        leader.step(NOW, LeaderInput::Wrote(batch));
+        let first = (1..=40).find_map(|tick| {
+            for (link, counter) in [(2, pace * tick), (3, tick)] {
+                let input = LeaderInput::Packet(LinkId(link), ack(z(2, counter)));
+                leader.step(leader.now, input);
+            }
+            first_closed(&mut leader, &[2, 3], 1)
+        });
+        assert_eq!(first.map(|(link, _)| link), closed);
+    }
+}
+
+#[test]
 fn timeout_starts_after_the_snapshot_is_sent() {
     let mut leader = leader(3);
     establish(&mut leader, &[2]);
