@@ -71,6 +71,14 @@ fn server_exits_on_full_disk_and_recovers_after_heal() {
 }
 
 #[test]
+fn healing_a_hung_disk_ends_the_fsync_that_is_in_progress() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1 --net loopback --disk-faults");
+    lab.expect(0, "disk n1 --slow-fsync 60m --for 1s");
+    lab.expect(0, "cli create /a x");
+}
+
+#[test]
 fn bit_flip_never_causes_a_diverged_tree() {
     let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");

@@ -261,6 +261,44 @@ fn plans_are_deterministic_and_builtin_scenarios_are_valid() {
     serde_json::from_str::<Value>(&schema).unwrap();
 }
 
+/// Both followers are down for 2 s, so the healthy leader must close its clients' connections.
+const LOST_QUORUM: &str = r#"
+name = "lost quorum"
+lab = { nodes = 3, leader = "n2", tick = "100ms", set = { maxSessionTimeout = 60000 } }
+load = { clients = 1, rate = 50, via = "own", canaries = ["60s"], burst = { at = "0", node = "n2", count = 5, size = "10k" } }
+step = [{ at = "500ms", do = "kill {down}", restart_after = "2s" }]
+matrix.down = { one = "n1", both = "n1 n3" }
+"#;
+
+#[test]
+fn canaries_measure_the_selected_variant_on_each_server() {
+    let lab = ScenarioFixture::new();
+    lab.file("lost.toml", LOST_QUORUM);
+    let args = "run lost.toml@both --seed 1 --net loopback --server zkd --server zkd --jobs 2";
+    let result = lab.run(&args.split(' ').collect::<Vec<_>>());
+    assert_not_failed(&result);
+    let row = result
+        .1
+        .lines()
+        .find(|line| line.starts_with("| lost@both/000001"));
+    let cells: Vec<&str> = row.expect(&result.1).split('|').map(str::trim).collect();
+    assert_eq!(
+        (cells[3], cells[5]),
+        ("0 (0) / 0 (0)", "0 / 0"),
+        "{}",
+        result.1
+    );
+    let file = lab
+        .dir()
+        .join("runs/last/lost@both-000001-zkd/availability.json");
+    let figures: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+    let number = |key: &str| figures[key].as_f64().unwrap();
+    assert_eq!(figures["clients"], 7);
+    assert!(number("longest_gap_ms") > 1000.0, "{figures}");
+    assert!(number("disconnected_from_healthy") >= 3.0, "{figures}");
+    assert!(number("acked_writes") > 0.0, "{figures}");
+}
+
 /// The scenario `KILLS` in JSON.
 const KILLS_JSON: &str = r#"{
   "$schema": "scenario.schema.json",

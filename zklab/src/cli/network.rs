@@ -99,6 +99,7 @@ pub struct LinkSetArgs {
     ring            leave each node connected to a different majority\
     \n  one-way A>B     block traffic from A to B\
     \n  cut A:B         block traffic between A and B\
+    \n  firewall NODE   block new quorum and election connections to this node\
     \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times")]
 pub struct PartitionArgs {
     /// The kind of partition, followed by its nodes or roles

@@ -20,8 +20,10 @@ use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::net::NetKind;
 use crate::report::run as page;
+use crate::report::terminal::availability::AvailabilityTable;
 use crate::report::terminal::cases as report;
 use crate::report::terminal::progress::Progress;
+use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::record::Summary;
 use crate::scenario::runner::kubernetes::ClusterTarget;
 use crate::scenario::spec::discover;
@@ -137,7 +139,9 @@ fn run_and_report_cases(
         .map(|one| one.into_stream(&home, is_single));
     let queue = CaseQueue::new(streams.collect(), count, options.deadline_us);
     let (mut entries, mut comparable) = (Vec::new(), ComparableRuns::new());
+    let mut availability = AvailabilityTable::new(&args.server);
     let summary = run_queue(context, queue, &options, |queued| {
+        availability.add(&queued.case);
         let (plan, folder) = (&queued.case.plan, &queued.case.folder);
         entries.extend(report_entry(queued, &options));
         if compares {
@@ -171,6 +175,7 @@ fn run_and_report_cases(
     if std::fs::remove_dir(&home).is_err() {
         update_last_symlink(&args.runs, &home);
     }
+    availability.print(&context.out);
     report::summary(&context.out, &summary, options.jobs);
     Ok(exit_status(&summary, &options))
 }
@@ -420,7 +425,10 @@ fn write_comparisons(
         let seed = HexSeed(seed);
         let name = dir.join(format!("{stem}-{seed}.html"));
         page::write(&name, &page::compare(&folders))?;
-        report::comparison(&context.out, &folders, &name);
+        // Cases with canaries are compared in one table at the end.
+        if (folders.iter()).all(|run| Availability::read(&run.dir).is_none()) {
+            report::comparison(&context.out, &folders, &name);
+        }
         pages.push((format!("{stem}/{seed}"), name));
     }
     Ok(pages)

@@ -332,9 +332,7 @@ pub(crate) mod in_fault_network {
 }
 
 pub(crate) mod in_fault_partition {
-    pub use crate::fault::links::partition::{
-        Clients, Pair, Style, among, between_all, one_way, rest,
-    };
+    pub use crate::fault::links::partition::{Clients, Pair, Style, among, between_all, rest};
     pub use crate::fault::partition::PARTITION_KIND_NAMES as KINDS;
     pub use crate::fault::partition::bridge_partition_links as bridge;
     pub use crate::fault::partition::draw_flap_delay_ms as flap_ms;

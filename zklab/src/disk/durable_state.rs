@@ -589,13 +589,16 @@ pub(super) fn contents_end(file: &File, from: u64, size: u64) -> io::Result<u64>
 
 /// Returns the offset of the last non-zero byte between `from` and `to`.
 fn last_nonzero(file: &File, from: u64, to: u64) -> io::Result<Option<u64>> {
-    let mut chunk = vec![0; CHUNK];
+    let (mut chunk, zeros) = (vec![0; CHUNK], vec![0; CHUNK]);
     let mut end = to;
     while end > from {
         let begin = end.saturating_sub(CHUNK as u64).max(from);
         let length = usize::try_from(end - begin).expect("a chunk fits in memory");
         file.read_exact_at(&mut chunk[..length], begin)?;
-        if let Some(index) = chunk[..length].iter().rposition(|byte| *byte != 0) {
+        // Every fsync scans the preallocated zeros, and comparing slices is much faster.
+        if chunk[..length] != zeros[..length]
+            && let Some(index) = chunk[..length].iter().rposition(|byte| *byte != 0)
+        {
             return Ok(Some(begin + index as u64));
         }
         end = begin;

@@ -8,7 +8,7 @@ use std::os::fd::{OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::libc;
 use nix::poll::PollFlags;
@@ -29,6 +29,8 @@ const MTIME_GRANULARITY: Duration = Duration::from_millis(11);
 const OPEN_POLL_ATTEMPTS: u32 = 50;
 /// Delay between two such checks.
 const OPEN_POLL_INTERVAL: Duration = Duration::from_micros(100);
+/// Interval at which a delayed fsync checks whether its fault has been healed.
+const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of `iovec` entries that count toward the length of a write.
 const IOVECS_MAX: u64 = 1024;
 
@@ -261,25 +263,27 @@ impl NodeDisk {
         Ok(FsyncTarget { file, captures })
     }
 
-    /// Applies the configured fsync delay. Returns true if this fsync must fail.
+    /// Applies the configured fsync delay, which ends early if the fault is healed. Returns true if
+    /// this fsync must fail.
     fn delay_fsync_and_decide_failure(&self, listener: &OwnedFd) -> io::Result<bool> {
-        let (slow, fails) = {
+        let fails = {
             let mut inner = self.inner();
             inner.fsync_count += 1;
             let faults = inner.faults;
-            let fails =
-                faults.fail_every > 0 && inner.fsync_count.is_multiple_of(faults.fail_every);
-            (faults.slow, fails)
+            faults.fail_every > 0 && inner.fsync_count.is_multiple_of(faults.fail_every)
         };
-        if !slow.is_zero()
-            && matches!(
-                wait_for_intercepted_call(listener, PollFlags::empty(), Some(slow))?,
-                WaitOutcome::Over
-            )
-        {
-            return Err(io::ErrorKind::NotFound.into());
+        let begin = Instant::now();
+        loop {
+            let remaining = self.inner().faults.slow.saturating_sub(begin.elapsed());
+            if remaining.is_zero() {
+                return Ok(fails);
+            }
+            let timeout = Some(remaining.min(HEAL_POLL_INTERVAL));
+            let outcome = wait_for_intercepted_call(listener, PollFlags::empty(), timeout)?;
+            if matches!(outcome, WaitOutcome::Over) {
+                return Err(io::ErrorKind::NotFound.into());
+            }
         }
-        Ok(fails)
     }
 
     /// Returns the file and byte range of a write, or `None` if the file is outside the data

@@ -78,6 +78,9 @@ pub struct LabSpec {
     /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
     #[serde(default)]
     pub is_measured: bool,
+    /// Whether servers without an event feed are polled at a tenth of the normal rate.
+    #[serde(default)]
+    pub polls_slowly: bool,
     /// Why the lab fell back to a network without emulated links, if it did.
     #[serde(default)]
     pub no_links: Option<String>,
@@ -729,6 +732,7 @@ kill -9 $$
             no_links: None,
             follows_clocks: false,
             is_measured: true,
+            polls_slowly: false,
             settings: Settings::default(),
             apps: Vec::new(),
         };

@@ -87,7 +87,8 @@ impl Ensemble {
                 }
             }
             let polled_at = Instant::now();
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let factor = if self.spec.polls_slowly { 10 } else { 1 };
+            tokio::time::sleep(POLL_INTERVAL * factor).await;
             while self.is_polling_reduced() && polled_at.elapsed() < BENCH_POLL_INTERVAL {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

@@ -19,7 +19,7 @@ use super::network::{
 };
 use super::registry::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, us_to_ms_ceil,
-    validate_nodes_or_apps,
+    validate_nodes,
 };
 use super::{FaultContext, Request};
 use crate::ensemble::Ensemble;
@@ -34,8 +34,8 @@ pub use crate::compat::in_fault_partition::*;
 // These items were released in this module.
 #[doc(hidden)]
 pub use super::links::partition::{
-    PARTITION_KIND_NAMES, between, bridge_partition_links, draw_flap_delay_ms, random_half,
-    ring_partition_links,
+    PARTITION_KIND_NAMES, between, bridge_partition_links, draw_flap_delay_ms, one_way,
+    random_half, ring_partition_links,
 };
 
 /// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
@@ -52,6 +52,7 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
         "one-way",
         "cut",
         "flap",
+        FIREWALL,
     ],
     how: &[],
     random: Some("partition"),
@@ -69,13 +70,16 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
 
 /// Name of the partition kind that is repeatedly switched on and off.
 const FLAP: &str = "flap";
+/// Name of the partition kind in which a node can connect to the others, but not the reverse.
+pub(crate) const FIREWALL: &str = "firewall";
 
 /// Default mean time from one cut of a flapping partition to the next, in milliseconds.
 pub const FLAP_PERIOD_MS: u64 = 1000;
 
 /// The partition kinds that are suggested for an unknown one.
-const SUGGESTED_PARTITION_KINDS: [&str; 9] = [
+const SUGGESTED_PARTITION_KINDS: [&str; 10] = [
     "majority", "minority", "halves", "isolate", "bridge", "ring", "one-way", "cut", "flap",
+    FIREWALL,
 ];
 
 /// Request to inject a partition.
@@ -134,7 +138,10 @@ pub async fn partition(
         .brief(plan.brief)
         .on_nodes(nodes)
         .on_links(link_names(ensemble, &plan.links));
-    let effect = LinkEffect::Block(request.style, request.clients);
+    let effect = match plan.brief {
+        FIREWALL => LinkEffect::Firewall,
+        _ => LinkEffect::Block(request.style, request.clients),
+    };
     let mut layer = FaultLayer::new(fault.id.clone(), &plan.links, effect);
     if request.clients == ClientScope::Include {
         layer.clients = plan
@@ -163,6 +170,13 @@ pub async fn partition(
 
 /// Rejects a `--clients` option that the partition's kind or style does not support.
 fn check_clients(request: &PartitionRequest, plan: &PartitionPlan) -> Result<(), LabError> {
+    let has_options =
+        request.style != PartitionStyle::Drop || request.clients != ClientScope::Between;
+    if plan.brief == FIREWALL && has_options {
+        return Err(LabError::usage(
+            "firewall accepts neither --style nor --clients",
+        ));
+    }
     let option = match request.clients {
         ClientScope::Between => return Ok(()),
         ClientScope::Include => "include",
@@ -242,7 +256,7 @@ async fn resolve_partition(
     let slots = ensemble.slots();
     let count = slots.len();
     let selectors: Vec<String> = match kind {
-        "isolate" | "one-way" | "cut" | FLAP => words[1..].to_vec(),
+        "isolate" | "one-way" | "cut" | FLAP | FIREWALL => words[1..].to_vec(),
         "majority" => vec!["minority".to_owned()],
         "minority" | "leader" => vec!["leader".to_owned()],
         _ => Vec::new(),
@@ -284,6 +298,7 @@ async fn resolve_partition(
             let brief = if kind == FLAP { FLAP } else { "cut" };
             return Ok(without_sides(brief, names.links(link)?));
         }
+        (FIREWALL, [node]) => return Ok(firewall_plan(ensemble, names.slots_matching(node)?)),
         (FLAP, [node]) => (FLAP, names.slots_matching(node)?),
         // The leader stays with the majority.
         ("majority", []) => ("cut off", names.slots_matching("minority")?),
@@ -304,6 +319,17 @@ async fn resolve_partition(
         isolated_slots: group,
         links,
     })
+}
+
+/// Returns the plan that blocks new connections from all other servers to `group`.
+fn firewall_plan(lab: &Ensemble, group: Vec<usize>) -> PartitionPlan {
+    let names: Vec<String> = group.iter().map(|slot| lab.slot_name(*slot)).collect();
+    PartitionPlan {
+        description: format!("{FIREWALL} {}", names.join(",")),
+        brief: FIREWALL,
+        links: one_way(&lab.slots(), &group),
+        isolated_slots: group,
+    }
 }
 
 /// Returns the other side of the partition: the remaining servers, and the applications if clients
@@ -336,13 +362,13 @@ fn unknown_kind(words: &[String]) -> LabError {
     let all = PARTITION_KIND_NAMES
         .iter()
         .copied()
-        .chain(["one-way", "cut", FLAP]);
+        .chain(["one-way", "cut", FLAP, FIREWALL]);
     let guess = closest_match(kind, all)
         .filter(|word| *word != kind)
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
     LabError::usage(format!("unknown partition {:?}{guess}", words.join(" ")))
-        .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, or flap NODE|A:B")
+        .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, firewall NODE, or flap NODE|A:B")
 }
 
 /// Parses a partition style.
@@ -397,8 +423,37 @@ fn parse_step(
             "majority, minority, halves, isolate NODE, leader, bridge, ring, one-way A>B, flap NODE",
         ));
     };
-    match (*kind, rest) {
-        ("isolate", [_, ..]) => drop(validate_nodes_or_apps(rest, options, node_count)?),
+    validate_arguments(kind, rest, options, node_count)?;
+    let request = PartitionRequest {
+        words: words.iter().map(|word| (*word).to_owned()).collect(),
+        style: style_option(options)?,
+        clients,
+        period_ms,
+        for_ms: options.for_us.map(us_to_ms_ceil),
+        wait: false,
+    };
+    Ok(ParsedStep {
+        request: Request::Network(NetworkRequest::Partition(request)),
+        needs: RequiredLabFeatures::emulated_links_only(),
+        lasts_us: options.for_us.unwrap_or(0),
+    })
+}
+
+/// Validates the nodes or links that follow the kind of a partition in a step.
+fn validate_arguments(
+    kind: &str,
+    rest: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<(), StepParseError> {
+    match (kind, rest) {
+        (FIREWALL, [_]) => drop(validate_nodes(rest, node_count)?),
+        (FIREWALL, _) => {
+            return Err(StepParseError::new("\"firewall\" needs one node").hint("firewall n3"));
+        }
+        ("isolate", [_, ..]) if !rest.concat().contains([':', '>']) => {
+            drop(validate_links(rest, options, node_count)?)
+        }
         ("one-way", [link]) if link.contains('>') => {
             drop(validate_links(rest, options, node_count)?)
         }
@@ -409,7 +464,7 @@ fn parse_step(
                 StepParseError::new("\"flap\" needs a node or a link").hint("flap n1 period 1s")
             );
         }
-        ("isolate", []) => return Err(StepParseError::new("\"isolate\" needs a node")),
+        ("isolate", _) => return Err(StepParseError::new("\"isolate\" needs a node")),
         ("cut", _) => {
             return Err(StepParseError::new("\"cut\" needs a link").hint("cut n1:n2"));
         }
@@ -429,17 +484,5 @@ fn parse_step(
             return Err(StepParseError::unknown_token("partition", kind, known));
         }
     }
-    let request = PartitionRequest {
-        words: words.iter().map(|word| (*word).to_owned()).collect(),
-        style: style_option(options)?,
-        clients,
-        period_ms,
-        for_ms: options.for_us.map(us_to_ms_ceil),
-        wait: false,
-    };
-    Ok(ParsedStep {
-        request: Request::Network(NetworkRequest::Partition(request)),
-        needs: RequiredLabFeatures::emulated_links_only(),
-        lasts_us: options.for_us.unwrap_or(0),
-    })
+    Ok(())
 }

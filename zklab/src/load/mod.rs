@@ -1,7 +1,9 @@
 //! Workload: clients with real sessions that send a mix of requests and record them in a history.
-//! `writers` provides the continuous writers that measure downtime.
+//! `writers` provides the continuous writers that measure downtime, and `canaries` the clients that
+//! measure availability in a scenario.
 
 mod access;
+pub(crate) mod canaries;
 mod client;
 mod client_kind;
 mod connection;

@@ -251,7 +251,7 @@ impl SubtreeClient {
         Some(())
     }
 
-    async fn sync(&mut self, path: &str) -> Option<Zxid> {
+    pub(super) async fn sync(&mut self, path: &str) -> Option<Zxid> {
         let request = OptPathRequest {
             path: Some(path.to_owned()),
         };
@@ -270,7 +270,7 @@ impl SubtreeClient {
     }
 
     /// Returns the paths of a znode's children. The list is empty if the znode does not exist.
-    async fn list_children(&mut self, path: &str) -> Option<(Zxid, Vec<String>)> {
+    pub(super) async fn list_children(&mut self, path: &str) -> Option<(Zxid, Vec<String>)> {
         let (request, parent) = (read_request(path), path.trim_end_matches('/'));
         let read = |from: &mut Reader<'_>| -> Result<Vec<String>, DecodeError> {
             let count = from.int("children")?;

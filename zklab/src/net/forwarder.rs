@@ -20,7 +20,7 @@ use super::emulator::{EndpointCommand, LinkCounters, RuleCommand, SharedState};
 use super::link::{Link, LinkFaults, PacketAction};
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 use super::namespaced::{CLIENT_ADDRESS_PREFIX, NODE_PREFIX};
-use super::tcp_state::{TcpConnections, is_between_servers};
+use super::tcp_state::{TcpConnections, is_between_servers, is_server_connection_attempt};
 use crate::clock::now_us;
 
 /// Maximum frame size: a 64 KiB segment with its headers.
@@ -420,7 +420,8 @@ impl Forwarder {
         }
         let now_ns = self.now_ns();
         let faults = self.matrix.link(from, to);
-        let faults = faults.effective_for_packet(is_between_servers(frame));
+        let mut faults = faults.effective_for_packet(is_between_servers(frame));
+        faults.cut |= faults.firewall && is_server_connection_attempt(frame);
         let size = frame.len() - VIRTIO_HEADER;
         match self.links[number].decide_packet_action(&faults, now_ns, size) {
             PacketAction::Drop => self.record_drop(number, frame),

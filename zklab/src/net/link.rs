@@ -30,6 +30,8 @@ pub struct LinkFaults {
     pub cut_servers: bool,
     /// Hold only quorum and election traffic.
     pub jam_servers: bool,
+    /// Drop attempts to open a quorum or election connection. Established connections continue.
+    pub firewall: bool,
     /// When the link is cut, reset the affected TCP connections at both ends.
     pub reset: bool,
     /// Delay of every packet, in microseconds.
@@ -60,6 +62,7 @@ impl Default for LinkFaults {
             jam: false,
             cut_servers: false,
             jam_servers: false,
+            firewall: false,
             reset: false,
             delay_us: 0,
             jitter_us: 0,

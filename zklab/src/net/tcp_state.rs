@@ -15,6 +15,7 @@ const IP_PROTOCOL_TCP: u8 = 6;
 const IP_HEADER: usize = 20;
 const TCP_HEADER: usize = 20;
 const FIN: u8 = 1;
+const SYN: u8 = 2;
 const RST: u8 = 4;
 const ACK: u8 = 16;
 /// Maximum number of tracked connections per link. Further connections are cut without a reset.
@@ -64,6 +65,12 @@ pub(super) fn is_between_servers(frame: &[u8]) -> bool {
         .is_some_and(|(_, tcp)| is_server(read_u16(tcp, 0)) || is_server(read_u16(tcp, 2)))
 }
 
+/// Returns true if the frame is the first one of a quorum or election connection.
+pub(super) fn is_server_connection_attempt(frame: &[u8]) -> bool {
+    is_between_servers(frame)
+        && tcp_header(frame).is_some_and(|(_, tcp)| tcp[13] & (SYN | ACK) == SYN)
+}
+
 impl TcpConnections {
     /// Records a delivered frame.
     pub(super) fn record(&mut self, frame: &[u8]) {
@@ -83,7 +90,7 @@ impl TcpConnections {
             length => frame.len().min(VIRTIO_HEADER + usize::from(length)),
         };
         // SYN and FIN count as a byte each.
-        let flag_bytes = u32::from(flags & 2 != 0) + u32::from(flags & FIN != 0);
+        let flag_bytes = u32::from(flags & SYN != 0) + u32::from(flags & FIN != 0);
         let payload = u32::try_from(length.saturating_sub(headers)).unwrap_or(0);
         let last = LastSegment {
             next_seq: read_u32(tcp, 4)
@@ -219,5 +226,14 @@ mod tests {
         assert!(is_between_servers(&segment((3888, 5), 1, 1, ACK, b"")));
         assert!(!is_between_servers(&segment((5, 2181), 1, 1, ACK, b"")));
         assert!(!is_between_servers(&[0; 24]) && !is_between_servers(&[]));
+    }
+
+    #[test]
+    fn only_a_syn_to_a_server_port_is_a_connection_attempt() {
+        let is_attempt =
+            |ports, flags| is_server_connection_attempt(&segment(ports, 1, 1, flags, b""));
+        assert!(is_attempt((5, 2888), SYN) && is_attempt((5, 3888), SYN));
+        assert!(!is_attempt((2888, 5), SYN | ACK) && !is_attempt((5, 2888), ACK));
+        assert!(!is_attempt((5, 2181), SYN));
     }
 }

@@ -23,6 +23,7 @@ use crate::fault::members::is_add_step;
 use crate::fault::registry as words;
 use crate::fault::registry::{ParsedStep, RequiredLabFeatures, StepOptions};
 use crate::load::ClientKind;
+use crate::load::canaries::CanaryConfig;
 use crate::supervisor::protocol::HexSeed;
 
 #[doc(hidden)]
@@ -65,6 +66,8 @@ pub struct Plan {
     pub mix: String,
     /// The session timeout in microseconds.
     pub session_timeout_us: u64,
+    /// The clients that measure availability, if the scenario has any.
+    pub(crate) canaries: Option<CanaryConfig>,
     /// The explicit steps, followed by the random faults.
     pub steps: Vec<PlannedStep>,
     /// Whether the scenario asks for random faults and none was drawn.
@@ -184,6 +187,7 @@ impl Plan {
             },
             mix: scenario.load.mix.clone(),
             session_timeout_us: scenario.load.session_timeout.draw_time(&mut load),
+            canaries: scenario.load.canaries.clone(),
             steps: resolve(&scenario.steps, &mut steps),
             lacks_random_faults: false,
             heal: scenario.finale.heal.clone(),

@@ -158,6 +158,9 @@ pub struct UpRequest {
     /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
     #[serde(default)]
     pub is_measured: bool,
+    /// Whether servers without an event feed are polled at a tenth of the normal rate.
+    #[serde(default)]
+    pub polls_slowly: bool,
     /// Put the relay in front of the client ports, for request faults and the traffic trace.
     #[serde(default)]
     pub relay: bool,
@@ -201,6 +204,7 @@ impl UpRequest {
             lease: false,
             owner: None,
             is_measured: false,
+            polls_slowly: false,
             relay: false,
             no_wire: false,
             disks: InterceptMode::No,

@@ -112,6 +112,7 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
         no_links,
         // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
         is_measured: request.is_measured,
+        polls_slowly: request.polls_slowly,
         follows_clocks: request.clocks && seccomp::check_support().is_ok(),
         settings: request.settings.clone(),
         // The log paths are filled in once the lab directory exists.

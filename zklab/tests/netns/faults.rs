@@ -178,6 +178,29 @@ pub(super) fn every_fault_can_be_healed_by_id() {
     assert_eq!(one["effective_us"], one["t_us"]);
 }
 
+pub(super) fn firewall_blocks_only_new_inbound_connections() {
+    let lab = Lab::new();
+    lab.up("--nodes 3");
+    let dropped = |links: &str| -> u64 {
+        let shown = json_lines(&lab.run(&format!("--json link show {links}")));
+        shown
+            .iter()
+            .map(|link| link["dropped"].as_u64().unwrap())
+            .sum()
+    };
+    let fault = lab.json("partition firewall n3");
+    assert_eq!(fault["links"], serde_json::json!(["n1>n3", "n2>n3"]));
+    // A restarted server dials the election ports of the others.
+    lab.json("kill n1 --restart-after 100ms");
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while dropped("n1>n3") == 0 {
+        assert!(Instant::now() < deadline, "no packet was dropped");
+    }
+    assert_eq!(dropped("n3>n1 n3>n2"), 0);
+    lab.json("heal --wait");
+    lab.assert_rejected("partition firewall n3 --style jam", "accepts neither");
+}
+
 pub(super) fn partition_can_include_clients() {
     let lab = Lab::new();
     let up = lab.up("--nodes 3");

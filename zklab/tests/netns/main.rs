@@ -48,7 +48,7 @@ const SILENCE: Duration = Duration::from_millis(300);
 
 type Test = (&'static str, fn());
 
-const TESTS: [Test; 35] = [
+const TESTS: [Test; 36] = [
     ("nodes_reach_each_other", nodes_reach_each_other),
     ("delay_matches_setting", delay_matches_setting),
     ("loss_matches_setting", loss_matches_setting),
@@ -128,6 +128,10 @@ const TESTS: [Test; 35] = [
     (
         "faults::partition_can_include_clients",
         faults::partition_can_include_clients,
+    ),
+    (
+        "faults::firewall_blocks_only_new_inbound_connections",
+        faults::firewall_blocks_only_new_inbound_connections,
     ),
     (
         "faults::flap_toggles_the_partition",

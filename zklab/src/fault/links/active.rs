@@ -26,17 +26,20 @@ pub enum LinkEffect {
     Set(LinkChange),
     /// Partitions the link, in the given style.
     Block(PartitionStyle, ClientScope),
+    /// Drops attempts to open a quorum or election connection.
+    Firewall,
 }
 
 impl LinkEffect {
     fn blocks_traffic(&self) -> bool {
-        matches!(self, Self::Block(..))
+        matches!(self, Self::Block(..) | Self::Firewall)
     }
 
     fn apply(&self, link: &mut LinkFaults) {
         match self {
             Self::Set(change) => change.apply(link),
             Self::Block(style, clients) => style.apply(*clients, link),
+            Self::Firewall => link.firewall = true,
         }
     }
 }

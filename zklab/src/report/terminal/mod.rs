@@ -1,6 +1,7 @@
 //! Formats results for the terminal.
 
 pub mod apps;
+pub(crate) mod availability;
 pub mod cases;
 pub mod color;
 pub mod election;

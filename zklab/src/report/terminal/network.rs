@@ -198,6 +198,7 @@ fn row(link: &LinkReport) -> Vec<String> {
         () if faults.jam => "jam",
         () if faults.cut_servers => "cut servers",
         () if faults.jam_servers => "jam servers",
+        () if faults.firewall => "firewall",
         () => "up",
     };
     vec![

@@ -12,6 +12,7 @@ use crate::error::Exit;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
 use crate::scenario::spec::expect::ExpectationResult;
+use crate::scenario::spec::matrix;
 use crate::supervisor::protocol::HexSeed;
 
 #[doc(hidden)]
@@ -268,11 +269,13 @@ impl RunRecord {
     /// `leader-kill-loop/8f21c0`.
     #[must_use]
     pub fn label(&self) -> String {
-        let stem = std::path::Path::new(&self.file).file_stem().map_or_else(
+        let file = matrix::split_selection(&self.file).map_or(&*self.file, |(file, _)| file);
+        let variant = &self.file[file.len()..];
+        let stem = std::path::Path::new(file).file_stem().map_or_else(
             || self.name.clone(),
             |stem| stem.to_string_lossy().into_owned(),
         );
-        format!("{stem}/{}", self.seed)
+        format!("{stem}{variant}/{}", self.seed)
     }
 }
 

@@ -137,6 +137,9 @@ impl WorkflowBuilder<'_> {
             .words
             .split_first()
             .ok_or("the partition has no kind")?;
+        if kind == crate::fault::partition::FIREWALL {
+            return Err("Chaos Mesh cannot block only new connections".into());
+        }
         let links = self.partition_links(kind, rest)?;
         if request.style != PartitionStyle::Drop {
             self.note_difference("packets are dropped regardless of the style");

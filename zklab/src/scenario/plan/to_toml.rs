@@ -8,7 +8,7 @@ use crate::fault::amount::{AmountDistribution, Unit};
 use crate::scenario::spec::condition::WhenCondition;
 use crate::scenario::spec::expect::{Expectations, rule_key};
 use crate::scenario::spec::setup::quoted;
-use crate::scenario::spec::{FinalCondition, FinalHeal};
+use crate::scenario::spec::{FinalCondition, FinalHeal, canaries};
 
 fn time(us: u64) -> String {
     quoted(&Unit::Time.render(us))
@@ -40,12 +40,16 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
         plan.own.to_toml(),
     ));
     line(format!(
-        "load = {{ clients = {}, via = {}, rate = {}, mix = {}, session_timeout = {} }}",
+        "load = {{ clients = {}, via = {}, rate = {}, mix = {}, session_timeout = {}{} }}",
         plan.clients,
         quoted(plan.via.as_str()),
         plan.rate,
         quoted(&plan.mix),
         time(plan.session_timeout_us),
+        plan.canaries
+            .as_ref()
+            .map(canaries::to_toml)
+            .unwrap_or_default(),
     ));
     if !plan.steps.is_empty() {
         line("step = [".to_owned());

@@ -13,6 +13,7 @@ use crate::load::LoadSummary;
 use crate::node::Settings;
 use crate::observe::waterfall::join_names;
 use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::record::{
     CheckResult, LoadRecord, ProgramResult, RunRecord, Verdict, WANTED_PROGRAM_RESULT,
 };
@@ -49,13 +50,13 @@ pub(super) fn evaluate(
     let history = run_dir.file("history.ndjson");
     record.checks = verdict::check_history(&history, &case.plan.check);
     if case.plan.check.digest {
-        record
-            .checks
-            .push(verdict::digest_check(&execution.convergence.trees));
+        let digest = verdict::digest_check(&execution.convergence.trees);
+        record.checks.push(digest);
     }
     record.checks.extend(log_check);
     record.load = execution.load.as_ref().map(load_record).unwrap_or_default();
-    record.expects = expectations(case, execution, &record.load, &history, events);
+    let sessions_lost = apply_canaries(record, run_dir, &history);
+    record.expects = expectations(case, execution, &record.load, sessions_lost, events);
     let gap = why_random_faults_missed(case, &ineffective);
     ineffective
         .required_step_descriptions
@@ -96,6 +97,18 @@ pub(super) fn evaluate(
         let text = format!("{why} ({})", record.message);
         (record.verdict, record.rule, record.message) = (Verdict::Environment, None, text);
     }
+}
+
+/// Adds the canaries' results to the record, if the run had canaries. Returns the number of expired
+/// sessions that the expectation `sessions_lost` refers to.
+fn apply_canaries(record: &mut RunRecord, run_dir: &RunDir, history: &Path) -> u64 {
+    let Some(measured) = Availability::read(run_dir.path()) else {
+        return count_expired_sessions(history);
+    };
+    // The workload's few clients may all have been waiting for a faulty server.
+    record.load.longest_gap_ms = record.load.longest_gap_ms.min(measured.longest_gap_ms);
+    record.checks.push(measured.lost_writes_check());
+    measured.expired_on_healthy as u64
 }
 
 /// Returns why no quorum is possible, if too many nodes have refused their corrupted data.
@@ -222,7 +235,7 @@ fn expectations(
     case: &Case,
     execution: &Execution,
     load: &LoadRecord,
-    history: &Path,
+    sessions_lost: u64,
     events: &[LabEvent],
 ) -> Vec<ExpectationResult> {
     let executor = &execution.executor;
@@ -230,7 +243,7 @@ fn expectations(
     let measured = Measurements {
         longest_write_gap_us: us(load.longest_gap_ms),
         p99: us(load.p99_ms),
-        sessions_lost: count_expired_sessions(history),
+        sessions_lost,
         epoch_bumps: verdict::count_new_epochs(events, executor.begin_us),
         time_to_converge_us: execution.convergence.time_to_converge_us,
         quorum_regain_time_us: verdict::longest_quorum_regain_us(events, executor.begin_us),

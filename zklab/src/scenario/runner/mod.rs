@@ -3,12 +3,14 @@
 
 pub(crate) mod application_faults;
 mod apps;
+mod availability;
 pub(crate) mod converge;
 mod effect;
 mod evaluate;
 pub(crate) mod executor;
 pub(crate) mod existing_lab;
 pub mod host_monitor;
+mod initial_leader;
 pub(crate) mod kubernetes;
 pub(crate) mod lab;
 pub(crate) mod message;
@@ -195,6 +197,15 @@ struct Execution {
     is_interrupted: bool,
 }
 
+impl Executor {
+    /// Fails the case like a failed step if the scenario's `key` could not be applied.
+    fn record_failed_key(&self, key: &str, result: Result<(), LabError>) {
+        if let Err(failure) = result {
+            (self.records().failed_steps).push((key.to_owned(), failure.cause));
+        }
+    }
+}
+
 /// Runs a case and writes its run directory.
 ///
 /// # Errors
@@ -287,6 +298,8 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
         clocks: plan.first_step_skewing_clock().is_some(),
         asked_us: start_us,
         lease: true,
+        // The canaries provide the timing, and polling would load the servers that they measure.
+        polls_slowly: plan.canaries.is_some(),
         relay: relay::is_needed(plan),
         settings: plan.own.settings.clone(),
         apps: plan.own.apps.clone(),
@@ -527,11 +540,14 @@ async fn execute(
     info: &LabInfo,
     run_dir: &RunDir,
 ) -> Result<Execution, (Arc<Executor>, LabError)> {
+    let elected = initial_leader::elect(&lab, case.plan.own.leader).await;
     let handle = LoadHandle::default();
     let load = start_load(case, info, run_dir, &handle);
     wait_for_first_writes(&handle, load.as_ref()).await;
+    let canaries = availability::start_canaries(&case.plan, info, &handle).await;
     let programs = ProgramRunner::new(info, run_dir.path());
     let stage = Arc::new(Executor::new(lab, case.plan.clone(), handle, programs));
+    stage.record_failed_key("lab.leader", elected);
     let sampler = tokio::spawn(Arc::clone(&stage).sample_periodically());
     let outcome = match &case.subject {
         None => {
@@ -557,7 +573,11 @@ async fn execute(
             )),
         )
     } else {
-        converge_and_stop_load(case, &stage, load).await
+        let convergence = stage.converge().await;
+        stage.load.stop();
+        let measured = availability::measure(&stage, canaries, &convergence, run_dir).await;
+        stage.record_failed_key("load.canaries", measured);
+        stop_load_and_compare_trees(case, &stage, load, convergence).await
     };
     sampler.abort();
     // Wait until the aborted task has released its reference to the executor.
@@ -581,7 +601,15 @@ async fn converge_and_stop_load(
     executor: &Arc<Executor>,
     load: Result<LoadTask, LabError>,
 ) -> (Convergence, Result<LoadSummary, LabError>) {
-    let mut convergence = executor.converge().await;
+    stop_load_and_compare_trees(case, executor, load, executor.converge().await).await
+}
+
+async fn stop_load_and_compare_trees(
+    case: &Case,
+    executor: &Executor,
+    load: Result<LoadTask, LabError>,
+    mut convergence: Convergence,
+) -> (Convergence, Result<LoadSummary, LabError>) {
     executor.load.stop();
     let load = match load {
         Ok(load) => join_load(load, executor.lab.scale_timeout(LOAD_STOP_TIMEOUT)).await,

@@ -21,8 +21,9 @@ macro_rules! shipped {
 }
 
 shipped! {
-    "bridge" "clean" "flapping-link" "full-disk" "half-proposed" "isolated-leader" "leader-kill-loop" "members"
-    "minority-pause" "one-way-leader" "power-cut" "ring" "rolling-restart" "swarm" "wan3" "whole-ensemble" "wrong-clocks"
+    "all-disks-full" "bridge" "clean" "flapping-link" "full-disk" "half-proposed" "isolated-leader"
+    "leader-kill-loop" "members" "minority-pause" "one-way-leader" "partial-failure" "power-cut"
+    "ring" "rolling-restart" "swarm" "wan3" "whole-ensemble" "write-burst" "wrong-clocks"
 }
 
 /// Returns the built-in scenario with this name.

@@ -62,10 +62,14 @@ impl ScenarioOrigin {
 /// # Errors
 /// Fails if no scenario matches or one is invalid.
 pub fn scenarios(paths: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario>, LabError> {
-    let mut origins = resolve(paths)?;
-    let names: Vec<String> = origins.iter().map(ScenarioOrigin::name).collect();
+    let (paths, selections): (Vec<_>, Vec<_>) =
+        paths.iter().map(|path| split_selection(path)).unzip();
+    let mut origins: Vec<_> = (resolve(&paths)?.into_iter())
+        .map(|(argument, place)| (place, selections[argument]))
+        .collect();
+    let names: Vec<String> = origins.iter().map(|(place, _)| place.name()).collect();
     if let Some(text) = filter {
-        origins.retain(|place| place.name().contains(text));
+        origins.retain(|(place, _)| place.name().contains(text));
         if origins.is_empty() {
             let cause = format!("no scenario has {text:?} in its file name");
             return Err(
@@ -73,8 +77,24 @@ pub fn scenarios(paths: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario
             );
         }
     }
-    let parse = |place: &ScenarioOrigin| Scenario::parse(&place.name(), &place.read()?);
-    origins.iter().map(parse).collect()
+    let mut found = Vec::new();
+    for (place, selection) in origins {
+        let (name, text) = (place.name(), place.read()?);
+        match selection {
+            Some(selection) => found.extend(Scenario::parse_variants(&name, &text, selection)?),
+            None => found.push(Scenario::parse(&name, &text)?),
+        }
+    }
+    Ok(found)
+}
+
+/// Splits `SCENARIO@VARIANTS` into its two parts, unless a file has that whole name.
+fn split_selection(path: &Path) -> (PathBuf, Option<&str>) {
+    let parts = path.to_str().and_then(super::matrix::split_selection);
+    match parts {
+        Some((file, selection)) if !path.exists() => (file.into(), Some(selection)),
+        _ => (path.to_owned(), None),
+    }
 }
 
 /// Loads the single scenario that the argument names.
@@ -82,8 +102,7 @@ pub fn scenarios(paths: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario
 /// # Errors
 /// Fails if the argument names no scenario or several, or the scenario is invalid.
 pub fn scenario(path: &Path) -> Result<Scenario, LabError> {
-    let origin = resolve_one(path)?;
-    Scenario::parse(&origin.name(), &origin.read()?)
+    only_one(path, scenarios(&[path.to_owned()], None)?)
 }
 
 /// Returns the source text of a single scenario.
@@ -91,14 +110,14 @@ pub fn scenario(path: &Path) -> Result<Scenario, LabError> {
 /// # Errors
 /// Fails if the argument names no scenario or several.
 pub fn read_scenario_text(path: &Path) -> Result<String, LabError> {
-    let origin = resolve_one(path)?;
+    let (_, origin) = only_one(path, resolve(&[path.to_owned()])?)?;
     Ok(SourceFile::decode(&origin.name(), &origin.read()?)?.text)
 }
 
-fn resolve_one(path: &Path) -> Result<ScenarioOrigin, LabError> {
-    match &resolve(&[path.to_owned()])?[..] {
-        [place] => Ok(place.clone()),
-        places => Err(LabError::usage(format!(
+fn only_one<T>(path: &Path, found: Vec<T>) -> Result<T, LabError> {
+    match <[T; 1]>::try_from(found) {
+        Ok([one]) => Ok(one),
+        Err(places) => Err(LabError::usage(format!(
             "{} contains {} scenarios, but this command takes one",
             path.display(),
             places.len()
@@ -106,10 +125,10 @@ fn resolve_one(path: &Path) -> Result<ScenarioOrigin, LabError> {
     }
 }
 
-/// Resolves each argument to the origins of its scenarios.
-fn resolve(paths: &[PathBuf]) -> Result<Vec<ScenarioOrigin>, LabError> {
-    let mut found = Vec::new();
-    for path in paths {
+/// Resolves the arguments to the origins of their scenarios, each with the index of its argument.
+fn resolve(paths: &[PathBuf]) -> Result<Vec<(usize, ScenarioOrigin)>, LabError> {
+    let (mut found, mut arguments) = (Vec::new(), Vec::new());
+    for (index, path) in paths.iter().enumerate() {
         let word = path.to_str().unwrap_or_default();
         if path.is_dir() {
             found.extend(scenario_files(path)?.into_iter().map(ScenarioOrigin::File));
@@ -129,8 +148,9 @@ fn resolve(paths: &[PathBuf]) -> Result<Vec<ScenarioOrigin>, LabError> {
         } else {
             return Err(not_found(path));
         }
+        arguments.resize(found.len(), index);
     }
-    Ok(found)
+    Ok(arguments.into_iter().zip(found).collect())
 }
 
 /// Returns the error for a name that is neither a file nor a built-in scenario.

@@ -7,11 +7,13 @@
 pub(crate) mod action;
 pub(crate) mod ast;
 pub mod builtin;
+pub(crate) mod canaries;
 pub mod chaos;
 pub mod condition;
 pub mod discover;
 pub mod expect;
 mod faults;
+pub(crate) mod matrix;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;
@@ -19,6 +21,7 @@ pub(crate) mod setup;
 use std::collections::HashSet;
 use std::path::Path;
 
+use self::ast::Table;
 use self::condition::{AfterTrigger, WhenCondition};
 use self::expect::{EnabledChecks, Expectations};
 use self::reader::{Section, SourceFile, Value};
@@ -29,6 +32,7 @@ use crate::fault::amount::{AmountDistribution, Unit};
 use crate::fault::members::is_add_step;
 use crate::fault::registry as words;
 use crate::fault::registry::{StepOptions, StepParseError};
+use crate::load::canaries::CanaryConfig;
 use crate::load::{ClientKind, OpMix};
 
 #[doc(hidden)]
@@ -99,6 +103,8 @@ pub struct LoadModel {
     pub mix: String,
     /// The requested session timeout, in microseconds.
     pub session_timeout: AmountDistribution,
+    /// The clients that measure availability, if the scenario has any.
+    pub(crate) canaries: Option<CanaryConfig>,
 }
 
 /// One step of a scenario, before the seed has resolved its choices.
@@ -193,11 +199,11 @@ pub enum FinalCondition {
 }
 
 /// Top-level keys of a scenario.
-pub(super) const KEYS: [&str; 14] = [
+pub(super) const KEYS: [&str; 15] = [
     "$schema", "name", "about", "seeds", "duration", "pace", "lab", "load", "step", "fault",
-    "final", "expect", "check", "v",
+    "final", "expect", "check", "matrix", "v",
 ];
-const LAB_KEYS: [&str; 11] = [
+const LAB_KEYS: [&str; 12] = [
     "nodes",
     "observers",
     "tick",
@@ -209,9 +215,18 @@ const LAB_KEYS: [&str; 11] = [
     setup::KEYS[2],
     setup::KEYS[3],
     setup::KEYS[4],
+    setup::KEYS[5],
 ];
 /// Keys of the `load` table.
-pub(super) const LOAD_KEYS: [&str; 5] = ["clients", "via", "rate", "mix", "session_timeout"];
+pub(super) const LOAD_KEYS: [&str; 7] = [
+    "clients",
+    "via",
+    "rate",
+    "mix",
+    "session_timeout",
+    "canaries",
+    "burst",
+];
 /// Keys of a step.
 pub(super) const STEP_KEYS: [&str; 21] = [
     "id",
@@ -254,14 +269,33 @@ impl Scenario {
     }
 
     /// Parses the contents of a scenario file in any supported format and encoding. Error messages
-    /// start with `name`.
+    /// start with `name`. Of a matrix, returns the first variant.
     ///
     /// # Errors
     /// Fails if the scenario is invalid.
     pub fn parse(name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Self, LabError> {
         let source = &SourceFile::decode(name, text.as_ref())?;
-        let table = source.parse()?;
-        let top = Section::new(source, &table, 0, "a scenario", &KEYS)?;
+        Self::from_table(source, &matrix::first_variant(source)?)
+    }
+
+    /// Parses the variants of a scenario's matrix that `selection` names, such as `frozen,leader`.
+    fn parse_variants(name: &str, text: &[u8], selection: &str) -> Result<Vec<Self>, LabError> {
+        let source = &SourceFile::decode(name, text)?;
+        let variants = matrix::select_variants(source, selection)?.into_iter();
+        let parse = |(label, table): (String, Table)| {
+            let scenario = Self::from_table(source, &table)?;
+            Ok(Self {
+                name: format!("{} ({label})", scenario.name),
+                stem: format!("{}@{label}", scenario.stem),
+                file: format!("{}@{label}", scenario.file),
+                ..scenario
+            })
+        };
+        variants.map(parse).collect()
+    }
+
+    fn from_table(source: &SourceFile, table: &Table) -> Result<Self, LabError> {
+        let top = Section::new(source, table, 0, "a scenario", &KEYS)?;
         let lab = parse_lab(&top)?;
         let count = u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
         let steps = parse_steps(source, &top, count, &lab.own.app_names())?;
@@ -295,7 +329,7 @@ impl Scenario {
             seeds,
             duration,
             lab,
-            load: parse_load(source, &top)?,
+            load: parse_load(source, &top, count)?,
             steps,
             faults,
             pace,
@@ -365,10 +399,10 @@ fn parse_lab(top: &Section<'_>) -> Result<LabModel, LabError> {
         return Ok(model);
     };
     let lab = value.section("lab", &LAB_KEYS)?;
-    model.own = LabSetup::parse(&lab)?;
     if let Some(nodes) = lab.get("nodes") {
         model.nodes = bounded_choice(&nodes, Unit::Count, 1, 25)?;
     }
+    model.own = LabSetup::parse(&lab, model.nodes.smallest())?;
     if let Some(observers) = lab.get("observers") {
         model.observers = bounded_choice(&observers, Unit::Count, 0, 25)?;
     }
@@ -412,18 +446,24 @@ fn bounded_choice(
     Ok(choice)
 }
 
-fn parse_load(source: &SourceFile, top: &Section<'_>) -> Result<LoadModel, LabError> {
+fn parse_load(
+    source: &SourceFile,
+    top: &Section<'_>,
+    node_count: u8,
+) -> Result<LoadModel, LabError> {
     let mut model = LoadModel {
         clients: AmountDistribution::fixed(4),
         via: vec![ClientKind::default()],
         rate: AmountDistribution::fixed(400),
         mix: DEFAULT_MIX.to_owned(),
         session_timeout: AmountDistribution::fixed(4_000_000),
+        canaries: None,
     };
     let Some(value) = top.get("load") else {
         return Ok(model);
     };
     let load = value.section("load", &LOAD_KEYS)?;
+    model.canaries = canaries::parse(&load, node_count)?;
     if let Some(clients) = load.get("clients") {
         model.clients = bounded_choice(&clients, Unit::Count, 1, 1000)?;
     }

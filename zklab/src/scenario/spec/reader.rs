@@ -9,6 +9,7 @@ use std::ops::Range;
 use super::ast::{self, AstNode, Table, ValueKind};
 use crate::error::{LabError, closest_match};
 use crate::fault::amount::{AmountDistribution, Unit};
+use crate::id::NodeId;
 
 /// The name and text of a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,6 +200,16 @@ impl<'a> Value<'a> {
             return Ok(word);
         }
         Err(self.source.unknown(self.line(), self.key, &word, known))
+    }
+
+    /// Returns the value as the name of one of the first `count` nodes.
+    ///
+    /// # Errors
+    /// Fails for any other value.
+    pub(crate) fn node(&self, count: u64) -> Result<NodeId, LabError> {
+        let node = self.text()?.parse::<NodeId>().ok();
+        node.filter(|node| (1..=count).contains(&node.0.into()))
+            .ok_or_else(|| self.type_error(&format!("a node from n1 to n{count}")))
     }
 
     /// Returns the value as a boolean.

@@ -68,13 +68,14 @@ pub fn schema() -> Value {
         "about": { "type": "string", "description": "One-line description" },
         "seeds": { "type": "integer", "description": "Number of seeds to run unless --count is given" },
         "duration": time, "pace": time,
-        "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "jvm": words, "relay": { "type": "boolean" } })),
-        "load": table(json!({ "clients": count, "via": client_kind_schema(), "rate": count, "mix": { "type": ["string", "object"] }, "session_timeout": time })),
+        "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "jvm": words, "relay": { "type": "boolean" }, "leader": { "type": "string" } })),
+        "load": table(json!({ "clients": count, "via": client_kind_schema(), "rate": count, "mix": { "type": ["string", "object"] }, "session_timeout": time, "canaries": words, "burst": burst_schema() })),
         "step": { "type": "array", "items": step },
         "fault": { "type": "array", "items": fault },
         "final": table(json!({ "heal": { "type": "string" }, "then": words })),
         "expect": table(with_apache),
         "check": table(check),
+        "matrix": { "type": "object", "additionalProperties": { "type": "object" } },
     }));
     top["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
     top["title"] = json!("zklab scenario");
@@ -92,6 +93,14 @@ fn has_all_keys(top: &Value) -> bool {
         && LOAD_KEYS
             .iter()
             .all(|key| !top["properties"]["load"]["properties"][*key].is_null())
+}
+
+fn burst_schema() -> Value {
+    let text = json!({ "type": "string" });
+    json!({
+        "type": "object", "additionalProperties": false, "required": ["at", "node", "count", "size"],
+        "properties": { "at": text, "node": text, "count": { "type": "integer" }, "size": { "type": ["string", "integer"] } },
+    })
 }
 
 fn client_kind_schema() -> Value {

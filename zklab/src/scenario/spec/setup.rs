@@ -4,11 +4,12 @@
 use super::reader::Section;
 use crate::ensemble::apps::AppRequest;
 use crate::error::LabError;
+use crate::id::NodeId;
 use crate::node::Settings;
 use crate::node::settings::{parse_setting, parse_variable};
 
 /// The keys of the `lab` table that this module parses.
-pub(crate) const KEYS: [&str; 5] = ["set", "env", "jvm", "apps", "relay"];
+pub(crate) const KEYS: [&str; 6] = ["set", "env", "jvm", "apps", "relay", "leader"];
 
 /// Additional server settings and applications of a scenario's lab.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub struct LabSetup {
     pub apps: Vec<AppRequest>,
     /// Whether the lab has the client relay even if no step needs it.
     pub forces_relay: bool,
+    /// The node that must be the leader when the workload starts.
+    pub leader: Option<NodeId>,
 }
 
 impl LabSetup {
@@ -26,10 +29,12 @@ impl LabSetup {
     ///
     /// # Errors
     /// Fails if a setting or an application is invalid.
-    pub(crate) fn parse(lab: &Section<'_>) -> Result<Self, LabError> {
+    pub(crate) fn parse(lab: &Section<'_>, voters: u64) -> Result<Self, LabError> {
         let jvm = lab.get("jvm").map(|options| options.texts());
         let relay = lab.get("relay").map(|value| value.boolean());
+        let leader = lab.get("leader").map(|value| value.node(voters));
         Ok(Self {
+            leader: leader.transpose()?,
             forces_relay: relay.transpose()?.unwrap_or(false),
             settings: Settings {
                 config: parse_pairs(lab, "set", parse_setting)?,
@@ -65,6 +70,9 @@ impl LabSetup {
             if !all.is_empty() {
                 text.push_str(&format!(", {key} = {{ {} }}", all.join(", ")));
             }
+        }
+        if let Some(leader) = self.leader {
+            text.push_str(&format!(", leader = \"{leader}\""));
         }
         if self.forces_relay {
             text.push_str(", relay = true");
@@ -107,7 +115,7 @@ mod tests {
 
     #[test]
     fn lab_setup_round_trips_through_plan() {
-        let lab = r#"set = { "jute.maxbuffer" = 4194304 }, env = { TZ = "UTC" }, apps = { web = "cat" }, jvm = "-Xmx1g", relay = true"#;
+        let lab = r#"set = { "jute.maxbuffer" = 4194304 }, env = { TZ = "UTC" }, apps = { web = "cat" }, jvm = "-Xmx1g", relay = true, leader = "n4""#;
         let text =
             format!("name = \"x\"\nlab = {{ {lab} }}\n[[step]]\ndo = \"link web:n1 delay 5ms\"\n");
         let plan = |text: &str| {

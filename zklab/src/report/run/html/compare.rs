@@ -8,6 +8,7 @@ use crate::report::markup::Markup;
 use crate::report::page::{self, Table};
 use crate::report::terminal::history::format_count;
 use crate::scenario::LoadRecord;
+use crate::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
 use crate::scenario::artifacts::read::{RunData, RunOutcome};
 
 /// One row of a comparison: a property and its value in each run.
@@ -109,8 +110,31 @@ pub(in crate::report::run) fn rows(
         "machine stood still, longest=longest host stall",
         &|folder, _| format!("{:.0} ms", folder.run.host_stall_max_ms),
     );
+    add_availability_rows(runs, &mut rows);
     add_check_rows(runs, &mut rows);
     rows
+}
+
+/// Appends a row for each figure of the canaries, if any of the runs had canaries.
+fn add_availability_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
+    let measured: Vec<_> = runs
+        .iter()
+        .map(|run| Availability::read(&run.dir))
+        .collect();
+    if measured.iter().all(Option::is_none) {
+        return;
+    }
+    for (index, title) in FIGURE_TITLES.iter().enumerate() {
+        let title = format!("canaries: {title}");
+        let cells = measured
+            .iter()
+            .map(|one| Availability::figure(one.as_ref(), index));
+        rows.push(ComparisonRow {
+            key: title.clone(),
+            title,
+            cells: cells.collect(),
+        });
+    }
 }
 
 /// Removes duplicates, keeping the first occurrence of each name.

@@ -126,6 +126,9 @@ impl ClusterTarget {
         if !plan.own.apps.is_empty() {
             return Err(unsupported("a scenario's applications run only in a lab"));
         }
+        if plan.canaries.is_some() || plan.own.leader.is_some() {
+            return Err(unsupported("canaries and lab.leader work only in a lab"));
+        }
         let status = assumed_status(self);
         let about = |what: String| move |error: LabError| unsupported(format!("{what}: {error}"));
         if let Some(profile) = &plan.profile {
@@ -230,6 +233,13 @@ impl ClusterTarget {
                 return Err(unsupported(format!(
                     "Chaos Mesh is not installed, or you may not create and delete {resource}"
                 )));
+            }
+            let is_read_only = self.container["securityContext"]["readOnlyRootFilesystem"] == true;
+            if is_read_only && resource.starts_with("iochaos") {
+                return Err(unsupported(
+                    "Chaos Mesh cannot inject disk faults into a container with a read-only root; \
+                     set securityContext.readOnlyRootFilesystem=false",
+                ));
             }
         }
         Ok(translation)

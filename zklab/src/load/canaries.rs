@@ -1,0 +1,476 @@
+//! Canaries: idle and writing clients on every server, which measure availability.
+//!
+//! Unlike the workload's clients, a canary starts on a known server and leaves it only when it
+//! must. Its timeouts are those of Apache ZooKeeper's Java client.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use zkd::client::SessionState;
+use zkd::error::ErrorCode;
+use zkd::ids::Xid;
+use zkd::jute::{Reader, Record, Writer};
+use zkd::prng::Prng;
+use zkd::record::opcode::OpCode;
+use zkd::record::proto::{ReplyHeader, SetDataRequest, xid};
+
+use super::access::ConnectionSettings;
+use super::client::CONNECT_TIMEOUT;
+use super::connection::{self, Connection};
+use super::request::LoadRequest;
+use super::{LoadHandle, READY_TIMEOUT, SubtreeClient};
+use crate::clock::now_us;
+use crate::error::{ErrorContext, Exit, LabError};
+use crate::history::OpKind;
+use crate::id::NodeId;
+use crate::probe::session::SessionError;
+
+/// Interval between two writes of one canary, and the longest time between checks of its timers.
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
+/// Delay before each attempt to reconnect.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+/// Configuration of the canaries of a scenario.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CanaryConfig {
+    /// For each of these timeouts, every server gets one idle and one writing canary.
+    pub(crate) session_timeouts_us: Vec<u64>,
+    pub(crate) burst: Option<BurstConfig>,
+}
+
+/// Series of writes that one additional canary sends without waiting for the responses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BurstConfig {
+    /// Time from the start of the canaries to the first write.
+    pub(crate) at_us: u64,
+    /// The server to which the canary first connects.
+    pub(crate) node: NodeId,
+    pub(crate) count: u64,
+    /// Size of each write, in bytes.
+    pub(crate) size: usize,
+}
+
+/// Connection that a canary lost.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Disconnect {
+    pub(crate) at_us: u64,
+    pub(crate) node: NodeId,
+    /// Whether the session was never resumed afterwards.
+    pub(crate) is_expired: bool,
+}
+
+/// Observations of one canary. Times are on the system's monotonic clock.
+#[derive(Debug, Default)]
+pub(crate) struct CanaryLog {
+    /// Times at which writes were acknowledged.
+    pub(crate) acks_us: Vec<u64>,
+    pub(crate) disconnects: Vec<Disconnect>,
+    /// Number of writes of the burst that were sent.
+    pub(crate) burst_sent: u64,
+    /// Number of writes of the burst that were acknowledged.
+    pub(crate) burst_acked: u64,
+    /// Paths of the znodes whose creation was acknowledged.
+    created: Vec<String>,
+}
+
+/// Observations of all canaries of a run.
+#[derive(Debug)]
+pub(crate) struct CanaryResults {
+    pub(crate) begin_us: u64,
+    pub(crate) end_us: u64,
+    pub(crate) logs: Vec<CanaryLog>,
+    /// Number of acknowledged creates whose znode is missing, if the znodes could be listed.
+    pub(crate) lost_writes: Option<usize>,
+}
+
+/// State that all canaries share.
+#[derive(Debug)]
+struct CanaryContext {
+    servers: Vec<(NodeId, SocketAddr)>,
+    access: Arc<ConnectionSettings>,
+    /// Parent of the znodes that the canaries create.
+    parent: String,
+    /// The canaries stop together with this workload.
+    workload: LoadHandle,
+}
+
+/// The running canaries of a lab. Dropping this value aborts them.
+#[derive(Debug)]
+pub(crate) struct Canaries {
+    context: Arc<CanaryContext>,
+    root: String,
+    begin_us: u64,
+    tasks: JoinSet<CanaryLog>,
+}
+
+impl Canaries {
+    /// Connects all canaries and starts them. They run until `workload` is stopped.
+    pub(crate) async fn start(
+        config: &CanaryConfig,
+        servers: Vec<(NodeId, SocketAddr)>,
+        workload: &LoadHandle,
+    ) -> Result<Self, LabError> {
+        let access = Arc::default();
+        let mut client = subtree_client(&servers, &access);
+        let root = client.create_root().await;
+        client.close().await;
+        let root = root?;
+        let context = Arc::new(CanaryContext {
+            servers,
+            access,
+            parent: format!("{root}/canaries"),
+            workload: workload.clone(),
+        });
+        let mut connecting = JoinSet::new();
+        for canary in create_canaries(config, &context)? {
+            connecting.spawn(canary.connect_first());
+        }
+        let connected = connecting.join_all().await.into_iter();
+        let mut connected = connected.collect::<Result<Vec<_>, _>>()?;
+        if let Some((_, connection)) = connected.first_mut() {
+            let request = LoadRequest::new(OpKind::Create, &context.parent);
+            let created = connection.call(Xid(1), OpCode::Create, |out| request.encode(0, out));
+            let what = || format!("failed to create {}", context.parent);
+            timeout(READY_TIMEOUT, created)
+                .await
+                .doing(what)?
+                .doing(what)?;
+        }
+        let mut tasks = JoinSet::new();
+        let (begin, count) = (Instant::now(), connected.len() as f64);
+        for (mut canary, connection) in connected {
+            // Spread the writes evenly, so that short pauses are measurable.
+            canary.next_write = begin
+                + match canary.activity {
+                    Activity::Burst(burst) => Duration::from_micros(burst.at_us),
+                    _ => WRITE_INTERVAL.mul_f64(canary.number as f64 / count),
+                };
+            tasks.spawn(canary.run(connection));
+        }
+        Ok(Self {
+            context,
+            root,
+            begin_us: now_us(),
+            tasks,
+        })
+    }
+
+    /// Waits for the canaries of a stopped workload, counts their lost writes and deletes their
+    /// znodes.
+    pub(crate) async fn finish(self) -> CanaryResults {
+        let context = &self.context;
+        let since_stop = context.workload.deadline().elapsed();
+        let end_us = now_us().saturating_sub(since_stop.as_micros() as u64);
+        let logs = self.tasks.join_all().await;
+        let mut client = subtree_client(&context.servers, &context.access);
+        let mut lost_writes = None;
+        if client.sync(&context.parent).await.is_some()
+            && let Some((_, found)) = client.list_children(&context.parent).await
+        {
+            lost_writes = Some(count_missing(&logs, &found));
+            client.delete(&self.root).await;
+        }
+        client.close().await;
+        CanaryResults {
+            begin_us: self.begin_us,
+            end_us,
+            logs,
+            lost_writes,
+        }
+    }
+}
+
+/// Counts the acknowledged creates whose path is not in `found`.
+fn count_missing(logs: &[CanaryLog], found: &[String]) -> usize {
+    let found: HashSet<&String> = found.iter().collect();
+    let created = logs.iter().flat_map(|log| &log.created);
+    created.filter(|path| !found.contains(path)).count()
+}
+
+fn subtree_client(
+    servers: &[(NodeId, SocketAddr)],
+    access: &Arc<ConnectionSettings>,
+) -> SubtreeClient {
+    let addresses: Vec<SocketAddr> = servers.iter().map(|(_, address)| *address).collect();
+    SubtreeClient::new(&addresses, access, Prng::new(now_us()))
+}
+
+fn create_canaries(
+    config: &CanaryConfig,
+    context: &Arc<CanaryContext>,
+) -> Result<Vec<Canary>, LabError> {
+    let mut kinds = Vec::new();
+    for timeout_us in &config.session_timeouts_us {
+        for server in 0..context.servers.len() {
+            kinds.extend(
+                [Activity::Idle, Activity::Write].map(|activity| (server, *timeout_us, activity)),
+            );
+        }
+    }
+    if let Some(burst) = config.burst {
+        let server = context.servers.iter().position(|(id, _)| *id == burst.node);
+        let server =
+            server.ok_or_else(|| LabError::usage(format!("the lab has no node {}", burst.node)))?;
+        let longest_us = config.session_timeouts_us.iter().max();
+        kinds.extend(longest_us.map(|timeout_us| (server, *timeout_us, Activity::Burst(burst))));
+    }
+    let create = |(number, (server, timeout_us, activity))| Canary {
+        context: Arc::clone(context),
+        number,
+        activity,
+        server,
+        session: SessionState::default(),
+        session_timeout: Duration::from_micros(timeout_us),
+        last_xid: 1,
+        next_write: Instant::now(),
+        log: CanaryLog::default(),
+    };
+    Ok(kinds.into_iter().enumerate().map(create).collect())
+}
+
+/// The requests that a canary sends besides pings.
+#[derive(Clone, Copy, Debug)]
+enum Activity {
+    Idle,
+    /// Creates one znode at a time.
+    Write,
+    Burst(BurstConfig),
+}
+
+/// Reason why a canary stopped using a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ConnectionEnd {
+    /// The canary closed its session.
+    Closed,
+    Lost,
+    /// A response reported that the session has expired.
+    Expired,
+}
+
+/// One client that measures availability.
+#[derive(Debug)]
+struct Canary {
+    context: Arc<CanaryContext>,
+    number: usize,
+    activity: Activity,
+    /// Index of the current server, or of the one that was tried last.
+    server: usize,
+    session: SessionState,
+    session_timeout: Duration,
+    last_xid: i32,
+    next_write: Instant,
+    log: CanaryLog,
+}
+
+impl Canary {
+    /// Connects to the canary's own server.
+    async fn connect_first(mut self) -> Result<(Self, Connection), LabError> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        loop {
+            match self.connect(CONNECT_TIMEOUT).await {
+                Ok(connection) => return Ok((self, connection)),
+                Err(error) if Instant::now() >= deadline => {
+                    let (node, why) = (
+                        self.context.servers[self.server].0,
+                        connection::describe(&error),
+                    );
+                    return Err(LabError::new(
+                        Exit::Missed,
+                        format!("failed to connect to {node}: {why}"),
+                    ));
+                }
+                Err(_) => sleep(RECONNECT_DELAY).await,
+            }
+        }
+    }
+
+    async fn connect(&mut self, limit: Duration) -> Result<Connection, SessionError> {
+        let (address, access) = (self.context.servers[self.server].1, &self.context.access);
+        Connection::open(
+            address,
+            access,
+            &mut self.session,
+            self.session_timeout,
+            limit,
+        )
+        .await
+    }
+
+    async fn run(mut self, mut connection: Connection) -> CanaryLog {
+        loop {
+            let end = self.use_connection(connection).await;
+            if end == ConnectionEnd::Closed {
+                return self.log;
+            }
+            let (at_us, node) = (now_us(), self.context.servers[self.server].0);
+            let session = self.session.id;
+            let reconnected = self.reconnect().await;
+            let is_expired = end == ConnectionEnd::Expired
+                || reconnected.is_none()
+                || self.session.id != session;
+            self.log.disconnects.push(Disconnect {
+                at_us,
+                node,
+                is_expired,
+            });
+            match reconnected {
+                Some(new) => connection = new,
+                None => return self.log,
+            }
+        }
+    }
+
+    /// Tries the servers in turn, with a new session once the old one has expired. Returns `None`
+    /// if no server accepts the canary within [`READY_TIMEOUT`] after the workload has stopped.
+    async fn reconnect(&mut self) -> Option<Connection> {
+        let count = self.context.servers.len();
+        let (session, give_up_at) = (self.session.id, Instant::now() + self.session_timeout);
+        while Instant::now() < self.context.workload.deadline() + READY_TIMEOUT {
+            sleep(RECONNECT_DELAY).await;
+            // Like Curator, assume that the session has expired if it cannot be resumed in time.
+            if self.session.id == session && Instant::now() >= give_up_at {
+                self.session = SessionState::default();
+            }
+            self.server = (self.server + 1) % count;
+            match self.connect(self.session_timeout / count as u32).await {
+                Ok(connection) => return Some(connection),
+                Err(SessionError::Expired) => self.session = SessionState::default(),
+                Err(_) => {}
+            }
+        }
+        None
+    }
+
+    /// Sends writes and pings until the connection fails or the workload stops. Pings after 1/3 of
+    /// the session timeout without a request, and gives up after 2/3 without a response.
+    async fn use_connection(&mut self, mut connection: Connection) -> ConnectionEnd {
+        let third = connection.negotiated_timeout / 3;
+        let (mut last_sent, mut last_received) = (Instant::now(), Instant::now());
+        let (mut is_write_pending, mut close_xid) = (false, None);
+        let lost = |close_xid: Option<Xid>| {
+            close_xid.map_or(ConnectionEnd::Lost, |_| ConnectionEnd::Closed)
+        };
+        loop {
+            let can_write = close_xid.is_none()
+                && match self.activity {
+                    Activity::Idle => false,
+                    Activity::Write => !is_write_pending,
+                    Activity::Burst(burst) => self.log.burst_sent < burst.count,
+                };
+            let must_close = close_xid.is_none() && self.context.workload.is_stopped();
+            let sent = tokio::select! {
+                biased;
+                frame = connection.frames.recv() => {
+                    let Some(header) = frame.and_then(|(at_us, bytes)| self.on_frame(at_us, &bytes, close_xid)) else {
+                        return lost(close_xid);
+                    };
+                    if header.err == ErrorCode::SessionExpired.code() {
+                        return ConnectionEnd::Expired;
+                    } else if Some(header.xid) == close_xid {
+                        return ConnectionEnd::Closed;
+                    }
+                    is_write_pending &= header.xid.0 < 0;
+                    last_received = Instant::now();
+                    continue;
+                }
+                () = sleep_until(last_received + third * 2) => return lost(close_xid),
+                () = std::future::ready(()), if must_close => {
+                    let xid = *close_xid.insert(self.next_xid());
+                    timeout(third * 2, connection.send(xid, OpCode::CloseSession, |_| ())).await
+                }
+                () = sleep_until(self.next_write), if can_write => {
+                    is_write_pending = true;
+                    timeout(third * 2, self.send_write(&mut connection)).await
+                }
+                () = sleep_until(last_sent + third) => {
+                    timeout(third * 2, connection.send(xid::PING, OpCode::Ping, |_| ())).await
+                }
+                () = sleep(WRITE_INTERVAL) => continue,
+            };
+            if !matches!(sent, Ok(Ok(()))) {
+                return lost(close_xid);
+            }
+            last_sent = Instant::now();
+        }
+    }
+
+    /// Records a response and returns its header, or `None` if the response is malformed.
+    fn on_frame(
+        &mut self,
+        at_us: u64,
+        bytes: &[u8],
+        close_xid: Option<Xid>,
+    ) -> Option<ReplyHeader> {
+        let header = ReplyHeader::decode(&mut Reader::new(bytes)).ok()?;
+        self.session.last_zxid = self.session.last_zxid.max(header.zxid);
+        if header.err == 0 && header.xid.0 > 0 && Some(header.xid) != close_xid {
+            self.log.acks_us.push(at_us);
+            match self.activity {
+                Activity::Burst(_) => self.log.burst_acked += 1,
+                _ => self.log.created.push(self.path(header.xid)),
+            }
+        }
+        Some(header)
+    }
+
+    async fn send_write(&mut self, connection: &mut Connection) -> Result<(), SessionError> {
+        let xid = self.next_xid();
+        if let Activity::Burst(burst) = self.activity {
+            self.log.burst_sent += 1;
+            let request = SetDataRequest {
+                path: self.context.parent.clone(),
+                data: Some(Bytes::from(vec![b'x'; burst.size])),
+                version: -1,
+            };
+            return connection
+                .send(xid, OpCode::SetData, |out| request.encode(out))
+                .await;
+        }
+        // Skip the writes that are overdue, but keep the offset from the other canaries.
+        while self.next_write <= Instant::now() {
+            self.next_write += WRITE_INTERVAL;
+        }
+        let request = LoadRequest::new(OpKind::Create, self.path(xid));
+        let body = |out: &mut Writer<'_>| request.encode(0, out);
+        connection.send(xid, OpCode::Create, body).await
+    }
+
+    fn next_xid(&mut self) -> Xid {
+        self.last_xid += 1;
+        Xid(self.last_xid)
+    }
+
+    /// Returns the path of the znode that the request with this xid creates.
+    fn path(&self, xid: Xid) -> String {
+        format!("{}/{}-{}", self.context.parent, self.number, xid.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_acknowledged_creates_can_be_lost() {
+        let paths = |names: &[&str]| {
+            names
+                .iter()
+                .map(|name| format!("/{name}"))
+                .collect::<Vec<_>>()
+        };
+        let logs = [CanaryLog {
+            created: paths(&["a", "b"]),
+            ..CanaryLog::default()
+        }];
+        assert_eq!(
+            count_missing(&logs, &paths(&["a", "b", "unacknowledged"])),
+            0
+        );
+        assert_eq!(count_missing(&logs, &paths(&["a", "unacknowledged"])), 1);
+    }
+}

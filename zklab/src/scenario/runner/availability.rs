@@ -1,0 +1,214 @@
+//! Starts the canaries of a case, and computes the availability figures from their observations.
+
+use std::collections::BTreeMap;
+
+use super::converge::Convergence;
+use super::executor::Executor;
+use crate::clock::ms;
+use crate::error::{Exit, LabError};
+use crate::event::{FaultDetails, LabEventKind};
+use crate::id::NodeId;
+use crate::load::LoadHandle;
+use crate::load::canaries::{Canaries, CanaryResults, Disconnect};
+use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::availability::{self, Availability};
+use crate::scenario::plan::Plan;
+use crate::supervisor::protocol::LabInfo;
+
+/// Time by which a client can notice a fault before the supervisor has recorded it.
+const FAULT_EVENT_LAG_US: u64 = 100_000;
+
+/// Starts the plan's canaries, if it has any.
+pub(super) async fn start_canaries(
+    plan: &Plan,
+    info: &LabInfo,
+    workload: &LoadHandle,
+) -> Result<Option<Canaries>, LabError> {
+    let Some(config) = &plan.canaries else {
+        return Ok(None);
+    };
+    let ids = info.nodes.iter().map(|node| node.id);
+    let servers = ids.zip(info.addresses()?).collect();
+    Canaries::start(config, servers, workload).await.map(Some)
+}
+
+/// Waits for the canaries of a stopped workload and saves their figures.
+///
+/// # Errors
+/// Fails if the canaries could not be started, or did not send the whole burst.
+pub(super) async fn measure(
+    executor: &Executor,
+    canaries: Result<Option<Canaries>, LabError>,
+    convergence: &Convergence,
+    run_dir: &RunDir,
+) -> Result<(), LabError> {
+    let Some(canaries) = canaries? else {
+        return Ok(());
+    };
+    let results = canaries.finish().await;
+    let start_us = executor.lab.start_us;
+    let mut faulty_since_us = BTreeMap::new();
+    executor.lab.events.with(|events| {
+        for event in events
+            .iter()
+            .filter(|event| event.t_us >= executor.begin_us)
+        {
+            if let LabEventKind::FaultOn(fault) = &event.kind {
+                for node in targets(fault) {
+                    faulty_since_us.entry(node).or_insert(start_us + event.t_us);
+                }
+            }
+        }
+    });
+    let heal_us = convergence
+        .begin_us
+        .map_or(u64::MAX, |t_us| start_us + t_us);
+    run_dir.write_json(
+        availability::FILE,
+        &summarize(&results, &faulty_since_us, heal_us),
+    )?;
+    let burst = executor
+        .plan
+        .canaries
+        .as_ref()
+        .and_then(|config| config.burst);
+    let sent: u64 = results.logs.iter().map(|log| log.burst_sent).sum();
+    match burst.filter(|burst| sent < burst.count) {
+        Some(burst) => {
+            let cause = format!(
+                "only {sent} of the burst's {} writes were sent",
+                burst.count
+            );
+            Err(LabError::new(Exit::Missed, cause))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the servers that a fault targets. If all links of a network fault have a server in
+/// common, the servers at their other ends stay healthy.
+fn targets(fault: &FaultDetails) -> Vec<NodeId> {
+    let is_on_every_link = |node: &NodeId| {
+        let name = node.to_string();
+        (fault.links.iter()).all(|link| link.split('>').any(|end| end == name))
+    };
+    let common: Vec<NodeId> = fault
+        .nodes
+        .iter()
+        .copied()
+        .filter(is_on_every_link)
+        .collect();
+    if common.is_empty() {
+        fault.nodes.clone()
+    } else {
+        common
+    }
+}
+
+/// Computes the figures. All times are on the system's monotonic clock.
+fn summarize(
+    results: &CanaryResults,
+    faulty_since_us: &BTreeMap<NodeId, u64>,
+    heal_us: u64,
+) -> Availability {
+    let logs = &results.logs;
+    let acks_us = logs.iter().flat_map(|log| &log.acks_us).copied();
+    let mut times_us: Vec<u64> = acks_us.chain([results.begin_us, results.end_us]).collect();
+    times_us.sort_unstable();
+    let gaps = times_us.windows(2).map(|pair| (pair[1] - pair[0], pair[0]));
+    let (gap_us, gap_begin_us) = gaps.max().unwrap_or_default();
+    let is_from_healthy = |lost: &Disconnect| {
+        let since_us = faulty_since_us.get(&lost.node);
+        since_us.is_none_or(|since_us| lost.at_us + FAULT_EVENT_LAG_US < *since_us)
+    };
+    let disconnects = logs.iter().flat_map(|log| &log.disconnects);
+    let expired = disconnects.filter(|lost| lost.is_expired);
+    let disconnected = logs
+        .iter()
+        .filter(|log| log.disconnects.iter().any(is_from_healthy));
+    Availability {
+        clients: logs.len(),
+        longest_gap_ms: ms(gap_us),
+        gap_lasted_until_heal: (gap_begin_us..=gap_begin_us + gap_us).contains(&heal_us),
+        expired: expired.clone().count(),
+        expired_on_healthy: expired.filter(|lost| is_from_healthy(lost)).count(),
+        disconnected_from_healthy: disconnected.count(),
+        acked_writes: logs.iter().map(|log| log.acks_us.len() as u64).sum(),
+        acked_burst_writes: logs.iter().map(|log| log.burst_acked).sum(),
+        lost_writes: results.lost_writes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::FaultKind;
+    use crate::load::canaries::CanaryLog;
+
+    const SECOND_US: u64 = 1_000_000;
+
+    /// Builds a log from times in seconds. A disconnect is a time, a node and whether it expired.
+    fn log(acks: &[u64], disconnects: &[(u64, u8, bool)]) -> CanaryLog {
+        let mut log = CanaryLog::default();
+        log.acks_us.extend(acks.iter().map(|at| at * SECOND_US));
+        for &(at, node, is_expired) in disconnects {
+            log.disconnects.push(Disconnect {
+                at_us: at * SECOND_US,
+                node: NodeId(node),
+                is_expired,
+            });
+        }
+        log
+    }
+
+    /// Summarizes a run of 20 s in which n2 is faulty from 5 s until the heal at 15 s.
+    fn figures(logs: Vec<CanaryLog>) -> [String; 4] {
+        let results = CanaryResults {
+            begin_us: 0,
+            end_us: 20 * SECOND_US,
+            logs,
+            lost_writes: Some(0),
+        };
+        let faulty = BTreeMap::from([(NodeId(2), 5 * SECOND_US)]);
+        let summary = summarize(&results, &faulty, 15 * SECOND_US);
+        [0, 1, 2, 3].map(|index| Availability::figure(Some(&summary), index))
+    }
+
+    #[test]
+    fn a_write_of_any_canary_ends_the_gap() {
+        let logs = vec![log(&[1, 19], &[]), log(&[4, 11, 14, 17], &[])];
+        assert_eq!(figures(logs), ["7.0 s", "0 (0)", "0", "0"]);
+        assert_eq!(figures(vec![log(&[1, 4], &[])])[0], ">16.0 s");
+    }
+
+    #[test]
+    fn a_server_is_healthy_until_its_fault() {
+        let logs = vec![
+            log(&[], &[(3, 2, false)]),
+            log(&[], &[(6, 2, true)]),
+            log(&[], &[(6, 1, true), (9, 3, false)]),
+        ];
+        assert_eq!(figures(logs)[1..3], ["2 (1)", "2"]);
+    }
+
+    #[test]
+    fn a_link_fault_targets_the_server_that_its_links_share() {
+        let targets_of = |links: &[&str]| {
+            let fault = FaultDetails {
+                id: String::new(),
+                fault: String::new(),
+                what: FaultKind::Link,
+                nodes: [1, 2, 3, 4].map(NodeId).into(),
+                links: links.iter().map(|link| (*link).to_owned()).collect(),
+                effective_us: 0,
+            };
+            targets(&fault)
+                .iter()
+                .map(|node| node.0)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(targets_of(&["n1>n2", "n2>n3", "n4>n2"]), [2]);
+        assert_eq!(targets_of(&["n1>n2", "n3>n4"]), [1, 2, 3, 4]);
+        assert_eq!(targets_of(&[]), [1, 2, 3, 4]);
+    }
+}
