@@ -153,6 +153,32 @@ mod tests {
     }
 
     #[test]
+    fn the_text_of_a_random_list_has_the_same_quorum_rule() {
+        for seed in 0..300 {
+            let mut prng = crate::prng::Prng::new(seed);
+            let (mut text, mut groups) = (String::new(), [const { Vec::new() }; 3]);
+            for id in 1..=prng.between(1, 7) {
+                let is_observer = id > 1 && prng.one_in(3);
+                let role = if is_observer { ":observer" } else { "" };
+                text += &format!("server.{id}=b{id}:1:2|a{id}:1:2{role}\n");
+                if !is_observer || prng.one_in(2) {
+                    groups[prng.below(3) as usize].push(id.to_string());
+                }
+                if prng.one_in(2) {
+                    text += &format!("weight.{id}={}\n", prng.below(3));
+                }
+            }
+            for (group, ids) in groups.iter().enumerate().filter(|(_, ids)| !ids.is_empty()) {
+                text += &format!("group.{group}={}\n", ids.join(":"));
+            }
+            let view = View::parse(&text).unwrap();
+            let reread = View::parse(view.text()).unwrap();
+            assert_eq!(reread.verifier(), view.verifier(), "{text}");
+            assert_eq!(reread.text(), view.text());
+        }
+    }
+
+    #[test]
     fn rejects_text_without_a_valid_quorum_rule() {
         for (text, reason) in [
             ("server.1", "server.1"),
