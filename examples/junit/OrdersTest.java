@@ -15,6 +15,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import zklab.Lab;
 import zklab.ZkLab;
+import zklab.ZkLabSweep;
 
 /** Example of the JUnit 5 extension. `scripts/examples junit` compiles and runs it. */
 @ZkLab
@@ -46,6 +47,15 @@ class OrdersTest {
         assertEquals(1, fault.fired());
         List<String> orders = client.getChildren().forPath("/orders");
         assertEquals(1, orders.size(), orders::toString);
+    }
+
+    @ZkLabSweep(faults = "drop-response")
+    @ZkLab("--nodes=1")
+    void orderIsPlacedOnceWhicheverResponseIsLost() throws Exception {
+        client.create().withProtection().withMode(CreateMode.PERSISTENT_SEQUENTIAL).forPath("/o-");
+
+        List<String> znodes = client.getChildren().forPath("/");
+        assertEquals(1, znodes.stream().filter(name -> name.contains("-o-")).count());
     }
 
     @Test

@@ -15,15 +15,15 @@ JAVA = os.environ["EXAMPLES_JAVA"].split()
 
 # For each buggy program, a pattern for the faults and requests that the sweep must name.
 BUGS = {
-    "orphaned_lock": "lost-response:create /locks/lock-",
-    "discarded_checkpoint": "lost-response:create /checkpoint-",
-    "double_increment": "lost-response:setData /account",
-    "half_created_topic": "lost-request:create /topic/partitions",
-    "failed_recovery": "expire:.* lost-request:create /service",
-    "LostWatch": "expire:getData /config",
-    "stale_registration": "lost-response:create /broker",
-    "former_lock_holder": "(pause|expire):getData /members",
-    "SuspendedForever": "lost-response:create /checkpoint-",
+    "orphaned_lock": "drop-response:create /locks/lock-",
+    "discarded_checkpoint": "drop-response:create /checkpoint-",
+    "double_increment": "drop-response:setData /account",
+    "half_created_topic": "drop-request:create /topic/partitions",
+    "failed_recovery": "expire.* drop-request:create /service",
+    "LostWatch": "expire[^:]*:getData /config",
+    "stale_registration": "drop-response:create /broker",
+    "former_lock_holder": "(pause-client|expire)[^:]*:getData /members",
+    "SuspendedForever": "drop-response:create /checkpoint-",
     "stale_cache": "disconnect:getData /flag",
 }
 # Number of the bugs that `zklab test` must find without --sweep.

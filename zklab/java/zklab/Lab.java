@@ -23,7 +23,7 @@ import java.util.stream.Stream;
  * ZKLAB} names, or else the one on the {@code PATH}.
  */
 public final class Lab implements AutoCloseable {
-    private static final String PROGRAM = System.getenv().getOrDefault("ZKLAB", "zklab");
+    static final String PROGRAM = System.getenv().getOrDefault("ZKLAB", "zklab");
     private static final long PID = ProcessHandle.current().pid();
     private static final AtomicInteger NEXT_NUMBER = new AtomicInteger(1);
 
@@ -34,6 +34,8 @@ public final class Lab implements AutoCloseable {
     /** Starts a lab with these options of {@code zklab up}. The default size is 3 nodes. */
     public Lab(String... options) {
         List<String> up = new ArrayList<>(List.of("up", "--relay", "--owner=" + PID));
+        // zkd would otherwise hide a short election from most clients, which Apache does not.
+        up.add("--set=leaderGapMaxMs=0");
         if (Arrays.stream(options).noneMatch(option -> option.matches("(--nodes|-n).*"))) {
             up.add("--nodes=3");
         }
@@ -96,7 +98,7 @@ public final class Lab implements AutoCloseable {
         return inject(List.of("route", node), selection);
     }
 
-    /** Kills the leader, and returns when a new one acknowledges writes. */
+    /** Kills the leader, which disconnects all clients, and waits for a new one. */
     public void killLeader() {
         run("kill-leader");
     }

@@ -26,6 +26,11 @@ public final class ZkLabExtension implements ParameterResolver, AfterTestExecuti
             throw new ParameterResolutionException(
                     "a Lab belongs to one test; declare it in a test or a @BeforeEach method");
         }
+        return lab(context);
+    }
+
+    /** Returns the test's lab, which starts at the first call. */
+    static Lab lab(ExtensionContext context) {
         return context.getStore(NAMESPACE)
                 .getOrComputeIfAbsent(
                         Lab.class, key -> new StoredLab(new Lab(options(context))), StoredLab.class)
@@ -35,7 +40,9 @@ public final class ZkLabExtension implements ParameterResolver, AfterTestExecuti
     @Override
     public void afterTestExecution(ExtensionContext context) {
         StoredLab stored = context.getStore(NAMESPACE).get(Lab.class, StoredLab.class);
-        if (stored == null || context.getExecutionException().isPresent()) {
+        // A fault of a sweep may keep the test's own faults from firing.
+        boolean isSwept = context.getDisplayName().startsWith(SweepExtension.CASE_PREFIX);
+        if (stored == null || isSwept || context.getExecutionException().isPresent()) {
             return;
         }
         List<String> unfired = stored.lab.unfired();

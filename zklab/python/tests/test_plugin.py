@@ -66,3 +66,70 @@ def test_errors_name_the_cause(zklab, monkeypatch):
     monkeypatch.setenv("ZKLAB", "/nonexistent/zklab")
     with pytest.raises(LabError, match="set ZKLAB"):
         Lab()
+
+
+def test_leader_kill_disconnects_every_client():
+    with Lab() as lab:
+        clients = [KazooClient(host) for host in lab.hosts.split(",")]
+        suspended = threading.Semaphore(0)
+        for zk in clients:
+            zk.start()
+            zk.add_listener(lambda state: suspended.release() if state == "SUSPENDED" else None)
+        lab.kill_leader()
+        assert all(suspended.acquire(timeout=30) for _ in clients)
+        for zk in clients:
+            zk.stop()
+            zk.close()
+
+
+SWEPT_TESTS = """
+    import unittest
+    import pytest
+    from kazoo.client import KazooClient
+
+    pytestmark = pytest.mark.zklab(nodes=1)
+
+    @pytest.fixture
+    def zk(zklab):
+        zk = KazooClient(zklab.hosts)
+        zk.start()
+        zk.create("/queue")
+        yield zk
+        zk.stop()
+
+    def test_buggy(zk):
+        zk.retry(zk.create, "/queue/job-", sequence=True)
+        assert len(zk.get_children("/queue")) == 1
+
+    class TestGivesUp(unittest.TestCase):
+        @pytest.fixture(autouse=True)
+        def connect(self, zk):
+            self.zk = zk
+
+        def setUp(self):
+            self.zk.create("/a")
+
+        def test_delete(self):
+            self.zk.delete("/a")
+
+    def test_without_lab():
+        pass
+"""
+
+
+def test_sweep_reports_misbehavior_as_a_failure_of_its_test(pytester):
+    pytester.makepyfile(test_swept=SWEPT_TESTS)
+    sweep = ["--zklab-sweep", "--zklab-faults=drop-response"]
+    result = pytester.runpytest_subprocess(*sweep, "--junitxml=out.xml")
+    result.assert_outcomes(failed=1, passed=2)
+    inject = "--zklab-inject=drop-response:create /queue/job-* (sequential)"
+    text = result.stdout.str()
+    assert f"reproduce: pytest test_swept.py::test_buggy '{inject}'" in text
+    assert "assert 2 == 1" in text
+    # The writes of the fixture and of setUp are no cases.
+    assert "test_buggy: 0 of 1 case passed" in text
+    assert "test_delete: 1 of 1 case passed (1 by giving up)" in text
+    assert "fails when the response to" in (pytester.path / "out.xml").read_text()
+    pytester.runpytest_subprocess("-k", "buggy", inject).assert_outcomes(failed=1)
+    strict = pytester.runpytest_subprocess(*sweep, "--zklab-fail-on-errors", "-k", "delete")
+    strict.assert_outcomes(failed=1)

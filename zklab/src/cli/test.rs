@@ -15,14 +15,14 @@ use crate::node::settings::{parse_setting, parse_variable};
 use crate::sweep::Injection;
 
 /// Options that describe one run with its own faults or one lab, which a sweep does not have.
-const NOT_IN_SWEEP: [&str; 6] = ["scenario", "chaos", "calm", "every", "publish", "no_relay"];
+const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no_relay"];
 
 /// Arguments of `zklab test`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Starts an ensemble, runs the command with ZK_HOSTS set, and injects \
     faults until the command exits: lost responses, elections that disconnect all clients, \
-    expired sessions, and periods without a quorum. The lab is torn down afterwards. With -L, \
+    expired sessions, and outages. The lab is torn down afterwards. With -L, \
     the command runs against an existing lab, which keeps running.\n\n\
     With --sweep, the command runs once without faults, and then once for each kind of request \
     and fault, each time on a new lab. The result names the request at which it fails.\n\n\
@@ -76,9 +76,8 @@ pub struct TestArgs {
     /// Directory for the results of a run that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
-    /// Inject only these faults: lost-response, election, expire, no-quorum, or leader-kill, which
-    /// only kills and restarts the leader. With --sweep: lost-response, lost-request, disconnect,
-    /// expire, pause
+    /// Inject only these faults: drop-response, expire, outage. With --sweep also drop-request,
+    /// disconnect, pause-client; without it also election, no-quorum, kill-leader
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["scenario", "chaos", "calm", "inject"])]
     pub(crate) faults: Vec<String>,
@@ -102,12 +101,15 @@ pub struct TestArgs {
 pub(crate) struct SweepArgs {
     /// Run the command once for each combination of a kind of request and a fault, and report the
     /// combinations that make it fail
-    #[arg(long, conflicts_with_all = NOT_IN_SWEEP)]
+    #[arg(long, group = "per_request", conflicts_with_all = NOT_IN_SWEEP)]
     pub(crate) sweep: bool,
-    /// Stop the sweep after this time
-    #[arg(long, default_value = "2m", value_parser = duration, value_name = "DURATION")]
+    /// Count a case as passed if the command only gave up with the injected error
+    #[arg(long, requires = "per_request")]
+    pub(crate) allow_errors: bool,
+    /// Stop the sweep after this time (default: 2m plus twice the session timeout)
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
     #[arg(requires = "sweep")]
-    pub(crate) budget: Duration,
+    pub(crate) budget: Option<Duration>,
     /// Number of cases that run in parallel (default: as many as keep the CPUs busy)
     #[arg(short, long, value_name = "N", requires = "sweep")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -126,9 +128,9 @@ pub(crate) struct SweepArgs {
     #[arg(long, default_value_t = 1, value_name = "N", requires = "sweep")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) depth: u16,
-    /// Run one case of a sweep, such as 'lost-response:setData /counter (versioned)' (repeatable)
+    /// Run one case of a sweep, such as 'drop-response:setData /counter (versioned)' (repeatable)
     #[arg(long, value_name = "FAULT:REQUEST", conflicts_with = "sweep")]
-    #[arg(conflicts_with_all = NOT_IN_SWEEP)]
+    #[arg(group = "per_request", conflicts_with_all = NOT_IN_SWEEP)]
     pub(crate) inject: Vec<Injection>,
 }
 
@@ -170,8 +172,8 @@ pub(crate) struct TestLabArgs {
     /// Link profile: lan, wan3, lossy, or a TOML file
     #[arg(long, value_name = "PROFILE")]
     pub(crate) profile: Option<String>,
-    /// With network namespaces: forward consecutive ports on 127.0.0.1 to the nodes, starting at
-    /// this one
+    /// Serve on consecutive ports of 127.0.0.1, for an application with a fixed address:
+    /// --publish 2181. A sweep then runs one case at a time
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) publish: Option<u16>,
     /// With --net tun: do not decode traffic between servers

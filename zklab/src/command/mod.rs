@@ -57,6 +57,7 @@ use crate::supervisor::client::{Connection, SUPERVISE_SUBCOMMAND, TRY_NETWORK, t
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{Fault, LabInfo, NodeInfo, Request};
 use crate::supervisor::reaper::{self, REAPER_SUBCOMMAND};
+use crate::sweep::framework;
 
 /// Global options and output settings passed to every command.
 #[derive(Debug)]
@@ -124,6 +125,7 @@ fn run_internal_command() -> Option<ExitCode> {
         WATCHDOG => run_watchdog(&arg),
         kubernetes::AGENT => kubernetes::run_agent(&arg),
         kubernetes::CLEANUP_WATCHDOG => kubernetes::run_cleanup_watchdog(&arg),
+        framework::SUBCOMMAND => framework::serve(),
         TRY_NETWORK => try_network(&arg),
         bench::WORKER_COMMAND => bench::run_worker(),
         baseline::RELAY_SUBCOMMAND => {

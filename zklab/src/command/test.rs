@@ -22,7 +22,7 @@ use crate::scenario::runner::run_with;
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::{Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict};
 use crate::supervisor::protocol::HexSeed;
-use crate::sweep::{CaseFilter, CaseTemplate, RequestFault, SweepConfig};
+use crate::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 
 /// A longer host stall, in microseconds, makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;
@@ -146,21 +146,21 @@ fn run_sweep(
     options: TestOptions,
 ) -> Result<Verdict, LabError> {
     let (out, wanted) = (&context.out, &args.sweep);
-    let faults = match args.faults.as_slice() {
-        [] => RequestFault::ALL.into(),
-        names => setup::parse_faults(names)?,
-    };
     let sweep = SweepConfig {
         filter: CaseFilter {
-            faults,
+            faults: setup::parse_faults(&args.faults)?,
             only: wanted.only.clone(),
             ignore: wanted.ignore.clone(),
             targets_per_kind: wanted.depth.into(),
         },
         budget: wanted.budget,
-        jobs: wanted.jobs.map(usize::from),
+        // Only one lab can have the fixed port.
+        jobs: (args.lab.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
         is_fail_fast: wanted.fail_fast,
-        fails_on_traffic_warning: args.strict,
+        policy: FailurePolicy {
+            fails_on_traffic_warning: args.strict,
+            allows_errors: wanted.allow_errors,
+        },
         failures_dir: std::mem::take(&mut case.folder),
         repro_prefix_and_suffix: repro::around_injections(
             std::env::args_os().collect(),
@@ -178,9 +178,8 @@ fn run_sweep(
     } else {
         sweep.run_one(&wanted.inject)?
     };
-    let cases = &outcome.sweep;
-    let failures = cases.findings.iter().chain(&cases.unconfirmed);
-    let failures: Vec<_> = failures.chain(&cases.without_fault).collect();
+    let failures = outcome.sweep.failed_runs();
+    let failures = Vec::from_iter(failures.filter(|run| !run.folder.is_empty()));
     // A failure to write a report must not lose the verdict.
     for failure in &failures {
         let _ = page::write_html(Path::new(&failure.folder));
@@ -189,6 +188,8 @@ fn run_sweep(
         let _ = RunDir::create(&sweep.failures_dir)
             .and_then(|dir| dir.write_json("sweep.json", &outcome));
     }
-    sweep_report::print_outcome(out, &outcome, &sweep.failures_dir);
+    let index = (wanted.sweep && !failures.is_empty())
+        .then(|| page::write_sweep_html(&sweep.failures_dir, &outcome));
+    sweep_report::print_outcome(out, &outcome, index.and_then(Result::ok).as_deref());
     Ok(outcome.verdict)
 }

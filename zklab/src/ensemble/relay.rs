@@ -1,6 +1,7 @@
 //! Connects the client relay to an ensemble: its ports, addresses and fault registry.
 
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -120,8 +121,19 @@ impl Ensemble {
         let apps = self.apps.iter().map(|app| app.request.name.as_str());
         let inside = (apps.chain([OTHER_CLIENTS_APP_NAME])).map(|app| self.client_group(app, true));
         for group in on_host.into_iter().chain(inside) {
-            (relay.listen(group, node, self.net.address(node)))
-                .doing(|| format!("cannot open a relay port for {node}"))?;
+            // Without namespaces, a group on the host is also the group inside.
+            if relay.address(&group, node).is_some() {
+                continue;
+            }
+            let address = match relay.published_port.get() {
+                Some(first) if group.app == OTHER_CLIENTS_APP_NAME => {
+                    let port = first.saturating_add(u16::from(node.0) - 1);
+                    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
+                }
+                _ => SocketAddr::from((self.net.address(node), 0)),
+            };
+            (relay.listen(group, node, address))
+                .doing(|| format!("cannot open the relay port {address} for {node}"))?;
         }
         Ok(())
     }

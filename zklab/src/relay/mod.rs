@@ -19,7 +19,7 @@ pub(crate) mod trace;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -123,6 +123,8 @@ pub(crate) struct Relay {
     /// The pauses that are in effect.
     active_pauses: Mutex<Vec<Arc<ProcessPause>>>,
     tls_connections: AtomicU64,
+    /// Port of the first node on 127.0.0.1, if the user's programs need a fixed address.
+    pub(crate) published_port: OnceLock<u16>,
 }
 
 impl Relay {
@@ -138,6 +140,7 @@ impl Relay {
             pausable_process_roots: Mutex::default(),
             active_pauses: Mutex::default(),
             tls_connections: AtomicU64::new(0),
+            published_port: OnceLock::new(),
         })
     }
 
@@ -160,19 +163,21 @@ impl Relay {
         }
     }
 
-    /// Opens a free port at `ip` that relays the group's connections to `node`.
+    /// Opens a port that relays the group's connections to `node`. Port 0 selects a free one.
     pub(crate) fn listen(
         self: &Arc<Self>,
         group: ClientGroup,
         node: NodeId,
-        ip: Ipv4Addr,
+        address: SocketAddr,
     ) -> io::Result<()> {
         let socket = if group.is_in_node_network {
             self.host.dial(node, true)?.socket
         } else {
             TcpSocket::new_v4()?
         };
-        socket.bind((ip, 0).into())?;
+        // The previous lab may have left closed connections on a fixed port.
+        socket.set_reuseaddr(address.port() != 0)?;
+        socket.bind(address)?;
         let listener = socket.listen(BACKLOG)?;
         let address = listener.local_addr()?;
         let task = tokio::spawn(Arc::clone(self).run_accept_loop(listener, group.clone(), node));

@@ -308,6 +308,10 @@ impl Lab {
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
         ensemble.set_fault_seed(request.seed);
         if request.relay {
+            // With namespaces, the network forwards the published ports.
+            if let Some(port) = request.publish.filter(|_| ensemble.net.links().is_none()) {
+                let _ = ensemble.relay().published_port.set(port);
+            }
             ensemble.enable_relay(&dir.log_file().with_file_name(crate::relay::TRACE_FILE))?;
         }
         if ensemble.net.kind().has_namespaces() {

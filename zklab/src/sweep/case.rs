@@ -3,22 +3,23 @@
 //! A case has no workload and no consistency checks, and writes a run directory only on request,
 //! because a sweep runs many cases.
 
-use std::path::{Path, PathBuf};
+use std::cell::Cell;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde_json::Value;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-use super::injection::Injection;
+use super::cause::FailureCause;
+use super::faults::{ArmedFaults, FaultEffects};
+use super::injection::{Injection, RequestFault};
 use crate::clock::{ms, now_us};
 use crate::ensemble::status::NodeState;
 use crate::error::{ErrorContext, Exit, LabError};
-use crate::fault::client::{ClientRequest, RulesReport};
 use crate::node::process::ExitReason;
-use crate::relay::{self, TraceRecord};
+use crate::relay::TraceRecord;
 use crate::scenario::Case;
 use crate::scenario::artifacts::output::{OutputLine, OutputRecorder};
 use crate::scenario::artifacts::record::ProgramResult;
@@ -27,7 +28,7 @@ use crate::scenario::runner::program::{ProgramRunner, signal_group};
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::runner::up_request;
 use crate::scenario::runner::user_command::{ScratchDir, UserCommand};
-use crate::supervisor::protocol::{Fault, LabInfo, Request};
+use crate::supervisor::protocol::{LabInfo, Request};
 use crate::traffic::warnings::{self, TrafficWarning};
 
 /// Time between SIGTERM and SIGKILL for a command that is stopped.
@@ -56,10 +57,13 @@ pub(super) enum CommandEnd {
 /// Result of one run of the command.
 #[derive(Debug)]
 pub(super) struct CaseRun {
+    /// Number by which a test framework finds its report of the run.
+    pub(super) number: usize,
     pub(super) end: CommandEnd,
     pub(super) result: ProgramResult,
-    /// Whether each injection took effect.
-    pub(super) injection_fired: Vec<bool>,
+    pub(super) effects: FaultEffects,
+    /// Why the run failed. It is set when the run's result is recorded.
+    pub(super) cause: FailureCause,
     pub(super) trace: Vec<TraceRecord>,
     pub(super) warnings: Vec<TrafficWarning>,
     pub(super) output: Vec<OutputLine>,
@@ -67,10 +71,40 @@ pub(super) struct CaseRun {
     pub(super) server: String,
 }
 
+#[cfg(test)]
+impl CaseRun {
+    /// Returns a run that exited with this output, and had neither faults nor traffic.
+    pub(super) fn for_test(is_ok: bool, output: &str) -> Self {
+        let line = |text: &str| OutputLine {
+            t_us: 0,
+            text: text.to_owned(),
+        };
+        Self {
+            number: 0,
+            end: CommandEnd::Exited,
+            result: ProgramResult {
+                step: String::new(),
+                command: String::new(),
+                end: format!("exit code {}", u8::from(!is_ok)),
+                ok: is_ok,
+                ms: 1.0,
+                tail: Vec::new(),
+            },
+            effects: FaultEffects::default(),
+            cause: FailureCause::default(),
+            trace: Vec::new(),
+            warnings: Vec::new(),
+            output: output.lines().map(line).collect(),
+            server: String::new(),
+        }
+    }
+}
+
 /// Settings of one run.
 #[derive(Debug)]
 pub(super) struct RunRequest {
     pub(super) injections: Vec<Injection>,
+    /// Time limit, without the time that an expiry or an outage adds.
     pub(super) limit: Duration,
     /// A directory that no other run uses. It is created for the command and removed afterwards.
     pub(super) scratch: PathBuf,
@@ -100,30 +134,25 @@ async fn run_on_lab(
     lab: &Lab,
     mut request: RunRequest,
 ) -> Result<CaseRun, LabError> {
-    let client_request = |request| Request::Fault(Fault::Client(request));
     let info: LabInfo = lab.call(Request::Info).await?;
-    let mut ids = Vec::new();
-    for injection in &request.injections {
-        let inject = ClientRequest::Inject {
-            fault: injection.to_relay_rule(),
-            wait_ms: None,
-        };
-        ids.push(lab.call::<Value>(client_request(inject)).await?["id"].clone());
-    }
+    let faults = ArmedFaults::arm(lab, &info, &request.injections).await?;
     let scratch = ScratchDir::create(&request.scratch)?;
     let programs = ProgramRunner::new(&info, &request.scratch);
     let _watchdog = programs.start_watchdog()?;
     let mut recorder = OutputRecorder::new(lab.start_us);
     let start_us = now_us();
     let mut child = spawn(&template.command, &programs, &scratch, &mut recorder)?;
-    let (end, reason, is_ok) = wait_or_stop_command(&mut child, &mut request).await;
+    let ended = tokio::select! {
+        ended = wait_or_stop_command(&mut child, &mut request, &faults.extra_time) => Ok(ended),
+        error = faults.run() => Err(error),
+    };
     let elapsed_ms = ms(now_us() - start_us);
+    let effects = faults.effects().await;
     programs.kill_leftovers();
     let output = recorder.finish();
-    let rules: RulesReport = lab.call(client_request(ClientRequest::Rules)).await?;
-    let has_fired = |id: &Value| rules.rules.iter().any(|one| *id == one.id && one.fired > 0);
-    let trace = read_trace(info.relay.as_ref().map(|relay| relay.trace.as_path()))?;
-    if !is_ok && end != CommandEnd::Cancelled {
+    let ((end, reason, is_ok), effects, trace) = (ended?, effects?, faults.trace()?);
+    let had_outage = (effects.period).is_some_and(|period| period.fault == RequestFault::Outage);
+    if !is_ok && end != CommandEnd::Cancelled && !had_outage {
         check_no_server_exited(lab).await?;
     }
     let lines = output.iter().filter(|line| !line.text.is_empty());
@@ -134,6 +163,7 @@ async fn run_on_lab(
         .collect();
     tail.reverse();
     Ok(CaseRun {
+        number: 0,
         end,
         result: ProgramResult {
             step: String::new(),
@@ -143,7 +173,8 @@ async fn run_on_lab(
             ms: elapsed_ms,
             tail,
         },
-        injection_fired: ids.iter().map(has_fired).collect(),
+        effects,
+        cause: FailureCause::default(),
         warnings: warnings::detect(&trace),
         trace,
         output,
@@ -172,7 +203,15 @@ fn spawn(
 async fn wait_or_stop_command(
     child: &mut Child,
     request: &mut RunRequest,
+    extra_time: &Cell<Duration>,
 ) -> (CommandEnd, String, bool) {
+    let mut left = request.limit;
+    let time_limit = async {
+        while !left.is_zero() {
+            tokio::time::sleep(left).await;
+            left = extra_time.take();
+        }
+    };
     let (end, reason) = tokio::select! {
         status = child.wait() => return match status {
             Ok(status) => {
@@ -181,7 +220,7 @@ async fn wait_or_stop_command(
             }
             Err(error) => (CommandEnd::Exited, format!("failed to wait: {error}"), false),
         },
-        () = tokio::time::sleep(request.limit) => (CommandEnd::TimedOut, "timed out"),
+        () = time_limit => (CommandEnd::TimedOut, "timed out"),
         _ = request.cancel.wait_for(|is_set| *is_set) => (CommandEnd::Cancelled, "stopped"),
     };
     signal_group(child, Signal::SIGTERM);
@@ -189,14 +228,6 @@ async fn wait_or_stop_command(
     signal_group(child, Signal::SIGKILL);
     let _ = child.wait().await;
     (end, reason.to_owned(), false)
-}
-
-/// Reads the records of the command's own clients.
-fn read_trace(file: Option<&Path>) -> Result<Vec<TraceRecord>, LabError> {
-    let file = file.ok_or_else(|| LabError::environment("the lab has no relay"))?;
-    let mut trace = relay::read_trace(file).doing(|| format!("cannot read {}", file.display()))?;
-    trace.retain(|record| record.app == relay::OTHER_CLIENTS_APP_NAME);
-    Ok(trace)
 }
 
 /// Fails if a server has exited, so that the application is not blamed for it.

@@ -2,49 +2,76 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use super::kind::RequestKind;
+use crate::fault::amount::Unit;
 use crate::relay::{ClientAction, ClientFault};
+use crate::scenario::runner::application_faults::{
+    ABSENCE_MAX, UNTIL_HEALED_MS, current_fault_name, outage_duration,
+};
 
 /// How long a disconnected session cannot reconnect, in milliseconds.
-const RECONNECT_BLOCKED_MS: u64 = 1000;
+pub(super) const RECONNECT_BLOCKED_MS: u64 = 1000;
 /// How long a client does not notice that its session has expired, in milliseconds.
 const EXPIRY_UNNOTICED_MS: u64 = 1500;
+/// Time from the disconnection to the expiry in the first run of a case. Waiting for the session
+/// timeout would make most cases slow, so only the run that confirms a failure does.
+pub(super) const SHORT_ABSENCE: Duration = Duration::from_millis(500);
 
 /// A fault that the sweep aims at a request, in the order in which the sweep tries them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum RequestFault {
     /// The server applies the request, and the connection closes before the response.
-    LostResponse,
-    /// The session expires after the response.
+    DropResponse,
+    /// The client is disconnected after the response, and kept away until its session has expired.
     Expire,
     /// The session expires after the response, and the client notices only later.
-    Pause,
+    PauseClient,
     /// The connection closes after the response, and the client cannot reconnect for a while.
     Disconnect,
     /// The connection closes before the request reaches the server.
-    LostRequest,
+    DropRequest,
+    /// After the response, all servers are down for longer than the session timeout.
+    Outage,
 }
 
 impl RequestFault {
     /// All faults.
-    pub(crate) const ALL: [Self; 5] = [
-        Self::LostResponse,
+    pub(crate) const ALL: [Self; 6] = [
+        Self::DropResponse,
         Self::Expire,
-        Self::Pause,
+        Self::PauseClient,
         Self::Disconnect,
-        Self::LostRequest,
+        Self::DropRequest,
+        Self::Outage,
     ];
 
     /// Returns the fault's name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::LostResponse => "lost-response",
+            Self::DropResponse => "drop-response",
             Self::Expire => "expire",
-            Self::Pause => "pause",
+            Self::PauseClient => "pause-client",
             Self::Disconnect => "disconnect",
-            Self::LostRequest => "lost-request",
+            Self::DropRequest => "drop-request",
+            Self::Outage => "outage",
         }
+    }
+
+    /// Returns the fault's name in the JSON field `fault`, whose released values do not change.
+    pub(super) fn json_name(self) -> &'static str {
+        match self {
+            Self::DropResponse => "lost-response",
+            Self::DropRequest => "lost-request",
+            Self::PauseClient => "pause",
+            _ => self.name(),
+        }
+    }
+
+    /// Returns true if the relay's rule only starts the fault.
+    pub(super) fn is_continued(self) -> bool {
+        matches!(self, Self::Expire | Self::Outage)
     }
 }
 
@@ -52,10 +79,11 @@ impl FromStr for RequestFault {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
+        let name = current_fault_name(name);
         let found = Self::ALL.into_iter().find(|fault| fault.name() == name);
         found.ok_or_else(|| {
             let names = Self::ALL.map(Self::name).join(", ");
-            format!("unknown request fault {name:?}; use one of {names}")
+            format!("unknown request fault {name:?}; in a sweep, use one of {names}")
         })
     }
 }
@@ -67,16 +95,20 @@ pub(crate) struct Injection {
     pub(crate) kind: RequestKind,
     /// Which request of this kind triggers the fault, counted from 1 over all sessions.
     pub(super) nth: u32,
+    /// For an expiry: time for which the client is kept away first, instead of its session timeout.
+    pub(super) absence: Option<Duration>,
 }
 
 impl Injection {
     /// Returns the relay rule that injects the fault.
     pub(super) fn to_relay_rule(&self) -> ClientFault {
         let (action, outage_ms) = match self.fault {
-            RequestFault::LostResponse => (ClientAction::DropResponse, 0),
-            RequestFault::LostRequest => (ClientAction::DropRequest, 0),
-            RequestFault::Expire => (ClientAction::Expire, 0),
-            RequestFault::Pause => (ClientAction::Expire, EXPIRY_UNNOTICED_MS),
+            RequestFault::DropResponse => (ClientAction::DropResponse, 0),
+            RequestFault::DropRequest => (ClientAction::DropRequest, 0),
+            RequestFault::Expire | RequestFault::Outage => {
+                (ClientAction::Disconnect, UNTIL_HEALED_MS)
+            }
+            RequestFault::PauseClient => (ClientAction::Expire, EXPIRY_UNNOTICED_MS),
             RequestFault::Disconnect => (ClientAction::Disconnect, RECONNECT_BLOCKED_MS),
         };
         ClientFault {
@@ -86,17 +118,55 @@ impl Injection {
         }
     }
 
+    /// Returns for how long the fault keeps a client with this session timeout from the servers.
+    pub(super) fn duration(&self, timeout: Duration) -> Duration {
+        match self.fault {
+            RequestFault::DropResponse | RequestFault::DropRequest => Duration::ZERO,
+            RequestFault::Disconnect => Duration::from_millis(RECONNECT_BLOCKED_MS),
+            RequestFault::PauseClient => Duration::from_millis(EXPIRY_UNNOTICED_MS),
+            RequestFault::Expire => self.absence.unwrap_or(timeout.min(ABSENCE_MAX)),
+            RequestFault::Outage => outage_duration(timeout),
+        }
+    }
+
+    /// Returns the known bug that this fault usually reveals at this request, and its fix.
+    pub(super) fn usual_fix(&self) -> Option<&'static str> {
+        let mode = self.kind.mode.as_deref();
+        Some(match self.fault {
+            RequestFault::DropResponse if crate::traffic::is_sequential(mode) => {
+                "A retry creates a second znode. Put a unique id in the name, and look for it first."
+            }
+            RequestFault::DropResponse => {
+                "The write was applied. Before a retry, check whether the first attempt succeeded."
+            }
+            RequestFault::PauseClient => {
+                "A former lock holder keeps writing. Make the write conditional on a version."
+            }
+            RequestFault::Outage => {
+                "A session can outlive an outage. Check the owner of an ephemeral znode that exists."
+            }
+            _ if self.kind.has_watch => "Watches are lost. Read again after every reconnect.",
+            RequestFault::Expire => {
+                "An expiry deletes ephemeral znodes. Stop using a lock, and create them again."
+            }
+            RequestFault::Disconnect | RequestFault::DropRequest => return None,
+        })
+    }
+
     fn describe(&self) -> String {
         let request = match self.nth {
             1 => self.kind.quoted(),
             nth => format!("{} #{nth}", self.kind.quoted()),
         };
         match self.fault {
-            RequestFault::LostResponse => format!("the response to {request} is lost"),
-            RequestFault::LostRequest => format!("the request {request} is lost"),
+            RequestFault::DropResponse => format!("the response to {request} is lost"),
+            RequestFault::DropRequest => format!("the request {request} is lost"),
             RequestFault::Expire => format!("the session expires after {request}"),
-            RequestFault::Pause => format!("the session expires unnoticed after {request}"),
+            RequestFault::PauseClient => format!("the session expires unnoticed after {request}"),
             RequestFault::Disconnect => format!("the connection is lost after {request}"),
+            RequestFault::Outage => {
+                format!("an outage outlasts the session timeout after {request}")
+            }
         }
     }
 }
@@ -109,7 +179,11 @@ pub(crate) fn describe(injections: &[Injection]) -> String {
 
 impl fmt::Display for Injection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.fault.name(), self.kind)?;
+        f.write_str(self.fault.name())?;
+        if let Some(absence) = self.absence {
+            write!(f, "@{}ms", absence.as_millis())?;
+        }
+        write!(f, ":{}", self.kind)?;
         match self.nth {
             1 if split_occurrence(&self.kind.to_string()).is_none() => Ok(()),
             nth => write!(f, " #{nth}"),
@@ -134,8 +208,16 @@ impl FromStr for Injection {
         })?;
         let (kind, nth) = split_occurrence(request).unwrap_or((request, "1"));
         let number = nth.parse().ok().filter(|nth| *nth > 0);
+        let (fault, absence) = match fault.strip_prefix("expire@") {
+            Some(time) => (
+                "expire",
+                Some(Duration::from_micros(Unit::Time.parse(time)?)),
+            ),
+            None => (fault, None),
+        };
         Ok(Self {
             fault: fault.parse()?,
+            absence: absence.map(|absence| absence.min(ABSENCE_MAX)),
             kind: kind.parse()?,
             nth: number.ok_or_else(|| format!("invalid occurrence #{nth}; the first is #1"))?,
         })
@@ -149,12 +231,20 @@ mod tests {
     #[test]
     fn text_round_trips() {
         for text in [
-            "lost-response:create /locks/lock-* (ephemeral, sequential)",
-            "lost-request:create /a:b c",
+            "drop-response:create /locks/lock-* (ephemeral, sequential)",
+            "drop-request:create /a:b c",
             "expire:getData /a (watch) #2",
-            "pause:setData /a (versioned)",
+            "expire@500ms:getData /a",
+            "pause-client:setData /a (versioned)",
         ] {
             assert_eq!(text.parse::<Injection>().unwrap().to_string(), text);
+        }
+    }
+
+    #[test]
+    fn released_names_are_aliases() {
+        for fault in RequestFault::ALL {
+            assert_eq!(fault.json_name().parse(), Ok(fault));
         }
     }
 

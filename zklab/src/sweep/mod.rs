@@ -5,9 +5,13 @@
 //! ```
 //!
 //! Every run has its own lab, so several run in parallel. `plan` chooses the cases, `queue`
-//! interprets their results, `case` runs one, and `outcome` computes the verdict.
+//! interprets their results, `case` runs one with its `faults`, `cause` classifies a failure, and
+//! `outcome` computes the verdict. With `framework`, a test framework runs the cases instead.
 
 mod case;
+mod cause;
+mod faults;
+pub(crate) mod framework;
 mod injection;
 mod kind;
 mod outcome;
@@ -26,18 +30,22 @@ use tokio::time::{Instant, sleep_until};
 
 pub(crate) use self::case::CaseTemplate;
 use self::case::{CaseRun, RunRequest};
-pub(crate) use self::injection::{Injection, RequestFault};
-pub(crate) use self::outcome::{FailedRun, SweepOutcome};
+pub(crate) use self::injection::Injection;
+pub(crate) use self::outcome::{FailedRun, FailureGroup, SweepOutcome};
 use self::outcome::{Observations, OutcomeWriter};
 pub(crate) use self::plan::CaseFilter;
+pub(crate) use self::queue::FailurePolicy;
 use self::queue::{CaseQueue, CaseResults, Job};
 use crate::error::{ErrorContext, LabError};
 use crate::scenario::runner::user_command::Signals;
+use crate::traffic::sessions::longest_timeout;
 
 /// Time that a case may take in addition to a multiple of the baseline's duration.
 const CASE_TIME_LIMIT_EXTRA: Duration = Duration::from_secs(10);
 /// Multiple of the baseline's duration that a case may take.
 const CASE_TIME_LIMIT_FACTOR: u32 = 4;
+/// Default time budget, without the time for an outage and its repetition.
+const DEFAULT_BUDGET: Duration = Duration::from_secs(120);
 /// Time limit that is never reached.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Typical time for which a fault makes the command wait, in seconds.
@@ -51,14 +59,13 @@ const JOBS_MAX: usize = 16;
 pub(crate) struct SweepConfig {
     pub(crate) template: Arc<CaseTemplate>,
     pub(crate) filter: CaseFilter,
-    /// Time after which all runs are stopped.
-    pub(crate) budget: Duration,
+    /// Time after which all runs are stopped. `None` selects the default.
+    pub(crate) budget: Option<Duration>,
     /// Number of parallel cases. `None` derives it from the command's CPU usage.
     pub(crate) jobs: Option<usize>,
     /// Whether the sweep ends at the first finding.
     pub(crate) is_fail_fast: bool,
-    /// Whether a traffic warning fails a run.
-    pub(crate) fails_on_traffic_warning: bool,
+    pub(crate) policy: FailurePolicy,
     /// Directory for the run directories of the failed cases.
     pub(crate) failures_dir: PathBuf,
     /// The command line that reproduces a case, before and after its `--inject` options.
@@ -74,6 +81,9 @@ pub(crate) enum SweepProgress<'a> {
         kinds: usize,
         cases: usize,
         jobs: usize,
+        /// Expected time for the cases, and the part of the budget that is left for them.
+        estimate: Duration,
+        time_left: Duration,
     },
     /// A run has ended.
     RunEnded {
@@ -109,13 +119,14 @@ impl SweepConfig {
         report: &mut dyn FnMut(SweepProgress<'_>),
     ) -> Result<SweepOutcome, LabError> {
         block_on(async {
-            let mut runner = SweepRunner::new(self, self.budget)?;
+            let mut runner = SweepRunner::new(self, self.budget.unwrap_or(DEFAULT_BUDGET))?;
             let cpu_before = children_cpu_s();
             let baseline = runner.run_alone(Vec::new()).await?;
             let mut tally = CaseResults::default();
-            if baseline.result.ok
-                && (!self.fails_on_traffic_warning || baseline.warnings.is_empty())
-            {
+            if baseline.result.ok && !self.policy.has_failed(&baseline) {
+                if self.budget.is_none() {
+                    runner.deadline += 2 * longest_timeout(&baseline.trace).min(DEFAULT_BUDGET);
+                }
                 let default = || self.default_jobs(&baseline, children_cpu_s() - cpu_before);
                 let jobs = self.jobs.unwrap_or_else(default);
                 tally = runner.run_cases(&baseline, jobs, report).await?;
@@ -139,7 +150,7 @@ impl SweepConfig {
         block_on(async {
             let mut runner = SweepRunner::new(self, UNLIMITED)?;
             let run = runner.run_alone(injections.to_vec()).await?;
-            OutcomeWriter::new(self, runner.observations).of_one(injections, &run)
+            OutcomeWriter::new(self, runner.observations).of_one(injections, run)
         })
     }
 
@@ -216,20 +227,17 @@ impl<'s> SweepRunner<'s> {
         report: &mut dyn FnMut(SweepProgress<'_>),
     ) -> Result<CaseResults, LabError> {
         let sweep = self.sweep;
-        let mut queue = CaseQueue::new(
-            &baseline.trace,
-            sweep.filter.clone(),
-            sweep.fails_on_traffic_warning,
-        );
+        let mut queue = CaseQueue::new(baseline, sweep.filter.clone(), sweep.policy);
         report(SweepProgress::Planned {
             baseline_ms: baseline.result.ms,
             kinds: plan::kinds(&baseline.trace).len(),
             cases: queue.planned,
             jobs,
+            estimate: queue.estimate(baseline, jobs),
+            time_left: self.deadline.saturating_duration_since(Instant::now()),
         });
         let given = sweep.template.command.within;
-        let derived = Duration::from_secs_f64(baseline.result.ms / 1e3) * CASE_TIME_LIMIT_FACTOR
-            + CASE_TIME_LIMIT_EXTRA;
+        let derived = case_time_limit(baseline);
         self.observations.case_time_limit = given.unwrap_or(derived);
         self.cancel
             .send_replace(self.is_interrupted_or_out_of_time());
@@ -239,12 +247,8 @@ impl<'s> SweepRunner<'s> {
                 && !*self.cancel.borrow()
                 && let Some(job) = queue.next()
             {
-                let factor = if job.failure_to_reproduce.is_some() {
-                    2
-                } else {
-                    1
-                };
-                self.start(job, given.unwrap_or(derived * factor));
+                let limit = given.unwrap_or(derived * job.time_limit_factor());
+                self.start(job, limit);
             }
             let Some((job, run)) = self.join_next().await else {
                 return error.map_or_else(|| Ok(queue.finish()), Err);
@@ -271,6 +275,12 @@ impl<'s> SweepRunner<'s> {
             }
         }
     }
+}
+
+/// Returns the default time limit of a case's first run, without the time that its faults take.
+fn case_time_limit(baseline: &CaseRun) -> Duration {
+    Duration::from_secs_f64(baseline.result.ms / 1e3) * CASE_TIME_LIMIT_FACTOR
+        + CASE_TIME_LIMIT_EXTRA
 }
 
 fn block_on<T>(future: impl Future<Output = Result<T, LabError>>) -> Result<T, LabError> {

@@ -1,13 +1,15 @@
 //! Computes the verdict of a sweep, and writes a run directory for each failure.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::SweepConfig;
 use super::case::{CaseRun, CommandEnd};
+use super::cause::{FailureCause, FailureKind};
 use super::injection::{Injection, describe};
-use super::plan;
+use super::plan::{self, Coverage};
 use super::queue::{CaseResults, FailedCase};
 use crate::clock::{ms, now_us};
 use crate::error::LabError;
@@ -71,6 +73,10 @@ pub(crate) struct FailedRun {
     op: String,
     path: String,
     pub(crate) message: String,
+    #[serde(flatten)]
+    pub(crate) cause: FailureCause,
+    /// The known bug that such a failure usually is, and its fix.
+    pub(crate) usual_fix: Option<&'static str>,
     /// How the command ended.
     pub(crate) end: String,
     pub(crate) ms: f64,
@@ -78,6 +84,16 @@ pub(crate) struct FailedRun {
     pub(crate) tail: Vec<String>,
     pub(crate) repro: String,
     pub(crate) folder: String,
+}
+
+impl FailedRun {
+    /// Returns the line that shows the cause, or the last lines if the output does not show it.
+    pub(crate) fn decisive_lines(&self) -> &[String] {
+        if self.cause.cause == self.end {
+            return &self.tail;
+        }
+        std::slice::from_ref(&self.cause.cause)
+    }
 }
 
 /// A traffic warning, and the run in which it first appeared.
@@ -99,10 +115,58 @@ pub(crate) struct CasesByResult {
     passed: usize,
     pub(crate) findings: Vec<FailedRun>,
     pub(crate) unconfirmed: Vec<FailedRun>,
+    /// The passed cases in which the command gave up.
+    pub(crate) gave_up: Vec<FailedRun>,
+    coverage: Coverage,
     /// A run that failed although no fault had taken effect.
     pub(crate) without_fault: Option<FailedRun>,
     pub(crate) not_fired: Vec<String>,
     not_run: Vec<String>,
+}
+
+/// Failures with the same cause.
+#[derive(Debug)]
+pub(crate) struct FailureGroup<'o> {
+    /// The failures, the simplest one first.
+    pub(crate) runs: Vec<&'o FailedRun>,
+    pub(crate) is_confirmed: bool,
+}
+
+impl CasesByResult {
+    /// Returns the misbehavior by cause, confirmed failures first.
+    pub(crate) fn misbehavior(&self) -> Vec<FailureGroup<'_>> {
+        let mut groups: Vec<FailureGroup<'_>> = Vec::new();
+        let confirmed = self.without_fault.iter().chain(&self.findings);
+        let all = (confirmed.map(|run| (run, true)))
+            .chain(self.unconfirmed.iter().map(|run| (run, false)));
+        for (run, is_confirmed) in all.filter(|(run, _)| run.cause.kind == FailureKind::Misbehaved)
+        {
+            let is_like = |other: &FailedRun| {
+                other.cause.is_like(&run.cause) && other.fault.is_empty() == run.fault.is_empty()
+            };
+            match groups.iter_mut().find(|group| is_like(group.runs[0])) {
+                Some(group) => group.runs.push(run),
+                None => groups.push(FailureGroup {
+                    runs: vec![run],
+                    is_confirmed,
+                }),
+            }
+        }
+        groups
+    }
+
+    /// Returns all saved runs.
+    pub(crate) fn failed_runs(&self) -> impl Iterator<Item = &FailedRun> {
+        let failed = self.findings.iter().chain(&self.unconfirmed);
+        failed.chain(&self.without_fault).chain(&self.gave_up)
+    }
+
+    /// Returns the runs in which the command gave up, whether or not that is allowed.
+    pub(crate) fn all_that_gave_up(&self) -> Vec<&FailedRun> {
+        let runs = self.failed_runs();
+        runs.filter(|run| run.cause.kind == FailureKind::GaveUp)
+            .collect()
+    }
 }
 
 /// Result of a sweep, or of one run with `--inject`.
@@ -152,11 +216,12 @@ impl<'s> OutcomeWriter<'s> {
             kinds: kinds.iter().map(ToString::to_string).collect(),
             planned: tally.finished(),
             passed: tally.passed,
+            coverage: tally.coverage.clone(),
             not_fired: texts(&tally.not_fired),
             not_run: texts(&tally.not_run),
             ..CasesByResult::default()
         };
-        if self.has_failed(baseline) {
+        if self.sweep.policy.has_failed(baseline) {
             cases.without_fault = Some(self.save(&[], baseline)?);
             let message = "the command fails without any fault, so no fault was tried";
             return Ok(self.finish(Verdict::Failed, message.to_owned(), cases, baseline));
@@ -166,8 +231,11 @@ impl<'s> OutcomeWriter<'s> {
             // The faults may not be the cause of these failures.
             tally.unconfirmed.append(&mut tally.confirmed);
         }
-        cases.findings = self.save_all(tally.confirmed)?;
-        cases.unconfirmed = self.save_all(tally.unconfirmed)?;
+        cases.findings = self.save_all(tally.confirmed, true)?;
+        cases.unconfirmed = self.save_all(tally.unconfirmed, true)?;
+        // A sweep that passes leaves no files.
+        let is_kept = cases.failed_runs().next().is_some();
+        cases.gave_up = self.save_all(tally.gave_up, is_kept)?;
         let (verdict, message) = self.verdict(&cases, baseline);
         Ok(self.finish(verdict, message, cases, baseline))
     }
@@ -176,10 +244,12 @@ impl<'s> OutcomeWriter<'s> {
     pub(super) fn of_one(
         mut self,
         injections: &[Injection],
-        run: &CaseRun,
+        mut run: CaseRun,
     ) -> Result<SweepOutcome, LabError> {
+        run.cause = FailureCause::of(&run, &HashSet::new());
+        let (run, policy) = (&run, self.sweep.policy);
         let (mut fired, mut cases) = (Vec::new(), CasesByResult::default());
-        for (injection, has_fired) in injections.iter().zip(&run.injection_fired) {
+        for (injection, has_fired) in injections.iter().zip(&run.effects.fired) {
             if *has_fired {
                 fired.push(injection.clone());
             } else {
@@ -188,7 +258,18 @@ impl<'s> OutcomeWriter<'s> {
         }
         cases.planned = 1;
         cases.kinds = Vec::from_iter(plan::kinds(&run.trace).iter().map(ToString::to_string));
-        let (verdict, message) = if self.has_failed(run) {
+        let (verdict, message) = if !run.result.ok
+            && !fired.is_empty()
+            && policy.is_allowed(run)
+            && run.end != CommandEnd::Cancelled
+        {
+            cases.passed = 1;
+            cases.gave_up.push(self.describe(&fired, run));
+            (
+                Verdict::Pass,
+                format!("the command gives up when {}", describe(&fired)),
+            )
+        } else if policy.has_failed(run) {
             let finding = self.save(&fired, run)?;
             if fired.is_empty() {
                 cases.without_fault = Some(finding);
@@ -196,6 +277,12 @@ impl<'s> OutcomeWriter<'s> {
                 cases.findings.push(finding);
             }
             (Verdict::Failed, "the command failed".to_owned())
+        } else if let Some(lifetime) = run.effects.unfinished_expiry() {
+            let half_ms = lifetime.as_millis() / 2;
+            let message = format!(
+                "the command ended before the session expired; expire@{half_ms}ms expires it earlier"
+            );
+            (Verdict::Inconclusive, message)
         } else if cases.not_fired.is_empty() && run.result.ok {
             cases.passed = 1;
             let message = format!("the command passes when {}", describe(injections));
@@ -211,11 +298,6 @@ impl<'s> OutcomeWriter<'s> {
             )
         };
         Ok(self.finish(verdict, message, cases, run))
-    }
-
-    fn has_failed(&self, run: &CaseRun) -> bool {
-        let has_warning = self.sweep.fails_on_traffic_warning && !run.warnings.is_empty();
-        run.end != CommandEnd::Cancelled && (!run.result.ok || has_warning)
     }
 
     fn verdict(&self, cases: &CasesByResult, baseline: &CaseRun) -> (Verdict, String) {
@@ -238,8 +320,13 @@ impl<'s> OutcomeWriter<'s> {
             (true, false) => "not run because the time ran out (raise --budget)",
             _ => "not run",
         };
+        let findings = cases.findings.iter();
+        let errors = findings
+            .filter(|run| run.cause.kind == FailureKind::GaveUp)
+            .count();
         let others = [
-            (cases.findings.len(), "failed"),
+            (cases.findings.len() - errors, "misbehaved"),
+            (errors, "gave up"),
             (cases.unconfirmed.len(), "failed once and not confirmed"),
             (cases.not_fired.len(), "never reached by their fault"),
             (cases.not_run.len(), not_run),
@@ -252,6 +339,7 @@ impl<'s> OutcomeWriter<'s> {
         for (count, what) in others.into_iter().filter(|(count, _)| *count > 0) {
             message.push_str(&format!(", {count} {what}"));
         }
+        message.push_str(&cases.coverage.qualification());
         if cases.without_fault.is_some() {
             inconclusive(&format!(
                 "the command sometimes fails without any fault; {message}"
@@ -279,6 +367,7 @@ impl<'s> OutcomeWriter<'s> {
         };
         cases.runs = self.seen.runs;
         let mut notices = run_limitation_notices(&first.trace);
+        notices.extend(cases.coverage.notices());
         if !self.sweep.template.case.plan.own.apps.is_empty() {
             notices.push("only the command is tested, not the applications of --app".to_owned());
         }
@@ -321,8 +410,13 @@ impl<'s> OutcomeWriter<'s> {
         format!("{before} {} {after}", shell_join(&options))
     }
 
-    /// Saves the failures, those with the fewest and earliest faults first.
-    fn save_all(&mut self, mut cases: Vec<FailedCase>) -> Result<Vec<FailedRun>, LabError> {
+    /// Describes the failures, those with the fewest and earliest faults first, and saves them if
+    /// `is_kept`.
+    fn save_all(
+        &mut self,
+        mut cases: Vec<FailedCase>,
+        is_kept: bool,
+    ) -> Result<Vec<FailedRun>, LabError> {
         cases.sort_by_cached_key(|case| {
             let last = case.injections.last().map(|one| (one.nth > 1, one.fault));
             (
@@ -331,36 +425,39 @@ impl<'s> OutcomeWriter<'s> {
                 format_injections(&case.injections),
             )
         });
-        let saved = cases
-            .iter()
-            .map(|case| self.save(&case.injections, &case.run));
+        let saved = cases.iter().map(|case| {
+            if is_kept {
+                self.save(&case.injections, &case.run)
+            } else {
+                Ok(self.describe(&case.injections, &case.run))
+            }
+        });
         saved.collect()
     }
 
-    /// Writes the run directory of a failure.
-    fn save(&mut self, injections: &[Injection], run: &CaseRun) -> Result<FailedRun, LabError> {
-        self.saved += 1;
-        let faults: Vec<&str> = injections.iter().map(|one| one.fault.name()).collect();
+    /// Describes a failure that has no run directory.
+    fn describe(&self, injections: &[Injection], run: &CaseRun) -> FailedRun {
+        let faults = Vec::from_iter(injections.iter().map(|one| one.fault.json_name()));
         let kind = injections.last().map(|one| &one.kind);
-        let (name, message) = match kind {
-            Some(kind) => (
-                format!("{}-{}", faults.join("+"), kind.op),
-                format!("fails when {}", describe(injections)),
-            ),
-            None => ("no-fault".to_owned(), "fails without any fault".to_owned()),
+        let mut cause = run.cause.clone();
+        let message = if injections.is_empty() {
+            cause = FailureCause::of(run, &HashSet::new());
+            cause.kind = FailureKind::Misbehaved;
+            "fails without any fault".to_owned()
+        } else {
+            format!("fails when {}", describe(injections))
         };
-        let run_dir = RunDir::create(
-            &self
-                .sweep
-                .failures_dir
-                .join(format!("{}-{name}", self.saved)),
-        )?;
-        let finding = FailedRun {
+        FailedRun {
             fault: faults.join("+"),
             request: kind.map(ToString::to_string).unwrap_or_default(),
             op: kind.map(|kind| kind.op.clone()).unwrap_or_default(),
             path: kind.map(|kind| kind.path.clone()).unwrap_or_default(),
             message,
+            usual_fix: (injections
+                .last()
+                .filter(|_| cause.kind == FailureKind::Misbehaved))
+            .and_then(Injection::usual_fix),
+            cause,
             end: match run.warnings.first().filter(|_| run.result.ok) {
                 Some(_) => "a traffic warning".to_owned(),
                 None => run.result.end.clone(),
@@ -368,8 +465,21 @@ impl<'s> OutcomeWriter<'s> {
             ms: run.result.ms,
             tail: run.result.tail.clone(),
             repro: self.repro(injections, run.end == CommandEnd::TimedOut),
-            folder: run_dir.path().display().to_string(),
+            folder: String::new(),
+        }
+    }
+
+    /// Describes a failure and writes its run directory.
+    fn save(&mut self, injections: &[Injection], run: &CaseRun) -> Result<FailedRun, LabError> {
+        self.saved += 1;
+        let mut finding = self.describe(injections, run);
+        let faults = Vec::from_iter(injections.iter().map(|one| one.fault.name()));
+        let name = match injections {
+            [] => format!("{}-no-fault", self.saved),
+            _ => format!("{}-{}-{}", self.saved, faults.join("+"), finding.op),
         };
+        let run_dir = RunDir::create(&self.sweep.failures_dir.join(name))?;
+        finding.folder = run_dir.path().display().to_string();
         run_dir.write_json("run.json", &self.record(&finding, injections, run))?;
         run_dir.write_ndjson(TRACE_FILE, &run.trace)?;
         output::save(&run_dir, &run.output)?;

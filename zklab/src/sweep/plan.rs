@@ -6,7 +6,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::injection::{Injection, RequestFault};
+use serde::Serialize;
+
+use super::injection::{Injection, RequestFault, SHORT_ABSENCE};
 use super::kind::RequestKind;
 use crate::relay::{HexSessionId, TraceKind, TraceRecord};
 use crate::traffic::sessions::{Ephemerals, histories};
@@ -15,6 +17,7 @@ use crate::traffic::{self, pattern};
 /// The user's restrictions of a sweep.
 #[derive(Clone, Debug)]
 pub(crate) struct CaseFilter {
+    /// The faults that the user chose. Empty means all.
     pub(crate) faults: Vec<RequestFault>,
     /// If not empty, only kinds that match one of these patterns are targets.
     pub(crate) only: Vec<String>,
@@ -33,7 +36,7 @@ impl CaseFilter {
             kind.path.clone(),
         ];
         let is_match = |wanted: &String| texts.iter().any(|text| pattern::is_match(wanted, text));
-        self.faults.contains(&fault)
+        (self.faults.is_empty() || self.faults.contains(&fault))
             && (self.only.is_empty() || self.only.iter().any(is_match))
             && !self.ignore.iter().any(is_match)
     }
@@ -52,6 +55,8 @@ struct Occurrence {
     /// Whether the session had received a watch event before the request.
     follows_event: bool,
     has_succeeded: bool,
+    /// Whether the session later changes a znode other than its ephemeral ones while it owns any.
+    precedes_guarded_write: bool,
 }
 
 impl Occurrence {
@@ -62,11 +67,12 @@ impl Occurrence {
         let may_acquire = self.owns_ephemeral && op == "getChildren";
         let reads_as_owner = self.owns_ephemeral && !self.sets_watch && !traffic::is_write(op);
         match fault {
-            RequestFault::LostRequest => true,
-            RequestFault::LostResponse => traffic::is_write(op) && self.has_succeeded,
+            RequestFault::DropRequest => true,
+            RequestFault::DropResponse => traffic::is_write(op) && self.has_succeeded,
             RequestFault::Expire => changes_session || self.owns_ephemeral,
-            RequestFault::Pause => self.creates_ephemeral || may_acquire || reads_as_owner,
+            RequestFault::PauseClient => self.creates_ephemeral || may_acquire || reads_as_owner,
             RequestFault::Disconnect => changes_session || may_acquire,
+            RequestFault::Outage => self.creates_ephemeral || may_acquire,
         }
     }
 }
@@ -78,8 +84,12 @@ fn occurrences(trace: &[TraceRecord]) -> Vec<(RequestKind, Vec<Occurrence>)> {
     let mut pending = HashMap::new();
     let mut notified = HashSet::new();
     let mut ephemerals = Ephemerals::default();
+    let mut last_guarded_writes = HashMap::new();
     let records = trace.iter().zip(RequestKind::of_each(trace));
     for (index, (record, kind)) in records.enumerate() {
+        if is_guarded_write(record, &ephemerals) {
+            last_guarded_writes.insert(record.session, index);
+        }
         ephemerals.observe(record);
         if let Some(kind) = kind {
             let at = *positions.entry(kind.clone()).or_insert_with(|| {
@@ -95,6 +105,7 @@ fn occurrences(trace: &[TraceRecord]) -> Vec<(RequestKind, Vec<Occurrence>)> {
                 owns_ephemeral: false,
                 follows_event: notified.contains(&record.session),
                 has_succeeded: false,
+                precedes_guarded_write: false,
             });
         } else if record.kind == TraceKind::Event {
             notified.insert(record.session);
@@ -109,7 +120,21 @@ fn occurrences(trace: &[TraceRecord]) -> Vec<(RequestKind, Vec<Occurrence>)> {
             occurrence.owns_ephemeral = ephemerals.owned_by(record.session).next().is_some();
         }
     }
+    for one in found.iter_mut().flat_map(|(_, all)| all) {
+        let last = last_guarded_writes.get(&one.session);
+        one.precedes_guarded_write = last.is_some_and(|index| *index > one.index);
+    }
     found
+}
+
+/// Returns true if the owner of an ephemeral znode, such as a lock, has changed another znode.
+fn is_guarded_write(record: &TraceRecord, ephemerals: &Ephemerals) -> bool {
+    let owned = || ephemerals.owned_by(record.session);
+    traffic::applied_writes(record).iter().any(|write| {
+        owned().next().is_some()
+            && !traffic::is_ephemeral(write.mode)
+            && owned().all(|(path, _)| path != write.path)
+    })
 }
 
 /// Returns the injection that hits the request at `index` of a trace.
@@ -123,6 +148,7 @@ fn injection_for_request(
         fault,
         kind: kind.clone(),
         nth: kind.count_selected_requests(&trace[..=index]).max(1),
+        absence: (fault == RequestFault::Expire).then_some(SHORT_ABSENCE),
     }
 }
 
@@ -133,42 +159,135 @@ pub(super) fn kinds(trace: &[TraceRecord]) -> Vec<RequestKind> {
     kinds.filter(|kind| seen.insert(kind.clone())).collect()
 }
 
-/// Returns the cases for the run without faults, the most promising ones first.
-pub(super) fn cases_from_baseline(baseline: &[TraceRecord], filter: &CaseFilter) -> Vec<Injection> {
-    let mut cases = Vec::new();
-    for (kind, all) in occurrences(baseline) {
+/// The part of a run's requests that the cases of a sweep target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Coverage {
+    pub(crate) requests: usize,
+    pub(crate) targeted_requests: usize,
+    pub(crate) sessions: usize,
+    pub(crate) targeted_sessions: usize,
+    /// Largest number of requests of one kind.
+    pub(crate) depth: usize,
+    /// Names of the faults that have no case.
+    pub(crate) untried_faults: Vec<&'static str>,
+}
+
+impl Coverage {
+    /// Returns the clause that a verdict needs if the sweep reached only a part of the requests.
+    pub(super) fn qualification(&self) -> String {
+        if self.targeted_requests == self.requests {
+            return String::new();
+        }
+        let mut text = format!(
+            "; faults targeted only {} of {} requests",
+            self.targeted_requests, self.requests
+        );
+        if self.targeted_sessions < self.sessions {
+            text += &format!(
+                " and {} of {} sessions",
+                self.targeted_sessions, self.sessions
+            );
+        }
+        text
+    }
+
+    /// Describes what the sweep did not try, and how to try it.
+    pub(super) fn notices(&self) -> Vec<String> {
+        let mut notices = Vec::new();
+        if self.targeted_requests < self.requests && self.depth > 1 {
+            notices.push(format!(
+                "not tried: later requests of each kind; --depth {} targets all, and \
+                 `pytest --zklab-sweep` or @ZkLabSweep sweeps each test on its own",
+                self.depth
+            ));
+        }
+        if !self.untried_faults.is_empty() {
+            notices.push(format!(
+                "not tried, for lack of a selected request that they apply to: {}",
+                self.untried_faults.join(", ")
+            ));
+        }
+        notices
+    }
+}
+
+/// Returns the requests of one kind at which a fault is injected.
+fn targets<'o>(
+    fault: RequestFault,
+    kind: &RequestKind,
+    all: &'o [Occurrence],
+    filter: &CaseFilter,
+) -> Vec<&'o Occurrence> {
+    // Only fencing protects against a pause, and only a write to ZooKeeper can be fenced here.
+    let needs_write = fault == RequestFault::PauseClient && filter.faults.is_empty();
+    let targets = all.iter().filter(|one| {
+        one.is_worth_injecting(fault, &kind.op) && (one.precedes_guarded_write || !needs_write)
+    });
+    let Some(first) = targets
+        .clone()
+        .next()
+        .filter(|_| filter.allows(fault, kind))
+    else {
+        return Vec::new();
+    };
+    let mut chosen: Vec<&Occurrence> = targets.clone().take(filter.targets_per_kind).collect();
+    // An outage hits all sessions at once.
+    if (first.sets_watch || first.creates_ephemeral) && fault != RequestFault::Outage {
+        chosen.extend(targets.clone().find(|one| one.session != first.session));
+    }
+    if first.sets_watch && fault == RequestFault::DropRequest {
+        chosen.extend(targets.clone().find(|one| one.follows_event));
+    }
+    chosen.sort_by_key(|one| one.index);
+    chosen.dedup_by_key(|one| one.index);
+    chosen
+}
+
+/// Returns the cases for the run without faults, the most promising ones first, and their coverage.
+pub(super) fn cases_from_baseline(
+    baseline: &[TraceRecord],
+    filter: &CaseFilter,
+) -> (Vec<Injection>, Coverage) {
+    let kinds = occurrences(baseline);
+    let mut chosen = Vec::new();
+    for (kind, all) in &kinds {
         for fault in RequestFault::ALL {
-            let targets = all
-                .iter()
-                .filter(|one| one.is_worth_injecting(fault, &kind.op));
-            let Some(first) = targets.clone().next() else {
-                continue;
-            };
-            if !filter.allows(fault, &kind) {
-                continue;
-            }
-            let mut chosen: Vec<&Occurrence> =
-                targets.clone().take(filter.targets_per_kind).collect();
-            if first.sets_watch || first.creates_ephemeral {
-                chosen.extend(targets.clone().find(|one| one.session != first.session));
-            }
-            if first.sets_watch && fault == RequestFault::LostRequest {
-                chosen.extend(targets.clone().find(|one| one.follows_event));
-            }
-            chosen.sort_by_key(|one| one.index);
-            chosen.dedup_by_key(|one| one.index);
-            for (rank, one) in chosen.into_iter().enumerate() {
-                let is_setup = kind.mode.as_deref() == Some("persistent");
-                let order = (rank, fault, is_setup);
-                cases.push((
-                    order,
-                    injection_for_request(baseline, one.index, fault, &kind),
-                ));
-            }
+            let ranked = targets(fault, kind, all, filter).into_iter().enumerate();
+            chosen.extend(ranked.map(|(rank, one)| (rank, fault, kind, one)));
         }
     }
-    cases.sort_by_key(|(order, _)| *order);
-    cases.into_iter().map(|(_, case)| case).collect()
+    let has_case =
+        |chosen: &[(_, RequestFault, _, _)], fault| chosen.iter().any(|one| one.1 == fault);
+    // An application without ephemeral znodes meets one outage, when it has set its watches.
+    if !has_case(&chosen, RequestFault::Outage) {
+        let firsts = kinds.iter().map(|(kind, all)| (kind, &all[0]));
+        let mut firsts = firsts.filter(|(kind, _)| filter.allows(RequestFault::Outage, kind));
+        let last = firsts
+            .rfind(|(_, one)| one.sets_watch || filter.faults.contains(&RequestFault::Outage));
+        chosen.extend(last.map(|(kind, one)| (0, RequestFault::Outage, kind, one)));
+    }
+    chosen.sort_by_key(|(rank, fault, kind, _)| {
+        (*rank, *fault, kind.mode.as_deref() == Some("persistent"))
+    });
+    let (all, targeted) = (
+        kinds.iter().flat_map(|(_, all)| all),
+        chosen.iter().map(|one| one.3),
+    );
+    let untried = RequestFault::ALL
+        .into_iter()
+        .filter(|fault| !has_case(&chosen, *fault));
+    let coverage = Coverage {
+        requests: all.clone().count(),
+        targeted_requests: HashSet::<_>::from_iter(targeted.clone().map(|one| one.index)).len(),
+        sessions: HashSet::<_>::from_iter(all.map(|one| one.session)).len(),
+        targeted_sessions: HashSet::<_>::from_iter(targeted.map(|one| one.session)).len(),
+        depth: kinds.iter().map(|(_, all)| all.len()).max().unwrap_or(0),
+        untried_faults: untried.map(RequestFault::name).collect(),
+    };
+    let cases = chosen
+        .iter()
+        .map(|(_, fault, kind, one)| injection_for_request(baseline, one.index, *fault, kind));
+    (cases.collect(), coverage)
 }
 
 /// Returns faults for the requests with which a client restored its watches and ephemeral znodes
@@ -183,7 +302,7 @@ pub(super) fn recovery_faults(trace: &[TraceRecord], filter: &CaseFilter) -> Vec
         let Some(one) = recoveries.find(|one| one.sets_watch || one.creates_ephemeral) else {
             continue;
         };
-        for fault in [RequestFault::LostResponse, RequestFault::LostRequest] {
+        for fault in [RequestFault::DropResponse, RequestFault::DropRequest] {
             if one.is_worth_injecting(fault, &kind.op) && filter.allows(fault, &kind) {
                 faults.push(injection_for_request(trace, one.index, fault, &kind));
             }
@@ -227,7 +346,7 @@ mod tests {
 
     fn filter(only: &[&str]) -> CaseFilter {
         CaseFilter {
-            faults: RequestFault::ALL.into(),
+            faults: Vec::new(),
             only: only.iter().map(ToString::to_string).collect(),
             ignore: Vec::new(),
             targets_per_kind: 1,
@@ -247,17 +366,40 @@ mod tests {
         trace.push_successful_request(1, "create /l/n- ephemeral-sequential");
         trace.push_successful_request(1, "setData /count");
         assert_eq!(
-            texts(&cases_from_baseline(&trace.records, &filter(&["setData"]))),
+            texts(&cases_from_baseline(&trace.records, &filter(&["setData"])).0),
             [
-                "lost-response:setData /count",
-                "expire:setData /count #2",
-                "lost-request:setData /count",
+                "drop-response:setData /count",
+                "expire@500ms:setData /count #2",
+                "drop-request:setData /count",
             ]
         );
         assert_eq!(
-            cases_from_baseline(&trace.records, &filter(&["/l/*"]))[0].to_string(),
-            "lost-response:create /l/n-* (ephemeral, sequential)"
+            cases_from_baseline(&trace.records, &filter(&["/l/*"])).0[0].to_string(),
+            "drop-response:create /l/n-* (ephemeral, sequential)"
         );
+    }
+
+    #[test]
+    fn pause_is_a_default_only_for_a_holder_that_writes() {
+        let has_pause = |write: &str, faults: &[RequestFault]| {
+            let mut trace = TestTrace::default();
+            trace.push_successful_request(1, "create /lock ephemeral");
+            trace.push_successful_request(1, write);
+            let faults = faults.to_vec();
+            let (cases, _) = cases_from_baseline(
+                &trace.records,
+                &CaseFilter {
+                    faults,
+                    ..filter(&[])
+                },
+            );
+            cases
+                .iter()
+                .any(|one| one.fault == RequestFault::PauseClient)
+        };
+        assert!(has_pause("setData /count", &[]));
+        assert!(!has_pause("delete /lock", &[]));
+        assert!(has_pause("delete /lock", &[RequestFault::PauseClient]));
     }
 
     #[test]
@@ -266,8 +408,9 @@ mod tests {
         for name in ["ann", "bob", "cy", "di", "ed"] {
             trace.push_successful_request(1, &format!("getData /users/{name}"));
         }
-        let cases = cases_from_baseline(&trace.records, &filter(&[]));
-        assert_eq!(texts(&cases), ["lost-request:getData /users/*"]);
+        let (cases, coverage) = cases_from_baseline(&trace.records, &filter(&[]));
+        assert_eq!((coverage.targeted_requests, coverage.requests), (1, 5));
+        assert_eq!(texts(&cases), ["drop-request:getData /users/*"]);
     }
 
     #[test]
@@ -279,15 +422,15 @@ mod tests {
             .expire(1, 2);
         trace.push_successful_request(2, "getData /a watch");
         let faults = recovery_faults(&trace.records, &filter(&[]));
-        assert_eq!(texts(&faults), ["lost-request:getData /a (watch) #2"]);
+        assert_eq!(texts(&faults), ["drop-request:getData /a (watch) #2"]);
     }
 
     #[test]
     fn random_names_become_wildcards_after_a_miss() {
         let mut trace = TestTrace::default();
         trace.push_successful_request(1, "getData /tmp-xq/key");
-        let missed: Injection = "lost-request:getData /tmp-zr/key".parse().unwrap();
+        let missed: Injection = "drop-request:getData /tmp-zr/key".parse().unwrap();
         let next = retarget_missed_injection(&missed, &trace.records, &[]);
-        assert_eq!(next.to_string(), "lost-request:getData /*/key");
+        assert_eq!(next.to_string(), "drop-request:getData /*/key");
     }
 }

@@ -4,12 +4,15 @@
 //! passed only if its faults took effect and the command succeeded.
 
 use std::collections::{HashSet, VecDeque};
+use std::time::Duration;
 
 use super::case::{CaseRun, CommandEnd};
-use super::injection::{Injection, RequestFault};
+use super::cause::{FailureCause, FailureKind, line_patterns};
+use super::injection::{Injection, RequestFault, SHORT_ABSENCE};
 use super::kind::RequestKind;
-use super::plan::{self, CaseFilter};
+use super::plan::{self, CaseFilter, Coverage};
 use crate::relay::TraceRecord;
+use crate::traffic::sessions::longest_timeout;
 
 /// Number of runs after which a fault that never took effect is given up.
 const UNFIRED_ATTEMPTS_MAX: u32 = 4;
@@ -17,6 +20,31 @@ const UNFIRED_ATTEMPTS_MAX: u32 = 4;
 const FAILURE_REPEATS_MAX: u32 = 3;
 /// Number of runs without faults that check whether the command also fails by itself.
 const CONTROL_RUNS: usize = 2;
+/// Typical time that a case takes to start its lab and for a client to reconnect.
+const CASE_OVERHEAD: Duration = Duration::from_millis(500);
+
+/// Which results of a run count as failures.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FailurePolicy {
+    pub(crate) fails_on_traffic_warning: bool,
+    /// Whether a case passes if the command only gave up.
+    pub(crate) allows_errors: bool,
+}
+
+impl FailurePolicy {
+    /// Returns true if the run did not succeed, even if the command only gave up.
+    pub(super) fn has_failed(self, run: &CaseRun) -> bool {
+        let has_warning = self.fails_on_traffic_warning && !run.warnings.is_empty();
+        run.end != CommandEnd::Cancelled && (!run.result.ok || has_warning)
+    }
+
+    /// Returns true if a failed run counts as passed.
+    pub(super) fn is_allowed(self, run: &CaseRun) -> bool {
+        self.allows_errors
+            && run.cause.kind == FailureKind::GaveUp
+            && (!self.fails_on_traffic_warning || run.warnings.is_empty())
+    }
+}
 
 /// One pending run.
 #[derive(Debug, Default)]
@@ -40,6 +68,9 @@ pub(super) struct FailedCase {
 #[derive(Debug, Default)]
 pub(super) struct CaseResults {
     pub(super) passed: usize,
+    /// The passed cases in which the command gave up.
+    pub(super) gave_up: Vec<FailedCase>,
+    pub(super) coverage: Coverage,
     /// Cases that failed twice.
     pub(super) confirmed: Vec<FailedCase>,
     /// Cases that failed only once.
@@ -71,8 +102,9 @@ pub(super) struct CaseQueue {
     baseline_request_kinds: Vec<RequestKind>,
     /// The faults that already have a case during recovery from an expired session.
     planned_recovery_faults: HashSet<(RequestFault, RequestKind)>,
-    /// Whether a traffic warning fails a run.
-    fails_on_traffic_warning: bool,
+    /// Patterns of the lines that the run without faults printed.
+    usual_output: HashSet<String>,
+    policy: FailurePolicy,
     has_queued_control_runs: bool,
     /// Number of cases so far. It grows when a run shows how the application recovers.
     pub(super) planned: usize,
@@ -81,19 +113,40 @@ pub(super) struct CaseQueue {
 
 impl CaseQueue {
     /// Plans the cases for the trace of the run without faults.
-    pub(super) fn new(baseline: &[TraceRecord], filter: CaseFilter, is_strict: bool) -> Self {
-        let cases = plan::cases_from_baseline(baseline, &filter).into_iter();
-        let jobs: VecDeque<Job> = cases.map(|case| Job::new(vec![case])).collect();
+    pub(super) fn new(baseline: &CaseRun, filter: CaseFilter, policy: FailurePolicy) -> Self {
+        let (cases, coverage) = plan::cases_from_baseline(&baseline.trace, &filter);
+        let jobs = VecDeque::from_iter(cases.into_iter().map(|case| Job::new(vec![case])));
         Self {
             planned: jobs.len(),
             jobs,
             filter,
-            baseline_request_kinds: plan::kinds(baseline),
+            baseline_request_kinds: plan::kinds(&baseline.trace),
             planned_recovery_faults: HashSet::new(),
-            fails_on_traffic_warning: is_strict,
+            usual_output: line_patterns(&baseline.output),
+            policy,
             has_queued_control_runs: false,
-            tally: CaseResults::default(),
+            tally: CaseResults {
+                coverage,
+                ..CaseResults::default()
+            },
         }
+    }
+
+    /// Estimates the time that the queued cases take if none fails.
+    pub(super) fn estimate(&self, baseline: &CaseRun, jobs: usize) -> Duration {
+        let each = Duration::from_secs_f64(baseline.result.ms / 1e3) + CASE_OVERHEAD;
+        let timeout = longest_timeout(&baseline.trace);
+        let times = self
+            .jobs
+            .iter()
+            .map(|job| each + job.fault_duration(timeout));
+        let shared = times.clone().sum::<Duration>().div_f64(jobs as f64);
+        // The slowest cases start last.
+        shared
+            + times
+                .max()
+                .unwrap_or_default()
+                .mul_f64(1.0 - 1.0 / jobs as f64)
     }
 
     pub(super) fn next(&mut self) -> Option<Job> {
@@ -106,13 +159,15 @@ impl CaseQueue {
     }
 
     /// Records the result of a run, and queues the runs that follow from it.
-    pub(super) fn on_result(&mut self, mut job: Job, run: Box<CaseRun>) {
+    pub(super) fn on_result(&mut self, mut job: Job, mut run: Box<CaseRun>) {
         if run.end == CommandEnd::Cancelled {
             return self.abandon(job);
         }
-        let has_failed =
-            !run.result.ok || (self.fails_on_traffic_warning && !run.warnings.is_empty());
-        if has_failed && !run.injection_fired.contains(&true) {
+        let has_failed = self.policy.has_failed(&run);
+        if has_failed {
+            run.cause = FailureCause::of(&run, &self.usual_output);
+        }
+        if has_failed && !run.effects.fired.contains(&true) {
             self.tally.failure_without_fault.get_or_insert(run);
             return self.abandon(job);
         }
@@ -121,15 +176,21 @@ impl CaseQueue {
             return;
         }
         job.attempts += 1;
+        if let Some(absence) = job.shorter_absence(&run, has_failed) {
+            job.set_absence(Some(absence));
+            return self.jobs.push_front(job);
+        }
         if has_failed {
             return self.on_failure(job, run);
         }
-        let has_fired = !run.injection_fired.contains(&false);
+        let has_fired = !run.effects.fired.contains(&false);
         // A repetition has a longer time limit. If it needed that time, the command is only slow.
         let was_slow = job.failure_to_reproduce.as_ref().is_some_and(|first| {
             first.end == CommandEnd::TimedOut && run.result.ms >= first.result.ms
         });
-        if has_fired && (job.failure_to_reproduce.is_none() || was_slow) {
+        // Likewise, a client may only have needed more time to stop before its session expired.
+        let was_hurried = job.expiries().any(|one| one.absence != Some(SHORT_ABSENCE));
+        if has_fired && (job.failure_to_reproduce.is_none() || was_slow || was_hurried) {
             self.tally.passed += 1;
             self.add_recovery_cases(&job.injections, &run.trace);
         } else if job.failure_to_reproduce.is_some() && job.attempts < FAILURE_REPEATS_MAX {
@@ -137,7 +198,7 @@ impl CaseQueue {
         } else if job.failure_to_reproduce.is_some() {
             self.abandon(job);
         } else if job.attempts < UNFIRED_ATTEMPTS_MAX {
-            let injections = job.injections.iter_mut().zip(&run.injection_fired);
+            let injections = job.injections.iter_mut().zip(&run.effects.fired);
             for (injection, _) in injections.filter(|(_, has_fired)| !**has_fired).take(1) {
                 *injection = plan::retarget_missed_injection(
                     injection,
@@ -153,11 +214,19 @@ impl CaseQueue {
 
     fn on_failure(&mut self, mut job: Job, run: Box<CaseRun>) {
         // A fault that did not take effect is no cause of the failure.
-        let mut fired = run.injection_fired.iter();
+        let mut fired = run.effects.fired.iter();
         job.injections.retain(|_| fired.next() == Some(&true));
-        let injections = job.injections;
+        if self.policy.is_allowed(&run) {
+            self.tally.passed += 1;
+            let injections = job.injections;
+            return self.tally.gave_up.push(FailedCase { injections, run });
+        }
         if job.failure_to_reproduce.is_some() {
+            let injections = job.injections;
             return self.tally.confirmed.push(FailedCase { injections, run });
+        }
+        if run.cause.kind == FailureKind::Misbehaved {
+            job.set_absence(None);
         }
         if !std::mem::replace(&mut self.has_queued_control_runs, true) {
             self.tally.pending_control_runs = CONTROL_RUNS;
@@ -165,7 +234,7 @@ impl CaseQueue {
         }
         self.jobs.push_front(Job {
             failure_to_reproduce: Some(run),
-            ..Job::new(injections)
+            ..Job::new(job.injections)
         });
     }
 
@@ -180,14 +249,18 @@ impl CaseQueue {
                 .planned_recovery_faults
                 .insert((second.fault, second.kind.clone()))
             {
-                self.jobs.push_back(Job::new(vec![first.clone(), second]));
+                let mut job = Job::new(vec![first.clone(), second]);
+                job.set_absence(Some(SHORT_ABSENCE));
+                self.jobs.push_back(job);
                 self.planned += 1;
             }
         }
     }
 
     /// Records a job that will not get a result.
-    pub(super) fn abandon(&mut self, job: Job) {
+    pub(super) fn abandon(&mut self, mut job: Job) {
+        // An unconfirmed failure is reported as it occurred.
+        job.set_absence(Some(SHORT_ABSENCE));
         let injections = job.injections;
         match job.failure_to_reproduce {
             Some(run) => self.tally.unconfirmed.push(FailedCase { injections, run }),
@@ -212,26 +285,83 @@ impl Job {
             ..Self::default()
         }
     }
+
+    /// Returns for how long the faults keep a client with this session timeout from the servers.
+    pub(super) fn fault_duration(&self, timeout: Duration) -> Duration {
+        let injections = self.injections.iter();
+        injections.map(|one| one.duration(timeout)).sum()
+    }
+
+    /// Returns the multiple of the time limit that this run gets.
+    pub(super) fn time_limit_factor(&self) -> u32 {
+        1 + u32::from(self.failure_to_reproduce.is_some())
+    }
+
+    fn expiries(&self) -> impl Iterator<Item = &Injection> {
+        let injections = self.injections.iter();
+        injections.filter(|one| one.fault == RequestFault::Expire)
+    }
+
+    fn set_absence(&mut self, absence: Option<Duration>) {
+        for one in &mut self.injections {
+            one.absence = absence.filter(|_| one.fault == RequestFault::Expire);
+        }
+    }
+
+    /// Returns the absence with which to repeat a run if waiting for the whole session timeout has
+    /// decided nothing: the command ended first, or failed differently, probably at a deadline.
+    fn shorter_absence(&self, run: &CaseRun, has_failed: bool) -> Option<Duration> {
+        let first = self.failure_to_reproduce.as_ref()?;
+        self.expiries().find(|one| one.absence.is_none())?;
+        // A client notices a silent server a third of its timeout before the expiry.
+        let third = longest_timeout(&run.trace) / 3;
+        let absence = match run.effects.unfinished_expiry() {
+            Some(lifetime) => third.min(lifetime / 2),
+            None if has_failed && !run.cause.is_like(&first.cause) => third,
+            None => return None,
+        };
+        // A difference of less than a factor of 2 from the first run would be noise.
+        let is_longer = absence >= 2 * SHORT_ABSENCE;
+        Some(if is_longer {
+            Duration::from_secs(absence.as_secs())
+        } else {
+            SHORT_ABSENCE
+        })
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::faults::FaultPeriod;
     use super::*;
-    use crate::scenario::artifacts::record::ProgramResult;
     use crate::traffic::test_trace::TestTrace;
 
-    /// Sweeps one case. `outcomes` has one character for each of its runs: `+` passes, `F` fails,
-    /// `?` passes without the fault and `!` fails without it. Control runs pass.
     fn sweep(outcomes: &str) -> CaseResults {
+        sweep_with(
+            RequestFault::DropRequest,
+            FailurePolicy::default(),
+            outcomes,
+        )
+    }
+
+    /// Sweeps one case. `outcomes` has one character for each of its runs: `+` passes, `F` fails,
+    /// `G` gives up, `?` passes without the fault, `!` fails without it, and `<` passes after 4 s,
+    /// before the expiry. Control runs pass.
+    fn sweep_with(fault: RequestFault, policy: FailurePolicy, outcomes: &str) -> CaseResults {
         let mut trace = TestTrace::default();
-        trace.push_successful_request(1, "getData /a");
+        trace.connect(1).records[1].timeout_ms = Some(9000);
+        trace.push_successful_request(1, "getData /a watch");
         let filter = CaseFilter {
-            faults: RequestFault::ALL.into(),
+            faults: vec![fault],
             only: Vec::new(),
             ignore: Vec::new(),
             targets_per_kind: 1,
         };
-        let mut queue = CaseQueue::new(&trace.records, filter, false);
+        let run = |is_ok, output| CaseRun {
+            trace: trace.records.clone(),
+            ..CaseRun::for_test(is_ok, output)
+        };
+        let mut queue = CaseQueue::new(&run(true, ""), filter, policy);
         let mut outcomes = outcomes.chars();
         while let Some(job) = queue.next() {
             let is_control = job.injections.is_empty();
@@ -240,22 +370,20 @@ mod tests {
             } else {
                 outcomes.next()
             };
-            let run = CaseRun {
-                end: outcome.map_or(CommandEnd::Cancelled, |_| CommandEnd::Exited),
-                result: ProgramResult {
-                    step: String::new(),
-                    command: String::new(),
-                    end: String::new(),
-                    ok: matches!(outcome, Some('+' | '?')),
-                    ms: 1.0,
-                    tail: Vec::new(),
-                },
-                injection_fired: vec![matches!(outcome, Some('+' | 'F')); job.injections.len()],
-                trace: Vec::new(),
-                warnings: Vec::new(),
-                output: Vec::new(),
-                server: String::new(),
+            let output = if outcome == Some('G') {
+                "ConnectionLoss"
+            } else {
+                ""
             };
+            let mut run = run(matches!(outcome, Some('+' | '?' | '<')), output);
+            run.end = outcome.map_or(CommandEnd::Cancelled, |_| CommandEnd::Exited);
+            run.effects.fired = vec![!matches!(outcome, Some('?' | '!')); job.injections.len()];
+            run.effects.end_us = 4_000_000;
+            run.effects.period = (outcome == Some('<')).then_some(FaultPeriod {
+                fault,
+                from_us: 0,
+                until_us: None,
+            });
             queue.on_result(job, Box::new(run));
         }
         assert_eq!(outcomes.next(), None);
@@ -278,6 +406,33 @@ mod tests {
         assert_eq!(sweep("F++F").confirmed.len(), 1);
         assert_eq!(sweep("F+++").unconfirmed.len(), 1);
         assert_eq!(sweep("F").unconfirmed.len(), 1);
+    }
+
+    #[test]
+    fn giving_up_passes_only_if_errors_are_allowed() {
+        assert_eq!(sweep("GG").confirmed.len(), 1);
+        let policy = FailurePolicy {
+            allows_errors: true,
+            ..FailurePolicy::default()
+        };
+        let tally = sweep_with(RequestFault::DropRequest, policy, "G");
+        assert_eq!((tally.passed, tally.gave_up.len()), (1, 1));
+        assert_eq!(
+            sweep_with(RequestFault::DropRequest, policy, "FF").passed,
+            0
+        );
+    }
+
+    #[test]
+    fn expiry_is_confirmed_with_the_longest_absence_that_the_command_outlives() {
+        let sweep = |outcomes| sweep_with(RequestFault::Expire, FailurePolicy::default(), outcomes);
+        let absence = |outcomes| sweep(outcomes).confirmed[0].injections[0].absence;
+        assert_eq!(absence("FF"), None);
+        assert_eq!(absence("F<F"), Some(Duration::from_secs(2)));
+        assert_eq!(absence("FGF"), Some(Duration::from_secs(3)));
+        for outcomes in ["+", "F+", "F<+", "FG+"] {
+            assert_eq!(sweep(outcomes).passed, 1, "{outcomes}");
+        }
     }
 
     #[test]

@@ -117,6 +117,8 @@ impl TestLab {
             faults_required_to_fire: Mutex::default(),
         };
         let mut up = vec!["up", "--relay", "--owner", &pid];
+        // zkd would otherwise hide a short election from most clients, which Apache does not.
+        up.extend(["--set", "leaderGapMaxMs=0"]);
         let sets_nodes = |option: &&str| option.starts_with("--nodes") || option.starts_with("-n");
         if !options.iter().any(sets_nodes) {
             up.extend(["--nodes", "3"]);
@@ -209,7 +211,7 @@ impl TestLab {
         self.query("sessions", "sessions")
     }
 
-    /// Kills the leader, and returns when a new one acknowledges writes.
+    /// Kills the leader, which disconnects all clients, and returns when a new one acknowledges writes.
     pub fn kill_leader(&self) -> Result<(), LabError> {
         self.run(&["kill-leader"]).map(drop)
     }

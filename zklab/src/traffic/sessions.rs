@@ -1,6 +1,7 @@
 //! Groups a trace by session, and tracks which ephemeral znodes each session owns.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use super::{applied_writes, is_ephemeral, is_sequential, is_success, op};
 use crate::relay::{HexSessionId, TraceKind, TraceRecord};
@@ -55,6 +56,13 @@ pub(crate) fn is_expiry(record: &TraceRecord) -> bool {
 /// Returns true if the record completes a handshake, so that its connection has a session.
 pub(crate) fn completes_handshake(record: &TraceRecord) -> bool {
     is_success(record) && op(record) == "connect" && !record.dropped
+}
+
+/// Returns the longest timeout that a session of the trace was granted.
+pub(crate) fn longest_timeout(trace: &[TraceRecord]) -> Duration {
+    let handshakes = trace.iter().filter(|record| completes_handshake(record));
+    let longest_ms = handshakes.filter_map(|record| record.timeout_ms).max();
+    Duration::from_millis(longest_ms.unwrap_or(0))
 }
 
 /// The ephemeral znodes that exist at one point of a trace.

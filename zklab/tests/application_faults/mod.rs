@@ -42,7 +42,7 @@ fn sweep_names_the_request_and_its_command_reproduces_the_failure() {
     let message = "fails when the response to `create /job-*` is lost";
     assert_eq!(finding["message"], message);
     let repro = finding["repro"].as_str().unwrap();
-    assert!(repro.starts_with("zklab test --inject 'lost-response:create /job-*' -- sh -c '"));
+    assert!(repro.starts_with("zklab test --inject 'drop-response:create /job-*' -- sh -c '"));
     let folder = lab.dir.path().join(finding["folder"].as_str().unwrap());
     let html = std::fs::read_to_string(folder.join("report.html")).unwrap();
     for part in ["/job-17; response lost", "class=\"sessions\"", "&lt;b&gt;"] {
@@ -94,6 +94,57 @@ fn sweep_passes_only_if_every_fault_took_effect() {
 }
 
 #[test]
+fn giving_up_is_separate_from_misbehavior() {
+    let lab = LabFixture::new();
+    let sweep = ["--sweep", "--faults", "drop-response"];
+    let allowed = [&sweep[..], &["--allow-errors"]].concat();
+    let setup = "zk create /a && zk create /b";
+    let text = test_script(&lab, 7, &sweep, setup);
+    assert!(
+        text.contains("FAIL the command gave up in 2 cases"),
+        "{text}"
+    );
+    test_script(&lab, 0, &allowed, setup);
+    let retries =
+        "for p in /c /d; do zk create $p || zk create $p || { echo taken; exit 1; }; done";
+    let text = test_script(&lab, 7, &allowed, &format!("{setup} && {retries}"));
+    assert_eq!(text.matches("FAIL fails when").count(), 1, "{text}");
+    assert!(text.contains("| taken\n     also fails when"), "{text}");
+    let html = std::fs::read_to_string(lab.dir.path().join("runs/last/report.html")).unwrap();
+    for part in [
+        "href=\"2-drop-response-create/report.html",
+        "gave up in 2 cases",
+    ] {
+        assert!(html.contains(part), "{html}");
+    }
+}
+
+#[test]
+fn sweep_states_what_it_did_not_try() {
+    let script = "zk stat /a-1; zk stat /a-2; true";
+    let text = test_script(&LabFixture::new(), 0, &["--sweep"], script);
+    for part in ["only 1 of 2 requests and 1 of 2 sessions", "--depth 2"] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn application_with_a_fixed_address_is_swept() {
+    let free = std::net::TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr();
+    let port = free.unwrap().port().to_string();
+    let script = format!("ZK_HOSTS=127.0.0.1:{port}; zk ls / || zk ls /");
+    let text = test_script(
+        &LabFixture::new(),
+        0,
+        &["--sweep", "--publish", &port],
+        &script,
+    );
+    assert!(text.contains("PASS 1 of 1 case passed"), "{text}");
+}
+
+#[test]
 fn traffic_warning_fails_only_a_strict_run() {
     let lab = LabFixture::new();
     // `zkd cli` reconnects within its session, and then sends the same request again.
@@ -110,13 +161,19 @@ fn traffic_warning_fails_only_a_strict_run() {
 #[test]
 fn default_faults_reach_the_application() {
     let lab = LabFixture::new();
-    // The client runs until epoch 4, so every fault has had its turn.
+    // The client runs until epoch 7, so every fault has had its turn.
     let script = format!(
         r#"zk create -s /q-; {{ echo create -e /member; echo get -w /member
-        until {} status --json | grep -Eq '"epoch":([4-9]|[0-9][0-9])'; do sleep 0.05; echo ls /; done; }} | zk; true"#,
+        until {} status --json | grep -Eq '"epoch":([7-9]|[0-9][0-9])'; do sleep 0.05; echo ls /; done; }} | zk; true"#,
         env!("CARGO_BIN_EXE_zklab")
     );
-    let text = test_script(&lab, 0, &["--json", "--every", "300ms"], &script);
+    let options = [
+        "--json",
+        "--every=300ms",
+        "--set=minSessionTimeout=2000",
+        "--set=maxSessionTimeout=2000",
+    ];
+    let text = test_script(&lab, 0, &options, &script);
     let experience = &first_line_as_json(&text)["experience"];
     for count in ["disconnections", "lost_responses", "expired_sessions"] {
         assert!(experience[count].as_u64().unwrap() > 0, "{text}");

@@ -13,6 +13,11 @@ from typing import Any
 _lab_numbers = itertools.count(1)
 
 
+def program() -> str:
+    """Returns the zklab program to run."""
+    return os.environ.get("ZKLAB") or "zklab"
+
+
 class LabError(Exception):
     """A zklab command failed. `status` is its exit status."""
 
@@ -62,11 +67,12 @@ class Lab:
 
     def __init__(self, *args: str, **options: object) -> None:
         self.name = f"py-{os.getpid()}-{next(_lab_numbers)}"
-        self._program = os.environ.get("ZKLAB") or "zklab"
+        self._program = program()
         self._expected: set[str] = set()
         if not any(arg.startswith(("--nodes", "-n")) for arg in args):
             options.setdefault("nodes", 3)
-        self.run("up", *args, relay=True, owner=os.getpid(), **options)
+        # zkd would otherwise hide a short election from most clients, which Apache does not.
+        self.run("up", "--set=leaderGapMaxMs=0", *args, relay=True, owner=os.getpid(), **options)
         #: The connect string for the code under test.
         self.hosts: str = self.run("env")["ZK_HOSTS"]
 
@@ -127,7 +133,7 @@ class Lab:
         return self._inject("route", node, **options)
 
     def kill_leader(self, **options: object) -> None:
-        """Kills the leader, and returns when a new one acknowledges writes."""
+        """Kills the leader, which disconnects all clients, and waits for a new one."""
         self.run("kill-leader", **options)
 
     def kill(self, *nodes: str, **options: object) -> None:

@@ -75,7 +75,7 @@ fn rotation(
         [] => ApplicationFault::DEFAULT.into(),
         names => parse_faults(names)?,
     };
-    if faults == [ApplicationFault::LeaderKill] {
+    if faults == [ApplicationFault::KillLeader] {
         return Ok(None);
     }
     let has_relay = match existing {
@@ -148,7 +148,7 @@ fn apply_lab_options(scenario: &mut Scenario, args: &TestLabArgs) -> Result<(), 
         LinkProfile::open(profile)?;
         lab.profile = vec![profile.clone()];
     }
-    if args.profile.is_some() || args.publish.is_some() || !args.app.is_empty() {
+    if args.profile.is_some() || args.publish.is_some() && args.no_relay || !args.app.is_empty() {
         "auto".clone_into(&mut lab.net);
     }
     let settings = &mut lab.own.settings;

@@ -30,6 +30,7 @@ pub use crate::scenario::artifacts::read::{
     DiscardedRuns, RecordedAction, RecordedEvent, RecordedSample, RunData, RunJson, RunOutcome,
     discarded_runs, find, read_run,
 };
+use crate::sweep::SweepOutcome;
 
 #[doc(hidden)]
 pub use crate::compat::in_report_run::*;
@@ -43,6 +44,12 @@ pub fn write_html(dir: &Path) -> Result<PathBuf, LabError> {
     let name = dir.join("report.html");
     write(&name, &page(&folder))?;
     Ok(name)
+}
+
+/// Writes the `report.html` of a sweep into the parent of its run directories, and returns its path.
+pub(crate) fn write_sweep_html(dir: &Path, outcome: &SweepOutcome) -> Result<PathBuf, LabError> {
+    let name = dir.join("report.html");
+    write(&name, &html::sweep::page(outcome)).map(|()| name)
 }
 
 /// Returns the root cause of a failed run in one sentence, if the run directory shows it.

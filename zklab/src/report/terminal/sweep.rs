@@ -6,11 +6,11 @@ use super::progress::Progress;
 use super::test::experience_line;
 use crate::report::{Printer, format_ms};
 use crate::scenario::Verdict;
-use crate::sweep::{FailedRun, SweepOutcome, SweepProgress};
+use crate::sweep::{FailureGroup, SweepOutcome, SweepProgress};
 use crate::traffic::count_noun;
 
-/// Number of failures that are shown with their output and commands.
-const DETAILED_FAILURES_MAX: usize = 5;
+/// Number of further cases that are listed for one cause.
+const SIMILAR_CASES_MAX: usize = 3;
 /// Maximum number of characters shown of an output line.
 const LINE_MAX: usize = 200;
 
@@ -34,14 +34,26 @@ impl<'p> SweepDisplay<'p> {
                 kinds,
                 cases,
                 jobs,
+                estimate,
+                time_left,
             } => {
                 self.progress = None;
                 self.out.stderr_line(&format!(
-                    "without faults: passed in {}, {} of request; running {}, {jobs} at a time",
+                    "without faults: passed in {}, {} of request; running {}, {jobs} at a time, \
+                     in about {} s",
                     format_ms(baseline_ms),
                     count_noun(kinds, "kind"),
                     count_noun(cases, "case"),
+                    estimate.as_secs() + 1,
                 ));
+                if estimate > time_left {
+                    self.out.stderr_line(&format!(
+                        "WARN the budget leaves only {} s; pass --budget {}m, select requests with \
+                         --only, or sweep each test on its own with `pytest --zklab-sweep`",
+                        time_left.as_secs(),
+                        (estimate.as_secs() * 2).div_ceil(60).max(1),
+                    ));
+                }
                 self.progress = Some(Progress::bar(self.out, cases as u64));
             }
             SweepProgress::RunEnded {
@@ -73,24 +85,29 @@ impl<'p> SweepDisplay<'p> {
     }
 }
 
-/// Prints the failures, the warnings and the verdict. `home` holds the failures' run directories.
-pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, home: &Path) {
+/// Prints the failures by cause, the warnings and the verdict. `index` is the sweep's HTML report.
+pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option<&Path>) {
     out.json(outcome);
     let (paint, cases) = (out.stderr_colorizer(), &outcome.sweep);
-    let certain = cases.without_fault.iter().chain(&cases.findings);
-    let certain = certain.map(|finding| (paint.red("FAIL"), finding, ""));
-    let uncertain = cases.unconfirmed.iter();
-    let uncertain = uncertain.map(|finding| (paint.yellow("FAIL"), finding, " (not confirmed)"));
-    let failures: Vec<_> = certain.chain(uncertain).collect();
-    for (index, (mark, finding, doubt)) in failures.iter().enumerate() {
-        out.stderr_line(&format!("{mark} {}{doubt}", finding.message));
-        if index < DETAILED_FAILURES_MAX {
-            print_details(out, finding);
-        }
+    for group in cases.misbehavior() {
+        print_group(out, &group);
     }
-    if failures.len() > DETAILED_FAILURES_MAX {
-        let file = home.join("sweep.json");
-        out.stderr_line(&format!("all commands and reports: {}", file.display()));
+    if let all @ [first, ..] = cases.all_that_gave_up().as_slice() {
+        let (mark, advice) = if cases.gave_up.is_empty() {
+            (paint.red("FAIL"), "--allow-errors counts that as passed")
+        } else {
+            ("note:".to_owned(), "that counts as passed")
+        };
+        out.stderr_line(&format!(
+            "{mark} the command gave up in {} ({}); {advice}",
+            count_noun(all.len(), "case"),
+            printable(&first.cause.cause),
+        ));
+        // The one case of `--inject` has no index that would lead to its report.
+        if index.is_none() && !first.folder.is_empty() {
+            out.stderr_line(&format!("     {}", first.message));
+            out.stderr_line(&format!("     report: {}/report.html", first.folder));
+        }
     }
     for case in &cases.not_fired {
         let mark = paint.yellow("SKIP");
@@ -105,6 +122,9 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, home: &Path) 
     }
     for notice in &outcome.notices {
         out.stderr_line(&format!("note: {notice}"));
+    }
+    if let Some(index) = index {
+        out.stderr_line(&format!("report of all cases: {}", index.display()));
     }
     let line = experience_line(&outcome.experience);
     out.stderr_line(&match cases.runs {
@@ -123,17 +143,31 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, home: &Path) 
     ));
 }
 
-fn print_details(out: &Printer, finding: &FailedRun) {
-    out.stderr_line(&format!(
-        "     {} after {}",
-        finding.end,
-        format_ms(finding.ms)
-    ));
-    for line in &finding.tail {
-        let printable = line.chars().map(|c| if c.is_control() { ' ' } else { c });
-        let line: String = printable.take(LINE_MAX).collect();
-        out.stderr_line(&format!("     | {line}"));
+fn printable(line: &str) -> String {
+    let printable = line.chars().map(|c| if c.is_control() { ' ' } else { c });
+    printable.take(LINE_MAX).collect()
+}
+
+fn print_group(out: &Printer, group: &FailureGroup<'_>) {
+    let (paint, first, others) = (out.stderr_colorizer(), group.runs[0], &group.runs[1..]);
+    out.stderr_line(&if group.is_confirmed {
+        format!("{} {}", paint.red("FAIL"), first.message)
+    } else {
+        format!("{} {} (not confirmed)", paint.yellow("FAIL"), first.message)
+    });
+    out.stderr_line(&format!("     {} after {}", first.end, format_ms(first.ms)));
+    for line in first.decisive_lines() {
+        out.stderr_line(&format!("     | {}", printable(line)));
     }
-    out.stderr_line(&format!("     report: {}/report.html", finding.folder));
-    out.stderr_line(&format!("     reproduce: {}", finding.repro));
+    for other in others.iter().take(SIMILAR_CASES_MAX) {
+        out.stderr_line(&format!("     also {}", other.message));
+    }
+    if let more @ 1.. = others.len().saturating_sub(SIMILAR_CASES_MAX) {
+        out.stderr_line(&format!(
+            "     also fails in {}",
+            count_noun(more, "other case")
+        ));
+    }
+    out.stderr_line(&format!("     report: {}/report.html", first.folder));
+    out.stderr_line(&format!("     reproduce: {}", first.repro));
 }

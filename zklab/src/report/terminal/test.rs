@@ -15,9 +15,6 @@ use crate::traffic::experience::{ExperiencedFaultCounts, FaultPeriods, run_limit
 use crate::traffic::warnings::{self, TrafficWarning};
 use crate::traffic::{self, count_noun, incidents};
 
-/// Maximum number of leaders listed in the summary.
-const LEADERS_MAX: usize = 8;
-
 /// An election that produced a leader.
 struct WonElection {
     leader: String,
@@ -158,11 +155,11 @@ pub(crate) fn print_result_with(
         "server": record.server,
         "folder": is_dir_kept.then_some(&record.folder),
     }));
-    out.stderr_line(&format!(
-        "{}; {}",
-        faults(record, &timeline),
-        elections(&won)
-    ));
+    let mut line = faults(record, &timeline);
+    if !won.is_empty() {
+        line += &format!("; {}", count_noun(won.len(), "election"));
+    }
+    out.stderr_line(&line);
     if let Some(experience) = &summary.experience {
         out.stderr_line(&experience_line(experience));
     }
@@ -231,7 +228,7 @@ fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
     }
 }
 
-/// Prints the result of the checks of the ensemble.
+/// Prints the result of the checks of the ensemble, unless they all passed.
 fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummary) {
     let problems = record.ensemble_problems();
     let is_only_untested = summary.untested_reason().as_ref() == Some(&record.message);
@@ -243,18 +240,8 @@ fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
             let mark = out.stderr_colorizer().yellow("SKIP");
             format!("{mark} the ensemble: {}", record.message)
         }
-        Verdict::Pass | Verdict::Failed | Verdict::Inconclusive => {
-            let checks = record.checks.iter().filter(|check| check.verdict == "pass");
-            let has_omissions = record.verdict == Verdict::Pass && !record.message.is_empty();
-            let omissions = has_omissions.then(|| format!("; {}", record.message));
-            format!(
-                "{} the ensemble: {} checks passed ({} operations by zklab's clients){}",
-                mark(out, true),
-                checks.count(),
-                record.load.ops,
-                omissions.unwrap_or_default(),
-            )
-        }
+        Verdict::Pass if !record.message.is_empty() => format!("note: {}", record.message),
+        Verdict::Pass | Verdict::Failed | Verdict::Inconclusive => return,
         _ => format!("{} the ensemble: {}", mark(out, false), record.message),
     };
     out.stderr_line(&line);
@@ -307,30 +294,6 @@ fn faults(record: &RunRecord, timeline: &RunTimeline) -> String {
         0 => "no fault was injected".to_owned(),
         1 => format!("1 fault: {}", kinds.join(", ")),
         count => format!("{count} faults: {}", kinds.join(", ")),
-    }
-}
-
-/// Summarizes the elections: their number, durations and winners.
-fn elections(won: &[WonElection]) -> String {
-    let mut times: Vec<f64> = won.iter().map(|won| won.ms).collect();
-    times.sort_by(f64::total_cmp);
-    let (Some(first), Some(last)) = (times.first(), times.last()) else {
-        return "no election".to_owned();
-    };
-    let shown = won.iter().take(LEADERS_MAX).map(|won| won.leader.as_str());
-    let mut leaders: Vec<&str> = shown.collect();
-    if won.len() > LEADERS_MAX {
-        leaders.push("…");
-    }
-    let leaders = leaders.join(" ");
-    match won {
-        [_] => format!("1 election, {}: new leader {leaders}", format_ms(*last)),
-        _ => format!(
-            "{} elections, {} to {} each; new leaders: {leaders}",
-            won.len(),
-            format_ms(*first),
-            format_ms(*last)
-        ),
     }
 }
 

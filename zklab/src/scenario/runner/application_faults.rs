@@ -17,11 +17,15 @@ use tokio::time::{Instant, sleep};
 use zkd::prng::Prng;
 
 use super::executor::Executor;
+use super::lab::Lab;
+use crate::error::LabError;
 use crate::event::{LabEvent, LabEventKind};
 use crate::fault::client::ClientRequest;
 use crate::fault::registry::{self, StepOptions};
 use crate::relay::trace::TraceReader;
-use crate::relay::{ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, TraceRecord};
+use crate::relay::{
+    ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, TraceKind, TraceRecord,
+};
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::supervisor::protocol::{Fault, Request};
 use crate::traffic::sessions::{Ephemerals, completes_handshake, is_expiry};
@@ -33,6 +37,15 @@ const ORPHAN_LOCK_EXPIRY_DEFERRAL: Duration = Duration::from_secs(10);
 /// Like [`ORPHAN_LOCK_EXPIRY_DEFERRAL`], for an ephemeral znode with a fixed name, which a retry
 /// runs into at once.
 const FIXED_NAME_EXPIRY_DEFERRAL: Duration = Duration::from_secs(1);
+/// Time for which a session has had an ephemeral znode or a watch before the first expiry, in
+/// microseconds. A contender needs it to find out that it holds the lock.
+const FIRST_EXPIRY_DELAY_US: u64 = 100_000;
+/// Longest session timeout that an expiry or an outage waits for.
+pub(crate) const ABSENCE_MAX: Duration = Duration::from_secs(120);
+/// Time for which a client is still kept away after its expiry, so that another can take over.
+const ABSENCE_AFTER_EXPIRY: Duration = Duration::from_millis(200);
+/// Length of a disconnection that lasts until it is healed, in milliseconds.
+pub(crate) const UNTIL_HEALED_MS: u64 = 3_600_000;
 /// Interval at which the trace is read between two faults.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Time until a killed leader restarts, in milliseconds.
@@ -61,34 +74,38 @@ const LOST_RESPONSE_WRITE_GROUPS: [(&[&str], Option<&str>); 5] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ApplicationFault {
     /// Writes are applied, and their responses are lost.
-    LostResponse,
+    DropResponse,
     /// The leader is killed, and all clients are disconnected.
     Election,
-    /// One session expires.
+    /// One client is disconnected, and kept away until its session has expired.
     Expire,
     /// A majority of the servers is killed for a while.
     NoQuorum,
+    /// All servers are down for longer than the session timeout.
+    Outage,
     /// The leader is killed. With zkd, the clients of the other servers stay connected.
-    LeaderKill,
+    KillLeader,
 }
 
 impl ApplicationFault {
     /// The faults that `zklab test` injects by default.
-    pub(crate) const DEFAULT: [Self; 4] = [
-        Self::LostResponse,
+    pub(crate) const DEFAULT: [Self; 5] = [
+        Self::DropResponse,
         Self::Election,
         Self::Expire,
         Self::NoQuorum,
+        Self::Outage,
     ];
 
     /// Returns the fault's name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::LostResponse => "lost-response",
+            Self::DropResponse => "drop-response",
             Self::Election => "election",
             Self::Expire => "expire",
             Self::NoQuorum => "no-quorum",
-            Self::LeaderKill => "leader-kill",
+            Self::Outage => "outage",
+            Self::KillLeader => "kill-leader",
         }
     }
 }
@@ -97,12 +114,52 @@ impl FromStr for ApplicationFault {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let all = Self::DEFAULT.into_iter().chain([Self::LeaderKill]);
+        let name = current_fault_name(name);
+        let all = Self::DEFAULT.into_iter().chain([Self::KillLeader]);
         all.clone().find(|one| one.name() == name).ok_or_else(|| {
             let names = all.map(Self::name).collect::<Vec<_>>().join(", ");
             format!("unknown fault {name:?}; without --sweep, use one of {names}")
         })
     }
+}
+
+/// Translates the released aliases of fault names.
+pub(crate) fn current_fault_name(name: &str) -> &str {
+    match name {
+        "lost-response" => "drop-response",
+        "lost-request" => "drop-request",
+        "pause" => "pause-client",
+        "leader-kill" => "kill-leader",
+        _ => name,
+    }
+}
+
+/// Returns the length of an outage that outlasts this session timeout.
+pub(crate) fn outage_duration(timeout: Duration) -> Duration {
+    timeout.min(ABSENCE_MAX) + Duration::from_secs(1)
+}
+
+/// Executes a scenario step on a lab.
+pub(crate) async fn call_step(
+    lab: &Lab,
+    action: &str,
+    options: &StepOptions,
+) -> Result<(), LabError> {
+    let last_node = lab.nodes.iter().map(|node| node.0).max().unwrap_or(1);
+    let step = registry::parse(action, options, last_node);
+    let step = step.map_err(|error| LabError::usage(error.cause))?;
+    lab.call::<Value>(Request::Fault(step.request))
+        .await
+        .map(drop)
+}
+
+/// Expires a session whose client `rule` keeps away, and then lets the client reconnect.
+pub(crate) async fn expire_absent_session(lab: &Lab, session: HexSessionId, rule: &str) {
+    let options = StepOptions::default();
+    // Ignore the errors: the servers may have expired the session, and the user may have healed.
+    let _ = call_step(lab, &format!("expire session {session}"), &options).await;
+    sleep(ABSENCE_AFTER_EXPIRY).await;
+    let _ = call_step(lab, &format!("heal {rule}"), &options).await;
 }
 
 /// The faults that repeat while the user's command runs.
@@ -118,9 +175,65 @@ pub(crate) struct FaultRotation {
 struct LiveSession {
     /// When the session first connected, in microseconds on the lab's timeline.
     since_us: u64,
+    timeout: Duration,
     has_watched: bool,
-    /// An ephemeral znode whose create response was lost, and until when it defers an expiry.
-    orphaned_ephemeral: Option<(String, Instant)>,
+    /// When the session first had an ephemeral znode or a watch that it knew of.
+    stateful_since_us: Option<u64>,
+    orphan: Option<OrphanedZnode>,
+}
+
+/// Ephemeral znode whose create response was lost.
+#[derive(Debug)]
+struct OrphanedZnode {
+    path: String,
+    /// Until when the znode defers an expiry.
+    defers_until: Instant,
+    /// Whether the client has created a sibling instead of looking for the znode.
+    is_replaced: bool,
+}
+
+impl LiveSession {
+    fn observe(&mut self, record: &TraceRecord) {
+        let (op, path, mode) = (
+            traffic::op(record),
+            traffic::path(record),
+            record.mode.as_deref(),
+        );
+        let sets_watch = traffic::sets_watch(record) && !path.starts_with("/zookeeper/");
+        self.has_watched |= sets_watch;
+        if record.kind != TraceKind::Response {
+            return;
+        }
+        if record.dropped && traffic::is_ephemeral(mode) {
+            let deferral = if traffic::is_sequential(mode) {
+                ORPHAN_LOCK_EXPIRY_DEFERRAL
+            } else {
+                FIXED_NAME_EXPIRY_DEFERRAL
+            };
+            self.orphan = record.created.clone().map(|path| OrphanedZnode {
+                path,
+                defers_until: Instant::now() + deferral,
+                is_replaced: false,
+            });
+        } else if let Some(orphan) = self.orphan.as_mut().filter(|orphan| !orphan.is_replaced) {
+            let parent = traffic::parent(&orphan.path);
+            orphan.is_replaced = traffic::is_sequential(mode) && traffic::parent(path) == parent;
+            if op == "getChildren" && path == parent {
+                (self.orphan, self.stateful_since_us) = (None, Some(record.t_us));
+            }
+        }
+        if sets_watch || traffic::is_ephemeral(mode) {
+            self.stateful_since_us.get_or_insert(record.t_us);
+        }
+    }
+}
+
+/// Session whose client is being kept away.
+#[derive(Debug)]
+struct PendingExpiry {
+    session: HexSessionId,
+    rule: String,
+    due: Instant,
 }
 
 /// Injector of a [`FaultRotation`] into one lab.
@@ -136,6 +249,9 @@ pub(super) struct FaultInjector {
     /// Whether an application has opened a session.
     has_connected: bool,
     is_first_expiry_due: bool,
+    pending_expiries: Vec<PendingExpiry>,
+    /// The last expiry or outage, and the earliest time for the next one.
+    last_long_fault: (ApplicationFault, Instant),
     sessions: HashMap<HexSessionId, LiveSession>,
     ephemerals: Ephemerals,
     /// The id of the armed rule of each application and write group.
@@ -166,6 +282,8 @@ impl FaultInjector {
             trace,
             has_connected: false,
             is_first_expiry_due: rotation.faults.contains(&ApplicationFault::Expire),
+            pending_expiries: Vec::new(),
+            last_long_fault: (ApplicationFault::Outage, Instant::now()),
             sessions: HashMap::new(),
             ephemerals: Ephemerals::default(),
             armed_rule_ids: HashMap::new(),
@@ -178,7 +296,7 @@ impl FaultInjector {
     pub(super) async fn run(mut self) {
         let mut faults = self.rotation.faults.clone();
         // The rules are already armed, so their turn is at the end of a round.
-        faults.sort_by_key(|fault| *fault == ApplicationFault::LostResponse);
+        faults.sort_by_key(|fault| *fault == ApplicationFault::DropResponse);
         let every_us =
             u64::try_from(self.rotation.max_time_between_faults.as_micros()).unwrap_or(u64::MAX);
         let mut turn = 0;
@@ -201,11 +319,11 @@ impl FaultInjector {
             self.inject(faults[turn % faults.len()]).await;
             turn += 1;
         }
-        for id in self.armed_rule_ids.values() {
+        let absences = self.pending_expiries.iter().map(|expiry| &expiry.rule);
+        for id in self.armed_rule_ids.values().chain(absences) {
             // The rule may have fired meanwhile, and is then already gone.
-            let _ = self
-                .call_step(&format!("heal {id}"), StepOptions::default())
-                .await;
+            let action = format!("heal {id}");
+            let _ = call_step(&self.executor.lab, &action, &StepOptions::default()).await;
         }
         // This request flushes the trace.
         let rules = Request::Fault(Fault::Client(ClientRequest::Rules));
@@ -223,7 +341,7 @@ impl FaultInjector {
     }
 
     /// Follows the trace for `duration`, or only until the first session if `is_until_session`. The
-    /// first expiry happens here, as soon as a session has an ephemeral znode or a watch to lose.
+    /// first expiry starts here, as soon as a session has an ephemeral znode or a watch to lose.
     /// Returns false, early, if the executor is stopped.
     async fn follow_trace_for(&mut self, duration: Duration, is_until_session: bool) -> bool {
         let begin = Instant::now();
@@ -231,6 +349,11 @@ impl FaultInjector {
             self.read_trace();
             if self.is_first_expiry_due {
                 self.is_first_expiry_due = !self.expire_most_stateful_session(true).await;
+            }
+            let is_due = |expiry: &PendingExpiry| expiry.due <= Instant::now();
+            while let Some(at) = self.pending_expiries.iter().position(is_due) {
+                let PendingExpiry { session, rule, .. } = self.pending_expiries.remove(at);
+                expire_absent_session(&self.executor.lab, session, &rule).await;
             }
             let left = duration.saturating_sub(begin.elapsed());
             let is_over = left.is_zero() || (is_until_session && self.has_connected);
@@ -254,22 +377,24 @@ impl FaultInjector {
         self.trace = Some(rotated.map_or(reader, TraceReader::new));
     }
 
+    /// Returns the time on the system clock to which the times in the trace are relative.
+    fn trace_origin_us(&self) -> u64 {
+        let lab = &self.executor.lab;
+        (lab.existing.as_ref()).map_or(lab.start_us, |lab| lab.start_us)
+    }
+
     fn observe(&mut self, record: &TraceRecord) {
         let armed = self.armed_rule_ids.len();
         self.armed_rule_ids
             .retain(|_, id| Some(&*id) != record.rule.as_ref());
         if self.armed_rule_ids.len() < armed {
-            let lab = &self.executor.lab;
-            let origin_us = lab
-                .existing
-                .as_ref()
-                .map_or(lab.start_us, |lab| lab.start_us);
+            let (lab, origin_us) = (&self.executor.lab, self.trace_origin_us());
             let action = format!(
                 "{DROP_RESPONSE} {} {}",
                 traffic::op(record),
                 traffic::path(record)
             );
-            let name = ApplicationFault::LostResponse;
+            let name = ApplicationFault::DropResponse;
             self.record(
                 lab.to_timeline_us(origin_us + record.t_us),
                 name,
@@ -285,8 +410,10 @@ impl FaultInjector {
             self.has_connected = true;
             self.sessions.entry(id).or_insert(LiveSession {
                 since_us: record.t_us,
+                timeout: Duration::from_millis(record.timeout_ms.unwrap_or(0)),
                 has_watched: false,
-                orphaned_ephemeral: None,
+                stateful_since_us: None,
+                orphan: None,
             });
         } else if is_expiry(record)
             || traffic::op(record) == "closeSession"
@@ -295,33 +422,31 @@ impl FaultInjector {
         {
             self.sessions.remove(&id);
         } else if let Some(session) = self.sessions.get_mut(&id) {
-            let is_internal = traffic::path(record).starts_with("/zookeeper/");
-            session.has_watched |= traffic::sets_watch(record) && !is_internal;
-            let mode = record.mode.as_deref();
-            if record.dropped && traffic::is_ephemeral(mode) {
-                let grace = if traffic::is_sequential(mode) {
-                    ORPHAN_LOCK_EXPIRY_DEFERRAL
-                } else {
-                    FIXED_NAME_EXPIRY_DEFERRAL
-                };
-                let until = Instant::now() + grace;
-                session.orphaned_ephemeral = record.created.clone().map(|znode| (znode, until));
-            }
+            session.observe(record);
         }
     }
 
     async fn inject(&mut self, fault: ApplicationFault) {
         self.read_trace();
         match fault {
-            ApplicationFault::LostResponse => self.arm_drop_response_rules().await,
+            ApplicationFault::DropResponse => self.arm_drop_response_rules().await,
+            ApplicationFault::Expire | ApplicationFault::Outage if !self.is_turn_of(fault) => {}
             ApplicationFault::Expire => {
                 self.expire_most_stateful_session(false).await;
+            }
+            ApplicationFault::Outage => {
+                let timeouts = self.sessions.values().map(|session| session.timeout);
+                if let Some(duration) = timeouts.max().map(outage_duration) {
+                    self.start_long_fault(fault, duration);
+                    let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+                    self.kill_and_await_recovery(fault, "kill all", ms).await;
+                }
             }
             ApplicationFault::NoQuorum => {
                 self.kill_and_await_recovery(fault, "kill majority", NO_QUORUM_MS)
                     .await
             }
-            ApplicationFault::LeaderKill => {
+            ApplicationFault::KillLeader => {
                 self.kill_and_await_recovery(fault, "kill leader", LEADER_RESTART_MS)
                     .await
             }
@@ -340,9 +465,23 @@ impl FaultInjector {
         }
     }
 
+    /// Returns true if an expiry or an outage may start. The two alternate, and leave time between
+    /// them in which the application can make progress.
+    fn is_turn_of(&self, fault: ApplicationFault) -> bool {
+        let (last, next_at) = self.last_long_fault;
+        let has_both = [ApplicationFault::Expire, ApplicationFault::Outage]
+            .iter()
+            .all(|one| self.rotation.faults.contains(one));
+        Instant::now() >= next_at && (last != fault || !has_both)
+    }
+
+    fn start_long_fault(&mut self, fault: ApplicationFault, duration: Duration) {
+        self.last_long_fault = (fault, Instant::now() + duration * 3 / 2);
+    }
+
     /// Arms a rule for each write group that has none.
     async fn arm_drop_response_rules(&mut self) {
-        let name = ApplicationFault::LostResponse;
+        let name = ApplicationFault::DropResponse;
         if !self.rotation.faults.contains(&name) {
             return;
         }
@@ -370,36 +509,49 @@ impl FaultInjector {
         }
     }
 
-    /// Expires the session that has most to lose: the one with the oldest ephemeral znode, which
-    /// holds a lock, or else one with watches. Unless `needs_state`, it falls back to the oldest
-    /// session. Returns true if a session expired.
+    /// Starts the expiry of the session that has most to lose: the one with the oldest ephemeral
+    /// znode, which holds a lock, or else one with watches. Unless `needs_state`, it falls back to
+    /// the oldest session. Returns true if it has disconnected a client.
     async fn expire_most_stateful_session(&mut self, needs_state: bool) -> bool {
-        let mut ranked = Vec::new();
-        for (id, session) in &self.sessions {
-            let is_spared = session
-                .orphaned_ephemeral
-                .as_ref()
-                .is_some_and(|(znode, until)| {
-                    let mut owned = self.ephemerals.owned_by(Some(*id));
-                    Instant::now() < *until && owned.any(|(path, _)| path == znode)
-                });
-            let oldest_us = self.ephemerals.oldest_us(*id);
-            if !is_spared && (!needs_state || oldest_us.is_some() || session.has_watched) {
-                let oldest_us = oldest_us.unwrap_or(u64::MAX);
-                ranked.push((oldest_us, !session.has_watched, session.since_us, *id));
-            }
-        }
+        let mut ranked = Vec::from_iter(self.sessions.iter().map(|(id, session)| {
+            let oldest_us = self.ephemerals.oldest_us(*id).unwrap_or(u64::MAX);
+            (oldest_us, !session.has_watched, session.since_us, *id)
+        }));
         ranked.sort_unstable();
+        let now_us = crate::clock::now_us().saturating_sub(self.trace_origin_us());
         for (.., id) in ranked {
-            self.sessions.remove(&id);
-            let expire = ClientFault {
+            let session = &self.sessions[&id];
+            let is_spared = session.orphan.as_ref().is_some_and(|orphan| {
+                let mut owned = self.ephemerals.owned_by(Some(id));
+                Instant::now() < orphan.defers_until && owned.any(|(path, _)| path == orphan.path)
+            });
+            let has_state = (session.stateful_since_us)
+                .is_some_and(|since_us| since_us + FIRST_EXPIRY_DELAY_US <= now_us);
+            // Another session is no substitute: only the expiry of the holder tests a lock.
+            if is_spared || needs_state && !has_state {
+                return false;
+            }
+            let absence = session.timeout.min(ABSENCE_MAX);
+            let disconnect = ClientFault {
                 session: Some(id),
-                ..ClientFault::new(ClientAction::Expire)
+                outage_ms: UNTIL_HEALED_MS,
+                ..ClientFault::new(ClientAction::Disconnect)
             };
-            // This fails if the session's process has exited and the session has timed out.
             let name = ApplicationFault::Expire;
-            if self.inject_client_fault(name, expire).await.is_some() {
+            // This fails if the client has no connection, and may have exited.
+            if let Some(rule) = self.inject_client_fault(name, disconnect).await {
+                self.sessions.remove(&id);
+                let due = Instant::now() + absence;
+                (self.pending_expiries).push(PendingExpiry {
+                    session: id,
+                    rule,
+                    due,
+                });
+                self.start_long_fault(name, absence);
                 return true;
+            }
+            if needs_state {
+                return false;
             }
         }
         false
@@ -431,8 +583,8 @@ impl FaultInjector {
             ..StepOptions::default()
         };
         let t_us = self.executor.lab.timeline_now_us();
-        let result = self.call_step(action, options).await;
-        self.record(t_us, name, action, result);
+        let result = call_step(&self.executor.lab, action, &options).await;
+        self.record(t_us, name, action, result.map_err(|error| error.cause));
         if self
             .sleep_unless_stopped(Duration::from_millis(restart_ms))
             .await
@@ -442,13 +594,6 @@ impl FaultInjector {
                 () = self.executor.stopped() => {}
             }
         }
-    }
-
-    async fn call_step(&self, action: &str, options: StepOptions) -> Result<(), String> {
-        let step = registry::parse(action, &options, self.executor.plan.last_node());
-        let request = Request::Fault(step.map_err(|error| error.cause)?.request);
-        let response = self.executor.lab.call::<Value>(request).await;
-        response.map(drop).map_err(|error| error.cause)
     }
 
     fn record(&self, t_us: u64, name: ApplicationFault, action: &str, result: Result<(), String>) {

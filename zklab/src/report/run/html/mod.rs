@@ -11,6 +11,7 @@ mod diagram;
 mod index;
 mod plots;
 mod root_cause;
+pub(super) mod sweep;
 mod tables;
 mod timeline;
 mod verdict;
@@ -26,7 +27,8 @@ use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::report::markup::Markup;
 use crate::report::page;
-use crate::scenario::artifacts::read::RunData;
+use crate::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use crate::scenario::artifacts::record::CheckResult;
 
 /// Script for zooming the timeline. The page is complete without it.
 const SCRIPT: &str = include_str!("script.js");
@@ -47,6 +49,12 @@ pub fn page(run_dir: &RunData) -> String {
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
     applications::section(&mut page, run_dir);
+    if has_only_command_failed(run) {
+        tables::steps(&mut page, run_dir);
+        tables::environment(&mut page, run_dir);
+        end(&mut page);
+        return page.finish();
+    }
     // A run that was interrupted early may have no data to draw.
     if !timeline.lanes.is_empty() || !run_dir.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);
@@ -62,6 +70,15 @@ pub fn page(run_dir: &RunData) -> String {
     tables::environment(&mut page, run_dir);
     end(&mut page);
     page.finish()
+}
+
+/// Returns true if the command of `zklab test` failed on an ensemble that passed its checks.
+fn has_only_command_failed(run: &RunJson) -> bool {
+    let mut missed = run.expects.iter().filter(|expect| !expect.ok).peekable();
+    run.outcome == RunOutcome::Missed
+        && missed.peek().is_some()
+        && missed.all(|expect| expect.what == "your command")
+        && !run.checks.iter().any(CheckResult::is_incomplete)
 }
 
 /// Writes the script and the end of the page.

@@ -1,0 +1,31 @@
+package zklab;
+
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+import org.junit.jupiter.api.TestTemplate;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
+
+/**
+ * Replaces {@code @Test}: runs the test without faults, and then once for each combination of a
+ * kind of request and a fault. Each run gets a new {@link Lab}, and the faults hit only the test
+ * method. A run fails if the test misbehaves twice.
+ */
+@Target(ElementType.METHOD)
+@Retention(RetentionPolicy.RUNTIME)
+@TestTemplate
+@Execution(ExecutionMode.SAME_THREAD)
+@ExtendWith({ZkLabExtension.class, SweepExtension.class})
+public @interface ZkLabSweep {
+    /** The faults to try, such as {@code "drop-response"}. The default is all. */
+    String[] faults() default {};
+
+    /** The faults of one case, as a failure prints them. Only this case then runs. */
+    String[] inject() default {};
+
+    /** Whether a case passes if the test only gave up with the injected error. */
+    boolean allowErrors() default true;
+}

@@ -1,0 +1,254 @@
+//! Sweeps one test for a test framework, which runs the test and its fixtures.
+//!
+//! The pytest plugin and the JUnit extension start `zklab __sweep`, and exchange lines with it
+//! whose fields are separated by tabs. `>` is a line from the framework, and `<` a line to it:
+//!
+//! ```text
+//! > sweep ALLOW_ERRORS FAULTS INJECTION…    ALLOW_ERRORS is true or false; FAULTS may be empty
+//! < run DESCRIPTION                         the framework sets up the test on a new lab
+//! > begin LAB
+//! < armed LIMIT_MS                          it runs the test's body; 0 means no limit
+//! > end passed|failed|timed-out
+//! < healed                                  it tears the test down
+//! > output LINE…                            the test's errors; then the next `run` follows
+//! < finding RUN TEXT INJECTION…             RUN counts from 0
+//! < done complete|incomplete SUMMARY
+//! ```
+//!
+//! Instead of any line, zklab may send `error MESSAGE`. It exits when its input ends.
+
+use std::collections::HashSet;
+use std::io::{BufRead, Write};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use super::case::{CaseRun, CommandEnd};
+use super::cause::FailureCause;
+use super::faults::ArmedFaults;
+use super::injection::{Injection, describe};
+use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
+use super::{CaseFilter, FailurePolicy, block_on, case_time_limit};
+use crate::clock::ms;
+use crate::error::{ErrorContext, LabError};
+use crate::relay::TraceKind;
+use crate::scenario::ExistingLab;
+use crate::scenario::artifacts::output::OutputLine;
+use crate::scenario::artifacts::record::ProgramResult;
+use crate::scenario::runner::lab::Lab;
+use crate::supervisor::protocol::{LabInfo, Request};
+use crate::traffic::count_noun;
+use crate::traffic::sessions::longest_timeout;
+
+/// Hidden subcommand that runs [`serve`].
+pub(crate) const SUBCOMMAND: &str = "__sweep";
+/// Time limit of a single case, for which there is no run without faults to derive one from.
+const SINGLE_CASE_LIMIT: Duration = Duration::from_secs(180);
+
+/// Connection to the test framework.
+struct Framework {
+    lines: mpsc::UnboundedReceiver<String>,
+    /// Number of runs that have ended.
+    runs: usize,
+}
+
+/// Sweeps one test over standard input and output.
+pub(crate) fn serve() -> Result<(), LabError> {
+    let (sender, lines) = mpsc::unbounded_channel();
+    std::thread::spawn(move || {
+        let mut input = std::io::stdin().lock().lines().map_while(Result::ok);
+        input.try_for_each(|line| sender.send(line))
+    });
+    let result = block_on(Framework { lines, runs: 0 }.sweep());
+    result.inspect_err(|error| drop(send(&["error", &error.cause])))
+}
+
+fn send(fields: &[&str]) -> Result<(), LabError> {
+    let fields = Vec::from_iter(fields.iter().map(|one| one.replace(['\t', '\n'], " ")));
+    writeln!(std::io::stdout(), "{}", fields.join("\t"))
+        .doing(|| "cannot write to the test framework".to_owned())
+}
+
+fn parse_all<'t, T: std::str::FromStr<Err = String>>(
+    texts: impl Iterator<Item = &'t str>,
+) -> Result<Vec<T>, LabError> {
+    let parsed = texts.filter(|text| !text.is_empty()).map(str::parse);
+    parsed.collect::<Result<_, _>>().map_err(LabError::usage)
+}
+
+impl Framework {
+    /// Returns the fields of the next line after its first one, which must be `keyword`.
+    async fn receive(&mut self, keyword: &str) -> Result<Vec<String>, LabError> {
+        let line = self.lines.recv().await.unwrap_or_default();
+        let mut fields = line.split('\t').map(str::to_owned);
+        if fields.next().as_deref() != Some(keyword) {
+            let cause = format!("expected {keyword:?} from the test framework, got {line:?}");
+            return Err(LabError::usage(cause));
+        }
+        Ok(fields.collect())
+    }
+
+    async fn sweep(mut self) -> Result<(), LabError> {
+        let options = self.receive("sweep").await?;
+        let [allows_errors, faults, injections @ ..] = options.as_slice() else {
+            return Err(LabError::usage("the test framework sent too few options"));
+        };
+        let policy = FailurePolicy {
+            allows_errors: allows_errors == "true",
+            fails_on_traffic_warning: false,
+        };
+        let filter = CaseFilter {
+            faults: parse_all(faults.split(',').map(str::trim))?,
+            only: Vec::new(),
+            ignore: Vec::new(),
+            targets_per_kind: 1,
+        };
+        let injections = parse_all(injections.iter().map(String::as_str))?;
+        if !injections.is_empty() {
+            return self.run_single_case(injections, policy).await;
+        }
+        let baseline = self.run(&[], Duration::ZERO).await?;
+        if !baseline.result.ok {
+            send(&["finding", "0", "fails without any fault"])?;
+            return send(&["done", "incomplete", "no fault was tried"]);
+        }
+        let timeout = longest_timeout(&baseline.trace);
+        let mut queue = CaseQueue::new(&baseline, filter, policy);
+        while queue.tally.failure_without_fault.is_none()
+            && let Some(job) = queue.next()
+        {
+            let limit = Self::time_limit(&job, &baseline, timeout);
+            let run = self.run(&job.injections, limit).await?;
+            queue.on_result(job, Box::new(run));
+        }
+        report(&queue.finish())
+    }
+
+    fn time_limit(job: &Job, baseline: &CaseRun, timeout: Duration) -> Duration {
+        case_time_limit(baseline) * job.time_limit_factor() + 2 * job.fault_duration(timeout)
+    }
+
+    async fn run_single_case(
+        &mut self,
+        injections: Vec<Injection>,
+        policy: FailurePolicy,
+    ) -> Result<(), LabError> {
+        let mut run = Box::new(self.run(&injections, SINGLE_CASE_LIMIT).await?);
+        run.cause = FailureCause::of(&run, &HashSet::new());
+        let mut tally = CaseResults::default();
+        if run.effects.fired.contains(&false) && run.result.ok {
+            tally.not_fired.push(injections);
+        } else if run.result.ok {
+            tally.passed = 1;
+        } else if policy.is_allowed(&run) && run.effects.fired.contains(&true) {
+            tally.passed = 1;
+            tally.gave_up.push(FailedCase { injections, run });
+        } else {
+            tally.confirmed.push(FailedCase { injections, run });
+        }
+        report(&tally)
+    }
+
+    /// Has the framework run the test once.
+    async fn run(
+        &mut self,
+        injections: &[Injection],
+        limit: Duration,
+    ) -> Result<CaseRun, LabError> {
+        send(&["run", &describe(injections)])?;
+        let name = self.receive("begin").await?.concat();
+        let lab = Lab::attach(&ExistingLab::inspect(&name)?)?;
+        let info: LabInfo = lab.call(Request::Info).await?;
+        let faults = ArmedFaults::arm(&lab, &info, injections).await?;
+        let begin_us = faults.now_us();
+        send(&["armed", &limit.as_millis().to_string()])?;
+        let end = tokio::select! {
+            end = self.receive("end") => end?.concat(),
+            error = faults.run() => return Err(error),
+        };
+        let (effects, mut trace) = (faults.effects().await?, faults.trace()?);
+        // The requests of the fixtures are no targets, but their responses show what they created.
+        trace.retain(|record| record.t_us >= begin_us || record.kind != TraceKind::Request);
+        faults.heal().await;
+        send(&["healed"])?;
+        let lines = self.receive("output").await?.into_iter();
+        self.runs += 1;
+        Ok(CaseRun {
+            number: self.runs - 1,
+            end: if end == "timed-out" {
+                CommandEnd::TimedOut
+            } else {
+                CommandEnd::Exited
+            },
+            result: ProgramResult {
+                step: String::new(),
+                command: String::new(),
+                ok: end == "passed",
+                end,
+                ms: ms(effects.end_us - begin_us),
+                tail: Vec::new(),
+            },
+            effects,
+            cause: FailureCause::default(),
+            trace,
+            warnings: Vec::new(),
+            output: lines.map(|text| OutputLine { t_us: 0, text }).collect(),
+            server: String::new(),
+        })
+    }
+}
+
+/// Sends one finding for each cause, and the summary.
+fn report(tally: &CaseResults) -> Result<(), LabError> {
+    if let Some(run) = &tally.failure_without_fault {
+        send(&[
+            "finding",
+            &run.number.to_string(),
+            "sometimes fails without any fault",
+        ])?;
+        return send(&["done", "incomplete", "the test is flaky"]);
+    }
+    let mut rest = Vec::from_iter(&tally.confirmed);
+    rest.sort_by_key(|case| (case.run.cause.kind, case.injections.len()));
+    while let Some(first) = rest.first().copied() {
+        let similar = rest.extract_if(.., |case| case.run.cause.is_like(&first.run.cause));
+        let mut text = format!("fails when {}", describe(&first.injections));
+        if let others @ 1.. = similar.count() - 1 {
+            text += &format!(", and in {}", count_noun(others, "other case"));
+        }
+        let fields = ["finding".to_owned(), first.run.number.to_string(), text].into_iter();
+        let fields = Vec::from_iter(fields.chain(first.injections.iter().map(ToString::to_string)));
+        send(&Vec::from_iter(fields.iter().map(String::as_str)))?;
+    }
+    let mut summary = format!(
+        "{} of {} passed",
+        tally.passed,
+        count_noun(tally.finished(), "case")
+    );
+    if !tally.gave_up.is_empty() {
+        summary += &format!(" ({} by giving up)", tally.gave_up.len());
+    }
+    let unconfirmed = tally
+        .unconfirmed
+        .iter()
+        .map(|case| (&case.injections, "failed only once"));
+    let not_fired = tally
+        .not_fired
+        .iter()
+        .map(|injections| (injections, "not tried"));
+    for (injections, result) in unconfirmed.chain(not_fired) {
+        summary += &format!("; {result}: {}", describe(injections));
+    }
+    summary += &tally.coverage.qualification();
+    let is_complete =
+        tally.finished() > 0 && tally.passed + tally.confirmed.len() == tally.finished();
+    send(&[
+        "done",
+        if is_complete {
+            "complete"
+        } else {
+            "incomplete"
+        },
+        &summary,
+    ])
+}
