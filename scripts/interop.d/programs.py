@@ -36,7 +36,7 @@ def lab(name, *options):
         assert done.returncode == 0, f"zklab {' '.join(map(str, more))}: {done.stdout}{done.stderr}"
         return json.loads(done.stdout.splitlines()[-1])
     try:
-        zklab("up", *options)
+        zklab("up", "--net", "loopback", *options)
         zklab.words, zklab.hosts = words, [node["addr"].split(":")[0] for node in zklab("status")["nodes"]]
         yield zklab
     finally:

@@ -89,7 +89,7 @@ fn invalid_power_and_fsync_faults_are_rejected() {
             && output.contains("start the lab with `zklab up --disk-faults`"),
         "{output}"
     );
-    lab.expect(2, "disk n1 --slow-fsync 10ms");
+    lab.expect(2, "disk n9 --slow-fsync 10ms");
     lab.expect(2, "kill n1 --torn");
     let status = lab.expect(0, "status");
     assert!(status.contains("n1    serving"), "{status}");
@@ -139,4 +139,21 @@ step = [ { at = "300ms", do = "kill all", lose_unsynced = true, restart_after = 
     );
     let output = lab.expect(1, &args);
     assert!(output.contains("acked-writes"), "{output}");
+}
+
+#[test]
+fn plain_lab_starts_interception_at_the_first_disk_fault() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1");
+    lab.expect(0, "cli create /kept x");
+    let output = lab.expect(0, "disk n1 --slow-fsync 1ms");
+    assert!(output.contains("restarted once"), "{output}");
+    assert!(
+        !lab.expect(0, "disk n1 --slow-fsync 2ms")
+            .contains("restarted")
+    );
+    lab.expect(0, "cli set /kept y");
+    lab.expect(0, "kill n1 --lose-unsynced");
+    lab.expect(0, "start n1");
+    assert_eq!(lab.expect(0, "cli get /kept"), "y\n");
 }

@@ -88,7 +88,7 @@ async fn dropped_request_is_not_applied_and_dropped_response_is() {
 
 #[tokio::test]
 async fn expires_lock_holder_with_and_without_relay() {
-    for options in ["--nodes 3 --relay", "--nodes 3"] {
+    for options in ["--nodes 3 --relay", "--nodes 3 --net loopback"] {
         let (lab, hosts) = up(options);
         lab.expect(0, "cli create /lock x");
         let (mut waiter, mut holder) = (open(hosts[0]).await, open(hosts[1]).await);
@@ -266,4 +266,31 @@ fn pauses_stack_and_failed_expiry_resumes_the_client() {
     lab.expect(0, "kill n1");
     let error = lab.expect(3, "pause-client --app web --expire --for 1h");
     assert!(error.contains("needs a quorum") && !is_stopped(), "{error}");
+}
+
+#[tokio::test]
+async fn plain_lab_starts_the_relay_at_first_use() {
+    let (lab, hosts) = up("--nodes 1");
+    if json(&lab, "status")["net"] == "loopback" {
+        // This host does not allow network namespaces.
+        return assert!(lab.expect(2, "drop-response").contains("--relay"));
+    }
+    let mut session = open(hosts[0]).await;
+    session.create_ephemeral("/a", b"").await.unwrap();
+    let text = lab.expect(0, "drop-response create /b");
+    assert!(text.contains("started the client relay"), "{text}");
+    assert_eq!(json(&lab, "env")["ZK_HOSTS"], hosts[0].to_string());
+    let mut session = resume(hosts[0], &session).await.unwrap();
+    session.get("/a").await.unwrap();
+    assert!(is_lost(&session.create_ephemeral("/b", b"").await));
+    let trace = lab.expect(0, "trace create --no-follow");
+    assert!(
+        trace.contains("[q1 drop-response]") && !trace.contains("note"),
+        "{trace}"
+    );
+    lab.expect(0, "expire --all");
+    assert!(matches!(
+        resume(hosts[0], &session).await,
+        Err(SessionError::Expired)
+    ));
 }

@@ -31,20 +31,24 @@ pub struct UpArgs {
     pub server: Option<String>,
     /// Run a different server on one node, for a mixed ensemble: n3=apache (repeatable)
     #[arg(long, value_name = "NODE=PATH", value_parser = parse_node_server)]
+    #[arg(hide_short_help = true)]
     pub version_of: Vec<(NodeId, String)>,
     /// The servers' tickTime
     #[arg(long, default_value = "2s", value_parser = duration, value_name = "DURATION")]
+    #[arg(hide_short_help = true)]
     pub tick: Duration,
     /// Network type. With `loopback`, nodes listen on 127.0.LAB.NODE and network faults are
     /// unavailable. With `tun` or `packet` (which does not need /dev/net/tun), each node has its
     /// own network namespace and the address 127.77.LAB.NODE. `auto` picks the best available type
-    /// (default: loopback; auto with --app)
+    /// (default: auto; loopback with --relay, --env, --jvm or a setting that opens a port)
     #[arg(long, value_name = "NET")]
+    #[arg(hide_short_help = true)]
     pub net: Option<NetKind>,
     /// With network namespaces: forward consecutive ports on 127.0.0.1 to the nodes, starting at
     /// this one (default: the first free ports from 2181)
     #[arg(long, value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(hide_short_help = true)]
     pub publish: Option<u16>,
     /// With network namespaces: link profile, one of lan, wan3, lossy, or a TOML file
     #[arg(long, value_name = "PROFILE")]
@@ -52,10 +56,12 @@ pub struct UpArgs {
     /// Random seed for packet loss and jitter, and for disk faults such as `disk --bitflip`
     /// (default: random)
     #[arg(long, value_name = "SEED")]
+    #[arg(hide_short_help = true)]
     pub seed: Option<HexSeed>,
     /// With --net tun: do not decode traffic between servers; this disables `drop` and `hold`, and
     /// election timings come only from the servers
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub no_wire: bool,
     /// Data location: `tmpfs`, `disk`, or a directory (which `down` does not delete)
     #[arg(long, value_name = "LOCATION")]
@@ -64,43 +70,52 @@ pub struct UpArgs {
     /// servers (repeatable)
     #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
     pub app: Vec<AppRequest>,
-    /// Put a relay in front of the client ports, which enables request faults and `trace`; `env`,
-    /// `exec` and --app then use its addresses
+    /// Start with the relay for request faults and `trace`, at addresses of its own that `env`,
+    /// `exec` and --app use. Otherwise the first such command adds it for clients outside the lab
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub relay: bool,
     /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
     #[arg(long, value_name = "DIR")]
     pub from: Option<PathBuf>,
     /// With --from: the server's dataLogDir, if it is separate
     #[arg(long, value_name = "DIR", requires = "from")]
+    #[arg(hide_short_help = true)]
     pub from_logs: Option<PathBuf>,
     /// Add a setting to every server's zoo.cfg: --set jute.maxbuffer=4194304 (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub set: Vec<(String, String)>,
     /// Set an environment variable for every server (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
+    #[arg(hide_short_help = true)]
     pub env: Vec<(String, String)>,
     /// JVM options for Apache ZooKeeper, appended to SERVER_JVMFLAGS: --jvm -Xmx1g (repeatable)
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
+    #[arg(hide_short_help = true)]
     pub jvm: Vec<String>,
-    /// Intercept fsync calls, which enables `kill --lose-unsynced`, `disk --slow-fsync` and
-    /// `disk --fail-fsync`
+    /// Intercept fsync calls from the start, for `kill --lose-unsynced`. Otherwise the first `disk`
+    /// fault restarts the servers
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub disk_faults: bool,
     /// Also intercept writes, which enables `disk --full`; adds a few microseconds to each write
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub disk_writes: bool,
     /// Start the servers one at a time and print the election state after each
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub one_by_one: bool,
     /// Stay in the foreground and tear the lab down on Ctrl-C
     #[arg(long)]
     pub attach: bool,
     /// Tear the lab down when this process exits, even if it is killed: --owner $$
     #[arg(long, value_name = "PID")]
+    #[arg(hide_short_help = true)]
     pub owner: Option<u32>,
     /// Startup timeout (default: 10s; 60s for Apache ZooKeeper)
     #[arg(long, value_parser = duration, value_name = "DURATION")]
+    #[arg(hide_short_help = true)]
     pub timeout: Option<Duration>,
 }
 

@@ -164,7 +164,7 @@ pub enum Command {
     /// Run a client command: ls, get, set, create, delete, stat
     #[command(override_usage = "zklab cli [OPTIONS] [NODE] <COMMAND> …")]
     Cli(CliArgs),
-    /// Add delay or packet loss to links; show or reset links
+    /// Throttle a link, or add delay or packet loss; show links
     Link {
         /// The subcommand to run.
         #[command(subcommand)]

@@ -118,7 +118,7 @@ pub struct DiskArgs {
     /// Make fsync fail with this error
     #[arg(long, value_parser = ["eio"], value_name = "ERROR")]
     pub fail_fsync: Option<String>,
-    /// Simulate a full disk (needs `up --disk-writes`)
+    /// Simulate a full disk
     #[arg(long)]
     pub full: bool,
     /// Flip one bit in the newest transaction log or snapshot of a node that is down

@@ -10,8 +10,8 @@ use crate::relay::HexSessionId;
 const SELECTOR_HELP: &str = "OP is an operation such as create, delete, setData, multi, getData, \
     exists, getChildren, addWatch, setWatches or connect; or read, write or any; or a \
     comma-separated list. PATH is a pattern in which * matches within a segment and ** across \
-    segments. The lab must have been started with --relay, except for `expire --session` and \
-    `expire --owner`. TLS connections are not affected.\
+    segments. A lab on a loopback network must have been started with --relay. \
+    TLS connections are not affected.\
     \n\nExamples:\
     \n  zklab drop-response create '/locks/*'\
     \n  zklab drop-request setData /config --app web --nth 2\
@@ -109,24 +109,31 @@ pub struct ClientFaultArgs {
     pub path: Option<String>,
     /// Match only creates in this mode, such as ephemeral-sequential
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub mode: Option<String>,
     /// Match only requests that set a watch
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub watch: bool,
     /// Match only requests that set no watch
     #[arg(long, conflicts_with = "watch")]
+    #[arg(hide_short_help = true)]
     pub no_watch: bool,
     /// Match only requests with an expected version
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub versioned: bool,
     /// Match only requests without an expected version
     #[arg(long, conflicts_with = "versioned")]
+    #[arg(hide_short_help = true)]
     pub unversioned: bool,
     /// Match only responses without an error
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub successful: bool,
     /// Match only messages above this size
     #[arg(long, value_name = "BYTES")]
+    #[arg(hide_short_help = true)]
     pub larger_than: Option<u64>,
     /// Select all clients. Without OP or PATH, expire and pause-client require --all, --app,
     /// --session or --owner
@@ -134,6 +141,7 @@ pub struct ClientFaultArgs {
     pub all: bool,
     /// For disconnect, expire and pause-client with OP: act this long after the response
     #[arg(long, value_parser = duration, value_name = "DURATION")]
+    #[arg(hide_short_help = true)]
     pub after: Option<Duration>,
     /// Keep the client from reaching any server for this long
     #[arg(long, value_parser = duration, value_name = "DURATION")]

@@ -53,6 +53,7 @@ pub struct TestArgs {
     /// Inject random faults of these types: net, proc, disk, clock (default: net,proc)
     #[arg(long, value_name = "KINDS", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "net,proc", conflicts_with = "scenario")]
+    #[arg(hide_short_help = true)]
     pub chaos: Option<String>,
     /// Inject no faults
     #[arg(long, conflicts_with_all = ["scenario", "chaos"])]
@@ -60,6 +61,7 @@ pub struct TestArgs {
     /// Maximum time between the ensemble's recovery and the next fault
     #[arg(long, default_value = "2s", value_parser = duration, value_name = "DURATION")]
     #[arg(conflicts_with_all = ["scenario", "chaos", "calm"])]
+    #[arg(hide_short_help = true)]
     pub every: Duration,
     /// Stop the command after this time and count it as failed
     #[arg(long, value_parser = duration, value_name = "DURATION")]
@@ -69,12 +71,14 @@ pub struct TestArgs {
     pub server: Option<String>,
     /// Network type: tun, packet, loopback, or auto (whatever the faults need)
     #[arg(long, default_value = "auto", value_name = "NET")]
+    #[arg(hide_short_help = true)]
     pub net: NetKind,
     /// Seed for the fault schedule, such as 8f21c0, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
     pub seed: FirstSeed,
     /// Directory for the results of a run that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
+    #[arg(hide_short_help = true)]
     pub runs: PathBuf,
     /// Inject only these faults: drop-response, expire, outage. With --sweep also drop-request,
     /// disconnect, pause-client; without it also election, no-quorum, kill-leader
@@ -113,6 +117,7 @@ pub(crate) struct SweepArgs {
     /// Number of cases that run in parallel (default: as many as keep the CPUs busy)
     #[arg(short, long, value_name = "N", requires = "sweep")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=64))]
+    #[arg(hide_short_help = true)]
     pub(crate) jobs: Option<u8>,
     /// Stop at the first confirmed failure
     #[arg(long, requires = "sweep")]
@@ -123,6 +128,7 @@ pub(crate) struct SweepArgs {
     pub(crate) only: Vec<String>,
     /// Do not target these requests, such as those of a test's setup (repeatable)
     #[arg(long, value_name = "PATTERN", requires = "sweep")]
+    #[arg(hide_short_help = true)]
     pub(crate) ignore: Vec<String>,
     /// Target the first N requests of each kind
     #[arg(long, default_value_t = 1, value_name = "N", requires = "sweep")]
@@ -141,36 +147,45 @@ pub(crate) struct TestLabArgs {
     /// Number of observers, in addition to the voting servers
     #[arg(short, long, value_name = "M")]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=25))]
+    #[arg(hide_short_help = true)]
     pub(crate) observers: Option<u8>,
     /// Run a different server on one node: n3=apache (repeatable)
     #[arg(long, value_name = "NODE=PATH", value_parser = parse_node_server)]
+    #[arg(hide_short_help = true)]
     pub(crate) version_of: Vec<(NodeId, String)>,
     /// The servers' tickTime (default: 2s, or the scenario's setting)
     #[arg(long, value_parser = duration, value_name = "DURATION")]
+    #[arg(hide_short_help = true)]
     pub(crate) tick: Option<Duration>,
     /// Add a setting to every server's zoo.cfg: --set jute.maxbuffer=4194304 (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(crate) set: Vec<(String, String)>,
     /// Set an environment variable for every server (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
+    #[arg(hide_short_help = true)]
     pub(crate) env: Vec<(String, String)>,
     /// JVM options for Apache ZooKeeper: --jvm -Xmx1g (repeatable)
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
+    #[arg(hide_short_help = true)]
     pub(crate) jvm: Vec<String>,
     /// Also run this application in the lab (repeatable)
     #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
+    #[arg(hide_short_help = true)]
     pub(crate) app: Vec<AppRequest>,
     /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
     #[arg(long, value_name = "DIR")]
     pub(crate) from: Option<PathBuf>,
     /// With --from: the server's dataLogDir, if it is separate
     #[arg(long, value_name = "DIR", requires = "from")]
+    #[arg(hide_short_help = true)]
     pub(crate) from_logs: Option<PathBuf>,
     /// Data location: `tmpfs`, `disk`, or a directory
     #[arg(long, value_name = "LOCATION")]
+    #[arg(hide_short_help = true)]
     pub(crate) data: Option<String>,
     /// Link profile: lan, wan3, lossy, or a TOML file
     #[arg(long, value_name = "PROFILE")]
+    #[arg(hide_short_help = true)]
     pub(crate) profile: Option<String>,
     /// Serve on consecutive ports of 127.0.0.1, for an application with a fixed address:
     /// --publish 2181. A sweep then runs one case at a time
@@ -178,16 +193,20 @@ pub(crate) struct TestLabArgs {
     pub(crate) publish: Option<u16>,
     /// With --net tun: do not decode traffic between servers
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub(crate) no_wire: bool,
     /// Intercept fsync calls, so that the command can inject disk faults
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub(crate) disk_faults: bool,
     /// Also intercept writes, which enables `disk --full`
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub(crate) disk_writes: bool,
     /// Connect the command directly to the servers. Only server faults can then be injected, and
     /// the traffic is not recorded
     #[arg(long)]
+    #[arg(hide_short_help = true)]
     pub(crate) no_relay: bool,
 }
 

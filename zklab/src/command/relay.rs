@@ -14,9 +14,7 @@ use super::up::millis;
 use super::{Context, hangup};
 use crate::cli::relay::{ClientFaultArgs, ClientSelectionArgs, RelayCommand, TraceArgs};
 use crate::error::{ErrorContext, Exit, LabError};
-use crate::fault::client::{
-    ClientRequest, RulesReport, delay_action, no_relay_error, set_duration,
-};
+use crate::fault::client::{ClientRequest, delay_action, set_duration};
 use crate::relay::spec::{has_operation, has_path, parse_request_selector, parse_times};
 use crate::relay::trace::{TraceReader, rotated_file_path};
 use crate::relay::{
@@ -117,7 +115,6 @@ fn trace(context: &Context, args: &TraceArgs) -> Result<(), LabError> {
     let selector: Vec<&str> = args.op.iter().chain(&args.path).map(|a| &**a).collect();
     let (ops, pattern) = parse_request_selector(&selector).map_err(LabError::usage)?;
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
-    let relay = (info.relay.as_ref()).ok_or_else(|| no_relay_error("`trace`", &info.lab))?;
     let apps = info.apps.iter().map(|app| app.name.as_str());
     let apps: Vec<&str> = apps
         .chain([OTHER_CLIENTS_APP_NAME, WORKLOAD_APP_NAME])
@@ -130,8 +127,11 @@ fn trace(context: &Context, args: &TraceArgs) -> Result<(), LabError> {
     let has_stopped = Arc::new(AtomicBool::new(args.no_follow));
     let flag = Arc::clone(&has_stopped);
     hangup::when_lab_stops(&context.lab, move || flag.store(true, Ordering::Relaxed))?;
-    // This request flushes the file.
-    call_relay::<RulesReport>(context, ClientRequest::Rules)?;
+    let report: serde_json::Value = call_relay(context, ClientRequest::Trace)?;
+    if let Some(note) = report["note"].as_str() {
+        context.out.stderr_line(&format!("note: {note}"));
+    }
+    let file = Path::new(report["trace"].as_str().unwrap_or_default());
     let show = |record: TraceRecord| {
         if (ops.is_empty() || has_operation(&ops, &record))
             && (pattern.as_ref()).is_none_or(|pattern| has_path(pattern, &record))
@@ -141,8 +141,7 @@ fn trace(context: &Context, args: &TraceArgs) -> Result<(), LabError> {
             terminal::record(&context.out, &record);
         }
     };
-    read_records(&relay.trace, &has_stopped, show)
-        .doing(|| format!("cannot read {}", relay.trace.display()))
+    read_records(file, &has_stopped, show).doing(|| format!("cannot read {}", file.display()))
 }
 
 /// Reads a trace file, and follows it until `has_stopped` is set.

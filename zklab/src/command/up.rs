@@ -72,7 +72,14 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
     } else {
         Duration::from_secs(60)
     });
-    let net = args.net.unwrap_or(if args.app.is_empty() {
+    let settings = Settings {
+        config: args.set,
+        env: args.env,
+        jvm: args.jvm,
+    };
+    let needs_links = !args.app.is_empty() || args.profile.is_some();
+    let prefers_loopback = args.relay || settings.may_need_host_network();
+    let net = args.net.unwrap_or(if prefers_loopback && !needs_links {
         NetKind::Loopback
     } else {
         NetKind::Auto
@@ -81,7 +88,7 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
     if profile.is_some() && net == NetKind::Loopback {
         return Err(
             LabError::usage("link profiles are unavailable on a loopback network")
-                .hint("add --net auto to use network namespaces"),
+                .hint("remove --net loopback to use network namespaces"),
         );
     }
     let disks = intercept_mode(args.disk_faults, args.disk_writes);
@@ -104,11 +111,7 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
         lease: args.attach,
         owner: args.owner,
         profile: profile.map(Box::new),
-        settings: Settings {
-            config: args.set,
-            env: args.env,
-            jvm: args.jvm,
-        },
+        settings,
         apps: args.app,
         from: args.from.map(|dir| ImportSource {
             dir: absolute(dir),

@@ -151,6 +151,8 @@ pub struct Ensemble {
     is_closing: AtomicBool,
     /// The disks whose system calls are intercepted, by node.
     disks: Mutex<BTreeMap<NodeId, Arc<NodeDisk>>>,
+    /// Whether a disk fault has turned interception on in a lab that started without it.
+    pub(crate) has_added_interception: AtomicBool,
     /// Per-node tracking of waits with a wall-clock deadline. Used only with `follows_clocks`.
     timed_waits: Mutex<BTreeMap<NodeId, Arc<TimedWaitHandler>>>,
     /// The active wall-clock skews, by node.
@@ -186,6 +188,7 @@ impl Ensemble {
                 .collect(),
             members: LabNodes::new(nodes),
             relay: OnceLock::new(),
+            has_added_interception: AtomicBool::new(false),
             journal: EventLog::new(&spec.name, start_us),
             spec,
             net,
@@ -354,12 +357,20 @@ impl Ensemble {
         self.spec.follows_clocks.then(of_node)
     }
 
+    /// Returns which disk calls of the servers are intercepted.
+    pub(crate) fn intercept_mode(&self) -> InterceptMode {
+        if self.has_added_interception.load(Ordering::Relaxed) {
+            return InterceptMode::Writes;
+        }
+        self.spec.disks
+    }
+
     /// Returns the node's intercepted disk, or `None` if the lab does not intercept disk I/O.
     ///
     /// # Errors
     /// Fails if the data directory cannot be created or read.
     pub fn disk(&self, id: NodeId) -> Result<Option<Arc<NodeDisk>>, LabError> {
-        if self.spec.disks == InterceptMode::No {
+        if self.intercept_mode() == InterceptMode::No {
             return Ok(None);
         }
         let mut disks = self.disks.lock().expect("the disks mutex is not poisoned");
@@ -367,7 +378,7 @@ impl Ensemble {
             return Ok(Some(Arc::clone(disk)));
         }
         let dir = self.node(id).data_dir();
-        let disk = NodeDisk::new(&dir, self.spec.disks)
+        let disk = NodeDisk::new(&dir, self.intercept_mode())
             .doing(|| format!("cannot track writes in {}", dir.display()))?;
         disks.insert(id, Arc::clone(&disk));
         Ok(Some(disk))

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use nix::sys::signal::Signal;
@@ -110,10 +111,27 @@ impl Ensemble {
         (self.ids().into_iter()).try_for_each(|node| self.open_relay_ports(node))
     }
 
+    /// Like [`Self::enable_relay`], but puts the relay between the forwarded ports and the servers,
+    /// so that the clients on the host keep their addresses. It closes their connections.
+    pub(crate) fn enable_relay_behind_forwarded_ports(
+        self: &Arc<Self>,
+        trace: &Path,
+    ) -> Result<(), LabError> {
+        self.relay().is_transparent.store(true, Ordering::Relaxed);
+        self.enable_relay(trace)
+    }
+
     /// Opens the relay's ports at a node, if the relay is enabled.
     pub(crate) fn open_relay_ports(self: &Arc<Self>, node: NodeId) -> Result<(), LabError> {
         let relay = self.relay();
         if relay.trace_path().is_none() {
+            return Ok(());
+        }
+        if relay.is_transparent.load(Ordering::Relaxed) {
+            let group = self.client_group(OTHER_CLIENTS_APP_NAME, true);
+            let address = (relay.listen(group, node, (self.net.address(node), 0).into()))
+                .doing(|| format!("cannot open a relay port for {node}"))?;
+            self.net.redirect_forwarded_ports(node, address.port());
             return Ok(());
         }
         let on_host =
@@ -138,14 +156,14 @@ impl Ensemble {
         Ok(())
     }
 
-    /// Returns the relay addresses of an application, or `None` if the relay is not enabled.
+    /// Returns the relay addresses of an application, or `None` if it uses those of the servers.
     pub(crate) fn relay_addresses(
         self: &Arc<Self>,
         app: &str,
         is_inside: bool,
     ) -> Option<Vec<String>> {
         let (relay, group) = (self.relay(), self.client_group(app, is_inside));
-        relay.trace_path()?;
+        (relay.trace_path()).filter(|_| !relay.is_transparent.load(Ordering::Relaxed))?;
         let addresses = (self.ids().into_iter()).filter_map(|node| relay.address(&group, node));
         Some(addresses.map(|address| address.to_string()).collect())
     }

@@ -84,6 +84,8 @@ pub enum ClientRequest {
     },
     /// Returns a [`RulesReport`], and writes all traffic so far to the trace file.
     Rules,
+    /// Writes all traffic so far to the trace file, and returns its path in the field `trace`.
+    Trace,
     /// Returns a [`SessionsReport`].
     Sessions,
     /// Declares a process and its descendants as started by the lab, so that they may be paused.
@@ -155,6 +157,11 @@ pub(crate) async fn handle(lab: &Arc<Ensemble>, request: ClientRequest) -> Resul
                 rules: relay.rules(),
             })
         }
+        ClientRequest::Trace => {
+            relay.flush();
+            let path = (relay.trace_path()).ok_or_else(|| no_relay_error("`trace`", &name))?;
+            Ok(serde_json::json!({ "trace": path.to_string_lossy() }))
+        }
         ClientRequest::Sessions => serde_json::to_value(SessionsReport {
             v: 1,
             cmd: "sessions".to_owned(),
@@ -171,9 +178,9 @@ pub(crate) async fn handle(lab: &Arc<Ensemble>, request: ClientRequest) -> Resul
 }
 
 /// Returns the error for a command that needs the relay in a lab without one.
-pub(crate) fn no_relay_error(command: &str, lab: &str) -> LabError {
+fn no_relay_error(command: &str, lab: &str) -> LabError {
     LabError::usage(format!(
-        "{command} needs the client relay, and lab {lab:?} has none"
+        "{command} needs the client relay, which lab {lab:?} cannot add on a loopback network"
     ))
     .hint("start the lab with `zklab up --relay`, and connect to the addresses from `zklab env`")
 }

@@ -114,7 +114,7 @@ impl PowerCutOptions {
 }
 
 fn require_interception(lab: &Ensemble, mode: InterceptMode) -> Result<(), LabError> {
-    if lab.spec.disks >= mode {
+    if lab.intercept_mode() >= mode {
         return Ok(());
     }
     let (verb, option) = match mode {

@@ -179,6 +179,9 @@ pub trait Network: Send + Sync {
     /// Sets how connections from the host to `node` are forwarded, on backends that forward ports.
     fn set_gate(&self, _node: NodeId, _gate: ForwardState) {}
 
+    /// Forwards connections from the host to another port of `node`, and resets the existing ones.
+    fn redirect_forwarded_ports(&self, _node: NodeId, _port: u16) {}
+
     /// Sets whether the link between outside clients and `node` delivers no packets, in which case
     /// connection attempts from the host get no response.
     fn set_client_link_cut(&self, _node: NodeId, _is_cut: bool) {}

@@ -249,6 +249,12 @@ impl Network for NamespacedNetwork {
         }
     }
 
+    fn redirect_forwarded_ports(&self, node: NodeId, port: u16) {
+        if let Some(forwarder) = &self.port_forwarder {
+            forwarder.redirect(node.index(), port);
+        }
+    }
+
     fn set_client_link_cut(&self, node: NodeId, is_cut: bool) {
         if let Some(forwarder) = &self.port_forwarder {
             forwarder.set_link_cut(node.index(), is_cut);

@@ -58,6 +58,8 @@ struct PortStatus {
     host_failure_count: u32,
     /// Whether the emulated link between the host's clients and the node delivers no packets.
     is_link_cut: bool,
+    /// The node's port that receives the connections instead of its client port.
+    redirected_to: Option<u16>,
 }
 
 impl PortStatus {
@@ -208,6 +210,13 @@ impl PortForwarder {
         if let Some(Some(port)) = self.ports().get(index) {
             port.status
                 .send_if_modified(|now| std::mem::replace(&mut now.is_link_cut, is_cut) != is_cut);
+        }
+    }
+
+    /// Forwards new connections to another port of a node, and resets the existing ones.
+    pub(super) fn redirect(&self, index: usize, to: u16) {
+        if let Some(Some(port)) = self.ports().get(index) {
+            port.status.send_modify(|now| now.redirected_to = Some(to));
         }
     }
 
@@ -367,8 +376,10 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
     let mut status = route.status;
     wait_until_open(&mut status).await;
     let generation = status.borrow().host_failure_count;
+    let redirected_to = status.borrow().redirected_to;
+    let port = redirected_to.unwrap_or(route.target.port());
     let connected = match tcp_socket(&route.namespaces, HOST_CLIENTS_ENDPOINT) {
-        Ok(socket) => socket.connect(route.target).await,
+        Ok(socket) => socket.connect((route.target.ip(), port).into()).await,
         Err(error) => Err(error),
     };
     let Ok(mut server) = connected else {
@@ -391,7 +402,8 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
             done = both => done.is_ok(),
             // An error means that the network was dropped, which also ends the connection.
             _ = status.wait_for(|now| {
-                now.state == ForwardState::Broken || now.host_failure_count != generation && now.state == ForwardState::Open
+                let is_stale = now.host_failure_count != generation || now.redirected_to != redirected_to;
+                now.state == ForwardState::Broken || is_stale && now.state == ForwardState::Open
             }) => false,
         }
     };

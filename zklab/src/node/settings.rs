@@ -134,6 +134,15 @@ impl Settings {
         }
     }
 
+    /// Returns true if the servers may use ports other than the client port, or hosts other than
+    /// their peers, which network namespaces would cut off.
+    pub(crate) fn may_need_host_network(&self) -> bool {
+        let opens_port = |key: &str| PORT_AND_ADDRESS_KEYS.iter().any(|(port, _)| *port == key);
+        !self.jvm.is_empty()
+            || !self.env.is_empty()
+            || self.config.iter().any(|(key, _)| opens_port(key))
+    }
+
     /// Returns the value of `reconfigEnabled`, if it is set.
     #[must_use]
     pub fn reconfig_enabled(&self) -> Option<bool> {

@@ -332,7 +332,10 @@ impl Connection {
     }
 
     fn rewrite_config(&self, frame: &[u8], record: &TraceRecord) -> Option<Bytes> {
-        if record.path.as_deref()? != CONFIG_PATH || record.op.as_deref()? != "getData" {
+        if record.path.as_deref()? != CONFIG_PATH
+            || record.op.as_deref()? != "getData"
+            || self.relay.is_transparent.load(Ordering::Relaxed)
+        {
             return None;
         }
         decode::rewrite_config_addresses(frame, |node| self.relay.address(&self.group, node))

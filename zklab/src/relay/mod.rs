@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -125,6 +125,8 @@ pub(crate) struct Relay {
     tls_connections: AtomicU64,
     /// Port of the first node on 127.0.0.1, if the user's programs need a fixed address.
     pub(crate) published_port: OnceLock<u16>,
+    /// Whether clients reach the relay at the servers' addresses, which the network forwards to it.
+    pub(crate) is_transparent: AtomicBool,
 }
 
 impl Relay {
@@ -141,6 +143,7 @@ impl Relay {
             active_pauses: Mutex::default(),
             tls_connections: AtomicU64::new(0),
             published_port: OnceLock::new(),
+            is_transparent: AtomicBool::new(false),
         })
     }
 
@@ -163,13 +166,14 @@ impl Relay {
         }
     }
 
-    /// Opens a port that relays the group's connections to `node`. Port 0 selects a free one.
+    /// Opens a port that relays the group's connections to `node`, and returns its address. Port 0
+    /// selects a free one.
     pub(crate) fn listen(
         self: &Arc<Self>,
         group: ClientGroup,
         node: NodeId,
         address: SocketAddr,
-    ) -> io::Result<()> {
+    ) -> io::Result<SocketAddr> {
         let socket = if group.is_in_node_network {
             self.host.dial(node, true)?.socket
         } else {
@@ -182,7 +186,7 @@ impl Relay {
         let address = listener.local_addr()?;
         let task = tokio::spawn(Arc::clone(self).run_accept_loop(listener, group.clone(), node));
         lock(&self.ports).insert((group, node), RelayPort { address, task });
-        Ok(())
+        Ok(address)
     }
 
     /// Closes the ports of a node.

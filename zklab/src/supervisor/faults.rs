@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use super::protocol::{Fault, NetworkRequest, ProgressMessage};
-use super::{CommandConnection, Lab, apps, lifecycle, members};
+use super::{CommandConnection, Lab, apps, first_use, lifecycle, members};
 use crate::fault::disk::PowerCutOptions;
 use crate::fault::network::{FaultDuration, LinkSpec};
 use crate::fault::process::KillOptions;
-use crate::fault::{client, clock, disk, heal, message, network, partition, process};
+use crate::fault::{clock, heal, message, network, partition, process};
 
 /// Executes a fault request and sends the response.
 pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
@@ -62,9 +62,12 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
         Fault::Add(request) => respond(connection, members::add(lab, &request, &progress)).await,
         Fault::Rm { node } => respond(connection, members::rm(lab, &node, &progress)).await,
         Fault::Resume { nodes } => respond(connection, process::resume(ensemble, &nodes)).await,
-        Fault::Client(request) => respond(connection, client::handle(ensemble, request)).await,
+        Fault::Client(request) => {
+            respond(connection, first_use::handle_client_request(lab, request)).await
+        }
         Fault::Disk(request) => {
-            respond(connection, disk::inject_disk_fault(ensemble, &request)).await
+            let work = first_use::inject_disk_fault(lab, &request, &progress);
+            respond(connection, work).await
         }
         Fault::Clock(request) => {
             respond(

@@ -10,6 +10,7 @@
 mod apps;
 pub mod client;
 mod faults;
+mod first_use;
 pub mod import;
 pub mod kill_leader;
 pub mod lab_dir;
@@ -414,7 +415,7 @@ impl Lab {
             lab: ensemble.spec.name.clone(),
             supervisor_pid: std::process::id(),
             start_us: ensemble.start_us,
-            disks: ensemble.spec.disks,
+            disks: ensemble.intercept_mode(),
             clocks: ensemble.spec.follows_clocks,
             relay: ensemble.relay_info(),
             apps: ensemble

@@ -15,7 +15,8 @@ use crate::traffic::sessions::completes_handshake;
 use crate::traffic::{is_application_request, pattern};
 
 /// Names that client libraries give to the errors that the faults cause, in lower case.
-const CONNECTION_ERRORS: [&str; 14] = [
+const CONNECTION_ERRORS: [&str; 15] = [
+    "aiozk.exc.timeouterror",
     "connectionloss",
     "connection_loss",
     "connectionclosed",
@@ -52,8 +53,8 @@ const CRASHES: [&str; 11] = [
     "segmentation fault",
 ];
 /// Starts of lines that follow an error without describing it: stack frames, the summaries of test
-/// runners, and kazoo's log of its connection.
-const IGNORED_PREFIXES: [&str; 19] = [
+/// runners, asyncio's messages at exit, and kazoo's log of its connection.
+const IGNORED_PREFIXES: [&str; 21] = [
     "at ",
     "... ",
     "goroutine ",
@@ -67,6 +68,8 @@ const IGNORED_PREFIXES: [&str; 19] = [
     "Test run finished",
     "[ ",
     "[...]",
+    "Task was destroyed",
+    "task: <Task",
     "Connection dropped",
     "Connection time-out",
     "Cannot connect",

@@ -203,7 +203,7 @@ impl Coverage {
         }
         if !self.untried_faults.is_empty() {
             notices.push(format!(
-                "not tried, for lack of a selected request that they apply to: {}",
+                "faults not tried (not selected, or no request applies): {}",
                 self.untried_faults.join(", ")
             ));
         }

@@ -73,9 +73,17 @@ impl ExperiencedFaultCounts {
     /// Counts the events of a trace.
     pub(crate) fn of(trace: &[TraceRecord], faults: &FaultPeriods) -> Self {
         let sessions = histories(trace);
-        // A session that expires without a connection may belong to a process that has exited.
-        let is_noticed = |record: &&TraceRecord| is_expiry(record) && record.conn != 0;
-        let expired = (sessions.iter()).filter(|one| one.records.iter().any(is_noticed));
+        // A session that expires without a connection may belong to a process that has exited,
+        // unless a fault has kept its client away.
+        let expired = sessions.iter().filter(|one| {
+            let last_close = one
+                .records
+                .iter()
+                .rfind(|record| record.kind == TraceKind::Close);
+            let is_kept_away = last_close.is_some_and(|record| record.rule.is_some());
+            (one.records.iter())
+                .any(|record| is_expiry(record) && (record.conn != 0 || is_kept_away))
+        });
         let mut total = Self {
             sessions: sessions.len(),
             expired_sessions: expired.count(),

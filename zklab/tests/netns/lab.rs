@@ -69,6 +69,7 @@ impl Lab {
         self.dir.path().join("labs")
     }
 
+    /// Returns a zklab command. An `up` that names no network uses loopback, on any host.
     pub(super) fn command(&self, args: &str) -> Command {
         let mut command = Command::new(&self.program);
         command
@@ -76,6 +77,9 @@ impl Lab {
             .current_dir(self.dir.path())
             .env("ZKLAB_RUNTIME_DIR", self.root())
             .env_remove("ZKLAB_LAB");
+        if args.split_whitespace().any(|word| word == "up") && !args.contains("--net") {
+            command.args(["--net", "loopback"]);
+        }
         if let Some(user) = self.user {
             command.uid(user).gid(user);
         }

@@ -1,0 +1,101 @@
+//! Gives a lab the client relay or the interception of disk calls when a command first needs
+//! them, so that a plain lab does not pay for them.
+//!
+//! Invariant: data, sessions and client addresses stay valid.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::lifecycle::{self, RestartOptions};
+use super::protocol::ActionReport;
+use super::{Lab, ProgressSink};
+use crate::disk::{InterceptMode, check_host_support};
+use crate::error::LabError;
+use crate::fault::action::select_nodes;
+use crate::fault::client::{self, ClientRequest};
+use crate::fault::disk::{self, DiskRequest};
+use crate::relay::TRACE_FILE;
+
+/// Longest time to wait for the clients to reconnect through the new relay.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which the reconnects are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+const RELAY_NOTE: &str = "started the client relay; clients outside the lab were disconnected \
+    once, and keep their sessions and addresses";
+
+/// Executes a request for the lab's clients, and starts the relay first if the request needs it.
+pub(super) async fn handle_client_request(
+    lab: &Lab,
+    request: ClientRequest,
+) -> Result<Value, LabError> {
+    let needs_relay = match &request {
+        ClientRequest::Inject { fault, .. } => fault.needs_relay(),
+        other => matches!(other, ClientRequest::Trace),
+    };
+    let is_new = needs_relay && start_relay(lab).await?;
+    let mut report = client::handle(&lab.ensemble, request).await?;
+    if is_new {
+        report["note"] = RELAY_NOTE.into();
+    }
+    Ok(report)
+}
+
+/// Starts the relay behind the forwarded ports, and waits for the clients. Returns false if the lab
+/// has a relay, or has no forwarded ports.
+async fn start_relay(lab: &Lab) -> Result<bool, LabError> {
+    let (ensemble, relay) = (&lab.ensemble, lab.ensemble.relay());
+    if relay.trace_path().is_some() || !ensemble.net.kind().has_namespaces() {
+        return Ok(false);
+    }
+    // Without a quorum, there is no client to wait for.
+    let mut connected = relay.sessions().await.unwrap_or_default();
+    connected.retain(|session| session.server.is_some());
+    if relay.trace_path().is_some() {
+        // Another command has started it meanwhile.
+        return Ok(false);
+    }
+    ensemble.enable_relay_behind_forwarded_ports(&lab.dir.log_file().with_file_name(TRACE_FILE))?;
+    let deadline = Instant::now() + RECONNECT_TIMEOUT;
+    while Instant::now() < deadline && !connected.iter().all(|one| relay.has_live_session(one.id)) {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(true)
+}
+
+/// Injects a disk fault. If the lab intercepts no disk calls, restarts its servers with
+/// interception first, because only a new process can get it.
+pub(super) async fn inject_disk_fault(
+    lab: &Lab,
+    request: &DiskRequest,
+    progress: &ProgressSink,
+) -> Result<ActionReport, LabError> {
+    let ensemble = &lab.ensemble;
+    let needs_interception = request.full || request.slow_fsync_ms > 0 || request.fail_every > 0;
+    if !needs_interception || ensemble.intercept_mode() != InterceptMode::No {
+        return disk::inject_disk_fault(ensemble, request).await;
+    }
+    check_host_support()?;
+    // An invalid selector must not cause a restart.
+    select_nodes(ensemble, &request.nodes).await?;
+    (ensemble.has_added_interception).store(true, Ordering::Relaxed);
+    let states = ensemble.reported_states().into_iter();
+    let running = states.filter(|(_, state)| state.process.is_some());
+    let running = Vec::from_iter(running.map(|(id, _)| id.to_string()));
+    if !running.is_empty() {
+        let options = RestartOptions {
+            rolling: false,
+            hard: false,
+            server: None,
+        };
+        lifecycle::restart(lab, &running, &options, progress).await?;
+    }
+    let mut report = disk::inject_disk_fault(ensemble, request).await?;
+    if let Some(first) = report.nodes.first_mut() {
+        first.text += " (the servers were restarted once to intercept their disk calls)";
+    }
+    Ok(report)
+}
