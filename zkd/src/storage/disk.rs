@@ -395,6 +395,8 @@ impl Disk for RealDisk {
         let path = self.path(dir, name);
         match OpenOptions::new().write(true).open(&path) {
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {}
+            // An epoch file is overwritten in place, which must not change a backup of hard links.
+            Ok(file) if dir == Dir::Snap && file.metadata()?.nlink() > 1 => {}
             opened => return opened.map(drop),
         }
         // Write permission on the directory suffices to replace the file with a copy that this

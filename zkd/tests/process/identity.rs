@@ -154,8 +154,11 @@ fn copies_and_restores_keep_the_id_of_their_ensemble() {
         wipe(node);
         zkd("restore", &backup, &node.config_file());
     }
-    start(nodes);
-    assert_eq!(await_id(nodes), id);
+    // Until it has an id again, the ensemble would accept a server of another one.
+    start(&mut nodes[..2]);
+    assert_eq!(await_id(&mut nodes[..2]), id);
+    nodes[2].start();
+    assert_eq!(await_id(&mut nodes[2..]), id);
     assert!(has(&nodes[2], "/kept"));
 }
 
@@ -219,6 +222,32 @@ fn a_standalone_server_does_not_start_without_its_log_volume() {
     fs::rename(&unmounted, &mounted).unwrap();
     node.start();
     assert!(has(&node, "/kept"));
+}
+
+#[test]
+fn a_log_volume_that_missed_a_run_is_not_trusted() {
+    let logs = tempfile::tempdir().unwrap();
+    let setting = format!("dataLogDir={}", logs.path().display());
+    let mut node = Node::standalone(&setting);
+    node.start();
+    create(&node, "/first");
+    node.stop();
+    let (mounted, unmounted) = (logs.path().join("version-2"), logs.path().join("away"));
+    fs::rename(&mounted, &unmounted).unwrap();
+    let config = fs::read_to_string(node.config_file()).unwrap();
+    let trusting = format!("{config}\nhistory.trust.damaged=true\n");
+    fs::write(node.config_file(), trusting).unwrap();
+    node.start();
+    create(&node, "/later");
+    node.stop();
+    fs::write(node.config_file(), config).unwrap();
+    swap(&mounted, &unmounted);
+    let (code, log) = node.run_to_exit();
+    assert_eq!(code, Some(3));
+    assert!(log.contains("has run without the volume"), "{log}");
+    swap(&mounted, &unmounted);
+    node.start();
+    assert!(has(&node, "/later"));
 }
 
 #[test]

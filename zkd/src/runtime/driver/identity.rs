@@ -5,16 +5,19 @@
 //! From then on both sides may send *identity packets*: a REVALIDATE with nothing but the trailer.
 //! A server without an id adopts that of the other side, because the two share a history by then.
 //!
-//! Invariant: one history never gets two ids. A leader chooses an id only once clients have changed
-//! the data tree, and only if
-//! - every voter is connected and has reported that it has none, or
-//! - the first change was made under this leader, and all its learners have reported.
+//! So that one history does not get two ids, a leader chooses an id only once clients have changed
+//! the data tree and all its learners have reported that they have none, and only if
+//! - every voter is connected, or
+//! - the first change was made under this leader, or
+//! - it continues with the id that it had before a restore.
 //!
-//! An ensemble with an Apache ZooKeeper server therefore gets no id, and sends no trailer to it.
+//! An ensemble with an Apache ZooKeeper server therefore gets no new id. A server that is removed
+//! before any other has stored its id may later conflict with theirs, and must then be wiped.
 
 pub(in crate::runtime) mod files;
 
 use std::collections::BTreeSet;
+use std::thread::JoinHandle;
 
 use self::files::IdentityFiles;
 use super::RuntimeDriver;
@@ -24,7 +27,6 @@ use crate::peer::conflict::has_no_client_changes;
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::runtime::net::{Identity, SharedIdentity};
-use crate::runtime::storage::Job;
 use crate::zab::{Outgoing, ZabPhase, wire};
 
 /// The driver's part of this server's identity.
@@ -35,6 +37,14 @@ pub(in crate::runtime) struct IdentityState {
     reporters: BTreeSet<LinkId>,
     /// True from the start of a role with an unchanged data tree until a client changes the tree.
     began_unused: bool,
+    /// The thread that stores the files, so that their fsyncs do not delay the transaction log.
+    writer: Option<JoinHandle<()>>,
+}
+
+impl Drop for IdentityState {
+    fn drop(&mut self) {
+        self.writer.take().map(JoinHandle::join);
+    }
 }
 
 impl IdentityState {
@@ -44,6 +54,7 @@ impl IdentityState {
             files,
             reporters: BTreeSet::new(),
             began_unused: false,
+            writer: None,
         }
     }
 
@@ -54,10 +65,8 @@ impl IdentityState {
         {
             let own = self.own.get();
             let is_signed = match packet.kind {
-                packet::REVALIDATE => {
-                    let response = |valid| wire::revalidated(LEASE_PROBE_SESSION_ID, valid);
-                    *packet == response(true) || *packet == response(false)
-                }
+                // A negative response may go to an Apache observer master that relays the probe.
+                packet::REVALIDATE => *packet == wire::revalidated(LEASE_PROBE_SESSION_ID, true),
                 _ => !own.is_empty(),
             };
             if is_signed {
@@ -140,8 +149,9 @@ impl RuntimeDriver {
     pub(super) fn choose_ensemble_id_if_safe(&mut self) {
         let state = &mut self.identity;
         let voters = self.peer.view().verifier().voters();
+        let may_lack_voters = state.began_unused || state.files.former_id().is_some();
         if state.files.ensemble_id().is_some()
-            || !state.began_unused && state.reporters.len() + 1 < voters.len()
+            || !may_lack_voters && state.reporters.len() + 1 < voters.len()
             || self.peer.zab_phase() != ZabPhase::Broadcast
         {
             return;
@@ -152,12 +162,16 @@ impl RuntimeDriver {
         if has_no_client_changes(&self.server.tree().read()) {
             return;
         }
-        let is_first_change = std::mem::take(&mut state.began_unused);
+        state.began_unused = false;
         let learners = leader.learners();
         let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
         if learners.iter().all(|it| state.reporters.contains(&it.link))
-            && (is_first_change || voters.iter().all(|sid| is_connected(*sid)))
-            && let Some(id) = state.files.former_id().or_else(random_id)
+            && (may_lack_voters || voters.iter().all(|sid| is_connected(*sid)))
+            && let Some(id) = state
+                .files
+                .former_id()
+                .map(str::to_owned)
+                .or_else(random_id)
         {
             self.adopt_ensemble_id(id);
         }
@@ -174,12 +188,15 @@ impl RuntimeDriver {
             .send(links.map(|link| (*link, state.identity_packet())));
     }
 
-    fn store_identity(&self) {
-        let files = self.identity.files.clone();
-        self.storage.push(Job::DurableSideWrite(Box::new(move || {
+    fn store_identity(&mut self) {
+        let (files, previous) = (self.identity.files.clone(), self.identity.writer.take());
+        let writer = std::thread::Builder::new().spawn(move || {
+            previous.map(JoinHandle::join);
             files.store_or_warn();
-            Ok(())
-        })));
+        });
+        self.identity.writer = writer
+            .inspect_err(|error| tracing::warn!(%error, "failed to store the ensemble id"))
+            .ok();
     }
 }
 

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | in `dataDir` | the server, and the ensemble. It stays behind when `version-2` is copied. |
 //! | in `dataDir/version-2` | the ensemble again, and where the transaction logs were |
-//! | in a separate `dataLogDir/version-2` | its presence: the directory is the one that was used |
+//! | in a separate `dataLogDir/version-2` | its presence and generation: the directory is the one that was used last |
 //!
 //! The ensemble id applies only while the first two agree. After a restore, or with a `version-2`
 //! from elsewhere, the server has no id until it serves again.
@@ -37,6 +37,9 @@ struct IdentityRecord {
     stateful_set: Option<String>,
     /// `dataLogDir`, if it is not `dataDir`.
     log_dir: Option<String>,
+    /// How often the server has replaced a lost `dataLogDir`.
+    #[serde(default)]
+    log_generation: u64,
     /// The file system's id of `dataDir/version-2`, which differs for a copy.
     directory: Option<u64>,
 }
@@ -83,6 +86,7 @@ impl IdentityFiles {
         let read = |dir: &Path| has_data.then(|| IdentityRecord::read(dir)).flatten();
         let outer = read(&config.data_dir).unwrap_or_default();
         let inner = read(&snap_dir).unwrap_or_default();
+        let log_copy = log_dir.as_deref().and_then(read).unwrap_or_default();
         let directory = File::open(&snap_dir).and_then(|dir| dir.identity()).ok();
         let mut files = Self {
             record: IdentityRecord {
@@ -90,6 +94,7 @@ impl IdentityFiles {
                 ensemble: (inner.ensemble.clone()).filter(|_| inner.ensemble == outer.ensemble),
                 stateful_set,
                 log_dir: (log_dir.is_some()).then(|| config.data_log_dir.display().to_string()),
+                log_generation: inner.log_generation.max(log_copy.log_generation),
                 directory,
             },
             data_dir: config.data_dir.clone(),
@@ -98,6 +103,8 @@ impl IdentityFiles {
             is_outdated: false,
         };
         let lost_logs = has_data.then(|| files.find_lost_logs(&inner)).flatten();
+        let lost_logs = lost_logs.or_else(|| find_replaced_logs(&log_copy, [&inner, &outer]));
+        files.record.log_generation += u64::from(lost_logs.is_some());
         if let Some(what) = lost_logs.or_else(|| files.find_other_owner(&outer)) {
             files.distrust(config, what)?;
         }
@@ -188,8 +195,8 @@ impl IdentityFiles {
     }
 
     /// Returns the id to continue with, so that a restore does not lock out the other servers.
-    pub(super) fn former_id(&self) -> Option<String> {
-        self.former_id.clone()
+    pub(super) fn former_id(&self) -> Option<&str> {
+        self.former_id.as_deref()
     }
 
     pub(super) fn set_ensemble_id(&mut self, id: String) {
@@ -199,7 +206,7 @@ impl IdentityFiles {
     /// Writes the copies that have changed. The order leaves no false alarm after a crash.
     pub(super) fn store_or_warn(&self) {
         let outer = IdentityRecord {
-            ensemble: self.record.ensemble.clone().or_else(|| self.former_id()),
+            ensemble: self.ensemble_id().or(self.former_id()).map(str::to_owned),
             ..self.record.clone()
         };
         let snap_dir = self.data_dir.join(VERSION_DIR);
@@ -215,6 +222,21 @@ impl IdentityFiles {
             }
         }
     }
+}
+
+/// Describes the loss if `dataLogDir` is one that its server has since replaced, such as a volume
+/// that was not mounted during the last run.
+fn find_replaced_logs(log_copy: &IdentityRecord, others: [&IdentityRecord; 2]) -> Option<String> {
+    let dir = log_copy.log_dir.as_ref()?;
+    let is_newer = |other: &IdentityRecord| {
+        other.server == log_copy.server && other.log_generation > log_copy.log_generation
+    };
+    others.into_iter().all(is_newer).then(|| {
+        format!(
+            "the server has run without the volume that is now at dataLogDir {dir}, so the latest \
+             transaction logs are elsewhere; check the mounts"
+        )
+    })
 }
 
 /// Returns true if the last server on `data_dir` ran with `--kubernetes`.
