@@ -70,8 +70,8 @@ impl Health {
 
 impl PeerCore {
     /// Returns how long an elected leader may take to accept connections or to store its epoch, in
-    /// ms. The limit doubles after every second failure, so that an ensemble that is slow as a whole still
-    /// gets a leader.
+    /// ms. The limit doubles after every second failure, so that an ensemble that is slow as a
+    /// whole still gets a leader.
     pub(super) fn attempt_limit_ms(&self) -> u64 {
         let limit_ms = ATTEMPT_LIMIT_MS << (self.health.failed_attempts / 2).min(10);
         limit_ms.min(self.config.connect_limit_ms())
@@ -168,6 +168,7 @@ impl PeerCore {
             return;
         };
         if self.health.disk_wait_ms >= limit_ms
+            && leader.waits_only_for_own_disk()
             && election.may_stand_back()
             && election.can_be_replaced()
         {

@@ -60,7 +60,8 @@ impl CatchUpReader {
         let mut file_of_last = None::<String>;
         while last < until && (bytes < self.chunk_bytes || bytes_max < u64::MAX) {
             let Some(record) = logs.next_record()? else {
-                return Ok(None);
+                // An observer master may not have logged the end of the range yet.
+                return Ok(Some(chunk).filter(|chunk| bytes_max == u64::MAX && !chunk.is_empty()));
             };
             let (zxid, file) = (record.zxid, logs.file());
             let is_same_file = file_of_last.as_deref() == Some(file);

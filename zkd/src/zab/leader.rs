@@ -419,6 +419,17 @@ impl Leader {
         self.phase < LeaderPhase::Synchronizing
     }
 
+    /// Returns false while a quorum is still storing the epoch, so that this server's disk is not
+    /// the only cause of the delay.
+    pub(crate) fn waits_only_for_own_disk(&self) -> bool {
+        let is_synced = |sid| {
+            let mut links = self.links.values();
+            links.any(|link| link.sid == sid && link.phase > LinkPhase::Syncing)
+        };
+        self.is_in_discovery()
+            || (self.rule).is_quorum(|sid| sid == self.config.my_id || is_synced(sid))
+    }
+
     /// Returns the status of each learner that has sent FOLLOWERINFO or OBSERVERINFO.
     #[must_use]
     pub fn learners(&self) -> Vec<LearnerStatus> {

@@ -13,7 +13,8 @@ use crate::planted::{self, Planted};
 use crate::record::quorum::{QuorumPacket, packet};
 
 use super::committed_log::CommittedLog;
-use super::feed::{Feed, FeedSource, FeedStage};
+use super::feed::{Feed, FeedSource};
+use super::heartbeat::PingId;
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
 use super::learner_handler::{LearnerLink, LinkPhase};
@@ -59,14 +60,14 @@ impl Leader {
         }
     }
 
-    /// Opens a learner's window. Until it serves, that progress also shows that it is alive.
+    /// Opens a learner's window. Until a PING has reached it, that progress shows that it is alive.
     pub(super) fn on_flushed(&mut self, id: LinkId) {
         let until = self.now + self.ticks_to_ms(self.config.init_limit);
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
         link.feed.iter_mut().for_each(Feed::on_flushed);
-        if !link.was_sent(FeedStage::UpToDate) {
+        if link.acked_ping == PingId::default() {
             link.silence_deadline = link.silence_deadline.map(|at| at.max(until));
             link.assumed_alive_until = link.assumed_alive_until.max(until);
         }
