@@ -58,12 +58,12 @@ pub(super) fn step_exchange(
         _ if err != 0 => {
             Err("the server rejected the credentials; its server log has the reason".to_owned())
         }
-        (LoginStage::AwaitingAcceptance, _) => Ok(LoginStep::Done),
+        (LoginStage::LastTokenSent, _) => Ok(LoginStep::Done),
         (_, None) => Err("SASL is not configured on the server".to_owned()),
         (_, Some(token)) => {
             let response = exchange.respond(token)?;
             if response.is_last {
-                *stage = LoginStage::AwaitingAcceptance;
+                *stage = LoginStage::LastTokenSent;
             }
             Ok(LoginStep::Send(response.token))
         }
@@ -78,7 +78,7 @@ pub(super) enum LoginStage {
     /// The client has responded to the challenge and expects this `rspauth` token from the server.
     AwaitingProof(Vec<u8>),
     /// The client has sent the last token of a [`SaslExchange`].
-    AwaitingAcceptance,
+    LastTokenSent,
 }
 
 /// Action to take after a token from the server.

@@ -88,19 +88,14 @@ impl fmt::Display for RecoveryNote {
                 "truncated a torn write at the end of {}; the file now ends at offset {offset}",
                 path.display()
             ),
-            Self::UnfinishedLog { path } => {
-                write!(
-                    f,
-                    "removed {}: a crash left it without a complete header",
-                    path.display()
-                )
-            }
+            Self::UnfinishedLog { path } => write!(
+                f,
+                "removed {}: a crash left it without a complete header",
+                path.display()
+            ),
             Self::TmpRemoved { path } => {
-                write!(
-                    f,
-                    "removed the incomplete temporary file {}",
-                    path.display()
-                )
+                let path = path.display();
+                write!(f, "removed the incomplete temporary file {path}")
             }
             Self::Repeated { zxid, count } => write!(
                 f,

@@ -351,7 +351,7 @@ mod tests {
         let (old, _kept) = unresponsive_address().await;
         let new = SocketAddr::new([127, 0, 0, 2].into(), old.port());
         let _listener = TcpListener::bind(new).await.unwrap();
-        let recent = RecentAddresses::enabled();
+        let recent = RecentAddresses::default();
         let named = [("localhost".to_owned(), old.port())];
         let (dialed, ()) = tokio::join!(super::connect_any(&named, &recent, TIMEOUT), async {
             while !is_dialled(old) {

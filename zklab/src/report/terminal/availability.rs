@@ -15,13 +15,15 @@ no writes: longest time without an acknowledged write; > means until the final h
 expired: expired sessions, and in parentheses those of healthy servers
 disconnected: clients that lost a connection to a healthy server";
 
+type Run = (RunRecord, Option<Availability>);
+
 /// Collected results of the cases with canaries.
 #[derive(Debug)]
 pub(crate) struct AvailabilityTable<'a> {
     /// The `--server` values, which determine the order within a cell.
     servers: &'a [String],
     /// The runs of each plan, by scenario and seed.
-    rows: BTreeMap<(String, u64), Vec<(RunRecord, Option<Availability>)>>,
+    rows: BTreeMap<(String, u64), Vec<Run>>,
 }
 
 impl<'a> AvailabilityTable<'a> {
