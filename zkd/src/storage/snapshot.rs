@@ -362,7 +362,7 @@ pub(super) fn write_tree<D: Disk>(
     loop {
         let done = cursor.next_byte_limited_chunk(tree, &mut chunk, NODES_PER_CHUNK_MAX);
         let mut written = writer.write_chunk(&chunk);
-        if written.is_ok() && options.force_sync {
+        if written.is_ok() {
             written = writer
                 .fsync_if_unsynced_reaches(UNSYNCED_MAX_NOT_SERVING)
                 .map(drop);
@@ -380,7 +380,8 @@ pub(super) fn write_tree<D: Disk>(
     // The initial snapshot stores digest 0, meaning "no digest", as in Apache ZooKeeper.
     let digest = if zxid == Zxid::ZERO { 0 } else { tree.digest() };
     let digest = options.digest_enabled.then_some((zxid, digest));
-    writer.finish(digest, Some(zxid), options.force_sync)
+    // Also with `forceSync=no`: durable epoch files without a snapshot mean a lost history.
+    writer.finish(digest, Some(zxid), true)
 }
 
 /// Compressor for a snapshot's bytes.
