@@ -315,10 +315,12 @@ fn diverged_server_requests_a_snapshot() {
     let mut done = server.commit(1, OpCode::CreateSession, session(), 12345);
     // The transaction is applied after the step that commits it.
     done.control.extend(server.step(Input::Timeout).control);
+    // It closes both the heartbeat link and the main one.
     assert!(
         matches!(
             done.control[..],
             [
+                DriverCommand::CloseLeader(_),
                 DriverCommand::CloseLeader(_),
                 DriverCommand::ConnectLeader(_, LEADER)
             ]
