@@ -262,6 +262,24 @@ impl FromFiles for TlsContext {
         })
     }
 
+    /// Members usually share a trust store. A certificate that it rejects would go unnoticed until
+    /// the next election, and then prevent it.
+    fn objection(&self, previous: &Self) -> Option<String> {
+        let validator = self.validator.as_ref().filter(|_| self.client.is_some())?;
+        let rejection = |context: &Self| {
+            let role = CertificateRole::Server;
+            let chain = context.identities.preferred_chain(role);
+            let ders: Vec<_> = chain.iter().map(|it| it.der.clone()).collect();
+            let (leaf, issuers) = ders.split_first()?;
+            (validator.validate(leaf, issuers, role, ASN1Time::now())).err()
+        };
+        let error = rejection(self).filter(|_| rejection(previous).is_none())?;
+        Some(format!(
+            "this server's trust store accepts its previous certificate, but not the new one \
+             ({error}); update the trust stores, or send SIGHUP to load it anyway"
+        ))
+    }
+
     fn validities(&self) -> Vec<Validity> {
         let mut chains: Vec<_> = (self.roles.iter())
             .map(|&role| self.identities.preferred_chain(role))

@@ -52,6 +52,11 @@ pub(in crate::runtime) trait FromFiles: Sized + Send + Sync + 'static {
     /// Returns the validity periods of the certificates and revocation lists in use.
     fn validities(&self) -> Vec<Validity>;
 
+    /// Returns the reason why these files should not replace `previous` unless the operator insists.
+    fn objection(&self, _previous: &Self) -> Option<String> {
+        None
+    }
+
     /// Returns the warnings that are not about a validity period.
     fn unchanging_warnings(&self) -> Vec<String> {
         Vec::new()
@@ -189,7 +194,12 @@ impl<T: FromFiles> Reloadable<T> {
             );
             return;
         }
-        match T::read(&self.settings) {
+        let read = T::read(&self.settings).map_err(|error| error.to_string());
+        let read = read.and_then(|read| match read.objection(&self.current()) {
+            Some(reason) if trigger != ReloadTrigger::Hangup => Err(reason),
+            _ => Ok(read),
+        });
+        match read {
             Ok(read) => {
                 let mut state = self.state.lock();
                 (state.current, state.failure) = (Arc::new(read), None);

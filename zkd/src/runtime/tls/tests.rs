@@ -386,6 +386,9 @@ async fn changed_files_are_reloaded_unless_invalid() {
     publish("4", &ours.issue("fourth", &[], 2999));
     side.reload_if_needed(ReloadTrigger::Interval);
     assert_eq!(presented_name().await.0, "CN=fourth");
+    publish("5", &TestCa::new("untrusted").issue("fifth", &[], 2999));
+    side.reload_if_needed(ReloadTrigger::Interval);
+    assert_eq!(presented_name().await.0, "CN=fourth");
 }
 
 #[tokio::test]
