@@ -81,6 +81,9 @@ functions! {
         Handle, Handle
     ) -> u32;
     fn gss_inquire_cred(&mut u32, Handle, &mut Handle, Handle, Handle, Handle) -> u32;
+    fn gss_inquire_context(
+        &mut u32, Handle, Handle, &mut Handle, Handle, Handle, Handle, Handle, Handle
+    ) -> u32;
     fn gss_init_sec_context(
         &mut u32, Handle, &mut Handle, Handle, &Oid, u32, u32, Handle, &Buffer, Handle,
         &mut Buffer, Handle, &mut u32
@@ -237,7 +240,7 @@ impl Name {
         let (_, text) = call_with_output(|gss, minor, output| unsafe {
             (gss.gss_display_name)(minor, self.0, output, null_mut())
         })?;
-        Ok(String::from_utf8_lossy(&text).into_owned())
+        String::from_utf8(text).map_err(|_| "the principal is not valid UTF-8".to_owned())
     }
 }
 
@@ -413,11 +416,33 @@ impl SecurityContext {
                 none,
             )
         })?;
-        if status & CONTINUE_NEEDED == 0 {
-            self.initiator = name.text()?;
-            self.is_complete = true;
+        if status & CONTINUE_NEEDED != 0 {
+            return Err("the first token is not a Kerberos ticket".to_owned());
         }
+        self.initiator = name.text()?;
+        self.is_complete = true;
         Ok(reply)
+    }
+
+    /// Returns the principal whose key has decrypted the initiator's ticket.
+    pub(super) fn acceptor(&self) -> Result<String, String> {
+        let (mut name, none) = (Name(null_mut()), null_mut());
+        // SAFETY: the context is valid or null, and each `none` is an optional output.
+        call(|gss, minor| unsafe {
+            let inquire = gss.gss_inquire_context;
+            inquire(
+                minor,
+                self.handle,
+                none,
+                &mut name.0,
+                none,
+                none,
+                none,
+                none,
+                none,
+            )
+        })?;
+        name.text()
     }
 
     /// Adds an integrity check to `message`.

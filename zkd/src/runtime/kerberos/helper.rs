@@ -14,6 +14,7 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use nix::sys::signal::{SigSet, Signal};
 use parking_lot::Mutex;
 
 use super::SELF_TEST_ID;
@@ -46,6 +47,8 @@ pub struct HelperOptions {
 /// # Errors
 /// If standard input is not a socket.
 pub fn run(task: HelperOptions) -> io::Result<()> {
+    // A service manager may send the server's reload signal to all its processes.
+    SigSet::from(Signal::SIGHUP).thread_block()?;
     let stream = io::stdin().as_fd().try_clone_to_owned()?;
     let mut stream = UnixStream::from(stream);
     let helper = Arc::new(Helper {
@@ -97,8 +100,6 @@ struct Helper {
 
 /// The message that an exchange expects next from the peer.
 enum ExchangeStage {
-    /// The initiator's ticket.
-    Ticket,
     /// An empty message, after which the acceptor offers its security layers.
     EmptyReply,
     /// The chosen security layer and the authorization id.
@@ -161,7 +162,7 @@ impl Helper {
         let mut context = context.unwrap_or_else(SecurityContext::new);
         let (response, next) = match stage {
             None if self.options.role == JaasRole::LogsIn => self.initiate(&mut context, token),
-            None | Some(ExchangeStage::Ticket) => self.on_ticket(&mut context, token),
+            None => self.on_ticket(&mut context, token),
             Some(ExchangeStage::EmptyReply) => offer_layers(&mut context),
             Some(ExchangeStage::LayerChoice) => self.on_layer_choice(&mut context, token),
             Some(ExchangeStage::Proof(ticket)) => self.on_proof(&mut context, ticket, token),
@@ -219,13 +220,24 @@ impl Helper {
                     .to_owned(),
             );
         }
-        let reply = context.accept(&self.open_keytab()?, token)?;
-        let next = match context.is_complete {
-            true if reply.is_empty() => return offer_layers(context),
-            true => ExchangeStage::EmptyReply,
-            false => ExchangeStage::Ticket,
-        };
-        Ok((HelperResponse::Token(reply), Some(next)))
+        let keys = self.open_keytab()?;
+        let reply = context.accept(&keys, token).or_else(|error| {
+            // Like Java, accept the right key under another version number. The library tries all
+            // versions only if it may also try all principals.
+            *context = SecurityContext::new();
+            let reply = context.accept(&Credentials::from_keytab(None)?, token).ok();
+            let is_own = context
+                .acceptor()
+                .is_ok_and(|name| keys.principal() == Ok(name));
+            reply.filter(|_| is_own).ok_or(error)
+        })?;
+        if reply.is_empty() {
+            return offer_layers(context);
+        }
+        Ok((
+            HelperResponse::Token(reply),
+            Some(ExchangeStage::EmptyReply),
+        ))
     }
 
     fn on_layer_choice(&self, context: &mut SecurityContext, token: &[u8]) -> StepResult {

@@ -91,6 +91,12 @@ impl HelperCommand {
             text += "kdc_timesync = 0\n";
         }
         if let Some(realm) = &settings.default_realm {
+            if realm.contains(char::is_whitespace)
+                || (settings.kdcs.iter()).any(|hosts| hosts.contains(char::is_control))
+            {
+                let what = "java.security.krb5.realm or java.security.krb5.kdc contains whitespace";
+                return Err(io::Error::other(what));
+            }
             let kdcs = settings.kdcs.iter().flat_map(|hosts| hosts.split(':'));
             let kdcs: String = kdcs.map(|host| format!("kdc = {host}\n")).collect();
             text += &format!("default_realm = {realm}\n[realms]\n{realm} = {{\n{kdcs}}}\n");
