@@ -124,6 +124,8 @@ stop() {
             sleep 0.05
         done
     fi
+    # A less privileged user may have chosen the name, so delete only a pid file.
+    [[ $pid =~ ^[0-9]+$ || $ZOOPIDFILE == *.pid ]] || fail "FAILED TO STOP ($ZOOPIDFILE is not a pid file)"
     rm -f "$ZOOPIDFILE"
     echo STOPPED
 }

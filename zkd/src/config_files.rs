@@ -90,7 +90,9 @@ pub fn load_for_check(
         my_id: None,
         tolerates_missing_data_dir: true,
     };
-    load_with(file, &options, variables)
+    let mut parsed = load_with(file, &options, variables)?;
+    trust::screen_krb5_conf(&mut parsed.config.auth.kerberos.file)?;
+    Ok(parsed)
 }
 
 /// Loads a JAAS file for a client that uses `section`, expanding `${property}` from its JVM flags.

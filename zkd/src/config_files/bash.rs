@@ -79,7 +79,7 @@ fn run(program: &str, environment: &ShellVariables) -> io::Result<(String, Strin
     let create = || memfd_create("zkd-script", MFdFlags::MFD_CLOEXEC).map(File::from);
     let (stdout, stderr) = (create()?, create()?);
     let mut child = Command::new("bash")
-        .args(["--norc", "-c", program])
+        .args(["--norc", "-c", program, "zkServer.sh", "start"])
         .env_clear()
         .envs(&environment.values)
         .env("LC_ALL", "C")

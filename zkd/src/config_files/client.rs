@@ -6,8 +6,6 @@
 use std::path::Path;
 use std::{fs, io};
 
-use nix::unistd::geteuid;
-
 use crate::auth::sasl::NonceKey;
 use crate::client::SaslCredentials;
 use crate::config::{ClientSettings, ConfigError, EnvLookup};
@@ -93,19 +91,7 @@ impl ClientOptions<'_> {
             settings.logs_in = true;
             settings.needs_section = true;
         }
-        // A krb5.conf can name libraries to load, and its name may come from an untrusted script.
-        if let Some(file) = settings
-            .kerberos
-            .file
-            .as_ref()
-            .filter(|it| geteuid().is_root() && it.exists())
-        {
-            super::trust::check_trusted(file).map_err(|cause| {
-                let what =
-                    format!("root does not use this Kerberos configuration, because {cause}");
-                ConfigError::without_line_number(&file.display().to_string(), what)
-            })?;
-        }
+        super::trust::screen_krb5_conf(&mut settings.kerberos.file)?;
         Ok(settings)
     }
 }

@@ -4,10 +4,12 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::{getegid, geteuid};
+
+use crate::config::ConfigError;
 
 /// Maximum depth of nested symbolic links.
 const LINK_DEPTH_MAX: usize = 16;
@@ -19,6 +21,29 @@ const LINK_DEPTH_MAX: usize = 16;
 pub(super) fn check_trusted(path: &Path) -> Result<(), String> {
     let absolute = std::path::absolute(path).map_err(|error| error.to_string())?;
     check_ancestors(&absolute, 0)
+}
+
+/// Keeps a command of root from using a `krb5.conf` that another user can write, because that file
+/// can name libraries to load.
+///
+/// # Errors
+/// If this process is root's and the file is not trusted.
+pub(super) fn screen_krb5_conf(file: &mut Option<PathBuf>) -> Result<(), ConfigError> {
+    let Some(path) = file.as_mut().filter(|_| geteuid().is_root()) else {
+        return Ok(());
+    };
+    // A missing file could be created later, and the library splits a name at each colon.
+    if !path.exists() || path.to_string_lossy().contains(':') {
+        *path = "/dev/null".into();
+        return Ok(());
+    }
+    check_trusted(path).map_err(|cause| {
+        let what = format!(
+            "root does not use this Kerberos configuration, because {cause}; run the command as \
+             the server's user"
+        );
+        ConfigError::without_line_number(&path.display().to_string(), what)
+    })
 }
 
 fn check_ancestors(path: &Path, depth: usize) -> Result<(), String> {

@@ -238,3 +238,11 @@ fn flags_from_debian_and_from_the_variables_of_the_jvm() {
         [".debian=1", ".first=1", ".inherited=2", ".tool=a b"]
     );
 }
+
+#[test]
+fn a_script_sees_the_arguments_of_a_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = "if [ \"$1\" = start ]; then JVMFLAGS=\"@when=$1\"; fi\n";
+    write_directory(directory.path(), script);
+    assert_eq!(zkd_flags(directory.path()).unwrap()[".when"], "start");
+}
