@@ -3,6 +3,10 @@
 //! It submits all queued batches and then flushes once (group commit). This module adds what the
 //! worker leaves out: the job queue, metrics, and the threads for snapshots, purges and log reads.
 //! Any error of the worker stops the server.
+//!
+//! The next fsync starts as soon as the previous one has finished. A pause of up to 750 µs between
+//! them saved fsyncs, but cost 256 writers 15 % of their throughput. Holding new requests back
+//! during an fsync gained nothing either.
 
 pub(crate) mod backlog;
 pub(crate) mod inline_sync;

@@ -37,6 +37,9 @@
 //!
 //! The reader stops at the first invalid record, as Apache ZooKeeper does. [`super::corruption`]
 //! then distinguishes a torn write from corruption. Counterpart: `FileTxnLog`, `FilePadding`.
+//!
+//! The log does not use `O_DIRECT`, because it is also read through the page cache. Preallocating
+//! outside the commit path gained at most 4 %, and evicting old logs from the page cache nothing.
 
 use std::collections::VecDeque;
 use std::io;

@@ -19,14 +19,23 @@ pub use crate::compat::in_history_export::*;
 pub struct ExportedZnodeOp<'h> {
     id: u32,
     client: u32,
+    /// Path of the znode.
     key: &'h str,
+    /// `create`, `set`, `delete`, `read`, or `expire` when the owner of an ephemeral znode ends.
     f: &'static str,
+    /// Start in microseconds.
     call: u64,
+    /// End in microseconds, if there was a response.
     r#return: Option<u64>,
+    /// `ok`, `unknown`, `no-node`, `bad-version` or `exists`.
     result: &'static str,
+    /// Id of the write that produced the data.
     value: Option<u32>,
+    /// Version in the request.
     expected: Option<i32>,
+    /// Version in the response.
     version: Option<i32>,
+    /// Session that owns an ephemeral znode.
     owner: Option<u32>,
 }
 

@@ -11,6 +11,10 @@
 //!   that preceded the response on the wire, because the crate processes frames in order. It may
 //!   also include later events, which violates no rule.
 //! - `t1` is the time at which the response was taken from the crate, slightly after it arrived.
+//!
+//! Version 0.11 of the crate does not re-register persistent watches after a reconnect, so this
+//! client sets none. The crate abandons a session after 7/5 of its timeout without a connection.
+//! That session may still be alive, so it counts as expired only if a server confirms it.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};

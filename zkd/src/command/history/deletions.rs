@@ -4,6 +4,10 @@
 //! those of one session, and the others are listed.
 //!
 //! Invariant: a [`RestorePoint`] counts the earlier deletes and the later writes that it lacks.
+//!
+//! A series ends when its session makes another kind of write in the subtree, or pauses. The point
+//! is just before the first delete of the session's earlier attempts, but never precedes the
+//! creation of the root or the session's last create or update in the subtree.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

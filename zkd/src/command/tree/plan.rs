@@ -7,6 +7,10 @@
 //! A producer that creates sequential children during the restore would take the names of znodes
 //! that are still missing. A counter is therefore advanced before the children are created, and a
 //! recreated parent withholds CREATE from other identities until the last steps.
+//!
+//! Withholding CREATE does not protect a parent that already exists, and has no effect on servers
+//! before ZooKeeper 3.7 or with `skipACL`. It does not stop a client with the identity of the
+//! restore, which can be only an IP address if the restore has no credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
 

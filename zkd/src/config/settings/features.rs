@@ -32,6 +32,7 @@ pub struct FeatureConfig {
     /// to the leader.
     pub observer_master_port: u16,
     /// Offers ClickHouse Keeper's extensions of the client protocol (`clickhouseKeeperExtensions`).
+    /// They are experimental: replicated inserts have never run against zkd.
     pub keeper_extensions: bool,
 }
 

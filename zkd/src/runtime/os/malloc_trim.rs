@@ -3,6 +3,9 @@
 //! glibc keeps freed memory that lies below a live allocation: 45 MiB after 10,000 sessions.
 //! `malloc_trim` briefly blocks other threads' allocations, so it is called only when it is likely
 //! to free much.
+//!
+//! zkd uses glibc's allocator. With mimalloc, pipelined writes were 15 % faster, but needed 28 %
+//! more memory.
 
 use std::sync::Arc;
 use std::time::Duration;

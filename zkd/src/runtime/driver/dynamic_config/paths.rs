@@ -1,4 +1,9 @@
 //! Names of the member list files, and how they are read and atomically written.
+//!
+//! Beside `zoo.cfg`, `zoo.cfg.bak` is the file before its rewrite, and `zoo.cfg.dynamic.next` has
+//! the list of an uncommitted reconfiguration, with a copy in `dataDir`.
+//! `zoo.cfg.dynamic.nonmember` has the list plus this server as an observer, so that a removed
+//! server can restart.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
