@@ -12,7 +12,8 @@ use crate::supervisor::protocol::HexSeed;
 /// Format to which a scenario can be exported.
 #[derive(Debug, Subcommand)]
 pub enum ExportCommand {
-    /// Print a Chaos Mesh Workflow; steps that it cannot express are listed on stderr
+    /// Print a Chaos Mesh Workflow (experimental); steps that it cannot express are listed on
+    /// stderr
     #[command(after_help = "The defaults match configs/kubernetes/zkd.yaml.\n\n\
             Example: zklab export chaos-mesh isolated-leader --leader n3 | kubectl apply -f -")]
     ChaosMesh(ChaosMeshArgs),

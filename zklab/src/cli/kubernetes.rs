@@ -18,7 +18,8 @@ pub(crate) struct StatefulSetName {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Kubernetes", about = None, long_about = None)]
 pub(crate) struct KubernetesArgs {
-    /// Inject the faults into the pods of this StatefulSet, through kubectl
+    /// Inject the faults into the pods of this StatefulSet, through kubectl. Network, disk and
+    /// clock faults need Chaos Mesh and are experimental
     #[arg(long = "kubernetes", value_name = "NAMESPACE/STATEFULSET", value_parser = stateful_set)]
     pub(crate) stateful_set: Option<StatefulSetName>,
     /// kubectl context to use (default: the context that is current at the start)
