@@ -1,7 +1,8 @@
 """Support for the tests behind docs/reference/differences.md, and a check of that page.
 
 A test marked with `@on_both` runs twice, on zkd and on Apache ZooKeeper. Both runs create the same
-situation, and `t.expect` asserts what the page says about the server that is running.
+situation, and `t.expect` asserts what the page says about the server that is running. Each row of
+the page names its test in an HTML comment.
 """
 
 import contextlib
@@ -221,19 +222,19 @@ def paused(*stopped):
 @test("differences-page")
 def test_the_page_and_the_tests_agree(t):
     page, registered = PAGE.read_text(), harness.registered()
-    named = set(re.findall(r"`(test_\w+)`", page))
-    same("tests on the page that do not exist", named - {name for _, name in registered}, set())
+    compared, zkd_only = map(tests_of_rows, page.split("## Differences that are tested on zkd only"))
+    same("tests on the page that do not exist", compared - {name for _, name in registered}, set())
     two_sided = {name for group, name in registered if re.fullmatch(r"differences-\w+-apache", group)}
-    same("tests that are missing from the page", two_sided - named, set())
-    rows = table_rows(page, "Test")
-    same("rows without a test", [row for row in rows if not re.search(r"`test_\w+` \|$", row)], [])
+    same("tests that are missing from the page", two_sided - compared, set())
     sources = "".join(path.read_text() for path in (ROOT / "zkd").glob("[st]*/**/*.rs"))
     rust_tests = set(re.findall(r"#\[(?:tokio::)?test\b.*\]\s*(?:async )?fn (\w+)", sources))
-    named = {row.split("|")[-2].strip(" `") for row in table_rows(page, "Test of zkd")}
-    same("Rust tests on the page that do not exist", named - rust_tests, set())
+    same("Rust tests on the page that do not exist", zkd_only - rust_tests, set())
 
 
-def table_rows(page, last_column):
-    tables = re.findall(rf"^\|.*\| {last_column} \|\n\|[-|]+\n((?:\|.*\n)+)", page, re.MULTILINE)
-    assert tables, f"{PAGE} has no table whose last column is {last_column!r}"
-    return [row for table in tables for row in table.splitlines()]
+def tests_of_rows(text):
+    """Returns the tests that the rows of the tables in `text` name. Every row must name one."""
+    tables = re.findall(r"^\|[-|]+\n((?:\|.*\n)+)", text, re.MULTILINE)
+    assert tables, f"a part of {PAGE} has no table"
+    rows = {row: re.search(r"<!-- (\w+) --> \|$", row) for table in tables for row in table.splitlines()}
+    same("rows without a test", [row for row, match in rows.items() if not match], [])
+    return {match[1] for match in rows.values()}
