@@ -146,6 +146,10 @@ fn plain_lab_starts_interception_at_the_first_disk_fault() {
     let lab = LabFixture::new();
     lab.expect(0, "up --nodes 1");
     lab.expect(0, "cli create /kept x");
+    lab.expect(0, "pause n1");
+    let output = lab.expect(2, "disk n1 --slow-fsync 1ms");
+    assert!(output.contains("would end pause"), "{output}");
+    lab.expect(0, "resume n1");
     let output = lab.expect(0, "disk n1 --slow-fsync 1ms");
     assert!(output.contains("restarted once"), "{output}");
     assert!(

@@ -294,3 +294,15 @@ async fn plain_lab_starts_the_relay_at_first_use() {
         Err(SessionError::Expired)
     ));
 }
+
+#[test]
+fn own_clients_of_a_plain_lab_leave_request_faults_to_the_application() {
+    let (lab, _) = up("--nodes 3");
+    if json(&lab, "status")["net"] == "loopback" {
+        // This host does not allow network namespaces.
+        return assert!(lab.expect(2, "drop-response").contains("--relay"));
+    }
+    lab.expect(0, "drop-response write");
+    lab.expect(0, "kill-leader");
+    assert_eq!(json(&lab, "rules")["rules"][0]["matched"], 0);
+}

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use nix::sys::signal::Signal;
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::Ensemble;
 use super::target::Target;
@@ -31,7 +31,7 @@ impl RelayHost for RelayHostAdapter {
     fn dial(&self, node: NodeId, is_inside: bool) -> io::Result<UnconnectedSocket> {
         let lab = self.0.upgrade().filter(|lab| lab.has_node(node));
         let lab = lab.ok_or(io::ErrorKind::HostUnreachable)?;
-        if is_inside {
+        if is_inside || lab.has_transparent_relay() {
             return lab.net.way(node);
         }
         Ok(UnconnectedSocket {
@@ -69,6 +69,21 @@ impl Ensemble {
     pub(crate) fn relay(self: &Arc<Self>) -> &Arc<Relay> {
         let host = || Box::new(RelayHostAdapter(Arc::downgrade(self)));
         self.relay.get_or_init(|| Relay::new(host(), self.start_us))
+    }
+
+    /// Returns true if the servers' addresses on the host lead to the relay.
+    fn has_transparent_relay(&self) -> bool {
+        (self.relay.get()).is_some_and(|relay| relay.is_transparent.load(Ordering::Relaxed))
+    }
+
+    /// Connects one of the lab's own clients to a node. Such a client must not use up a request
+    /// fault that is meant for the user's program.
+    pub(crate) async fn connect_without_relay(&self, node: NodeId) -> io::Result<TcpStream> {
+        if !self.has_transparent_relay() {
+            return TcpStream::connect(self.net.client(node)).await;
+        }
+        let dial = self.net.way(node)?;
+        dial.socket.connect(dial.to).await
     }
 
     /// Returns the relay if `pause-client` holds a process of the target.
@@ -127,10 +142,14 @@ impl Ensemble {
         if relay.trace_path().is_none() {
             return Ok(());
         }
-        if relay.is_transparent.load(Ordering::Relaxed) {
-            let group = self.client_group(OTHER_CLIENTS_APP_NAME, true);
-            let address = (relay.listen(group, node, (self.net.address(node), 0).into()))
-                .doing(|| format!("cannot open a relay port for {node}"))?;
+        if self.has_transparent_relay() {
+            let listen = |app, is_inside| {
+                let group = self.client_group(app, is_inside);
+                (relay.listen(group, node, (self.net.address(node), 0).into()))
+                    .doing(|| format!("cannot open a relay port for {node}"))
+            };
+            listen(WORKLOAD_APP_NAME, false)?;
+            let address = listen(OTHER_CLIENTS_APP_NAME, true)?;
             self.net.redirect_forwarded_ports(node, address.port());
             return Ok(());
         }
@@ -163,17 +182,32 @@ impl Ensemble {
         is_inside: bool,
     ) -> Option<Vec<String>> {
         let (relay, group) = (self.relay(), self.client_group(app, is_inside));
-        (relay.trace_path()).filter(|_| !relay.is_transparent.load(Ordering::Relaxed))?;
+        (relay.trace_path())
+            .filter(|_| app == WORKLOAD_APP_NAME || !self.has_transparent_relay())?;
         let addresses = (self.ids().into_iter()).filter_map(|node| relay.address(&group, node));
         Some(addresses.map(|address| address.to_string()).collect())
     }
 
     pub(crate) fn relay_info(self: &Arc<Self>) -> Option<RelayInfo> {
+        let trace = self.relay().trace_path()?.to_owned();
+        let addresses = |is_inside| {
+            let of_server = |node| {
+                let inside = SocketAddr::from((self.net.address(node), self.net.client_port()));
+                (if is_inside {
+                    inside
+                } else {
+                    self.net.client(node)
+                })
+                .to_string()
+            };
+            (self.relay_addresses(OTHER_CLIENTS_APP_NAME, is_inside))
+                .unwrap_or_else(|| self.ids().into_iter().map(of_server).collect())
+        };
         Some(RelayInfo {
-            hosts: self.relay_addresses(OTHER_CLIENTS_APP_NAME, false)?,
-            inside: self.relay_addresses(OTHER_CLIENTS_APP_NAME, true)?,
+            hosts: addresses(false),
+            inside: addresses(true),
             load: self.relay_addresses(WORKLOAD_APP_NAME, false)?,
-            trace: self.relay().trace_path()?.to_owned(),
+            trace,
         })
     }
 

@@ -394,8 +394,8 @@ async fn verify(
     lab: &Ensemble,
     node: NodeId,
 ) -> Result<Vec<String>, SessionError> {
-    let address = lab.net.client(node);
-    let mut session = Session::open(address, SESSION_TIMEOUT, None, RESPONSE_TIMEOUT).await?;
+    let connect = lab.connect_without_relay(node);
+    let mut session = Session::open_with(connect, SESSION_TIMEOUT, None, RESPONSE_TIMEOUT).await?;
     // Only writes that were acknowledged before the `sync` request must be visible.
     let before = clients.iter().map(|(_, record)| {
         let record = lock(record);
@@ -595,9 +595,8 @@ impl Writer {
     async fn connect(&mut self) -> Option<(NodeId, Session)> {
         let mut events = self.lab.journal.subscribe();
         for node in self.candidates() {
-            let address = self.lab.net.client(node);
-            let opened = Session::open(
-                address,
+            let opened = Session::open_with(
+                self.lab.connect_without_relay(node),
                 SESSION_TIMEOUT,
                 self.session_state.as_ref(),
                 RESPONSE_TIMEOUT,

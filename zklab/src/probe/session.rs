@@ -91,9 +91,19 @@ pub async fn handshake(
     session_timeout: Duration,
     time_limit: Duration,
 ) -> Result<(TcpStream, ConnectResponse), SessionError> {
+    let connect = TcpStream::connect(address);
+    connect_and_handshake(connect, state, session_timeout, time_limit).await
+}
+
+async fn connect_and_handshake(
+    connect: impl Future<Output = io::Result<TcpStream>>,
+    state: &mut SessionState,
+    session_timeout: Duration,
+    time_limit: Duration,
+) -> Result<(TcpStream, ConnectResponse), SessionError> {
     let timeout_ms = i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX);
     let exchange = async {
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = connect.await?;
         stream.set_nodelay(true)?;
         stream.write_all(&state.connect_frame(timeout_ms)).await?;
         let frame = read_frame(&mut stream).await?;
@@ -120,8 +130,20 @@ impl Session {
         resume: Option<&SessionState>,
         request_timeout: Duration,
     ) -> Result<Self, SessionError> {
+        let connect = TcpStream::connect(address);
+        Self::open_with(connect, session_timeout, resume, request_timeout).await
+    }
+
+    /// Like [`Self::open`], on the connection that `connect` establishes.
+    pub(crate) async fn open_with(
+        connect: impl Future<Output = io::Result<TcpStream>>,
+        session_timeout: Duration,
+        resume: Option<&SessionState>,
+        request_timeout: Duration,
+    ) -> Result<Self, SessionError> {
         let mut state = resume.cloned().unwrap_or_default();
-        let (stream, _) = handshake(address, &mut state, session_timeout, request_timeout).await?;
+        let (stream, _) =
+            connect_and_handshake(connect, &mut state, session_timeout, request_timeout).await?;
         Ok(Self {
             stream,
             state,

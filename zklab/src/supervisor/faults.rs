@@ -66,8 +66,7 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
             respond(connection, first_use::handle_client_request(lab, request)).await
         }
         Fault::Disk(request) => {
-            let work = first_use::inject_disk_fault(lab, &request, &progress);
-            respond(connection, work).await
+            respond(connection, first_use::inject_disk_fault(lab, &request)).await
         }
         Fault::Clock(request) => {
             respond(

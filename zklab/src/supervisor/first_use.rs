@@ -7,13 +7,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::lifecycle::{self, RestartOptions};
+use super::Lab;
+use super::lifecycle::{await_startup, restart_targets};
 use super::protocol::ActionReport;
-use super::{Lab, ProgressSink};
 use crate::disk::{InterceptMode, check_host_support};
+use crate::ensemble::target;
 use crate::error::LabError;
+use crate::event::FaultKind;
 use crate::fault::action::select_nodes;
 use crate::fault::client::{self, ClientRequest};
 use crate::fault::disk::{self, DiskRequest};
@@ -21,6 +23,8 @@ use crate::relay::TRACE_FILE;
 
 /// Longest time to wait for the clients to reconnect through the new relay.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longest time to wait for restarted servers while a network fault is active.
+const PARTITIONED_STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which the reconnects are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -71,7 +75,6 @@ async fn start_relay(lab: &Lab) -> Result<bool, LabError> {
 pub(super) async fn inject_disk_fault(
     lab: &Lab,
     request: &DiskRequest,
-    progress: &ProgressSink,
 ) -> Result<ActionReport, LabError> {
     let ensemble = &lab.ensemble;
     let needs_interception = request.full || request.slow_fsync_ms > 0 || request.fail_every > 0;
@@ -81,17 +84,25 @@ pub(super) async fn inject_disk_fault(
     check_host_support()?;
     // An invalid selector must not cause a restart.
     select_nodes(ensemble, &request.nodes).await?;
+    let faults = ensemble.active_faults();
+    let mut pauses = faults.iter().filter(|one| one.what == FaultKind::Pause);
+    if let Some(pause) = pauses.find(|one| !one.nodes.is_empty()) {
+        let id = &pause.id;
+        let cause =
+            format!("the first disk fault restarts the servers, which would end pause {id}");
+        return Err(LabError::usage(cause).hint(format!("run `zklab heal {id}` first")));
+    }
     (ensemble.has_added_interception).store(true, Ordering::Relaxed);
     let states = ensemble.reported_states().into_iter();
     let running = states.filter(|(_, state)| state.process.is_some());
-    let running = Vec::from_iter(running.map(|(id, _)| id.to_string()));
-    if !running.is_empty() {
-        let options = RestartOptions {
-            rolling: false,
-            hard: false,
-            server: None,
-        };
-        lifecycle::restart(lab, &running, &options, progress).await?;
+    let running = Vec::from_iter(running.map(|(id, _)| id));
+    restart_targets(&lab.faults, target::from_nodes(&running), false).await?;
+    let startup = await_startup(ensemble, &running);
+    if faults.iter().any(|one| one.what.is_of_network()) {
+        // A node that is cut off never serves.
+        let _ = timeout(PARTITIONED_STARTUP_TIMEOUT, startup).await;
+    } else {
+        startup.await;
     }
     let mut report = disk::inject_disk_fault(ensemble, request).await?;
     if let Some(first) = report.nodes.first_mut() {

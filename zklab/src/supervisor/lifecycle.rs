@@ -105,7 +105,7 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
 
 /// Waits until each of these nodes serves or has exited. Without a running quorum, waits only
 /// briefly.
-async fn await_startup(lab: &Ensemble, nodes: &[NodeId]) {
+pub(super) async fn await_startup(lab: &Ensemble, nodes: &[NodeId]) {
     let timeout = if running_voters(lab) >= lab.quorum_size() {
         SERVE_TIMEOUT
     } else {

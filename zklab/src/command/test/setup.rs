@@ -9,6 +9,7 @@ use crate::cli::test::TestLabArgs;
 use crate::error::LabError;
 use crate::fault::LinkProfile;
 use crate::fault::amount::{AmountDistribution, Unit};
+use crate::fault::client::ClientRequest;
 use crate::node::ServerKind;
 use crate::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
 use crate::scenario::runner::test_options::TestOptions;
@@ -17,7 +18,7 @@ use crate::scenario::spec::discover;
 use crate::scenario::{ExistingLab, Scenario};
 use crate::supervisor::import::ImportSource;
 use crate::supervisor::lab_dir::DataLocation;
-use crate::supervisor::protocol::{LabInfo, Request};
+use crate::supervisor::protocol::{Fault, Request};
 
 /// Default number of voters.
 const NODES: u8 = 3;
@@ -79,7 +80,7 @@ fn rotation(
         return Ok(None);
     }
     let has_relay = match existing {
-        Some(lab) => (call_supervisor::<LabInfo>(&lab.name, &Request::Info)?.relay).is_some(),
+        Some(lab) => start_relay(context, lab),
         None => !args.lab.no_relay,
     };
     if has_relay {
@@ -100,6 +101,18 @@ fn rotation(
         "without the client relay, only leaders are killed; for the other faults, {hint}"
     ));
     Ok(None)
+}
+
+/// Starts the relay of a running lab unless it has one. Returns false if the lab cannot add it.
+fn start_relay(context: &Context, lab: &ExistingLab) -> bool {
+    let request = Request::Fault(Fault::Client(ClientRequest::Trace));
+    let Ok(report) = call_supervisor::<serde_json::Value>(&lab.name, &request) else {
+        return false;
+    };
+    if let Some(note) = report["note"].as_str() {
+        context.out.stderr_line(&format!("note: {note}"));
+    }
+    true
 }
 
 /// Returns the scenario that defines the lab and, unless there is a rotation, the faults.

@@ -32,14 +32,17 @@ pub(super) fn is_needed(plan: &Plan) -> bool {
 
 /// Returns the addresses for the workload. It uses the relay only if a step names it or the case
 /// has no other client, so that it cannot use up a fault that is meant for the user's program.
+/// Where the servers' addresses lead to the relay, its own ports set it apart from a test command.
 pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
     let plan = &case.plan;
     let has_programs = case.subject.is_some()
         || !info.apps.is_empty()
         || plan.steps.iter().any(|step| step.exec_command().is_some());
     let is_named = client_faults(plan).any(|fault| fault.app.as_deref() == Some(WORKLOAD_APP_NAME));
+    let shares_ports = case.subject.is_some()
+        && (info.addresses_for_programs().iter()).eq(info.nodes.iter().map(|node| &node.addr));
     match &info.relay {
-        Some(relay) if is_named || !has_programs && is_needed(plan) => {
+        Some(relay) if is_named || shares_ports || !has_programs && is_needed(plan) => {
             let addresses = relay.load.iter().map(|address| address.parse());
             (addresses.collect::<Result<_, _>>())
                 .doing(|| "the lab reported an invalid address".to_owned())

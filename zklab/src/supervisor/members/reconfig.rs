@@ -102,8 +102,8 @@ async fn reconfig_unless_applied(
     let Some((leader, _)) = lab.serving_leader() else {
         return Ok(false);
     };
-    let mut session = Session::open(
-        lab.net.client(leader),
+    let mut session = Session::open_with(
+        lab.connect_without_relay(leader),
         REQUEST_TIMEOUT,
         None,
         REQUEST_TIMEOUT,
