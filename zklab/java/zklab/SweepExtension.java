@@ -33,6 +33,8 @@ import org.opentest4j.TestAbortedException;
 public final class SweepExtension implements TestTemplateInvocationContextProvider {
     /** Start of the display name of a run with faults. */
     static final String CASE_PREFIX = "trying: ";
+    /** Display name of a run without faults. */
+    private static final String BASELINE_NAME = "without faults";
 
     @Override
     public boolean supportsTestTemplate(ExtensionContext context) {
@@ -56,6 +58,7 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
         /** The error of each run so far, or null if it passed. */
         private final List<Throwable> errors = new ArrayList<>();
         private boolean isRunUnfinished;
+        private boolean isDone;
 
         Sweep(ExtensionContext context) {
             this.context = context;
@@ -74,10 +77,13 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
             send(List.of(options.inject()), "sweep", "" + options.allowErrors(), faults);
         }
 
-        /** Returns the next run, then an invocation that fails for each finding, and then null. */
+        /**
+         * Returns the next run, then an invocation that fails for each finding, then an aborted one
+         * if the sweep is incomplete, and then null.
+         */
         TestTemplateInvocationContext next() {
             // JUnit has reported why the test method did not run to its end.
-            if (isRunUnfinished) {
+            if (isRunUnfinished || isDone) {
                 return null;
             }
             List<String> message = receive();
@@ -86,7 +92,7 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                     isRunUnfinished = true;
                     String faults = message.get(1);
                     return invocation(
-                            faults.isEmpty() ? "without faults" : CASE_PREFIX + faults,
+                            faults.isEmpty() ? BASELINE_NAME : CASE_PREFIX + faults,
                             (body, test) -> run(body, test, faults.isEmpty()));
                 case "finding":
                     AssertionError failure = describeFinding(message);
@@ -98,7 +104,17 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                             });
                 default:
                     context.publishReportEntry("zklab sweep " + message.get(1), message.get(2));
-                    return null;
+                    isDone = true;
+                    if (message.get(1).equals("complete")) {
+                        return null;
+                    }
+                    // Most build tools do not show report entries.
+                    return invocation(
+                            "incomplete",
+                            (body, test) -> {
+                                body.skip();
+                                throw new TestAbortedException(message.get(2));
+                            });
             }
         }
 
@@ -126,7 +142,9 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                     new ThreadGroup("zklab") {
                         @Override
                         public void uncaughtException(Thread thread, Throwable error) {
-                            lines.add("Exception in thread \"\" " + error);
+                            for (Throwable cause : causes(error)) {
+                                lines.add("Exception in thread \"\" " + cause);
+                            }
                             super.uncaughtException(thread, error);
                         }
                     };
@@ -150,7 +168,12 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
             }
             send(List.of(), "end", status);
             receive();
-            describe(error, lines, 0);
+            for (Throwable cause : causes(error)) {
+                lines.add(cause.toString());
+                if (cause != error) {
+                    lines.add("was the direct cause of");
+                }
+            }
             send(lines, "output");
             errors.add(error);
             isRunUnfinished = false;
@@ -186,17 +209,14 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
         }
     }
 
-    /** Adds a line for the error, after those for the errors that it wraps. */
-    private static void describe(Throwable error, List<String> lines, int depth) {
-        if (error == null) {
-            return;
-        }
+    /** Returns the errors that an error wraps, the innermost first, and then the error itself. */
+    private static List<Throwable> causes(Throwable error) {
+        List<Throwable> chain = new ArrayList<>();
         // Causes can form a cycle.
-        if (error.getCause() != null && depth < 10) {
-            describe(error.getCause(), lines, depth + 1);
-            lines.add("was the direct cause of");
+        for (Throwable one = error; one != null && !chain.contains(one); one = one.getCause()) {
+            chain.add(0, one);
         }
-        lines.add(error.toString());
+        return chain;
     }
 
     /** Code that runs in place of a test method. */
@@ -215,6 +235,19 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                             ExtensionContext test)
                             throws Throwable {
                         replacement.run(body, test);
+                    }
+
+                    @Override
+                    public void interceptAfterEachMethod(
+                            Invocation<Void> method,
+                            ReflectiveInvocationContext<Method> details,
+                            ExtensionContext test)
+                            throws Throwable {
+                        // Clean-up may fail after a fault, or if the test method did not run.
+                        Throwable error = errorOf(method);
+                        if (error != null && name.equals(BASELINE_NAME)) {
+                            throw error;
+                        }
                     }
                 };
         return new TestTemplateInvocationContext() {

@@ -83,6 +83,7 @@ def test_leader_kill_disconnects_every_client():
 
 
 SWEPT_TESTS = """
+    import threading
     import unittest
     import pytest
     from kazoo.client import KazooClient
@@ -112,6 +113,23 @@ SWEPT_TESTS = """
         def test_delete(self):
             self.zk.delete("/a")
 
+    def test_thread_wraps_the_error(zk):
+        created = []
+
+        def create():
+            try:
+                created.append(zk.create("/a"))
+            except Exception as error:
+                raise RuntimeError("failed to create") from error
+
+        thread = threading.Thread(target=create)
+        thread.start()
+        thread.join()
+        assert created
+
+    def test_without_requests(zklab):
+        pass
+
     def test_without_lab():
         pass
 """
@@ -121,14 +139,15 @@ def test_sweep_reports_misbehavior_as_a_failure_of_its_test(pytester):
     pytester.makepyfile(test_swept=SWEPT_TESTS)
     sweep = ["--zklab-sweep", "--zklab-faults=drop-response"]
     result = pytester.runpytest_subprocess(*sweep, "--junitxml=out.xml")
-    result.assert_outcomes(failed=1, passed=2)
+    result.assert_outcomes(failed=1, passed=4)
     inject = "--zklab-inject=drop-response:create /queue/job-* (sequential)"
     text = result.stdout.str()
     assert f"reproduce: pytest test_swept.py::test_buggy '{inject}'" in text
     assert "assert 2 == 1" in text
     # The writes of the fixture and of setUp are no cases.
     assert "test_buggy: 0 of 1 case passed" in text
-    assert "test_delete: 1 of 1 case passed (1 by giving up)" in text
+    assert "test_delete: 1 of 1 case passed (1 by giving up); no case of expire, " in text
+    assert "test_without_requests: no fault was tried" in text
     assert "fails when the response to" in (pytester.path / "out.xml").read_text()
     pytester.runpytest_subprocess("-k", "buggy", inject).assert_outcomes(failed=1)
     strict = pytester.runpytest_subprocess(*sweep, "--zklab-fail-on-errors", "-k", "delete")

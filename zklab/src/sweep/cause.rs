@@ -12,7 +12,7 @@ use super::injection::{RECONNECT_BLOCKED_MS, RequestFault};
 use crate::relay::{TraceKind, TraceRecord};
 use crate::scenario::artifacts::output::OutputLine;
 use crate::traffic::sessions::completes_handshake;
-use crate::traffic::{is_application_request, pattern};
+use crate::traffic::{self, is_application_request, pattern};
 
 /// Names that client libraries give to the errors that the faults cause, in lower case.
 const CONNECTION_ERRORS: [&str; 15] = [
@@ -38,6 +38,8 @@ const CONNECTION_ERROR_ENDINGS: [&str; 3] =
     ["connection loss", "connection lost", "session expired"];
 /// Words of a failed check, in lower case.
 const ASSERTIONS: [&str; 4] = ["assert", "invariant", "violat", "expected"];
+/// Words after which a failed check names what it found instead, in lower case.
+const ACTUAL_VALUE_MARKERS: [&str; 2] = ["but was", "but got"];
 /// Errors that indicate a bug whatever caused them, in lower case.
 const CRASHES: [&str; 11] = [
     "typeerror",
@@ -54,7 +56,7 @@ const CRASHES: [&str; 11] = [
 ];
 /// Starts of lines that follow an error without describing it: stack frames, the summaries of test
 /// runners, asyncio's messages at exit, and kazoo's log of its connection.
-const IGNORED_PREFIXES: [&str; 21] = [
+const IGNORED_PREFIXES: [&str; 25] = [
     "at ",
     "... ",
     "goroutine ",
@@ -68,6 +70,10 @@ const IGNORED_PREFIXES: [&str; 21] = [
     "Test run finished",
     "[ ",
     "[...]",
+    "[INFO]",
+    "# ",
+    "ℹ ",
+    "Test:",
     "Task was destroyed",
     "task: <Task",
     "Connection dropped",
@@ -77,6 +83,8 @@ const IGNORED_PREFIXES: [&str; 21] = [
     "Session has expired",
     "Transition to ",
 ];
+/// Starts of the closing summaries of `cargo test` and Maven, which describe no error.
+const SUMMARY_PREFIXES: [&str; 2] = ["failures:", "[ERROR] Tests run:"];
 /// Line with which Python joins an exception to the one that it wraps.
 const WRAPPED_ERROR_MARKER: &str = "was the direct cause of";
 /// Number of lines in which the traceback of a thread must name its error.
@@ -121,7 +129,10 @@ impl FailureCause {
         if run.end == CommandEnd::TimedOut {
             return new(FailureKind::Misbehaved, &run.result.end);
         }
-        let sections = error_sections(&lines);
+        // An error that the command printed before its retry succeeded did not end it.
+        let retried_us = retry_time_us(&run.trace).unwrap_or(0);
+        let first = run.output.partition_point(|line| line.t_us < retried_us);
+        let sections = error_sections(without_summary(&lines[first..]));
         let errors = Vec::from_iter(sections.iter().filter_map(|one| final_error(one, usual)));
         let other = errors.iter().find(|(_, is_injected)| !is_injected);
         let line = match (other, errors.first()) {
@@ -131,7 +142,7 @@ impl FailureCause {
         };
         let has_given_up = !contains_any(line, &CRASHES)
             && (has_ended_while_cut_off(run)
-                || !contains_any(line, &ASSERTIONS) && has_ended_at_lost_request(run));
+                || !is_assertion(line) && has_ended_at_lost_request(run));
         if has_given_up {
             return new(FailureKind::GaveUp, line);
         }
@@ -155,12 +166,37 @@ fn contains_any(line: &str, words: &[&str]) -> bool {
     words.iter().any(|word| line.contains(word))
 }
 
+fn is_assertion(line: &str) -> bool {
+    contains_any(&line.to_lowercase().replace("unexpected", ""), &ASSERTIONS)
+}
+
 fn is_connection_error(line: &str) -> bool {
     let text = line.trim_end_matches(['.', ' ']).to_lowercase();
+    // A check that expected another exception has met the injected one.
+    let mut markers = ACTUAL_VALUE_MARKERS.iter();
+    let actual = markers.find_map(|marker| text.rsplit_once(marker));
+    let text = actual.map_or(&*text, |(_, actual)| actual);
     let is_described = CONNECTION_ERROR_ENDINGS
         .iter()
         .any(|end| text.ends_with(end));
-    (is_described || contains_any(line, &CONNECTION_ERRORS)) && !contains_any(line, &ASSERTIONS)
+    (is_described || contains_any(text, &CONNECTION_ERRORS)) && !is_assertion(text)
+}
+
+/// Returns when the session that lost the last message got a response to the same request.
+fn retry_time_us(trace: &[TraceRecord]) -> Option<u64> {
+    let at = trace.iter().rposition(|record| record.dropped)?;
+    let is_retry = |record: &&TraceRecord| {
+        record.kind == TraceKind::Response
+            && (record.session, &record.op) == (trace[at].session, &trace[at].op)
+            && traffic::path(record) == traffic::path(&trace[at])
+    };
+    Some(trace[at + 1..].iter().find(is_retry)?.t_us)
+}
+
+/// Returns the lines before a test runner's closing summary.
+fn without_summary<'a, 'l>(lines: &'a [&'l str]) -> &'a [&'l str] {
+    let is_summary = |line: &&str| SUMMARY_PREFIXES.iter().any(|start| line.starts_with(start));
+    &lines[..lines.iter().rposition(is_summary).unwrap_or(lines.len())]
 }
 
 /// Returns the connection error that ended a thread. The test then fails for lack of its result.
@@ -168,11 +204,14 @@ fn connection_error_of_thread<'l>(lines: &[&'l str]) -> Option<&'l str> {
     let indent = |line: &str| line.len() - line.trim_start().len();
     (0..lines.len()).find_map(|at| {
         let (_, header) = lines[at].split_once("Exception in thread ")?;
+        let mut rest = lines[at + 1..].iter().take(TRACEBACK_LINES_MAX);
         // Java names the error in the same line, and Python after the indented frames.
         if header.starts_with('"') {
-            return is_connection_error(header).then_some(lines[at]);
+            let trace = rest.filter(|line| !line.starts_with('\t'));
+            let causes = trace.take_while(|line| line.starts_with("Caused by: "));
+            let mut errors = std::iter::once(&lines[at]).chain(causes).copied();
+            return errors.find(|line| is_connection_error(line));
         }
-        let mut rest = lines[at + 1..].iter().take(TRACEBACK_LINES_MAX);
         let margin = indent(rest.find(|line| line.contains("Traceback ("))?);
         let error = rest.find(|line| indent(line) <= margin && !is_ignored(line))?;
         is_connection_error(error).then_some(*error)
@@ -197,10 +236,23 @@ fn error_sections<'l>(lines: &[&'l str]) -> Vec<Vec<&'l str>> {
     sections.collect()
 }
 
+/// Returns true if an indented line is a field of an error, such as `code: -4`, or a stack frame
+/// that ends with a line and a column.
+fn is_error_detail(text: &str) -> bool {
+    let is_field = text.split_once(": ").is_some_and(|(name, _)| {
+        name != "error"
+            && name.starts_with(char::is_lowercase)
+            && name.chars().all(|c| c.is_alphabetic() || c == '_')
+    });
+    let position = text.trim_end_matches(')').rsplit(':').take(2);
+    is_field || position.filter(|part| part.parse::<u32>().is_ok()).count() == 2
+}
+
 fn is_ignored(line: &str) -> bool {
     let text = line.trim();
     let is_call = text.ends_with(')') && !text.contains(' ') && text.contains('.');
     is_call
+        || text.len() < line.len() && is_error_detail(text)
         || text == "FAIL"
         || text.contains(".go:") && text.contains(" +0x")
         || !text.contains(char::is_alphabetic)
@@ -216,7 +268,6 @@ fn final_error<'l>(lines: &[&'l str], usual: &HashSet<String>) -> Option<(&'l st
     let mut earlier = earlier.filter(|line| !line.is_empty() && !is_frame(line));
     let mut error = lines[at];
     while !is_connection_error(error)
-        && !contains_any(error, &ASSERTIONS)
         && (earlier.next()).is_some_and(|line| line.contains(WRAPPED_ERROR_MARKER))
         && let Some(wrapped) = earlier.next()
     {
@@ -321,6 +372,61 @@ mod tests {
             let found = classify(&CaseRun::for_test(false, &output));
             assert_eq!(found, (kind, cause.to_owned()), "{output}");
         }
+    }
+
+    #[test]
+    fn details_and_summaries_of_test_runners_do_not_decide() {
+        let node = "{E}\n    at a (/a.js:1:2) {\n  code: -4,\n  path: undefined\n}\nNode.js v20";
+        let tap =
+            "  error: {E}\n  stack: |-\n    f (/a.js:1:2)\n    node:util:4:7\n  ...\n# fail 1";
+        let cargo =
+            "failures:\n{E}\n  left: 1\nfailures:\n    a\ntest result: FAILED\nerror: rerun";
+        let maven = "[ERROR]   T.a:2 {E}\n[INFO] \n[ERROR] Tests run: 1\n[ERROR] Failed to execute";
+        let go = "    a_test.go:3: unexpected error: {E}\nFAIL";
+        for output in [node, tap, cargo, maven, go] {
+            for (error, kind) in [("CONNECTION_LOSS[-4]", GaveUp), ("2 leaders", Misbehaved)] {
+                let found = classify(&CaseRun::for_test(false, &output.replace("{E}", error)));
+                assert!(found.0 == kind && found.1.ends_with(error), "{found:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn java_thread_that_wraps_the_injected_error_gives_up() {
+        let kind = |between: &str| {
+            let thread = "Exception in thread \"T\" AppError\n\tat a.B.c(B.java:1)";
+            let output = format!("{thread}{between}\nCaused by: {LOSS}\nAssertionError");
+            classify(&CaseRun::for_test(false, &output)).0
+        };
+        assert_eq!(kind(""), GaveUp);
+        assert_eq!(kind("\nWARN retrying"), Misbehaved);
+    }
+
+    #[test]
+    fn check_that_meets_the_injected_error_gives_up() {
+        let kind = |output: &str| classify(&CaseRun::for_test(false, output)).0;
+        let check =
+            |expected, actual| format!("AssertionError: expected {expected} but was {actual}");
+        assert_eq!(kind(&check("NodeExists", LOSS)), GaveUp);
+        assert_eq!(kind(&check(LOSS, "NodeExists")), Misbehaved);
+        assert_eq!(
+            kind(&format!("{LOSS}\n{WRAPPED_ERROR_MARKER}\nAssertionError")),
+            GaveUp
+        );
+    }
+
+    #[test]
+    fn error_before_a_successful_retry_does_not_decide() {
+        let mut trace = TestTrace::default();
+        trace
+            .connect(1)
+            .push_lost_response(1, "create /a sequential");
+        trace.push_successful_request(1, "create /a sequential");
+        let mut run = CaseRun::for_test(false, &format!("retrying after {LOSS}"));
+        run.trace = trace.records;
+        assert_eq!(classify(&run), (Misbehaved, "exit code 1".to_owned()));
+        run.output[0].t_us = u64::MAX;
+        assert_eq!(classify(&run).0, GaveUp);
     }
 
     #[test]

@@ -173,6 +173,7 @@ impl Framework {
         send(&["healed"])?;
         let lines = self.receive("output").await?.into_iter();
         self.runs += 1;
+        let t_us = effects.end_us;
         Ok(CaseRun {
             number: self.runs - 1,
             end: if end == "timed-out" {
@@ -192,7 +193,7 @@ impl Framework {
             cause: FailureCause::default(),
             trace,
             warnings: Vec::new(),
-            output: lines.map(|text| OutputLine { t_us: 0, text }).collect(),
+            output: lines.map(|text| OutputLine { t_us, text }).collect(),
             server: String::new(),
         })
     }
@@ -220,6 +221,13 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
         let fields = Vec::from_iter(fields.chain(first.injections.iter().map(ToString::to_string)));
         send(&Vec::from_iter(fields.iter().map(String::as_str)))?;
     }
+    if tally.finished() == 0 {
+        let summary = match tally.coverage.requests {
+            0 => "no fault was tried: the test's body sent no request to the lab",
+            _ => "no fault was tried: the selected faults apply to none of the test's requests",
+        };
+        return send(&["done", "incomplete", summary]);
+    }
     let mut summary = format!(
         "{} of {} passed",
         tally.passed,
@@ -240,8 +248,10 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
         summary += &format!("; {result}: {}", describe(injections));
     }
     summary += &tally.coverage.qualification();
-    let is_complete =
-        tally.finished() > 0 && tally.passed + tally.confirmed.len() == tally.finished();
+    if !tally.coverage.untried_faults.is_empty() {
+        summary += &format!("; no case of {}", tally.coverage.untried_faults.join(", "));
+    }
+    let is_complete = tally.passed + tally.confirmed.len() == tally.finished();
     send(&[
         "done",
         if is_complete {

@@ -180,7 +180,14 @@ impl CaseQueue {
             job.set_absence(Some(absence));
             return self.jobs.push_front(job);
         }
-        if has_failed {
+        // A client may only have needed more time to stop before its session expired.
+        let was_hurried = job.expiries().any(|one| one.absence != Some(SHORT_ABSENCE));
+        // Otherwise, giving up neither confirms nor refutes misbehavior.
+        let is_undecided = self.policy.is_allowed(&run)
+            && !was_hurried
+            && (job.failure_to_reproduce.as_ref())
+                .is_some_and(|first| first.cause.kind == FailureKind::Misbehaved);
+        if has_failed && !is_undecided {
             return self.on_failure(job, run);
         }
         let has_fired = !run.effects.fired.contains(&false);
@@ -188,8 +195,6 @@ impl CaseQueue {
         let was_slow = job.failure_to_reproduce.as_ref().is_some_and(|first| {
             first.end == CommandEnd::TimedOut && run.result.ms >= first.result.ms
         });
-        // Likewise, a client may only have needed more time to stop before its session expired.
-        let was_hurried = job.expiries().any(|one| one.absence != Some(SHORT_ABSENCE));
         if has_fired && (job.failure_to_reproduce.is_none() || was_slow || was_hurried) {
             self.tally.passed += 1;
             self.add_recovery_cases(&job.injections, &run.trace);
@@ -421,6 +426,9 @@ mod tests {
             sweep_with(RequestFault::DropRequest, policy, "FF").passed,
             0
         );
+        let sweep = |outcomes| sweep_with(RequestFault::DropRequest, policy, outcomes);
+        assert_eq!(sweep("FGF").confirmed.len(), 1);
+        assert_eq!(sweep("FGGG").unconfirmed.len(), 1);
     }
 
     #[test]

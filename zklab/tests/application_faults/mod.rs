@@ -114,6 +114,7 @@ fn giving_up_is_separate_from_misbehavior() {
     for part in [
         "href=\"2-drop-response-create/report.html",
         "gave up in 2 cases",
+        "exit code 1 after ",
     ] {
         assert!(html.contains(part), "{html}");
     }
@@ -177,6 +178,23 @@ fn default_faults_reach_the_application() {
     let experience = &first_line_as_json(&text)["experience"];
     for count in ["disconnections", "lost_responses", "expired_sessions"] {
         assert!(experience[count].as_u64().unwrap() > 0, "{text}");
+    }
+}
+
+#[test]
+fn default_faults_work_on_a_plain_lab() {
+    let lab = LabFixture::new();
+    let has_namespaces = !lab.expect(0, "up --nodes 3").contains("net loopback");
+    let options = ["-L", "default", "--json", "--faults", "drop-response"];
+    let script = "! zk create -s /q-";
+    if !has_namespaces {
+        return assert!(test_script(&lab, 2, &options, script).contains("--relay"));
+    }
+    let text = test_script(&lab, 0, &options, script);
+    // The workload is not part of the application.
+    let experience = &first_line_as_json(&text)["experience"];
+    for count in ["sessions", "lost_responses"] {
+        assert_eq!(experience[count], 1, "{text}");
     }
 }
 

@@ -81,7 +81,8 @@ class Run:
 
     def _on_thread_error(self, args: threading.ExceptHookArgs) -> None:
         traceback.print_exception(args.exc_type, args.exc_value, args.exc_traceback)
-        self.errors.append(f'Exception in thread "" {args.exc_type.__name__}')
+        if args.exc_value:
+            self.errors += [f'Exception in thread "" {line}' for line in _describe(args.exc_value)[::2]]
 
     @contextlib.contextmanager
     def _time_limit(self, seconds: float) -> Iterator[None]:

@@ -1,9 +1,9 @@
 //! The report of a sweep: its failures by cause, with links to the reports of the cases.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::report::markup::Markup;
-use crate::report::page;
+use crate::report::{format_ms, page};
 use crate::sweep::{FailedRun, SweepOutcome};
 use crate::traffic::count_noun;
 
@@ -19,6 +19,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
     for notice in &outcome.notices {
         page.element("p", &[("class", &"note")], notice);
     }
+    let manual = (std::env::current_exe().ok()).and_then(|program| find_manual_page(&program));
     for group in outcome.sweep.misbehavior() {
         let first = group.runs[0];
         let doubt = if group.is_confirmed {
@@ -32,13 +33,11 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
             &[],
             format!("The command {}{doubt}", first.message.replace('`', "")),
         );
+        let end = format!("{} after {}", first.end, format_ms(first.ms));
+        page.element("p", &[], end);
         page.element("pre", &[], first.decisive_lines().join("\n"));
         if let Some(fix) = first.usual_fix {
-            page.element(
-                "p",
-                &[],
-                format!("Usual cause and fix: {fix} See {MANUAL_PAGE}."),
-            );
+            describe_fix(&mut page, fix, manual.as_deref());
         }
         page.open("p", &[]).text("Reproduce: ");
         page.element("code", &[], &first.repro).close("p");
@@ -60,6 +59,27 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
     page.finish()
 }
 
+/// Returns the manual's page in the installation or the source tree that contains `program`.
+fn find_manual_page(program: &Path) -> Option<PathBuf> {
+    let roots = program.ancestors().skip(2).take(2);
+    let dirs = roots.flat_map(|root| [root.join("share/doc/zkd"), root.to_owned()]);
+    dirs.map(|dir| dir.join(MANUAL_PAGE))
+        .find(|page| page.is_file())
+}
+
+fn describe_fix(page: &mut Markup, fix: &str, manual: Option<&Path>) {
+    page.open("p", &[])
+        .text(format!("Usual cause and fix: {fix} See "));
+    match manual {
+        Some(file) => {
+            let link = format!("file://{}", file.display());
+            page.element("a", &[("href", &link)], MANUAL_PAGE)
+        }
+        None => page.text(MANUAL_PAGE),
+    };
+    page.text(".").close("p");
+}
+
 fn list_cases(page: &mut Markup, runs: &[&FailedRun]) {
     page.open("ul", &[]);
     for run in runs {
@@ -71,4 +91,27 @@ fn list_cases(page: &mut Markup, runs: &[&FailedRun]) {
         page.close("li");
     }
     page.close("ul");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fix_links_to_the_manual_of_an_installation_or_a_source_tree() {
+        for (program, docs) in [("bin/zklab", "share/doc/zkd"), ("target/release/zklab", "")] {
+            let root = tempfile::tempdir().unwrap();
+            let file = root.path().join(docs).join(MANUAL_PAGE);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(&file, "").unwrap();
+            let mut page = Markup::default();
+            let manual = find_manual_page(&root.path().join(program));
+            describe_fix(&mut page, "Retry.", manual.as_deref());
+            let html = page.finish();
+            assert!(
+                html.contains(&format!("href=\"file://{}", file.display())),
+                "{html}"
+            );
+        }
+    }
 }
