@@ -355,7 +355,7 @@ fn builtin_scenarios_work_anywhere_and_local_files_take_precedence() {
     assert!(code == 0 && text.contains("name = \"clean\""), "{text}");
     let (code, text) = lab.run(&["run", "all", "--filter", "claen"]);
     assert!(
-        code == 2 && text.contains("available scenarios: bridge, clean, "),
+        code == 2 && text.contains("available scenarios: all-disks-full, bridge, clean, "),
         "{text}"
     );
     let (code, text) = lab.run(&["run", "leader-kil-loop"]);
