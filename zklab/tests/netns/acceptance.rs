@@ -9,6 +9,9 @@ use super::*;
 
 /// Number of pings per measurement.
 const PINGS: u32 = 1000;
+/// The delay of the link, once in each direction.
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+const TOLERANCE: Duration = Duration::from_millis(1);
 const ECHO_PORT: u16 = 7007;
 
 /// Echoes every UDP packet. Runs until its lab is torn down.
@@ -51,6 +54,22 @@ pub(super) fn ping(to: &str, count: u32) -> ExitCode {
             received.insert(number);
         } else if is_over {
             break;
+        }
+    }
+    // A busy host can delay every packet of a burst, so wait for one that travels undisturbed.
+    socket.set_read_timeout(Some(SILENCE)).unwrap();
+    for number in count..2 * count {
+        if fastest < ROUND_TRIP + TOLERANCE {
+            break;
+        }
+        let begin = Instant::now();
+        socket.send(&number.to_be_bytes()).unwrap();
+        let mut packet = [0; 4];
+        while socket.recv(&mut packet).is_ok() {
+            if u32::from_be_bytes(packet) == number {
+                fastest = fastest.min(begin.elapsed());
+                break;
+            }
         }
     }
     println!(
@@ -105,9 +124,9 @@ fn check_delay_and_loss(lab: &Lab) {
         .unwrap();
     let result: Value = serde_json::from_slice(&pings.stdout)
         .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&pings.stderr)));
-    // The round trip includes the delay twice.
-    let fastest_us = result["fastest_us"].as_u64().unwrap();
-    assert!((40_000..41_000).contains(&fastest_us), "{result}");
+    let fastest = Duration::from_micros(result["fastest_us"].as_u64().unwrap());
+    let expected = ROUND_TRIP..ROUND_TRIP + TOLERANCE;
+    assert!(expected.contains(&fastest), "{result}");
     let loss_rate = 1.0 - 0.99 * 0.99;
     let mean = f64::from(PINGS) * loss_rate;
     let lost = result["lost"].as_f64().unwrap();
