@@ -154,6 +154,8 @@ fn copies_and_restores_keep_the_id_of_their_ensemble() {
         wipe(node);
         zkd("restore", &backup, &node.config_file());
     }
+    // Server 2, which wins the election, has a new disk.
+    fs::remove_file(nodes[1].data_dir().join("identity")).unwrap();
     // Until it has an id again, the ensemble would accept a server of another one.
     start(&mut nodes[..2]);
     assert_eq!(await_id(&mut nodes[..2]), id);

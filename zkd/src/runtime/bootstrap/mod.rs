@@ -304,6 +304,7 @@ fn peer_handshake(
     handshake.identity = SharedIdentity::new(Identity {
         ensemble: files.ensemble_id().map(str::to_owned),
         stateful_set: pod.map(Pod::stateful_set),
+        former: None,
     });
     let identity = IdentityState::new(handshake.identity.clone(), files);
     Ok((handshake, identity))

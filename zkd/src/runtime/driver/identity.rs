@@ -9,7 +9,7 @@
 //! the data tree and all its learners have reported that they have none, and only if
 //! - every voter is connected, or
 //! - the first change was made under this leader, or
-//! - it continues with the id that it had before a restore.
+//! - it continues with the id that it or a learner had before a restore.
 //!
 //! An ensemble with an Apache ZooKeeper server therefore gets no new id. A server that is removed
 //! before any other has stored its id may later conflict with theirs, and must then be wiped.
@@ -78,7 +78,11 @@ impl IdentityState {
     }
 
     fn identity_packet(&self) -> Outgoing {
-        let data = self.own.get().append_to(&[]);
+        let mut own = self.own.get();
+        if own.ensemble.is_none() {
+            own.former = self.files.former_id().map(str::to_owned);
+        }
+        let data = own.append_to(&[]);
         Outgoing::Packet(QuorumPacket::with_payload(
             packet::REVALIDATE,
             Zxid::NONE,
@@ -123,6 +127,7 @@ impl RuntimeDriver {
         if packet.kind == packet::REVALIDATE {
             if !is_from_leader {
                 self.identity.reporters.insert(link);
+                self.identity.files.offer_former_id(theirs.former);
             }
             match (own.ensemble, theirs.ensemble) {
                 (None, Some(id)) => self.adopt_ensemble_id(id),

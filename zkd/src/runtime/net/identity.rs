@@ -26,6 +26,10 @@ pub(in crate::runtime) struct Identity {
     /// `NAMESPACE/NAME` of a pod's StatefulSet. A pod has it even before it has data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::runtime) stateful_set: Option<String>,
+    /// The id that a server without one had before a restore. It proves nothing; a leader that has
+    /// to choose an id prefers it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::runtime) former: Option<String>,
 }
 
 impl Identity {
@@ -52,7 +56,8 @@ impl Identity {
         let (rest, length) = bytes.strip_suffix(MAGIC)?.split_last_chunk()?;
         let start = rest.len().checked_sub(u16::from_be_bytes(*length).into())?;
         let identity: Self = serde_json::from_slice(&rest[start..]).ok()?;
-        let is_valid = identity.ensemble.as_deref().is_none_or(is_ensemble_id);
+        let mut ids = identity.ensemble.iter().chain(&identity.former);
+        let is_valid = ids.all(|id| is_ensemble_id(id));
         is_valid.then_some((&rest[..start], identity))
     }
 }
@@ -135,6 +140,7 @@ mod tests {
         Identity {
             ensemble: ensemble.map(str::to_owned),
             stateful_set: stateful_set.map(str::to_owned),
+            former: None,
         }
     }
 

@@ -199,6 +199,11 @@ impl IdentityFiles {
         self.former_id.as_deref()
     }
 
+    /// Takes a learner's former id, if this server has none of its own.
+    pub(super) fn offer_former_id(&mut self, id: Option<String>) {
+        self.former_id = self.former_id.take().or(id);
+    }
+
     pub(super) fn set_ensemble_id(&mut self, id: String) {
         self.record.ensemble = Some(id);
     }
