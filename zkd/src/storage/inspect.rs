@@ -191,6 +191,14 @@ pub fn read_database<D: Disk>(
     if let Some(why) = history.integrity_error {
         return Err(StorageError::Untrusted(why));
     }
+    // A server goes on after such a mismatch. A copy must not, because it would hide the gap.
+    for note in &notes {
+        if let RecoveryNote::DigestMismatchAccepted(why) = note
+            && history.tree.znodes().all(|(path, _)| path.is_ascii())
+        {
+            return Err(StorageError::Untrusted(why.clone()));
+        }
+    }
     if history.snapshot_zxid.is_none() && history.replayed == 0 {
         return Err(layout_error("there is no database here".to_owned()));
     }

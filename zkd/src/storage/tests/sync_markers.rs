@@ -295,6 +295,9 @@ fn mismatch_with_apache_digests_is_only_reported() {
             "{notes:?}"
         );
     }
+    // No non-ASCII path explains the mismatch, so the data are not fit for a backup.
+    let error = read_database(&disk, None).unwrap_err();
+    assert!(matches!(error, StorageError::Untrusted(_)), "{error}");
 }
 
 #[test]
