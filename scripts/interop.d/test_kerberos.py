@@ -233,6 +233,21 @@ def test_what_is_wrong_is_told_and_costs_a_login(t):
 
 
 @test("kerberos-faults")
+def test_a_key_is_accepted_under_another_version_number(t):
+    kdc = realm(t.run)
+    for kind in ("zkd", "apache"):
+        ensemble = with_tickets(Ensemble(t.run, f"kerberos-kvno-{kind}", [kind], keys=KEYS, standalone=True))
+        kdc.tool("kadmin.local", "-r", REALM, commands=f"modprinc -kvno 99 zookeeper/{ensemble[1].host}\n")
+        ensemble.start()
+        try:
+            with User(ensemble[1].host, "bob") as bob:
+                bob.create(t.path, acl=[make_acl("sasl", f"bob@{REALM}", all=True)])
+                same(f"{kind}: bob reads", bob.get(t.path)[0], b"")
+        finally:
+            ensemble.stop()
+
+
+@test("kerberos-faults")
 def test_whoever_has_a_ticket_needs_no_kdc(t):
     kdc = realm(t.run)
     ensemble = with_tickets(Ensemble(t.run, "kerberos-away", ["zkd"], keys=KEYS, standalone=True)).start()

@@ -186,7 +186,9 @@ async fn run_helper_supervisor(
         let pending = PendingRequests::default();
         let (read, write) = stream.into_split();
         tokio::select! {
-            _ = read_responses(read, &pending) => {}
+            _ = read_responses(read, &pending) => {
+                tracing::warn!("{}, and needs the KDC for new tickets", ExchangeError::HelperExited);
+            }
             _ = send_requests(write, first, &mut requests, &pending) => {}
         }
         if let Some(mut child) = child {
