@@ -73,8 +73,11 @@ impl MemoryBudget {
     }
 
     /// Bytes of transactions that may wait for the disk before a learner stops reading.
+    ///
+    /// This is twice what the leader may propose ahead of its quorum. While all disks are stalled,
+    /// a learner therefore still reads the responses that its reconnecting clients wait for.
     pub(crate) fn disk_backlog_max(self) -> usize {
-        self.reserve_divided_by(16)
+        self.reserve_divided_by(4)
     }
 
     /// Returns whether the process is below the soft limit.
@@ -124,6 +127,9 @@ mod tests {
                 budget.reserve_above_soft_limit / MIB,
             );
             assert_eq!(found, (soft_limit, reserve), "{available} {configured:?}");
+            // The leader exceeds its limit by at most one write.
+            let uncommitted_max = budget.flow_limits(3).unsettled_max + (1 << 20);
+            assert!(budget.disk_backlog_max() > uncommitted_max);
         }
     }
 }
