@@ -106,8 +106,8 @@ impl KeeperExtensions {
     /// requests itself, so the server cannot log when a request exceeds it.
     pub(super) fn log_limits(&self, client_memory_max: usize) {
         tracing::info!(
-            "clickhouseKeeperExtensions is on: a batch of reads may have {} bytes (a larger \
-             jute.maxbuffer raises this), and its response {} bytes (half of \
+            "clickhouseKeeperExtensions is on (experimental): a batch of reads may have {} bytes \
+             (a larger jute.maxbuffer raises this), and its response {} bytes (half of \
              clientMemoryMaxBytes, at most 1 GiB); ClickHouse's max_block_size sets the batch size",
             self.request_bytes_max,
             response_bytes_max(client_memory_max)
