@@ -116,7 +116,8 @@ pub mod packet {
     /// negotiated it.
     pub const LEASE: i32 = 100;
     /// A learner's heartbeat and its echo. Only sent between zkd servers, on a connection of its own.
-    pub(crate) const HEARTBEAT: i32 = 101;
+    /// No other type has this first byte.
+    pub(crate) const HEARTBEAT: i32 = 101 << 24;
 
     /// Returns the name of a packet type, for the server log and reports.
     #[must_use]

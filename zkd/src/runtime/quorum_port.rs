@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use socket2::SockRef;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -321,14 +322,25 @@ impl QuorumLinks {
     }
 
     /// Serves a link until it closes.
-    async fn run(&self, link: LinkId, stream: Stream, peer: SocketAddr, outbox: Arc<Outbox>) {
+    async fn run(&self, link: LinkId, mut stream: Stream, peer: SocketAddr, outbox: Arc<Outbox>) {
         let side = outbox.side;
         if let Err(error) = net::set_socket_options(stream.socket(), self.limits.user_timeout) {
             tracing::debug!(%peer, %error, "failed to set socket options");
         }
-        let (read, write) = stream.into_split();
-        let reading = self.run_read_loop(link, side, read);
-        let writing = self.run_write_loop(link, &outbox, write);
+        let serving = async {
+            let heartbeat = Some(packet::HEARTBEAT.to_be_bytes()[0]);
+            if side == LinkRole::Heartbeat
+                || side == LinkRole::Leader && stream.peek_byte().await.ok() == Some(heartbeat)
+            {
+                // Linux doubles the retransmission interval under BBR, whatever the other options.
+                let _ = SockRef::from(stream.socket()).set_tcp_congestion(b"reno");
+            }
+            let (read, write) = stream.into_split();
+            tokio::select! {
+                end = self.run_read_loop(link, side, read) => end,
+                end = self.run_write_loop(link, &outbox, write) => end,
+            }
+        };
         // The watcher rarely wakes, so it gets its own task instead of a poll for each packet.
         let closing = Arc::clone(&outbox);
         let mut watcher = tokio::spawn(async move {
@@ -336,8 +348,7 @@ impl QuorumLinks {
             tokio::time::sleep(CLOSE_GRACE).await;
         });
         let end = tokio::select! {
-            end = reading => end,
-            end = writing => end,
+            end = serving => end,
             _ = &mut watcher => CloseReason::ClosedLocally,
         };
         watcher.abort();

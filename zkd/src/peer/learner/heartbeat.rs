@@ -15,6 +15,9 @@ use crate::zab::{Heartbeat, wire};
 
 /// Interval between heartbeats, in ms.
 const INTERVAL_MS: u64 = 100;
+/// Number of heartbeats without an echo at which no more are sent. More would crowd a narrow link,
+/// and make TCP back off exponentially after a loss instead of retransmitting every 200 ms.
+const UNANSWERED_MAX: u8 = 2;
 /// Round trips that are added to `leaderTimeoutMs`. TCP needs several to repair a loss.
 const ROUND_TRIPS_TOLERATED: u64 = 4;
 /// Time in ms that the main connection may outlast a closed heartbeat link. Its last packets may
@@ -33,6 +36,7 @@ pub(super) struct HeartbeatLink {
     silence_ms: u64,
     /// The round-trip time. It rises slowly, so that a stall does not count as distance.
     round_trip_ms: u64,
+    unanswered: u8,
     closed_at: Option<Instant>,
     /// Lease responses that have overtaken those of earlier requests on the main connection.
     early_responses: Vec<Vec<(SessionId, i32)>>,
@@ -48,6 +52,7 @@ impl LearnerRole {
             echo: None,
             silence_ms: 0,
             round_trip_ms: 0,
+            unanswered: 0,
             closed_at: None,
             early_responses: Vec::new(),
         });
@@ -89,6 +94,7 @@ impl LearnerRole {
                 let sample_ms = core.now.instant - echo.sent_at;
                 heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + INTERVAL_MS);
                 heartbeat.silence_ms = 0;
+                heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
                 heartbeat.echo = Some(echo);
                 core.report_own(Problem::Lagging, echo.is_lagging);
                 core.report_own(Problem::Unreachable, echo.is_unreachable);
@@ -144,7 +150,10 @@ impl LearnerRole {
             is_lagging: false,
             is_unreachable: false,
         };
-        (core.out.send).push(Envelope::Leader(heartbeat.link, packet.encode()));
+        if heartbeat.unanswered < UNANSWERED_MAX {
+            heartbeat.unanswered += 1;
+            (core.out.send).push(Envelope::Leader(heartbeat.link, packet.encode()));
+        }
         let limit_ms = core.config.tick_time_ms * u64::from(core.config.sync_limit);
         let is_closed = (heartbeat.closed_at).is_some_and(|at| now - at >= CLOSE_GRACE_MS);
         if is_closed || heartbeat.echo.is_some() && heartbeat.silence_ms > limit_ms + INTERVAL_MS {
