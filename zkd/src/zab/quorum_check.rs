@@ -5,6 +5,7 @@
 
 use super::heartbeat::PingId;
 use super::leader::Leader;
+use super::learner::LearnerKind;
 use super::{Outgoing, wire};
 use crate::ids::{LinkId, SessionId};
 
@@ -14,8 +15,17 @@ use crate::ids::{LinkId, SessionId};
 pub(crate) struct QuorumCheck(PingId);
 
 impl Leader {
-    pub(crate) fn begin_quorum_check(&self) -> QuorumCheck {
-        QuorumCheck(self.heartbeats.newest)
+    /// Begins a check for a request that arrived on `link`. Returns `None` if the request is the
+    /// proof, because its sender and this server are a quorum.
+    pub(crate) fn begin_quorum_check(&self, link: Option<LinkId>) -> Option<QuorumCheck> {
+        let mut links = self.links.iter();
+        let sender = link
+            .and_then(|id| links.find(|(main, it)| **main == id || it.heartbeat_link() == Some(id)))
+            .filter(|(_, it)| it.kind == LearnerKind::Participant);
+        let is_proof = sender.is_some_and(|(_, it)| {
+            (self.rule).is_quorum(|sid| sid == self.config.my_id || sid == it.sid)
+        });
+        (!is_proof).then_some(QuorumCheck(self.heartbeats.newest))
     }
 
     /// Returns true if a quorum has responded since the check began. Otherwise sends the PING that

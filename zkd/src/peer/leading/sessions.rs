@@ -4,7 +4,7 @@
 //! leader. A leader that was replaced without knowing it could otherwise confirm a session that its
 //! successor has expired.
 //!
-//! Responses of one kind are sent in the order of the requests, because learners match them by
+//! A learner gets the responses of one kind in the order of its requests, because it matches them by
 //! order. Renewals have their own queue, so that they never wait for a disk.
 
 use std::collections::VecDeque;
@@ -51,7 +51,7 @@ impl PendingResponses {
 }
 
 struct PendingResponse {
-    /// The quorum check to wait for; `None` for the response to a feature probe.
+    /// The quorum check to wait for; `None` if the response needs none.
     check: Option<QuorumCheck>,
     /// A transaction that must be committed first.
     after: Zxid,
@@ -67,6 +67,16 @@ enum Response {
     Renewed(LinkId, Vec<(SessionId, i32)>),
     /// Renews the leases of this server's own clients from this time.
     RenewOwnLeases(Instant),
+}
+
+impl Response {
+    /// Returns the connection of the learner that gets this response.
+    fn link(&self) -> Option<LinkId> {
+        match self {
+            Self::Revalidated(Revalidation { link, .. }, _) | Self::Renewed(link, _) => Some(*link),
+            Self::Attached(..) | Self::RenewOwnLeases(_) => None,
+        }
+    }
 }
 
 impl Leading {
@@ -173,11 +183,20 @@ impl Leading {
             Response::Attached(..) | Response::Revalidated(..) => &mut self.responses.reconnects,
             Response::Renewed(..) | Response::RenewOwnLeases(_) => &mut self.responses.renewals,
         };
-        queue.push_back(PendingResponse {
-            check: Some(self.zab.begin_quorum_check()),
+        let link = response.link();
+        let check = self.zab.begin_quorum_check(link);
+        let is_ready = check.is_none()
+            && after <= self.zab.last_committed()
+            && queue.iter().all(|earlier| earlier.response.link() != link);
+        let pending = PendingResponse {
+            check,
             after,
             response,
-        });
+        };
+        match is_ready {
+            true => queue.push_front(pending),
+            false => queue.push_back(pending),
+        }
     }
 
     /// Makes `owner` the server of a session. Returns whether the session exists, and the
