@@ -29,8 +29,8 @@ pub(super) struct Health {
     /// How long the disk has spent on the oldest batch, in ms. It is counted in intervals, so that
     /// a pause of the process does not count.
     disk_wait_ms: u64,
-    /// The last batch that the disk had not finished although a quorum had, and since when.
-    behind_quorum: Option<(BatchId, Instant)>,
+    /// The last time at which the disk was not behind a quorum of followers.
+    kept_up_at: Instant,
     probe_at: Instant,
     /// Attempts to lead or to reach a leader that have failed since this server last served.
     pub(super) failed_attempts: u32,
@@ -126,6 +126,12 @@ impl PeerCore {
         );
         if let Some(leader) = leader {
             self.check_learners(leader);
+            if !leader.is_disk_behind_quorum() {
+                self.health.kept_up_at = now;
+            }
+            if self.health.disk_wait_ms >= ATTEMPT_LIMIT_MS && leader.is_established() {
+                leader.sync_waiting_learners_from_memory();
+            }
             if leader.is_established() {
                 self.transfer_if_disk_is_stalled(leader);
             } else {
@@ -182,22 +188,18 @@ impl PeerCore {
     }
 
     /// Transfers a leadership that this server's disk holds up. A quorum of followers commits
-    /// without that disk, so the leader stays until writers have to wait for it, or it is as far
-    /// behind as a follower may be.
-    fn transfer_if_disk_is_stalled(&mut self, leader: &mut Leader) {
-        let now = self.now.instant;
-        let known = self.health.behind_quorum;
-        self.health.behind_quorum = leader
-            .batch_behind_quorum()
-            .map(|batch| known.filter(|(id, _)| *id == batch).unwrap_or((batch, now)));
-        let behind_ms = (self.health.behind_quorum).map_or(0, |(_, since)| now - since);
-        let limit_ms = match leader.is_congested() {
+    /// without that disk, so the leader stays until writers have to wait for it. Apache learners
+    /// disconnect their clients at every election, so with them it waits for `syncLimit`.
+    fn transfer_if_disk_is_stalled(&self, leader: &mut Leader) {
+        let limit_ms = match leader.learner_health().all(|it| it.has_heartbeat_link) {
             true => ATTEMPT_LIMIT_MS,
             false => self.config.tick_time_ms * u64::from(self.config.sync_limit),
         };
-        if behind_ms.min(self.health.disk_wait_ms) >= limit_ms.max(ATTEMPT_LIMIT_MS)
+        if self.health.disk_wait_ms >= limit_ms.max(ATTEMPT_LIMIT_MS)
+            && self.now.instant - self.health.kept_up_at >= ATTEMPT_LIMIT_MS
+            && leader.is_congested()
             && leader.step_down_reason().is_none()
-            && leader.start_transfer(now)
+            && leader.start_transfer(self.now.instant)
         {
             tracing::warn!("transferring leadership, because this server's disk is stalled");
         }

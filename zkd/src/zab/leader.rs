@@ -377,11 +377,11 @@ impl Leader {
         self.bytes.proposed - settled >= self.limits.unsettled_max
     }
 
-    /// Returns the oldest batch that waits for this server's disk although a quorum of other
-    /// servers has logged it.
-    pub(crate) fn batch_behind_quorum(&self) -> Option<BatchId> {
-        let oldest = self.batches_awaiting_fsync.front()?;
-        (oldest.last_txn? <= self.last_committed()).then_some(oldest.id)
+    /// Returns true if a batch waits for this server's disk although a quorum of other servers has
+    /// logged it.
+    pub(crate) fn is_disk_behind_quorum(&self) -> bool {
+        let oldest = self.batches_awaiting_fsync.front();
+        (oldest.and_then(|batch| batch.last_txn)).is_some_and(|zxid| zxid <= self.last_committed())
     }
 
     /// Queues a `sync` request. It completes when all earlier proposals are committed and a quorum

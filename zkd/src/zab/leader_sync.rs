@@ -38,6 +38,19 @@ impl Leader {
         }
     }
 
+    /// Sends a SNAP to the learners that wait for the first read of the transaction log. Call this
+    /// while the disk is stalled: the quorum may need them in its place.
+    pub(crate) fn sync_waiting_learners_from_memory(&mut self) {
+        let waiting = (self.links.iter())
+            .filter(|(_, link)| link.phase == LinkPhase::AwaitingSync && link.feed.is_none());
+        for id in waiting.map(|(&id, _)| id).collect::<Vec<_>>() {
+            self.sync_or_throttle_learner(id, None);
+            if let Some(link) = self.links.get_mut(&id) {
+                link.has_obsolete_read = true;
+            }
+        }
+    }
+
     /// Returns true if the learner has been sent its DIFF, TRUNC or SNAP.
     pub(crate) fn is_feeding(&self, id: LinkId) -> bool {
         self.links.get(&id).is_some_and(|link| link.feed.is_some())
@@ -49,6 +62,9 @@ impl Leader {
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
+        if std::mem::take(&mut link.has_obsolete_read) {
+            return;
+        }
         if let Some(feed) = &mut link.feed {
             if !feed.on_read(txns) {
                 self.close(id, "the transactions that it lacks were purged");

@@ -67,6 +67,8 @@ pub(super) struct LearnerLink {
     ack_before_newleader_ack: Option<Zxid>,
     /// True if the learner is synchronized by SNAP.
     pub(super) uses_snap: bool,
+    /// True if the next result from the transaction log is for a DIFF that was given up.
+    pub(super) has_obsolete_read: bool,
     /// The learner is a voter that has accepted a later epoch, and so can never follow this leader.
     pub(super) has_later_epoch: bool,
     /// The learner's position in the history, from its DIFF, TRUNC or SNAP on.
@@ -182,6 +184,7 @@ impl Leader {
             ack_before_newleader_ack: None,
             acked_ping: PingId::default(),
             uses_snap: false,
+            has_obsolete_read: false,
             has_later_epoch: false,
             feed: None,
             heartbeat: None,

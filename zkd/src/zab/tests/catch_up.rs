@@ -47,6 +47,39 @@ fn diff_from_the_txn_log_requires_no_gaps() {
 }
 
 #[test]
+fn a_follower_gets_a_snap_instead_of_waiting_for_the_leaders_stalled_disk() {
+    let short = History {
+        committed: CommittedLog::new(2),
+        ..history(1, 1, &[z(1, 1)])
+    };
+    let mut leader = Leader::new(leader_config(1, 3), short, BatchId(1), NOW);
+    establish(&mut leader, &[2]);
+    commit(&mut leader, 1..=5);
+    let _ = connect(&mut leader, 3, info(3, 2));
+    let waiting = send_to_leader(&mut leader, 3, wire::ack_epoch(z(2, 1), Epoch::NONE));
+    assert_eq!(waiting.read.len(), 1);
+    leader.sync_waiting_learners_from_memory();
+    assert_eq!(sent(&leader.ready().send, 3), [(SNAP, z(2, 5))]);
+
+    leader.sync_waiting_learners_from_memory();
+    let late = (2..=5).map(|counter| txn(z(2, counter))).collect();
+    leader.step(NOW, LeaderInput::TxnsRead(LinkId(3), Some(late)));
+    let ready = leader.ready();
+    assert!(ready.send.is_empty() && ready.close.is_empty());
+}
+
+#[test]
+fn a_request_confirms_the_leader_only_if_the_two_servers_are_a_quorum() {
+    for (voters, needs_ping) in [(3, false), (4, true)] {
+        let mut leader = leader(voters);
+        establish(&mut leader, &[2, 3]);
+        let needs_check = |link: Option<u64>| leader.begin_quorum_check(link.map(LinkId)).is_some();
+        assert_eq!(needs_check(Some(2)), needs_ping);
+        assert!(needs_check(None) && needs_check(Some(9)));
+    }
+}
+
+#[test]
 fn a_follower_that_does_not_read_is_fed_from_the_log_in_order() {
     let short = History {
         committed: CommittedLog::new(1),
@@ -103,12 +136,12 @@ fn writes_wait_for_the_leaders_own_disk_as_well_as_for_the_quorum() {
     leader.limits.unsettled_max = 1;
     leader.propose(txn(z(2, 1)));
     let batch = leader.ready().mark.unwrap();
-    assert_eq!(leader.batch_behind_quorum(), None);
+    assert!(!leader.is_disk_behind_quorum());
     for follower in [2, 3] {
         let _ = send_to_leader(&mut leader, follower, ack(z(2, 1)));
     }
     assert!(leader.is_congested());
-    assert_eq!(leader.batch_behind_quorum(), Some(batch));
+    assert!(leader.is_disk_behind_quorum());
     leader.step(NOW, LeaderInput::Wrote(batch));
     assert!(!leader.is_congested());
 }
