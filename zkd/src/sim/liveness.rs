@@ -187,7 +187,7 @@ impl World {
                 return false;
             };
             let is_available = quorum.contains(&server.id) || is_slow(server.id);
-            let waits_for_disk = leader.is_congested() && leader.batch_behind_quorum().is_some();
+            let waits_for_disk = leader.is_congested() && leader.is_disk_behind_quorum();
             if leader.next_zxid().is_none() || !is_available || waits_for_disk {
                 return false;
             }
