@@ -15,9 +15,11 @@ use crate::zab::{Heartbeat, wire};
 
 /// Interval between heartbeats, in ms.
 const INTERVAL_MS: u64 = 100;
-/// Number of heartbeats without an echo at which no more are sent. More would crowd a narrow link,
-/// and make TCP back off exponentially after a loss instead of retransmitting every 200 ms.
-const UNANSWERED_MAX: u8 = 2;
+/// Number of heartbeats without an echo from which they are sent less often. More would crowd a
+/// narrow link, and make TCP back off exponentially after a loss instead of retrying every 200 ms.
+const UNANSWERED_MAX: u32 = 2;
+/// That longer interval, in ms. A host that has restarted responds with a reset.
+const SLOW_INTERVAL_MS: u64 = 500;
 /// Round trips that are added to `leaderTimeoutMs`. TCP needs several to repair a loss.
 const ROUND_TRIPS_TOLERATED: u64 = 4;
 /// Time in ms that the main connection may outlast a closed heartbeat link. Its last packets may
@@ -36,7 +38,8 @@ pub(super) struct HeartbeatLink {
     silence_ms: u64,
     /// The round-trip time. It rises slowly, so that a stall does not count as distance.
     round_trip_ms: u64,
-    unanswered: u8,
+    unanswered: u32,
+    sent_at: Instant,
     closed_at: Option<Instant>,
     /// Lease responses that have overtaken those of earlier requests on the main connection.
     early_responses: Vec<Vec<(SessionId, i32)>>,
@@ -53,6 +56,7 @@ impl LearnerRole {
             silence_ms: 0,
             round_trip_ms: 0,
             unanswered: 0,
+            sent_at: core.now.instant,
             closed_at: None,
             early_responses: Vec::new(),
         });
@@ -150,8 +154,9 @@ impl LearnerRole {
             is_lagging: false,
             is_unreachable: false,
         };
-        if heartbeat.unanswered < UNANSWERED_MAX {
+        if heartbeat.unanswered < UNANSWERED_MAX || now - heartbeat.sent_at >= SLOW_INTERVAL_MS {
             heartbeat.unanswered += 1;
+            heartbeat.sent_at = now;
             (core.out.send).push(Envelope::Leader(heartbeat.link, packet.encode()));
         }
         let limit_ms = core.config.tick_time_ms * u64::from(core.config.sync_limit);
