@@ -214,8 +214,8 @@ struct VoterState {
     last: Option<LastNotification>,
     /// True if the voter last voted with an empty history.
     is_empty: bool,
-    /// True if the voter last stood back, or abstained because it has lost data.
-    has_abstained: bool,
+    /// The voter's last opening vote, if it stood back or abstained because it has lost data.
+    abstention: Option<Vote>,
 }
 
 impl VoterState {
@@ -226,7 +226,7 @@ impl VoterState {
             reconnected_since_decision: false,
             last: None,
             is_empty: false,
-            has_abstained: false,
+            abstention: None,
         }
     }
 }

@@ -29,7 +29,7 @@ impl Election {
     /// Returns false if a voter is known to be empty while this server has data. That voter may have
     /// lost writes, so a quorum with it cannot replace this server.
     pub(crate) fn may_stand_back(&self) -> bool {
-        self.initial.is_empty() || !self.peers.values().any(|peer| peer.is_empty)
+        self.initial.zxid == Zxid::ZERO || !self.peers.values().any(|peer| peer.is_empty)
     }
 
     /// Returns true if the other voters, as far as is known, can elect a leader without this server.
@@ -37,7 +37,7 @@ impl Election {
         self.config.verifier.is_quorum(|sid| {
             self.peers.get(&sid).is_some_and(|peer| {
                 peer.reach != Reachability::Unreachable
-                    && !peer.has_abstained
+                    && peer.abstention.is_none()
                     && !self.is_avoided(sid)
             })
         })
@@ -46,7 +46,7 @@ impl Election {
     /// Forgets which voters were empty or abstained, because a leader has served since.
     pub(crate) fn forget_unfit_voters(&mut self) {
         for peer in self.peers.values_mut() {
-            (peer.is_empty, peer.has_abstained) = (false, false);
+            (peer.is_empty, peer.abstention) = (false, None);
         }
     }
 
@@ -58,7 +58,8 @@ impl Election {
             && notification.state == ServerState::Looking
             && (vote.leader == from || vote.zxid <= Zxid::ZERO)
         {
-            (peer.is_empty, peer.has_abstained) = (vote.is_empty(), vote.zxid == Zxid::NONE);
+            peer.is_empty = vote.is_empty();
+            peer.abstention = (vote.zxid == Zxid::NONE).then_some(vote);
         }
     }
 
@@ -79,7 +80,7 @@ impl Election {
     pub(super) fn run_if_needed(&mut self) {
         let has_voted = |(&sid, peer): (&ServerId, &super::VoterState)| {
             peer.reach == Reachability::Unreachable
-                || peer.has_abstained
+                || peer.abstention.is_some_and(|vote| !vote.is_standing_back())
                 || self.is_avoided(sid)
                 || self.received.get(sid).is_some()
         };
