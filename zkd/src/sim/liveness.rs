@@ -2,8 +2,9 @@
 //! soon.
 //!
 //! A silent leader must be replaced within the same time as a dead one, and one half-broken server
-//! must not delay that. The wait for a timeout is excused only for a learner that cannot detect the
-//! silence early, because it has no heartbeat link yet.
+//! must not delay a dead one's replacement. If it is elected after a silent leader, the two failures
+//! are detected one after the other. The wait for a timeout is excused only for a learner that
+//! cannot detect the silence early, because it has no heartbeat link yet.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +12,15 @@ use super::Violation;
 use super::network::LinkEnd;
 use super::server::{SimServer, TICK_MS};
 use super::world::{Event, World};
-use crate::ids::ServerId;
+use crate::ids::{ServerId, Zxid};
 use crate::quorum::{QuorumVerifier, View};
 
 /// Interval between liveness checks.
 const CHECK_INTERVAL_US: u64 = 100_000;
 /// Extra time allowed if a failure must first be detected by timeout: the servers' longest timeout.
 const DETECTION_US: u64 = 10 * TICK_MS * 1_000;
+/// Time that the servers need to detect that an elected server cannot lead.
+const ATTEMPT_US: u64 = 1_000_000;
 
 /// State of the liveness check: the quorum that should be serving, and since when.
 #[derive(Debug)]
@@ -30,6 +33,10 @@ pub(super) struct Liveness {
     waiting_since_us: u64,
     /// Since when the quorum has not served although it is not waiting for a timeout.
     able_to_serve_since_us: u64,
+    /// Whether a half-broken server has been elected during this wait.
+    has_elected_broken_server: bool,
+    /// The newest commit of a congested leader at the last check.
+    congested_commit: Option<Zxid>,
 }
 
 impl Liveness {
@@ -40,6 +47,8 @@ impl Liveness {
             live_quorum: BTreeSet::new(),
             waiting_since_us: 0,
             able_to_serve_since_us: 0,
+            has_elected_broken_server: false,
+            congested_commit: None,
         }
     }
 
@@ -79,12 +88,30 @@ impl World {
                     .is_some_and(|next| next.version() > self.liveness.newest_config_version)
             })
         });
-        let fine = quorum.is_empty() || is_reconfiguring || self.can_commit_writes(&quorum);
+        let processes = self.servers.iter().filter_map(|it| it.process.as_ref());
+        let leaders = processes.filter_map(|process| process.peer.zab_leader());
+        let commit = leaders
+            .filter(|it| it.is_congested())
+            .map(|it| it.last_committed())
+            .max();
+        let before = std::mem::replace(&mut self.liveness.congested_commit, commit);
+        let fine = quorum.is_empty()
+            || is_reconfiguring
+            || before.is_some() && commit > before
+            || self.can_commit_writes(&quorum)
+            || self.must_broken_server_run();
         if fine || quorum != self.liveness.live_quorum {
             self.liveness.live_quorum = quorum;
             self.liveness.waiting_since_us = self.now_us;
             self.liveness.able_to_serve_since_us = self.now_us;
+            self.liveness.has_elected_broken_server = false;
             return;
+        }
+        if self.is_broken_server_elected()
+            && !std::mem::replace(&mut self.liveness.has_elected_broken_server, true)
+            && self.now_us - self.liveness.waiting_since_us >= ATTEMPT_US
+        {
+            self.liveness.excuse(ATTEMPT_US);
         }
         if self.waits_for_lost_leader(&quorum) || self.has_unnoticed_dead_links(&quorum) {
             self.liveness.able_to_serve_since_us = self.now_us;
@@ -110,6 +137,27 @@ impl World {
                 ),
             });
         }
+    }
+
+    /// Returns true if a half-broken server has data and another voter has none. It then does not
+    /// stand back, because that voter may have lost acknowledged writes.
+    fn must_broken_server_run(&self) -> bool {
+        let is_empty = |server: &SimServer| {
+            let process = server.process.as_ref()?;
+            Some(process.zk.tree().read().last_processed_zxid() == Zxid::ZERO)
+        };
+        let is_broken = |server: &&SimServer| self.degradation_of(server.id).is_some();
+        let mut voters = (self.servers.iter()).filter(|it| self.liveness.verifier.is_voter(it.id));
+        self.servers.iter().find(is_broken).and_then(is_empty) == Some(false)
+            && voters.any(|voter| is_empty(voter) == Some(true))
+    }
+
+    fn is_broken_server_elected(&self) -> bool {
+        self.servers.iter().any(|server| {
+            let leader = (server.process.as_ref()).and_then(|process| process.peer.zab_leader());
+            leader.is_some_and(|leader| !leader.is_established())
+                && self.degradation_of(server.id).is_some()
+        })
     }
 
     /// Returns a quorum of running voters that all reach each other, or an empty set if there is
