@@ -139,8 +139,8 @@ impl World {
         }
     }
 
-    /// Returns true if a half-broken server has data and another voter has none. It then does not
-    /// stand back, because that voter may have lost acknowledged writes.
+    /// Returns true if a half-broken server has data and another voter may have none. It then
+    /// does not stand back, because that voter may have lost acknowledged writes.
     fn must_broken_server_run(&self) -> bool {
         let is_empty = |server: &SimServer| {
             let process = server.process.as_ref()?;
@@ -149,7 +149,7 @@ impl World {
         let is_broken = |server: &&SimServer| self.degradation_of(server.id).is_some();
         let mut voters = (self.servers.iter()).filter(|it| self.liveness.verifier.is_voter(it.id));
         self.servers.iter().find(is_broken).and_then(is_empty) == Some(false)
-            && voters.any(|voter| is_empty(voter) == Some(true))
+            && voters.any(|voter| voter.has_diverged || is_empty(voter) == Some(true))
     }
 
     fn is_broken_server_elected(&self) -> bool {
@@ -216,17 +216,13 @@ impl World {
     }
 
     /// Returns true if a leader has enough synchronized followers to commit a write, and has a zxid
-    /// left for it. A server with a slow disk is not part of `quorum`, but may count toward the
+    /// left for it. A server outside `quorum`, such as one with a slow disk, may count toward the
     /// commit.
     fn can_commit_writes(&self, quorum: &BTreeSet<ServerId>) -> bool {
-        let is_slow = |id| {
-            let server = self.servers.iter().find(|server| server.id == id);
-            let is_degraded = self.degradation_of(id).is_some();
-            server.is_some_and(|server| {
-                (server.slow_until_us > self.now_us || is_degraded) && !server.paused
-            }) && quorum
-                .iter()
-                .all(|one| self.network.are_connected(*one, id))
+        let is_available = |id| {
+            let runs = |it: &SimServer| it.id == id && it.process.is_some() && !it.paused;
+            let is_near = |&one| self.network.are_connected(one, id);
+            quorum.contains(&id) || self.servers.iter().any(runs) && quorum.iter().all(is_near)
         };
         self.servers.iter().any(|server| {
             let process = server.process.as_ref();
@@ -234,16 +230,15 @@ impl World {
             let Some(leader) = process.and_then(|process| process.peer.zab_leader()) else {
                 return false;
             };
-            let is_available = quorum.contains(&server.id) || is_slow(server.id);
             let waits_for_disk = leader.is_congested() && leader.is_disk_behind_quorum();
-            if leader.next_zxid().is_none() || !is_available || waits_for_disk {
+            if leader.next_zxid().is_none() || !is_available(server.id) || waits_for_disk {
                 return false;
             }
             let learners = leader.learners();
             let follows = |id| learners.iter().any(|l| l.sid == id && l.synced);
-            self.liveness.verifier.is_quorum(|id| {
-                (quorum.contains(&id) || is_slow(id)) && (id == server.id || follows(id))
-            })
+            self.liveness
+                .verifier
+                .is_quorum(|id| is_available(id) && (id == server.id || follows(id)))
         })
     }
 
