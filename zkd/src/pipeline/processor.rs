@@ -569,15 +569,18 @@ impl FrameProcessor<'_, '_> {
         };
         let completed = state.begin_response(op, body);
         let frames = self.read_ctx.respond(&request, &mut state.output.bytes);
-        state.record_immediate(completed, self.stats.metrics, self.now.instant);
+        let latency_ms = state.record_immediate(completed, self.stats.metrics, self.now.instant);
         let zxid = self.read_ctx.tree.last_processed_zxid();
         state
             .counters
-            .record_response(op.code(), xid, zxid, 0, self.now.instant);
+            .record_response(op.code(), xid, zxid, latency_ms, self.now.instant);
         state.counters.sent += frames - 1;
         self.stats.sent += frames;
-        self.stats.latency.add(0, 1);
-        self.stats.immediate_reads += 1;
+        self.stats.latency.add(latency_ms, 1);
+        match latency_ms {
+            0 => self.stats.immediate_reads += 1,
+            _ => self.stats.metrics.readlatency.record_us(latency_ms * 1000),
+        }
         self.server.metrics().operations.record(op);
     }
 

@@ -226,6 +226,25 @@ fn a_standalone_server_disconnects_the_client_and_rejects_its_reconnect() {
 }
 
 #[test]
+fn logs_a_slow_read_that_was_not_queued() {
+    let mut node = Node::standalone("slowRequestThresholdMs=1\n");
+    node.start();
+    let mut client = node.connect();
+    client.create("/large", &vec![0; 1_000_000]);
+    for _ in 0..100 {
+        if node.log().contains("operation=getData") {
+            break;
+        }
+        assert!((0..100).all(|_| client.get("/large").is_some()));
+        // The event loop writes the log, and reads do not wake it.
+        client.set("/", b"");
+    }
+    let line = node.await_log("operation=getData");
+    assert!(line.contains("path=\"/large\""), "{line}");
+    assert!(!line.contains("queue_ms"), "{line}");
+}
+
+#[test]
 fn logs_a_slow_write_with_its_phases() {
     let mut node = Node::standalone("slowRequestThresholdMs=1\n");
     node.start();

@@ -23,6 +23,7 @@ mod tests;
 mod window;
 
 use std::net::IpAddr;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -52,6 +53,8 @@ pub(crate) struct Activity {
     slow_threshold_ms: AtomicU64,
     slow: Mutex<SlowRequests>,
     has_slow: AtomicBool,
+    /// The clock with which costly reads are timed. A simulated server has none.
+    pub(crate) clock: OnceLock<fn() -> Instant>,
 }
 
 /// Activity of the connections that were closed or rejected.
@@ -73,6 +76,8 @@ pub(crate) struct SlowRequest {
     pub(crate) zxid: Zxid,
     pub(crate) received: Instant,
     pub(crate) completed: Instant,
+    /// False for a read that took its time without waiting for an earlier request.
+    pub(crate) was_queued: bool,
 }
 
 /// Slow requests that have not been logged yet.

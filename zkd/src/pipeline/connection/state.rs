@@ -474,7 +474,7 @@ impl ConnectionState {
         now: Instant,
         stats: &mut BatchStats<'_>,
     ) {
-        self.record_queued(request, zxid, received, stats.metrics, now);
+        self.record_timed(request, Some(zxid), received, stats.metrics, now);
         let latency_ms = now.ms_since(received);
         self.counters
             .record_response(request.op.code(), xid, zxid, latency_ms, now);

@@ -432,6 +432,7 @@ fn new_zk_server(
     metrics
         .activity
         .set_slow_threshold(admin.slow_request_threshold_ms);
+    (metrics.activity.clock).get_or_init(|| clock::monotonic_instant);
     metrics
         .namespaces
         .set_labels_max(admin.namespace_labels_max);

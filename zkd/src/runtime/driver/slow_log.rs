@@ -124,7 +124,8 @@ impl SlowLog {
         let mut phases = Phases::default();
         if !request.op.is_write() {
             let total_ms = request.completed.ms_since(request.received);
-            phases.queue_ms = (request.op != OpCode::Sync).then_some(total_ms);
+            phases.queue_ms =
+                (request.was_queued && request.op != OpCode::Sync).then_some(total_ms);
             return phases;
         }
         let index = (self.batches).partition_point(|batch| *batch.zxids.end() < request.zxid);
@@ -183,6 +184,7 @@ mod tests {
             zxid: Zxid(zxid),
             received: Instant(100),
             completed: Instant(1000),
+            was_queued: true,
         });
         [
             found.queue_ms,

@@ -14,6 +14,8 @@ use crate::tree::{TxnResult, TxnResultBody};
 
 /// Size in bytes of a request's length prefix, xid and opcode.
 const HEADER_LEN: usize = 12;
+/// Size of a response from which its read is timed. Reading the clock would slow small reads down.
+const TIMED_RESPONSE_BYTES_MIN: usize = 16 << 10;
 
 /// Request whose response is the last output of its connection.
 #[derive(Clone, Copy)]
@@ -35,26 +37,39 @@ impl ConnectionState {
         }
     }
 
-    /// Records a read that was served immediately.
+    /// Records a read that was served immediately, and returns its latency in ms.
     #[inline]
     pub(crate) fn record_immediate(
         &mut self,
         request: CompletedRequest<'_>,
         metrics: &Metrics,
         now: Instant,
-    ) {
+    ) -> u64 {
+        let is_costly = self.output.bytes.len() - request.response_start
+            >= TIMED_RESPONSE_BYTES_MIN
+            || matches!(
+                request.op,
+                OpCode::GetAllChildrenNumber | OpCode::GetEphemerals
+            );
+        if is_costly && let Some(clock) = metrics.activity.clock.get() {
+            let completed = clock().max(now);
+            self.record_timed(request, None, now, metrics, completed);
+            return completed.ms_since(now);
+        }
         let cost = self.request_counts(request, None).cost();
         let ticket = SampleTicket::new(cost, self.activity.next_random());
         if metrics.activity.sampler.may_accept(ticket, now) {
             self.offer_sample(ticket, request, None, metrics, now);
         }
+        0
     }
 
-    /// Records a request that was queued since `received`.
-    pub(super) fn record_queued(
+    /// Records a request that arrived at `received`. `queued` is the zxid in the response to a
+    /// request that was queued.
+    pub(super) fn record_timed(
         &mut self,
         request: CompletedRequest<'_>,
-        zxid: Zxid,
+        queued: Option<Zxid>,
         received: Instant,
         metrics: &Metrics,
         now: Instant,
@@ -72,9 +87,10 @@ impl ConnectionState {
                 requester: self.requester(),
                 op: request.op,
                 path: first.map(|(_, path)| path_text(path)),
-                zxid,
+                zxid: queued.unwrap_or(Zxid::NONE),
                 received,
                 completed: now,
+                was_queued: queued.is_some(),
             });
         }
     }
