@@ -144,7 +144,7 @@ impl World {
     fn must_broken_server_run(&self) -> bool {
         let is_empty = |server: &SimServer| {
             let process = server.process.as_ref()?;
-            Some(process.zk.tree().read().last_processed_zxid() == Zxid::ZERO)
+            Some(process.zk.tree().read().last_processed_zxid() <= Zxid::ZERO)
         };
         let is_broken = |server: &&SimServer| self.degradation_of(server.id).is_some();
         let mut voters = (self.servers.iter()).filter(|it| self.liveness.verifier.is_voter(it.id));
