@@ -528,6 +528,12 @@ impl QuorumPeer {
         matches!(&self.role, Role::Learner(role) if role.detects_silence_early())
     }
 
+    /// Returns how long this server now allows for an attempt to lead, in ms.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn attempt_limit_ms(&self) -> u64 {
+        self.core.attempt_limit_ms()
+    }
+
     /// Returns true if observers may connect to this follower (`observerMasterPort`).
     #[must_use]
     pub fn accepts_observers(&self) -> bool {

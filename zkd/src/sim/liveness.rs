@@ -109,9 +109,14 @@ impl World {
         }
         if self.is_broken_server_elected()
             && !std::mem::replace(&mut self.liveness.has_elected_broken_server, true)
-            && self.now_us - self.liveness.waiting_since_us >= ATTEMPT_US
         {
-            self.liveness.excuse(ATTEMPT_US);
+            // The limit has doubled if earlier attempts have failed since the last leader.
+            let processes = self.servers.iter().filter_map(|it| it.process.as_ref());
+            let limit_ms = processes.map(|it| it.peer.attempt_limit_ms()).max();
+            let is_first_fault = self.now_us - self.liveness.waiting_since_us < ATTEMPT_US;
+            let included_us = if is_first_fault { ATTEMPT_US } else { 0 };
+            let limit_us = limit_ms.unwrap_or_default() * 1_000;
+            self.liveness.excuse(limit_us.saturating_sub(included_us));
         }
         if self.waits_for_lost_leader(&quorum) || self.has_unnoticed_dead_links(&quorum) {
             self.liveness.able_to_serve_since_us = self.now_us;
