@@ -244,11 +244,22 @@ fn a_lease_is_confirmed_only_after_a_quorum_has_responded() {
         (SessionId(9), TIMEOUT_MS),
     ]));
     leader.run_until_idle();
+    // The follower's request is its confirmation, and the two servers are a quorum.
+    let response = wire::lease(&[(SessionId(9), TIMEOUT_MS)]);
+    assert_eq!(std::mem::take(&mut leader.sent), [response]);
+
+    // The leader alone is none.
+    leader.core.now.instant = Instant(2);
+    let leading = leader.leading.as_mut().unwrap();
+    leading.renew_leases(&mut leader.core);
+    leader.run_until_idle();
     let ping = leader.sent.pop().unwrap();
     assert_eq!((ping.kind, leader.sent.len()), (packet::PING, 0));
+    let server = Arc::clone(&leader.core.server);
+    assert!(!server.leases().is_leader_confirmed_since(Instant(1)));
     leader.receive(wire::ping_reply(ping.zxid, &[]));
     leader.run_until_idle();
-    assert_eq!(leader.sent, [wire::lease(&[(SessionId(9), TIMEOUT_MS)])]);
+    assert!(server.leases().is_leader_confirmed_since(Instant(1)));
 }
 
 #[test]

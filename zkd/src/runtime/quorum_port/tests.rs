@@ -70,6 +70,8 @@ fn proposal(number: u32) -> QuorumPacket {
 #[tokio::test]
 async fn a_mark_is_reported_only_after_the_packets_before_it_were_written() {
     let mut pair = link(LinkRole::Leader, NO_MEMORY).await;
+    // The learner speaks first.
+    pair.stream.write_all(&[0]).await.unwrap();
     // Far more than the sockets buffer.
     let numbers = 0..4000;
     let packets = numbers.clone().map(proposal).map(Outgoing::Packet);

@@ -295,9 +295,18 @@ fn mismatch_with_apache_digests_is_only_reported() {
             "{notes:?}"
         );
     }
-    // No non-ASCII path explains the mismatch, so the data are not fit for a backup.
-    let error = read_database(&disk, None).unwrap_err();
-    assert!(matches!(error, StorageError::Untrusted(_)), "{error}");
+    // This tree has non-ASCII paths, which can explain the mismatch.
+    assert!(read_database(&disk, None).is_ok());
+}
+
+#[test]
+fn a_mismatch_that_no_path_explains_is_served_but_not_copied() {
+    let disk = FaultyDisk::with_unique_device_id();
+    append_with_digests(&mut open(&disk).unwrap().0, |_| 1);
+    disk.remove(Dir::Log, "synced.1").unwrap();
+    let error = read_database(&disk, None).err();
+    assert!(matches!(error, Some(StorageError::Untrusted(_))));
+    assert_eq!(open(&disk).unwrap().1.untrusted, None);
 }
 
 #[test]
