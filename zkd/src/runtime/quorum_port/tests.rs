@@ -163,7 +163,7 @@ async fn tcp_user_timeout_follows_the_configuration() {
         () = running => panic!("the link ended too early"),
         () = std::future::ready(()) => {}
     }
-    let timeout = socket2::SockRef::from(&socket).tcp_user_timeout().unwrap();
+    let timeout = SockRef::from(&socket).tcp_user_timeout().unwrap();
     assert_eq!(timeout, Some(LIMITS.user_timeout));
 }
 
