@@ -26,8 +26,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::admission::shedding::{LoadShedder, Rejection};
 use super::close_reason::CloseReason;
 use super::connection::state::{
-    ConnectionPhase, ConnectionState, OUTPUT_PAUSE_BYTES, PendingRequest, PreparedResponse,
-    SessionScope,
+    CompletedRequest, ConnectionPhase, ConnectionState, OUTPUT_PAUSE_BYTES, PendingRequest,
+    PreparedResponse, SessionScope,
 };
 use super::connection::{ReadInterest, ServerCnxn};
 use super::read::{ReadContext, ReadRequest, is_long_set_watches, is_read};
@@ -569,7 +569,41 @@ impl FrameProcessor<'_, '_> {
         };
         let completed = state.begin_response(op, body);
         let frames = self.read_ctx.respond(&request, &mut state.output.bytes);
-        let latency_ms = state.record_immediate(completed, self.stats.metrics, self.now.instant);
+        let (metrics, now) = (self.stats.metrics, self.now.instant);
+        if state.was_costly(completed) && metrics.activity.clock.get().is_some() {
+            return self.finish_costly_read(state, completed, xid, frames);
+        }
+        state.record_immediate(completed, metrics, now);
+        self.count_read(state, xid, op, frames, 0);
+        self.stats.immediate_reads += 1;
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn finish_costly_read(
+        &mut self,
+        state: &mut ConnectionState,
+        request: CompletedRequest<'_>,
+        xid: Xid,
+        frames: u64,
+    ) {
+        let (metrics, began) = (self.stats.metrics, self.now.instant);
+        let now = metrics.activity.clock.get().map_or(began, |clock| clock());
+        let latency_ms = now.max(began).ms_since(began);
+        state.record_timed(request, None, began, metrics, began + latency_ms);
+        metrics.readlatency.record_us(latency_ms * 1000);
+        self.count_read(state, xid, request.op, frames, latency_ms);
+    }
+
+    #[inline(always)]
+    fn count_read(
+        &mut self,
+        state: &mut ConnectionState,
+        xid: Xid,
+        op: OpCode,
+        frames: u64,
+        latency_ms: u64,
+    ) {
         let zxid = self.read_ctx.tree.last_processed_zxid();
         state
             .counters
@@ -577,10 +611,6 @@ impl FrameProcessor<'_, '_> {
         state.counters.sent += frames - 1;
         self.stats.sent += frames;
         self.stats.latency.add(latency_ms, 1);
-        match latency_ms {
-            0 => self.stats.immediate_reads += 1,
-            _ => self.stats.metrics.readlatency.record_us(latency_ms * 1000),
-        }
         self.server.metrics().operations.record(op);
     }
 

@@ -37,36 +37,33 @@ impl ConnectionState {
         }
     }
 
-    /// Records a read that was served immediately, and returns its latency in ms.
+    /// Returns true if the read that was just served may have taken measurable time.
+    #[inline]
+    pub(crate) fn was_costly(&self, request: CompletedRequest<'_>) -> bool {
+        self.output.bytes.len() - request.response_start >= TIMED_RESPONSE_BYTES_MIN
+            || request.op == OpCode::GetAllChildrenNumber
+            || request.op == OpCode::GetEphemerals
+    }
+
+    /// Records a read that was served immediately.
     #[inline]
     pub(crate) fn record_immediate(
         &mut self,
         request: CompletedRequest<'_>,
         metrics: &Metrics,
         now: Instant,
-    ) -> u64 {
-        let is_costly = self.output.bytes.len() - request.response_start
-            >= TIMED_RESPONSE_BYTES_MIN
-            || matches!(
-                request.op,
-                OpCode::GetAllChildrenNumber | OpCode::GetEphemerals
-            );
-        if is_costly && let Some(clock) = metrics.activity.clock.get() {
-            let completed = clock().max(now);
-            self.record_timed(request, None, now, metrics, completed);
-            return completed.ms_since(now);
-        }
+    ) {
         let cost = self.request_counts(request, None).cost();
         let ticket = SampleTicket::new(cost, self.activity.next_random());
         if metrics.activity.sampler.may_accept(ticket, now) {
             self.offer_sample(ticket, request, None, metrics, now);
         }
-        0
     }
 
     /// Records a request that arrived at `received`. `queued` is the zxid in the response to a
     /// request that was queued.
-    pub(super) fn record_timed(
+    #[inline]
+    pub(crate) fn record_timed(
         &mut self,
         request: CompletedRequest<'_>,
         queued: Option<Zxid>,
