@@ -104,15 +104,29 @@ impl Namespaces {
         self.0.lock().labels_max = labels_max;
     }
 
-    /// Counts a read `weight` times if it has succeeded. `response` is its complete frame.
-    pub(crate) fn record_read(&self, op: OpCode, body: &[u8], response: &[u8], weight: f64) {
+    /// Counts a read `weight` times if it has succeeded. `response` is its frame without the shared
+    /// values, and `shared` has the position in `response` and the size of each of those.
+    pub(crate) fn record_read(
+        &self,
+        op: OpCode,
+        body: &[u8],
+        response: &[u8],
+        shared: impl Iterator<Item = (usize, usize)>,
+        weight: f64,
+    ) {
+        let mut shared = shared.peekable();
         let mut from = Reader::new(response.get(ERROR_OFFSET..).unwrap_or_default());
         if from.int("err") != Ok(0) {
             return;
         }
         for (code, path) in operations(op, body) {
             let has_result = op != OpCode::MultiRead || skip_multi_header(&mut from) == Ok(true);
-            if has_result && let Ok(Some(bytes)) = skip_read_result(code, &mut from) {
+            // A shared value follows its length prefix.
+            let value_at = response.len() - from.rest().len() + size_of::<i32>();
+            let shared_len = shared
+                .next_if(|(at, _)| *at == value_at)
+                .map(|(_, len)| len);
+            if has_result && let Ok(Some(bytes)) = skip_read_result(code, &mut from, shared_len) {
                 let bytes = path.len() + bytes + STAT_BYTES;
                 self.update(path, |usage| usage.reads.record(bytes, weight));
             }
@@ -211,13 +225,23 @@ fn take_buffer<'a>(from: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
 }
 
 /// Skips the result of a read, and returns the size of its data or of its children's names. Returns
-/// `None` for the operations that Apache does not count.
-fn skip_read_result(code: i32, from: &mut Reader<'_>) -> Result<Option<usize>, DecodeError> {
+/// `None` for the operations that Apache does not count. `shared_len` is the encoded size of the
+/// value if that is shared, so that only its length prefix is in `from`.
+fn skip_read_result(
+    code: i32,
+    from: &mut Reader<'_>,
+    shared_len: Option<usize>,
+) -> Result<Option<usize>, DecodeError> {
     let op = OpCode::from_code(code);
-    let bytes = match op {
-        Some(OpCode::Exists) => 0,
-        Some(OpCode::GetData) => take_buffer(from)?.len(),
-        Some(OpCode::GetChildren | OpCode::GetChildren2) => {
+    let bytes = match (op, shared_len) {
+        (Some(OpCode::Exists), _) => 0,
+        (Some(OpCode::GetData), Some(len)) => from.int("length").map(|_| len)?,
+        (Some(OpCode::GetData), None) => take_buffer(from)?.len(),
+        (Some(OpCode::GetChildren | OpCode::GetChildren2), Some(len)) => {
+            let count = usize::try_from(from.int("children")?).unwrap_or(0);
+            len.saturating_sub(count * size_of::<i32>())
+        }
+        (Some(OpCode::GetChildren | OpCode::GetChildren2), None) => {
             let names = (0..from.int("children")?).map(|_| take_buffer(from).map(<[u8]>::len));
             names.sum::<Result<usize, DecodeError>>()?
         }

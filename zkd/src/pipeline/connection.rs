@@ -10,8 +10,10 @@ use parking_lot::Mutex;
 
 use self::state::{ConnectionCounters, ConnectionState};
 use super::Waker;
+use super::admission::gauge::Charge;
 use super::admission::outstanding::OutstandingTracker;
 use super::close_reason::CloseReason;
+use super::output::Output;
 use super::stats::ConnectionStats;
 use crate::auth;
 use crate::auth::sasl::kerberos::GssOutcome;
@@ -30,9 +32,8 @@ pub enum ReadInterest {
     /// Stop reading. Call [`ServerCnxn::on_bytes`] again, even without new bytes, after a wake-up
     /// and after taking output.
     Hold,
-    /// The next response is large and needs a time slice (`ZkServer::adjust_time_slice_users`).
-    /// When the connection gets one, call [`ServerCnxn::grant_slice`] and then
-    /// [`ServerCnxn::on_bytes`].
+    /// The next request is a costly read. Take the output, let other connections run, and call
+    /// [`ServerCnxn::on_bytes`] again, which then serves the read.
     Large,
     /// The client sent a Kerberos token. Get it with [`ServerCnxn::take_unverified_gss_token`],
     /// verify it, pass the result to [`ServerCnxn::set_gss_outcome`], and call
@@ -95,11 +96,6 @@ impl ServerCnxn {
         state.session.ids = auth::merge_ids(&state.session.ids, more);
     }
 
-    /// Allows the next call of [`Self::on_bytes`] to produce large responses.
-    pub fn grant_slice(&self) {
-        self.state.lock().flow.has_slice = true;
-    }
-
     /// Takes the Kerberos token that awaits verification, if any.
     #[must_use]
     pub fn take_unverified_gss_token(&self) -> Option<Vec<u8>> {
@@ -115,7 +111,7 @@ impl ServerCnxn {
     /// for `ms` milliseconds.
     pub fn abort_stalled(&self, bytes: usize, ms: u64) {
         let mut state = self.state.lock();
-        let waiting = bytes + state.output.bytes.len();
+        let waiting = bytes + state.output.len();
         state.abort(CloseReason::NotReading(waiting, ms));
         state.report_usage(&self.outstanding_tracker);
     }
@@ -123,20 +119,34 @@ impl ServerCnxn {
     /// Returns true if the connection was aborted, so that unsent output can be discarded.
     #[must_use]
     pub fn is_aborted(&self) -> bool {
-        self.state.lock().output.is_aborted
+        self.state.lock().flow.is_aborted
     }
 
     /// Moves the pending output to the end of `out`.
     pub fn take_output(&self, out: &mut Vec<u8>) -> OutputStatus {
+        self.take_output_with(|output| output.move_to(out))
+    }
+
+    /// Exchanges the pending output for `empty`, without copying its shared parts.
+    pub(crate) fn swap_output(&self, empty: &mut Output) -> OutputStatus {
+        debug_assert!(empty.is_empty());
+        self.take_output_with(|output| std::mem::swap(output, empty))
+    }
+
+    #[inline]
+    fn take_output_with(&self, take: impl FnOnce(&mut Output)) -> OutputStatus {
         let mut state = self.state.lock();
-        let before = out.len();
-        let close = state.take_output(out);
-        state.activity.record_output(out.len() - before);
+        state.take_output(take);
         state.report_usage(&self.outstanding_tracker);
         OutputStatus {
-            close,
-            given_up: state.output.is_aborted,
+            close: state.is_output_finished(),
+            given_up: state.flow.is_aborted,
         }
+    }
+
+    /// Counts `bytes` of unshared output as a large response, until the result is dropped.
+    pub(crate) fn charge_sending(&self, bytes: usize) -> Charge {
+        self.outstanding_tracker.sending_bytes.charge(bytes)
     }
 
     /// Counts the response to a four-letter word, which bypasses the output buffer.

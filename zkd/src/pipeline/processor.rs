@@ -8,6 +8,9 @@
 //!   then queued, and runs after that write is applied and before the session's next write. Running
 //!   earlier would miss the session's own write; running later would show a write that the client
 //!   sent after the read.
+//! - Only a cheap read is queued like that, because the driver may have to run it between two
+//!   transactions. A costly one stays in the input, with everything behind it, until the earlier
+//!   requests are complete. No later write is in flight then, so it can wait for its turn.
 //! - Writes are submitted without waiting for earlier requests, so a client can pipeline them. The
 //!   path to the leader is first in, first out, which keeps their order.
 //!
@@ -23,14 +26,16 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::admission::gauge::Charge;
 use super::admission::shedding::{LoadShedder, Rejection};
 use super::close_reason::CloseReason;
 use super::connection::state::{
-    CompletedRequest, ConnectionPhase, ConnectionState, OUTPUT_PAUSE_BYTES, PendingRequest,
-    PreparedResponse, SessionScope,
+    ConnectionPhase, ConnectionState, OUTPUT_PAUSE_BYTES, PendingRequest, PreparedResponse,
+    SessionScope,
 };
 use super::connection::{ReadInterest, ServerCnxn};
-use super::read::{ReadContext, ReadRequest, is_long_set_watches, is_read};
+use super::read::cost::{BATCH_COST_MAX, COUNTED_COST_MIN};
+use super::read::{ReadContext, ReadRequest, is_read};
 use super::server::ZkServer;
 use super::stats::BatchStats;
 use super::{DriverSubmission, Origin, Prep, Request};
@@ -38,7 +43,6 @@ use crate::config::FourLetterWord;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
 use crate::jute::{Reader, Record};
-use crate::record::keeper::KeeperOp;
 use crate::record::opcode::OpCode;
 use crate::record::proto::{ConnectRequest, xid};
 use crate::session::TouchCell;
@@ -47,11 +51,9 @@ use crate::time::{Instant, Now};
 /// Size in bytes of a request's length prefix, xid and opcode.
 const HEADER_LEN: usize = 4 + 8;
 
-/// Size in bytes from which a response is large and must wait for a time slice.
-const LARGE_RESPONSE_MIN_BYTES: usize = 64 << 10;
-
-/// Estimated size in bytes of one child's name in a response.
-const ESTIMATED_CHILD_NAME_BYTES: usize = 16;
+/// Maximum cost of the reads of all connections that are queued behind requests for the leader. It
+/// bounds the time that the driver spends on reads to a few ms.
+const QUEUED_READ_COST_MAX: usize = 1 << 20;
 
 /// Context for processing one batch of a connection's frames under the tree's read lock.
 struct FrameProcessor<'a, 'm> {
@@ -63,6 +65,8 @@ struct FrameProcessor<'a, 'm> {
     shedder: Option<LoadShedder<'a>>,
     touch: &'a TouchCell,
     peer: IpAddr,
+    /// The cost of the read that is about to be queued, if it is counted.
+    queued_cost: Option<Box<Charge>>,
 }
 
 impl ServerCnxn {
@@ -124,7 +128,7 @@ impl ServerCnxn {
     /// They count toward `clientMemoryMaxBytes`.
     pub fn set_buffered_bytes(&self, server: &ZkServer, bytes: usize) {
         let mut state = self.state().lock();
-        if !state.output.is_aborted {
+        if !state.flow.is_aborted {
             state.flow.task_buffer_bytes = bytes;
             state.report_usage(&self.outstanding_tracker);
         }
@@ -215,7 +219,7 @@ impl ServerCnxn {
                 .must_wait(state.usage(), length, state.flow.reported, limit);
         state.flow.is_blocked
             || state.is_queue_or_output_full()
-            || self.outstanding_tracker.memory_exceeds_eighths(4)
+            || self.outstanding_tracker.is_half_full()
     }
 
     fn process_input(
@@ -230,13 +234,7 @@ impl ServerCnxn {
             server.lock_counting_contention(server.tree().try_read(), || server.tree().read());
         let mut state = self.state().lock();
         let mut processor = FrameProcessor {
-            read_ctx: ReadContext {
-                tree: &tree,
-                watches: server.watches(),
-                auth: &server.options().auth,
-                keeper: server.keeper.as_ref(),
-                conn: self.id(),
-            },
+            read_ctx: server.read_context(&tree, self.id()),
             now,
             submit: &mut submits,
             stats: BatchStats::new(server.metrics()),
@@ -248,13 +246,12 @@ impl ServerCnxn {
             ),
             peer: self.peer(),
             touch: self.touch(),
+            queued_cost: None,
         };
         if !processor.check_lease_and_leader(self, &mut state) {
             return ReadInterest::Hold;
         }
-        let has_slice = std::mem::take(&mut state.flow.has_slice)
-            || !self.outstanding_tracker.has_slice_users();
-        if state.has_ready_response() && has_slice {
+        if state.has_ready_response() {
             state.respond_ready(
                 &processor.read_ctx,
                 OUTPUT_PAUSE_BYTES,
@@ -262,8 +259,9 @@ impl ServerCnxn {
                 &mut processor.stats,
             );
         }
+        processor.read_ctx.allowance.set(Some(BATCH_COST_MAX));
         let input_len = input.len();
-        let interest = self.serve_frames(&mut processor, &mut state, input, has_slice);
+        let interest = self.serve_frames(&mut processor, &mut state, input);
         state.submit_move_check(self.id(), processor.submit);
         let (requests, bytes) = (processor.stats.received, input_len - input.len());
         state.activity.record_input(requests, bytes, now.instant);
@@ -289,14 +287,11 @@ impl ServerCnxn {
         processor: &mut FrameProcessor<'_, '_>,
         state: &mut ConnectionState,
         input: &mut BytesMut,
-        has_slice: bool,
     ) -> ReadInterest {
         let (server, now) = (processor.server, processor.now);
         loop {
             if state.has_ready_response() {
-                // `Hold` resumes only after output is taken. Without output, ask for a slice.
-                let has_output = has_slice && !state.output.bytes.is_empty();
-                break if has_output {
+                break if state.is_output_full() {
                     ReadInterest::Hold
                 } else {
                     ReadInterest::Large
@@ -309,14 +304,11 @@ impl ServerCnxn {
             match frame_length(input, max) {
                 FrameLength::Incomplete => break ReadInterest::Read,
                 FrameLength::Complete(length) if length >= 8 => {
-                    if self.apply_backpressure(server, state, length, input.len(), now.instant) {
-                        break ReadInterest::Hold;
-                    }
-                    if !has_slice
-                        && state.has_no_pending_requests()
-                        && processor.has_expensive_response(&input[4..4 + length])
+                    if self.apply_backpressure(server, state, length, input.len(), now.instant)
+                        || !state.has_no_pending_requests()
+                            && !processor.reserve_queued_cost(state, &input[4..4 + length])
                     {
-                        break ReadInterest::Large;
+                        break ReadInterest::Hold;
                     }
                     processor.admit_frame(state, input, length);
                 }
@@ -473,11 +465,10 @@ impl FrameProcessor<'_, '_> {
                 // A slow disk must not make a client that has just reconnected time out again.
                 let is_unblocked = state.has_no_pending_requests()
                     || op == OpCode::Ping && state.awaits_only_reconnect_sync();
-                if is_unblocked && !is_long_set_watches(op, body.len()) {
-                    self.serve_read(state, xid, op, body);
-                } else {
+                if !is_unblocked {
                     return self.queue_read(state, xid, op, take_frame_body(input, length));
                 }
+                self.serve_read(state, xid, op, body);
             }
             Some(OpCode::CloseSession)
                 if state.session.read_only || state.session.scope == SessionScope::Local =>
@@ -527,38 +518,32 @@ impl FrameProcessor<'_, '_> {
             body,
             ids,
             received: self.now.instant,
+            cost: self.queued_cost.take(),
         });
         self.record_queue_len(state);
     }
 
-    /// Returns true if the request in `frame` has a large response or is expensive. Only called
-    /// while other connections use time slices. A long setWatches is not covered, because it is
-    /// processed in steps.
-    fn has_expensive_response(&self, frame: &[u8]) -> bool {
-        let mut from = Reader::new(frame);
-        let (Ok(_), Ok(code)) = (from.int("xid"), from.int("type")) else {
-            return false;
-        };
-        match OpCode::from_code(code) {
-            Some(OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2) => {
-                let node = from
-                    .str("path")
-                    .ok()
-                    .and_then(|path| self.read_ctx.tree.node(&path));
-                node.is_some_and(|node| {
-                    let children = usize::try_from(node.stat().num_children).unwrap_or(0);
-                    node.data().map_or(0, <[u8]>::len) + children * ESTIMATED_CHILD_NAME_BYTES
-                        >= LARGE_RESPONSE_MIN_BYTES
-                })
-            }
-            Some(OpCode::MultiRead | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber) => true,
-            None => KeeperOp::from_code(code).is_some_and(|op| !op.is_write()),
-            _ => false,
+    /// Reserves the cost of the request in `frame`, which would be queued behind requests for the
+    /// leader. Returns false if it is a read that must wait in the input instead.
+    #[inline]
+    fn reserve_queued_cost(&mut self, state: &ConnectionState, frame: &[u8]) -> bool {
+        let (header, body) = (frame.split_first_chunk::<8>()).expect("a frame has xid and opcode");
+        let code = i32::from_be_bytes([header[4], header[5], header[6], header[7]]);
+        if OpCode::from_code(code).is_some_and(|op| !is_read(op)) {
+            return true;
         }
+        let cost = self.read_ctx.estimate_cost(state.session.id, code, body);
+        if cost < COUNTED_COST_MIN {
+            return true;
+        }
+        let queued = &self.server.outstanding_tracker.queued_read_cost;
+        let fits = cost <= BATCH_COST_MAX && queued.get() + cost <= QUEUED_READ_COST_MAX;
+        self.queued_cost = fits.then(|| Box::new(queued.charge(cost)));
+        fits
     }
 
-    /// Serves a read immediately. The caller has checked that it need not wait for an earlier
-    /// request.
+    /// Serves a read immediately, or defers it because of its cost. The caller has checked that it
+    /// need not wait for an earlier request.
     fn serve_read(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, body: &[u8]) {
         let request = ReadRequest {
             session: state.session.id,
@@ -568,50 +553,27 @@ impl FrameProcessor<'_, '_> {
             body,
         };
         let completed = state.begin_response(op, body);
-        let frames = self.read_ctx.respond(&request, &mut state.output.bytes);
-        let (metrics, now) = (self.stats.metrics, self.now.instant);
-        if state.was_costly(completed) && metrics.activity.clock.get().is_some() {
-            return self.finish_costly_read(state, completed, xid, frames);
+        let frames = self.read_ctx.respond(&request, &mut state.output);
+        if frames == 0 {
+            return self.defer_read(state, xid, op, body);
         }
-        state.record_immediate(completed, metrics, now);
-        self.count_read(state, xid, op, frames, 0);
-        self.stats.immediate_reads += 1;
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn finish_costly_read(
-        &mut self,
-        state: &mut ConnectionState,
-        request: CompletedRequest<'_>,
-        xid: Xid,
-        frames: u64,
-    ) {
-        let (metrics, began) = (self.stats.metrics, self.now.instant);
-        let now = metrics.activity.clock.get().map_or(began, |clock| clock());
-        let latency_ms = now.max(began).ms_since(began);
-        state.record_timed(request, None, began, metrics, began + latency_ms);
-        metrics.readlatency.record_us(latency_ms * 1000);
-        self.count_read(state, xid, request.op, frames, latency_ms);
-    }
-
-    #[inline(always)]
-    fn count_read(
-        &mut self,
-        state: &mut ConnectionState,
-        xid: Xid,
-        op: OpCode,
-        frames: u64,
-        latency_ms: u64,
-    ) {
+        state.record_immediate(completed, self.stats.metrics, self.now.instant);
         let zxid = self.read_ctx.tree.last_processed_zxid();
         state
             .counters
-            .record_response(op.code(), xid, zxid, latency_ms, self.now.instant);
+            .record_response(op.code(), xid, zxid, 0, self.now.instant);
         state.counters.sent += frames - 1;
         self.stats.sent += frames;
-        self.stats.latency.add(latency_ms, 1);
+        self.stats.latency.add(0, 1);
+        self.stats.immediate_reads += 1;
         self.server.metrics().operations.record(op);
+    }
+
+    /// Queues a copy of the read, so that a waiting connection does not keep its input buffer.
+    #[cold]
+    fn defer_read(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, body: &[u8]) {
+        state.flow.has_deferred_read = true;
+        self.queue_read(state, xid, op, Bytes::copy_from_slice(body));
     }
 
     fn record_queue_len(&self, state: &ConnectionState) {

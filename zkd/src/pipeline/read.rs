@@ -8,7 +8,11 @@
 //! before permission (docs/reference/protocol.md, "Order of checks"). Counterpart:
 //! `FinalRequestProcessor`.
 
+pub(super) mod cache;
+pub(super) mod cost;
 pub(super) mod keeper;
+
+use std::cell::Cell;
 
 use parking_lot::Mutex;
 
@@ -23,7 +27,10 @@ use crate::record::proto::MultiHeader;
 use crate::tree::{DataTree, EventKind, NodeRef};
 use crate::watch::{WatchManager, WatchMode, WatcherType};
 
+use self::cache::{PartKind, ResponseCache};
+use self::cost::{ITEM_COST, PATH_LIST_BYTE_COST, SHARED_COST_MIN, children_cost};
 use super::keeper::KeeperExtensions;
+use super::output::Output;
 use super::reply::{self, OpenReplyFrame};
 
 /// Maximum size in bytes of a multiRead response. Without it, one request could exhaust memory by
@@ -41,7 +48,10 @@ pub(crate) struct ReadContext<'a> {
     pub(super) auth: &'a AuthConfig,
     /// `None` if ClickHouse Keeper's extensions are off.
     pub(super) keeper: Option<&'a KeeperExtensions>,
+    pub(super) cache: &'a ResponseCache,
     pub(super) conn: ConnId,
+    /// The [cost](cost) that reads may still spend before one is deferred; `None` defers nothing.
+    pub(super) allowance: Cell<Option<usize>>,
 }
 
 /// Read request with the session and identities of its client.
@@ -59,6 +69,8 @@ enum ReadError {
     Malformed,
     /// The response to one of ClickHouse Keeper's reads exceeds its limit.
     TooLarge,
+    /// The read costs too much to run now, and has had no effect.
+    Deferred,
 }
 
 impl From<DecodeError> for ReadError {
@@ -80,6 +92,7 @@ impl ReadError {
             Self::Malformed => ErrorCode::MarshallingError,
             // ClickHouse ends its session after a MarshallingError, but not after this error.
             Self::TooLarge => ErrorCode::BadArguments,
+            Self::Deferred => unreachable!("a deferred read has no response"),
         }
     }
 }
@@ -108,23 +121,32 @@ pub(super) fn is_read(op: OpCode) -> bool {
 
 impl ReadContext<'_> {
     /// Appends the response to `out`, preceded by any events that a setWatches request triggers.
-    /// Returns the number of frames written.
-    pub(super) fn respond(&self, request: &ReadRequest<'_>, out: &mut Vec<u8>) -> u64 {
+    /// Returns the number of frames written, which is 0 if the read is deferred.
+    pub(super) fn respond(&self, request: &ReadRequest<'_>, out: &mut Output) -> u64 {
+        let zxid = self.tree.last_processed_zxid();
         let mut events = 0;
         if matches!(request.op, OpCode::SetWatches | OpCode::SetWatches2) {
-            match self.set_watches(request, out) {
+            match self.set_watches(request, &mut out.bytes) {
                 Ok(count) => events = count,
+                Err(ReadError::Deferred) => return 0,
                 Err(error) => {
-                    let zxid = self.tree.last_processed_zxid();
-                    reply::append_header_only_reply(out, request.xid, zxid, error.code());
+                    reply::append_header_only_reply(
+                        &mut out.bytes,
+                        request.xid,
+                        zxid,
+                        error.code(),
+                    );
                     return 1;
                 }
             }
         }
-        let frame = OpenReplyFrame::open(out, request.xid, self.tree.last_processed_zxid());
+        let frame = OpenReplyFrame::open(&mut out.bytes, request.xid, zxid);
         match self.write_body(request, &frame, out) {
-            Ok(()) => frame.close(out),
-            Err(error) => frame.fail(out, error.code()),
+            Err(ReadError::Deferred) => {
+                frame.discard(out);
+                return 0;
+            }
+            result => frame.finish(out, result.map_err(ReadError::code)),
         }
         events + 1
     }
@@ -137,7 +159,9 @@ impl ReadContext<'_> {
         request: &ReadRequest<'_>,
         out: &mut Vec<u8>,
     ) -> Option<(u64, Vec<u8>)> {
-        if !is_long_set_watches(request.op, request.body.len()) {
+        if !matches!(request.op, OpCode::SetWatches | OpCode::SetWatches2)
+            || request.body.len() <= SET_WATCHES_STEP_BYTES
+        {
             return None;
         }
         let (first, rest) = split_set_watches_body(request.op, request.body)?;
@@ -152,26 +176,30 @@ impl ReadContext<'_> {
         &self,
         request: &ReadRequest<'_>,
         frame: &OpenReplyFrame,
-        out: &mut Vec<u8>,
+        out: &mut Output,
     ) -> Result<(), ReadError> {
         let mut from = Reader::new(request.body);
         let from = &mut from;
         match request.op {
-            OpCode::Exists => self.exists(request, from, out),
+            OpCode::Exists => self.exists(request, from, &mut out.bytes),
             OpCode::GetData => self.get_data(request.ids, from, out, true),
             OpCode::GetChildren => self.get_children(request.ids, from, out, true, false),
             OpCode::GetChildren2 => self.get_children(request.ids, from, out, true, true),
-            OpCode::GetAcl => self.get_acl(request.ids, from, out),
+            OpCode::GetAcl => self.get_acl(request.ids, from, &mut out.bytes),
             OpCode::MultiRead => self.multi_read(request.ids, from, frame, out),
-            OpCode::GetEphemerals => self.get_ephemerals(request.session, from, out),
+            OpCode::GetEphemerals => {
+                self.spend_estimate(request.session, request.op, request.body)?;
+                self.get_ephemerals(request.session, from, &mut out.bytes)
+            }
             OpCode::GetAllChildrenNumber => {
                 let path = from.str("path")?;
                 self.readable_node(&path, request.ids)?;
+                self.spend_estimate(request.session, request.op, request.body)?;
                 let count = self.tree.descendant_count(&path);
                 // The empty path also means the root, but Apache ZooKeeper then counts the root as
                 // a descendant.
                 let root = i32::from(path.is_empty());
-                Writer::new(out).int(count.ok_or(ErrorCode::NoNode)? + root);
+                Writer::new(&mut out.bytes).int(count.ok_or(ErrorCode::NoNode)? + root);
                 Ok(())
             }
             OpCode::CheckWatches | OpCode::RemoveWatches => {
@@ -185,11 +213,11 @@ impl ReadContext<'_> {
                     _ => return Err(ReadError::Malformed),
                 };
                 self.watches.lock().add(&path, self.conn, mode);
-                Writer::new(out).int(0);
+                Writer::new(&mut out.bytes).int(0);
                 Ok(())
             }
             OpCode::WhoAmI => {
-                who_am_i(request.ids, out);
+                who_am_i(request.ids, &mut out.bytes);
                 Ok(())
             }
             // The response to ping and setWatches has only a header.
@@ -235,15 +263,22 @@ impl ReadContext<'_> {
         &self,
         ids: &Ids,
         from: &mut Reader<'_>,
-        out: &mut Vec<u8>,
+        out: &mut Output,
         may_watch: bool,
     ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
         let node = self.readable_node(&path, ids)?;
-        let mut out = Writer::new(out);
-        out.buffer(node.data());
-        reply::stat(&mut out, &node.stat());
+        let (data, stat) = (node.data(), node.stat());
+        let cost = data.map_or(0, <[u8]>::len);
+        self.spend(cost)?;
+        if cost < SHARED_COST_MIN {
+            Writer::new(&mut out.bytes).buffer(data);
+        } else {
+            Writer::new(&mut out.bytes).int(stat.data_length);
+            out.push_shared(self.cache.get(PartKind::Data, &path, node));
+        }
+        reply::stat(&mut Writer::new(&mut out.bytes), &stat);
         if watch && may_watch {
             self.add_watch(&path, WatchMode::Data);
         }
@@ -254,21 +289,24 @@ impl ReadContext<'_> {
         &self,
         ids: &Ids,
         from: &mut Reader<'_>,
-        out: &mut Vec<u8>,
+        out: &mut Output,
         may_watch: bool,
         with_stat: bool,
     ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
         let node = self.readable_node(&path, ids)?;
-        let stat = node.stat();
-        let mut out = Writer::new(out);
-        out.int(stat.num_children);
-        for name in node.children() {
-            out.string(name);
+        let (stat, cost) = (node.stat(), children_cost(node));
+        self.spend(cost)?;
+        let mut list = Writer::new(&mut out.bytes);
+        list.int(stat.num_children);
+        if cost < SHARED_COST_MIN {
+            node.children().for_each(|name| list.string(name));
+        } else {
+            out.push_shared(self.cache.get(PartKind::Children, &path, node));
         }
         if with_stat {
-            reply::stat(&mut out, &stat);
+            reply::stat(&mut Writer::new(&mut out.bytes), &stat);
         }
         if watch && may_watch {
             self.add_watch(&path, WatchMode::Child);
@@ -284,6 +322,7 @@ impl ReadContext<'_> {
     ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let node = self.tree.node(&path).ok_or(ErrorCode::NoNode)?;
+        self.spend(node.acl().len() * ITEM_COST)?;
         let acl = auth::visible_acl(self.auth, node.acl(), ids).ok_or(ErrorCode::NoAuth)?;
         let mut out = Writer::new(out);
         out.vector(Some(&acl));
@@ -318,38 +357,41 @@ impl ReadContext<'_> {
         ids: &Ids,
         from: &mut Reader<'_>,
         frame: &OpenReplyFrame,
-        out: &mut Vec<u8>,
+        out: &mut Output,
     ) -> Result<(), ReadError> {
+        self.spend(from.rest().len() * PATH_LIST_BYTE_COST)?;
         check_multi_read(from.clone())?;
         loop {
             let header = MultiHeader::decode(from)?;
             if header.done {
                 break;
             }
-            let start = out.len();
+            let start = out.bytes.len();
             let context = match self.keeper {
-                Some(extensions) if is_virtual(&from.clone().str("path")?) => &ReadContext {
-                    tree: extensions.current_znodes(),
-                    ..*self
-                },
+                Some(extensions) if is_virtual(&from.clone().str("path")?) => {
+                    &self.unlimited_in(extensions.current_znodes())
+                }
                 _ => self,
             };
             let result = if header.kind == OpCode::GetData.code() {
-                reply::multi_header(&mut Writer::new(out), OpCode::GetData);
+                reply::multi_header(&mut Writer::new(&mut out.bytes), OpCode::GetData);
                 context.get_data(ids, from, out, false)
             } else {
-                reply::multi_header(&mut Writer::new(out), OpCode::GetChildren);
+                reply::multi_header(&mut Writer::new(&mut out.bytes), OpCode::GetChildren);
                 context.get_children(ids, from, out, false, false)
             };
-            if let Err(ReadError::Code(code)) = result {
-                out.truncate(start);
-                reply::multi_error(&mut Writer::new(out), code);
+            match result {
+                Err(ReadError::Code(code)) => {
+                    out.truncate(start);
+                    reply::multi_error(&mut Writer::new(&mut out.bytes), code);
+                }
+                other => other?,
             }
             if frame.body_len(out) > MULTI_READ_MAX {
                 return Err(ReadError::Malformed);
             }
         }
-        MultiHeader::END.encode(&mut Writer::new(out));
+        MultiHeader::END.encode(&mut Writer::new(&mut out.bytes));
         Ok(())
     }
 
@@ -378,6 +420,7 @@ impl ReadContext<'_> {
     /// zxid -1 and in list order. Like any other event, it is used up but not sent if the client
     /// lacks READ (CVE-2026-59739). A missing znode has no ACL, so its deletion is always sent.
     fn set_watches(&self, request: &ReadRequest<'_>, out: &mut Vec<u8>) -> Result<u64, ReadError> {
+        self.spend(request.body.len() * PATH_LIST_BYTE_COST)?;
         let mut from = Reader::new(request.body);
         let relative_zxid = Zxid(from.long("relativeZxid")?);
         let mut list = || {
@@ -441,12 +484,6 @@ impl ReadContext<'_> {
         }
         Ok(events)
     }
-}
-
-/// Returns true if the request is long enough to be processed in steps
-/// ([`ReadContext::process_set_watches_step`]).
-pub(super) fn is_long_set_watches(op: OpCode, length: usize) -> bool {
-    matches!(op, OpCode::SetWatches | OpCode::SetWatches2) && length > SET_WATCHES_STEP_BYTES
 }
 
 /// Splits the body of a long setWatches request into two valid bodies. Returns `None` if it is

@@ -5,6 +5,7 @@
 
 use std::cmp::Ordering;
 
+use super::output::Output;
 use crate::error::ErrorCode;
 use crate::ids::{SessionId, Xid, Zxid};
 use crate::jute::{Record, Writer};
@@ -39,8 +40,34 @@ impl OpenReplyFrame {
 
     /// Closes the frame by filling in its length.
     pub(super) fn close(self, out: &mut [u8]) {
-        let length = out.len() - self.start - 4;
-        let length = u32::try_from(length).expect("a response is below the 4 GiB frame limit");
+        let frame_len = out.len() - self.start;
+        self.set_length(out, frame_len);
+    }
+
+    /// Closes a frame that may contain shared parts, with the result of its read.
+    #[inline]
+    pub(super) fn finish(self, out: &mut Output, result: Result<(), ErrorCode>) {
+        match result {
+            Ok(()) => {
+                let frame_len = out.len_from(self.start);
+                self.set_length(&mut out.bytes, frame_len);
+            }
+            Err(err) => {
+                out.truncate(self.start + HEADER_LEN);
+                self.fail(&mut out.bytes, err);
+            }
+        }
+    }
+
+    /// Removes the frame from `out`.
+    pub(super) fn discard(self, out: &mut Output) {
+        out.truncate(self.start);
+    }
+
+    #[inline]
+    fn set_length(self, out: &mut [u8], frame_len: usize) {
+        let length =
+            u32::try_from(frame_len - 4).expect("a response is below the 4 GiB frame limit");
         out[self.start..self.start + 4].copy_from_slice(&length.to_be_bytes());
     }
 
@@ -52,8 +79,8 @@ impl OpenReplyFrame {
     }
 
     /// Returns the number of body bytes written so far.
-    pub(super) fn body_len(&self, out: &[u8]) -> usize {
-        out.len() - self.start - HEADER_LEN
+    pub(super) fn body_len(&self, out: &Output) -> usize {
+        out.len_from(self.start) - HEADER_LEN
     }
 }
 
@@ -239,9 +266,10 @@ mod tests {
 
     #[test]
     fn body_len_excludes_header_and_earlier_frames() {
-        let mut out = vec![0; 100];
-        let frame = OpenReplyFrame::open(&mut out, Xid(1), Zxid(1));
-        out.extend([0; 7]);
+        let mut out = Output::default();
+        out.bytes.extend([0; 100]);
+        let frame = OpenReplyFrame::open(&mut out.bytes, Xid(1), Zxid(1));
+        out.bytes.extend([0; 7]);
         assert_eq!(frame.body_len(&out), 7);
     }
 }

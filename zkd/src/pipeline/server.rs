@@ -13,9 +13,11 @@ mod commit;
 mod failover;
 mod handshake;
 mod lease;
+mod memory;
 #[cfg(test)]
 mod tests;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::IpAddr;
@@ -34,6 +36,8 @@ use super::close_reason::CloseReason;
 use super::connection::ServerCnxn;
 use super::connection::state::ConnectionPhase;
 use super::keeper::{KeeperExtensions, KeeperSupport, warn_about_hidden_znodes};
+use super::read::ReadContext;
+use super::read::cache::ResponseCache;
 use super::stats::{BatchStats, ConnectionStats, ServerStats};
 use super::{Delivery, ServerOptions, Waker};
 use crate::auth::sasl::NonceKey;
@@ -125,6 +129,7 @@ pub struct ZkServer {
     metrics: Arc<Metrics>,
     /// Backpressure counters of all connections.
     pub(super) outstanding_tracker: Arc<OutstandingTracker>,
+    response_cache: ResponseCache,
     next_session: AtomicI64,
     mode: AtomicU8,
     state: Mutex<ServerState>,
@@ -188,6 +193,7 @@ impl ZkServer {
         let first = session_id_start(options.server_id, start);
         let watches = WatchManager::new();
         let prng = Prng::new(first.0.cast_unsigned());
+        let outstanding_tracker = Arc::default();
         Self {
             throttle: ConnectionThrottle::new(&options.load, prng).map(Mutex::new),
             is_over_memory_limit: AtomicBool::new(false),
@@ -204,7 +210,8 @@ impl ZkServer {
             local_sessions: Mutex::default(),
             stats: Mutex::default(),
             metrics: Arc::default(),
-            outstanding_tracker: Arc::default(),
+            response_cache: ResponseCache::new(Arc::clone(&outstanding_tracker)),
+            outstanding_tracker,
             next_session: AtomicI64::new(first.0),
             mode: AtomicU8::new(ServingMode::Stopped as u8),
             state: Mutex::new(ServerState::Looking),
@@ -256,6 +263,20 @@ impl ZkServer {
         &self.watches
     }
 
+    /// Returns the context for the reads of `conn` from `tree`. It defers no read.
+    #[inline]
+    pub(super) fn read_context<'a>(&'a self, tree: &'a DataTree, conn: ConnId) -> ReadContext<'a> {
+        ReadContext {
+            tree,
+            watches: &self.watches,
+            auth: &self.options.auth,
+            keeper: self.keeper.as_ref(),
+            cache: &self.response_cache,
+            conn,
+            allowance: Cell::new(None),
+        }
+    }
+
     /// Returns the number of local sessions.
     #[must_use]
     pub fn local_sessions(&self) -> usize {
@@ -272,7 +293,10 @@ impl ZkServer {
     /// meanwhile.
     pub fn replace_tree(&self, tree: DataTree) {
         let last_zxid = tree.last_processed_zxid();
-        *self.tree.write() = tree;
+        let mut current = self.tree.write();
+        *current = tree;
+        self.response_cache.clear();
+        drop(current);
         self.on_truncated(last_zxid);
         self.clear_digest_mismatch();
         self.ignores_digests.store(false, Ordering::Relaxed);
@@ -485,7 +509,8 @@ impl ZkServer {
     }
 
     /// Closes connections that sent no connect request in time, or that were silent for their
-    /// session timeout, and expires local sessions. Call it about once per second.
+    /// session timeout, and expires local sessions and cached responses. Call it about once per
+    /// second.
     ///
     /// Session expiry alone would not close a silent connection, because its session may live on
     /// through another server.
@@ -525,91 +550,8 @@ impl ZkServer {
             .lock()
             .expire(now, |session| registry.by_session.contains_key(&session));
         drop(registry);
+        self.response_cache.expire();
         self.enforce_limits();
-    }
-
-    /// Sets the memory limit for all connections together: unread responses and events, requests in
-    /// flight and partly received requests.
-    pub fn set_client_memory_max(&self, bytes: usize) {
-        self.outstanding_tracker.set_memory_max(bytes);
-        if let Some(extensions) = &self.keeper {
-            extensions.log_limits(bytes);
-        }
-    }
-
-    /// Reports that a connection starts waiting for a time slice for large output (`begins`), or
-    /// has finished its slice. In between, other connections also need a slice for large responses
-    /// (`ReadInterest::Large`).
-    pub fn adjust_time_slice_users(&self, begins: bool) {
-        self.outstanding_tracker.adjust_time_slice_users(begins);
-    }
-
-    /// Wakes throttled connections for which there is capacity, and enforces the memory limit.
-    /// Above the limit, the largest connections are aborted until 1/8 of it is free.
-    #[inline]
-    pub(super) fn enforce_limits(&self) {
-        let max = self.options.load.requests_max as usize;
-        if max != 0 {
-            let capacity = max.saturating_sub(self.outstanding_tracker.outstanding());
-            self.outstanding_tracker
-                .throttled_connections
-                .wake(capacity);
-        }
-        if self.outstanding_tracker.memory_exceeds_eighths(8) {
-            self.evict_largest();
-        }
-        if self.watch_bytes.load(Ordering::Relaxed) > self.outstanding_tracker.memory_max() {
-            self.evict_largest_watcher();
-        }
-    }
-
-    /// Aborts the connection whose watches use the most memory. Watches of closed connections are
-    /// removed first, so that no live client is disconnected because of them.
-    #[cold]
-    fn evict_largest_watcher(&self) {
-        let (mut watches, max) = (self.watches.lock(), self.outstanding_tracker.memory_max());
-        if watches.remove_stale_watch_batch() || watches.memory_bytes() <= max {
-            return;
-        }
-        let Some((bytes, conn)) = watches.largest_watcher() else {
-            return;
-        };
-        drop(watches);
-        if let Some(cnxn) = self.registry.lock().by_id.get(&conn) {
-            let mut state = cnxn.state().lock();
-            state.abort(CloseReason::Watches(bytes, max));
-            state.report_usage(&self.outstanding_tracker);
-            drop(state);
-            cnxn.wake();
-        }
-        // Remove the watches only after the abort. A connected client must never lose a watch
-        // silently.
-        self.watches.lock().start_removing_watcher(conn);
-    }
-
-    #[cold]
-    fn evict_largest(&self) {
-        let registry = self.registry.lock();
-        let mut holders: Vec<_> = registry
-            .by_id
-            .values()
-            .map(|cnxn| (cnxn.state().lock().flow.reported.total_bytes, cnxn))
-            .filter(|(bytes, _)| *bytes > 0)
-            .collect();
-        holders.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        for (bytes, cnxn) in holders {
-            if !self.outstanding_tracker.memory_exceeds_eighths(7) {
-                return;
-            }
-            let mut state = cnxn.state().lock();
-            state.abort(CloseReason::Memory(
-                bytes,
-                self.outstanding_tracker.memory_max(),
-            ));
-            state.report_usage(&self.outstanding_tracker);
-            drop(state);
-            cnxn.wake();
-        }
     }
 
     /// Removes the next few thousand watches of closed connections. The batch is limited because

@@ -8,6 +8,7 @@
 
 mod connection;
 mod handshake;
+mod turns;
 pub(crate) mod wakeup_limiter;
 
 use std::net::SocketAddr;
@@ -16,12 +17,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::MissedTickBehavior;
 
 use crate::ids::ConnId;
 use crate::pipeline::{Waker, ZkServer};
 
+use self::turns::TurnQueue;
 use self::wakeup_limiter::WakeupLimiter;
 use super::inbox::DriverSender;
 use super::kerberos::KerberosHelperHandle;
@@ -54,8 +56,7 @@ pub(super) struct ClientPort {
 /// Pool of threads that serve clients. If it is empty, clients run on the driver's thread.
 pub(super) struct ClientThreads {
     threads: Vec<ClientThread>,
-    /// Limits concurrent large requests and responses to one per thread.
-    large_io_permits: Semaphore,
+    turns: TurnQueue,
 }
 
 struct ClientThread {
@@ -86,7 +87,7 @@ impl ClientThreads {
         let threads = (0..count).map(start).collect::<std::io::Result<_>>()?;
         Ok(Self {
             threads,
-            large_io_permits: Semaphore::new(count.max(1)),
+            turns: TurnQueue::new(count.max(1)),
         })
     }
 

@@ -179,6 +179,7 @@ impl TestServer {
         let flow = socket
             .cnxn
             .on_bytes(&self.server, &mut socket.input, self.now, &mut submits);
+        self.yields += usize::from(flow == ReadInterest::Large);
         if flow == ReadInterest::Hold {
             let served = before - socket.input.len();
             socket.scanned = socket.scanned.saturating_sub(served);
@@ -283,10 +284,7 @@ impl TestServer {
                 while !self.clients[&id].closed {
                     let flow = self.process_input(Client(id));
                     let has_output = self.flush_output(Client(id));
-                    if flow == ReadInterest::Large {
-                        self.yields += 1;
-                        self.clients[&id].cnxn.grant_slice();
-                    } else if !has_output || flow != ReadInterest::Hold {
+                    if flow != ReadInterest::Large && (!has_output || flow != ReadInterest::Hold) {
                         break;
                     }
                 }

@@ -9,6 +9,7 @@ mod golden;
 mod handshake;
 mod harness;
 mod keeper;
+mod large_reads;
 mod limits;
 mod local_sessions;
 mod malformed_input;

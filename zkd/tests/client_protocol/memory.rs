@@ -1,7 +1,6 @@
-//! Tests backpressure for large responses and slow clients: yielding, pausing reads and eviction.
+//! Tests backpressure for large responses and slow clients: pausing reads and eviction.
 
-use zkd::ids::Zxid;
-use zkd::pipeline::{CloseReason, ReadInterest};
+use zkd::pipeline::CloseReason;
 use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
@@ -19,35 +18,6 @@ fn with_large_znode() -> (TestServer, Client) {
 
 fn reads(count: usize) -> Vec<u8> {
     frame(1, 4, &path_watch("/large", false)).repeat(count)
-}
-
-#[test]
-fn only_large_responses_yield_and_only_under_contention() {
-    let (mut s, c) = with_large_znode();
-    for (path, size) in [("/below", (64 << 10) - 33), ("/at", (64 << 10) - 32)] {
-        assert_eq!(
-            s.err(c, OpCode::Create, &create(path, &vec![7; size], 0)),
-            0
-        );
-        for child in ["a", "b"] {
-            s.create(c, &format!("{path}/{child}"));
-        }
-    }
-    for others_wait in [true, false] {
-        s.server.adjust_time_slice_users(others_wait);
-        for (op, payload, is_large) in [
-            (OpCode::GetData, path_watch("/large", false), true),
-            (OpCode::Exists, path_watch("/large", false), false),
-            (OpCode::GetChildren, path_watch("/below", false), false),
-            (OpCode::GetChildren, path_watch("/at", false), true),
-            (OpCode::GetEphemerals, path_body("/"), true),
-            (OpCode::SetWatches, data_watches(Zxid::ZERO, &[]), false),
-        ] {
-            s.yields = 0;
-            assert_eq!(s.err(c, op, &payload), 0);
-            assert_eq!(s.yields > 0, is_large && others_wait, "{op:?}");
-        }
-    }
 }
 
 #[test]
@@ -69,18 +39,20 @@ fn server_stops_reading_from_stalled_client() {
 
 #[test]
 fn queued_reads_finish_before_later_write_or_client_is_evicted() {
-    for (count, is_evicted) in [(10, false), (20, true)] {
+    // The znode grows after its reads are queued, to a size that is not shared.
+    for (count, is_evicted) in [(60, false), (120, true)] {
         let (mut s, c) = with_large_znode();
         s.server.set_client_memory_max(8 << 20);
+        let write = |size| frame(2, 5, &set_data("/large", &vec![7; size], -1));
+        s.send(c, &write(0));
         s.set_reading(c, false);
-        let write = |path| frame(2, 5, &set_data(path, b"", -1));
-        s.send(c, &[write("/"), reads(count), write("/large")].concat());
+        s.send(c, &[write(15 << 10), reads(count), write(0)].concat());
         assert_eq!(s.is_evicted(c), is_evicted);
         s.set_reading(c, true);
         let full_replies = s
             .replies(c)
             .into_iter()
-            .filter(|reply| reply.body.len() > 64 << 10);
+            .filter(|reply| reply.body.len() > 15 << 10);
         assert_eq!(full_replies.count(), if is_evicted { 0 } else { count });
     }
 }
@@ -134,20 +106,4 @@ fn watches_of_disconnected_client_cause_no_eviction() {
     while s.server.remove_stale_watch_batch() {}
     assert!(!s.is_evicted(remaining));
     assert_eq!(s.server.watches().lock().memory_bytes(), remaining_bytes);
-}
-
-#[test]
-fn large_reads_queued_after_a_write_also_yield() {
-    let (mut s, c) = with_large_znode();
-    s.set_reading(c, false);
-    s.send(
-        c,
-        &[frame(2, 5, &set_data("/", b"", -1)), reads(30)].concat(),
-    );
-    s.server.adjust_time_slice_users(true);
-    let (cnxn, mut out) = (s.cnxn(c), Vec::new());
-    cnxn.take_output(&mut Vec::new());
-    let flow = cnxn.on_bytes(&s.server, &mut Default::default(), s.now, &mut Vec::new());
-    cnxn.take_output(&mut out);
-    assert_eq!((flow, out.len()), (ReadInterest::Large, 0));
 }

@@ -249,10 +249,11 @@ fn deferred_large_reads_do_not_see_later_own_write() {
     for xid in 1..300 {
         s.send(c, &frame(xid, 4, &path_watch("/large", false)));
     }
-    s.set_reading(c, false);
+    s.server.reset_stats();
     s.commit(1);
+    s.set_reading(c, false);
     assert!(
-        s.server.stats().outstanding > 290,
+        (2..10).contains(&s.server.stats().packets_sent),
         "only a few reads may be served at a time"
     );
     // A deferred read may see another client's later write, but never a later write of its own
@@ -268,8 +269,7 @@ fn deferred_large_reads_do_not_see_later_own_write() {
     s.send(c, &frame(10, 5, &set_data("/large", b"small", -1)));
     s.send(c, &frame(11, 4, &path_watch("/large", false)));
     s.set_reading(c, false);
-    s.commit(1);
-    s.commit(1);
+    s.release();
     s.set_reading(c, true);
     let replies = s.replies(c);
     let sizes: Vec<_> = replies.iter().map(|reply| reply.body.len()).collect();

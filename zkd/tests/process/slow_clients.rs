@@ -7,7 +7,7 @@ use zkd::jute::{Record, Writer};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::PathWatchRequest;
 
-use crate::client::{create_body, read_to_close};
+use crate::client::{Client, create_body, read_to_close};
 use crate::harness::Node;
 
 const LARGE: usize = 1_000_000;
@@ -83,4 +83,43 @@ fn stalled_client_is_disconnected_at_memory_limit() {
         "the stalled client must be disconnected"
     );
     assert_eq!(writer.set(&long, b"").err, 0);
+}
+
+/// Starts a server with 16 MiB for clients, and lets `count` clients each ask five times for a
+/// large znode of their own.
+fn start_readers_beyond_memory_limit(count: u8) -> (Node, Vec<Client>) {
+    let mut node = Node::standalone("forceSync=no\nclientMemoryMaxBytes=16777216\n");
+    node.start();
+    let mut readers: Vec<_> = (0..count).map(|_| node.connect()).collect();
+    for (n, reader) in (0..).zip(&mut readers) {
+        assert_eq!(reader.create(&format!("/{n}"), &vec![n; LARGE]).err, 0);
+    }
+    for (n, reader) in readers.iter_mut().enumerate() {
+        for _ in 0..5 {
+            let body = get_data_body(&format!("/{n}"));
+            reader.send(OpCode::GetData, &body).unwrap();
+        }
+    }
+    (node, readers)
+}
+
+#[test]
+fn readers_beyond_the_memory_limit_are_slowed_down_and_not_disconnected() {
+    let (_node, readers) = start_readers_beyond_memory_limit(40);
+    std::thread::scope(|scope| {
+        for (n, mut reader) in (0..).zip(readers) {
+            scope.spawn(move || {
+                for _ in 0..5 {
+                    assert!(reader.receive().unwrap().body[4..4 + LARGE] == vec![n; LARGE]);
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn stalled_readers_are_disconnected_once_another_waits_for_their_memory() {
+    let (mut node, _stalled) = start_readers_beyond_memory_limit(10);
+    node.await_log("the client is not reading its responses");
+    assert_eq!(node.connect().get("/9").unwrap().0.len(), LARGE);
 }

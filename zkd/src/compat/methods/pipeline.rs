@@ -26,9 +26,9 @@ impl Prep {
 
 #[doc(hidden)]
 impl ServerCnxn {
-    pub fn take_turn(&self) {
-        self.grant_slice()
-    }
+    // After `ReadInterest::Large`, the next `on_bytes` serves the read without a grant.
+    pub fn grant_slice(&self) {}
+    pub fn take_turn(&self) {}
     pub fn prove(&self, proof: Result<GssOutcome, String>) {
         self.set_gss_outcome(proof)
     }
@@ -81,9 +81,9 @@ impl ZkServer {
     pub fn sweep(&self, now: Instant) {
         self.close_timed_out(now)
     }
-    pub fn change_turns(&self, begins: bool) {
-        self.adjust_time_slice_users(begins)
-    }
+    // A costly read yields whether or not other connections wait.
+    pub fn adjust_time_slice_users(&self, _begins: bool) {}
+    pub fn change_turns(&self, _begins: bool) {}
     pub fn pause_serving(&self, state: ServerState) {
         self.stop_accepting_sessions(state)
     }

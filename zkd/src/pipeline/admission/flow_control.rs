@@ -14,6 +14,10 @@ pub(crate) struct FlowControl {
     pub(crate) reported: ConnectionUsage,
     /// Whether further requests have arrived and are blocked by `globalOutstandingLimit`.
     pub(crate) is_blocked: bool,
-    /// Whether the connection has been granted a time slice for large responses.
-    pub(crate) has_slice: bool,
+    /// Whether the first pending request is a read that was deferred because of its cost.
+    pub(crate) has_deferred_read: bool,
+    /// Whether the waker was called and the output has not been taken since.
+    pub(crate) is_woken: bool,
+    /// Whether the connection was aborted. Nothing more is sent, not even encoded output.
+    pub(crate) is_aborted: bool,
 }

@@ -11,6 +11,9 @@
 //! is rounded down to multiples of [`ACCOUNTING_UNIT`], so small requests and responses need no
 //! update of the shared byte counters.
 //!
+//! Large responses do not reach that limit. While they take more than 3/8 of it, the next costly
+//! read waits until clients have received some of them.
+//!
 //! # Fair shares
 //!
 //! At the limit, each busy connection gets an equal share of the outstanding requests. Without
@@ -23,6 +26,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::gauge::Gauge;
 use super::throttle::ThrottledConnectionQueue;
 
 /// Number of small requests that any connection may have in flight, unless `globalOutstandingLimit`
@@ -37,6 +41,8 @@ const ACCOUNTING_UNIT: usize = 16 << 10;
 /// Total size in bytes of requests in flight above which each connection gets only its share. It is
 /// enough to keep any disk busy, and bounds the copies in the leader and on its quorum links.
 const FAIR_SHARE_THRESHOLD_BYTES: usize = 32 << 20;
+/// Share of the memory limit, in eighths, above which no further large response is encoded.
+const OUTPUT_EIGHTHS_MAX: usize = 3;
 /// Default memory limit in bytes for all connections together.
 const DEFAULT_MEMORY_MAX: usize = 1 << 30;
 
@@ -85,8 +91,12 @@ pub(crate) struct OutstandingTracker {
     request_bytes: AtomicUsize,
     total_bytes: AtomicUsize,
     memory_max: AtomicUsize,
-    /// Number of connections that hold or wait for a time slice to produce or send large output.
-    slice_users: AtomicUsize,
+    /// Total size in bytes of the shared parts of responses. It is not part of `total_bytes`.
+    pub(crate) shared_bytes: Gauge,
+    /// Total size in bytes of the large, unshared output that connection tasks are sending.
+    pub(crate) sending_bytes: Gauge,
+    /// Total cost of the reads that are queued behind requests for the leader.
+    pub(crate) queued_read_cost: Gauge,
     /// Total size in bytes of the large requests in flight.
     large_bytes: AtomicUsize,
     /// Connections that wait for `request_throttle_max_requests`.
@@ -103,7 +113,9 @@ impl Default for OutstandingTracker {
             request_bytes: AtomicUsize::default(),
             total_bytes: AtomicUsize::default(),
             memory_max: AtomicUsize::new(DEFAULT_MEMORY_MAX),
-            slice_users: AtomicUsize::default(),
+            shared_bytes: Gauge::default(),
+            sending_bytes: Gauge::default(),
+            queued_read_cost: Gauge::default(),
             large_bytes: AtomicUsize::default(),
             throttled_connections: ThrottledConnectionQueue::default(),
         }
@@ -180,21 +192,6 @@ impl OutstandingTracker {
         self.with_ready_response.load(Ordering::Relaxed) > 0
     }
 
-    /// Returns true if any connection holds or waits for a time slice.
-    pub(crate) fn has_slice_users(&self) -> bool {
-        self.slice_users.load(Ordering::Relaxed) > 0
-    }
-
-    /// Counts a connection that starts waiting for a time slice (`begins`), or that has finished
-    /// its slice.
-    pub(crate) fn adjust_time_slice_users(&self, begins: bool) {
-        if begins {
-            self.slice_users.fetch_add(1, Ordering::Relaxed);
-        } else {
-            self.slice_users.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
-
     /// Sets the memory limit for all connections together.
     pub(crate) fn set_memory_max(&self, bytes: usize) {
         self.memory_max.store(bytes, Ordering::Relaxed);
@@ -204,9 +201,25 @@ impl OutstandingTracker {
         self.memory_max.load(Ordering::Relaxed)
     }
 
+    /// Returns true if the connections' own buffers take more than half of the memory limit.
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.total_bytes.load(Ordering::Relaxed) > self.memory_max() / 2
+    }
+
     /// Returns true if all connections together use more than `eighths` / 8 of the memory limit.
+    ///
+    /// Shared parts count up to their share. Only the last admitted response can exceed it, and
+    /// closing other connections would not free that response.
     pub(crate) fn memory_exceeds_eighths(&self, eighths: usize) -> bool {
-        self.total_bytes.load(Ordering::Relaxed) > self.memory_max() / 8 * eighths
+        let eighth = self.memory_max() / 8;
+        let shared = self.shared_bytes.get().min(eighth * OUTPUT_EIGHTHS_MAX);
+        self.total_bytes.load(Ordering::Relaxed) + shared > eighth * eighths
+    }
+
+    /// Returns true if large responses take their whole share of the memory limit.
+    pub(crate) fn is_output_memory_scarce(&self) -> bool {
+        self.shared_bytes.get() + self.sending_bytes.get()
+            > self.memory_max() / 8 * OUTPUT_EIGHTHS_MAX
     }
 
     /// Returns true if a connection with `usage` must wait before it submits another request of

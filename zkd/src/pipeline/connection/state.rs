@@ -10,7 +10,8 @@
 //! until the client has read the output. Otherwise a few small requests for large znodes could
 //! exhaust the server's memory. Before the session's next transaction or `sync` request completes,
 //! the driver flushes the remaining ones ([`ConnectionState::respond_ready`]). Otherwise a read
-//! could show a write that the client sent after it.
+//! could show a write that the client sent after it. The driver has time for that, because
+//! `processor` queues only cheap reads behind a request for the leader.
 //!
 //! # Matching transactions to requests
 //!
@@ -54,6 +55,7 @@ use crate::pipeline::admission::flow_control::FlowControl;
 use crate::pipeline::admission::outstanding::{ConnectionUsage, OutstandingTracker};
 use crate::pipeline::close_reason::CloseReason;
 use crate::pipeline::keeper::write::write_response;
+use crate::pipeline::output::Output;
 use crate::pipeline::read::{ReadContext, ReadRequest, is_read};
 use crate::pipeline::reply::{self, OpenReplyFrame};
 use crate::pipeline::stats::{BatchStats, ConnectionStats};
@@ -92,17 +94,6 @@ pub(crate) enum ConnectionPhase {
     Closing,
 }
 
-/// Output that the connection's task has not taken yet.
-#[derive(Default)]
-pub(crate) struct OutputBuffer {
-    /// Encoded responses and watch events.
-    pub(crate) bytes: Vec<u8>,
-    /// Whether the waker was called and the output has not been taken since.
-    is_woken: bool,
-    /// Whether the connection was aborted. Nothing more is sent, not even encoded output.
-    pub(crate) is_aborted: bool,
-}
-
 /// Mutable state of a connection, shared by its task and the driver.
 pub(crate) struct ConnectionState {
     pub(crate) phase: ConnectionPhase,
@@ -112,7 +103,8 @@ pub(crate) struct ConnectionState {
     /// Requests without a response, oldest first. The first one [waits for the
     /// leader](PendingRequest::serial), unless its [response is ready](Self::has_ready_response).
     pending: PendingQueue,
-    pub(crate) output: OutputBuffer,
+    /// Responses and watch events that the connection's task has not taken yet.
+    pub(crate) output: Output,
     pub(crate) flow: FlowControl,
     failover: FailoverState,
     pub(crate) keeper: KeeperUsage,
@@ -128,7 +120,7 @@ impl ConnectionState {
             close_reason: None,
             session: ClientSession::new(ids),
             pending: PendingQueue::new(),
-            output: OutputBuffer::default(),
+            output: Output::default(),
             flow: FlowControl::default(),
             failover: FailoverState::default(),
             keeper: KeeperUsage::default(),
@@ -143,18 +135,20 @@ impl ConnectionState {
         self.pending.large_threshold = bytes;
     }
 
-    /// Moves the output that may be sent to the end of `out`. Returns true if no more output will
-    /// follow.
-    pub(crate) fn take_output(&mut self, out: &mut Vec<u8>) -> bool {
-        self.output.is_woken = false;
-        if let Some(hold) = &mut self.failover.hold {
-            hold.take_output(&mut self.output.bytes, out);
-        } else if out.is_empty() {
-            std::mem::swap(out, &mut self.output.bytes);
-        } else {
-            out.append(&mut self.output.bytes);
-        }
-        self.is_output_finished()
+    /// Passes the output that may be sent to `take`, which must leave it empty.
+    #[inline]
+    pub(crate) fn take_output(&mut self, take: impl FnOnce(&mut Output)) {
+        self.flow.is_woken = false;
+        let mut released;
+        let output = match &mut self.failover.hold {
+            Some(hold) => {
+                released = hold.take_output(&mut self.output);
+                &mut released
+            }
+            None => &mut self.output,
+        };
+        self.activity.record_output(output.len());
+        take(output);
     }
 
     /// Returns the statistics that the `cons` command reports.
@@ -213,6 +207,13 @@ impl ConnectionState {
         self.pending
             .front()
             .is_some_and(|next| next.serial_if_awaiting_leader().is_none())
+    }
+
+    /// Returns true if a request for the leader follows a ready response, which must therefore be
+    /// encoded before that request completes.
+    pub(crate) fn has_ready_response_before_submitted(&self) -> bool {
+        self.has_ready_response()
+            && (self.pending.iter()).any(|next| next.serial_if_awaiting_leader().is_some())
     }
 
     /// Encodes the connect response. `session` is [`SessionId::NONE`] if the session has expired,
@@ -386,7 +387,8 @@ impl ConnectionState {
     }
 
     /// Responds to queued requests, up to the first one that waits for the leader or until `max`
-    /// bytes are buffered. Also returns after one step of a long setWatches.
+    /// bytes are buffered. Also returns after one step of a long setWatches. `read_ctx` must not
+    /// defer standard reads.
     pub(crate) fn respond_ready(
         &mut self,
         read_ctx: &ReadContext<'_>,
@@ -394,7 +396,7 @@ impl ConnectionState {
         now: Instant,
         stats: &mut BatchStats<'_>,
     ) {
-        while self.has_ready_response() && self.output.bytes.len() < max {
+        while self.has_ready_response() && self.output.len() < max {
             match self.pending.pop_front() {
                 Some(PendingRequest::Read {
                     xid,
@@ -402,6 +404,7 @@ impl ConnectionState {
                     body,
                     ids,
                     received,
+                    cost,
                 }) => {
                     let request = ReadRequest {
                         session: self.session.id,
@@ -421,16 +424,16 @@ impl ConnectionState {
                             body: rest.into(),
                             ids,
                             received,
+                            cost,
                         });
                         return;
                     }
                     let completed = self.begin_response(op, &body);
-                    let frames = read_ctx.respond(&request, &mut self.output.bytes);
+                    let frames = read_ctx.respond(&request, &mut self.output);
                     self.counters.sent += frames - 1;
                     stats.sent += frames - 1;
                     let zxid = read_ctx.tree.last_processed_zxid();
-                    self.record_completion(completed, xid, zxid, received, now, stats);
-                    stats.metrics.operations.record(op);
+                    self.complete_read(completed, xid, zxid, received, now, stats);
                 }
                 Some(PendingRequest::KeeperRead(read)) => {
                     self.respond_as_keeper(read_ctx, &read, now, stats);
@@ -464,6 +467,26 @@ impl ConnectionState {
         self.counters.record_response(op, xid, zxid, 0, now);
     }
 
+    /// Records the response to a queued read. A deferred read has taken measurable time since `now`.
+    fn complete_read(
+        &mut self,
+        mut read: CompletedRequest<'_>,
+        xid: Xid,
+        zxid: Zxid,
+        received: Instant,
+        mut now: Instant,
+        stats: &mut BatchStats<'_>,
+    ) {
+        read.is_deferred = std::mem::take(&mut self.flow.has_deferred_read);
+        if read.is_deferred
+            && let Some(clock) = stats.metrics.activity.clock.get()
+        {
+            now = now.max(clock());
+        }
+        self.record_completion(read, xid, zxid, received, now, stats);
+        stats.metrics.operations.record(read.op);
+    }
+
     /// Records the response to a queued request in the connection's and the server's statistics.
     fn record_completion(
         &mut self,
@@ -474,7 +497,7 @@ impl ConnectionState {
         now: Instant,
         stats: &mut BatchStats<'_>,
     ) {
-        self.record_timed(request, Some(zxid), received, stats.metrics, now);
+        self.record_timed(request, zxid, received, stats.metrics, now);
         let latency_ms = now.ms_since(received);
         self.counters
             .record_response(request.op.code(), xid, zxid, latency_ms, now);
@@ -565,16 +588,16 @@ impl ConnectionState {
     /// its memory.
     pub(crate) fn abort(&mut self, reason: CloseReason) {
         self.shut_down();
-        self.output.bytes = Vec::new();
+        self.output = Output::default();
         self.flow.task_buffer_bytes = 0;
         self.close_reason = Some(reason);
-        self.output.is_aborted = true;
+        self.flow.is_aborted = true;
     }
 
     /// Marks the connection as woken. Returns false if it already was, so that one wake-up covers
     /// all new output.
     pub(crate) fn mark_woken(&mut self) -> bool {
-        !std::mem::replace(&mut self.output.is_woken, true)
+        !std::mem::replace(&mut self.flow.is_woken, true)
     }
 
     pub(crate) fn usage(&self) -> ConnectionUsage {
@@ -604,11 +627,16 @@ impl ConnectionState {
     /// Returns true if the server must stop reading from the connection, because its request queue
     /// or its output buffer is full.
     pub(crate) fn is_queue_or_output_full(&self) -> bool {
-        self.pending.len() >= PENDING_MAX || self.output.bytes.len() >= OUTPUT_PAUSE_BYTES
+        self.pending.len() >= PENDING_MAX || self.is_output_full()
+    }
+
+    /// Returns true if no further response is encoded until the output is taken.
+    pub(crate) fn is_output_full(&self) -> bool {
+        self.output.len() >= OUTPUT_PAUSE_BYTES
     }
 
     /// Returns true if the connection has pending requests or buffered output.
     pub(crate) fn has_requests_or_output(&self) -> bool {
-        !self.pending.is_empty() || !self.output.bytes.is_empty()
+        !self.pending.is_empty() || !self.output.is_empty()
     }
 }

@@ -76,6 +76,7 @@ impl FrameProcessor<'_, '_> {
                         self.server.outstanding_tracker.memory_max(),
                     ),
                     virtual_znodes: extensions.znodes(has_writes),
+                    _cost: self.queued_cost.take().map(|cost| *cost),
                 };
                 self.read_as_keeper(state, read, has_writes);
             }
@@ -134,8 +135,13 @@ impl FrameProcessor<'_, '_> {
             || self.admit_local_session_write(state, xid, op, record)
     }
 
-    /// Queues a read, and serves it at once if no earlier request is pending.
-    fn read_as_keeper(&mut self, state: &mut ConnectionState, read: KeeperRead, has_writes: bool) {
+    /// Queues a read, and serves it at once if it is cheap and no earlier request is pending.
+    fn read_as_keeper(
+        &mut self,
+        state: &mut ConnectionState,
+        mut read: KeeperRead,
+        has_writes: bool,
+    ) {
         let is_multi_read = read.code == OpCode::MultiRead.code();
         let path = Reader::new(&read.body).str("path").unwrap_or_default();
         state.keeper.has_read_flags |= read.code == OpCode::GetData.code()
@@ -144,8 +150,15 @@ impl FrameProcessor<'_, '_> {
         state.keeper.relies_on_writes |= has_writes && (is_multi_read || keeper::is_virtual(&path));
         drop(path);
         let is_idle = state.has_no_pending_requests();
+        let context = &self.read_ctx;
+        let is_deferred = is_idle
+            && !context.try_spend(context.estimate_cost(state.session.id, read.code, &read.body));
+        if is_deferred {
+            state.flow.has_deferred_read = true;
+            read.body = Bytes::copy_from_slice(&read.body);
+        }
         state.push(PendingRequest::KeeperRead(Box::new(read)));
-        if is_idle {
+        if is_idle && !is_deferred {
             let now = self.now.instant;
             state.respond_ready(&self.read_ctx, OUTPUT_PAUSE_BYTES, now, &mut self.stats);
         } else {

@@ -12,7 +12,9 @@ use crate::auth::Ids;
 use crate::error::ErrorCode;
 use crate::ids::{SessionId, Xid};
 use crate::jute::{Reader, Record, Writer};
+use crate::pipeline::admission::gauge::Charge;
 use crate::pipeline::keeper::RESPONSE_BYTES_CEILING;
+use crate::pipeline::output::Output;
 use crate::pipeline::reply::{self, OpenReplyFrame};
 use crate::record::data::perms;
 use crate::record::keeper::{self, KeeperOp};
@@ -38,6 +40,8 @@ pub(crate) struct KeeperRead {
     pub(crate) response_bytes_max: usize,
     /// The virtual znodes as they were when the request was received.
     pub(crate) virtual_znodes: Arc<DataTree>,
+    /// The read's share of the cost of all queued reads.
+    pub(crate) _cost: Option<Charge>,
 }
 
 impl KeeperRead {
@@ -107,7 +111,7 @@ struct ResponseBuilder<'a> {
     read: &'a KeeperRead,
     session: SessionId,
     frame: &'a OpenReplyFrame,
-    out: &'a mut Vec<u8>,
+    out: &'a mut Output,
     examined_znodes: usize,
 }
 
@@ -117,9 +121,9 @@ impl ReadContext<'_> {
         &self,
         read: &KeeperRead,
         session: SessionId,
-        out: &mut Vec<u8>,
+        out: &mut Output,
     ) {
-        let frame = OpenReplyFrame::open(out, read.xid, self.tree.last_processed_zxid());
+        let frame = OpenReplyFrame::open(&mut out.bytes, read.xid, self.tree.last_processed_zxid());
         let mut builder = ResponseBuilder {
             read,
             session,
@@ -135,10 +139,7 @@ impl ReadContext<'_> {
         if matches!(result, Err(ReadError::TooLarge)) {
             read.warn_too_large();
         }
-        match result {
-            Ok(()) => frame.close(out),
-            Err(error) => frame.fail(out, error.code()),
-        }
+        frame.finish(out, result.map_err(ReadError::code));
     }
 }
 
@@ -148,19 +149,19 @@ impl ResponseBuilder<'_> {
     fn multi_read(&mut self, context: &ReadContext<'_>) -> Result<(), ReadError> {
         let read = self.read;
         for (code, body) in split_multi_read(&read.body)? {
-            let start = self.out.len();
-            reply::keeper_header(&mut Writer::new(self.out), code, ErrorCode::Ok);
+            let start = self.out.bytes.len();
+            reply::keeper_header(&mut Writer::new(&mut self.out.bytes), code, ErrorCode::Ok);
             match self.single_read(context, code, body) {
                 Ok(()) => {}
                 Err(ReadError::Code(err)) => {
                     self.out.truncate(start);
-                    reply::keeper_header(&mut Writer::new(self.out), code, err);
+                    reply::keeper_header(&mut Writer::new(&mut self.out.bytes), code, err);
                 }
-                Err(error @ (ReadError::Malformed | ReadError::TooLarge)) => return Err(error),
+                Err(error) => return Err(error),
             }
             self.check_limits()?;
         }
-        MultiHeader::END.encode(&mut Writer::new(self.out));
+        MultiHeader::END.encode(&mut Writer::new(&mut self.out.bytes));
         Ok(())
     }
 
@@ -173,14 +174,11 @@ impl ResponseBuilder<'_> {
     ) -> Result<(), ReadError> {
         let read = self.read;
         let path = Reader::new(body).str("path")?;
-        let context = ReadContext {
-            tree: if keeper::is_virtual(&path) {
-                &read.virtual_znodes
-            } else {
-                context.tree
-            },
-            ..*context
-        };
+        let context = context.unlimited_in(if keeper::is_virtual(&path) {
+            &read.virtual_znodes
+        } else {
+            context.tree
+        });
         let (ids, from) = (&read.ids, &mut Reader::new(body));
         match (OpCode::from_code(code), KeeperOp::from_code(code)) {
             (_, Some(KeeperOp::ListRecursive)) => self.list_recursive(&context, from),
@@ -192,10 +190,10 @@ impl ResponseBuilder<'_> {
             (Some(OpCode::GetChildren2), _) => {
                 context.get_children(ids, from, self.out, true, true)
             }
-            (Some(OpCode::GetAcl), _) => context.get_acl(ids, from, self.out),
+            (Some(OpCode::GetAcl), _) => context.get_acl(ids, from, &mut self.out.bytes),
             (Some(OpCode::GetAllChildrenNumber), _) => {
                 let count = context.tree.descendant_count(&path);
-                Writer::new(self.out).int(count.ok_or(ErrorCode::NoNode)?);
+                Writer::new(&mut self.out.bytes).int(count.ok_or(ErrorCode::NoNode)?);
                 Ok(())
             }
             (Some(op @ OpCode::Exists), _) => {
@@ -206,7 +204,7 @@ impl ResponseBuilder<'_> {
                     op,
                     body,
                 };
-                context.exists(&request, from, self.out)
+                context.exists(&request, from, &mut self.out.bytes)
             }
             _ => Err(ReadError::Malformed),
         }
@@ -220,6 +218,7 @@ impl ResponseBuilder<'_> {
         op: KeeperOp,
         from: &mut Reader<'_>,
     ) -> Result<(), ReadError> {
+        let mut request = from.clone();
         let (path, watch) = (from.str("path")?, from.bool("watch")?);
         let filter = ChildFilter::decode(from)?;
         let has_details = op == KeeperOp::FilteredListWithStatsAndData;
@@ -234,10 +233,19 @@ impl ResponseBuilder<'_> {
         {
             return Err(ErrorCode::NoAuth.into());
         }
+        if filter == ChildFilter::All && !has_details {
+            // The request begins like a getChildren2 request, and the result is the same.
+            context.get_children(&read.ids, &mut request, self.out, false, true)?;
+            self.check_limits()?;
+            if watch {
+                context.add_watch(&path, WatchMode::Child);
+            }
+            return Ok(());
+        }
         let children = read.visible_children(&path, parent);
         let children: Vec<_> = children.filter(|(_, node)| filter.accepts(*node)).collect();
         self.write_list(&children, |out, (name, _)| out.string(name))?;
-        parent.stat().encode(&mut Writer::new(self.out));
+        parent.stat().encode(&mut Writer::new(&mut self.out.bytes));
         if has_details {
             let selected =
                 |is_wanted: bool| &children[..if is_wanted { children.len() } else { 0 }];
@@ -264,8 +272,8 @@ impl ResponseBuilder<'_> {
         let (root, limit) = (from.str("path")?, from.int("limit")?.cast_unsigned());
         let read = self.read;
         let node = context.readable_node(&root, &read.ids)?;
-        let count_at = self.out.len();
-        Writer::new(self.out).int(0);
+        let count_at = self.out.bytes.len();
+        Writer::new(&mut self.out.bytes).int(0);
         let mut count: u32 = 0;
         let mut parents = VecDeque::from([(root.trim_end_matches('/').to_owned(), node)]);
         'listing: while let Some((parent_path, parent)) = parents.pop_front() {
@@ -276,7 +284,7 @@ impl ResponseBuilder<'_> {
                 self.examined_znodes += 1;
                 if self.may_read(context, child) {
                     let path = format!("{parent_path}/{name}");
-                    Writer::new(self.out).string(&path);
+                    Writer::new(&mut self.out.bytes).string(&path);
                     count += 1;
                     if child.child_count() > 0 {
                         parents.push_back((path, child));
@@ -285,7 +293,7 @@ impl ResponseBuilder<'_> {
                 self.check_limits()?;
             }
         }
-        self.out[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
+        self.out.bytes[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
         Ok(())
     }
 
@@ -304,9 +312,9 @@ impl ResponseBuilder<'_> {
         write_item: impl Fn(&mut Writer<'_>, &T),
     ) -> Result<(), ReadError> {
         let count = i32::try_from(items.len()).expect("the examined znodes are limited");
-        Writer::new(self.out).int(count);
+        Writer::new(&mut self.out.bytes).int(count);
         for item in items {
-            write_item(&mut Writer::new(self.out), item);
+            write_item(&mut Writer::new(&mut self.out.bytes), item);
             self.check_limits()?;
         }
         Ok(())
@@ -326,7 +334,7 @@ impl ResponseBuilder<'_> {
 
 /// Returns the opcode and body of each operation of a multiRead. It validates them all, so that a
 /// malformed request sets no watch.
-fn split_multi_read(body: &[u8]) -> Result<Vec<(i32, &[u8])>, ReadError> {
+pub(super) fn split_multi_read(body: &[u8]) -> Result<Vec<(i32, &[u8])>, ReadError> {
     let mut from = Reader::new(body);
     let mut parts = Vec::new();
     loop {

@@ -11,7 +11,6 @@ use crate::error::ErrorCode;
 use crate::event::ServerState;
 use crate::ids::{ConnId, SessionId, Zxid};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
-use crate::pipeline::read::ReadContext;
 use crate::pipeline::reply;
 use crate::pipeline::stats::BatchStats;
 use crate::pipeline::{CloseReason, ServerCnxn, audit, session_move};
@@ -177,16 +176,18 @@ impl<'a> CommitBatch<'a> {
     /// request completes. Otherwise a queued read would show a write that the client sent after it.
     ///
     /// If the responses need more than 1/8 of the client memory limit, the connection is aborted:
-    /// its client keeps sending requests without reading.
+    /// its client keeps sending requests without reading, and the znodes have grown since.
     fn encode_ready_responses(&mut self, tree: &DataTree, cnxn: &Arc<ServerCnxn>) {
         let mut state = cnxn.state().lock();
-        if !state.has_ready_response() {
+        if !state.has_ready_response_before_submitted() {
             return;
         }
-        let read_ctx = self.read_context(tree, cnxn.id());
+        let read_ctx = self.server.read_context(tree, cnxn.id());
         let max = self.server.outstanding_tracker.memory_max();
         while state.has_ready_response() && state.output.bytes.len() < max / 8 {
-            state.respond_ready(&read_ctx, max / 8, self.now, &mut self.stats);
+            // Shared parts take no further memory.
+            let end = state.output.len() - state.output.bytes.len() + max / 8;
+            state.respond_ready(&read_ctx, end, self.now, &mut self.stats);
         }
         if state.has_ready_response() {
             let bytes = state.usage().total_bytes;
@@ -194,19 +195,6 @@ impl<'a> CommitBatch<'a> {
         }
         state.report_usage(&self.server.outstanding_tracker);
         schedule_wake(&mut state, cnxn, &mut self.to_wake);
-    }
-
-    fn read_context<'t>(&self, tree: &'t DataTree, conn: ConnId) -> ReadContext<'t>
-    where
-        'a: 't,
-    {
-        ReadContext {
-            tree,
-            watches: &self.server.watches,
-            auth: &self.server.options.auth,
-            keeper: self.server.keeper.as_ref(),
-            conn,
-        }
     }
 
     /// Records deletions that no client requested: ephemeral, container and TTL znodes.
@@ -316,7 +304,7 @@ impl<'a> CommitBatch<'a> {
             drop(state);
             return self.on_session_created(&cnxn);
         }
-        let read_ctx = self.read_context(tree, cnxn.id());
+        let read_ctx = self.server.read_context(tree, cnxn.id());
         let matched = state.on_txn_applied(&read_ctx, record, &applied, self.now, &mut self.stats);
         if closes {
             if matches!(
@@ -347,7 +335,7 @@ impl<'a> CommitBatch<'a> {
             return;
         };
         self.encode_ready_responses(tree, &cnxn);
-        let read_ctx = self.read_context(tree, conn);
+        let read_ctx = self.server.read_context(tree, conn);
         let mut state = cnxn.state().lock();
         let progressed = state.on_sync_done(&read_ctx, self.now, &mut self.stats);
         state.report_usage(&self.server.outstanding_tracker);

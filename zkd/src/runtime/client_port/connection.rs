@@ -5,19 +5,17 @@
 //! socket is still read, up to [`UNPROCESSED_MAX`], so that the pings of a client that reads large
 //! responses slowly keep its session alive.
 //!
-//! Large requests and responses need a [`LargeIoPermit`], and the task yields after each use. 300
-//! clients that each request 10 MB therefore lose no throughput and do not delay other clients.
+//! Costly reads, large requests and large output wait for a [turn](super::turns).
 
 use std::future::poll_fn;
-use std::io::{self, ErrorKind};
-use std::pin::pin;
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 use super::super::kerberos::{GssExchange, HelperResponse};
@@ -25,7 +23,8 @@ use super::super::net::Stream;
 use super::wakeup_limiter::IDLE_MS;
 use super::{ClientPort, TaskWaker, clock};
 use crate::config::FourLetterWord;
-use crate::pipeline::{ReadInterest, ServerCnxn, ZkServer};
+use crate::pipeline::admission::gauge::Charge;
+use crate::pipeline::{Output, ReadInterest, ServerCnxn};
 
 /// Size by which the input buffer grows, in bytes.
 const INPUT_GROWTH_BYTES: usize = 16 << 10;
@@ -33,13 +32,21 @@ const INPUT_GROWTH_BYTES: usize = 16 << 10;
 const READ_SPACE_MIN: usize = 2 << 10;
 /// Maximum bytes buffered for requests that cannot be processed yet.
 const UNPROCESSED_MAX: usize = 32 << 10;
-/// Input or output above this size needs a [`LargeIoPermit`]. An output buffer that grew beyond it
-/// is shrunk once it is empty.
+/// Input or output above this size in bytes waits for a turn.
 const LARGE_IO_THRESHOLD_BYTES: usize = 64 << 10;
-/// Maximum bytes sent in one write call.
+/// An empty output buffer with a larger capacity in bytes is freed.
+const IDLE_OUTPUT_CAPACITY_MAX: usize = 32 << 10;
+/// Maximum bytes sent in one turn.
 const WRITE_BYTES_MAX: usize = 256 << 10;
+/// Maximum number of slices in one write call.
+const WRITE_SLICES_MAX: usize = 64;
+/// Bytes of large output that the kernel accepts before it can send them. By default it would copy
+/// megabytes for each client, and a slow client would appear stalled until it has read a third.
+const KERNEL_UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// A client that reads none of its pending responses for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Replaces [`WRITE_TIMEOUT`] for large responses while other clients' reads wait for memory.
+const SCARCE_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Granularity, in bytes, with which a task reports its buffer usage to the server.
 const BUFFER_REPORT_STEP_BYTES: usize = 16 << 10;
 
@@ -58,11 +65,14 @@ pub(super) async fn serve(
         input: BytesMut::new(),
         session_touched_up_to: 0,
         is_eof: false,
-        out: Vec::new(),
+        out: Output::default(),
+        out_charge: None,
         sent: 0,
         last_write_progress: None,
         reported_bytes: 0,
-        large_permit: None,
+        is_read_deferred: false,
+        read_turn: None,
+        has_sent_large: false,
         kerberos_exchange: None,
         last_active: clock::monotonic_instant(),
     };
@@ -81,13 +91,21 @@ struct ConnectionTask<'a> {
     /// True once the client has closed its side of the connection.
     is_eof: bool,
     /// Output buffer. Its first `sent` bytes have been written to the socket.
-    out: Vec<u8>,
+    out: Output,
+    /// Counts the unshared part of `out` while it is large and unsent.
+    out_charge: Option<Charge>,
     sent: usize,
     /// When a write last made progress; `None` if no output is pending.
     last_write_progress: Option<Instant>,
     /// Buffer usage, in bytes, that was last reported to the server.
     reported_bytes: usize,
-    large_permit: Option<LargeIoPermit<'a>>,
+    /// Whether the next request is a costly read, so that no input is processed before its turn.
+    is_read_deferred: bool,
+    /// The deferred read's place in the queue. It must be dropped before the task waits for
+    /// anything but [`Self::next_event`], because it would block the queue meanwhile.
+    read_turn: Option<Pin<Box<dyn Future<Output = ()> + Send + 'a>>>,
+    /// Whether [`KERNEL_UNSENT_BYTES_MAX`] is set on the socket.
+    has_sent_large: bool,
     /// Kerberos authentication in progress, if any.
     kerberos_exchange: Option<GssExchange>,
     /// When the task last had work to do.
@@ -102,35 +120,8 @@ enum TaskEvent {
     Read(io::Result<usize>),
     /// The socket can accept more output.
     Writable(io::Result<()>),
-}
-
-/// Permit to process a large request, or to build or send a large response.
-struct LargeIoPermit<'a> {
-    server: &'a ZkServer,
-    permit: Option<SemaphorePermit<'a>>,
-}
-
-impl<'a> LargeIoPermit<'a> {
-    async fn acquire(port: &'a ClientPort) -> Self {
-        port.server.adjust_time_slice_users(true);
-        let mut guard = Self {
-            server: &port.server,
-            permit: None,
-        };
-        guard.permit = port.threads.large_io_permits.acquire().await.ok();
-        guard
-    }
-
-    /// Yields to the other tasks, then releases the permit.
-    async fn yield_and_release(self) {
-        tokio::task::yield_now().await;
-    }
-}
-
-impl Drop for LargeIoPermit<'_> {
-    fn drop(&mut self) {
-        self.server.adjust_time_slice_users(false);
-    }
+    /// The deferred read may run.
+    ReadTurn,
 }
 
 /// Error that ends the connection's task.
@@ -150,16 +141,16 @@ impl ConnectionTask<'_> {
             let _ = SockRef::from(self.stream.socket()).set_keepalive(true);
         }
         let mut interest = ReadInterest::Read;
-        while self.wait(interest).await.is_ok() {
-            match self.process().await {
+        while let Ok(has_turn) = self.wait(interest).await {
+            match self.process(has_turn).await {
                 Ok(next) => interest = next,
                 Err(Disconnected) => return,
             }
         }
     }
 
-    /// Waits until there is work to do.
-    async fn wait(&mut self, interest: ReadInterest) -> Result<(), Disconnected> {
+    /// Waits until there is work to do. Returns true if the task has a turn.
+    async fn wait(&mut self, interest: ReadInterest) -> Result<bool, Disconnected> {
         let should_read = !self.is_eof
             && match interest {
                 ReadInterest::Read if self.last_write_progress.is_none() => true,
@@ -172,18 +163,16 @@ impl ConnectionTask<'_> {
         let event = match self.last_write_progress {
             None => self.next_event(should_read).await,
             Some(last_write) => {
-                let event = self.next_event(should_read);
-                let Ok(event) = tokio::time::timeout_at(last_write + WRITE_TIMEOUT, event).await
-                else {
-                    let unsent = self.out.len() - self.sent;
-                    let ms = u64::try_from(WRITE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
-                    self.cnxn.abort_stalled(unsent, ms);
-                    return Err(Disconnected);
-                };
-                event
+                self.next_event_unless_stalled(should_read, last_write)
+                    .await?
             }
         };
         match event {
+            TaskEvent::ReadTurn => {
+                (self.read_turn, self.is_read_deferred) = (None, false);
+                return Ok(true);
+            }
+            TaskEvent::Woken | TaskEvent::ReadableAfterIdle if self.read_turn.is_some() => {}
             TaskEvent::Woken if !was_idle(self.last_active) => {}
             TaskEvent::Woken | TaskEvent::ReadableAfterIdle => {
                 self.port.wakeup_limiter.wait_until_may_resume().await
@@ -199,10 +188,7 @@ impl ConnectionTask<'_> {
                 {
                     // If many clients send large requests at once, only one at a time gets past
                     // this point.
-                    LargeIoPermit::acquire(self.port)
-                        .await
-                        .yield_and_release()
-                        .await;
+                    self.wait_for_turn().await;
                 }
                 self.is_eof = count == 0;
                 if self.is_eof {
@@ -217,7 +203,7 @@ impl ConnectionTask<'_> {
             }
             TaskEvent::Writable(ready) => {
                 ready?;
-                self.send().await?;
+                self.send(false).await?;
                 if !should_read {
                     // Reading is paused, so the client's pings are stuck in the socket. Write
                     // progress counts as a session touch instead.
@@ -226,14 +212,43 @@ impl ConnectionTask<'_> {
                 }
             }
         }
-        Ok(())
+        Ok(false)
+    }
+
+    /// Waits for the next event while output is pending. Fails if the client stops reading.
+    async fn next_event_unless_stalled(
+        &mut self,
+        should_read: bool,
+        last_write: Instant,
+    ) -> Result<TaskEvent, Disconnected> {
+        loop {
+            let checks = last_write.elapsed().as_secs() / SCARCE_WRITE_TIMEOUT.as_secs() + 1;
+            let stalled = Duration::from_secs(checks * SCARCE_WRITE_TIMEOUT.as_secs());
+            let event = self.next_event(should_read);
+            if let Ok(event) = tokio::time::timeout_at(last_write + stalled, event).await {
+                return Ok(event);
+            }
+            let delays_others = self.out.len() >= BUFFER_REPORT_STEP_BYTES
+                && self.port.threads.turns.has_memory_waiters();
+            if delays_others || stalled >= WRITE_TIMEOUT {
+                let unsent = self.out.len() - self.sent;
+                self.cnxn.abort_stalled(unsent, stalled.as_secs() * 1000);
+                return Err(Disconnected);
+            }
+        }
     }
 
     async fn next_event(&mut self, should_read: bool) -> TaskEvent {
         let mut woken = pin!(self.waker.0.notified());
-        let (stream, input) = (&mut self.stream, &mut self.input);
+        let (stream, input, turn) = (&mut self.stream, &mut self.input, &mut self.read_turn);
         let (has_output, last_active) = (self.last_write_progress.is_some(), self.last_active);
         poll_fn(|cx| {
+            if turn
+                .as_mut()
+                .is_some_and(|turn| turn.as_mut().poll(cx).is_ready())
+            {
+                return Poll::Ready(TaskEvent::ReadTurn);
+            }
             if woken.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(TaskEvent::Woken);
             }
@@ -254,10 +269,8 @@ impl ConnectionTask<'_> {
 
     /// Processes buffered requests and sends the responses. Sending frees space for held requests,
     /// which produce more output, so this loops until neither makes progress.
-    async fn process(&mut self) -> Result<ReadInterest, Disconnected> {
-        let port = self.port;
-        let server = &port.server;
-        let mut driver = &port.driver;
+    async fn process(&mut self, mut has_turn: bool) -> Result<ReadInterest, Disconnected> {
+        let server = &self.port.server;
         loop {
             let now = clock::now();
             self.last_active = now.instant;
@@ -265,22 +278,16 @@ impl ConnectionTask<'_> {
                 if self.cnxn.is_aborted() {
                     return Err(Disconnected);
                 }
-                self.touch_session_if_request_waiting(now.instant);
-                self.report_buffer_usage();
-                return Ok(ReadInterest::Hold);
+                self.read_turn = None;
+                return Ok(self.pause(now.instant));
             }
             let before = self.input.len();
-            let interest = self
-                .cnxn
-                .on_bytes(server, &mut self.input, now, &mut driver);
-            self.session_touched_up_to = self
-                .session_touched_up_to
-                .saturating_sub(before - self.input.len());
+            let interest = self.process_input(now);
             if let ReadInterest::FourLetter(word) = interest {
                 self.serve_four_letter(word).await;
                 return Err(Disconnected);
             }
-            let state = self.cnxn.take_output(&mut self.out);
+            let state = self.cnxn.swap_output(&mut self.out);
             if state.given_up {
                 return Err(Disconnected);
             }
@@ -290,54 +297,76 @@ impl ConnectionTask<'_> {
                 metrics.response_bytes.add(size);
                 metrics.client_response_size.record(size, size, size);
             }
-            if before - self.input.len() > LARGE_IO_THRESHOLD_BYTES && self.large_permit.is_none() {
-                self.large_permit = Some(LargeIoPermit::acquire(port).await);
+            if size >= BUFFER_REPORT_STEP_BYTES {
+                self.out_charge = Some(self.cnxn.charge_sending(self.out.bytes.len()));
             }
-            self.send().await?;
-            if state.close && self.last_write_progress.is_none() {
-                self.drain_and_close().await;
-                return Err(Disconnected);
+            if before - self.input.len() > LARGE_IO_THRESHOLD_BYTES {
+                self.wait_for_turn().await;
+                has_turn = true;
             }
+            self.send(std::mem::take(&mut has_turn)).await?;
             if self.last_write_progress.is_some() {
                 continue;
             }
-            if matches!(interest, ReadInterest::Large | ReadInterest::Prove) {
-                self.obtain_permit_or_gss_outcome(interest).await;
-                continue;
+            if state.close {
+                self.read_turn = None;
+                self.drain_and_close().await;
+                return Err(Disconnected);
             }
-            if size == 0 || interest != ReadInterest::Hold {
-                if self.is_eof && interest == ReadInterest::Read {
-                    return Err(Disconnected);
+            match interest {
+                ReadInterest::Large => {
+                    let turn = self.port.threads.turns.wait_to_read(server);
+                    self.read_turn.get_or_insert_with(|| Box::pin(turn));
+                    return Ok(self.pause(now.instant));
                 }
-                if interest == ReadInterest::Hold {
-                    self.touch_session_if_request_waiting(clock::monotonic_instant());
+                ReadInterest::Prove => self.verify_gss_token().await,
+                ReadInterest::Hold if size > 0 => {}
+                ReadInterest::Hold => return Ok(self.pause(clock::monotonic_instant())),
+                ReadInterest::Read if self.is_eof => return Err(Disconnected),
+                _ => {
+                    self.shrink_and_report_buffers();
+                    return Ok(interest);
                 }
-                if self.input.is_empty() {
-                    // Thousands of idle clients must not hold a buffer each.
-                    self.input = BytesMut::new();
-                }
-                self.report_buffer_usage();
-                return Ok(interest);
             }
         }
     }
 
-    /// Keeps the session alive while backpressure leaves its requests in the input buffer.
-    fn touch_session_if_request_waiting(&mut self, now: crate::time::Instant) {
+    /// Passes the input to the pipeline, unless a read waits for its turn.
+    fn process_input(&mut self, now: crate::time::Now) -> ReadInterest {
+        if self.is_read_deferred {
+            return ReadInterest::Large;
+        }
+        let (before, mut driver) = (self.input.len(), &self.port.driver);
+        let interest = (self.cnxn).on_bytes(&self.port.server, &mut self.input, now, &mut driver);
+        self.session_touched_up_to = self
+            .session_touched_up_to
+            .saturating_sub(before - self.input.len());
+        self.is_read_deferred = interest == ReadInterest::Large;
+        interest
+    }
+
+    /// Prepares to wait with unprocessed requests, which keep the session alive meanwhile.
+    fn pause(&mut self, now: crate::time::Instant) -> ReadInterest {
         let touched_up_to = &mut self.session_touched_up_to;
         self.cnxn
             .touch_if_request_waiting(&self.port.server, &self.input, touched_up_to, now);
+        let is_large_wait = self.is_read_deferred || self.out_charge.is_some();
+        if is_large_wait && self.input.len() < READ_SPACE_MIN {
+            // Usually a ping, for which the clients of a herd must not hold a buffer each.
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        self.shrink_and_report_buffers();
+        ReadInterest::Hold
     }
 
-    /// Obtains what the next request needs: a [`LargeIoPermit`], or the result of verifying the
-    /// client's Kerberos token.
-    async fn obtain_permit_or_gss_outcome(&mut self, interest: ReadInterest) {
-        if interest == ReadInterest::Large {
-            let permit = LargeIoPermit::acquire(self.port).await;
-            self.cnxn.grant_slice();
-            self.large_permit = Some(permit);
-            return;
-        }
+    async fn wait_for_turn(&mut self) {
+        self.read_turn = None;
+        self.shrink_and_report_buffers();
+        self.port.threads.turns.wait().await;
+    }
+
+    /// Verifies the client's Kerberos token and passes the result to the pipeline.
+    async fn verify_gss_token(&mut self) {
         let Some(token) = self.cnxn.take_unverified_gss_token() else {
             return;
         };
@@ -354,34 +383,45 @@ impl ConnectionTask<'_> {
             .set_gss_outcome(response.and_then(HelperResponse::into_outcome));
     }
 
-    /// Writes as much pending output as the socket accepts, which is usually all of it. Releases
-    /// the [`LargeIoPermit`] if one is held.
-    async fn send(&mut self) -> io::Result<()> {
-        if self.out.len() - self.sent > LARGE_IO_THRESHOLD_BYTES && self.large_permit.is_none() {
-            self.large_permit = Some(LargeIoPermit::acquire(self.port).await);
+    /// Writes as much pending output as the socket accepts, which is usually all of it. Large output
+    /// first waits for a turn, unless the task already has one.
+    async fn send(&mut self, has_turn: bool) -> io::Result<()> {
+        if self.out.len() - self.sent > LARGE_IO_THRESHOLD_BYTES {
+            if !std::mem::replace(&mut self.has_sent_large, true) {
+                let socket = SockRef::from(self.stream.socket());
+                let _ = socket.set_tcp_notsent_lowat(KERNEL_UNSENT_BYTES_MAX);
+            }
+            if !has_turn {
+                self.wait_for_turn().await;
+            }
         }
-        let sent = if self.out.is_empty() {
-            Ok(())
-        } else {
-            self.send_some()
-        };
-        if let Some(permit) = self.large_permit.take() {
-            permit.yield_and_release().await;
+        let end = self.out.len().min(self.sent + WRITE_BYTES_MAX);
+        let mut position = self.sent;
+        while position < end {
+            match self.try_write(position, end) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) => position += count,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
         }
-        sent
+        self.on_written(position - self.sent);
+        Ok(())
     }
 
-    fn send_some(&mut self) -> io::Result<()> {
-        let rest = &self.out[self.sent..];
-        match self
-            .stream
-            .try_write(&rest[..rest.len().min(WRITE_BYTES_MAX)])
-        {
-            Ok(count) => self.on_written(count),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => self.on_written(0),
-            Err(error) => return Err(error),
+    /// Writes some of the output's bytes from `start` to `end`, and returns their number.
+    fn try_write(&mut self, start: usize, end: usize) -> io::Result<usize> {
+        if let Some(bytes) = self.out.as_contiguous() {
+            return self.stream.try_write(&bytes[start..end]);
         }
-        Ok(())
+        let mut slices = self.out.slices(start, end - start);
+        match &self.stream {
+            Stream::Plain(socket) => {
+                let slices: Vec<_> = slices.take(WRITE_SLICES_MAX).map(IoSlice::new).collect();
+                socket.try_write_vectored(&slices)
+            }
+            Stream::Tls(_) => self.stream.try_write(slices.next().unwrap_or_default()),
+        }
     }
 
     /// Records that `count` more bytes were written to the socket.
@@ -396,12 +436,20 @@ impl ConnectionTask<'_> {
         self.last_write_progress = None;
         self.sent = 0;
         self.out.clear();
-        self.out.shrink_to(LARGE_IO_THRESHOLD_BYTES);
+        if self.out.bytes.capacity() > IDLE_OUTPUT_CAPACITY_MAX {
+            self.out = Output::default();
+        }
+        self.out_charge = None;
     }
 
-    /// Reports this task's buffer usage to the server if it has changed by a full step.
-    fn report_buffer_usage(&mut self) {
-        let bytes = (self.input.len() + self.out.len()) / BUFFER_REPORT_STEP_BYTES
+    /// Frees an empty input buffer, and reports this task's buffer usage to the server if it has
+    /// changed by a full step.
+    fn shrink_and_report_buffers(&mut self) {
+        if self.input.is_empty() {
+            // Thousands of idle clients must not hold a buffer each.
+            self.input = BytesMut::new();
+        }
+        let bytes = (self.input.len() + self.out.bytes.len()) / BUFFER_REPORT_STEP_BYTES
             * BUFFER_REPORT_STEP_BYTES;
         if bytes != self.reported_bytes {
             self.reported_bytes = bytes;

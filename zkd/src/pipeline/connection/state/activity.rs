@@ -14,16 +14,16 @@ use crate::tree::{TxnResult, TxnResultBody};
 
 /// Size in bytes of a request's length prefix, xid and opcode.
 const HEADER_LEN: usize = 12;
-/// Size of a response from which its read is timed. Reading the clock would slow small reads down.
-const TIMED_RESPONSE_BYTES_MIN: usize = 16 << 10;
 
 /// Request whose response is the last output of its connection.
 #[derive(Clone, Copy)]
 pub(crate) struct CompletedRequest<'a> {
     pub(crate) op: OpCode,
     body: &'a [u8],
-    /// Length of the output buffer before the response was appended.
+    /// Offset in the output at which the response starts.
     response_start: usize,
+    /// Whether the request is a read that was deferred because of its cost.
+    pub(super) is_deferred: bool,
 }
 
 impl ConnectionState {
@@ -34,15 +34,8 @@ impl ConnectionState {
             op,
             body,
             response_start: self.output.bytes.len(),
+            is_deferred: false,
         }
-    }
-
-    /// Returns true if the read that was just served may have taken measurable time.
-    #[inline]
-    pub(crate) fn was_costly(&self, request: CompletedRequest<'_>) -> bool {
-        self.output.bytes.len() - request.response_start >= TIMED_RESPONSE_BYTES_MIN
-            || request.op == OpCode::GetAllChildrenNumber
-            || request.op == OpCode::GetEphemerals
     }
 
     /// Records a read that was served immediately.
@@ -60,13 +53,12 @@ impl ConnectionState {
         }
     }
 
-    /// Records a request that arrived at `received`. `queued` is the zxid in the response to a
-    /// request that was queued.
+    /// Records a queued request that arrived at `received`. `zxid` is the one in its response.
     #[inline]
     pub(crate) fn record_timed(
         &mut self,
         request: CompletedRequest<'_>,
-        queued: Option<Zxid>,
+        zxid: Zxid,
         received: Instant,
         metrics: &Metrics,
         now: Instant,
@@ -84,10 +76,10 @@ impl ConnectionState {
                 requester: self.requester(),
                 op: request.op,
                 path: first.map(|(_, path)| path_text(path)),
-                zxid: queued.unwrap_or(Zxid::NONE),
+                zxid,
                 received,
                 completed: now,
-                was_queued: queued.is_some(),
+                was_queued: !request.is_deferred,
             });
         }
     }
@@ -104,7 +96,7 @@ impl ConnectionState {
         let mut counts = Counts {
             requests: 1,
             received_bytes: (HEADER_LEN + request.body.len()) as u64,
-            sent_bytes: (self.output.bytes.len() - request.response_start) as u64,
+            sent_bytes: self.output.len_from(request.response_start) as u64,
             ..Counts::default()
         };
         if let Some(ms) = latency_ms {
@@ -144,7 +136,8 @@ impl ConnectionState {
             && !op.is_write()
         {
             let response = &self.output.bytes[request.response_start..];
-            metrics.namespaces.record_read(op, body, response, weight);
+            let shared = self.output.shared_parts_from(request.response_start);
+            (metrics.namespaces).record_read(op, body, response, shared, weight);
         }
     }
 }

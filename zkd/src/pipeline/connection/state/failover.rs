@@ -13,6 +13,7 @@ use super::queue::{PendingRequest, is_completed_by};
 use super::session::SessionScope;
 use super::{ConnectionPhase, ConnectionState};
 use crate::ids::ConnId;
+use crate::pipeline::output::Output;
 use crate::pipeline::{CloseReason, DriverSubmission, Origin, Request};
 use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
@@ -48,7 +49,7 @@ pub(super) struct FailoverState {
 /// State of a connection that waits for the next leader.
 pub(super) struct FailoverHold {
     deadline: Instant,
-    /// Number of bytes at the front of the output buffer that predate the failover and may be sent.
+    /// Offset in the output up to which it predates the failover and may be sent.
     pre_failover_output_len: usize,
     /// Whether one of the connection's watches fired during the failover, even if an ACL suppressed
     /// the event.
@@ -56,12 +57,13 @@ pub(super) struct FailoverHold {
 }
 
 impl FailoverHold {
+    /// Removes and returns the part of `from` that may be sent.
     #[cold]
-    pub(super) fn take_output(&mut self, from: &mut Vec<u8>, to: &mut Vec<u8>) {
+    pub(super) fn take_output(&mut self, from: &mut Output) -> Output {
         if planted::is(Planted::GapLeaks) {
-            self.pre_failover_output_len = from.len();
+            self.pre_failover_output_len = from.bytes.len();
         }
-        to.extend(from.drain(..std::mem::take(&mut self.pre_failover_output_len)));
+        from.split_to(std::mem::take(&mut self.pre_failover_output_len))
     }
 }
 
@@ -278,7 +280,7 @@ impl ConnectionState {
     /// Leaves the failover state and discards the output that was held back.
     pub(super) fn discard_held_output(&mut self) {
         if let Some(hold) = self.failover.hold.take() {
-            self.output.bytes.truncate(hold.pre_failover_output_len);
+            self.output.truncate(hold.pre_failover_output_len);
         }
     }
 }

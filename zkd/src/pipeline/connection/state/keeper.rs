@@ -60,9 +60,8 @@ impl ConnectionState {
     ) {
         let op = read.counted_as();
         let completed = self.begin_response(op, &read.body);
-        read_ctx.respond_as_keeper(read, self.session.id, &mut self.output.bytes);
+        read_ctx.respond_as_keeper(read, self.session.id, &mut self.output);
         let zxid = read_ctx.tree.last_processed_zxid();
-        self.record_completion(completed, read.xid, zxid, read.received, now, stats);
-        stats.metrics.operations.record(op);
+        self.complete_read(completed, read.xid, zxid, read.received, now, stats);
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::auth::Ids;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
+use crate::pipeline::admission::gauge::Charge;
 use crate::pipeline::read::keeper::KeeperRead;
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnHeader;
@@ -122,13 +123,15 @@ pub(crate) enum PendingRequest {
         ids: Ids,
         received: Instant,
     },
-    /// A read that waits for earlier requests, or a long setWatches that is processed in steps.
+    /// A read that waits for earlier requests, or for a turn.
     Read {
         xid: Xid,
         op: OpCode,
         body: Bytes,
         ids: Ids,
         received: Instant,
+        /// The read's share of the cost of all queued reads. The box keeps the enum small.
+        cost: Option<Box<Charge>>,
     },
     /// A read to which ClickHouse Keeper's extensions apply.
     KeeperRead(Box<KeeperRead>),
