@@ -107,6 +107,23 @@ def test_two_servers_on_one_data_directory(t):
 
 
 @on_both("own")
+def test_default_snapshot_interval(t):
+    server = t.standalone({"forceSync": "no"})
+    assert starts(server)
+    c = connect(server)
+    c.made("/n")
+    for n in range(140):
+        c.set("/n", bytes([n]) * 1_000_000)
+    if t.kind == "zkd":
+        eventually("a snapshot is taken", lambda: len(files(server, "snapshot.*")) > 1)
+    t.expect("a log of 140 MB is replaced", len(files(server, "log.*")) > 1, zkd=True, apache=False)
+    server.kill()
+    server.kind = "apache"
+    assert starts(server)
+    same("the last value on Apache", connect(server).get("/n")[0][:1], bytes([139]))
+
+
+@on_both("own")
 def test_snapshot_directory_fails(t):
     server = t.standalone({"snapCount": 20})
     os.mkdir(f"{server.dir}/logs")

@@ -67,6 +67,9 @@ const PARALLEL_LOAD_FILE: &str = "storage/snapshot/read/parallel.rs";
 /// The only file below the driver layer that may read the environment, and only in test builds.
 const PLANTED_FILE: &str = "planted.rs";
 
+/// The only file below the driver layer that may return unused pages to the operating system.
+const SLAB_FILE: &str = "tree/slab.rs";
+
 /// The module that holds the old names of released items. It is in no layer, because it refers to
 /// every layer and contains no logic.
 const ALIAS_MODULE: &str = "compat";
@@ -485,6 +488,7 @@ fn only_drivers_do_io() {
                 let exceptions = [
                     (PARALLEL_LOAD_FILE, "std::thread"),
                     (PLANTED_FILE, "std::env"),
+                    (SLAB_FILE, "nix::"),
                 ];
                 if exceptions.contains(&(source.crate_path.as_str(), api)) {
                     continue;

@@ -121,6 +121,9 @@ pub struct Config {
     pub snap_count: u32,
     /// Bytes of transaction log between snapshots (`snapSizeLimitInKb`). 0 means no limit.
     pub snap_size_limit_bytes: u64,
+    /// Whether `snapCount` or `snapSizeLimitInKb` is set. Otherwise the interval between snapshots
+    /// follows the size of the tree.
+    pub has_snapshot_limits: bool,
     /// Bytes by which a transaction log file is preallocated at a time (`preAllocSize`, given in
     /// KiB).
     pub pre_alloc_size_bytes: u64,
@@ -247,6 +250,7 @@ impl Default for Config {
             max_session_timeout_ms: 60_000,
             snap_count: 100_000,
             snap_size_limit_bytes: 4_194_304 * 1024,
+            has_snapshot_limits: false,
             pre_alloc_size_bytes: 65_536 * 1024,
             commit_log_count: 500,
             snapshot_compression: SnapshotCompression::None,

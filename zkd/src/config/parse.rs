@@ -200,7 +200,8 @@ impl ConfigBuilder {
                 return LineStatus::Idle(format!("expected {expected}"));
             }
             self.locations.remove(key);
-            let default = (setting.format_value)(&self.config).unwrap_or_default();
+            let default = (setting.format_value)(&self.config);
+            let default = default.as_deref().unwrap_or("not set");
             let what = format!(
                 "{key}={value}: expected {expected}; ignoring the value as Apache ZooKeeper does, \
                  and using the default ({default})"

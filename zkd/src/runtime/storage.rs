@@ -410,7 +410,7 @@ impl Worker {
     /// Flushes the submitted batches, then starts a snapshot if one is due.
     fn flush_and_snapshot_if_due(&mut self) -> Result<(), StorageError> {
         if self.batch_executor.flush(&mut self.host)?
-            && self.batch_executor.storage().snapshot_due()
+            && (self.batch_executor.storage_mut()).poll_snapshot_due(self.host.server.tree())
             && self.host.server.can_snapshot()
             && !self.is_snapshot_backing_off()
         {

@@ -11,9 +11,9 @@
 //! decides what to write and when. Counterpart: `FileTxnSnapLog`.
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 
 use crate::ids::{Epoch, Zxid};
-use crate::prng::Prng;
 use crate::tree::DataTree;
 
 pub mod backup;
@@ -31,6 +31,7 @@ mod purge;
 mod recover;
 mod recovery_note;
 mod restore;
+mod schedule;
 mod snapshot;
 mod sync_marker;
 mod txn_log;
@@ -53,6 +54,7 @@ pub(crate) use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
 pub use txn_log::{LogReader, LogRecord};
 
 use self::integrity::HistoryTrust;
+use self::schedule::{DueAction, SnapshotSchedule};
 use self::txn_log::LogWriter;
 
 #[doc(hidden)]
@@ -80,6 +82,9 @@ pub struct StorageOptions {
     /// `snapSizeLimitInKb`, in bytes: a snapshot is also due after a random 50 to 100 % of this
     /// much log data; 0 means no limit.
     pub snap_size_limit_bytes: u64,
+    /// Whether the interval between snapshots follows the size of the tree. `snap_count` is then
+    /// only its minimum, and `snap_size_limit_bytes` does not apply.
+    pub scales_snapshots: bool,
     /// `txnLogSizeLimitInKb`, in bytes: the size above which the next transaction starts a new log
     /// file.
     pub log_size_max: Option<u64>,
@@ -108,6 +113,7 @@ impl Default for StorageOptions {
             commit_log_count: 500,
             snap_count: 100_000,
             snap_size_limit_bytes: 4 << 30,
+            scales_snapshots: false,
             log_size_max: None,
             distributed: false,
             db_autocreate: true,
@@ -160,42 +166,6 @@ pub struct Storage<D: Disk> {
     installed_snapshot_zxid: Zxid,
     failed: bool,
     schedule: SnapshotSchedule,
-}
-
-/// Counters that decide when the next snapshot is due.
-#[derive(Debug)]
-struct SnapshotSchedule {
-    prng: Prng,
-    txns: u64,
-    bytes: u64,
-    /// A snapshot is due above this many transactions, or above `bytes_max` bytes.
-    txns_max: u64,
-    bytes_max: u64,
-}
-
-impl SnapshotSchedule {
-    fn new(options: &StorageOptions) -> Self {
-        let mut due = Self {
-            prng: Prng::new(options.seed),
-            txns: 0,
-            bytes: 0,
-            txns_max: 0,
-            bytes_max: 0,
-        };
-        due.restart(options);
-        due
-    }
-
-    fn restart(&mut self, options: &StorageOptions) {
-        let mut randomize = |limit: u64| limit / 2 + self.prng.below((limit / 2).max(1));
-        self.txns_max = randomize(u64::from(options.snap_count.max(2)));
-        self.bytes_max = match options.snap_size_limit_bytes {
-            0 => u64::MAX,
-            limit => randomize(limit),
-        };
-        self.txns = 0;
-        self.bytes = 0;
-    }
 }
 
 impl<D: Disk> Storage<D> {
@@ -302,8 +272,9 @@ impl<D: Disk> Storage<D> {
         notes: Vec<RecoveryNote>,
     ) -> RecoveredData {
         self.schedule.restart(&self.options);
-        self.schedule.txns = history.replayed;
-        self.schedule.bytes = history.replayed_bytes;
+        let framing = history.replayed * txn_log::RECORD_FRAMING_LEN as u64;
+        self.schedule
+            .record_logged(history.replayed, history.replayed_bytes + framing);
         RecoveredData {
             tree: history.tree,
             last_zxid,
@@ -331,8 +302,8 @@ impl<D: Disk> Storage<D> {
                 return Ok(());
             }
             storage.log.append(zxid, txn)?;
-            storage.schedule.txns += 1;
-            storage.schedule.bytes += (txn.len() + txn_log::RECORD_FRAMING_LEN) as u64;
+            let bytes = txn.len() + txn_log::RECORD_FRAMING_LEN;
+            storage.schedule.record_logged(1, bytes as u64);
             Ok(())
         })
     }
@@ -522,10 +493,24 @@ impl<D: Disk> Storage<D> {
         Ok(())
     }
 
-    /// Returns true if enough has been logged for a new snapshot.
+    /// Returns true if enough has been logged for a new snapshot of a small tree.
     #[must_use]
     pub fn snapshot_due(&self) -> bool {
-        self.schedule.txns > self.schedule.txns_max || self.schedule.bytes > self.schedule.bytes_max
+        self.schedule.is_limit_exceeded()
+    }
+
+    /// Returns true if enough has been logged for a new snapshot of `tree`. Until then, starts a
+    /// new log file from time to time.
+    pub(crate) fn poll_snapshot_due(&mut self, tree: &RwLock<DataTree>) -> bool {
+        if !self.options.scales_snapshots {
+            return self.snapshot_due();
+        }
+        let snapshot_bytes = || schedule::snapshot_bytes(&tree.read());
+        let due = self.schedule.poll_scaled(snapshot_bytes);
+        if due == Some(DueAction::RollLog) {
+            self.log.roll();
+        }
+        due == Some(DueAction::TakeSnapshot)
     }
 
     /// Records that a snapshot has been started with [`SnapshotWriter::begin`]. Resets the snapshot

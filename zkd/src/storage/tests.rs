@@ -19,6 +19,7 @@ use super::txn_log::{FileReader, ReadOutcome};
 use super::*;
 use crate::ids::{SessionId, Xid};
 use crate::jute::Record;
+use crate::prng::Prng;
 use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 
 /// `preAllocSize` of the captured servers.

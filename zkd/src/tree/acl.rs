@@ -38,6 +38,8 @@ pub(super) struct AclTable {
     by_key: BTreeMap<i64, AclId>,
     by_acl: HashMap<Arc<[Acl]>, AclId>,
     next_key: i64,
+    /// Size in bytes of all entries in a snapshot.
+    pub(super) bytes: u64,
 }
 
 impl AclTable {
@@ -53,6 +55,7 @@ impl AclTable {
             by_key: BTreeMap::new(),
             by_acl: HashMap::new(),
             next_key: 1,
+            bytes: 0,
         }
     }
 
@@ -69,6 +72,14 @@ impl AclTable {
         let slot = self.insert_unreferenced(self.unused_key(), acl.into());
         self.entry_mut(slot).ref_count = 1;
         slot
+    }
+
+    /// Returns the bytes that [`Self::acquire`] would add to the table.
+    pub(super) fn added_bytes(&self, acl: &[Acl]) -> u64 {
+        if is_open(acl) || self.by_acl.contains_key(acl) {
+            return 0;
+        }
+        encoded_len(acl)
     }
 
     /// Returns `next_key`, or the lowest free key if a snapshot has used `i64::MAX`. Reusing a live
@@ -96,6 +107,7 @@ impl AclTable {
         if let Some(&slot) = self.by_key.get(&key) {
             // The later definition of a key wins, as in a map.
             let old = std::mem::replace(&mut self.entry_mut(slot).acl, acl.clone());
+            self.bytes = self.bytes + encoded_len(&acl) - encoded_len(&old);
             self.by_acl.remove(&old);
             self.by_acl.insert(acl, slot);
             return slot;
@@ -149,6 +161,7 @@ impl AclTable {
     }
 
     fn insert(&mut self, key: i64, acl: Arc<[Acl]>, is_defined: bool) -> AclId {
+        self.bytes += encoded_len(&acl);
         let entry = Some(AclEntry {
             snapshot_key: key,
             acl,
@@ -172,6 +185,7 @@ impl AclTable {
         let Some(entry) = self.entries[slot as usize].take() else {
             return;
         };
+        self.bytes -= encoded_len(&entry.acl);
         self.by_key.remove(&entry.snapshot_key);
         if self.by_acl.get(&entry.acl) == Some(&slot) {
             self.by_acl.remove(&entry.acl);
@@ -190,6 +204,13 @@ impl AclTable {
             .as_mut()
             .expect("a referenced ACL slot is occupied")
     }
+}
+
+/// Returns the size in bytes of an ACL and its key in a snapshot.
+fn encoded_len(acl: &[Acl]) -> u64 {
+    let text = |text: &Option<String>| 4 + text.as_ref().map_or(0, String::len);
+    let entry = |entry: &Acl| 4 + text(&entry.id.scheme) + text(&entry.id.id);
+    (8 + 4 + acl.iter().map(entry).sum::<usize>()) as u64
 }
 
 fn is_open(acl: &[Acl]) -> bool {

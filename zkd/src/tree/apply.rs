@@ -104,6 +104,7 @@ impl DataTree {
             single => self.apply_single(header, header.kind, single, sink),
         };
         self.last_processed_zxid = self.last_processed_zxid.max(header.zxid);
+        self.compact_for_growth();
         applied
     }
 

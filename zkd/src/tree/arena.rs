@@ -3,18 +3,25 @@
 //!
 //! Invariants:
 //! - Siblings stay in insertion order, so a loaded snapshot is written back in the same order.
-//! - Every live znode is in the index under (parent, name).
-//! - While a [`WalkGuard`] exists, a freed slot keeps its `next` and `parent` links and is not
-//!   reused. A snapshot cursor that points at a deleted znode can therefore continue.
+//! - Every live znode is in the index under (its `parent` field, its name).
+//! - A znode's id changes only in [`Arena::compact_step`].
+
+mod compaction;
+mod walk;
 
 use std::hash::{BuildHasher, Hasher};
-use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable, hash_table};
 
+pub(super) use compaction::TreeMemory;
+pub(super) use walk::{Walk, WalkPosition};
+
+use self::compaction::Relocation;
+use self::walk::Walks;
 use super::acl::AclId;
 use super::digest;
 use super::payload::{PayloadStore, SlotRef};
+use super::slab::Slab;
 use crate::ids::Zxid;
 use crate::record::data::StatPersisted;
 
@@ -26,12 +33,13 @@ pub(super) const NONE: NodeId = NodeId::MAX;
 /// The root's slot.
 pub(super) const ROOT: NodeId = 0;
 
-/// Log2 of the number of znodes per chunk. Chunks let the arena grow without moving znodes.
-const CHUNK_BITS: u32 = 12;
-const NODES_PER_CHUNK: usize = 1 << CHUNK_BITS;
 /// Number of index shards. Each grows separately, so that no single create rehashes the whole
 /// index.
 const SHARDS: usize = 64;
+/// A shard is halved once it has more than this many buckets for each entry.
+const BUCKETS_PER_ENTRY_MAX: usize = 5;
+/// Number of buckets up to which a shard is never halved.
+const SMALL_SHARD_BUCKETS: usize = 64;
 
 /// Index entry of a znode. It caches the hash, so that growing a shard or probing a neighboring
 /// entry causes no cache miss on a znode.
@@ -57,7 +65,7 @@ pub(super) struct PendingIndex {
 
 /// One znode, 96 bytes in size. The Stat fields are stored inline, because a nested struct would
 /// add 8 bytes of padding.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Node {
     czxid: Zxid,
     mzxid: Zxid,
@@ -71,41 +79,34 @@ pub(super) struct Node {
     pub(super) acl: AclId,
     /// Cached CRC-32 of the path and data: the part of the digest that does not depend on the Stat.
     pub(super) crc: u32,
-    pub(super) parent: NodeId,
+    /// The parent's slot, or its old one during a [`Relocation`]; see [`Arena::parent`].
+    parent: NodeId,
     pub(super) first_child: NodeId,
     pub(super) next: NodeId,
     /// The previous sibling. For a first child it is the *last* sibling, which makes appending
     /// O(1).
     prev: NodeId,
-    /// Number of children, combined with the flags [`DEAD`] and [`NULL_DATA`].
+    /// Number of children, combined with the flag [`NULL_DATA`].
     child_count_and_flags: u32,
     /// Location of the name's length, the name and the data.
     payload: SlotRef,
 }
 
-/// Flag in [`Node::child_count_and_flags`]: the znode is deleted. Its slot is free, or will be when
-/// the last walk ends.
-const DEAD: u32 = 1 << 31;
 /// Flag in [`Node::child_count_and_flags`]: the data is null, as opposed to empty.
 const NULL_DATA: u32 = 1 << 30;
 const CHILDREN_MAX: u32 = NULL_DATA - 1;
 /// Flag in the first byte of a payload: the name's length takes 4 bytes instead of 1.
 const LONG_NAME: u32 = 1 << 31;
 
-/// Guard held during an incremental traversal. While it exists, freed slots are not reused.
-pub(super) type WalkGuard = Arc<()>;
-
 /// Slot storage and name index for all znodes of a tree.
 #[derive(Debug)]
 pub(super) struct Arena {
-    chunks: Vec<Vec<Node>>,
-    free: Vec<NodeId>,
-    /// Slots that were freed while a [`WalkGuard`] existed.
-    freed_during_walk: Vec<NodeId>,
+    nodes: Slab<Node>,
+    relocation: Relocation,
     payloads: PayloadStore,
     shards: Vec<HashTable<IndexEntry>>,
     hash: DefaultHashBuilder,
-    walk: WalkGuard,
+    walks: Walks,
     live: usize,
     /// Upper bound on the czxid of all znodes.
     pub(super) czxid_max: Zxid,
@@ -115,13 +116,12 @@ impl Arena {
     /// Creates an arena that contains only the root.
     pub(super) fn new(root_stat: &StatPersisted, data: Option<&[u8]>, acl: AclId) -> Self {
         let mut arena = Self {
-            chunks: Vec::new(),
-            free: Vec::new(),
-            freed_during_walk: Vec::new(),
+            nodes: Slab::new(1),
+            relocation: Relocation::IDLE,
             payloads: PayloadStore::default(),
             shards: (0..SHARDS).map(|_| HashTable::new()).collect(),
             hash: DefaultHashBuilder::default(),
-            walk: Arc::new(()),
+            walks: Walks::default(),
             czxid_max: Zxid::ZERO,
             live: 0,
         };
@@ -132,11 +132,11 @@ impl Arena {
     }
 
     pub(super) fn get(&self, id: NodeId) -> &Node {
-        &self.chunks[(id >> CHUNK_BITS) as usize][id as usize % NODES_PER_CHUNK]
+        self.nodes.item(id)
     }
 
     pub(super) fn get_mut(&mut self, id: NodeId) -> &mut Node {
-        &mut self.chunks[(id >> CHUNK_BITS) as usize][id as usize % NODES_PER_CHUNK]
+        self.nodes.item_mut(id)
     }
 
     /// Returns the number of live znodes.
@@ -144,13 +144,12 @@ impl Arena {
         self.live
     }
 
-    /// Returns a guard that preserves the links of deleted znodes until it is dropped.
-    pub(super) fn begin_walk(&self) -> WalkGuard {
-        Arc::clone(&self.walk)
-    }
-
-    pub(super) fn owns_walk(&self, walk: &WalkGuard) -> bool {
-        Arc::ptr_eq(&self.walk, walk)
+    /// Returns the parent of a znode other than the root.
+    pub(super) fn parent(&self, id: NodeId) -> NodeId {
+        match self.get(id).parent {
+            parent if parent == self.relocation.from => self.relocation.to,
+            parent => parent,
+        }
     }
 
     pub(super) fn name(&self, id: NodeId) -> &str {
@@ -164,22 +163,24 @@ impl Arena {
 
     /// Replaces a znode's data. The caller must update the CRC.
     pub(super) fn set_data(&mut self, id: NodeId, data: Option<&[u8]>) {
-        let slot = self.get(id).payload;
+        let (slot, old_len) = (self.get(id).payload, self.name_and_data(id).1.len());
         let bytes = data.unwrap_or_default();
-        let head = PayloadStore::len(slot) - self.name_and_data(id).1.len();
-        if PayloadStore::len(slot) == head + bytes.len() {
-            self.payloads.get_mut(slot)[head..].copy_from_slice(bytes);
-        } else {
-            let name = self.payloads.get(slot)[..head].to_vec();
-            self.payloads.remove(slot);
-            self.get_mut(id).payload = self.payloads.insert([&name, &[], bytes]);
-        }
+        let slot = self.payloads.replace_suffix(slot, old_len, bytes);
         let node = self.get_mut(id);
+        node.payload = slot;
         node.child_count_and_flags &= !NULL_DATA;
         node.child_count_and_flags |= null_flag(data);
     }
 
+    #[inline]
     pub(super) fn child(&self, parent: NodeId, name: &[u8]) -> Option<NodeId> {
+        match self.find_indexed(parent, name) {
+            None if parent == self.relocation.to => self.find_indexed(self.relocation.from, name),
+            found => found,
+        }
+    }
+
+    fn find_indexed(&self, parent: NodeId, name: &[u8]) -> Option<NodeId> {
         let hash = hash_of(&self.hash, parent, name);
         self.shards[shard(hash)]
             .find(widen_hash(hash), |entry| {
@@ -242,9 +243,7 @@ impl Arena {
 
     /// Returns the slot that [`Self::append_unindexed`] will fill next.
     pub(super) fn next_slot(&self) -> NodeId {
-        let full = self.chunks.len().saturating_sub(1) * NODES_PER_CHUNK;
-        let last = self.chunks.last().map_or(0, Vec::len);
-        NodeId::try_from(full + last).unwrap_or(NONE)
+        self.nodes.slot_count()
     }
 
     /// Returns a hasher that computes the same hashes as this arena's index.
@@ -262,7 +261,7 @@ impl Arena {
     /// Lookups find it only after it has been indexed with [`Self::queue_for_index`].
     pub(super) fn append_unindexed(&mut self, node: Node) -> NodeId {
         let parent = node.parent;
-        let id = self.push(node);
+        let id = self.nodes.push(node);
         self.link_last(parent, id);
         self.live += 1;
         id
@@ -294,9 +293,8 @@ impl Arena {
     }
 
     fn flush_shard(&mut self, shard_index: usize, pending: &mut PendingIndex) {
-        let (chunks, shard) = (&self.chunks, &mut self.shards[shard_index]);
-        let parent =
-            |id: NodeId| chunks[(id >> CHUNK_BITS) as usize][id as usize % NODES_PER_CHUNK].parent;
+        let (nodes, shard) = (&self.nodes, &mut self.shards[shard_index]);
+        let parent = |id: NodeId| nodes.item(id).parent;
         for new in pending.shards[shard_index].drain(..) {
             let hash = widen_hash(new.hash);
             let collides =
@@ -317,13 +315,11 @@ impl Arena {
     pub(super) fn remove(&mut self, id: NodeId) {
         let node = self.get(id);
         assert!(
-            id != ROOT && node.is_alive() && node.child_count() == 0,
-            "only a live leaf is removed"
+            id != ROOT && node.child_count() == 0,
+            "only a leaf is removed"
         );
-        let (parent, next, prev) = (node.parent, node.next, node.prev);
-        let hash = hash_of(&self.hash, parent, self.name_and_data(id).0);
-        let entry = self.shards[shard(hash)].find_entry(widen_hash(hash), |entry| entry.id == id);
-        entry.expect("every live znode is in the index").remove();
+        let (parent, next, prev, payload) = (self.parent(id), node.next, node.prev, node.payload);
+        self.unindex(id);
         let first = self.get(parent).first_child;
         if first == id {
             self.get_mut(parent).first_child = next;
@@ -336,16 +332,26 @@ impl Arena {
             self.get_mut(first).prev = prev;
         }
         self.get_mut(parent).child_count_and_flags -= 1;
-        let node = self.get_mut(id);
-        node.child_count_and_flags |= DEAD;
-        let slot = std::mem::take(&mut node.payload);
-        self.payloads.remove(slot);
+        self.redirect_walks(id, |position| {
+            position.is_after_children = first != id;
+            position.id = if first == id { parent } else { prev };
+        });
+        if id == self.relocation.next_child {
+            self.continue_relocation_at(next);
+        }
+        self.payloads.remove(payload);
+        self.nodes.free(id);
         self.live -= 1;
-        if Arc::strong_count(&self.walk) > 1 {
-            self.freed_during_walk.push(id);
-        } else {
-            self.free.append(&mut self.freed_during_walk);
-            self.free.push(id);
+    }
+
+    #[inline]
+    fn unindex(&mut self, id: NodeId) {
+        let hash = hash_of(&self.hash, self.get(id).parent, self.name_and_data(id).0);
+        let shard = &mut self.shards[shard(hash)];
+        let entry = shard.find_entry(widen_hash(hash), |entry| entry.id == id);
+        entry.expect("every live znode is in the index").remove();
+        if shard.num_buckets() > SMALL_SHARD_BUCKETS.max(shard.len() * BUCKETS_PER_ENTRY_MAX) {
+            shard.shrink_to(shard.len() * 2, rehash);
         }
     }
 
@@ -361,22 +367,12 @@ impl Arena {
         let mut at = id;
         while at != ROOT {
             chain.push(at);
-            at = self.get(at).parent;
+            at = self.parent(at);
         }
         for &id in chain.iter().rev() {
             out.push('/');
             out.push_str(self.name(id));
         }
-    }
-
-    /// Returns the next live sibling of `id`. `id` itself may have been deleted while a
-    /// [`WalkGuard`] existed.
-    pub(super) fn next_live_sibling(&self, id: NodeId) -> NodeId {
-        let mut next = self.get(id).next;
-        while next != NONE && !self.get(next).is_alive() {
-            next = self.get(next).next;
-        }
-        next
     }
 
     /// Calls `visit` for `top` and all its descendants, parents first.
@@ -390,7 +386,7 @@ impl Arena {
                 continue;
             }
             while at != top && self.get(at).next == NONE {
-                at = self.get(at).parent;
+                at = self.parent(at);
             }
             if at == top {
                 return;
@@ -414,34 +410,17 @@ impl Arena {
         stat: &StatPersisted,
         acl: AclId,
     ) -> NodeId {
-        let payload = put_payload(&mut self.payloads, name, data);
+        let hole = self.nodes.take_hole();
+        let id = hole.unwrap_or_else(|| self.nodes.slot_count());
+        let payload = put_payload(&mut self.payloads, id, name, data);
         let node = Node::new(parent, data.is_none(), payload, stat, acl, 0);
-        if self.free.is_empty() && Arc::strong_count(&self.walk) == 1 {
-            self.free.append(&mut self.freed_during_walk);
-        }
-        if let Some(id) = self.free.pop() {
+        if hole.is_some() {
             *self.get_mut(id) = node;
-            return id;
+        } else {
+            self.payloads.grown_bytes += size_of::<Node>();
+            self.nodes.push(node);
         }
-        self.push(node)
-    }
-
-    /// Stores a znode in a new slot at the end.
-    #[inline]
-    fn push(&mut self, node: Node) -> NodeId {
-        if self
-            .chunks
-            .last()
-            .is_none_or(|chunk| chunk.len() == NODES_PER_CHUNK)
-        {
-            self.chunks.push(Vec::with_capacity(NODES_PER_CHUNK));
-        }
-        let full = (self.chunks.len() - 1) * NODES_PER_CHUNK;
-        let chunk = self.chunks.last_mut().expect("pushed just above if none");
-        chunk.push(node);
-        let id = NodeId::try_from(full + chunk.len() - 1).ok();
-        id.filter(|&id| id != NONE)
-            .expect("there are fewer than 2^32 - 1 znodes")
+        id
     }
 
     // Always inline: a read calls this five times and usually needs only one of the two slices.
@@ -463,10 +442,15 @@ impl NameHasher {
 
 /// Stores a znode's name and data, and returns their location.
 #[inline]
-pub(super) fn put_payload(payloads: &mut PayloadStore, name: &str, data: Option<&[u8]>) -> SlotRef {
+pub(super) fn put_payload(
+    payloads: &mut PayloadStore,
+    id: NodeId,
+    name: &str,
+    data: Option<&[u8]>,
+) -> SlotRef {
     let mut len = [0; 4];
     let len = name_len_bytes(name.len(), &mut len);
-    payloads.insert([len, name.as_bytes(), data.unwrap_or_default()])
+    payloads.insert(id, [len, name.as_bytes(), data.unwrap_or_default()])
 }
 
 impl Node {
@@ -547,10 +531,6 @@ impl Node {
         self.child_count_and_flags & CHILDREN_MAX
     }
 
-    pub(super) fn is_alive(&self) -> bool {
-        self.child_count_and_flags & DEAD == 0
-    }
-
     /// Returns the znode's contribution to the tree's digest, assuming that it is included.
     pub(super) fn digest(&self) -> i64 {
         digest::stat_digest(self.crc, &self.stat())
@@ -583,7 +563,7 @@ fn split_payload(payload: &[u8]) -> (&[u8], &[u8]) {
         [a, b, c, d, rest @ ..] => {
             rest.split_at((u32::from_be_bytes([*a, *b, *c, *d]) & !LONG_NAME) as usize)
         }
-        _ => (&[], &[]), // a freed slot
+        _ => unreachable!("a payload starts with the length of its name"),
     }
 }
 
@@ -617,18 +597,6 @@ mod tests {
     #[test]
     fn a_znode_is_96_bytes() {
         assert_eq!(size_of::<Node>(), 96);
-    }
-
-    #[test]
-    fn slots_are_reused_only_after_the_walk_ends() {
-        let stat = StatPersisted::default();
-        let mut arena = Arena::new(&stat, None, 0);
-        let deleted = arena.insert(ROOT, "a", None, &stat, 0);
-        let walk = arena.begin_walk();
-        arena.remove(deleted);
-        assert_ne!(arena.insert(ROOT, "b", None, &stat, 0), deleted);
-        drop(walk);
-        assert_eq!(arena.insert(ROOT, "c", None, &stat, 0), deleted);
     }
 
     #[test]

@@ -12,12 +12,14 @@
 mod acl;
 mod apply;
 mod arena;
+mod compaction;
 pub mod digest;
 mod ephemeral;
 mod loader;
 mod parallel_load;
 mod payload;
 mod quota;
+mod slab;
 mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -265,6 +267,16 @@ impl DataTree {
     #[must_use]
     pub fn approximate_data_size(&self) -> i64 {
         self.data_size
+    }
+
+    /// Returns the total size in bytes of the distinct ACLs.
+    pub(crate) fn acl_bytes(&self) -> u64 {
+        self.acls.bytes
+    }
+
+    /// Returns the bytes by which [`Self::acl_bytes`] grows if a znode gets `acl`.
+    pub(crate) fn added_acl_bytes(&self, acl: &[Acl]) -> u64 {
+        self.acls.added_bytes(acl)
     }
 
     /// Returns the number of ephemeral znodes of all sessions.
@@ -518,7 +530,7 @@ mod tests {
         tree.apply(&record, &mut ())
     }
 
-    fn create_txn(path: &str, data: &[u8], ephemeral: bool) -> Txn {
+    pub(super) fn create_txn(path: &str, data: &[u8], ephemeral: bool) -> Txn {
         Txn::Create(CreateTxn {
             path: path.to_owned(),
             data: Some(data.to_vec().into()),

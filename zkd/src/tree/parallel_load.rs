@@ -104,7 +104,7 @@ impl DecoderState {
             self.digest_delta = self.digest_delta.wrapping_sub(digest);
         }
         self.data_size_delta += node.path.len() as i64 + byte_count(node.data);
-        let payload = put_payload(&mut self.payloads, name, node.data);
+        let payload = put_payload(&mut self.payloads, id, name, node.data);
         let acl = self.acls.acquire_key(node.acl_key);
         let is_null = node.data.is_none();
         let decoded = Node::new(parent, is_null, payload, &node.stat, acl, crc);
@@ -148,7 +148,7 @@ impl SnapshotLoader {
         let mut at = next.checked_sub(1)?;
         while at != ROOT {
             chain.push(at);
-            at = tree.arena.get(at).parent;
+            at = tree.arena.parent(at);
         }
         let mut ancestors = AncestorStack {
             path: String::new(),
@@ -185,7 +185,7 @@ impl SnapshotLoader {
         let first = tree.arena.next_slot();
         for node in &decoded.nodes {
             tree.digest = tree.digest.wrapping_add(node.digest());
-            let id = tree.arena.append_unindexed(node.clone());
+            let id = tree.arena.append_unindexed(*node);
             tree.index_by_owner(id, node.ephemeral_owner());
         }
         let pending = &mut self.pending_index;

@@ -1,25 +1,22 @@
-//! Slab allocator for the names and data of all znodes.
+//! Store for the names and data of all znodes, with one [`Slab`] for each size class.
 //!
-//! A general-purpose allocator adds about 20 bytes to each small value and frees values one by one.
-//! Here a small value takes its size rounded up to 8 bytes, and a whole tree is freed with a few
-//! thousand calls. Slots are reused, and chunks are kept until the tree is dropped. Large values
-//! are allocated individually.
+//! A general-purpose allocator adds about 20 bytes to each small value and cannot move it. Here a
+//! slot starts with the id of its znode, so that compaction can update that znode's reference.
 
 use super::arena::NodeId;
+use super::slab::{ShrinkStep, Slab};
 
-/// Maximum size in bytes of a value that is stored in a slot.
-const SLOT_MAX: usize = 4096;
-/// Size classes are 8 bytes apart up to this size, and 64 bytes apart above it.
-const FINE_SIZE_CLASS_BYTES_MAX: usize = 512;
-/// Approximate size in bytes of a small chunk.
-const SMALL_CHUNK_BYTES: usize = 1 << 15;
-/// Number of small chunks per size class; later chunks are this many times larger. This reduces
-/// memory requests to the kernel, on which two loading threads would block each other.
-const SMALL_CHUNKS_PER_CLASS: usize = 16;
+/// Bytes of a slot before its value.
+const OWNER_BYTES: usize = size_of::<NodeId>();
+/// Log2 of the number of size classes between a size and its double. A value wastes at most 1/16.
+const CLASSES_PER_DOUBLING_LOG2: u32 = 4;
+/// Log2 of the minimum distance in bytes between two size classes.
+const CLASS_STEP_LOG2_MIN: u32 = 2;
 
 /// Location and length of a stored value.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct SlotRef {
+    /// Bytes of the slot that the owner's id and the value occupy.
     len: u32,
     index: u32,
 }
@@ -27,29 +24,20 @@ pub(super) struct SlotRef {
 /// Store for the names and data of a tree's znodes.
 #[derive(Debug, Default)]
 pub(super) struct PayloadStore {
-    classes: Vec<SizeClass>,
-    oversized_values: Vec<Box<[u8]>>,
-    free_oversized_slots: Vec<u32>,
-}
-
-/// Slots of one size.
-#[derive(Debug)]
-struct SizeClass {
-    size: usize,
-    /// A small chunk has `1 << bits` slots.
-    small_chunk_slots_log2: u32,
-    chunks: Vec<Box<[u8]>>,
-    /// Number of slots handed out so far, including freed ones.
-    slots_handed_out: u32,
-    free: Vec<u32>,
+    classes: Vec<Slab<u8>>,
+    /// The classes whose slab is sparse.
+    sparse_classes: Vec<usize>,
+    /// Bytes by which the slabs have grown since the arena last reset this count.
+    pub(super) grown_bytes: usize,
 }
 
 impl PayloadStore {
-    /// Stores the concatenation of `parts`.
-    pub(super) fn insert(&mut self, parts: [&[u8]; 3]) -> SlotRef {
-        let len = parts.iter().map(|part| part.len()).sum();
-        let slot = self.reserve(len);
-        let mut rest = self.get_mut(slot);
+    /// Stores the concatenation of `parts` for the znode `owner`.
+    pub(super) fn insert(&mut self, owner: NodeId, parts: [&[u8]; 3]) -> SlotRef {
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        let slot = self.allocate(OWNER_BYTES + len);
+        let (head, mut rest) = self.slot_mut(slot).split_at_mut(OWNER_BYTES);
+        head.copy_from_slice(&owner.to_ne_bytes());
         for part in parts {
             let (head, tail) = rest.split_at_mut(part.len());
             head.copy_from_slice(part);
@@ -61,191 +49,138 @@ impl PayloadStore {
     #[inline(always)]
     pub(super) fn get(&self, slot: SlotRef) -> &[u8] {
         let len = slot.len as usize;
-        if len > SLOT_MAX {
-            return &self.oversized_values[slot.index as usize];
-        }
-        if len == 0 {
-            return &[];
-        }
-        let class = &self.classes[class_of(len)];
-        let (chunk, at) = class.chunk_and_offset(slot.index);
-        &class.chunks[chunk][at..at + len]
+        &self.classes[class_of(len)].slot(slot.index, len)[OWNER_BYTES..]
     }
 
-    pub(super) fn get_mut(&mut self, slot: SlotRef) -> &mut [u8] {
-        let len = slot.len as usize;
-        if len > SLOT_MAX {
-            return &mut self.oversized_values[slot.index as usize];
-        }
-        if len == 0 {
-            return &mut [];
-        }
-        let class = &mut self.classes[class_of(len)];
-        let (chunk, at) = class.chunk_and_offset(slot.index);
-        &mut class.chunks[chunk][at..at + len]
+    /// Replaces the last `old_len` bytes of a value with `suffix`, and returns its new location.
+    pub(super) fn replace_suffix(
+        &mut self,
+        old: SlotRef,
+        old_len: usize,
+        suffix: &[u8],
+    ) -> SlotRef {
+        let kept = old.len as usize - old_len;
+        let len = kept + suffix.len();
+        let classes = [class_of(old.len as usize), class_of(len)];
+        let new = if classes[0] == classes[1] {
+            SlotRef::new(len, old.index)
+        } else {
+            let new = self.allocate(len);
+            let slabs = self.classes.get_disjoint_mut(classes);
+            let [from, to] = slabs.expect("both classes exist, and they differ");
+            to.slot_mut(new.index, kept)
+                .copy_from_slice(from.slot(old.index, kept));
+            self.remove(old);
+            new
+        };
+        self.slot_mut(new)[kept..].copy_from_slice(suffix);
+        new
+    }
+
+    /// Records that the znode of the value in `slot` has moved to `owner`.
+    pub(super) fn set_owner(&mut self, slot: SlotRef, owner: NodeId) {
+        self.slot_mut(slot)[..OWNER_BYTES].copy_from_slice(&owner.to_ne_bytes());
     }
 
     pub(super) fn remove(&mut self, slot: SlotRef) {
+        let class = class_of(slot.len as usize);
+        if self.classes[class].free(slot.index) {
+            self.sparse_classes.push(class);
+        }
+    }
+
+    pub(super) fn is_sparse(&self) -> bool {
+        !self.sparse_classes.is_empty()
+    }
+
+    /// Performs one step of compaction. Returns the slot size of the affected class, or `None` if no
+    /// class is sparse. If a value has moved, `on_move` receives its znode and its new index.
+    pub(super) fn shrink(&mut self, on_move: impl FnOnce(NodeId, u32)) -> Option<usize> {
+        let slab = &mut self.classes[*self.sparse_classes.last()?];
+        match slab.shrink() {
+            ShrinkStep::Done => drop(self.sparse_classes.pop()),
+            ShrinkStep::Shortened => {}
+            ShrinkStep::Copied { from, to } => {
+                let owner = slab.slot(to, OWNER_BYTES).try_into();
+                on_move(
+                    NodeId::from_ne_bytes(owner.expect("it is an id's size")),
+                    to,
+                );
+                slab.free(from);
+            }
+        }
+        Some(slab.slot_bytes())
+    }
+
+    pub(super) fn slabs(&self) -> &[Slab<u8>] {
+        &self.classes
+    }
+
+    #[inline(always)]
+    fn slot_mut(&mut self, slot: SlotRef) -> &mut [u8] {
         let len = slot.len as usize;
-        if len > SLOT_MAX {
-            self.oversized_values[slot.index as usize] = Box::default();
-            self.free_oversized_slots.push(slot.index);
-        } else if len > 0 {
-            self.classes[class_of(len)].free.push(slot.index);
+        self.classes[class_of(len)].slot_mut(slot.index, len)
+    }
+
+    #[inline]
+    fn allocate(&mut self, len: usize) -> SlotRef {
+        let class = class_of(len);
+        while self.classes.len() <= class {
+            self.classes
+                .push(Slab::new(size_of_class(self.classes.len())));
         }
-    }
-
-    /// Returns the length of the value in `slot`.
-    pub(super) fn len(slot: SlotRef) -> usize {
-        slot.len as usize
-    }
-
-    fn reserve(&mut self, len: usize) -> SlotRef {
-        let len32 = u32::try_from(len).expect("names and data are shorter than their frame");
-        let index = if len > SLOT_MAX {
-            let value = vec![0; len].into_boxed_slice();
-            if let Some(index) = self.free_oversized_slots.pop() {
-                self.oversized_values[index as usize] = value;
-                index
-            } else {
-                self.oversized_values.push(value);
-                NodeId::try_from(self.oversized_values.len() - 1)
-                    .expect("no more values than znodes")
-            }
-        } else if len == 0 {
-            0
-        } else {
-            let class = class_of(len);
-            while self.classes.len() <= class {
-                self.classes.push(SizeClass::new(self.classes.len()));
-            }
-            self.classes[class].reserve()
-        };
-        SlotRef { len: len32, index }
+        let slab = &mut self.classes[class];
+        let index = slab.take_hole().unwrap_or_else(|| {
+            self.grown_bytes += slab.slot_bytes();
+            slab.push(0)
+        });
+        SlotRef::new(len, index)
     }
 }
 
-impl SizeClass {
-    fn new(class: usize) -> Self {
-        let size = size_of_class(class);
-        Self {
-            size,
-            small_chunk_slots_log2: (SMALL_CHUNK_BYTES / size).ilog2(),
-            chunks: Vec::new(),
-            slots_handed_out: 0,
-            free: Vec::new(),
-        }
+impl SlotRef {
+    fn new(len: usize, index: u32) -> Self {
+        let len = u32::try_from(len).expect("names and data are shorter than their frame");
+        Self { len, index }
     }
 
-    fn reserve(&mut self) -> u32 {
-        if let Some(index) = self.free.pop() {
-            return index;
-        }
-        let index = self.slots_handed_out;
-        self.slots_handed_out += 1;
-        if self.chunk_and_offset(index).0 == self.chunks.len() {
-            let is_small = self.chunks.len() < SMALL_CHUNKS_PER_CLASS;
-            let small_chunks = if is_small { 1 } else { SMALL_CHUNKS_PER_CLASS };
-            let chunk = vec![0; (self.size << self.small_chunk_slots_log2) * small_chunks];
-            self.chunks.push(chunk.into_boxed_slice());
-        }
-        index
-    }
-
-    /// Returns the chunk index and byte offset of a slot.
-    fn chunk_and_offset(&self, index: u32) -> (usize, usize) {
-        let index = index as usize;
-        let small = index >> self.small_chunk_slots_log2;
-        if small < SMALL_CHUNKS_PER_CLASS {
-            return (
-                small,
-                (index & ((1 << self.small_chunk_slots_log2) - 1)) * self.size,
-            );
-        }
-        let slots = SMALL_CHUNKS_PER_CLASS << self.small_chunk_slots_log2;
-        (
-            SMALL_CHUNKS_PER_CLASS - 1 + index / slots,
-            index % slots * self.size,
-        )
+    /// Records that compaction has moved the value within its class.
+    pub(super) fn set_index(&mut self, index: u32) {
+        self.index = index;
     }
 }
 
+/// Returns the smallest class whose slots hold `len` bytes, which must not be 0.
+#[inline(always)]
 fn class_of(len: usize) -> usize {
-    if len <= FINE_SIZE_CLASS_BYTES_MAX {
-        len.div_ceil(8) - 1
-    } else {
-        FINE_SIZE_CLASS_BYTES_MAX / 8 - 1 + (len - FINE_SIZE_CLASS_BYTES_MAX).div_ceil(64)
+    let last = len - 1;
+    if last >> CLASS_STEP_LOG2_MIN < 2 << CLASSES_PER_DOUBLING_LOG2 {
+        return last >> CLASS_STEP_LOG2_MIN;
     }
+    let step_log2 = last.ilog2() - CLASSES_PER_DOUBLING_LOG2;
+    (((step_log2 - CLASS_STEP_LOG2_MIN) as usize) << CLASSES_PER_DOUBLING_LOG2)
+        + (last >> step_log2)
 }
 
 fn size_of_class(class: usize) -> usize {
-    let fine = FINE_SIZE_CLASS_BYTES_MAX / 8;
-    if class < fine {
-        (class + 1) * 8
-    } else {
-        FINE_SIZE_CLASS_BYTES_MAX + (class + 1 - fine) * 64
-    }
+    let doublings = (class >> CLASSES_PER_DOUBLING_LOG2).saturating_sub(1);
+    let steps = class + 1 - (doublings << CLASSES_PER_DOUBLING_LOG2);
+    steps << CLASS_STEP_LOG2_MIN << doublings
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::prng::Prng;
 
     #[test]
-    fn every_length_has_a_class_that_holds_it() {
-        for len in 1..=SLOT_MAX {
+    fn every_length_has_a_class_that_wastes_little() {
+        for len in (1..70_000).chain([1 << 20, (1 << 20) + 1, (1 << 31) + 9]) {
             let size = size_of_class(class_of(len));
-            assert!(size >= len && size - len < 64, "{len} in {size}");
-        }
-    }
-
-    #[test]
-    fn large_class_grows_in_large_chunks() {
-        let mut store = PayloadStore::default();
-        for len in [SLOT_MAX, 400] {
-            let small =
-                (SMALL_CHUNK_BYTES / size_of_class(class_of(len))).next_power_of_two() as u32;
-            let count = small * SMALL_CHUNKS_PER_CLASS as u32 * 3;
-            let value = |number: u32| [&number.to_be_bytes()[..], &vec![1; len - 4]].concat();
-            let slots: Vec<SlotRef> = (0..count)
-                .map(|number| store.insert([&value(number), &[], &[]]))
-                .collect();
-            for (slot, number) in slots.iter().zip(0..) {
-                assert!(store.get(*slot) == value(number), "{number} of {len}");
-            }
-            let chunks = &store.classes[class_of(len)].chunks;
-            assert!(chunks[SMALL_CHUNKS_PER_CLASS - 1].len() <= SMALL_CHUNK_BYTES);
-            assert_eq!(
-                chunks[SMALL_CHUNKS_PER_CLASS].len(),
-                chunks[0].len() * SMALL_CHUNKS_PER_CLASS
+            assert!(
+                size >= len && size - len <= 3.max(len / 16),
+                "{len} in {size}"
             );
-            assert!(chunks.len() > SMALL_CHUNKS_PER_CLASS + 1);
-        }
-    }
-
-    #[test]
-    fn values_survive_other_inserts_and_removals() {
-        let mut prng = Prng::new(7);
-        let mut store = PayloadStore::default();
-        let mut values: Vec<(SlotRef, Vec<u8>)> = Vec::new();
-        for round in 0..20_000 {
-            if !values.is_empty() && prng.one_in(3) {
-                let at = prng.below(values.len() as u64) as usize;
-                let (slot, value) = values.swap_remove(at);
-                assert_eq!(store.get(slot), value);
-                store.remove(slot);
-            } else {
-                let len_max = *prng.pick(&[3, 40, 600, 9000]);
-                let len = prng.below(len_max) as usize;
-                let value = vec![round as u8; len];
-                let cut = len / 3;
-                let slot = store.insert([&value[..cut], &[], &value[cut..]]);
-                values.push((slot, value));
-            }
-        }
-        for (slot, value) in &values {
-            assert_eq!(store.get(*slot), value);
+            assert_eq!(class_of(size), class_of(len));
         }
     }
 }

@@ -11,7 +11,7 @@
 //! `DataTree.serialize`, `ReferenceCountedACLCache.serialize`.
 
 use super::DataTree;
-use super::arena::{NONE, NodeId, ROOT, WalkGuard};
+use super::arena::{NONE, NodeId, ROOT, Walk, WalkPosition};
 use crate::ids::Zxid;
 use crate::jute::{Record, Writer};
 
@@ -34,14 +34,10 @@ enum CursorState {
 
 #[derive(Debug)]
 struct Traversal {
-    /// Keeps the slot and the links of `current` valid if that znode is deleted.
-    guard: WalkGuard,
+    /// The position between two chunks.
+    walk: Walk,
     /// Znodes created after this zxid are omitted.
     start: Zxid,
-    /// The most recently written znode.
-    current: NodeId,
-    /// Path of `current`; empty for the root.
-    path: String,
 }
 
 impl SnapshotCursor {
@@ -56,7 +52,7 @@ impl SnapshotCursor {
     #[must_use]
     pub fn belongs_to(&self, tree: &DataTree) -> bool {
         match &self.state {
-            CursorState::Walking(traversal) => tree.arena.owns_walk(&traversal.guard),
+            CursorState::Walking(traversal) => tree.arena.owns_walk(&traversal.walk),
             CursorState::NotStarted | CursorState::Done => true,
         }
     }
@@ -93,7 +89,7 @@ impl SnapshotCursor {
             "a snapshot cursor must stay with the tree it started in"
         );
         let mut left = max_nodes.max(1);
-        let mut traversal = match std::mem::take(&mut self.state) {
+        let traversal = match std::mem::take(&mut self.state) {
             CursorState::Done => {
                 self.state = CursorState::Done;
                 return true;
@@ -104,63 +100,61 @@ impl SnapshotCursor {
                 write_node(tree, ROOT, "", out);
                 left -= 1;
                 Traversal {
-                    guard: tree.arena.begin_walk(),
+                    walk: tree.arena.begin_walk(),
                     // A renamed or restored snapshot can contain znodes with a czxid above the
                     // tree's last zxid. No replayed transaction would recreate them, so include
                     // them.
                     start: tree.last_processed_zxid.max(tree.arena.czxid_max),
-                    current: ROOT,
-                    path: String::new(),
                 }
             }
         };
+        let mut position = *traversal.walk.lock();
+        let mut path = tree.path_of(position.id);
         while left > 0 && out.len() < until_len {
-            if !traversal.advance(tree) {
+            if !traversal.advance(tree, &mut position, &mut path) {
                 Writer::new(out).string("/");
                 self.state = CursorState::Done;
                 return true;
             }
-            write_node(tree, traversal.current, &traversal.path, out);
+            write_node(tree, position.id, &path, out);
             left -= 1;
         }
+        *traversal.walk.lock() = position;
         self.state = CursorState::Walking(traversal);
         false
     }
 }
 
 impl Traversal {
-    /// Advances depth first to the next znode to serialize. Returns false at the end.
-    fn advance(&mut self, tree: &DataTree) -> bool {
+    /// Advances `position` and its `path` depth first to the next znode to serialize. Returns false
+    /// at the end.
+    fn advance(&self, tree: &DataTree, position: &mut WalkPosition, path: &mut String) -> bool {
         let arena = &tree.arena;
         let skip_newer = |mut id: NodeId| {
             while id != NONE && arena.get(id).czxid() > self.start {
-                id = arena.next_live_sibling(id);
+                id = arena.get(id).next;
             }
             id
         };
-        let here = arena.get(self.current);
-        if here.is_alive() {
-            let child = skip_newer(here.first_child);
-            if child != NONE {
-                self.current = child;
-                self.path.push('/');
-                self.path.push_str(arena.name(child));
-                return true;
-            }
+        let (mut at, mut next) = (position.id, NONE);
+        if !position.is_after_children {
+            next = skip_newer(arena.get(at).first_child);
         }
-        while self.current != ROOT {
-            let sibling = skip_newer(arena.next_live_sibling(self.current));
-            // Use the path to drop the last component: a deleted znode no longer has its name.
-            self.path.truncate(self.path.rfind('/').unwrap_or_default());
-            if sibling != NONE {
-                self.current = sibling;
-                self.path.push('/');
-                self.path.push_str(arena.name(sibling));
-                return true;
+        while next == NONE {
+            if at == ROOT {
+                return false;
             }
-            self.current = arena.get(self.current).parent;
+            next = skip_newer(arena.get(at).next);
+            path.truncate(path.rfind('/').unwrap_or_default());
+            at = arena.parent(at);
         }
-        false
+        *position = WalkPosition {
+            id: next,
+            is_after_children: false,
+        };
+        path.push('/');
+        path.push_str(arena.name(next));
+        true
     }
 }
 

@@ -288,6 +288,26 @@ fn large_znodes_do_not_grow_above_the_soft_memory_limit() {
 }
 
 #[test]
+fn small_znodes_grow_only_by_a_fixed_total_above_the_soft_memory_limit() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    for n in 0..=2048 {
+        assert_eq!(
+            s.err(c, OpCode::Create, &create(&format!("/{n}"), b"", 0)),
+            0
+        );
+    }
+    s.prep.set_over_memory_limit(true);
+    let mut resize = |n: usize, size| {
+        let request = set_data(&format!("/{n}"), &vec![7; size], -1);
+        s.err(c, OpCode::SetData, &request)
+    };
+    assert!((0..2048).all(|n| resize(n, 1024) == 0));
+    let errors = [(2048, 1), (0, 1024), (0, 0), (2048, 1024)].map(|(n, size)| resize(n, size));
+    assert_eq!(errors, [-125, 0, 0, 0]);
+}
+
+#[test]
 fn version_wraparound_skips_minus_one() {
     let mut s = TestServer::new();
     let c = s.connect();

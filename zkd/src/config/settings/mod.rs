@@ -275,13 +275,21 @@ const GENERAL_SETTINGS: &[Setting] = &[
         EXPECTED_SESSION_TIMEOUT,
         parse_session_timeout
     ),
-    setting!(
-        "snapCount",
-        LenientProperty,
-        snap_count,
-        EXPECTED_COUNT,
-        |v| { java_int(v).map(|count| clamp_to_unsigned::<u32>(count).max(2)) }
-    ),
+    Setting {
+        key: "snapCount",
+        source: LenientProperty,
+        expected_value_text: EXPECTED_COUNT,
+        parse_and_store: |config, value| {
+            config.snap_count = clamp_to_unsigned::<u32>(java_int(value)?).max(2);
+            config.has_snapshot_limits = true;
+            Some(())
+        },
+        format_value: |config| {
+            config
+                .has_snapshot_limits
+                .then(|| config.snap_count.to_string())
+        },
+    },
     Setting {
         key: "snapSizeLimitInKb",
         source: LenientProperty,
@@ -289,10 +297,12 @@ const GENERAL_SETTINGS: &[Setting] = &[
         parse_and_store: |config, value| {
             let kib = java_long(value)?.clamp(0, i64::MAX / KIB);
             config.snap_size_limit_bytes = (kib * KIB).cast_unsigned();
+            config.has_snapshot_limits = true;
             Some(())
         },
         format_value: |config| {
-            Some((config.snap_size_limit_bytes / KIB.cast_unsigned()).to_string())
+            let kib = config.snap_size_limit_bytes / KIB.cast_unsigned();
+            config.has_snapshot_limits.then(|| kib.to_string())
         },
     },
     Setting {

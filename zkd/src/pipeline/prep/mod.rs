@@ -91,6 +91,10 @@ const TXN_FIXED_BYTES_MAX: usize = 96;
 /// counters and status values keep working.
 const MEMORY_LIMIT_EXEMPT_DATA_MAX: i64 = 1024;
 
+/// Bytes by which small znodes and ACLs may grow in total while the server is above the soft memory
+/// limit.
+const MEMORY_LIMIT_EXEMPT_GROWTH_MAX: i64 = 2 << 20;
+
 impl Default for PrepOptions {
     fn default() -> Self {
         Self {
@@ -117,6 +121,8 @@ pub struct Prep {
     closings: PendingCloses,
     /// Whether the server is above its soft memory limit.
     is_over_memory_limit: bool,
+    /// Net growth in bytes of data and ACLs since the server went above that limit.
+    growth_over_memory_limit: i64,
 }
 
 /// Inputs shared by all operations of one request.
@@ -138,6 +144,7 @@ impl Prep {
             sequences: OverflowSequences::default(),
             closings: PendingCloses::default(),
             is_over_memory_limit: false,
+            growth_over_memory_limit: 0,
         }
     }
 
@@ -145,6 +152,19 @@ impl Prep {
     /// grow a znode beyond 1 KiB are rejected with [`ErrorCode::QuotaExceeded`].
     pub fn set_over_memory_limit(&mut self, is_full: bool) {
         self.is_over_memory_limit = is_full;
+        if !is_full {
+            self.growth_over_memory_limit = 0;
+        }
+    }
+
+    /// Accounts for a write that is admitted above the soft memory limit, or rejects it.
+    fn charge_exempt_growth(&mut self, bytes: i64) -> Result<(), ErrorCode> {
+        let growth = self.growth_over_memory_limit + bytes;
+        if growth > MEMORY_LIMIT_EXEMPT_GROWTH_MAX {
+            return Err(ErrorCode::QuotaExceeded);
+        }
+        self.growth_over_memory_limit = growth.max(0);
+        Ok(())
     }
 
     /// Returns true if the body of a write or `sync` request can be decoded. Does not allocate.
@@ -485,6 +505,9 @@ impl Prep {
         }
         self.check_quota(context, &path, grows_by, 0)?;
         let version = check_and_increment_version(node.stat.version, version)?;
+        if self.is_over_memory_limit {
+            self.charge_exempt_growth(grows_by)?;
+        }
         node.stat.version = version;
         node.stat.mzxid = context.zxid;
         node.stat.mtime = context.time;
@@ -514,6 +537,9 @@ impl Prep {
         let mut node = self.require_node(context, &path)?;
         self.check_acl(context, &path, &node, perms::ADMIN)?;
         let version = check_and_increment_version(node.stat.aversion, version)?;
+        if self.is_over_memory_limit {
+            self.charge_exempt_growth(context.tree.added_acl_bytes(&acl).cast_signed())?;
+        }
         node.stat.aversion = version;
         node.set_acl(&acl);
         self.outstanding

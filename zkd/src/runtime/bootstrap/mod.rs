@@ -321,6 +321,7 @@ fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {
 /// Starts the pause monitor and the memory monitors.
 fn start_monitors(config: &Config, server: &Arc<ZkServer>) {
     pause_monitor::spawn_monitor(&config.load);
+    super::os::compactor::spawn_compactor(Arc::clone(server));
     super::os::malloc_trim::spawn_trimmer(Arc::clone(server));
     if config.load.memory_soft_limit_bytes != Some(0) {
         let soft_limit = MemoryBudget::from_config(&config.load).soft_limit;
@@ -406,6 +407,7 @@ fn storage_options(config: &Config, disk: &RealDisk) -> StorageOptions {
         commit_log_count: config.commit_log_count,
         snap_count: config.snap_count,
         snap_size_limit_bytes: config.snap_size_limit_bytes,
+        scales_snapshots: !config.has_snapshot_limits,
         log_size_max: config.load.txn_log_size_limit_bytes,
         distributed: config.is_distributed(),
         db_autocreate: config.db_autocreate,

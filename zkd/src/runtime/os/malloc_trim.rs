@@ -16,27 +16,31 @@ use crate::pipeline::ZkServer;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum growth, in bytes, that justifies a trim.
-const GROWTH_BEFORE_TRIM_BYTES: u64 = 8 << 20;
+const GROWTH_BEFORE_TRIM_BYTES: u64 = 4 << 20;
 /// Approximate memory use of one connection.
 const BYTES_PER_CONNECTION: u64 = 8 << 10;
 /// Memory that one session pins until it ends, because its allocation lies between connection
 /// buffers.
 const PINNED_BYTES_PER_SESSION: u64 = 2 << 10;
 
-/// Spawns a task that trims the heap when memory use grows beyond what the clients account for.
+/// Spawns a task that trims the heap when memory use grows beyond what the tree and the clients
+/// account for.
 pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
     tokio::spawn(async move {
-        // The minimum since the last trim of the memory that clients do not account for.
-        let mut baseline = private_rss_bytes().unwrap_or(0);
         let budget = MemoryBudget::from_config(&server.options().load);
         let mut trim_again = false;
         let unexplained = || {
-            let sessions = server.tree().read().sessions().len() as u64;
-            let needed = server.stats().connections * BYTES_PER_CONNECTION
+            let tree = server.tree().read();
+            let (tree_bytes, sessions) = (tree.memory().allocated, tree.sessions().len() as u64);
+            drop(tree);
+            let needed = tree_bytes
+                + server.stats().connections * BYTES_PER_CONNECTION
                 + sessions * PINNED_BYTES_PER_SESSION
                 + server.watches().lock().memory_bytes() as u64;
             private_rss_bytes().unwrap_or(0).saturating_sub(needed)
         };
+        // The minimum since the last trim of the memory that nothing accounts for.
+        let mut baseline = unexplained();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let now = unexplained();

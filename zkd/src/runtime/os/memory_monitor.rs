@@ -33,8 +33,10 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64) {
             let Some(bytes) = private_rss_bytes() else {
                 return; // not Linux
             };
-            let data = server.tree().read().approximate_data_size();
-            let is_full = limit.update_and_check_limit(bytes, data.unsigned_abs());
+            let tree = server.tree().read();
+            let data = tree.memory().used + tree.acl_bytes();
+            drop(tree);
+            let is_full = limit.update_and_check_limit(bytes, data);
             pause = limit.next_check_delay(bytes);
             if is_full != server.is_over_memory_limit() {
                 server.set_over_memory_limit(is_full);
@@ -82,7 +84,7 @@ fn private_pages(statm: &str) -> Option<u64> {
 #[derive(Debug)]
 struct SoftLimit {
     limit: u64,
-    /// Bytes of data in the tree when the limit was reached.
+    /// Bytes that the tree's contents took when the limit was reached.
     tree_bytes_at_limit: Option<u64>,
     is_over_limit: bool,
 }
@@ -97,9 +99,9 @@ impl SoftLimit {
         Duration::from_millis(ms).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
-    /// Updates and returns whether creates must be rejected. The allocator keeps and reuses freed
-    /// memory, so above the limit the size of the tree's `data` decides. It must first shrink by
-    /// 1/16; otherwise every delete would let one create through.
+    /// Updates and returns whether creates must be rejected. Buffers may keep the process above the
+    /// limit, so it also suffices that the tree's `data` has shrunk by 1/16. With less, every delete
+    /// would let one create through.
     fn update_and_check_limit(&mut self, bytes: u64, data: u64) -> bool {
         if bytes < self.limit {
             self.tree_bytes_at_limit = None;

@@ -1,6 +1,7 @@
 //! Clocks, memory, file descriptors and other resources of the operating system.
 
 pub(crate) mod clock;
+pub(crate) mod compactor;
 pub(crate) mod fd_budget;
 pub(crate) mod malloc_trim;
 pub(crate) mod memory_budget;

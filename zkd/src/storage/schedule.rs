@@ -1,0 +1,186 @@
+//! Decides when the next snapshot is due.
+//!
+//! Apache ZooKeeper's rule is a fixed number of transactions or bytes. A large tree is then written
+//! again and again, and a small tree with large writes gets a log that takes long to replay. With
+//! [`StorageOptions::scales_snapshots`], a snapshot is due once the log is half as large as the
+//! snapshot would be. Apache's rule then only starts a new log file, so that a DIFF or a recovery
+//! never scans a long file for its first transaction.
+
+use super::StorageOptions;
+use crate::prng::Prng;
+use crate::tree::DataTree;
+
+/// Replaces `snapSizeLimitInKb` if snapshots scale with the tree. A log of this many bytes is
+/// replayed in about 0.1 s if its transactions are large.
+const SCALED_FILE_BYTES_MAX: u64 = 128 << 20;
+/// Range of the log's size at which a snapshot is due, in percent of the snapshot's size. The value
+/// is random, so that the servers of an ensemble do not take their snapshots at the same time.
+const LOG_PERCENT: (u64, u64) = (50, 60);
+/// Bytes of log after which the log is compared with the tree again, which takes the tree's lock.
+const COMPARISON_INTERVAL_BYTES: u64 = 1 << 20;
+/// Bytes of a znode in a snapshot besides its path and data: 2 lengths, the ACL key and the Stat.
+const SNAPSHOT_NODE_BYTES: u64 = 4 + 4 + 8 + 60;
+/// Bytes of a session in a snapshot.
+const SNAPSHOT_SESSION_BYTES: u64 = 8 + 4;
+
+/// What the storage must do before it logs more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DueAction {
+    RollLog,
+    TakeSnapshot,
+}
+
+/// Amount of transaction log.
+#[derive(Clone, Copy, Debug, Default)]
+struct LogAmount {
+    txns: u64,
+    bytes: u64,
+}
+
+/// Counters that decide when the next snapshot is due.
+#[derive(Debug)]
+pub(super) struct SnapshotSchedule {
+    prng: Prng,
+    /// Everything that was logged since the last snapshot started.
+    logged: LogAmount,
+    /// Apache's rule applies above either of these.
+    limit: LogAmount,
+    /// The log file is rolled above either of these, unless a snapshot is due.
+    file_limit: LogAmount,
+    log_percent: u64,
+    /// Value of `logged.bytes` at which the log is next compared with the tree.
+    next_comparison_bytes: u64,
+}
+
+impl LogAmount {
+    fn exceeds(self, limit: Self) -> bool {
+        self.txns > limit.txns || self.bytes > limit.bytes
+    }
+}
+
+impl SnapshotSchedule {
+    pub(super) fn new(options: &StorageOptions) -> Self {
+        let mut schedule = Self {
+            prng: Prng::new(options.seed),
+            logged: LogAmount::default(),
+            limit: LogAmount::default(),
+            file_limit: LogAmount::default(),
+            log_percent: LOG_PERCENT.0,
+            next_comparison_bytes: 0,
+        };
+        schedule.restart(options);
+        schedule
+    }
+
+    /// Resets the counters, because a snapshot has started.
+    pub(super) fn restart(&mut self, options: &StorageOptions) {
+        let mut randomize = |limit: u64| limit / 2 + self.prng.below((limit / 2).max(1));
+        self.limit.txns = randomize(u64::from(options.snap_count.max(2)));
+        self.limit.bytes = match options.snap_size_limit_bytes {
+            _ if options.scales_snapshots => randomize(SCALED_FILE_BYTES_MAX),
+            0 => u64::MAX,
+            limit => randomize(limit),
+        };
+        if options.scales_snapshots {
+            self.log_percent = self.prng.between(LOG_PERCENT.0, LOG_PERCENT.1);
+        }
+        self.file_limit = self.limit;
+        self.logged = LogAmount::default();
+        self.next_comparison_bytes = 0;
+    }
+
+    pub(super) fn record_logged(&mut self, txns: u64, bytes: u64) {
+        self.logged.txns += txns;
+        self.logged.bytes += bytes;
+    }
+
+    /// Returns true if a snapshot is due by Apache's rule.
+    pub(super) fn is_limit_exceeded(&self) -> bool {
+        self.logged.exceeds(self.limit)
+    }
+
+    /// Applies the rule that scales with the tree. `snapshot_bytes` is called only now and then.
+    pub(super) fn poll_scaled(
+        &mut self,
+        snapshot_bytes: impl FnOnce() -> u64,
+    ) -> Option<DueAction> {
+        if !self.is_limit_exceeded() {
+            return None;
+        }
+        if self.logged.bytes >= self.next_comparison_bytes {
+            if self.logged.bytes >= snapshot_bytes() / 100 * self.log_percent {
+                return Some(DueAction::TakeSnapshot);
+            }
+            self.next_comparison_bytes = self.logged.bytes + COMPARISON_INTERVAL_BYTES;
+        }
+        if !self.logged.exceeds(self.file_limit) {
+            return None;
+        }
+        self.file_limit.txns = self.logged.txns + self.limit.txns;
+        self.file_limit.bytes = self.logged.bytes + self.limit.bytes;
+        Some(DueAction::RollLog)
+    }
+}
+
+/// Returns the size in bytes of an uncompressed snapshot of `tree`.
+pub(super) fn snapshot_bytes(tree: &DataTree) -> u64 {
+    tree.approximate_data_size().unsigned_abs()
+        + tree.node_count() as u64 * SNAPSHOT_NODE_BYTES
+        + tree.sessions().len() as u64 * SNAPSHOT_SESSION_BYTES
+        + tree.acl_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Logs transactions of `txn_bytes` until a snapshot is due. Returns their number and the
+    /// number of log files.
+    fn log_until_due(seed: u64, txn_bytes: u64, tree_bytes: impl Fn(u64) -> u64) -> (u64, u64) {
+        let mut schedule = SnapshotSchedule::new(&StorageOptions {
+            scales_snapshots: true,
+            seed,
+            ..StorageOptions::default()
+        });
+        let (mut txns, mut files) = (0, 1);
+        loop {
+            schedule.record_logged(10, 10 * txn_bytes);
+            txns += 10;
+            match schedule.poll_scaled(|| tree_bytes(txns)) {
+                Some(DueAction::TakeSnapshot) => return (txns, files),
+                Some(DueAction::RollLog) => files += 1,
+                None => {}
+            }
+        }
+    }
+
+    #[test]
+    fn a_snapshot_is_due_when_the_log_is_half_as_large() {
+        for seed in 0..5 {
+            let (txns, files) = log_until_due(seed, 100, |_| 1000 * MIB);
+            assert!((499 * MIB..602 * MIB).contains(&(txns * 100)), "{txns}");
+            assert!((49_000..=100_010).contains(&(txns / files)), "{files}");
+            let (txns, files) = log_until_due(seed, MIB / 10, |_| 1000 * MIB);
+            assert!(
+                (4990..=6020).contains(&txns) && files >= 4,
+                "{txns} {files}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_small_tree_is_not_written_all_the_time() {
+        let (txns, files) = log_until_due(1, 100, |_| 1000);
+        assert!((50_000..=100_010).contains(&txns) && files == 1, "{txns}");
+        let (txns, files) = log_until_due(1, MIB, |_| MIB);
+        assert!((64..=140).contains(&txns) && files == 1, "{txns}");
+    }
+
+    #[test]
+    fn a_tree_that_has_shrunk_is_written_at_once() {
+        let tree_bytes = |txns| if txns < 1_000_000 { 1000 * MIB } else { MIB };
+        assert!((1_000_000..1_011_000).contains(&log_until_due(1, 100, tree_bytes).0));
+    }
+}
