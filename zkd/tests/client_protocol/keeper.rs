@@ -501,7 +501,7 @@ fn a_multi_has_one_result_for_each_operation() {
 
 #[test]
 fn a_subtree_that_is_too_large_for_one_transaction_is_not_removed() {
-    for (txn_max, children) in [(400, 30), (1 << 20, 4096)] {
+    for (txn_max, children) in [(400, 30), (100_000, 4096)] {
         let mut s = server(|_, prep| prep.txn_max = txn_max);
         let c = s.connect();
         s.create(c, "/a");
@@ -514,6 +514,19 @@ fn a_subtree_that_is_too_large_for_one_transaction_is_not_removed() {
         );
         assert_eq!(s.stat(c, "/a").num_children, children);
     }
+}
+
+#[test]
+fn an_unlimited_removal_deletes_all_that_fits_into_one_transaction() {
+    let mut s = server(|_, prep| prep.txn_max = 1 << 20);
+    let c = s.connect();
+    s.create(c, "/a");
+    for _ in 0..5000 {
+        call(&mut s, c, CREATE, &create("/a/", b"", 2));
+    }
+    let mut remove = |limit| status(&mut s, c, REMOVE_RECURSIVE, &path_version("/a", limit));
+    assert_eq!([remove(5000), remove(-1)], [NotEmpty, Ok]);
+    assert!(!exists(&s, "/a"));
 }
 
 #[test]

@@ -24,18 +24,37 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{CheckVersionTxn, DeleteTxn, MultiOp, Txn};
 use crate::tree::{DataTree, EphemeralKind, NodeRef};
 
-/// Maximum number of znodes that all `RemoveRecursive` operations of one request delete. It bounds
-/// how long a request of a few bytes occupies the leader. ClickHouse asks for at most 1,000.
-const REMOVED_ZNODES_MAX: usize = 4096;
-
-/// Maximum total size in bytes of the paths that one request examines to find those znodes.
-const SEARCH_BYTES_MAX: usize = 8 << 20;
+/// Maximum total size of the paths that the `RemoveRecursive` operations of one request examine, as
+/// a multiple of the largest transaction. It bounds how long a small request occupies the leader.
+const SEARCH_FACTOR_MAX: usize = 8;
 
 /// Number of bytes that an examined path counts in addition to its length.
 const SEARCH_OVERHEAD: usize = 64;
 
-/// Error for a subtree that is too large to delete at once. ClickHouse then deletes it in parts.
-const TOO_LARGE: ErrorCode = ErrorCode::NotEmpty;
+/// Reason why a subtree is not deleted at once.
+#[derive(Clone, Copy, Debug)]
+enum SubtreeError {
+    /// The subtree has more znodes than the request allows.
+    AboveRequestedLimit,
+    /// The deletes do not fit into one transaction.
+    AboveTxnSize,
+}
+
+impl SubtreeError {
+    /// Returns the error for the client, which may then delete the subtree in parts. Logs a limit
+    /// that the client did not choose, because some versions of ClickHouse give up instead.
+    fn report(self, context: &RequestContext<'_>, root: &str) -> ErrorCode {
+        if matches!(self, Self::AboveTxnSize) {
+            tracing::warn!(
+                peer = %context.request.session,
+                "rejected RemoveRecursive of {root:?}: its deletes do not fit into one \
+                 transaction; delete the subtree with `zkd cli deleteall`, or raise \
+                 jute.maxbuffer on all servers"
+            );
+        }
+        ErrorCode::NotEmpty
+    }
+}
 
 /// The deletes that the `RemoveRecursive` operations of one multi add to its transaction.
 #[derive(Default)]
@@ -44,7 +63,7 @@ pub(super) struct RecursiveDeletes {
     ops: Vec<(usize, MultiOp)>,
     /// Size in bytes of `ops` in the transaction.
     pub(super) txn_bytes: usize,
-    /// The part of [`SEARCH_BYTES_MAX`] that is used up.
+    /// Bytes that count against [`SEARCH_FACTOR_MAX`].
     searched_bytes: usize,
 }
 
@@ -61,10 +80,10 @@ impl RecursiveDeletes {
         merged.into_iter().map(|(_, op)| op).collect()
     }
 
-    fn charge_search(&mut self, path: &str) -> Result<(), ErrorCode> {
+    fn charge_search(&mut self, path: &str, txn_max: usize) -> Result<(), SubtreeError> {
         self.searched_bytes += SEARCH_OVERHEAD + path.len();
-        if self.searched_bytes > SEARCH_BYTES_MAX {
-            return Err(TOO_LARGE);
+        if self.searched_bytes > txn_max.saturating_mul(SEARCH_FACTOR_MAX) {
+            return Err(SubtreeError::AboveTxnSize);
         }
         Ok(())
     }
@@ -161,17 +180,17 @@ impl Prep {
             return Ok(());
         };
         self.check_acl(context, parent_path, &parent, perms::DELETE)?;
-        let limit = limit.min(REMOVED_ZNODES_MAX - deletes.ops.len());
-        let subtree = self.find_subtree(context.tree, root, limit, deletes)?;
+        let subtree = self
+            .find_subtree(context.tree, root, limit, deletes)
+            .map_err(|error| error.report(context, root))?;
         for (path, node) in &subtree {
             parent_if_deletable(path)?;
             self.check_acl(context, path, node, perms::DELETE)?;
         }
-        let op_bytes = |path: &str| OP_OVERHEAD + size_of::<i32>() + path.len();
-        let delete_bytes: usize = subtree.keys().map(|path| op_bytes(path)).sum();
-        let check_bytes = op_bytes(root) + size_of::<i32>();
+        let delete_bytes: usize = subtree.keys().map(|path| delete_op_bytes(path)).sum();
+        let check_bytes = delete_op_bytes(root) + size_of::<i32>();
         self.remaining_txn_capacity(position.txn_bytes + delete_bytes + check_bytes)
-            .map_err(|_| TOO_LARGE)?;
+            .map_err(|_| SubtreeError::AboveTxnSize.report(context, root))?;
         deletes.txn_bytes += delete_bytes;
         // A path sorts before its descendants.
         for path in subtree.into_keys().rev() {
@@ -190,7 +209,8 @@ impl Prep {
         root: &str,
         limit: usize,
         deletes: &mut RecursiveDeletes,
-    ) -> Result<BTreeMap<String, PendingNodeState>, ErrorCode> {
+    ) -> Result<BTreeMap<String, PendingNodeState>, SubtreeError> {
+        let txn_max = self.options.txn_max;
         let mut found = BTreeMap::new();
         let mut child_count = 0;
         let mut unvisited = vec![root.to_owned()];
@@ -200,11 +220,14 @@ impl Prep {
             };
             child_count += usize::try_from(node.child_count).unwrap_or(0);
             if child_count >= limit {
-                return Err(TOO_LARGE);
+                return Err(SubtreeError::AboveRequestedLimit);
+            }
+            if child_count > txn_max / delete_op_bytes(root) {
+                return Err(SubtreeError::AboveTxnSize);
             }
             for name in tree.node(&path).into_iter().flat_map(NodeRef::children) {
                 let child = format!("{path}/{name}");
-                deletes.charge_search(&child)?;
+                deletes.charge_search(&child, txn_max)?;
                 unvisited.push(child);
             }
             found.insert(path, node);
@@ -215,7 +238,7 @@ impl Prep {
         // Some descendants exist only in outstanding changes.
         let prefix = format!("{root}/");
         for path in self.outstanding.changed_paths() {
-            deletes.charge_search(path)?;
+            deletes.charge_search(path, txn_max)?;
             if path.starts_with(&prefix)
                 && let Some(node) = self.outstanding.state(tree, path)
             {
@@ -223,10 +246,15 @@ impl Prep {
             }
         }
         if found.len() > limit {
-            return Err(TOO_LARGE);
+            return Err(SubtreeError::AboveRequestedLimit);
         }
         Ok(found)
     }
+}
+
+/// Returns the size in bytes of the delete of `path` in a multi.
+fn delete_op_bytes(path: &str) -> usize {
+    OP_OVERHEAD + size_of::<i32>() + path.len()
 }
 
 /// Returns the operation that stands for a successful request without effect.
