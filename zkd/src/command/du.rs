@@ -24,6 +24,9 @@ Examples:
   zkd du /app --depth 2 --server zk1:2181   two levels below /app, from a live server
   zkd du --from snapshot.300000053 --json";
 
+/// Approximate bytes of a zkd server's memory that a znode takes besides its name and data.
+const ZNODE_OVERHEAD_BYTES: u64 = 120;
+
 /// Arguments of `du`.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
@@ -41,7 +44,7 @@ pub(crate) struct DuArgs {
     top: usize,
 
     /// What to rank the subtrees by.
-    #[arg(long, value_enum, default_value_t = SubtreeOrder::Bytes)]
+    #[arg(long, value_enum, default_value_t = SubtreeOrder::Memory)]
     sort: SubtreeOrder,
 
     /// Print one JSON object.
@@ -70,6 +73,8 @@ pub(crate) struct DuArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum SubtreeOrder {
+    /// The estimated memory on a zkd server: data, names, and 120 bytes for each znode.
+    Memory,
     /// The size of the data.
     Bytes,
     /// The number of znodes.
@@ -82,6 +87,8 @@ struct SubtreeSize {
     znodes: u64,
     /// Bytes of data, without the paths.
     bytes: u64,
+    /// Estimated bytes of a server's memory.
+    memory: u64,
 }
 
 /// The paths with the highest keys, of which the first in path order wins a tie.
@@ -133,7 +140,9 @@ impl Totals<'_> {
         if self.open.len() <= self.args.depth {
             self.open.push((path.to_owned(), SubtreeSize::default()));
         }
+        let name_bytes = path.rsplit('/').next().map_or(0, str::len) as u64;
         for (_, size) in &mut self.open {
+            size.memory += ZNODE_OVERHEAD_BYTES + name_bytes + data_bytes;
             size.znodes += 1;
             size.bytes += data_bytes;
         }
@@ -151,6 +160,7 @@ impl Totals<'_> {
         };
         match self.args.sort {
             _ if self.open.is_empty() => self.total = size,
+            SubtreeOrder::Memory => self.subtrees.offer(size.memory, &path, size),
             SubtreeOrder::Bytes => self.subtrees.offer(size.bytes, &path, size),
             SubtreeOrder::Znodes => self.subtrees.offer(size.znodes, &path, size),
         }
@@ -225,13 +235,26 @@ fn add_live_znodes(totals: &mut Totals<'_>, servers: &ConnectString) -> Result<(
 }
 
 fn write_tables(totals: Totals<'_>, out: &mut impl Write) -> io::Result<()> {
-    let SubtreeSize { znodes, bytes } = totals.total;
+    let SubtreeSize { znodes, bytes, .. } = totals.total;
     let (znodes, bytes) = (counted(znodes, "znode"), counted(bytes, "byte"));
     writeln!(out, "{}: {znodes}, {bytes} of data", totals.args.path)?;
-    writeln!(out, "\n{:>12}  {:>9}  LARGEST SUBTREES", "BYTES", "ZNODES")?;
-    for (_, path, SubtreeSize { znodes, bytes }) in totals.subtrees.into_rows() {
+    writeln!(
+        out,
+        "\n{:>12}  {:>9}  {:>12}  LARGEST SUBTREES",
+        "BYTES", "ZNODES", "MEMORY"
+    )?;
+    for (
+        _,
+        path,
+        SubtreeSize {
+            znodes,
+            bytes,
+            memory,
+        },
+    ) in totals.subtrees.into_rows()
+    {
         let path = format::escape_control(&path);
-        writeln!(out, "{bytes:>12}  {znodes:>9}  {path}")?;
+        writeln!(out, "{bytes:>12}  {znodes:>9}  {memory:>12}  {path}")?;
     }
     for (unit, title, ranking) in [
         ("BYTES", "LARGEST ZNODES", totals.largest),
@@ -252,12 +275,20 @@ fn write_json(totals: Totals<'_>, out: &mut impl Write) -> io::Result<()> {
         ranking.into_rows().map(row).collect()
     };
     let subtrees: Vec<_> = (totals.subtrees.into_rows())
-        .map(|(_, path, size)| json!({"path": path, "znodes": size.znodes, "bytes": size.bytes}))
+        .map(|(_, path, size)| {
+            let SubtreeSize {
+                znodes,
+                bytes,
+                memory,
+            } = size;
+            json!({"path": path, "znodes": znodes, "bytes": bytes, "memory": memory})
+        })
         .collect();
     let report = json!({
         "path": totals.args.path,
         "znodes": totals.total.znodes,
         "bytes": totals.total.bytes,
+        "memory": totals.total.memory,
         "unreadable": totals.unreadable_count,
         "subtrees": subtrees,
         "largest": rows(totals.largest, "bytes"),

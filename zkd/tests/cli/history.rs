@@ -450,10 +450,14 @@ fn du_ranks_subtrees_znodes_and_parents() {
     let files = Files::copy_of("A-393/s1");
     let (tables, _) = files.run("du /f --at 0x10000000e -n 2", 0);
     let lines: Vec<_> = tables.lines().map(str::trim_start).collect();
-    let expected = "/f: 12 znodes, 17 bytes of data||BYTES     ZNODES  LARGEST SUBTREES|\
-         3          1  /f/c2|2          2  /f/cont||BYTES  LARGEST ZNODES|4  /f|3  /f/c2||\
-         CHILDREN  WIDEST PARENTS|10  /f|1  /f/cont";
+    // The subtree with more znodes takes more memory, although it has less data.
+    let expected = "/f: 12 znodes, 17 bytes of data||\
+         BYTES     ZNODES        MEMORY  LARGEST SUBTREES|\
+         2          2           247  /f/cont|2          1           135  /f/es-0000000007||\
+         BYTES  LARGEST ZNODES|4  /f|3  /f/c2||CHILDREN  WIDEST PARENTS|10  /f|1  /f/cont";
     assert_eq!(lines.join("|"), expected);
+    let (by_data, _) = files.run("du /f --at 0x10000000e -n 1 --sort bytes", 0);
+    assert!(by_data.contains("125  /f/c2\n"), "{by_data}");
     let exact = files.run("du --from version-2/snapshot.10000002f --json", 0);
     assert!(!exact.1.contains("fuzzy"), "{}", exact.1);
     assert_eq!(exact.0, files.run("du --at 0x10000002f --json", 0).0);
