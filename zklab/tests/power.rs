@@ -83,12 +83,9 @@ fn failed_fsync_stops_the_server() {
 fn invalid_power_and_fsync_faults_are_rejected() {
     let lab = LabFixture::new();
     lab.expect(0, "up --nodes 1 --net loopback");
-    let output = lab.expect(2, "kill n1 --lose-unsynced");
-    assert!(
-        output.contains("does not intercept its servers' fsync calls")
-            && output.contains("start the lab with `zklab up --disk-faults`"),
-        "{output}"
-    );
+    let output = lab.expect(2, "kill n1 --lose-unsynced --signal TERM");
+    assert!(output.contains("cannot be combined"), "{output}");
+    lab.expect(2, "kill n9 --lose-unsynced");
     lab.expect(2, "disk n9 --slow-fsync 10ms");
     lab.expect(2, "kill n1 --torn");
     let status = lab.expect(0, "status");
@@ -160,4 +157,33 @@ fn plain_lab_starts_interception_at_the_first_disk_fault() {
     lab.expect(0, "kill n1 --lose-unsynced");
     lab.expect(0, "start n1");
     assert_eq!(lab.expect(0, "cli get /kept"), "y\n");
+}
+
+#[test]
+fn plain_lab_starts_interception_at_the_first_power_loss() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1");
+    lab.expect(0, "cli create /kept x");
+    let output = lab.expect(0, "kill n1 --lose-unsynced");
+    assert!(output.contains("restarted once"), "{output}");
+    lab.expect(0, "start n1");
+    assert_eq!(lab.expect(0, "cli get /kept"), "x\n");
+}
+
+#[test]
+fn plain_lab_starts_interception_before_a_scenario() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 3");
+    let (scenario, runs) = (lab.dir.path().join("s.toml"), lab.dir.path().join("runs"));
+    let steps = r#"name = "power"
+        step = [{ do = "disk n1 slow-fsync 1ms" }, { do = "kill n2", lose_unsynced = true }]"#;
+    std::fs::write(&scenario, steps).unwrap();
+    let (scenario, runs) = (scenario.display(), runs.display());
+    let output = lab.expect(0, &format!("run -L default {scenario} --runs {runs}"));
+    assert!(
+        output
+            .lines()
+            .any(|line| line.starts_with("the servers were restarted once")),
+        "{output}"
+    );
 }

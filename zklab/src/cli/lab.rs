@@ -93,8 +93,8 @@ pub struct UpArgs {
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
     #[arg(hide_short_help = true)]
     pub jvm: Vec<String>,
-    /// Intercept fsync calls from the start, for `kill --lose-unsynced`. Otherwise the first `disk`
-    /// fault restarts the servers
+    /// Intercept fsync calls from the start. Otherwise the first disk fault or power loss restarts
+    /// the servers
     #[arg(long)]
     #[arg(hide_short_help = true)]
     pub disk_faults: bool,

@@ -94,7 +94,7 @@ pub struct KillArgs {
     /// Restart the nodes after this time
     #[arg(long, visible_alias = "for", value_parser = duration, value_name = "DURATION")]
     pub restart_after: Option<Duration>,
-    /// Simulate power loss: discard data that was not fsynced (needs `up --disk-faults`)
+    /// Simulate power loss: discard data that was not fsynced
     #[arg(long)]
     pub lose_unsynced: bool,
     /// With --lose-unsynced: simulate a torn write by keeping a random prefix of the transaction

@@ -108,7 +108,8 @@ fn prepare(
             let unsupported: Vec<_> = validated.into_iter().flatten().flatten().collect();
             fail_all_unsupported(&unsupported, args, options).map(drop)
         }
-        None => Ok(()),
+        None => (generators.iter().flat_map(CaseGenerator::first_plans))
+            .try_for_each(|plan| target_lab::prepare_disks(context, &plan?)),
     }
 }
 

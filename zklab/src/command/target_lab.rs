@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::{Context, call_supervisor, delete_all, hangup};
 use crate::error::LabError;
-use crate::scenario::{Case, ExistingLab};
-use crate::supervisor::protocol::{LabInfo, Request};
+use crate::scenario::{Case, ExistingLab, Plan};
+use crate::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
 
 /// Returns the existing lab that `-L` names, or `None` if the run should start a new lab.
 ///
@@ -36,6 +36,18 @@ pub(super) fn select_existing_lab(
     let lab = ExistingLab::inspect(name)?;
     hangup::fail_when_lab_stops(context, hangup::interrupt_self)?;
     Ok(Some(lab))
+}
+
+/// Has the lab that `-L` names intercept disk calls if a step needs that. The servers restart for
+/// it, which would disturb the run if it happened at that step.
+pub(super) fn prepare_disks(context: &Context, plan: &Plan) -> Result<(), LabError> {
+    if context.is_lab_explicit
+        && plan.step_needing_disk_intercept().is_some()
+        && call_supervisor::<bool>(&context.lab, &Request::InterceptDisks)?
+    {
+        context.out.stderr_line(INTERCEPTION_NOTE);
+    }
+    Ok(())
 }
 
 /// Aborts a case: stops its activity and, if it ran on an existing lab, restores that lab.

@@ -29,6 +29,7 @@ const STALL_LIMIT_US: u64 = 100_000;
 
 pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
     let (case, options) = prepare(context, &args)?;
+    target_lab::prepare_disks(context, &case.plan)?;
     let had_runs = args.runs.exists();
     let mut cases = [case];
     let home = assign_run_dirs(&mut cases, &args.runs, true, false)?;

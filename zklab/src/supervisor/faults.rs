@@ -128,7 +128,10 @@ async fn kill(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
         wait,
     };
     let work = process::kill(faults, &nodes, signal, options, duration);
-    connection.send_final_response(work.await).await;
+    if lose_unsynced && signal == nix::libc::SIGKILL {
+        return respond(connection, first_use::with_interception(lab, &nodes, work)).await;
+    }
+    respond(connection, work).await;
 }
 
 async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, connection: CommandConnection) {

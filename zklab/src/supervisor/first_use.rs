@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Lab;
 use super::lifecycle::{await_startup, restart_targets};
-use super::protocol::ActionReport;
+use super::protocol::{ActionReport, INTERCEPTION_NOTE};
 use crate::disk::{InterceptMode, check_host_support};
 use crate::ensemble::target;
 use crate::error::LabError;
@@ -70,20 +70,44 @@ async fn start_relay(lab: &Lab) -> Result<bool, LabError> {
     Ok(true)
 }
 
-/// Injects a disk fault. If the lab intercepts no disk calls, restarts its servers with
-/// interception first, because only a new process can get it.
+/// Injects a disk fault, and starts the interception first if the fault needs it.
 pub(super) async fn inject_disk_fault(
     lab: &Lab,
     request: &DiskRequest,
 ) -> Result<ActionReport, LabError> {
+    let inject = disk::inject_disk_fault(&lab.ensemble, request);
+    if request.full || request.slow_fsync_ms > 0 || request.fail_every > 0 {
+        return with_interception(lab, &request.nodes, inject).await;
+    }
+    inject.await
+}
+
+/// Runs an action on the selected nodes that needs their disk calls to be intercepted.
+pub(super) async fn with_interception(
+    lab: &Lab,
+    selectors: &[String],
+    action: impl Future<Output = Result<ActionReport, LabError>>,
+) -> Result<ActionReport, LabError> {
+    if lab.ensemble.intercept_mode() == InterceptMode::No {
+        // An invalid selector must not cause a restart.
+        select_nodes(&lab.ensemble, selectors).await?;
+    }
+    let has_restarted = start_interception(lab).await?;
+    let mut report = action.await?;
+    if let Some(first) = report.nodes.first_mut().filter(|_| has_restarted) {
+        first.text += &format!(" ({INTERCEPTION_NOTE})");
+    }
+    Ok(report)
+}
+
+/// Restarts the servers with interception of their disk calls, which only a new process can get.
+/// Returns false if the lab already intercepts them.
+pub(super) async fn start_interception(lab: &Lab) -> Result<bool, LabError> {
     let ensemble = &lab.ensemble;
-    let needs_interception = request.full || request.slow_fsync_ms > 0 || request.fail_every > 0;
-    if !needs_interception || ensemble.intercept_mode() != InterceptMode::No {
-        return disk::inject_disk_fault(ensemble, request).await;
+    if ensemble.intercept_mode() != InterceptMode::No {
+        return Ok(false);
     }
     check_host_support()?;
-    // An invalid selector must not cause a restart.
-    select_nodes(ensemble, &request.nodes).await?;
     let faults = ensemble.active_faults();
     let mut pauses = faults.iter().filter(|one| one.what == FaultKind::Pause);
     if let Some(pause) = pauses.find(|one| !one.nodes.is_empty()) {
@@ -104,9 +128,5 @@ pub(super) async fn inject_disk_fault(
     } else {
         startup.await;
     }
-    let mut report = disk::inject_disk_fault(ensemble, request).await?;
-    if let Some(first) = report.nodes.first_mut() {
-        first.text += " (the servers were restarted once to intercept their disk calls)";
-    }
-    Ok(report)
+    Ok(true)
 }

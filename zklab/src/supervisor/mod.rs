@@ -259,6 +259,10 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
                 .await
         }
         Request::Info => connection.send_final_response(Ok(lab.info())).await,
+        Request::InterceptDisks => {
+            let has_restarted = first_use::start_interception(&lab).await;
+            connection.send_final_response(has_restarted).await;
+        }
         Request::Fault(request) => faults::handle(&lab, request, connection).await,
         Request::Watch(request) => {
             packet_events::stream_matching_messages(&lab, request, connection).await

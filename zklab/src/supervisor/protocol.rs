@@ -73,6 +73,10 @@ pub use self::seed::HexSeed;
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_protocol::*;
 
+/// Message for the user after [`Request::InterceptDisks`] or the first disk fault.
+pub(crate) const INTERCEPTION_NOTE: &str =
+    "the servers were restarted once to intercept their disk calls";
+
 /// Request from a command to the supervisor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "cmd", rename_all = "kebab-case")]
@@ -83,6 +87,8 @@ pub enum Request {
     Status,
     /// Return the lab's addresses and file paths.
     Info,
+    /// Intercept the servers' disk calls from now on. Returns whether that restarted them.
+    InterceptDisks,
     /// Stream matching messages between servers as events, until the requested count is reached.
     Watch(MessageSelection),
     /// Return the servers' messages about particular writes.

@@ -82,6 +82,11 @@ impl CaseGenerator {
         (0..self.seeds).map(|number| self.plan(number))
     }
 
+    /// Returns the plans that [`Self::validate_first_seeds`] validates.
+    pub(super) fn first_plans(&self) -> impl Iterator<Item = Result<Plan, LabError>> {
+        (0..self.seeds.min(SEEDS_VALIDATED_UP_FRONT)).map(|number| self.plan(number))
+    }
+
     fn plan(&self, number: u64) -> Result<Plan, LabError> {
         let seed = HexSeed(self.first_seed.0.wrapping_add(number));
         let mut plan = Plan::from_scenario(&self.scenario, seed)?;

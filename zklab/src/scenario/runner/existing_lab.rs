@@ -160,13 +160,11 @@ impl ExistingLab {
             (step, "clock faults", "")
         } else if let Some(step) = plan
             .step_needing_disk_intercept()
+            // A lab without interception acquires it on first use.
+            .filter(|_| self.disk_intercept_mode != InterceptMode::No)
             .filter(|_| plan.intercept_mode() > self.disk_intercept_mode)
         {
-            let option = match plan.intercept_mode() {
-                InterceptMode::Writes => "--disk-writes",
-                _ => "--disk-faults",
-            };
-            (step, "disk faults", option)
+            (step, "disk faults", "--disk-writes")
         } else {
             return Ok(());
         };
