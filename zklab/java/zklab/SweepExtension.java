@@ -142,9 +142,10 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                     new ThreadGroup("zklab") {
                         @Override
                         public void uncaughtException(Thread thread, Throwable error) {
-                            for (Throwable cause : causes(error)) {
-                                lines.add("Exception in thread \"\" " + cause);
-                            }
+                            List<String> own = new ArrayList<>();
+                            own.add("Exception in thread \"\" " + error);
+                            causes(error.getCause()).forEach(one -> own.add("Caused by: " + one));
+                            lines.addAll(own);
                             super.uncaughtException(thread, error);
                         }
                     };

@@ -127,6 +127,13 @@ SWEPT_TESTS = """
         thread.join()
         assert created
 
+    def test_handler_raises_its_own_error(zk):
+        try:
+            zk.create("/a")
+        except Exception:
+            zk.retry(zk.exists, "/")
+            raise RuntimeError("failed to create")
+
     def test_without_requests(zklab):
         pass
 
@@ -139,7 +146,7 @@ def test_sweep_reports_misbehavior_as_a_failure_of_its_test(pytester):
     pytester.makepyfile(test_swept=SWEPT_TESTS)
     sweep = ["--zklab-sweep", "--zklab-faults=drop-response"]
     result = pytester.runpytest_subprocess(*sweep, "--junitxml=out.xml")
-    result.assert_outcomes(failed=1, passed=4)
+    assert result.parseoutcomes() == {"failed": 1, "passed": 4, "incomplete": 1}
     inject = "--zklab-inject=drop-response:create /queue/job-* (sequential)"
     text = result.stdout.str()
     assert f"reproduce: pytest test_swept.py::test_buggy '{inject}'" in text
@@ -152,3 +159,4 @@ def test_sweep_reports_misbehavior_as_a_failure_of_its_test(pytester):
     pytester.runpytest_subprocess("-k", "buggy", inject).assert_outcomes(failed=1)
     strict = pytester.runpytest_subprocess(*sweep, "--zklab-fail-on-errors", "-k", "delete")
     strict.assert_outcomes(failed=1)
+    assert pytester.runpytest_subprocess(*sweep, "-k", "without").ret == pytest.ExitCode.NO_TESTS_COLLECTED

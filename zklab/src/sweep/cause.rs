@@ -8,11 +8,10 @@ use std::collections::HashSet;
 use serde::Serialize;
 
 use super::case::{CaseRun, CommandEnd};
-use super::injection::{RECONNECT_BLOCKED_MS, RequestFault};
+use super::giving_up;
 use crate::relay::{TraceKind, TraceRecord};
 use crate::scenario::artifacts::output::OutputLine;
-use crate::traffic::sessions::completes_handshake;
-use crate::traffic::{self, is_application_request, pattern};
+use crate::traffic::{self, pattern};
 
 /// Names that client libraries give to the errors that the faults cause, in lower case.
 const CONNECTION_ERRORS: [&str; 15] = [
@@ -37,23 +36,55 @@ const CONNECTION_ERRORS: [&str; 15] = [
 const CONNECTION_ERROR_ENDINGS: [&str; 3] =
     ["connection loss", "connection lost", "session expired"];
 /// Words of a failed check, in lower case.
-const ASSERTIONS: [&str; 4] = ["assert", "invariant", "violat", "expected"];
+const ASSERTIONS: [&str; 6] = [
+    "assert",
+    "invariant",
+    "violat",
+    "expected",
+    "mismatcherror",
+    "did not raise",
+];
 /// Words after which a failed check names what it found instead, in lower case.
 const ACTUAL_VALUE_MARKERS: [&str; 2] = ["but was", "but got"];
 /// Errors that indicate a bug whatever caused them, in lower case.
-const CRASHES: [&str; 11] = [
-    "typeerror",
-    "attributeerror",
+const CRASHES: [&str; 5] = [
     "nameerror",
-    "keyerror",
-    "indexerror",
     "unboundlocal",
     "referenceerror",
+    "recursionerror",
+    "segmentation fault",
+];
+/// Errors that indicate a bug, unless a thread that gave up has left a value missing.
+const MISSING_VALUE_CRASHES: [&str; 7] = [
+    "typeerror",
+    "attributeerror",
+    "keyerror",
+    "indexerror",
     "nullpointer",
     "outofbounds",
     "nil pointer",
-    "segmentation fault",
 ];
+/// Names of the error `NoNode`, in lower case.
+const NO_NODE_ERRORS: [&str; 3] = ["nonode", "no_node", "node does not exist"];
+/// Other errors with which a server rejects a request, in lower case.
+const SERVER_ERRORS: [&str; 5] = [
+    "nodeexists",
+    "badversion",
+    "notempty",
+    "noauth",
+    "rolledback",
+];
+/// Starts of the errors that Python prints after the traceback of its main thread.
+const SHUTDOWN_PREFIXES: [&str; 6] = [
+    "Exception ignored",
+    "Error in atexit",
+    "Fatal Python error",
+    "Unhandled exception in thread",
+    "Task exception was never retrieved",
+    "Future exception was never retrieved",
+];
+/// End of the outermost frame of Python's main thread.
+const MAIN_FRAME: &str = ", in <module>";
 /// Starts of lines that follow an error without describing it: stack frames, the summaries of test
 /// runners, asyncio's messages at exit, and kazoo's log of its connection.
 const IGNORED_PREFIXES: [&str; 25] = [
@@ -87,10 +118,14 @@ const IGNORED_PREFIXES: [&str; 25] = [
 const SUMMARY_PREFIXES: [&str; 2] = ["failures:", "[ERROR] Tests run:"];
 /// Line with which Python joins an exception to the one that it wraps.
 const WRAPPED_ERROR_MARKER: &str = "was the direct cause of";
+/// Line with which Python joins an exception to the one in whose handler it was raised.
+const HANDLED_ERROR_MARKER: &str = "During handling of the above exception";
+/// Causes of failed checks that no client could have passed.
+pub(super) const REACQUIRED_LOCK_CAUSE: &str = "a check assumed that a lock outlives its session";
+pub(super) const LOST_RELEASE_CAUSE: &str =
+    "a check assumed that a disconnected client can delete its ephemeral znode";
 /// Number of lines in which the traceback of a thread must name its error.
 const TRACEBACK_LINES_MAX: usize = 100;
-/// Time after a fault in which an exit counts as its direct result, in microseconds.
-const PROMPT_EXIT_US: u64 = 2_000_000;
 
 /// How a command failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -99,7 +134,7 @@ pub(crate) enum FailureKind {
     /// A wrong result, a hang, or an error other than the injected one.
     #[default]
     Misbehaved,
-    /// The command ended with the injected error, or stopped waiting while the fault lasted.
+    /// The command ended with the injected error, or expected what the fault made impossible.
     GaveUp,
 }
 
@@ -123,30 +158,28 @@ impl FailureCause {
             let warning = run.warnings.first().map(|warning| &*warning.message);
             return new(FailureKind::Misbehaved, warning.unwrap_or_default());
         }
-        if let Some(error) = connection_error_of_thread(&lines) {
-            return new(FailureKind::GaveUp, error);
-        }
-        if run.end == CommandEnd::TimedOut {
-            return new(FailureKind::Misbehaved, &run.result.end);
-        }
+        let lines = without_shutdown_errors(&lines);
+        let is_timed_out = run.end == CommandEnd::TimedOut;
         // An error that the command printed before its retry succeeded did not end it.
         let retried_us = retry_time_us(&run.trace).unwrap_or(0);
         let first = run.output.partition_point(|line| line.t_us < retried_us);
-        let sections = error_sections(without_summary(&lines[first..]));
+        let sections = error_sections(without_summary(&lines[first.min(lines.len())..]));
         let errors = Vec::from_iter(sections.iter().filter_map(|one| final_error(one, usual)));
         let other = errors.iter().find(|(_, is_injected)| !is_injected);
         let line = match (other, errors.first()) {
-            (Some((line, _)), _) => *line,
-            (None, Some((line, _))) => return new(FailureKind::GaveUp, line),
-            (None, None) => &run.result.end,
+            (None, Some((line, _))) if !is_timed_out || has_uncaught_error(lines, usual) => {
+                return new(FailureKind::GaveUp, line);
+            }
+            (Some((line, _)), _) if !is_timed_out => *line,
+            _ => &run.result.end,
         };
-        let has_given_up = !contains_any(line, &CRASHES)
-            && (has_ended_while_cut_off(run)
-                || !is_assertion(line) && has_ended_at_lost_request(run));
-        if has_given_up {
-            return new(FailureKind::GaveUp, line);
+        if !is_timed_out && let Some(cause) = explain_by_traffic(run, line) {
+            return new(FailureKind::GaveUp, cause);
         }
-        new(FailureKind::Misbehaved, line)
+        match explain_by_thread(run, lines, line) {
+            Some(error) => new(FailureKind::GaveUp, error),
+            None => new(FailureKind::Misbehaved, line),
+        }
     }
 
     /// Returns true if two failures differ only in numbers and generated ids.
@@ -199,10 +232,63 @@ fn without_summary<'a, 'l>(lines: &'a [&'l str]) -> &'a [&'l str] {
     &lines[..lines.iter().rposition(is_summary).unwrap_or(lines.len())]
 }
 
-/// Returns the connection error that ended a thread. The test then fails for lack of its result.
-fn connection_error_of_thread<'l>(lines: &[&'l str]) -> Option<&'l str> {
+/// Returns the lines before the errors that Python prints while it exits.
+fn without_shutdown_errors<'a, 'l>(lines: &'a [&'l str]) -> &'a [&'l str] {
+    let main = lines.iter().rposition(|line| line.ends_with(MAIN_FRAME));
+    let end = lines.iter().enumerate().position(|(at, line)| {
+        line.contains("raised during interpreter shutdown")
+            || main.is_some_and(|main| at > main)
+                && SHUTDOWN_PREFIXES.iter().any(|one| line.starts_with(one))
+    });
+    &lines[..end.unwrap_or(lines.len())]
+}
+
+/// Returns true if the last traceback has ended Python's main thread, and is not part of a log
+/// message. The process may then still wait for its other threads.
+fn has_uncaught_error(lines: &[&str], usual: &HashSet<String>) -> bool {
+    let Some(at) = lines.iter().rposition(|one| one.starts_with("Traceback (")) else {
+        return false;
+    };
+    let is_no_message = |line: &&str| is_ignored(line) || usual.contains(&pattern::of_path(line));
+    lines
+        .get(at + 1)
+        .is_some_and(|one| one.ends_with(MAIN_FRAME))
+        && lines[..at].last().is_none_or(is_no_message)
+}
+
+/// Returns the cause to show if the traffic shows that a command with this last error gave up.
+fn explain_by_traffic<'l>(run: &CaseRun, error: &'l str) -> Option<&'l str> {
+    if contains_any(error, &CRASHES) || contains_any(error, &MISSING_VALUE_CRASHES) {
+        return None;
+    }
+    if giving_up::has_ended_while_cut_off(run) {
+        return Some(error);
+    }
+    if !is_assertion(error) {
+        let has_given_up = giving_up::has_ended_at_lost_request(run)
+            || contains_any(error, &NO_NODE_ERRORS) && giving_up::has_ended_at_lost_ephemeral(run);
+        return has_given_up.then_some(error);
+    }
+    if giving_up::has_ended_at_lost_release(run) {
+        return Some(LOST_RELEASE_CAUSE);
+    }
+    giving_up::has_ended_at_reacquired_lock(run).then_some(REACQUIRED_LOCK_CAUSE)
+}
+
+/// Returns the connection error that ended a thread, if the lack of that thread's result can
+/// explain the command's last error.
+fn explain_by_thread<'l>(run: &CaseRun, lines: &[&'l str], error: &str) -> Option<&'l str> {
+    let errors = thread_errors(lines);
+    let is_explained = errors.iter().all(|(_, is_injected)| *is_injected)
+        && !contains_any(error, &CRASHES)
+        && !giving_up::has_repeated_lost_write(&run.trace);
+    Some(errors.first().filter(|_| is_explained)?.0)
+}
+
+/// Returns each error that ended a thread, and whether it is or wraps a connection error.
+fn thread_errors<'l>(lines: &[&'l str]) -> Vec<(&'l str, bool)> {
     let indent = |line: &str| line.len() - line.trim_start().len();
-    (0..lines.len()).find_map(|at| {
+    let error_at = |at: usize| {
         let (_, header) = lines[at].split_once("Exception in thread ")?;
         let mut rest = lines[at + 1..].iter().take(TRACEBACK_LINES_MAX);
         // Java names the error in the same line, and Python after the indented frames.
@@ -210,12 +296,33 @@ fn connection_error_of_thread<'l>(lines: &[&'l str]) -> Option<&'l str> {
             let trace = rest.filter(|line| !line.starts_with('\t'));
             let causes = trace.take_while(|line| line.starts_with("Caused by: "));
             let mut errors = std::iter::once(&lines[at]).chain(causes).copied();
-            return errors.find(|line| is_connection_error(line));
+            let injected = errors.find(|line| is_connection_error(line));
+            return Some((injected.unwrap_or(lines[at]), injected.is_some()));
         }
         let margin = indent(rest.find(|line| line.contains("Traceback ("))?);
         let error = rest.find(|line| indent(line) <= margin && !is_ignored(line))?;
-        is_connection_error(error).then_some(*error)
-    })
+        Some((*error, is_connection_error(error)))
+    };
+    // Java also reports the main thread in this way, whose error is the command's last one.
+    let threads = (0..lines.len()).filter_map(|at| Some((at, error_at(at)?)));
+    let is_main = |at: usize| lines[at].contains("Exception in thread \"main\"");
+    let threads = threads.filter(|(at, (_, is_injected))| *is_injected || !is_main(*at));
+    threads.map(|(_, error)| error).collect()
+}
+
+/// Returns true if `marker` joins `error` to an earlier one that it only passes on.
+fn is_wrapper(error: &str, marker: &str) -> bool {
+    let is_own_failure = || {
+        let lists = [
+            &CRASHES[..],
+            &MISSING_VALUE_CRASHES,
+            &SERVER_ERRORS,
+            &NO_NODE_ERRORS,
+        ];
+        is_assertion(error) || lists.iter().any(|words| contains_any(error, words))
+    };
+    marker.contains(WRAPPED_ERROR_MARKER)
+        || marker.contains(HANDLED_ERROR_MARKER) && !is_own_failure()
 }
 
 /// Returns the errors of each failed test of pytest, or else the whole output as one section.
@@ -228,7 +335,8 @@ fn error_sections<'l>(lines: &[&'l str]) -> Vec<Vec<&'l str>> {
     let sections = lines.split(is_title).map(|section| {
         let blocks = section.chunk_by(|a, b| is_error(a) && is_error(b));
         let firsts = blocks.filter_map(|block| {
-            let marker = block[0].contains(WRAPPED_ERROR_MARKER).then_some(block[0]);
+            let mut markers = [WRAPPED_ERROR_MARKER, HANDLED_ERROR_MARKER].into_iter();
+            let marker = markers.find(|marker| block[0].contains(marker));
             block[0].strip_prefix("E   ").map(str::trim).or(marker)
         });
         firsts.collect()
@@ -268,7 +376,7 @@ fn final_error<'l>(lines: &[&'l str], usual: &HashSet<String>) -> Option<(&'l st
     let mut earlier = earlier.filter(|line| !line.is_empty() && !is_frame(line));
     let mut error = lines[at];
     while !is_connection_error(error)
-        && (earlier.next()).is_some_and(|line| line.contains(WRAPPED_ERROR_MARKER))
+        && (earlier.next()).is_some_and(|marker| is_wrapper(error, marker))
         && let Some(wrapped) = earlier.next()
     {
         error = wrapped;
@@ -276,39 +384,10 @@ fn final_error<'l>(lines: &[&'l str], usual: &HashSet<String>) -> Option<(&'l st
     Some((lines[at], is_connection_error(error)))
 }
 
-/// Returns true if the command ended before its client could have reached a server again.
-fn has_ended_while_cut_off(run: &CaseRun) -> bool {
-    let end_us = run.effects.end_us;
-    let Some(period) = run.effects.period else {
-        let is_disconnect = |record: &&TraceRecord| {
-            record.kind == TraceKind::Fault
-                && record.fault.as_deref() == Some(RequestFault::Disconnect.name())
-        };
-        let last = run.trace.iter().rfind(is_disconnect);
-        return last.is_some_and(|record| end_us < record.t_us + RECONNECT_BLOCKED_MS * 1000);
-    };
-    let Some(until_us) = period.until_us else {
-        return true;
-    };
-    // A client with an exponential back-off may take as long again to reconnect.
-    let is_back = |record: &TraceRecord| record.t_us > until_us && completes_handshake(record);
-    period.fault == RequestFault::Outage
-        && end_us < until_us + (until_us - period.from_us)
-        && !run.trace.iter().any(is_back)
-}
-
-/// Returns true if the command exited right after a lost message, without another request.
-fn has_ended_at_lost_request(run: &CaseRun) -> bool {
-    let Some(at) = run.trace.iter().rposition(|record| record.dropped) else {
-        return false;
-    };
-    run.effects.end_us < run.trace[at].t_us + PROMPT_EXIT_US
-        && !run.trace[at + 1..].iter().any(is_application_request)
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::faults::FaultPeriod;
+    use super::super::injection::RequestFault;
     use super::FailureKind::{GaveUp, Misbehaved};
     use super::*;
     use crate::traffic::test_trace::TestTrace;
@@ -337,7 +416,7 @@ mod tests {
                 "AppError",
             ),
             (
-                format!("{LOSS}\nDuring handling\n{FRAMES}\nTypeError"),
+                format!("{LOSS}\n{HANDLED_ERROR_MARKER}\n{FRAMES}\nTypeError"),
                 Misbehaved,
                 "TypeError",
             ),
@@ -400,6 +479,62 @@ mod tests {
         };
         assert_eq!(kind(""), GaveUp);
         assert_eq!(kind("\nWARN retrying"), Misbehaved);
+    }
+
+    #[test]
+    fn error_from_the_handler_of_the_injected_one_gives_up_unless_it_is_a_failure_itself() {
+        for (error, kind) in [
+            ("AppError: cannot save", GaveUp),
+            ("kazoo.exceptions.NodeExistsError", Misbehaved),
+            ("AssertionError", Misbehaved),
+        ] {
+            for output in [
+                format!("{FRAMES}\n{LOSS}\n\n{HANDLED_ERROR_MARKER}\n\n{FRAMES}\n{error}"),
+                format!("__ a __\nE   {LOSS}\n\n{HANDLED_ERROR_MARKER}\n  f()\nE   {error}"),
+            ] {
+                assert_eq!(classify(&CaseRun::for_test(false, &output)).0, kind);
+            }
+        }
+    }
+
+    #[test]
+    fn thread_that_gave_up_explains_only_missing_work() {
+        let thread = |error: &str| format!("Exception in thread T:\n{FRAMES}\n{error}\n");
+        let kind = |rest: &str, has_retried: bool| {
+            let mut trace = TestTrace::default();
+            trace.connect(1).push_lost_response(1, "setData /a");
+            trace.push_successful_request(1, if has_retried { "setData /a" } else { "sync /" });
+            let mut run = CaseRun::for_test(false, &(thread(LOSS) + rest));
+            run.trace = trace.records;
+            run.output.last_mut().unwrap().t_us = u64::MAX;
+            classify(&run).0
+        };
+        assert_eq!(kind("AssertionError", false), GaveUp);
+        assert_eq!(kind("KeyError: 'result'", false), GaveUp);
+        assert_eq!(kind("AssertionError", true), Misbehaved);
+        assert_eq!(kind("UnboundLocalError", false), Misbehaved);
+        let second = thread("AssertionError: 2 holders") + "AssertionError";
+        assert_eq!(kind(&second, false), Misbehaved);
+    }
+
+    #[test]
+    fn exit_of_python_does_not_decide() {
+        let main = format!("Traceback (most recent call last):\n  File \"a.py\"{MAIN_FRAME}");
+        for noise in [
+            "Exception in thread T (most likely raised during interpreter shutdown):",
+            "Exception ignored in: <coroutine>",
+        ] {
+            for (error, kind) in [(LOSS, GaveUp), ("AssertionError", Misbehaved)] {
+                let output = format!("{main}\n{error}\n{noise}\n{FRAMES}\nTypeError");
+                let found = classify(&CaseRun::for_test(false, &output));
+                assert_eq!(found, (kind, error.to_owned()));
+            }
+        }
+        for (before, kind) in [("", GaveUp), ("ERROR: retrying\n", Misbehaved)] {
+            let mut run = CaseRun::for_test(false, &format!("{before}{main}\n{LOSS}"));
+            run.end = CommandEnd::TimedOut;
+            assert_eq!(classify(&run).0, kind);
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::case::{CaseRun, CommandEnd};
-use super::cause::FailureCause;
+use super::cause::{FailureCause, LOST_RELEASE_CAUSE, REACQUIRED_LOCK_CAUSE};
 use super::faults::ArmedFaults;
 use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
@@ -228,6 +228,17 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
         };
         return send(&["done", "incomplete", summary]);
     }
+    let is_complete = tally.passed + tally.confirmed.len() == tally.finished();
+    let state = if is_complete {
+        "complete"
+    } else {
+        "incomplete"
+    };
+    send(&["done", state, &summarize(tally)])
+}
+
+/// Describes the results of a test's cases, and what was not tried.
+fn summarize(tally: &CaseResults) -> String {
     let mut summary = format!(
         "{} of {} passed",
         tally.passed,
@@ -235,6 +246,12 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
     );
     if !tally.gave_up.is_empty() {
         summary += &format!(" ({} by giving up)", tally.gave_up.len());
+    }
+    for cause in [REACQUIRED_LOCK_CAUSE, LOST_RELEASE_CAUSE] {
+        let cases = tally.gave_up.iter();
+        if let count @ 1.. = cases.filter(|case| case.run.cause.cause == cause).count() {
+            summary += &format!("; in {count}, {cause}");
+        }
     }
     let unconfirmed = tally
         .unconfirmed
@@ -251,14 +268,5 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
     if !tally.coverage.untried_faults.is_empty() {
         summary += &format!("; no case of {}", tally.coverage.untried_faults.join(", "));
     }
-    let is_complete = tally.passed + tally.confirmed.len() == tally.finished();
-    send(&[
-        "done",
-        if is_complete {
-            "complete"
-        } else {
-            "incomplete"
-        },
-        &summary,
-    ])
+    summary
 }

@@ -12,6 +12,7 @@ mod case;
 mod cause;
 mod faults;
 pub(crate) mod framework;
+mod giving_up;
 mod injection;
 mod kind;
 mod outcome;

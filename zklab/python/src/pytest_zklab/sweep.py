@@ -82,7 +82,8 @@ class Run:
     def _on_thread_error(self, args: threading.ExceptHookArgs) -> None:
         traceback.print_exception(args.exc_type, args.exc_value, args.exc_traceback)
         if args.exc_value:
-            self.errors += [f'Exception in thread "" {line}' for line in _describe(args.exc_value)[::2]]
+            *causes, error = _describe(args.exc_value)[::2]
+            self.errors += [f'Exception in thread "" {error}', *(f"Caused by: {one}" for one in causes)]
 
     @contextlib.contextmanager
     def _time_limit(self, seconds: float) -> Iterator[None]:
@@ -112,9 +113,15 @@ def _is_skip(error: BaseException) -> bool:
 
 def _describe(error: BaseException) -> list[str]:
     """Returns one line for the error, after those for the errors that it wraps."""
-    line = ": ".join([type(error).__name__, *str(error).splitlines()[:1]])
-    cause = error.__cause__
-    return [*_describe(cause), "was the direct cause of", line] if cause and cause is not error else [line]
+    lines: list[str] = []
+    chain = [error]
+    while True:
+        lines.insert(0, ": ".join([type(error).__name__, *str(error).splitlines()[:1]]))
+        earlier = error.__cause__ or error.__context__
+        if earlier is None or any(earlier is one for one in chain):
+            return lines
+        lines.insert(0, "was the direct cause of" if error.__cause__ else "During handling of the above exception")
+        chain.append(error := earlier)
 
 
 class SweepPlugin:
@@ -172,7 +179,10 @@ class SweepPlugin:
         if not findings:
             # A single case may have given up.
             call.outcome, call.longrepr = "passed", None
-        teardown.user_properties.append((_COMPLETE if message[1] == "complete" else _INCOMPLETE, message[2]))
+        summary = (_COMPLETE if message[1] == "complete" else _INCOMPLETE, message[2])
+        call.user_properties.append(summary)
+        # JUnit XML takes the properties from this report.
+        teardown.user_properties.append(summary)
         return [setup, *(findings or [call]), teardown]
 
     def _explain(
@@ -207,8 +217,25 @@ class SweepPlugin:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         for name, summary in report.user_properties:
-            if name in (_COMPLETE, _INCOMPLETE):
+            if name in (_COMPLETE, _INCOMPLETE) and report.when == "teardown":
                 self._summaries.append((report.nodeid, name, summary))
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_report_teststatus(self, report: pytest.TestReport) -> tuple[str, str, str] | None:
+        """Keeps a test whose sweep is incomplete out of the number of passed tests."""
+        if report.when == "call" and report.passed and _INCOMPLETE in dict(report.user_properties):
+            return "incomplete", "i", "INCOMPLETE"
+        return None
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Fails a session in which no sweep is complete, like one that has run no test."""
+        if hasattr(self._config, "workerinput") or self._config.getoption("collectonly"):
+            return
+        if session.exitstatus == pytest.ExitCode.OK and not self._has_complete_sweep():
+            session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
+
+    def _has_complete_sweep(self) -> bool:
+        return any(name == _COMPLETE for _, name, _ in self._summaries)
 
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
         terminalreporter.section("zklab sweep")
@@ -216,6 +243,8 @@ class SweepPlugin:
             terminalreporter.line(f"{'INCOMPLETE ' if name == _INCOMPLETE else ''}{test}: {summary}")
         if not self._summaries:
             terminalreporter.line("no test was swept; a test must use the fixture `zklab` and pass")
+        elif not self._has_complete_sweep():
+            terminalreporter.line("no sweep is complete, so this run does not count as passed")
 
 
 def _within(context: Callable[[], Any], function: Callable[..., object]) -> Callable[..., object]:

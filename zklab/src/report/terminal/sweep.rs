@@ -6,7 +6,7 @@ use super::progress::Progress;
 use super::test::experience_line;
 use crate::report::{Printer, format_ms};
 use crate::scenario::Verdict;
-use crate::sweep::{FailureGroup, SweepOutcome, SweepProgress};
+use crate::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
 use crate::traffic::count_noun;
 
 /// Number of further cases that are listed for one cause.
@@ -101,7 +101,7 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
         out.stderr_line(&format!(
             "{mark} the command gave up in {} ({}); {advice}",
             count_noun(all.len(), "case"),
-            printable(&first.cause.cause),
+            distinct_causes(all),
         ));
         // The one case of `--inject` has no index that would lead to its report.
         if index.is_none() && !first.folder.is_empty() {
@@ -170,4 +170,20 @@ fn print_group(out: &Printer, group: &FailureGroup<'_>) {
     }
     out.stderr_line(&format!("     report: {}/report.html", first.folder));
     out.stderr_line(&format!("     reproduce: {}", first.repro));
+}
+
+/// Lists the first few causes of these failures that differ.
+fn distinct_causes(runs: &[&FailedRun]) -> String {
+    const SHOWN_MAX: usize = 3;
+    let mut causes = Vec::new();
+    for (at, run) in runs.iter().enumerate() {
+        if !runs[..at].iter().any(|one| one.cause.is_like(&run.cause)) {
+            causes.push(printable(&run.cause.cause));
+        }
+    }
+    if causes.len() > SHOWN_MAX {
+        causes.truncate(SHOWN_MAX);
+        causes.push("…".to_owned());
+    }
+    causes.join("; ")
 }
