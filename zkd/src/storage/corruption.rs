@@ -251,11 +251,13 @@ fn has_all_zero_sector(file: &impl DiskFile, size: u64, offset: u64, end: u64) -
 
 /// Returns true if `from..to` contains only zeros.
 pub(super) fn is_zero(file: &impl DiskFile, mut from: u64, to: u64) -> io::Result<bool> {
+    static ZEROS: [u8; CHUNK] = [0; CHUNK];
     let mut chunk = [0; CHUNK];
     while from < to {
         let want = usize::try_from(to - from).map_or(CHUNK, |left| left.min(CHUNK));
         let count = read_full(file, from, &mut chunk[..want])?;
-        if chunk[..count].iter().any(|b| *b != 0) {
+        // A comparison of slices is a `memcmp`, which is many times faster than a loop over bytes.
+        if chunk[..count] != ZEROS[..count] {
             return Ok(false);
         }
         if count < want {

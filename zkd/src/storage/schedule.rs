@@ -3,8 +3,7 @@
 //! Apache ZooKeeper's rule is a fixed number of transactions or bytes. A large tree is then written
 //! again and again, and a small tree with large writes gets a log that takes long to replay. With
 //! [`StorageOptions::scales_snapshots`], a snapshot is due once the log is half as large as the
-//! snapshot would be. Apache's rule then only starts a new log file, so that a DIFF or a recovery
-//! never scans a long file for its first transaction.
+//! snapshot would be. Apache's rule is then only the minimum interval.
 
 use super::StorageOptions;
 use crate::prng::Prng;
@@ -12,7 +11,11 @@ use crate::tree::DataTree;
 
 /// Replaces `snapSizeLimitInKb` if snapshots scale with the tree. A log of this many bytes is
 /// replayed in about 0.1 s if its transactions are large.
-const SCALED_FILE_BYTES_MAX: u64 = 128 << 20;
+const SCALED_SIZE_LIMIT_BYTES: u64 = 128 << 20;
+/// Size at which a log file is rolled between snapshots, so that a DIFF never scans a long file for
+/// its first transaction. It nearly fills the default `preAllocSize`, because recovery also reads
+/// the padding.
+const FILE_BYTES_MAX: u64 = 60 << 20;
 /// Range of the log's size at which a snapshot is due, in percent of the snapshot's size. The value
 /// is random, so that the servers of an ensemble do not take their snapshots at the same time.
 const LOG_PERCENT: (u64, u64) = (50, 60);
@@ -45,17 +48,11 @@ pub(super) struct SnapshotSchedule {
     logged: LogAmount,
     /// Apache's rule applies above either of these.
     limit: LogAmount,
-    /// The log file is rolled above either of these, unless a snapshot is due.
-    file_limit: LogAmount,
+    /// Value of `logged.bytes` when the current log file was started.
+    file_start_bytes: u64,
     log_percent: u64,
     /// Value of `logged.bytes` at which the log is next compared with the tree.
     next_comparison_bytes: u64,
-}
-
-impl LogAmount {
-    fn exceeds(self, limit: Self) -> bool {
-        self.txns > limit.txns || self.bytes > limit.bytes
-    }
 }
 
 impl SnapshotSchedule {
@@ -64,7 +61,7 @@ impl SnapshotSchedule {
             prng: Prng::new(options.seed),
             logged: LogAmount::default(),
             limit: LogAmount::default(),
-            file_limit: LogAmount::default(),
+            file_start_bytes: 0,
             log_percent: LOG_PERCENT.0,
             next_comparison_bytes: 0,
         };
@@ -77,14 +74,14 @@ impl SnapshotSchedule {
         let mut randomize = |limit: u64| limit / 2 + self.prng.below((limit / 2).max(1));
         self.limit.txns = randomize(u64::from(options.snap_count.max(2)));
         self.limit.bytes = match options.snap_size_limit_bytes {
-            _ if options.scales_snapshots => randomize(SCALED_FILE_BYTES_MAX),
+            _ if options.scales_snapshots => randomize(SCALED_SIZE_LIMIT_BYTES),
             0 => u64::MAX,
             limit => randomize(limit),
         };
         if options.scales_snapshots {
             self.log_percent = self.prng.between(LOG_PERCENT.0, LOG_PERCENT.1);
         }
-        self.file_limit = self.limit;
+        self.file_start_bytes = 0;
         self.logged = LogAmount::default();
         self.next_comparison_bytes = 0;
     }
@@ -96,7 +93,7 @@ impl SnapshotSchedule {
 
     /// Returns true if a snapshot is due by Apache's rule.
     pub(super) fn is_limit_exceeded(&self) -> bool {
-        self.logged.exceeds(self.limit)
+        self.logged.txns > self.limit.txns || self.logged.bytes > self.limit.bytes
     }
 
     /// Applies the rule that scales with the tree. `snapshot_bytes` is called only now and then.
@@ -104,20 +101,16 @@ impl SnapshotSchedule {
         &mut self,
         snapshot_bytes: impl FnOnce() -> u64,
     ) -> Option<DueAction> {
-        if !self.is_limit_exceeded() {
-            return None;
-        }
-        if self.logged.bytes >= self.next_comparison_bytes {
+        if self.is_limit_exceeded() && self.logged.bytes >= self.next_comparison_bytes {
             if self.logged.bytes >= snapshot_bytes() / 100 * self.log_percent {
                 return Some(DueAction::TakeSnapshot);
             }
             self.next_comparison_bytes = self.logged.bytes + COMPARISON_INTERVAL_BYTES;
         }
-        if !self.logged.exceeds(self.file_limit) {
+        if self.logged.bytes < self.file_start_bytes + FILE_BYTES_MAX {
             return None;
         }
-        self.file_limit.txns = self.logged.txns + self.limit.txns;
-        self.file_limit.bytes = self.logged.bytes + self.limit.bytes;
+        self.file_start_bytes = self.logged.bytes;
         Some(DueAction::RollLog)
     }
 }
@@ -161,10 +154,10 @@ mod tests {
         for seed in 0..5 {
             let (txns, files) = log_until_due(seed, 100, |_| 1000 * MIB);
             assert!((499 * MIB..602 * MIB).contains(&(txns * 100)), "{txns}");
-            assert!((49_000..=100_010).contains(&(txns / files)), "{files}");
+            assert!((9..=11).contains(&files), "{files}");
             let (txns, files) = log_until_due(seed, MIB / 10, |_| 1000 * MIB);
             assert!(
-                (4990..=6020).contains(&txns) && files >= 4,
+                (4990..=6020).contains(&txns) && files >= 9,
                 "{txns} {files}"
             );
         }
@@ -175,7 +168,7 @@ mod tests {
         let (txns, files) = log_until_due(1, 100, |_| 1000);
         assert!((50_000..=100_010).contains(&txns) && files == 1, "{txns}");
         let (txns, files) = log_until_due(1, MIB, |_| MIB);
-        assert!((64..=140).contains(&txns) && files == 1, "{txns}");
+        assert!((64..=140).contains(&txns) && files <= 3, "{txns}");
     }
 
     #[test]
