@@ -112,15 +112,15 @@ def test_default_snapshot_interval(t):
     assert starts(server)
     c = connect(server)
     c.made("/n")
-    for n in range(140):
-        c.set("/n", bytes([n]) * 1_000_000)
+    for n in range(2800):  # small enough for the 500 transactions that Apache keeps in its heap
+        c.set("/n", i64(n) * 6250)
     if t.kind == "zkd":
         eventually("a snapshot is taken", lambda: len(files(server, "snapshot.*")) > 1)
     t.expect("a log of 140 MB is replaced", len(files(server, "log.*")) > 1, zkd=True, apache=False)
     server.kill()
     server.kind = "apache"
     assert starts(server)
-    same("the last value on Apache", connect(server).get("/n")[0][:1], bytes([139]))
+    same("the last value on Apache", connect(server).get("/n")[0][:8], i64(2799))
 
 
 @on_both("own")
