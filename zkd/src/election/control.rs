@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{Election, Reachability, Vote, VoterState};
+use super::{Election, Reachability, Vote};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId};
 use crate::quorum::View;
@@ -30,12 +30,10 @@ impl Election {
         if self.state != ServerState::Leading {
             return;
         }
-        let voters_ahead = self.peers.iter().filter_map(|(&sid, peer)| {
-            let last = peer.last.as_ref()?;
-            (last.is_looking() && history(last.notification.vote) > elected_with).then_some(sid)
-        });
-        for sid in voters_ahead.collect::<Vec<_>>() {
-            self.notify(sid);
+        for sid in self.peers.keys().copied().collect::<Vec<_>>() {
+            if self.looking_vote_of(sid).map(history) > Some(elected_with) {
+                self.notify(sid);
+            }
         }
     }
 
@@ -45,7 +43,7 @@ impl Election {
         let voters = view.verifier().voters();
         self.peers.retain(|sid, _| voters.contains(sid));
         for &sid in voters.iter().filter(|&&sid| sid != self.config.my_id) {
-            self.peers.entry(sid).or_insert_with(VoterState::unknown);
+            self.peers.entry(sid).or_default();
         }
         self.config.is_participant = !view.is_observer(self.config.my_id);
         self.config.verifier = view.verifier().clone();
@@ -65,9 +63,8 @@ impl Election {
     /// Sets the pending configuration. Its voters receive this server's votes too, because they may
     /// be the only servers that know it was committed.
     pub fn set_next_view(&mut self, next: Option<&View>) {
-        self.next_voters = next
-            .map(|next| next.verifier().voters().clone())
-            .unwrap_or_default();
+        let voters = next.map(|next| next.verifier().voters().clone());
+        self.next_voters = voters.unwrap_or_default();
     }
 
     /// Makes this server stand back in the next election, so that it does not win back the
@@ -83,19 +80,12 @@ impl Election {
     pub fn enter_role_without_election(&mut self, now: Instant, leader: ServerId) -> ServerState {
         self.now = now;
         self.decided_at = now;
-        self.winning_vote = Vote {
-            leader,
-            ..self.winning_vote
-        };
+        self.winning_vote.leader = leader;
         // Earlier notifications describe the previous leadership, and could make the new leader
         // appear lost.
         for peer in self.peers.values_mut() {
-            *peer = VoterState {
-                reach: Reachability::Unknown,
-                reconnected_since_decision: false,
-                last: None,
-                ..*peer
-            };
+            (peer.reach, peer.last) = (Reachability::Unknown, None);
+            peer.reconnected_since_decision = false;
         }
         let state = self.state_under(leader);
         self.enter_role(state);

@@ -9,12 +9,6 @@ use crate::ids::{ServerId, Zxid};
 use crate::time::Instant;
 
 impl Election {
-    /// Decides for the proposal, because no better vote arrived in time. The timer runs only while
-    /// the proposal has a quorum; [`Self::try_decide`] stops it otherwise.
-    pub(super) fn on_finalize(&mut self) {
-        self.decide(self.proposal, false);
-    }
-
     /// Decides, or starts the wait for better votes, if the proposal has a quorum in this round.
     ///
     /// The wait gives a slower voter with a newer history the chance to win. Repeated votes do not
@@ -46,19 +40,14 @@ impl Election {
         let winner = self.proposal.leader;
         let winner_agrees = winner == self.config.my_id
             || self
-                .peers
-                .get(&winner)
-                .and_then(|peer| peer.last.as_ref())
+                .last_of(winner)
                 .is_some_and(|last| match last.notification.state {
                     ServerState::Looking => last.notification.vote == self.proposal,
                     ServerState::Leading => true,
                     _ => false,
                 });
-        winner_agrees
-            && self
-                .peers
-                .iter()
-                .all(|(&sid, peer)| !self.must_wait_for_voter(sid, peer))
+        let mut peers = self.peers.iter();
+        winner_agrees && peers.all(|(&sid, peer)| !self.must_wait_for_voter(sid, peer))
     }
 
     /// Returns true if the voter `sid` may still cast a better vote or join this round. A voter
@@ -95,11 +84,7 @@ impl Election {
     /// Ends the election with `vote` as the winner. `early` is true if the wait for better votes
     /// was skipped or cut short.
     pub(super) fn decide(&mut self, vote: Vote, early: bool) {
-        assert_eq!(
-            self.phase,
-            ElectionPhase::Looking,
-            "a round is decided once"
-        );
+        assert_eq!(self.phase, ElectionPhase::Looking, "one decision a round");
         self.phase = ElectionPhase::Decided;
         self.restrictions.refuses_established_leader = false;
         self.decided_at = self.now;

@@ -76,14 +76,11 @@ impl Election {
     /// Returns a warning with the remedy if the election is blocked because the server with the
     /// newest history has diverged.
     pub(super) fn divergence_warning(&self) -> Option<String> {
-        let latest = self.peers.values().filter_map(|peer| peer.last.as_ref());
-        let votes = latest.filter(|last| last.is_looking());
-        let votes = votes.map(|last| last.notification.vote);
+        let peers = self.peers.keys();
+        let votes = peers.filter_map(|&sid| self.looking_vote_of(sid));
         let diverged = votes.chain([self.proposal]).find(Vote::is_diverged)?.leader;
-        let silent = self.unconfirmed_voters().filter(|sid| {
-            let peer = self.peers.get(sid);
-            *sid != diverged && peer.is_some_and(|peer| peer.last.is_none())
-        });
+        let unconfirmed = self.unconfirmed_voters();
+        let silent = unconfirmed.filter(|&sid| sid != diverged && self.last_of(sid).is_none());
         let silent: Vec<String> = silent.map(|sid| sid.to_string()).collect();
         let advice = if silent.is_empty() {
             "The other servers lack its last transactions. If no server has an intact copy"

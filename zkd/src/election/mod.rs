@@ -80,6 +80,14 @@ const BACKOFF_WARN_THRESHOLD_MS: u64 = 1_000;
 /// [`Election::would_complete_leader_quorum`].
 const REJOIN_DELAY_MS: u64 = 500;
 
+/// The vote of a server that is not a voter. Every other vote beats it.
+const NO_VOTE: Vote = Vote {
+    leader: ServerId::NONE,
+    zxid: Zxid(i64::MIN),
+    election_epoch: 0,
+    peer_epoch: Epoch(i64::MIN),
+};
+
 /// Configuration of an [`Election`].
 #[derive(Clone, Debug)]
 pub struct ElectionConfig {
@@ -175,9 +183,10 @@ enum ElectionPhase {
 }
 
 /// State of the election connection to a voter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Reachability {
     /// No connection was attempted yet, or an attempt is in progress.
+    #[default]
     Unknown,
     /// A connection is established.
     Reachable,
@@ -202,7 +211,7 @@ impl LastNotification {
 }
 
 /// What this server knows about another voter.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct VoterState {
     reach: Reachability,
     /// True if nothing was sent to the voter since it was found unreachable, so it may lack this
@@ -216,19 +225,6 @@ struct VoterState {
     is_empty: bool,
     /// The voter's last opening vote, if it stood back or abstained because it has lost data.
     abstention: Option<Vote>,
-}
-
-impl VoterState {
-    fn unknown() -> Self {
-        Self {
-            reach: Reachability::Unknown,
-            needs_resend: false,
-            reconnected_since_decision: false,
-            last: None,
-            is_empty: false,
-            abstention: None,
-        }
-    }
 }
 
 /// Leader election state machine of one server. It persists across rounds and roles.
@@ -283,26 +279,21 @@ impl Election {
     /// Creates an idle election. [`Self::look_for_leader`] starts the first round.
     #[must_use]
     pub fn new(config: ElectionConfig) -> Self {
-        let no_vote = Vote {
-            leader: ServerId::NONE,
-            zxid: Zxid(i64::MIN),
-            election_epoch: 0,
-            peer_epoch: Epoch(i64::MIN),
-        };
-        let peers = config.verifier.voters().iter();
+        let mut others = config.verifier.voters().clone();
+        others.remove(&config.my_id);
         Self {
             phase: ElectionPhase::New,
             state: ServerState::Looking,
             round: 0,
-            initial: no_vote,
-            own_epoch_and_zxid: (no_vote.peer_epoch, no_vote.zxid),
-            proposal: no_vote,
-            winning_vote: no_vote,
+            initial: NO_VOTE,
+            own_epoch_and_zxid: (NO_VOTE.peer_epoch, NO_VOTE.zxid),
+            proposal: NO_VOTE,
+            winning_vote: NO_VOTE,
             received: Ballots::default(),
             out_of_election: Ballots::default(),
-            peers: peers
-                .filter(|&&sid| sid != config.my_id)
-                .map(|&sid| (sid, VoterState::unknown()))
+            peers: others
+                .into_iter()
+                .map(|sid| (sid, VoterState::default()))
                 .collect(),
             last_replies_to_non_voters: BTreeMap::new(),
             timers: TimerTable::default(),
@@ -326,53 +317,32 @@ impl Election {
     /// `last_zxid` is the last logged zxid, or [`Zxid::NONE`] if this server has lost data and must
     /// abstain. `current_epoch` is the stored `currentEpoch`.
     pub fn look_for_leader(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
-        self.start_round(now, last_zxid, current_epoch, current_epoch);
+        self.start_round(now, (current_epoch, last_zxid), current_epoch);
     }
 
     /// Like [`Self::look_for_leader`], for a server whose data tree has diverged from the leader's.
     /// Its vote carries epoch 0, so that an intact history beats it.
     pub fn look_as_diverged(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
-        self.start_round(now, last_zxid, current_epoch, Epoch(0));
+        self.start_round(now, (current_epoch, last_zxid), Epoch(0));
     }
 
     /// Starts a round with `vote_epoch` as the peer epoch of the initial vote, and counts the
     /// recent votes that arrived before the round began.
-    fn start_round(
-        &mut self,
-        now: Instant,
-        last_zxid: Zxid,
-        current_epoch: Epoch,
-        vote_epoch: Epoch,
-    ) {
+    fn start_round(&mut self, now: Instant, history: (Epoch, Zxid), vote_epoch: Epoch) {
         self.now = now;
         self.phase = ElectionPhase::Looking;
         self.state = ServerState::Looking;
         self.round = self.round.wrapping_add(1);
-        let my_id = self.config.my_id;
-        let participates = self.config.is_participant && self.config.verifier.is_voter(my_id);
-        self.initial = Vote {
-            leader: if self.config.verifier.is_voter(my_id) {
-                my_id
-            } else {
-                ServerId::NONE
-            },
-            zxid: if participates {
-                last_zxid
-            } else {
-                Zxid(i64::MIN)
-            },
-            election_epoch: self.round,
-            peer_epoch: if participates {
-                vote_epoch
-            } else {
-                Epoch(i64::MIN)
-            },
-        };
-        self.own_epoch_and_zxid = if participates {
-            (current_epoch, last_zxid)
-        } else {
-            (self.initial.peer_epoch, self.initial.zxid)
-        };
+        self.initial = NO_VOTE;
+        self.initial.election_epoch = self.round;
+        self.own_epoch_and_zxid = (NO_VOTE.peer_epoch, NO_VOTE.zxid);
+        if self.config.verifier.is_voter(self.config.my_id) {
+            self.initial.leader = self.config.my_id;
+            if self.config.is_participant {
+                (self.initial.peer_epoch, self.initial.zxid) = (vote_epoch, history.1);
+                self.own_epoch_and_zxid = history;
+            }
+        }
         self.received.clear();
         self.out_of_election.clear();
         self.last_replies_to_non_voters.clear();
@@ -382,24 +352,20 @@ impl Election {
         self.timers
             .set(ElectionTimer::Resend, now + self.interval_ms);
         self.received_count = 0;
-        let is_candidate = participates && last_zxid != Zxid::NONE;
+        let is_candidate = self.initial.zxid >= Zxid::ZERO;
         if let Some(duration_ms) = self.next_stand_back_ms.take().filter(|_| is_candidate) {
             self.timers.set(ElectionTimer::StandBack, now + duration_ms);
         }
         self.adopt_and_broadcast_vote(self.opening_vote());
-        let early_votes: Vec<_> = self
-            .peers
-            .iter_mut()
-            .filter_map(|(&sid, peer)| {
-                let last = peer.last.take()?;
-                let fresh = now.ms_since(last.received_at) <= PRE_LOOKING_VOTE_AGE_MAX_MS;
-                (fresh && last.is_looking()).then_some((sid, last.notification))
-            })
-            .collect();
-        for (from, notification) in early_votes {
+        let peers = self.peers.iter_mut();
+        let earlier = peers.filter_map(|(&sid, peer)| Some((sid, peer.last.take()?)));
+        for (from, last) in earlier.collect::<Vec<_>>() {
             // A vote of an earlier round may no longer be its sender's vote.
-            if notification.vote.election_epoch >= self.round {
-                self.on_notification(now, from, notification);
+            if now.ms_since(last.received_at) <= PRE_LOOKING_VOTE_AGE_MAX_MS
+                && last.is_looking()
+                && last.notification.vote.election_epoch >= self.round
+            {
+                self.on_notification(now, from, last.notification);
             }
         }
         self.try_decide(now);
@@ -432,7 +398,8 @@ impl Election {
                 while let Some(timer) = self.timers.pop_expired(now) {
                     match timer {
                         ElectionTimer::Resend => self.on_resend(now),
-                        ElectionTimer::Finalize => self.on_finalize(),
+                        // The timer runs only while the proposal has a quorum.
+                        ElectionTimer::Finalize => self.decide(self.proposal, false),
                         ElectionTimer::StandBack => self.stop_standing_back(),
                     }
                 }
@@ -474,6 +441,11 @@ impl Election {
             ElectionPhase::Decided => self.winning_vote,
             ElectionPhase::New | ElectionPhase::Looking => self.proposal,
         }
+    }
+
+    /// Returns the latest notification of the voter `sid`.
+    fn last_of(&self, sid: ServerId) -> Option<&LastNotification> {
+        self.peers.get(&sid)?.last.as_ref()
     }
 
     // ---- inputs ----
@@ -562,10 +534,8 @@ impl Election {
         }
         match notification.state {
             ServerState::Looking => self.on_looking_vote(from, notification.vote, missed_own_vote),
-            ServerState::Following | ServerState::Leading => {
-                self.on_decided_vote(from, notification)
-            }
             ServerState::Observing | ServerState::Standalone => {}
+            _ => self.on_decided_vote(from, notification),
         }
     }
 
@@ -588,11 +558,8 @@ impl Election {
             self.round = vote.election_epoch;
             self.received.clear();
             let mine = self.opening_vote();
-            self.adopt_and_broadcast_vote(if self.prefers(&vote, &mine) {
-                vote
-            } else {
-                mine
-            });
+            let is_better = self.prefers(&vote, &mine);
+            self.adopt_and_broadcast_vote(if is_better { vote } else { mine });
         } else if self.prefers(&vote, &self.proposal) {
             self.adopt_and_broadcast_vote(vote);
         } else if missed_own_vote {
@@ -639,14 +606,14 @@ impl Election {
         if !self.is_leader_confirmed(&self.out_of_election, &vote) {
             return;
         }
-        if self.out_of_election.has_quorum(verifier, &candidate) {
-            self.round = vote.election_epoch;
-            self.decide(vote, true);
-        } else if self.would_complete_leader_quorum(&candidate) {
+        if !self.out_of_election.has_quorum(verifier, &candidate) {
+            if !self.would_complete_leader_quorum(&candidate) {
+                return;
+            }
             self.joined_to_complete_quorum_at = Some(self.now);
-            self.round = vote.election_epoch;
-            self.decide(vote, true);
         }
+        self.round = vote.election_epoch;
+        self.decide(vote, true);
     }
 
     /// Returns true if the leader in `vote` confirms its leadership (Apache's `checkLeader`).

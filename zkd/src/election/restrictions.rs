@@ -95,17 +95,14 @@ impl Election {
     /// Returns the vote of `sid` if it was LOOKING in its last notification. Unless the server
     /// abstains, the history in that vote is at least as new as its own.
     pub(crate) fn looking_vote_of(&self, sid: ServerId) -> Option<Vote> {
-        let last = self.peers.get(&sid)?.last.as_ref()?;
+        let last = self.last_of(sid)?;
         last.is_looking().then_some(last.notification.vote)
     }
 
     /// Returns true if every connected voter is LOOKING without any txn, and those voters form a
     /// quorum with this server.
     pub(crate) fn has_quorum_of_empty_peers(&self) -> bool {
-        let is_empty = |sid| {
-            self.looking_vote_of(sid)
-                .is_some_and(|vote| vote.zxid == Zxid::ZERO)
-        };
+        let is_empty = |sid| self.looking_vote_of(sid).map(|it| it.zxid) == Some(Zxid::ZERO);
         let mut connected = self.peers.iter().filter(|(_, peer)| peer.last.is_some());
         let verifier = &self.config.verifier;
         connected.all(|(&sid, _)| is_empty(sid))

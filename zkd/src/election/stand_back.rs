@@ -43,9 +43,9 @@ impl Election {
         })
     }
 
-    /// Forgets which voters were empty or abstained, because a leader has served since.
-    pub(crate) fn forget_unfit_voters(&mut self) {
-        for peer in self.peers.values_mut() {
+    /// Forgets that voters were empty or abstained, if they have a leader's history by now.
+    pub(crate) fn forget_unfit_voters(&mut self, has_history: impl Fn(ServerId) -> bool) {
+        for (_, peer) in self.peers.iter_mut().filter(|(sid, _)| has_history(**sid)) {
             (peer.is_empty, peer.abstention) = (false, None);
         }
     }

@@ -24,27 +24,24 @@ impl Notification {
 }
 
 impl Election {
-    /// Notifies the other voters that this server suspects its leader. Those that do not follow
-    /// that leader reply.
+    /// Notifies the other voters that this server suspects its leader. Those that neither are nor
+    /// follow that leader reply.
     pub(crate) fn announce_suspicion(&mut self) {
         let mut notification = self.notification(self.winning_vote);
         notification.version |= SUSPICION_BIT;
-        for &sid in self
-            .peers
-            .keys()
-            .filter(|&&sid| sid != notification.vote.leader)
-        {
+        for &sid in self.peers.keys() {
             self.outbox.insert(sid, notification.clone());
         }
     }
 
     /// Returns true if a quorum could elect another leader: this server, and the voters that
-    /// suspect its leader or have left it.
+    /// suspect its leader or have left it. A leader that has restarted is one of them.
     pub(crate) fn is_leader_opposed(&self, now: Instant, rule: &QuorumVerifier) -> bool {
         let leader = self.winning_vote.leader;
         rule.is_quorum(|sid| {
-            let last = self.peers.get(&sid).and_then(|peer| peer.last.as_ref());
-            let fresh = last.filter(|last| now - last.received_at <= SUSPICION_VALID_MS);
+            let fresh = self
+                .last_of(sid)
+                .filter(|it| now - it.received_at <= SUSPICION_VALID_MS);
             let opposes = fresh.is_some_and(|last| {
                 let Notification { state, vote, .. } = last.notification;
                 match state {
@@ -52,7 +49,7 @@ impl Election {
                     _ => vote.leader != leader || last.notification.is_suspicion(),
                 }
             });
-            sid == self.config.my_id || sid != leader && opposes
+            sid == self.config.my_id || opposes
         })
     }
 

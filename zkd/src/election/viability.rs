@@ -131,18 +131,14 @@ impl Election {
 
     /// Returns true if a voter has given up on this elected leader and started a later round.
     pub(crate) fn has_voter_given_up(&self) -> bool {
-        let mut votes = self
-            .peers
-            .keys()
-            .filter_map(|&sid| self.looking_vote_of(sid));
-        votes.any(|vote| vote.election_epoch > self.winning_vote.election_epoch)
+        let round_of = |sid| self.looking_vote_of(sid).map(|vote| vote.election_epoch);
+        (self.peers.keys()).any(|&sid| round_of(sid) > Some(self.winning_vote.election_epoch))
     }
 
     /// Returns true if the voter has sent a LOOKING notification since the decision, for another
     /// candidate or round.
     fn is_still_looking(&self, sid: ServerId) -> bool {
-        let last = self.peers.get(&sid).and_then(|peer| peer.last.as_ref());
-        last.is_some_and(|last| {
+        self.last_of(sid).is_some_and(|last| {
             let vote = last.notification.vote;
             last.is_looking()
                 && last.arrived_after_decision
@@ -154,14 +150,8 @@ impl Election {
     /// Returns true unless the voter is unreachable, or its last notification rules out that it
     /// will follow this leader.
     fn may_still_join(&self, sid: ServerId) -> bool {
-        let Some(peer) = self.peers.get(&sid) else {
-            return false;
-        };
-        if peer.reach == Reachability::Unreachable {
-            return false;
-        }
-        let Some(last) = &peer.last else {
-            return true;
+        let Some(last) = self.last_of(sid) else {
+            return (self.peers.get(&sid)).is_some_and(|it| it.reach != Reachability::Unreachable);
         };
         let vote = last.notification.vote;
         let mine = self.winning_vote;

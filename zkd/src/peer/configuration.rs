@@ -152,14 +152,8 @@ impl PeerCore {
     /// wait forever for a joining server that has the transaction, is therefore ahead, and cannot
     /// follow.
     pub(super) fn drop_unlogged_view(&mut self, history: &History) {
-        let version = self
-            .config
-            .next_view
-            .as_ref()
-            .map(|next| Zxid(next.version()));
-        if version.is_some_and(|version| {
-            version > history.last_zxid && version.epoch() >= history.current_epoch
-        }) {
+        let version = self.config.next_view.as_ref().map(|it| Zxid(it.version()));
+        if version.is_some_and(|it| it > history.last_zxid && it.epoch() >= history.current_epoch) {
             self.set_next_view(None);
         }
     }
@@ -253,13 +247,8 @@ fn describe_voting_difference(ours: &Membership, theirs: &Membership) -> Option<
         match theirs.servers.get(id) {
             None => found.push(format!("server {id} is missing")),
             Some(other) if other.role != server.role => {
-                found.push(format!(
-                    "server {id} is {} {}, not {} {}",
-                    article(other.role.to_string().as_str()),
-                    other.role,
-                    article(server.role.to_string().as_str()),
-                    server.role
-                ));
+                let (there, here) = (with_article(other.role), with_article(server.role));
+                found.push(format!("server {id} is {there}, not {here}"));
             }
             Some(_) => {}
         }
@@ -279,8 +268,9 @@ fn describe_voting_difference(ours: &Membership, theirs: &Membership) -> Option<
     (!found.is_empty()).then(|| found.join(", "))
 }
 
-fn article(role: &str) -> &'static str {
-    if role.starts_with('o') { "an" } else { "a" }
+fn with_article(role: impl ToString) -> String {
+    let role = role.to_string();
+    format!("{} {role}", if role.starts_with('o') { "an" } else { "a" })
 }
 
 #[cfg(test)]

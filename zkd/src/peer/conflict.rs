@@ -189,10 +189,7 @@ impl PeerCore {
         offered: Option<Epoch>,
         history: &History,
     ) {
-        let me = self
-            .config
-            .my_id
-            .expect("a learner is a member of an ensemble");
+        let me = self.server.options().server_id;
         let conflicts = &mut self.conflicts;
         let is_observer = self.config.view.is_observer(me);
         if offered.is_some_and(|epoch| is_observer || epoch >= history.accepted_epoch) {
@@ -235,10 +232,7 @@ impl QuorumPeer {
     pub(super) fn end_quarantine_if_peers_empty(&mut self) {
         let core = &mut self.core;
         if core.conflicts.is_quarantined
-            && core
-                .election
-                .as_ref()
-                .is_some_and(Election::has_quorum_of_empty_peers)
+            && (core.election.iter()).any(Election::has_quorum_of_empty_peers)
         {
             core.conflicts.is_quarantined = false;
             self.restart_election("the other servers are empty now");

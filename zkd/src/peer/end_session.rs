@@ -28,10 +28,10 @@ impl QuorumPeer {
         let core = &mut self.core;
         core.now = now;
         match &mut self.role {
-            Role::Standalone(role) => end_tracked_session(core, role.sessions_mut(), session),
+            Role::Standalone(role) => end_tracked_session(core, &mut role.source.sessions, session),
             Role::Leading(role) => role.end_session(core, session),
             Role::Learner(role) => return role.end_session(core, session),
-            Role::Looking(_) | Role::Reloading(_) | Role::Changing => {}
+            Role::Looking(_) | Role::Reloading(..) | Role::Changing => {}
         }
         Ok(())
     }

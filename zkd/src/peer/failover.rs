@@ -50,11 +50,9 @@ impl PeerCore {
         let can_hold = self.failover.is_none()
             && self.defect == HistoryDefect::None
             && self.keeps_connections();
-        let due = self.now.instant + FIRST_TIMEOUT_CHECK_MS;
-        self.failover = resumable_epoch.filter(|_| can_hold).map(|epoch| Failover {
-            epoch,
-            check_at: due,
-        });
+        let check_at = self.now.instant + FIRST_TIMEOUT_CHECK_MS;
+        let epoch = resumable_epoch.filter(|_| can_hold);
+        self.failover = epoch.map(|epoch| Failover { epoch, check_at });
         if self.failover.is_some() {
             self.server.stop_accepting_sessions(ServerState::Looking);
             self.out.deliver.push(Delivery::GapBegins);
@@ -69,11 +67,8 @@ impl PeerCore {
     /// requests is still in flight. If `hands_on` is true, writes that were lost are resubmitted;
     /// otherwise their connections are closed.
     pub(super) fn finish_failover(&mut self, epoch: Epoch, hands_on: bool) {
-        if self
-            .failover
-            .take_if(|failover| epoch == failover.epoch || epoch == failover.epoch.next())
-            .is_some()
-        {
+        let is_adjacent = |it: &mut Failover| epoch == it.epoch || epoch == it.epoch.next();
+        if self.failover.take_if(is_adjacent).is_some() {
             self.out.deliver.push(Delivery::GapEnds { hands_on });
         }
         self.abort_failover("this server has missed an epoch");
@@ -89,14 +84,9 @@ impl PeerCore {
     /// Closes the held connections whose failover timeout has expired.
     pub(super) fn on_failover_timeout(&mut self) {
         let now = self.now.instant;
-        if let Some(failover) = self.failover.filter(|failover| failover.check_at <= now) {
-            self.failover = self
-                .server
-                .close_past_failover_deadline(now)
-                .map(|due| Failover {
-                    check_at: due,
-                    ..failover
-                });
+        if let Some(Failover { epoch, .. }) = self.failover.filter(|it| it.check_at <= now) {
+            let next = self.server.close_past_failover_deadline(now);
+            self.failover = next.map(|check_at| Failover { epoch, check_at });
         }
     }
 }

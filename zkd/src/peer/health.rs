@@ -3,6 +3,8 @@
 
 use std::collections::VecDeque;
 
+use tracing::{info, warn};
+
 use super::{DriverCommand, HistoryDefect, PeerCore, WriteBatch};
 use crate::ids::ServerId;
 use crate::metrics::Problem;
@@ -55,11 +57,7 @@ impl Health {
 
     #[inline]
     pub(super) fn on_durable(&mut self, durable: BatchId) {
-        while self
-            .batches
-            .pop_front_if(|(id, _)| *id <= durable)
-            .is_some()
-        {}
+        while self.batches.pop_front_if(|it| it.0 <= durable).is_some() {}
         self.disk_wait_ms = 0;
     }
 
@@ -84,12 +82,6 @@ impl PeerCore {
             self.now.instant - self.health.attempt_began_at >= ATTEMPT_LIMIT_MS * 3 / 4;
         self.health.failed_attempts += u32::from(has_failed);
         has_failed
-    }
-
-    /// Returns true if this server agrees to elections before `syncLimit`.
-    pub(super) fn allows_early_election(&self) -> bool {
-        let modes = &self.server.options().modes;
-        modes.leader_timeout_ms > 0 && modes.session_leases
     }
 
     /// Makes this server stand back in the election that is about to start, if it is unfit to lead.
@@ -120,22 +112,18 @@ impl PeerCore {
         if leader.is_some() || !health.batches.is_empty() {
             health.schedule_check(now);
         }
-        self.report_own(
-            Problem::DiskStalled,
-            self.health.disk_wait_ms >= DISK_STALL_MS,
-        );
+        let wait_ms = self.health.disk_wait_ms;
+        self.report_own(Problem::DiskStalled, wait_ms >= DISK_STALL_MS);
         if let Some(leader) = leader {
             self.check_learners(leader);
             if !leader.is_disk_behind_quorum() {
                 self.health.kept_up_at = now;
             }
-            if self.health.disk_wait_ms >= ATTEMPT_LIMIT_MS && leader.is_established() {
-                leader.sync_waiting_learners_from_memory();
-            }
-            if leader.is_established() {
-                self.transfer_if_disk_is_stalled(leader);
-            } else {
+            if !leader.is_established() {
                 self.resign_if_attempt_failed(leader);
+            } else if wait_ms >= ATTEMPT_LIMIT_MS {
+                leader.sync_waiting_learners_from_memory();
+                self.transfer_if_disk_is_stalled(leader);
             }
         }
     }
@@ -147,32 +135,28 @@ impl PeerCore {
         if is_probe_due {
             self.health.probe_at = now + PORT_PROBE_INTERVAL_MS;
         }
-        for learner in &learners {
-            self.report(Problem::DiskStalled, learner.sid, learner.is_disk_stalled);
-            self.report(Problem::Lagging, learner.sid, learner.is_lagging);
-            if is_probe_due && learner.has_heartbeat_link && self.config.view.may_lead(learner.sid)
-            {
-                self.out
-                    .control
-                    .push(DriverCommand::ProbePorts(learner.sid));
+        for &(sid, heartbeat, is_lagging) in &learners {
+            let is_disk_stalled = heartbeat.is_some_and(|it| it.is_disk_stalled);
+            self.report(Problem::DiskStalled, sid, is_disk_stalled, None);
+            self.report(Problem::Lagging, sid, is_lagging, None);
+            if is_probe_due && heartbeat.is_some() && self.config.view.may_lead(sid) {
+                self.out.control.push(DriverCommand::ProbePorts(sid));
             }
         }
-        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.sid != sid));
+        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.0 != sid));
+        (self.server.leases()).set_grace_ms(leader.common_grace_ms().into());
         let problems = &self.server.metrics().problems;
         leader.unreachable_learners = problems.servers_with(Problem::Unreachable);
     }
 
     /// Ends a leadership that is not established in time, if another election may do better. Apache
     /// servers never give up this early, so they keep their timing.
-    fn resign_if_attempt_failed(&self, leader: &mut Leader) {
-        let limit_ms = self.attempt_limit_ms();
-        let Some(election) = self
-            .election
-            .as_ref()
-            .filter(|_| !self.is_restore_pending())
-        else {
+    fn resign_if_attempt_failed(&mut self, leader: &mut Leader) {
+        let (limit_ms, may_resign) = (self.attempt_limit_ms(), !self.is_restore_pending());
+        let Some(election) = self.election.as_mut().filter(|_| may_resign) else {
             return;
         };
+        election.forget_unfit_voters(|sid| leader.is_learner_synced(sid));
         if self.health.disk_wait_ms >= limit_ms
             && leader.waits_only_for_own_disk()
             && election.may_stand_back()
@@ -191,26 +175,17 @@ impl PeerCore {
     /// without that disk, so the leader stays until writers have to wait for it. Apache learners
     /// disconnect their clients at every election, so with them it waits for `syncLimit`.
     fn transfer_if_disk_is_stalled(&self, leader: &mut Leader) {
-        let limit_ms = match leader.learner_health().all(|it| it.has_heartbeat_link) {
+        let limit_ms = match leader.learner_health().all(|it| it.1.is_some()) {
             true => ATTEMPT_LIMIT_MS,
             false => self.config.tick_time_ms * u64::from(self.config.sync_limit),
         };
-        if self.health.disk_wait_ms >= limit_ms.max(ATTEMPT_LIMIT_MS)
-            && self.now.instant - self.health.kept_up_at >= ATTEMPT_LIMIT_MS
-            && leader.is_congested()
+        let is_behind = self.now.instant - self.health.kept_up_at >= ATTEMPT_LIMIT_MS;
+        if self.health.disk_wait_ms >= limit_ms
+            && (is_behind && leader.is_congested() || leader.is_quorum_waiting_for_log())
             && leader.step_down_reason().is_none()
             && leader.start_transfer(self.now.instant)
         {
-            tracing::warn!("transferring leadership, because this server's disk is stalled");
-        }
-    }
-
-    /// Handles the result of [`DriverCommand::ProbePorts`].
-    pub(super) fn on_ports_probed(&mut self, sid: ServerId, error: Option<String>) {
-        let problems = &self.server.metrics().problems;
-        if problems.set(Problem::Unreachable, sid, error.is_some()) {
-            let cause = error.map(|error| format!(" ({error})"));
-            log_change(Problem::Unreachable, &format!("server {sid}"), cause);
+            warn!("transferring leadership, because this server's disk is stalled");
         }
     }
 
@@ -221,33 +196,47 @@ impl PeerCore {
 
     /// Records whether this server has `problem`, and logs a change.
     pub(super) fn report_own(&self, problem: Problem, is_present: bool) {
-        self.report(problem, self.server.options().server_id, is_present);
+        self.report(problem, self.server.options().server_id, is_present, None);
     }
 
-    fn report(&self, problem: Problem, sid: ServerId, is_present: bool) {
+    /// Records whether the server `sid` has `problem`, and logs a change. `error` says why it cannot
+    /// be connected to; without it, the message names its address.
+    pub(super) fn report(
+        &self,
+        problem: Problem,
+        sid: ServerId,
+        is_present: bool,
+        error: Option<String>,
+    ) {
         if !self.server.metrics().problems.set(problem, sid, is_present) {
             return;
         }
-        let is_own = sid == self.server.options().server_id;
-        let subject = match is_own {
+        let subject = match sid == self.server.options().server_id {
             true => "this server".to_owned(),
             false => format!("server {sid}"),
         };
-        let spec = self.config.view.server(sid);
-        let address = spec.and_then(|spec| spec.addresses.first());
-        let cause = address
-            .filter(|_| problem == Problem::Unreachable)
-            .map(|at| {
-                format!(
-                    " ({}, ports {} and {})",
-                    at.host, at.quorum_port, at.election_port
-                )
-            });
-        log_change(
-            problem,
-            &subject,
-            is_present.then(|| cause.unwrap_or_default()),
-        );
+        let cause = error.or_else(|| {
+            let at = self.config.view.server(sid)?.addresses.first()?;
+            let (quorum, election) = (at.quorum_port, at.election_port);
+            Some(format!("{}, ports {quorum} and {election}", at.host))
+        });
+        let cause = cause.map_or(String::new(), |cause| format!(" ({cause})"));
+        match problem {
+            _ if !is_present => info!("{subject} has recovered ({})", problem.metric_name()),
+            Problem::DiskStalled => warn!(
+                "the disk of {subject} is stalled: a write or fsync has not finished for \
+                 {DISK_STALL_MS} ms; check the volumes of dataLogDir and dataDir"
+            ),
+            Problem::Lagging => warn!(
+                "{subject} is falling behind the leader's proposals; check its disk, its CPU and \
+                 its link to the leader"
+            ),
+            Problem::Unreachable => warn!(
+                "{subject} could not lead: the leader cannot connect to it{cause}; open its quorum \
+                 and election ports in the firewall, and check that it listens on the address that \
+                 the other servers use"
+            ),
+        }
     }
 
     /// Drops the problems of the servers that this server can no longer observe.
@@ -258,27 +247,5 @@ impl PeerCore {
                 problems.set(problem, sid, !is_out_of_sight(sid));
             }
         }
-    }
-}
-
-/// Logs that `subject` has a problem, with details in `cause`, or that it has ended.
-fn log_change(problem: Problem, subject: &str, cause: Option<String>) {
-    let Some(cause) = cause else {
-        return tracing::info!("{subject} has recovered ({})", problem.metric_name());
-    };
-    match problem {
-        Problem::DiskStalled => tracing::warn!(
-            "the disk of {subject} is stalled: a write or fsync has not finished for \
-             {DISK_STALL_MS} ms; check the volumes of dataLogDir and dataDir"
-        ),
-        Problem::Lagging => tracing::warn!(
-            "{subject} is falling behind the leader's proposals; check its disk, its CPU and its \
-             link to the leader"
-        ),
-        Problem::Unreachable => tracing::warn!(
-            "{subject} could not lead: the leader cannot connect to it{cause}; open its quorum and \
-             election ports in the firewall, and check that it listens on the address that the \
-             other servers use"
-        ),
     }
 }

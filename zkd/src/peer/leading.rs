@@ -13,62 +13,42 @@ use std::collections::{BTreeSet, VecDeque};
 
 use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
-use super::looking::NextRole;
-use super::txn_encoder::TxnEncoder;
+use super::looking::{EarlyLearners, NextRole};
+use super::txn_source::TxnSource;
 
-use super::{
-    DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role, StartServing, WriteBatch,
-};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{LinkId, ServerId, Zxid};
+use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
+use crate::event::ServerState;
+use crate::ids::{ServerId, Zxid};
 use crate::metrics::Problem;
-use crate::pipeline::{Delivery, Prep};
+use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
 
-use crate::record::quorum::QuorumPacket;
-use crate::record::txn::{TxnHeader, TxnRecord};
+use crate::record::txn::TxnRecord;
 use crate::session::SessionTracker;
 use crate::storage::diff_bytes_max;
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
 use crate::zab::{History, Proposal, ReadTxns, StepDownReason, ZabPhase};
 
-use super::expiry::{ContainerReaper, expire_sessions};
-
 /// State of the LEADING role.
 pub(super) struct Leading {
-    zab: Leader,
-    prep: Prep,
-    encoder: TxnEncoder,
-    /// Every session of the ensemble; the leader alone expires them.
-    sessions: SessionTracker,
+    pub(super) zab: Leader,
+    source: TxnSource,
     /// Uncommitted proposals in decoded form, in zxid order, so that a commit needs no decoding.
     uncommitted_txns: VecDeque<TxnRecord>,
-    /// Transactions delivered since the last `collect_output`. The next `collect_output` lets
-    /// `prep` drop their outstanding changes.
-    delivered_since_collect: Vec<TxnHeader>,
-    reaper: ContainerReaper,
     /// Requests that arrived while nothing could be proposed, in arrival order.
     backlog: VecDeque<LeaderRequest>,
     responses: PendingResponses,
     /// The latest transaction that changed a session's timeout.
     last_session_timeout_txn: Zxid,
-    /// Time of the last `collect_output`. Used as an already expired deadline to continue an
-    /// operation that takes several transactions.
-    collected_at: Instant,
     /// True once the epoch is established and clients are served.
     serving: bool,
-    first_commit_seen: bool,
 }
 
 impl Leading {
     /// Starts leading. `waiting` holds the learners that connected during the election, with their
-    /// packets.
-    pub(super) fn new(
-        core: &mut PeerCore,
-        history: History,
-        waiting: Vec<(LinkId, Vec<QuorumPacket>)>,
-    ) -> Self {
+    /// first packets.
+    pub(super) fn new(core: &mut PeerCore, history: History, waiting: EarlyLearners) -> Self {
         core.drop_unlogged_view(&history);
         let config = &core.config;
         let leader = LeaderConfig {
@@ -77,9 +57,7 @@ impl Leading {
             init_limit: config.init_limit,
             sync_limit: config.sync_limit,
             view: config.view.clone(),
-            next_view: config
-                .next_view
-                .clone()
+            next_view: (config.next_view.clone())
                 .filter(|_| !planted::is(Planted::NextViewForgotten)),
             is_dynamic: config.prep.reconfig.is_some(),
             epoch_txns_max: config.epoch_txns_max,
@@ -88,51 +66,32 @@ impl Leading {
         let now = core.now.instant;
         let mut zab = Leader::new(leader, history, core.next_batch, now);
         zab.limits = core.limits;
-        zab.allows_early_election = core.allows_early_election();
+        zab.grace_ms = core.grace_ms();
         core.health.schedule_check(now);
         core.health.attempt_began_at = now;
         zab.admit_learners_up_to_version(core.static_list_peer_version());
         zab.propose_epoch_above(core.conflicts.epoch_to_exceed);
-        for (link, packets) in waiting {
+        for (link, first) in waiting {
             zab.step(now, LeaderInput::Connected(link));
-            for packet in packets {
+            if let Some(packet) = first {
                 zab.step(now, LeaderInput::Packet(link, packet));
             }
         }
         zab.step(now, LeaderInput::Oracle(core.has_oracle_grant));
         Self {
             zab,
-            prep: Prep::new(config.prep.clone()),
-            encoder: TxnEncoder::default(),
-            sessions: SessionTracker::new(config.tick_time_ms),
+            source: TxnSource::new(core, core.grace_ms()),
             uncommitted_txns: VecDeque::new(),
-            delivered_since_collect: Vec::new(),
             backlog: VecDeque::new(),
             responses: PendingResponses::default(),
             last_session_timeout_txn: Zxid::ZERO,
-            reaper: ContainerReaper::new(config, now),
-            collected_at: now,
             serving: false,
-            first_commit_seen: false,
         }
-    }
-
-    pub(super) fn zab(&self) -> &Leader {
-        &self.zab
-    }
-
-    pub(super) fn zab_mut(&mut self) -> &mut Leader {
-        &mut self.zab
-    }
-
-    /// See [`Leader::admit_learners_up_to_version`].
-    pub(super) fn admit_learners_up_to_version(&mut self, version: i64) {
-        self.zab.admit_learners_up_to_version(version);
     }
 
     /// Returns the session tracker once the leader serves. Sessions do not expire before that.
     pub(super) fn sessions(&self) -> Option<&SessionTracker> {
-        self.serving.then_some(&self.sessions)
+        self.serving.then_some(&self.source.sessions)
     }
 
     pub(super) fn zab_phase(&self) -> ZabPhase {
@@ -144,17 +103,8 @@ impl Leading {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        let zab = self.zab.poll_timeout();
-        if !self.serving {
-            return zab;
-        }
-        if self.prep.has_unfinished(&self.delivered_since_collect) {
-            return Some(self.collected_at);
-        }
-        zab.into_iter()
-            .chain(self.sessions.poll_timeout())
-            .chain([self.reaper.next_check()])
-            .min()
+        let source = self.serving.then(|| self.source.poll_timeout());
+        self.zab.poll_timeout().into_iter().chain(source).min()
     }
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
@@ -171,7 +121,9 @@ impl Leading {
             }
             Input::Flushed(link) => self.zab.step(now, LeaderInput::Flushed(link)),
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
-            Input::PortsProbed(sid, error) => core.on_ports_probed(sid, error),
+            Input::PortsProbed(sid, error) => {
+                core.report(Problem::Unreachable, sid, error.is_some(), error)
+            }
             Input::Oracle(is_granted) => self.zab.step(now, LeaderInput::Oracle(is_granted)),
             Input::Wrote(mark) => self.zab.step(now, LeaderInput::Wrote(mark)),
             Input::Request(request) if self.serving => {
@@ -200,66 +152,35 @@ impl Leading {
         if self.zab.poll_timeout().is_some_and(|at| at <= now) {
             self.zab.step(now, LeaderInput::Timeout);
         }
-        if !self.serving {
-            return;
-        }
-        for request in self.prep.take_unfinished() {
-            self.on_request(core, request);
-        }
-        for request in expire_sessions(core, &mut self.sessions, sessions::apply_touches) {
-            self.on_request(core, request);
-        }
-        for request in self.reaper.on_timeout(core) {
-            self.on_request(core, request);
+        if self.serving {
+            for request in self.source.take_due_requests(core, sessions::apply_touches) {
+                self.on_request(core, request);
+            }
         }
     }
 
     /// Processes Zab's output until there is no more. Returns the next role, and whether it differs
     /// from this one.
     pub(super) fn collect_output(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
-        for header in self.delivered_since_collect.drain(..) {
-            self.prep.on_applied(&header, &mut self.sessions);
-        }
-        self.collected_at = core.now.instant;
+        self.source.on_applied(core.now.instant);
         self.abandon_if_unviable(core);
         core.resolve_conflicts(&mut self.zab);
         loop {
             self.drain_backlog(core);
             self.send_responses(core);
             let ready = self.zab.ready();
-            for note in &ready.notes {
-                tracing::info!("{note}");
-            }
-            for warning in &ready.warnings {
-                tracing::warn!("{warning}");
-            }
-            core.out.events.extend(ready.events);
-            core.out
-                .control
-                .extend(ready.close.iter().copied().map(DriverCommand::CloseLearner));
+            core.log_zab_output(&ready.notes, &ready.warnings, ready.events);
+            core.close_learners(ready.close);
             if let Some(reason) = ready.failed {
                 return (self.end_leadership(core, &reason), true);
             }
             for read in ready.read {
                 core.read_txns(read, self.zab.is_feeding(read.link));
             }
-            core.out.send.extend(
-                ready
-                    .send
-                    .into_iter()
-                    .map(|(link, out)| Envelope::Learner(link, out)),
-            );
-            if let Some(batch_id) = ready.mark {
-                let after = ready
-                    .send_after_write
-                    .into_iter()
-                    .map(|(link, out)| Envelope::Learner(link, out));
-                core.out.batches.push(WriteBatch {
-                    write: ready.write,
-                    mark: batch_id,
-                    send_after_write: after.collect(),
-                });
-            }
+            let batch = (ready.mark).map(|id| (id, ready.write, ready.send_after_write));
+            core.send_and_write(ready.send, batch, |(link, out)| {
+                Envelope::Learner(link, out)
+            });
             // Interleave `sync` completions with commits, so that a session's `sync` gets its
             // response before the session's next write.
             core.out.deliver.reserve(ready.committed.len());
@@ -280,7 +201,7 @@ impl Leading {
                 self.start_serving(core);
             }
             for (session, timeout_ms) in ready.touched {
-                self.sessions.touch(session, timeout_ms, core.now.instant);
+                (self.source.sessions).touch(session, timeout_ms, core.now.instant);
             }
             if !can_propose {
                 return (Role::Leading(self), false);
@@ -290,35 +211,20 @@ impl Leading {
 
     /// Delivers the oldest prepared transaction, which Zab has just committed.
     fn commit(&mut self, core: &mut PeerCore, proposal: &Proposal) {
-        let record = self
-            .uncommitted_txns
-            .pop_front()
-            .expect("every committed transaction was proposed by this leader");
+        let record = self.uncommitted_txns.pop_front();
+        let record = record.expect("every committed transaction was proposed by this leader");
         assert!(
             record.header.zxid == proposal.zxid,
             "txns commit in the order they were proposed"
         );
-        if !self.first_commit_seen {
-            self.first_commit_seen = true;
-            core.out.events.push(PeerEvent::FirstCommit {
-                zxid: proposal.zxid.0,
-            });
-        }
-        self.delivered_since_collect.push(record.header);
-        core.out.deliver.push(Delivery::Txn(record));
+        core.report_if_first_commit(proposal.zxid);
+        self.source.deliver(core, record);
     }
 
-    /// Starts serving after a quorum has acknowledged NEWLEADER. Every session gets a full timeout,
-    /// because its client could not send heartbeats during the election.
+    /// Starts serving after a quorum has acknowledged NEWLEADER.
     fn start_serving(&mut self, core: &mut PeerCore) {
         let epoch = self.zab.epoch();
-        let zxid = self.zab.last_committed();
-        {
-            let tree = core.server.tree().read();
-            self.prep
-                .init_session_tracker(&tree, &mut self.sessions, core.now.instant);
-        }
-        core.set_election_epoch(epoch);
+        self.source.start(core);
         core.set_next_view(None);
         if std::mem::take(&mut core.defect) != HistoryDefect::None {
             tracing::warn!(
@@ -333,16 +239,7 @@ impl Leading {
         core.renew_leases_now();
         core.finish_failover(epoch, true);
         self.serving = true;
-        self.reaper.restart(core.now.instant);
-        core.out.serve = Some(StartServing {
-            state: ServerState::Leading,
-            zxid,
-        });
-        core.out.events.push(PeerEvent::Serving {
-            state: ServerState::Leading,
-            epoch: epoch.0,
-            zxid: zxid.0,
-        });
+        core.start_serving(ServerState::Leading, epoch, self.zab.last_committed());
     }
 
     /// Abandons a leadership that is not yet established if its configuration is outdated or its
@@ -368,10 +265,7 @@ impl Leading {
     /// the old database and are dropped.
     pub(super) fn resign_for_restore(mut self: Box<Self>, core: &mut PeerCore, reason: &str) {
         self.zab.resign(reason);
-        let closed = self.zab.ready().close.into_iter();
-        core.out
-            .control
-            .extend(closed.map(DriverCommand::CloseLearner));
+        core.close_learners(self.zab.ready().close);
         core.leave_role(ServerState::Leading, self.serving, None, reason);
         let (_, _, next_batch) = self.zab.into_history();
         core.next_batch = next_batch;
@@ -380,12 +274,7 @@ impl Leading {
     /// Ends the leadership and returns the next role. Logged but uncommitted transactions enter the
     /// tree, as they would at a restart; the next leader commits or truncates them.
     fn end_leadership(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
-        let Self {
-            zab,
-            serving,
-            uncommitted_txns: mut prepared,
-            ..
-        } = *self;
+        let (zab, serving, prepared) = (self.zab, self.serving, self.uncommitted_txns);
         if core.server.is_diverged() {
             core.defect = core.defect.max(HistoryDefect::Content);
         }
@@ -393,22 +282,13 @@ impl Leading {
         core.health.has_failed_to_lead = !serving && core.record_failed_attempt();
         // Connections are held only in a planned step-down. A leader that has lost its quorum is
         // probably partitioned, and its clients should try another server.
-        core.leave_role(
-            ServerState::Leading,
-            serving,
-            planned.map(|_| zab.epoch()),
-            reason,
-        );
+        let resumable = planned.map(|_| zab.epoch());
+        core.leave_role(ServerState::Leading, serving, resumable, reason);
         let (history, uncommitted, next_batch) = zab.into_history();
         core.next_batch = next_batch;
-        for proposal in uncommitted {
-            if let Some(record) = prepared.pop_front() {
-                assert!(
-                    record.header.zxid == proposal.zxid,
-                    "every outstanding proposal was prepared here"
-                );
-                core.out.replay.push(Delivery::Txn(record));
-            }
+        for (proposal, record) in uncommitted.iter().zip(prepared) {
+            assert_eq!(record.header.zxid, proposal.zxid, "it was prepared here");
+            core.out.replay.push(Delivery::Txn(record));
         }
         match (planned, &mut core.election) {
             (Some(StepDownReason::Deposed(Some(successor))), _)

@@ -14,7 +14,7 @@ mod reconfig;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::error::ExitStatus;
-use crate::event::{PeerEvent, ServerState};
+use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
@@ -28,21 +28,17 @@ use crate::zab::observer_master::ObserverMaster;
 use crate::zab::{BatchId, History, LearnerReady, Proposal, Write, ZabPhase};
 
 use self::pending_requests::Requester;
-use super::looking::{NextRole, Reloading};
-use super::{
-    DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role, StartServing,
-    WriteBatch,
-};
+use super::looking::NextRole;
+use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role};
 
 /// State of a follower or observer.
 pub(super) struct LearnerRole {
-    state: ServerState,
-    leader: ServerId,
-    zab: Learner,
+    pub(super) state: ServerState,
+    pub(super) leader: ServerId,
+    pub(super) zab: Learner,
     link: LinkId,
     connected: bool,
     serving: bool,
-    first_commit_seen: bool,
     /// Senders of the `sync` requests in flight, oldest first. Responses have no id and are matched
     /// by order.
     syncs: VecDeque<Requester>,
@@ -64,7 +60,7 @@ pub(super) struct LearnerRole {
     leases_on_main_link: usize,
     heartbeat: Option<heartbeat::HeartbeatLink>,
     /// The follower that this observer is connected to instead of the leader.
-    observer_master_id: Option<ServerId>,
+    pub(super) observer_master_id: Option<ServerId>,
     observers: ObserverMaster,
     /// While this server is an observer master: the observer through which each session last
     /// reconnected, or `None` for this server itself.
@@ -97,10 +93,9 @@ impl LearnerRole {
         leader: ServerId,
     ) -> Self {
         let config = &core.config;
-        let kind = if state == ServerState::Observing {
-            LearnerKind::Observer
-        } else {
-            LearnerKind::Participant
+        let kind = match state {
+            ServerState::Observing => LearnerKind::Observer,
+            _ => LearnerKind::Participant,
         };
         let learner = LearnerConfig {
             my_id: config.my_id.expect("a learner is a member of an ensemble"),
@@ -125,11 +120,10 @@ impl LearnerRole {
         core.health.attempt_began_at = core.now.instant;
         let link = core.allocate_link_id();
         let master = core.next_master(state, leader);
-        core.out.control.push(
-            master.map_or(DriverCommand::ConnectLeader(link, leader), |master| {
-                DriverCommand::ConnectMaster(link, master)
-            }),
-        );
+        core.out.control.push(match master {
+            Some(master) => DriverCommand::ConnectMaster(link, master),
+            None => DriverCommand::ConnectLeader(link, leader),
+        });
         Self {
             state,
             leader,
@@ -137,7 +131,6 @@ impl LearnerRole {
             link,
             connected: false,
             serving: false,
-            first_commit_seen: false,
             syncs: VecDeque::new(),
             revalidations: VecDeque::new(),
             leader_records_session_moves: false,
@@ -153,18 +146,6 @@ impl LearnerRole {
             close_reason: None,
             designated: None,
         }
-    }
-
-    pub(super) fn state(&self) -> ServerState {
-        self.state
-    }
-
-    pub(super) fn zab(&self) -> &Learner {
-        &self.zab
-    }
-
-    pub(super) fn leader(&self) -> ServerId {
-        self.leader
     }
 
     pub(super) fn zab_phase(&self) -> ZabPhase {
@@ -250,10 +231,8 @@ impl LearnerRole {
     pub(super) fn abandon_if_elected_leader_gone(&mut self, now: Instant) {
         let waits = self.connected && planted::is(Planted::WaitsAtLooking);
         if self.zab.awaits_leader_info() && !waits {
-            self.zab.step(
-                now,
-                LearnerInput::Closed("the elected leader is gone".to_owned()),
-            );
+            let reason = "the elected leader is gone".to_owned();
+            self.zab.step(now, LearnerInput::Closed(reason));
         }
     }
 
@@ -291,22 +270,15 @@ impl LearnerRole {
         let last_zxid = recovered.last_zxid;
         let (tree, _) = RecoveredState::split(recovered);
         core.server.replace_tree(tree);
-        self.zab.step(
-            core.now.instant,
-            LearnerInput::Truncated { mark, last_zxid },
-        );
+        let input = LearnerInput::Truncated { mark, last_zxid };
+        self.zab.step(core.now.instant, input);
     }
 
     /// Processes Zab's output. Returns the next role, and whether it differs from this one.
     pub(super) fn collect_output(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
-        let ready = self.zab.ready();
-        for note in &ready.notes {
-            tracing::info!("{note}");
-        }
-        for warning in &ready.warnings {
-            tracing::warn!("{warning}");
-        }
-        core.out.events.extend(ready.events.iter().cloned());
+        let mut ready = self.zab.ready();
+        let events = std::mem::take(&mut ready.events);
+        core.log_zab_output(&ready.notes, &ready.warnings, events);
         if let Some((code, reason)) = ready.fatal {
             core.out.exit = Some((code, reason));
             return (Role::Learner(self), false);
@@ -356,25 +328,13 @@ impl LearnerRole {
     /// decoded.
     fn process_ready(&mut self, core: &mut PeerCore, ready: LearnerReady) -> Result<(), String> {
         self.apply_reconfigs(core, &ready);
-        let link = self.link;
-        core.out.send.extend(
-            ready
-                .send
-                .into_iter()
-                .map(|packet| Envelope::Leader(link, packet)),
-        );
         if let Some(batch_id) = ready.mark {
             self.track_disk_mismatch_batch(&ready.write, batch_id);
-            let after = ready
-                .send_after_write
-                .into_iter()
-                .map(|packet| Envelope::Leader(link, packet));
-            core.out.batches.push(WriteBatch {
-                write: ready.write,
-                mark: batch_id,
-                send_after_write: after.collect(),
-            });
         }
+        let link = self.link;
+        let address = |packet| Envelope::Leader(link, packet);
+        let batch = (ready.mark).map(|id| (id, ready.write, ready.send_after_write));
+        core.send_and_write(ready.send, batch, address);
         // Interleave `sync` completions with commits, so that a session's `sync` gets its response
         // before the session's next write.
         core.out.deliver.reserve(ready.committed.len());
@@ -410,10 +370,7 @@ impl LearnerRole {
             self.probe_leader_features(core);
         }
         if ready.ping || ready.up_to_date {
-            let packets = self.zab.ready().send.into_iter();
-            core.out
-                .send
-                .extend(packets.map(|packet| Envelope::Leader(link, packet)));
+            core.send_and_write(self.zab.ready().send, None, address);
         }
         self.flush_observers(core);
         Ok(())
@@ -439,23 +396,14 @@ impl LearnerRole {
         proposal: &Proposal,
         designated: Option<ServerId>,
     ) -> Result<(), String> {
+        let zxid = proposal.zxid;
         let record = TxnRecord::from_bytes(&proposal.txn).map_err(|error| {
-            format!(
-                "failed to decode transaction {} from the leader: {error}",
-                proposal.zxid
-            )
+            format!("failed to decode transaction {zxid} from the leader: {error}")
         })?;
-        if self.serving && !self.first_commit_seen {
-            self.first_commit_seen = true;
-            core.out.events.push(PeerEvent::FirstCommit {
-                zxid: proposal.zxid.0,
-            });
-        }
+        core.report_if_first_commit(zxid);
         let kind = record.header.kind;
-        self.observers.inform(
-            proposal,
-            designated.filter(|_| kind == OpCode::Reconfig.code()),
-        );
+        let designated = designated.filter(|_| kind == OpCode::Reconfig.code());
+        self.observers.inform(proposal, designated);
         if kind == OpCode::CloseSession.code() {
             self.reconnected_via.remove(&record.header.client_id);
         }
@@ -467,7 +415,6 @@ impl LearnerRole {
     /// TRUNC builds on the defective data.
     fn start_serving(&mut self, core: &mut PeerCore) {
         let epoch = self.zab.epoch();
-        core.set_election_epoch(epoch);
 
         core.epoch_requiring_snap = None;
         core.master_choices_and_failures.1 = 0;
@@ -475,16 +422,7 @@ impl LearnerRole {
             core.defect = HistoryDefect::None;
         }
         self.serving = true;
-        let zxid = Zxid::new(epoch, 0);
-        core.out.serve = Some(StartServing {
-            state: self.state,
-            zxid,
-        });
-        core.out.events.push(PeerEvent::Serving {
-            state: self.state,
-            epoch: epoch.0,
-            zxid: zxid.0,
-        });
+        core.start_serving(self.state, epoch, Zxid::new(epoch, 0));
     }
 
     /// Leaves the leader and returns the next role.
@@ -492,25 +430,13 @@ impl LearnerRole {
     /// Logged but uncommitted transactions enter the tree. If memory and disk differ, the database
     /// is reloaded first, so that this server never votes with a history that a restart would lose.
     fn leave_leader(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
-        let Self {
-            state,
-            leader,
-            zab,
-            link,
-            connected,
-            serving,
-            disk_mismatch: unsettled,
-            designated,
-            leader_records_session_moves: records_moves,
-            observers,
-            heartbeat,
-            ..
-        } = *self;
-        let links = [link].into_iter().chain(heartbeat.map(|it| it.link));
+        let (state, leader, zab, unsettled) =
+            (self.state, self.leader, self.zab, self.disk_mismatch);
+        let links = [self.link]
+            .into_iter()
+            .chain(self.heartbeat.map(|it| it.link));
         (core.out.control).extend(links.map(DriverCommand::CloseLeader));
-        core.out
-            .control
-            .extend(observers.links().map(DriverCommand::CloseLearner));
+        core.close_learners(self.observers.links());
         // The leader's snapshot and epoch are durable or queued, and replace the diverged tree. If
         // the server stayed marked as diverged, its newer epoch could leave it without any
         // acceptable candidate.
@@ -522,17 +448,18 @@ impl LearnerRole {
         if core.server.is_diverged() && core.digest_repair_epoch != Some(zab.epoch()) {
             core.defect = core.defect.max(HistoryDefect::Content);
         }
-        core.leave_role(state, serving, records_moves.then(|| zab.epoch()), reason);
+        let resumable = self.leader_records_session_moves.then(|| zab.epoch());
+        core.leave_role(state, self.serving, resumable, reason);
         if zab.has_standalone_conflict() {
             protect_standalone_data(core, leader);
         }
         let must_reload = zab.must_reload();
         core.epoch_requiring_snap = zab.epoch_requiring_snap();
-        if !connected && core.record_failed_attempt() {
+        if !self.connected && core.record_failed_attempt() {
             let now = core.now.instant;
             core.election.iter_mut().for_each(|it| it.avoid_leader(now));
         }
-        let next_role = if let Some(leader) = designated {
+        let next_role = if let Some(leader) = self.designated {
             NextRole::Designated(leader)
         } else if zab.should_reconnect() {
             NextRole::Reconnect(state, leader)
@@ -542,7 +469,7 @@ impl LearnerRole {
         let offered_epoch = zab.offered_epoch();
         let (history, uncommitted, next_batch) = zab.into_history();
         core.next_batch = next_batch;
-        if connected {
+        if self.connected {
             core.on_leader_connection_ended(leader, offered_epoch, &history);
         }
         match unsettled {
@@ -556,13 +483,11 @@ impl LearnerRole {
                 }
                 core.start_next_role(history, next_role)
             }
-            Some(DiskMismatch::Truncating(mark)) => {
-                Role::Reloading(Reloading::new(mark, next_role))
-            }
+            Some(DiskMismatch::Truncating(mark)) => Role::Reloading(mark, next_role),
             None | Some(DiskMismatch::SnapshotUnwritten(_)) => {
                 let batch_id = core.allocate_batch_id();
                 core.out.control.push(DriverCommand::Reload(batch_id));
-                Role::Reloading(Reloading::new(batch_id, next_role))
+                Role::Reloading(batch_id, next_role)
             }
         }
     }

@@ -63,8 +63,8 @@ pub(super) struct LeaseSchedule {
     /// `None` while no connection needs a lease.
     timers: Option<LeaseTimers>,
     in_flight: VecDeque<UnconfirmedLeasePacket>,
-    /// Whether the current leader has ignored a request to end a session.
-    is_end_unsupported: bool,
+    /// Whether the current leader grants no leases, or has ignored a request to end a session.
+    pub(super) is_end_unsupported: bool,
 }
 
 struct LeaseTimers {
@@ -81,6 +81,14 @@ impl LeaseSchedule {
 }
 
 impl PeerCore {
+    /// Returns the time in ms that this server, as the leader, adds to every session timeout. It is
+    /// 0 if this server does not agree to elections before `syncLimit`.
+    pub(super) fn grace_ms(&self) -> u32 {
+        let (modes, tick_ms) = (&self.server.options().modes, self.config.tick_time_ms);
+        let grace_ms = u32::try_from(tick_ms - tick_ms / 8).unwrap_or(0);
+        grace_ms * u32::from(modes.leader_timeout_ms > 0 && modes.session_leases)
+    }
+
     /// Starts to enforce leases under a new leader. Renewals that the previous one did not confirm
     /// are repeated.
     pub(super) fn restart_leases(&mut self) {

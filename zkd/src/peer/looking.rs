@@ -1,35 +1,29 @@
 //! The LOOKING role, and the transitions between roles.
 //!
 //! A learner that decides the election first may connect to the quorum port before this server has
-//! decided. Its connection and packets are held briefly, so that it need not reconnect if this
-//! server becomes the leader. [`Reloading`] is the short wait for the database after memory and
-//! disk have come to differ.
+//! decided. Its connection and first packet are held briefly, so that it need not reconnect if this
+//! server becomes the leader.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use super::{DriverCommand, HistoryDefect, Input, PeerCore, Role};
-use crate::election::{Election, Vote};
+use super::{Envelope, HistoryDefect, Input, PeerCore, Role};
+use crate::election::Vote;
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::metrics::Problem;
 use crate::planted::{self, Planted};
 use crate::record::quorum::QuorumPacket;
 use crate::time::Instant;
-use crate::zab::{BatchId, History};
+use crate::zab::History;
 
 use super::conflict::Participation;
 use super::leading::Leading;
 use super::learner::LearnerRole;
 use super::newcomer::extra_wait_ms;
 
-/// Maximum number of learners held until the election ends. Further connections are closed.
-const EARLY_LEARNERS_MAX: usize = 64;
-/// Maximum number of packets held per learner. A correct learner sends only FOLLOWERINFO or
-/// OBSERVERINFO, and then waits.
-const EARLY_LEARNER_PACKETS_MAX: usize = 4;
 /// Time in ms for which an early learner is held. If this server has not won by then, the learner's
 /// decision was probably wrong.
 const EARLY_LEARNER_HOLD_MS: u64 = 500;
@@ -39,48 +33,36 @@ const READ_ONLY_DELAY_MS: u64 = 2000;
 
 /// State of the LOOKING role.
 pub(super) struct Looking {
-    history: History,
-    waiting: BTreeMap<LinkId, EarlyLearner>,
+    pub(super) history: History,
+    waiting: EarlyLearners,
+    /// When the early learners are disconnected.
+    close_at: Option<Instant>,
     /// When read-only mode starts, if it is allowed.
     read_only_at: Option<Instant>,
 }
 
-/// A learner that connected before the election ended.
-struct EarlyLearner {
-    until: Instant,
-    packets: Vec<QuorumPacket>,
-}
+/// The learners that connected before the election ended, each with its FOLLOWERINFO or
+/// OBSERVERINFO. A learner sends nothing more until the leader responds.
+pub(super) type EarlyLearners = BTreeMap<LinkId, Option<QuorumPacket>>;
 
 impl Looking {
     pub(super) fn new(history: History) -> Self {
         Self {
             history,
             waiting: BTreeMap::new(),
+            close_at: None,
             read_only_at: None,
         }
     }
 
-    pub(super) fn history(&self) -> &History {
-        &self.history
-    }
-
-    pub(super) fn into_history(self) -> History {
-        self.history
-    }
-
     /// Closes the connections of the early learners and returns the history.
     pub(super) fn close_learners(self, core: &mut PeerCore) -> History {
-        let control = &mut core.out.control;
-        control.extend(self.waiting.into_keys().map(DriverCommand::CloseLearner));
+        core.close_learners(self.waiting.into_keys());
         self.history
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.waiting
-            .values()
-            .map(|learner| learner.until)
-            .chain(self.read_only_at)
-            .min()
+        self.close_at.into_iter().chain(self.read_only_at).min()
     }
 
     pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
@@ -92,40 +74,23 @@ impl Looking {
             core.abort_failover("no new leader was elected in time");
             core.server.start_serving_read_only();
         }
-        self.waiting.retain(|&link, learner| {
-            let stays = learner.until > now;
-            if !stays {
-                core.out.control.push(DriverCommand::CloseLearner(link));
-            }
-            stays
-        });
+        if self.close_at.take_if(|at| *at <= now).is_some() {
+            core.close_learners(std::mem::take(&mut self.waiting).into_keys());
+        }
     }
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         match input {
-            Input::LearnerConnected(link) if self.waiting.len() < EARLY_LEARNERS_MAX => {
-                let learner = EarlyLearner {
-                    until: core.now.instant + EARLY_LEARNER_HOLD_MS + extra_wait_ms(&self.history),
-                    packets: Vec::new(),
-                };
-                self.waiting.insert(link, learner);
-            }
             Input::LearnerConnected(link) => {
-                core.out.control.push(DriverCommand::CloseLearner(link))
+                let hold_ms = EARLY_LEARNER_HOLD_MS + extra_wait_ms(&self.history);
+                self.close_at = self.close_at.filter(|_| !self.waiting.is_empty());
+                self.close_at.get_or_insert(core.now.instant + hold_ms);
+                self.waiting.insert(link, None);
             }
-            Input::LearnerPacket(link, packet) => match self.waiting.get_mut(&link) {
-                Some(learner) if learner.packets.len() < EARLY_LEARNER_PACKETS_MAX => {
-                    learner.packets.push(packet);
-                }
-                Some(_) => {
-                    self.waiting.remove(&link);
-                    core.out.control.push(DriverCommand::CloseLearner(link));
-                }
-                None => {}
-            },
-            Input::LearnerClosed(link) => {
-                self.waiting.remove(&link);
+            Input::LearnerPacket(link, packet) => {
+                (self.waiting.entry(link)).and_modify(|first| _ = first.get_or_insert(packet));
             }
+            Input::LearnerClosed(link) => _ = self.waiting.remove(&link),
             // Ignores write completions of an earlier role, and requests of clients that are being
             // disconnected.
             _ => {}
@@ -142,15 +107,10 @@ impl Looking {
             core.conflicts.participation() != Participation::Excluded,
             "an excluded server takes no role"
         );
-        core.record_elected(state);
+        let reason = "elected".to_owned();
+        core.out.events.push(PeerEvent::State { state, reason });
         if state == ServerState::Leading {
-            let waiting = self.waiting.into_iter();
-            let waiting = waiting.map(|(link, learner)| (link, learner.packets));
-            return Role::Leading(Box::new(Leading::new(
-                core,
-                self.history,
-                waiting.collect(),
-            )));
+            return Role::Leading(Box::new(Leading::new(core, self.history, self.waiting)));
         }
         let history = self.close_learners(core);
         core.follow(history, state, vote.leader)
@@ -168,61 +128,14 @@ pub(super) enum NextRole {
     Designated(ServerId),
 }
 
-/// State of a server that waits for its database to be reloaded.
-pub(super) struct Reloading {
-    batch_id: BatchId,
-    next_role: NextRole,
-}
-
-impl Reloading {
-    /// Waits for the reload `batch_id`, which must already have been requested.
-    pub(super) fn new(batch_id: BatchId, next_role: NextRole) -> Self {
-        Self {
-            batch_id,
-            next_role,
-        }
-    }
-
-    pub(super) fn batch_id(&self) -> BatchId {
-        self.batch_id
-    }
-
-    pub(super) fn next_role(&self) -> NextRole {
-        self.next_role.clone()
-    }
-
-    pub(super) fn step(&mut self, core: &mut PeerCore, input: &Input) {
-        if let Input::LearnerConnected(link) = input {
-            core.out.control.push(DriverCommand::CloseLearner(*link));
-        }
-    }
-}
-
 impl PeerCore {
     /// Collects the election's output. Returns the result if the election has ended.
     pub(super) fn collect_election(&mut self) -> Option<(ServerState, Vote)> {
         let ready = self.election.as_mut()?.ready();
-        self.out.send.extend(
-            ready
-                .send
-                .into_iter()
-                .map(|(to, n)| super::Envelope::Election(to, n)),
-        );
-        self.out.events.extend(ready.events);
-        for warning in ready.warnings {
-            tracing::warn!("{warning}");
-        }
+        let send = ready.send.into_iter();
+        (self.out.send).extend(send.map(|(to, n)| Envelope::Election(to, n)));
+        self.log_zab_output(&[], &ready.warnings, ready.events);
         ready.decided
-    }
-
-    fn record_elected(&mut self, state: ServerState) {
-        if let Some(election) = &mut self.election {
-            election.enter_role(state);
-        }
-        self.out.events.push(PeerEvent::State {
-            state,
-            reason: "elected".to_owned(),
-        });
     }
 
     /// Starts the role that follows the one that has ended.
@@ -246,7 +159,7 @@ impl PeerCore {
         let state = election.enter_role_without_election(self.now.instant, leader);
         self.out.events.push(PeerEvent::State { state, reason });
         if state == ServerState::Leading {
-            return Role::Leading(Box::new(Leading::new(self, history, Vec::new())));
+            return Role::Leading(Box::new(Leading::new(self, history, BTreeMap::new())));
         }
         self.follow(history, state, leader)
     }
@@ -254,17 +167,12 @@ impl PeerCore {
     /// Returns the history that this server may advertise. After data loss its zxid is
     /// [`Zxid::NONE`], so that the server abstains, is not counted in discovery, and receives a
     /// SNAP.
-    fn history_to_advertise(&self, history: History) -> History {
-        if self.defect != HistoryDefect::Loss {
-            return history;
+    fn history_to_advertise(&self, mut history: History) -> History {
+        if self.defect == HistoryDefect::Loss {
+            history.committed.clear();
+            history.last_zxid = Zxid::NONE;
         }
-        let mut committed = history.committed;
-        committed.clear();
-        History {
-            last_zxid: Zxid::NONE,
-            committed,
-            ..history
-        }
+        history
     }
 
     /// Becomes a learner of `leader`.
@@ -289,10 +197,8 @@ impl PeerCore {
         self.set_finalize_wait_for_history(&history);
         self.stand_back_if_unfit();
         let participation = self.conflicts.participation();
-        let election = self
-            .election
-            .as_mut()
-            .expect("only members of an ensemble look for a leader");
+        let election = self.election.as_mut();
+        let election = election.expect("only members of an ensemble look for a leader");
         election.set_oracle_grant(&self.config.view, self.has_oracle_grant);
         election.set_next_view(self.config.next_view.as_ref());
         election.set_excluded(participation == Participation::Excluded);
@@ -333,42 +239,17 @@ impl PeerCore {
             state,
             reason: reason.to_owned(),
         });
-        self.out.serve = None;
+        (self.out.serve, self.awaits_first_commit) = (None, false);
         let me = self.server.options().server_id;
         self.forget_problems(|sid| sid != me);
         self.report_own(Problem::Lagging, false);
         if was_serving {
             self.health.failed_attempts = 0;
-            self.election
-                .iter_mut()
-                .for_each(Election::forget_unfit_voters);
+            (self.election.iter_mut()).for_each(|it| it.forget_unfit_voters(|_| true));
             self.stop_serving(resumable_epoch);
             self.out.events.push(PeerEvent::NotServing {
                 reason: reason.to_owned(),
             });
-        }
-    }
-
-    /// Allocates the id of an outgoing connection.
-    pub(super) fn allocate_link_id(&mut self) -> LinkId {
-        self.next_link += 1;
-        LinkId(self.next_link - 1)
-    }
-
-    /// Allocates a batch id for a disk operation that the peer requests outside Zab.
-    pub(super) fn allocate_batch_id(&mut self) -> BatchId {
-        let batch_id = self.next_batch;
-        self.next_batch = BatchId(batch_id.0 + 1);
-        batch_id
-    }
-}
-
-impl PeerCore {
-    /// Sets the established epoch in this server's election notifications (Apache's
-    /// `updateElectionVote`).
-    pub(super) fn set_election_epoch(&mut self, epoch: Epoch) {
-        if let Some(election) = &mut self.election {
-            election.set_peer_epoch(epoch);
         }
     }
 }

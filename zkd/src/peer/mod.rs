@@ -22,6 +22,7 @@ mod learner;
 pub(crate) mod lease;
 mod looking;
 mod newcomer;
+mod output;
 mod quorum_decoder;
 mod recovered;
 mod restore;
@@ -29,6 +30,7 @@ mod standalone;
 #[cfg(test)]
 mod tests;
 mod txn_encoder;
+mod txn_source;
 
 use std::sync::Arc;
 
@@ -57,7 +59,7 @@ use self::conflict::Conflicts;
 use self::failover::Failover;
 use self::leading::Leading;
 use self::learner::LearnerRole;
-use self::looking::{Looking, Reloading};
+use self::looking::{Looking, NextRole};
 use self::standalone::Standalone;
 
 #[doc(hidden)]
@@ -319,8 +321,9 @@ pub struct Ready {
 enum Role {
     /// Takes part in an election.
     Looking(Looking),
-    /// Waits for the database to be reloaded before it may vote.
-    Reloading(Reloading),
+    /// Waits for the database to be reloaded before it may vote. Holds the id of that reload, and
+    /// what the server does afterwards.
+    Reloading(BatchId, NextRole),
     /// Follower or observer.
     Learner(Box<LearnerRole>),
     /// Leader of the ensemble.
@@ -374,6 +377,8 @@ struct PeerCore {
     leases: lease::LeaseSchedule,
     /// True if the oracle currently allows this server to continue alone.
     has_oracle_grant: bool,
+    /// True from the start of serving until the first commit.
+    awaits_first_commit: bool,
     /// How many times this observer has chosen an observer master, and how many consecutive
     /// attempts have failed.
     master_choices_and_failures: (usize, usize),
@@ -403,6 +408,7 @@ impl PeerCore {
             failover: None,
             leases: lease::LeaseSchedule::default(),
             has_oracle_grant: false,
+            awaits_first_commit: false,
             master_choices_and_failures: (0, 0),
             now: Now::default(),
             out: Ready::default(),
@@ -427,9 +433,7 @@ impl QuorumPeer {
     pub fn new(config: PeerConfig, server: Arc<ZkServer>, recovered: RecoveredState) -> Self {
         let defect = recovered.doubt;
         let history = recovered.into_history(config.commit_log_count);
-        let election = config
-            .my_id
-            .map(|my_id| Election::new(election_config(my_id, &config)));
+        let election = (config.my_id).map(|id| Election::new(election_config(id, &config)));
         let mut core = PeerCore::new(config, server, election);
         core.defect = defect;
         Self {
@@ -449,14 +453,10 @@ impl QuorumPeer {
         let Role::Looking(looking) = std::mem::replace(&mut self.role, Role::Changing) else {
             unreachable!("start is called once, before any step")
         };
-        self.role = if self.core.election.is_some() {
-            self.core
-                .start_election(looking.into_history(), "start".to_owned())
-        } else {
-            Role::Standalone(Box::new(Standalone::new(
-                &mut self.core,
-                looking.into_history(),
-            )))
+        let (core, history) = (&mut self.core, looking.history);
+        self.role = match core.election {
+            Some(_) => core.start_election(history, "start".to_owned()),
+            None => Role::Standalone(Box::new(Standalone::new(core, history))),
         };
     }
 
@@ -464,8 +464,8 @@ impl QuorumPeer {
     #[must_use]
     pub fn state(&self) -> ServerState {
         match &self.role {
-            Role::Looking(_) | Role::Reloading(_) | Role::Changing => ServerState::Looking,
-            Role::Learner(role) => role.state(),
+            Role::Looking(_) | Role::Reloading(..) | Role::Changing => ServerState::Looking,
+            Role::Learner(role) => role.state,
             Role::Leading(_) => ServerState::Leading,
             Role::Standalone(_) => ServerState::Standalone,
         }
@@ -475,7 +475,7 @@ impl QuorumPeer {
     #[must_use]
     pub fn zab_leader(&self) -> Option<&crate::zab::leader::Leader> {
         match &self.role {
-            Role::Leading(role) => Some(role.zab()),
+            Role::Leading(role) => Some(&role.zab),
             _ => None,
         }
     }
@@ -485,7 +485,7 @@ impl QuorumPeer {
     pub fn leader(&self) -> Option<ServerId> {
         match &self.role {
             Role::Leading(_) => self.core.config.my_id,
-            Role::Learner(role) => Some(role.leader()),
+            Role::Learner(role) => Some(role.leader),
             _ => None,
         }
     }
@@ -496,7 +496,7 @@ impl QuorumPeer {
     pub fn sessions(&self) -> Option<&SessionTracker> {
         match &self.role {
             Role::Leading(role) => role.sessions(),
-            Role::Standalone(role) => Some(role.sessions()),
+            Role::Standalone(role) => Some(&role.source.sessions),
             _ => None,
         }
     }
@@ -511,13 +511,13 @@ impl QuorumPeer {
             Role::Looking(_) => self
                 .core
                 .election
-                .as_ref()
-                .is_some_and(Election::is_about_to_be_elected),
+                .iter()
+                .any(Election::is_about_to_be_elected),
             _ => false,
         }
     }
 
-    /// Returns how long a connection attempt to a leader may take, in ms.
+    /// Returns how long an attempt to lead, or to connect to a leader, may take, in ms.
     pub(crate) fn dial_limit_ms(&self) -> u64 {
         self.core.attempt_limit_ms()
     }
@@ -526,12 +526,6 @@ impl QuorumPeer {
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn detects_silence_early(&self) -> bool {
         matches!(&self.role, Role::Learner(role) if role.detects_silence_early())
-    }
-
-    /// Returns how long this server now allows for an attempt to lead, in ms.
-    #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn attempt_limit_ms(&self) -> u64 {
-        self.core.attempt_limit_ms()
     }
 
     /// Returns true if observers may connect to this follower (`observerMasterPort`).
@@ -544,7 +538,7 @@ impl QuorumPeer {
     #[must_use]
     pub fn observer_master_id(&self) -> Option<ServerId> {
         match &self.role {
-            Role::Learner(role) => role.observer_master_id(),
+            Role::Learner(role) => role.observer_master_id,
             _ => None,
         }
     }
@@ -567,8 +561,8 @@ impl QuorumPeer {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         match &self.role {
-            Role::Leading(role) => role.zab().epoch(),
-            Role::Learner(role) => role.zab().epoch(),
+            Role::Leading(role) => role.zab.epoch(),
+            Role::Learner(role) => role.zab.epoch(),
             _ => Epoch(0),
         }
     }
@@ -586,7 +580,11 @@ impl QuorumPeer {
             Input::Reloaded(mark, recovered) => self.on_reloaded(mark, *recovered),
             input => match &mut self.role {
                 Role::Looking(role) => role.step(&mut self.core, input),
-                Role::Reloading(role) => role.step(&mut self.core, &input),
+                Role::Reloading(..) => {
+                    if let Input::LearnerConnected(link) = input {
+                        self.core.close_learners([link]);
+                    }
+                }
                 Role::Learner(role) => role.step(&mut self.core, input),
                 Role::Leading(role) => role.step(&mut self.core, input),
                 Role::Standalone(role) => role.step(&mut self.core, input),
@@ -602,8 +600,8 @@ impl QuorumPeer {
             Role::Looking(role) => role.poll_timeout(),
             Role::Learner(role) => role.poll_timeout(),
             Role::Leading(role) => role.poll_timeout(),
-            Role::Standalone(role) => role.poll_timeout(),
-            Role::Reloading(_) | Role::Changing => None,
+            Role::Standalone(role) => Some(role.source.poll_timeout()),
+            Role::Reloading(..) | Role::Changing => None,
         };
         let election = self.core.election.as_ref().and_then(Election::poll_timeout);
         let failover = self.core.failover.map(|failover| failover.check_at);
@@ -693,7 +691,7 @@ impl QuorumPeer {
         let is_looking = matches!(self.role, Role::Looking(_));
         let has_changed = self.core.on_notified_list(from, text, is_looking);
         if let Role::Leading(role) = &mut self.role {
-            role.admit_learners_up_to_version(self.core.static_list_peer_version());
+            (role.zab).admit_learners_up_to_version(self.core.static_list_peer_version());
         }
         if has_changed {
             self.restart_election("the ensemble was reconfigured");
@@ -713,7 +711,7 @@ impl QuorumPeer {
     fn on_timeout(&mut self) {
         self.core.on_failover_timeout();
         self.core.on_health_timeout(match &mut self.role {
-            Role::Leading(role) => Some(role.zab_mut()),
+            Role::Leading(role) => Some(&mut role.zab),
             _ => None,
         });
         if self.core.on_lease_timeout() {
@@ -734,7 +732,7 @@ impl QuorumPeer {
             Role::Leading(role) => role.on_timeout(&mut self.core),
             Role::Standalone(role) => role.on_timeout(&mut self.core),
             Role::Looking(role) => role.on_timeout(&mut self.core),
-            Role::Reloading(_) | Role::Changing => {}
+            Role::Reloading(..) | Role::Changing => {}
         }
     }
 
@@ -743,8 +741,8 @@ impl QuorumPeer {
     fn on_reloaded(&mut self, batch_id: BatchId, recovered: RecoveredData) {
         match &mut self.role {
             Role::Learner(role) => role.on_reloaded(&mut self.core, batch_id, recovered),
-            Role::Reloading(role) if role.batch_id() == batch_id => {
-                let next_role = role.next_role();
+            Role::Reloading(awaited, next_role) if *awaited == batch_id => {
+                let next_role = next_role.clone();
                 self.core
                     .abort_failover("this server had to reload its database");
                 let (tree, state) = RecoveredState::split(recovered);
@@ -753,7 +751,6 @@ impl QuorumPeer {
                 // same data.
                 self.core.defect = self.core.defect.max(state.doubt);
                 let history = state.into_history(self.core.config.commit_log_count);
-                self.role = Role::Changing;
                 self.role = self.core.start_next_role(history, next_role);
             }
             _ => {}
@@ -762,14 +759,11 @@ impl QuorumPeer {
 }
 
 fn election_config(my_id: ServerId, config: &PeerConfig) -> ElectionConfig {
+    let view = &config.view;
     ElectionConfig {
-        is_participant: !config.view.is_observer(my_id),
+        is_participant: !view.is_observer(my_id),
         notification_interval_min_ms: config.notification_interval_min_ms,
         notification_interval_max_ms: config.notification_interval_max_ms,
-        ..ElectionConfig::new(
-            my_id,
-            config.view.verifier().clone(),
-            Arc::clone(config.view.text()),
-        )
+        ..ElectionConfig::new(my_id, view.verifier().clone(), Arc::clone(view.text()))
     }
 }

@@ -26,7 +26,7 @@ impl QuorumPeer {
         notification: &Notification,
     ) {
         let core = &mut self.core;
-        let is_newcomer = matches!(&self.role, Role::Looking(role) if is_empty(role.history()));
+        let is_newcomer = matches!(&self.role, Role::Looking(role) if is_empty(&role.history));
         if !is_newcomer || !core.config.view.is_participant(from) {
             return;
         }

@@ -55,8 +55,8 @@ pub struct LinkDecoder {
 struct IncomingSnapshot {
     zxid: Zxid,
     loader: SnapshotLoader,
-    /// Set once the snapshot is complete and only the signature is missing.
-    tree: Option<Box<DataTree>>,
+    /// True once only the signature is missing.
+    is_complete: bool,
 }
 
 impl LinkDecoder {
@@ -93,7 +93,7 @@ impl LinkDecoder {
             self.snapshot = Some(IncomingSnapshot {
                 zxid: packet.zxid,
                 loader: SnapshotLoader::new(),
-                tree: None,
+                is_complete: false,
             });
             return self.decode_snapshot();
         }
@@ -126,17 +126,13 @@ impl LinkDecoder {
         let Some(loading) = &mut self.snapshot else {
             return Ok(None);
         };
-        if loading.tree.is_none() {
+        if !loading.is_complete {
             let progress = loading.loader.feed(&self.buffer)?;
             self.buffer.advance(progress.consumed);
-            if !progress.done {
-                return Ok(None);
-            }
-            let loader = std::mem::take(&mut loading.loader);
-            loading.tree = Some(Box::new(loader.finish()?));
+            loading.is_complete = progress.done;
         }
         let length = 4 + SNAPSHOT_SIGNATURE.len();
-        if self.buffer.len() < length {
+        if !loading.is_complete || self.buffer.len() < length {
             return Ok(None);
         }
         let mut reader = Reader::new(&self.buffer[..length]);
@@ -147,10 +143,9 @@ impl LinkDecoder {
             });
         }
         self.buffer.advance(length);
-        let IncomingSnapshot { zxid, tree, .. } =
-            self.snapshot.take().expect("a snapshot is being read");
-        let tree = tree.expect("the body was complete before the signature was read");
-        Ok(Some(LinkItem::Snapshot(zxid, tree)))
+        let (zxid, tree) = (loading.zxid, std::mem::take(&mut loading.loader).finish()?);
+        self.snapshot = None;
+        Ok(Some(LinkItem::Snapshot(zxid, Box::new(tree))))
     }
 }
 

@@ -26,32 +26,21 @@ impl RecoveredState {
     /// Splits the result of recovery into the data tree and the rest.
     #[must_use]
     pub fn split(recovered: RecoveredData) -> (DataTree, Self) {
-        let RecoveredData {
-            tree,
-            last_zxid,
-            committed,
-            accepted_epoch,
-            current_epoch,
-            untrusted,
-            ..
-        } = recovered;
-        let defect = match untrusted {
+        let defect = match recovered.untrusted {
             None => HistoryDefect::None,
             Some(IntegrityError::Digest { .. }) => HistoryDefect::Content,
             Some(IntegrityError::Hole { .. } | IntegrityError::LostEnd { .. }) => {
                 HistoryDefect::Loss
             }
         };
-        (
-            tree,
-            Self {
-                last_zxid,
-                committed,
-                accepted_epoch,
-                current_epoch,
-                doubt: defect,
-            },
-        )
+        let state = Self {
+            last_zxid: recovered.last_zxid,
+            committed: recovered.committed,
+            accepted_epoch: recovered.accepted_epoch,
+            current_epoch: recovered.current_epoch,
+            doubt: defect,
+        };
+        (recovered.tree, state)
     }
 
     pub(super) fn into_history(self, commit_log_count: usize) -> History {

@@ -46,7 +46,7 @@ impl QuorumPeer {
                 core.server.replace_tree(tree);
                 Role::Standalone(Box::new(Standalone::new(core, history)))
             }
-            Role::Leading(role) if role.zab().is_established() => {
+            Role::Leading(role) if role.zab.is_established() => {
                 role.resign_for_restore(core, REASON);
                 core.defect = HistoryDefect::None;
                 core.server.replace_tree(tree);
@@ -76,7 +76,7 @@ impl QuorumPeer {
         }
         self.core.restore = Some(match &self.role {
             Role::Standalone(_) => RestoreState::Committed,
-            Role::Leading(role) if role.zab().is_established() => RestoreState::Committed,
+            Role::Leading(role) if role.zab.is_established() => RestoreState::Committed,
             Role::Learner(_) => RestoreState::Superseded,
             _ => RestoreState::Pending,
         });

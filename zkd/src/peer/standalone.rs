@@ -5,34 +5,24 @@
 
 use std::collections::VecDeque;
 
-use super::expiry::{ContainerReaper, expire_sessions};
-use super::txn_encoder::TxnEncoder;
-use super::{Input, PeerCore, StartServing, WriteBatch};
+use super::txn_source::TxnSource;
+use super::{Input, PeerCore, WriteBatch};
 use crate::event::{PeerEvent, ServerState};
-use crate::ids::{ConnId, Zxid};
-use crate::pipeline::{Delivery, Origin, Prep, Request};
+use crate::ids::{ConnId, Epoch, Zxid};
+use crate::pipeline::{Delivery, Origin, Request};
 use crate::record::opcode::OpCode;
-use crate::record::txn::{TxnHeader, TxnRecord};
+use crate::record::txn::TxnRecord;
 use crate::session::{Owner, SessionTracker};
-use crate::time::Instant;
+
 use crate::zab::{BatchId, History, Write};
 
 /// State of a standalone server.
 pub(super) struct Standalone {
-    prep: Prep,
-    encoder: TxnEncoder,
-    sessions: SessionTracker,
-    reaper: ContainerReaper,
+    pub(super) source: TxnSource,
     last_zxid: Zxid,
-    /// Time of the last `submit_prepared_batch`. Used as an already expired deadline to continue an
-    /// operation that takes several transactions.
-    collected_at: Instant,
     /// Requests that wait for the disk, oldest first, each with its batch id (`None` until it is
     /// submitted).
     requests_awaiting_disk: VecDeque<(Option<BatchId>, PendingRequest)>,
-    /// Transactions delivered since the last `submit_prepared_batch`. The next
-    /// `submit_prepared_batch` lets `prep` drop their outstanding changes.
-    delivered_since_collect: Vec<TxnHeader>,
 }
 
 enum PendingRequest {
@@ -42,55 +32,16 @@ enum PendingRequest {
 
 impl Standalone {
     pub(super) fn new(core: &mut PeerCore, history: History) -> Self {
-        let now = core.now.instant;
-        let mut prep = Prep::new(core.config.prep.clone());
-        let mut sessions = SessionTracker::new(core.config.tick_time_ms);
-        {
-            let tree = core.server.tree().read();
-            prep.init_session_tracker(&tree, &mut sessions, now);
-        }
-        let reaper = ContainerReaper::new(&core.config, now);
-        let zxid = history.last_zxid;
-        let state = ServerState::Standalone;
-        core.out.serve = Some(StartServing { state, zxid });
-        core.out.events.push(PeerEvent::State {
-            state,
-            reason: "start".to_owned(),
-        });
-        core.out.events.push(PeerEvent::Serving {
-            state,
-            epoch: 0,
-            zxid: zxid.0,
-        });
+        let mut source = TxnSource::new(core, 0);
+        source.start(core);
+        let (state, reason) = (ServerState::Standalone, "start".to_owned());
+        core.out.events.push(PeerEvent::State { state, reason });
+        core.start_serving(state, Epoch(0), history.last_zxid);
         Self {
-            prep,
-            encoder: TxnEncoder::default(),
-            sessions,
-            reaper,
-            last_zxid: zxid,
-            collected_at: now,
+            source,
+            last_zxid: history.last_zxid,
             requests_awaiting_disk: VecDeque::new(),
-            delivered_since_collect: Vec::new(),
         }
-    }
-
-    pub(super) fn sessions(&self) -> &SessionTracker {
-        &self.sessions
-    }
-
-    pub(super) fn sessions_mut(&mut self) -> &mut SessionTracker {
-        &mut self.sessions
-    }
-
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        if self.prep.has_unfinished(&self.delivered_since_collect) {
-            return Some(self.collected_at);
-        }
-        self.sessions
-            .poll_timeout()
-            .into_iter()
-            .chain([self.reaper.next_check()])
-            .min()
     }
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
@@ -100,12 +51,9 @@ impl Standalone {
                 session,
                 timeout_ms,
             } => {
-                let valid =
-                    self.sessions
-                        .reattach(session, timeout_ms, Owner::Local, core.now.instant);
-                core.out
-                    .deliver
-                    .push(Delivery::Revalidated { session, valid });
+                let sessions = &mut self.source.sessions;
+                let valid = sessions.reattach(session, timeout_ms, Owner::Local, core.now.instant);
+                (core.out.deliver).push(Delivery::Revalidated { session, valid });
             }
             Input::Wrote(mark) => self.on_batch_durable(core, mark),
             _ => {}
@@ -113,13 +61,7 @@ impl Standalone {
     }
 
     pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
-        for request in self.prep.take_unfinished() {
-            self.on_request(core, request);
-        }
-        for request in expire_sessions(core, &mut self.sessions, apply_touches) {
-            self.on_request(core, request);
-        }
-        for request in self.reaper.on_timeout(core) {
+        for request in self.source.take_due_requests(core, apply_touches) {
             self.on_request(core, request);
         }
     }
@@ -138,37 +80,19 @@ impl Standalone {
             }
             return;
         }
-        let zxid = self
-            .last_zxid
-            .next()
-            .unwrap_or_else(|| Zxid::new(self.last_zxid.epoch().next(), 1));
-        self.prep
-            .set_over_memory_limit(core.server.is_over_memory_limit());
-        let record = {
-            let tree = core.server.tree().read();
-            self.prep
-                .prepare(&tree, &mut self.sessions, &request, zxid, core.now)
-        };
-        self.last_zxid = zxid;
+        let next_epoch = Zxid::new(self.last_zxid.epoch().next(), 1);
+        self.last_zxid = self.last_zxid.next().unwrap_or(next_epoch);
+        let record = self.source.prepare(core, &request, self.last_zxid);
         self.requests_awaiting_disk
             .push_back((None, PendingRequest::Txn(record)));
     }
 
     /// Commits the requests of all batches up to `batch_id`, which are now durable.
     fn on_batch_durable(&mut self, core: &mut PeerCore, batch_id: BatchId) {
-        while let Some((Some(batch), _)) = self.requests_awaiting_disk.front()
-            && *batch <= batch_id
-        {
-            match self
-                .requests_awaiting_disk
-                .pop_front()
-                .expect("the queue is not empty")
-                .1
-            {
-                PendingRequest::Txn(record) => {
-                    self.delivered_since_collect.push(record.header);
-                    core.out.deliver.push(Delivery::Txn(record));
-                }
+        let is_durable = |it: &mut (Option<BatchId>, _)| it.0.is_some_and(|id| id <= batch_id);
+        while let Some((_, pending)) = self.requests_awaiting_disk.pop_front_if(is_durable) {
+            match pending {
+                PendingRequest::Txn(record) => self.source.deliver(core, record),
                 PendingRequest::Sync(conn) => core.out.deliver.push(Delivery::SyncDone(conn)),
             }
         }
@@ -176,16 +100,9 @@ impl Standalone {
 
     /// Submits all requests prepared since the last call as one write batch (group commit).
     pub(super) fn submit_prepared_batch(&mut self, core: &mut PeerCore) {
-        for header in self.delivered_since_collect.drain(..) {
-            self.prep.on_applied(&header, &mut self.sessions);
-        }
-        self.collected_at = core.now.instant;
-        let unsubmitted = self
-            .requests_awaiting_disk
-            .iter()
-            .rev()
-            .take_while(|(mark, _)| mark.is_none())
-            .count();
+        self.source.on_applied(core.now.instant);
+        let newest_first = self.requests_awaiting_disk.iter().rev();
+        let unsubmitted = newest_first.take_while(|(mark, _)| mark.is_none()).count();
         if unsubmitted == 0 {
             return;
         }
@@ -195,7 +112,7 @@ impl Standalone {
         for (slot, pending) in self.requests_awaiting_disk.range_mut(start..) {
             *slot = Some(mark);
             if let PendingRequest::Txn(record) = pending {
-                write.push(Write::Txn(self.encoder.encode(record)));
+                write.push(Write::Txn(self.source.encoder.encode(record)));
             }
         }
         core.out.batches.push(WriteBatch {

@@ -67,7 +67,7 @@ impl TestLeader {
             last_zxid: Zxid::ZERO,
             committed: CommittedLog::new(20),
         };
-        let leading = Box::new(Leading::new(&mut core, history, Vec::new()));
+        let leading = Box::new(Leading::new(&mut core, history, Default::default()));
         let mut leader = Self {
             core,
             leading: Some(leading),
@@ -278,13 +278,7 @@ fn a_reconnect_that_waits_for_a_commit_does_not_delay_leases() {
 fn a_reconnect_passes_congestion_but_not_the_writes_of_its_session() {
     let mut leader = TestLeader::new();
     leader.respond_to_pings();
-    leader
-        .leading
-        .as_mut()
-        .unwrap()
-        .zab_mut()
-        .limits
-        .unsettled_max = 1;
+    leader.leading.as_mut().unwrap().zab.limits.unsettled_max = 1;
     leader.submit(OpCode::Delete, Xid(1), delete());
     leader.receive(wire::revalidate(SessionId(9), TIMEOUT_MS));
     leader.run_until_idle();

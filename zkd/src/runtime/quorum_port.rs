@@ -13,7 +13,7 @@ mod outbox;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -163,12 +163,10 @@ impl QuorumLinks {
     /// Starts accepting learners on a bound port, and returns the addresses that are listening.
     pub(super) fn open_port(self: &Arc<Self>, bound: &Arc<ReservedPort>) -> Vec<SocketAddr> {
         let opened = bound.listen();
-        let addresses = opened
-            .as_ref()
-            .map_or_else(|_| Vec::new(), PortListener::addresses);
+        let addresses = (opened.as_ref()).map_or_else(|_| Vec::new(), PortListener::addresses);
         let (links, reserved) = (Arc::clone(self), Arc::clone(bound));
         let accepting = tokio::spawn(async move {
-            let mut port = links.retry_until_listening(&reserved, opened).await;
+            let mut port = Self::retry_until_listening(&reserved, opened).await;
             loop {
                 let (stream, peer) = port.next_connection().await;
                 let link = LinkId(links.next_id.fetch_add(1, Ordering::Relaxed));
@@ -183,18 +181,15 @@ impl QuorumLinks {
 
     /// Returns the listener in `opened`, or retries until the port can be opened.
     async fn retry_until_listening(
-        &self,
         bound: &ReservedPort,
         mut opened: std::io::Result<PortListener>,
     ) -> PortListener {
-        let mut has_logged = false;
+        if let Err(error) = &opened {
+            tracing::error!(%error, "Couldn't bind to the port for learners, so none can connect; retrying");
+        }
         loop {
-            match opened {
-                Ok(port) => return port,
-                Err(_) if std::mem::replace(&mut has_logged, true) => {}
-                Err(error) => {
-                    tracing::error!(%error, "Couldn't bind to the port for learners, so none can connect; retrying");
-                }
+            if let Ok(port) = opened {
+                return port;
             }
             tokio::time::sleep(OPEN_RETRY_DELAY).await;
             opened = bound.listen();
@@ -211,13 +206,9 @@ impl QuorumLinks {
         if let Some(accepting) = self.accept_task.lock().take() {
             accepting.abort();
         }
-        self.outboxes.lock().retain(|_, outbox| {
-            let stays = outbox.side != LinkRole::Leader;
-            if !stays {
-                outbox.close();
-            }
-            stays
-        });
+        let mut outboxes = self.outboxes.lock();
+        let accepted = outboxes.extract_if(.., |_, outbox| outbox.side == LinkRole::Leader);
+        accepted.for_each(|(_, outbox)| outbox.close());
     }
 
     /// Dials the leader after `delay`, until it accepts, `timeout` elapses, or the link is closed.
@@ -242,10 +233,8 @@ impl QuorumLinks {
                     dial_until(&addresses, recent, timeout, &links.leader_announced).await?;
                 let (address, host) = (dialed.address, dialed.host());
                 let mut stream = links.handshake.connect_tls_if_enabled(dialed).await?;
-                links
-                    .handshake
-                    .authenticate_self(&mut stream, &host)
-                    .await?;
+                let handshake = &links.handshake;
+                handshake.authenticate_self(&mut stream, &host).await?;
                 Ok::<_, std::io::Error>((stream, address))
             };
             let connected = tokio::select! {
@@ -375,7 +364,8 @@ impl QuorumLinks {
             _ => TXN_LEN_MAX,
         });
         let input_limit = QueuedInputLimit::new(self.budget.link_input_max());
-        let mut snapshot_memory = SnapLoadMemoryMonitor::default();
+        // Bytes of a SNAP until the process's memory is checked; `None` once the old tree is freed.
+        let mut until_memory_check = Some(0_usize);
         // Bytes read since a permit was last acquired.
         let mut uncharged = 0;
         let mut last_progress = Instant::now();
@@ -401,31 +391,41 @@ impl QuorumLinks {
                         _ => DriverInput::LeaderPackets(link, packets, permit),
                     });
                 }
-                let input = match decoder.next_item() {
-                    Ok(Some(item)) => side.item_to_peer_input(link, item),
+                let item = decoder.next_item();
+                let is_snapshot = decoder.in_snapshot() || matches!(item, Ok(Some(_)));
+                let input = match item {
+                    _ if is_snapshot && side == LinkRole::Leader => {
+                        return CloseReason::ProtocolError("a learner sent a snapshot".to_owned());
+                    }
+                    Ok(Some(LinkItem::Snapshot(zxid, tree))) => {
+                        Input::LeaderSnapshot(link, zxid, tree)
+                    }
+                    Ok(Some(LinkItem::Packet(_))) => unreachable!("the batch has taken them all"),
                     Ok(None)
-                        if decoder.in_snapshot()
+                        if is_snapshot
                             && last_progress.elapsed() >= SNAP_PROGRESS_NOTIFY_INTERVAL =>
                     {
                         last_progress = Instant::now();
-                        Ok(Input::LeaderSending(link))
+                        Input::LeaderSending(link)
                     }
                     Ok(None) => break,
-                    Err(error) => Err(format!("invalid quorum packet: {error}")),
-                };
-                match input {
-                    Ok(input) => {
-                        let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
-                        self.driver.send_with_permit(input, permit);
+                    Err(error) => {
+                        return CloseReason::ProtocolError(format!(
+                            "invalid quorum packet: {error}"
+                        ));
                     }
-                    Err(reason) => return CloseReason::ProtocolError(reason),
-                }
+                };
+                let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
+                self.driver.send_with_permit(input, permit);
             }
-            if decoder.in_snapshot() {
-                if side == LinkRole::Leader {
-                    return CloseReason::ProtocolError("a learner sent a snapshot".to_owned());
-                }
-                if snapshot_memory.count_and_check_soft_limit(count, self.budget) {
+            if decoder.in_snapshot()
+                && let Some(left) = &mut until_memory_check
+            {
+                *left = left
+                    .checked_sub(count)
+                    .unwrap_or(SNAP_BYTES_PER_MEMORY_CHECK);
+                if *left == SNAP_BYTES_PER_MEMORY_CHECK && !self.budget.is_below_soft_limit() {
+                    until_memory_check = None;
                     self.ask_peer_to_free_old_tree(link, &input_limit).await;
                 }
             }
@@ -460,10 +460,7 @@ impl QuorumLinks {
                 }
                 Some(Segment::Snapshot(zxid)) => {
                     let written = write_snapshot(&self.server, outbox, zxid, &mut write).await;
-                    if written.is_ok() {
-                        self.driver.send_input(Input::SnapshotSent(link));
-                    }
-                    written
+                    written.map(|()| self.driver.send_input(Input::SnapshotSent(link)))
                 }
                 None if closed => return CloseReason::ClosedLocally,
                 None => {
@@ -500,45 +497,17 @@ impl QueuedInputLimit {
     }
 }
 
-/// Monitor of the process's memory while a SNAP is loaded beside the old tree.
-#[derive(Default)]
-struct SnapLoadMemoryMonitor {
-    bytes_until_check: usize,
-    is_limit_reported: bool,
-}
-
-impl SnapLoadMemoryMonitor {
-    /// Counts `bytes` of the snapshot. Returns true once, when the soft limit is reached.
-    fn count_and_check_soft_limit(&mut self, bytes: usize, budget: MemoryBudget) -> bool {
-        self.bytes_until_check = self.bytes_until_check.saturating_sub(bytes);
-        if self.is_limit_reported || self.bytes_until_check > 0 {
-            return false;
-        }
-        self.bytes_until_check = SNAP_BYTES_PER_MEMORY_CHECK;
-        self.is_limit_reported = !budget.is_below_soft_limit();
-        self.is_limit_reported
-    }
-}
-
 /// Why a link ended.
+#[derive(Debug, thiserror::Error)]
 enum CloseReason {
     /// The peer violated the protocol.
+    #[error("the connection ended: {0}")]
     ProtocolError(String),
     /// The peer closed the connection, or an I/O error occurred.
+    #[error("the connection ended: {0}")]
     Lost(String),
-    /// This server closed it.
+    #[error("the connection was closed by this server")]
     ClosedLocally,
-}
-
-impl fmt::Display for CloseReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ProtocolError(reason) | Self::Lost(reason) => {
-                write!(f, "the connection ended: {reason}")
-            }
-            Self::ClosedLocally => write!(f, "the connection was closed by this server"),
-        }
-    }
 }
 
 /// Which side of the link this server is.
@@ -548,17 +517,6 @@ pub(super) enum LinkRole {
     Learner,
     /// The learner's side of a heartbeat link, which never waits for the disk.
     Heartbeat,
-}
-
-impl LinkRole {
-    fn item_to_peer_input(self, link: LinkId, item: LinkItem) -> Result<Input, String> {
-        match (self, item) {
-            (Self::Leader, LinkItem::Packet(packet)) => Ok(Input::LearnerPacket(link, packet)),
-            (Self::Leader, LinkItem::Snapshot(..)) => Err("a learner sent a snapshot".to_owned()),
-            (_, LinkItem::Packet(packet)) => Ok(Input::LeaderPacket(link, packet)),
-            (_, LinkItem::Snapshot(zxid, tree)) => Ok(Input::LeaderSnapshot(link, zxid, tree)),
-        }
-    }
 }
 
 async fn dial_until(

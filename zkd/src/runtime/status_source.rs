@@ -264,10 +264,12 @@ impl StatusSource {
         let last_touches: HashMap<SessionId, Instant> = connections
             .map(|stats| (stats.session, stats.last_touch))
             .collect();
-        let tick_ms = self.startup_config.tick_time_ms;
+        let grace_ms = self.server.leases().grace_ms();
+        let tick_ms = self.startup_config.tick_time_ms.saturating_sub(grace_ms);
         move |session, timeout_ms| {
             let last_touch = last_touches.get(&session);
-            let by_touch = last_touch.map(|at| session_deadline(tick_ms, timeout_ms, *at));
+            let by_touch =
+                last_touch.map(|at| session_deadline(tick_ms, timeout_ms, *at + grace_ms));
             let tracked = deadlines.get(&session).copied();
             let expires = tracked.max(by_touch).unwrap_or(now.instant);
             now.wall_ms - now.instant.0.cast_signed() + expires.0.cast_signed()

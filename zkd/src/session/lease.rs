@@ -9,6 +9,10 @@
 //! timeout`. So is the deadline of every later leader, which starts after `t` and gives each
 //! session its full timeout. All times are read from this server's clock, so only the rates of the
 //! servers' clocks need to agree. `peer::lease` exchanges the messages.
+//!
+//! Apache ZooKeeper expires a session up to one tick after its timeout. A zkd leader always waits for
+//! most of that tick, the *grace*, and leases last that much longer. A renewal may therefore be
+//! about as late as a touch that keeps a session alive on Apache.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -26,6 +30,8 @@ pub(crate) struct Leases {
     is_enforced: AtomicBool,
     /// True with `sessionLeases=false`. Leases are then renewed as usual, but never end.
     is_unlimited: bool,
+    /// Time in ms that this leader and its possible successors add to every session timeout.
+    grace_ms: AtomicU64,
     /// Start of every connection's lease. Only a leader raises it: it knows its own deadlines and
     /// needs to prove only that it still leads.
     common_lease_start: AtomicU64,
@@ -47,6 +53,14 @@ impl Leases {
 
     pub(crate) fn is_enforced(&self) -> bool {
         self.is_enforced.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_grace_ms(&self, grace_ms: u64) {
+        self.grace_ms.store(grace_ms, Ordering::Release);
+    }
+
+    pub(crate) fn grace_ms(&self) -> u64 {
+        self.grace_ms.load(Ordering::Acquire)
     }
 
     /// Records that a quorum followed this server after `at`.
@@ -81,7 +95,7 @@ impl Leases {
         let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
         let start = start.0.max(self.common_lease_start.load(Ordering::Acquire));
         Some(Instant(
-            start + timeout_ms - timeout_ms / LEASE_MARGIN_DIVISOR,
+            start + timeout_ms - timeout_ms / LEASE_MARGIN_DIVISOR + self.grace_ms(),
         ))
     }
 

@@ -58,6 +58,8 @@ struct TrackedSession {
 #[derive(Debug)]
 pub struct SessionTracker {
     tick_ms: u64,
+    /// Time in ms that is added to every timeout.
+    grace_ms: u64,
     sessions: HashMap<SessionId, TrackedSession>,
     buckets: BTreeMap<u64, Vec<SessionId>>,
     /// When to continue, if [`Self::mark_expired_as_closing`] stopped at one of its limits.
@@ -70,9 +72,18 @@ impl SessionTracker {
     pub fn new(tick_ms: u64) -> Self {
         Self {
             tick_ms: tick_ms.max(1),
+            grace_ms: 0,
             sessions: HashMap::new(),
             buckets: BTreeMap::new(),
             resume_expiry_at: None,
+        }
+    }
+
+    /// Creates a tracker that adds `grace_ms` to every timeout, and rounds within the rest of the tick.
+    pub(crate) fn with_grace(tick_ms: u64, grace_ms: u64) -> Self {
+        Self {
+            grace_ms,
+            ..Self::new(tick_ms.saturating_sub(grace_ms))
         }
     }
 
@@ -140,7 +151,7 @@ impl SessionTracker {
         } else {
             tracked.timeout_ms
         };
-        let deadline = session_deadline(self.tick_ms, applies_ms, at);
+        let deadline = session_deadline(self.tick_ms, applies_ms, at + self.grace_ms);
         tracked.deadline = tracked.deadline.max(deadline.0);
         timeout_ms <= tracked.timeout_ms
     }
@@ -240,7 +251,7 @@ impl SessionTracker {
             return false;
         };
         // Touches that have not been applied yet may be as recent as `now`.
-        let deadline = session_deadline(self.tick_ms, tracked.timeout_ms, now);
+        let deadline = session_deadline(self.tick_ms, tracked.timeout_ms, now + self.grace_ms);
         tracked.deadline = tracked.deadline.max(deadline.0);
         tracked.closing = true;
         tracked.is_ended = true;
@@ -348,7 +359,7 @@ impl SessionTracker {
     }
 
     fn deadline(&self, timeout_ms: i32, now: Instant) -> u64 {
-        session_deadline(self.tick_ms, timeout_ms, now).0
+        session_deadline(self.tick_ms, timeout_ms, now + self.grace_ms).0
     }
 }
 
@@ -587,5 +598,17 @@ mod tests {
         tracker.track(SESSION, 1000, Instant(0));
         (0..9).for_each(|at| assert!(tracker.touch(SESSION, 1000, Instant(at))));
         assert_eq!(tracker.buckets.values().flatten().count(), 1);
+    }
+
+    /// Apache expires a session up to one tick after its timeout, and the grace must stay within that.
+    #[test]
+    fn a_session_with_grace_outlasts_its_lease_but_not_the_next_tick() {
+        for at in (0..4_000).step_by(7).map(Instant) {
+            let mut tracker = SessionTracker::with_grace(2_000, 1_750);
+            tracker.track(SessionId(1), 4_000, Instant(0));
+            assert!(tracker.touch_for_lease(SessionId(1), 4_000, at));
+            assert!(tracker.mark_expired_as_closing(at + 5_750).is_empty());
+            assert_eq!(tracker.mark_expired_as_closing(at + 6_000), [SessionId(1)]);
+        }
     }
 }

@@ -112,7 +112,7 @@ impl World {
         {
             // The limit has doubled if earlier attempts have failed since the last leader.
             let processes = self.servers.iter().filter_map(|it| it.process.as_ref());
-            let limit_ms = processes.map(|it| it.peer.attempt_limit_ms()).max();
+            let limit_ms = processes.map(|it| it.peer.dial_limit_ms()).max();
             let is_first_fault = self.now_us - self.liveness.waiting_since_us < ATTEMPT_US;
             let included_us = if is_first_fault { ATTEMPT_US } else { 0 };
             let limit_us = limit_ms.unwrap_or_default() * 1_000;

@@ -84,11 +84,6 @@ impl Leader {
 
     /// Returns true if a learner with this version may count votes by a newer rule than the leader.
     pub(super) fn is_newer_version(&self, version: i64) -> bool {
-        version
-            > self
-                .config
-                .view
-                .version()
-                .max(self.static_list_peer_version)
+        version > self.config.view.version() && version > self.static_list_peer_version
     }
 }

@@ -110,17 +110,6 @@ impl Discovery {
     }
 }
 
-/// Returns true if a quorum can still form from `me`, the connected voters, and the voters not
-/// known to support another leader (ZOOKEEPER-3109).
-pub(super) fn is_quorum_possible(
-    verifier: &QuorumVerifier,
-    me: ServerId,
-    connected: impl Fn(ServerId) -> bool,
-    elsewhere: &BTreeSet<ServerId>,
-) -> bool {
-    verifier.is_quorum(|sid| sid == me || connected(sid) || !elsewhere.contains(&sid))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -191,29 +180,5 @@ mod tests {
         );
         let _ = discovery.on_ack(&verifier, ServerId(4), summary(-1, 5));
         assert!(!discovery.can_reach_quorum(&verifier, |_| true));
-    }
-
-    #[test]
-    fn a_quorum_is_impossible_when_too_many_are_elsewhere() {
-        let verifier = QuorumVerifier::majority([1, 2, 3].map(ServerId));
-        let elsewhere = BTreeSet::from([2, 3].map(ServerId));
-        assert!(!is_quorum_possible(
-            &verifier,
-            ServerId(1),
-            |_| false,
-            &elsewhere
-        ));
-        assert!(is_quorum_possible(
-            &verifier,
-            ServerId(1),
-            |sid| sid == ServerId(3),
-            &elsewhere
-        ));
-        assert!(is_quorum_possible(
-            &verifier,
-            ServerId(1),
-            |_| false,
-            &BTreeSet::from([ServerId(2)])
-        ));
     }
 }

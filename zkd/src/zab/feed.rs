@@ -84,7 +84,7 @@ pub(super) struct Feed {
     designated: VecDeque<(Zxid, ServerId)>,
     /// Transactions from the transaction log that directly follow `committed`.
     read: VecDeque<Proposal>,
-    is_reading: bool,
+    pub(super) is_reading: bool,
     bytes_since_mark: usize,
     marks: usize,
 }

@@ -1,26 +1,22 @@
 //! The leader's PINGs, which show whether a quorum still follows it.
 //!
-//! Invariants:
-//! - A reply proves that the follower was alive when the PING was sent, not when the reply is read.
-//!   Otherwise replies that sat in a socket while the leader was stalled would hide that its
-//!   followers have left. Apache counts each packet from the time at which it is read.
-//! - A `sync` request completes only after a quorum has responded to a packet that was sent after
-//!   the request arrived. Otherwise a partitioned leader would keep confirming stale state.
-//!   Apache's leader responds as soon as no proposal is outstanding.
+//! Invariant: a reply proves that the follower was alive when the PING was sent, not when the reply
+//! is read. Otherwise replies that sat in a socket while the leader was stalled would hide that its
+//! followers have left. Apache counts each packet from the time at which it is read.
 //!
 //! Learners, including Apache's (`Learner.ping`), echo the zxid field of a PING without using it,
 //! so that field carries the [`PingId`]. Apache counterparts: the main loop of `Leader.lead`,
-//! `LearnerHandler.ping`, `Leader.processSync`.
+//! `LearnerHandler.ping`.
 
 use crate::ids::{LinkId, Zxid};
-use crate::planted::{self, Planted};
+
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 
 use super::feed::FeedStage;
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
-use super::learner_handler::LinkPhase;
+use super::learner_handler::{LearnerLink, LinkPhase};
 use super::{Outgoing, StepDownReason};
 
 /// Number of low bits of a [`PingId`] that distinguish PINGs sent in the same millisecond.
@@ -36,11 +32,6 @@ impl PingId {
         Self((now.0 << SEQUENCE_BITS).cast_signed().max(self.0 + 1))
     }
 
-    /// Returns the smallest id of a later PING.
-    pub(super) fn successor(self) -> Self {
-        Self(self.0 + 1)
-    }
-
     /// Returns the send time that the id encodes.
     pub(super) fn sent_at(self) -> Instant {
         Instant(self.0.cast_unsigned() >> SEQUENCE_BITS)
@@ -51,31 +42,14 @@ impl PingId {
     }
 }
 
-/// The PINGs that one leader has sent and is waiting for.
-#[derive(Debug, Default)]
-pub(super) struct Heartbeats {
-    pub(super) newest: PingId,
-    /// The PING that the oldest unfinished quorum check waits for.
-    pub(super) ping_for_quorum_check: Option<PingId>,
-    /// The PING that `sync` requests wait for, and the number of the newest request that it covers.
-    /// Only one is in flight; requests that arrive meanwhile share the next.
-    ping_for_sync_requests: Option<(PingId, u64)>,
-}
-
 impl Leader {
     /// Sends a PING to every learner that has received NEWLEADER. Only serving learners get a
     /// [`PingId`]; for the others it is a keep-alive.
     ///
     /// A follower that is too slow (`LearnerLink::is_overdue`) is disconnected instead.
     pub(super) fn ping_all(&mut self) {
-        let links = self.links.iter();
-        let ids = links.filter(|(_, link)| link.was_sent(FeedStage::NewLeader));
-        let ids: Vec<LinkId> = ids.map(|(&id, _)| id).collect();
-        let (ping, limit_ms) = (
-            self.next_ping_id(),
-            self.ticks_to_ms(self.config.sync_limit),
-        );
-        for id in ids {
+        let (ping, limit_ms) = (self.next_ping_id(), self.sync_limit_ms());
+        for id in self.link_ids(|link| link.was_sent(FeedStage::NewLeader)) {
             let (is_over, committed) = (self.is_over(), self.last_committed());
             let Some(link) = self.links.get_mut(&id).filter(|_| !is_over) else {
                 continue;
@@ -97,8 +71,8 @@ impl Leader {
     }
 
     pub(super) fn next_ping_id(&mut self) -> PingId {
-        self.heartbeats.newest = self.heartbeats.newest.next(self.now);
-        self.heartbeats.newest
+        self.newest_ping = self.newest_ping.next(self.now);
+        self.newest_ping
     }
 
     /// Sends a PING to the serving followers, past any backlog if they have a heartbeat link.
@@ -112,52 +86,11 @@ impl Leader {
         ping
     }
 
-    /// Returns true if a quorum has replied to `ping` or to a later PING.
-    pub(super) fn has_quorum_acked(&self, ping: PingId) -> bool {
-        self.rule.is_quorum(|sid| {
-            sid == self.config.my_id
-                || self.links.values().any(|link| {
-                    link.sid == sid
-                        && link.kind == LearnerKind::Participant
-                        && link.acked_ping >= ping
-                })
-        })
-    }
-
     /// Sends a PING to one serving learner and returns its id.
     pub(super) fn send_ping(&mut self, id: LinkId) -> PingId {
         let ping = self.next_ping_id();
         self.out.send.push((id, ping.packet()));
         ping
-    }
-
-    /// Sends a PING to the followers to confirm this leader for the pending `sync` requests, unless
-    /// one is already in flight.
-    pub(super) fn ping_for_syncs(&mut self) {
-        if self.heartbeats.ping_for_sync_requests.is_some() {
-            return;
-        }
-        let Some(newest) = self.proposals.newest_unconfirmed_sync() else {
-            return;
-        };
-        if planted::is(Planted::SyncWithoutQuorum) {
-            self.proposals.confirm_syncs(newest);
-            self.complete_sync_requests();
-            return;
-        }
-        self.heartbeats.ping_for_sync_requests = Some((self.ping_followers(), newest));
-        // A leader that is a quorum by itself needs no reply.
-        self.confirm_syncs_with_ping_quorum();
-    }
-
-    /// Sends a PING to a learner that starts serving while a confirmation is pending, because the
-    /// quorum may depend on its reply.
-    pub(super) fn ping_if_confirmation_pending(&mut self, id: LinkId) {
-        if self.heartbeats.ping_for_sync_requests.is_some()
-            || self.heartbeats.ping_for_quorum_check.is_some()
-        {
-            self.send_ping(id);
-        }
     }
 
     /// Handles the reply to a PING. An id that was not sent yet is ignored, because it would
@@ -167,25 +100,11 @@ impl Leader {
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
-        if link.phase != LinkPhase::Serving || ping > self.heartbeats.newest {
+        if link.phase != LinkPhase::Serving || ping > self.newest_ping {
             return;
         }
         link.acked_ping = link.acked_ping.max(ping);
-        self.confirm_syncs_with_ping_quorum();
-    }
-
-    /// Completes the `sync` requests whose PING a quorum has replied to, and sends the next PING
-    /// for those that arrived meanwhile.
-    pub(super) fn confirm_syncs_with_ping_quorum(&mut self) {
-        let Some((ping, newest)) = self.heartbeats.ping_for_sync_requests else {
-            return;
-        };
-        if self.has_quorum_acked(ping) {
-            self.heartbeats.ping_for_sync_requests = None;
-            self.proposals.confirm_syncs(newest);
-            self.complete_sync_requests();
-            self.ping_for_syncs();
-        }
+        self.complete_sync_requests(Zxid::ZERO, self.last_committed());
     }
 
     /// Steps down if the live followers and this server no longer form a quorum. Runs every tick
@@ -194,28 +113,17 @@ impl Leader {
         if self.phase != LeaderPhase::Broadcast || self.is_over() {
             return;
         }
-        let (me, now) = (self.config.my_id, self.now);
-        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
-        let alive = |sid| {
-            sid == me
-                || self.links.values().any(|link| {
-                    link.sid == sid
-                        && link.kind == LearnerKind::Participant
-                        && now
-                            <= link
-                                .assumed_alive_until
-                                .max(link.acked_ping.sent_at() + timeout_ms)
-                })
+        let limit_ms = self.sync_limit_ms();
+        let alive_until = |link: &LearnerLink| {
+            (link.acked_ping.sent_at() + limit_ms).max(link.assumed_alive_until)
         };
-        if self.rule.is_quorum(alive) {
+        if self.has_quorum_with(|link| self.now <= alive_until(link)) {
             return;
         }
         if matches!(self.planned_step_down, Some(StepDownReason::Deposed(_))) {
             self.finish_step_down();
         } else {
-            self.end_role(
-                "Not sufficient followers synced: the quorum of followers is lost".to_owned(),
-            );
+            self.resign("Not sufficient followers synced: the quorum of followers is lost");
         }
     }
 

@@ -23,9 +23,9 @@ pub(crate) struct Heartbeat {
     /// The learner's clock when it sent the packet.
     pub(crate) sent_at: Instant,
     pub(crate) learner: ServerId,
-    /// From the learner: it may be left behind by an early election, because its clients have
-    /// leases. In the echo: that is true of the leader and of all its learners.
-    pub(crate) allows_early_election: bool,
+    /// The sender's lease grace in ms ([`crate::session::Leases`]), or 0 if an early election must
+    /// not leave it behind. In the echo: the least grace of the leader and of all its learners.
+    pub(crate) grace_ms: u32,
     /// Set by the learner.
     pub(crate) is_disk_stalled: bool,
     /// Set by the leader: the learner is falling behind.
@@ -39,7 +39,7 @@ impl Heartbeat {
         let mut data = Vec::new();
         let mut out = Writer::new(&mut data);
         out.long(self.learner.0);
-        out.bool(self.allows_early_election);
+        out.int(self.grace_ms.cast_signed());
         out.bool(self.is_disk_stalled);
         out.bool(self.is_lagging);
         out.bool(self.is_unreachable);
@@ -53,21 +53,12 @@ impl Heartbeat {
         Ok(Self {
             sent_at: Instant(packet.zxid.0.cast_unsigned()),
             learner: ServerId(reader.long("heartbeat sender")?),
-            allows_early_election: reader.bool("heartbeat flag")?,
+            grace_ms: reader.int("lease grace")?.cast_unsigned(),
             is_disk_stalled: reader.bool("heartbeat flag")?,
             is_lagging: reader.bool("heartbeat flag")?,
             is_unreachable: reader.bool("heartbeat flag")?,
         })
     }
-}
-
-/// What the leader knows about the health of one learner.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LearnerHealth {
-    pub(crate) sid: ServerId,
-    pub(crate) has_heartbeat_link: bool,
-    pub(crate) is_disk_stalled: bool,
-    pub(crate) is_lagging: bool,
 }
 
 impl LearnerLink {
@@ -81,18 +72,38 @@ impl LearnerLink {
 }
 
 impl Leader {
-    /// Returns the health of the learners that serve clients.
-    pub(crate) fn learner_health(&self) -> impl Iterator<Item = LearnerHealth> {
-        self.learners_with_clients().map(|link| LearnerHealth {
-            sid: link.sid,
-            has_heartbeat_link: link.heartbeat.is_some(),
-            is_disk_stalled: link.heartbeat.is_some_and(|(_, last)| last.is_disk_stalled),
-            is_lagging: link.is_lagging(self.now),
+    /// Returns the last heartbeat of each learner that serves clients, if it has a heartbeat link,
+    /// with its id and whether it is falling behind.
+    pub(crate) fn learner_health(
+        &self,
+    ) -> impl Iterator<Item = (ServerId, Option<Heartbeat>, bool)> {
+        let links = self
+            .links
+            .values()
+            .filter(|link| link.was_sent(FeedStage::UpToDate));
+        links.map(|link| {
+            (
+                link.sid,
+                link.heartbeat.map(|it| it.1),
+                link.is_lagging(self.now),
+            )
         })
     }
 
-    fn learners_with_clients(&self) -> impl Iterator<Item = &LearnerLink> {
-        (self.links.values()).filter(|link| link.was_sent(FeedStage::UpToDate))
+    /// Returns the lease grace that every server grants. A learner without leases would keep serving
+    /// a session that an early successor expires, so it keeps the whole ensemble at Apache's timing.
+    pub(crate) fn common_grace_ms(&self) -> u32 {
+        let graces = self
+            .learner_health()
+            .map(|(_, last, _)| last.map_or(0, |it| it.grace_ms));
+        // A voter that is away may return without a grace and be elected. 1 ms still allows that.
+        let is_here = |sid: &ServerId| {
+            *sid == self.config.my_id || self.learner_health().any(|it| it.0 == *sid)
+        };
+        let is_complete = self.rule.voters().iter().all(is_here);
+        graces
+            .fold(self.grace_ms, u32::min)
+            .min(if is_complete { u32::MAX } else { 1 })
     }
 
     /// Returns the learner whose heartbeat link is `id`, with its main connection.
@@ -126,9 +137,7 @@ impl Leader {
         };
         let sid = link.sid;
         let result = match packet.kind {
-            packet::HEARTBEAT => Heartbeat::decode(&packet).map(|heartbeat| {
-                self.echo(id, heartbeat);
-            }),
+            packet::HEARTBEAT => Heartbeat::decode(&packet).map(|it| self.echo(id, it)),
             packet::LEASE => LearnerMessage::decode(id, sid, packet)
                 .map(|message| self.messages_for_pipeline.push(message)),
             packet::PING => return self.on_ping_reply(main, packet.zxid),
@@ -139,19 +148,13 @@ impl Leader {
         }
     }
 
-    /// Responds to a heartbeat. A learner without leases would keep serving a session that an early
-    /// successor expires, so its presence keeps the whole ensemble at Apache's timing.
     fn echo(&mut self, id: LinkId, mut heartbeat: Heartbeat) {
         let now = self.now;
         if let Some((_, link)) = self.owner_of(id) {
             link.heartbeat = Some((id, heartbeat));
             heartbeat.is_lagging = link.is_lagging(now);
         }
-        let allows = |link: &LearnerLink| {
-            (link.heartbeat).is_some_and(|(_, last)| last.allows_early_election)
-        };
-        heartbeat.allows_early_election =
-            self.allows_early_election && self.learners_with_clients().all(allows);
+        heartbeat.grace_ms = self.common_grace_ms();
         heartbeat.is_unreachable = self.unreachable_learners.contains(&heartbeat.learner);
         (self.out.send).push((id, Outgoing::Packet(heartbeat.encode())));
     }

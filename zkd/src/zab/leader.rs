@@ -14,20 +14,23 @@
 //!   learner misses no transaction (ZOOKEEPER-962).
 //!
 //! `learner_handler` handles the packets of each connection. The leader never decodes a
-//! transaction, and the caller tracks the sessions. Apache counterpart: `Leader`.
+//! transaction, and the caller tracks the sessions. `impl Leader` continues in `admission`,
+//! `heartbeat`, `heartbeat_link`, `leader_sync`, `quorum_check` and `transition`. Apache
+//! counterpart: `Leader`.
 
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::admission::Conflict;
-use super::discovery::{self, Discovery, StateSummary};
+use super::discovery::{Discovery, StateSummary};
 use super::feed::{FlowLimits, TXN_OVERHEAD};
-use super::heartbeat::Heartbeats;
+use super::heartbeat::PingId;
 use super::learner::LearnerKind;
 use super::learner_handler::{LearnerLink, LinkPhase};
 use super::pending_writes::PendingWrites;
 use super::proposals::Proposals;
+use super::quorum_check::PendingSync;
 use super::transition::StepDownReason;
 use super::{
     BatchId, History, LeaderReady, LearnerMessage, Outgoing, Proposal, Revalidation, Write, wire,
@@ -35,7 +38,7 @@ use super::{
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
 use crate::quorum::{AckSet, QuorumVerifier, View};
-use crate::record::quorum::{QuorumPacket, packet};
+use crate::record::quorum::QuorumPacket;
 use crate::time::{Instant, TimerTable};
 
 #[doc(hidden)]
@@ -179,7 +182,11 @@ pub struct Leader {
     pub(super) discovery: Discovery,
     pub(super) links: BTreeMap<LinkId, LearnerLink>,
     pub(super) proposals: Proposals,
-    pub(super) heartbeats: Heartbeats,
+    /// Pending `sync` requests, in arrival order.
+    pub(super) syncs: VecDeque<PendingSync>,
+    pub(super) newest_ping: PingId,
+    /// The newest PING that was sent for a quorum check.
+    pub(super) ping_for_checks: PingId,
     /// The voters that have acknowledged NEWLEADER, including this server.
     pub(super) new_leader_acks: AckSet,
     /// True once `acceptedEpoch` is durable, so that LEADERINFO may be sent immediately.
@@ -192,12 +199,10 @@ pub struct Leader {
     batches_awaiting_fsync: VecDeque<SubmittedBatch>,
     pub(crate) limits: FlowLimits,
     bytes: ProposalBytes,
-    /// True if this server agrees to be replaced before `syncLimit`.
-    pub(crate) allows_early_election: bool,
+    /// This server's lease grace in ms, or 0 if it must not be replaced before `syncLimit`.
+    pub(crate) grace_ms: u32,
     /// The learners whose ports this server cannot connect to.
     pub(crate) unreachable_learners: Vec<ServerId>,
-    /// See [`LeaderInput::Elsewhere`].
-    voters_supporting_others: BTreeSet<ServerId>,
     /// When the next half tick is due. A timer that fires much later shows that this process was
     /// stalled.
     half_tick_at: Instant,
@@ -226,7 +231,9 @@ impl Leader {
         let mut leader = Self {
             discovery: Discovery::new(own, history.accepted_epoch),
             proposals: Proposals::new(history.last_zxid),
-            heartbeats: Heartbeats::default(),
+            syncs: VecDeque::new(),
+            newest_ping: PingId::default(),
+            ping_for_checks: PingId::default(),
             writes: PendingWrites::new(history, first_batch),
             phase: LeaderPhase::AwaitingInfo,
             links: BTreeMap::new(),
@@ -239,9 +246,8 @@ impl Leader {
             batches_awaiting_fsync: VecDeque::new(),
             limits: FlowLimits::default(),
             bytes: ProposalBytes::default(),
-            allows_early_election: false,
+            grace_ms: 0,
             unreachable_learners: Vec::new(),
-            voters_supporting_others: BTreeSet::new(),
             half_tick_at: now,
             next_half_tick_checks_quorum: false,
             planned_step_down: None,
@@ -273,10 +279,7 @@ impl Leader {
             LeaderInput::Flushed(link) => self.on_flushed(link),
             LeaderInput::TxnsRead(link, txns) => self.on_txns_read(link, txns),
             LeaderInput::Wrote(mark) => self.on_batch_durable(mark),
-            LeaderInput::Elsewhere(voters) => {
-                self.voters_supporting_others = voters;
-                self.step_down_if_quorum_impossible();
-            }
+            LeaderInput::Elsewhere(voters) => self.step_down_if_quorum_impossible(&voters),
             LeaderInput::Oracle(is_granted) => {
                 self.has_oracle_grant = is_granted;
                 self.recheck_quorums();
@@ -384,17 +387,6 @@ impl Leader {
         (oldest.and_then(|batch| batch.last_txn)).is_some_and(|zxid| zxid <= self.last_committed())
     }
 
-    /// Queues a `sync` request. It completes when all earlier proposals are committed and a quorum
-    /// has confirmed this leader. The confirmation keeps a deposed leader from allowing stale
-    /// reads, and takes one round trip without a disk write.
-    pub fn queue_sync_request(&mut self, from: SyncRequestOrigin) {
-        if self.is_over {
-            return;
-        }
-        self.proposals.queue_sync_request(from);
-        self.ping_for_syncs();
-    }
-
     /// Sends the response to a learner's REVALIDATE, if the learner is still connected.
     pub fn send_revalidation(&mut self, request: &Revalidation, valid: bool) {
         if !self.is_over && self.links.contains_key(&request.link) {
@@ -422,12 +414,12 @@ impl Leader {
     /// Returns false while a quorum is still storing the epoch, so that this server's disk is not
     /// the only cause of the delay.
     pub(crate) fn waits_only_for_own_disk(&self) -> bool {
-        let is_synced = |sid| {
-            let mut links = self.links.values();
-            links.any(|link| link.sid == sid && link.phase > LinkPhase::Syncing)
-        };
-        self.is_in_discovery()
-            || (self.rule).is_quorum(|sid| sid == self.config.my_id || is_synced(sid))
+        self.is_in_discovery() || self.has_quorum_with(|link| link.phase > LinkPhase::Syncing)
+    }
+
+    /// Returns true if `sid` has stored this leader's history.
+    pub(crate) fn is_learner_synced(&self, sid: ServerId) -> bool {
+        self.new_leader_acks.servers().contains(&sid)
     }
 
     /// Returns the status of each learner that has sent FOLLOWERINFO or OBSERVERINFO.
@@ -450,7 +442,7 @@ impl Leader {
     /// Returns the number of `sync` requests that have not completed.
     #[must_use]
     pub fn pending_syncs(&self) -> usize {
-        self.proposals.pending_syncs()
+        self.syncs.len()
     }
 
     /// Returns the last committed zxid, or `epoch << 32` if this epoch has no commit yet.
@@ -474,17 +466,39 @@ impl Leader {
         self.writes.into_parts()
     }
 
-    pub(super) fn ticks_to_ms(&self, count: u32) -> u64 {
-        self.config.tick_time_ms * u64::from(count)
+    pub(super) fn init_limit_ms(&self) -> u64 {
+        self.config.tick_time_ms * u64::from(self.config.init_limit)
+    }
+
+    pub(super) fn sync_limit_ms(&self) -> u64 {
+        self.config.tick_time_ms * u64::from(self.config.sync_limit)
+    }
+
+    /// Returns the connections that `is_wanted` selects.
+    pub(super) fn link_ids(&self, is_wanted: impl Fn(&LearnerLink) -> bool) -> Vec<LinkId> {
+        let links = self.links.values().filter(|link| is_wanted(link));
+        links.map(|link| link.id).collect()
+    }
+
+    /// Returns true if this server and the followers that `is_counted` selects form a quorum.
+    pub(super) fn has_quorum_with(&self, is_counted: impl Fn(&LearnerLink) -> bool) -> bool {
+        self.rule
+            .is_quorum(|sid| self.is_leader_or_follower(sid, &is_counted))
+    }
+
+    fn is_leader_or_follower(
+        &self,
+        sid: ServerId,
+        is_counted: impl Fn(&LearnerLink) -> bool,
+    ) -> bool {
+        let mut links = self.links.values().filter(|link| link.sid == sid);
+        sid == self.config.my_id
+            || links.any(|link| link.kind == LearnerKind::Participant && is_counted(link))
     }
 
     /// Sends a packet after the commits so far, however far behind the learner is.
     pub(super) fn send(&mut self, link: LinkId, packet: QuorumPacket) {
-        match self
-            .links
-            .get_mut(&link)
-            .and_then(|link| link.feed.as_mut())
-        {
+        match self.links.get_mut(&link).and_then(|it| it.feed.as_mut()) {
             Some(feed) => {
                 feed.hold(self.writes.last_txn(), packet);
                 self.advance_feeds();
@@ -506,15 +520,11 @@ impl Leader {
 
     /// Closes a learner's connection and logs the reason.
     pub(super) fn close(&mut self, link: LinkId, reason: &str) {
-        let sid = self
-            .links
-            .get(&link)
-            .map_or(ServerId::NONE, |link| link.sid);
-        self.out.notes.push(if sid == ServerId::NONE {
-            format!("closing a learner's connection: {reason}")
-        } else {
-            format!("closing the connection of learner {sid}: {reason}")
-        });
+        let note = match self.links.get(&link).map(|link| link.sid) {
+            None | Some(ServerId::NONE) => format!("closing a learner's connection: {reason}"),
+            Some(sid) => format!("closing the connection of learner {sid}: {reason}"),
+        };
+        self.out.notes.push(note);
         self.out.close.push(link);
         self.on_closed(link);
     }
@@ -544,11 +554,8 @@ impl Leader {
     /// The missing ones may stay away, so a new election is faster than waiting for `initLimit`.
     /// The delay prevents a tight loop if the same server is elected again.
     pub(super) fn update_no_epoch_quorum_timer(&mut self) {
-        let me = self.config.my_id;
         let possible = self.phase != LeaderPhase::AwaitingAckEpoch
-            || self
-                .discovery
-                .can_reach_quorum(&self.rule, |sid| sid == me || self.is_connected(sid));
+            || (self.discovery).can_reach_quorum(&self.rule, |sid| self.is_present(sid));
         if possible {
             self.timers.stop(LeaderTimer::NoEpochQuorum);
         } else if self.timers.deadline(LeaderTimer::NoEpochQuorum).is_none() {
@@ -561,15 +568,14 @@ impl Leader {
     fn enter(&mut self, phase: LeaderPhase) {
         assert!(phase >= self.phase, "a leader's phase only advances");
         self.phase = phase;
-        let limit = self.ticks_to_ms(self.config.init_limit);
+        let limit = self.init_limit_ms();
         self.timers.set(LeaderTimer::InitLimit, self.now + limit);
     }
 
     /// Fixes and proposes the epoch once this server and the voters that have sent FOLLOWERINFO
     /// form a quorum. With fewer, the epoch might not exceed one that is already established.
     pub(super) fn try_propose_epoch(&mut self) {
-        let me = self.config.my_id;
-        let is_present = |sid| sid == me || self.is_connected(sid);
+        let is_present = |sid| self.is_present(sid);
         if self.phase != LeaderPhase::AwaitingInfo || !self.rule.is_quorum(is_present) {
             return;
         }
@@ -580,9 +586,7 @@ impl Leader {
         );
         self.enter(LeaderPhase::AwaitingAckEpoch);
         self.assign_initial_version(epoch);
-        self.out
-            .events
-            .push(PeerEvent::EpochProposed { epoch: epoch.0 });
+        (self.out.events).push(PeerEvent::EpochProposed { epoch: epoch.0 });
         // `acceptedEpoch` must be durable before any learner sees the epoch (ZOOKEEPER-335).
         self.writes.write(Write::AcceptedEpoch(epoch));
         for (&id, link) in &mut self.links {
@@ -594,25 +598,15 @@ impl Leader {
         }
     }
 
-    /// Returns true if `sid` is connected as a participant and has sent FOLLOWERINFO.
-    fn is_connected(&self, sid: ServerId) -> bool {
-        self.links.values().any(|link| {
-            link.sid == sid && link.kind == LearnerKind::Participant && link.phase > LinkPhase::Info
-        })
+    /// Returns true if `sid` is this server, or a participant that has sent FOLLOWERINFO.
+    fn is_present(&self, sid: ServerId) -> bool {
+        self.is_leader_or_follower(sid, |link| link.phase > LinkPhase::Info)
     }
 
     /// Processes all batches up to `batch_id`, which are now durable. The leader's own
     /// acknowledgements count only from here, like those of any follower.
     fn on_batch_durable(&mut self, batch_id: BatchId) {
-        while self
-            .batches_awaiting_fsync
-            .front()
-            .is_some_and(|done| done.id <= batch_id)
-        {
-            let done = self
-                .batches_awaiting_fsync
-                .pop_front()
-                .expect("the queue is not empty");
+        while let Some(done) = (self.batches_awaiting_fsync).pop_front_if(|it| it.id <= batch_id) {
             if done.has_accepted_epoch {
                 self.on_accepted_epoch_written();
             }
@@ -631,13 +625,7 @@ impl Leader {
     /// Sends LEADERINFO to the learners that connected while `acceptedEpoch` was being written.
     fn on_accepted_epoch_written(&mut self) {
         self.is_epoch_stored = true;
-        let late: Vec<LinkId> = self
-            .links
-            .iter()
-            .filter(|(_, link)| link.phase == LinkPhase::AwaitingEpoch)
-            .map(|(&id, _)| id)
-            .collect();
-        for id in late {
+        for id in self.link_ids(|link| link.phase == LinkPhase::AwaitingEpoch) {
             self.send_leader_info(id);
         }
         self.try_finish_discovery();
@@ -661,19 +649,11 @@ impl Leader {
         );
         self.enter(LeaderPhase::Synchronizing);
         self.update_no_epoch_quorum_timer();
-        self.out
-            .events
-            .push(PeerEvent::EpochEstablished { epoch: epoch.0 });
+        (self.out.events).push(PeerEvent::EpochEstablished { epoch: epoch.0 });
         // This server's own ACK of NEWLEADER is the completion of this write.
         self.writes.write(Write::CurrentEpoch(epoch));
         self.proposals.start_epoch(Zxid::new(epoch, 0));
-        let held: Vec<LinkId> = self
-            .links
-            .iter()
-            .filter(|(_, link)| link.phase == LinkPhase::AwaitingSync)
-            .map(|(&id, _)| id)
-            .collect();
-        for id in held {
+        for id in self.link_ids(|link| link.phase == LinkPhase::AwaitingSync) {
             self.start_learner_sync(id);
         }
     }
@@ -695,22 +675,14 @@ impl Leader {
         self.timers.stop(LeaderTimer::InitLimit);
         self.set_half_tick();
         let epoch = self.epoch();
-        self.out
-            .events
-            .push(PeerEvent::Established { epoch: epoch.0 });
+        (self.out.events).push(PeerEvent::Established { epoch: epoch.0 });
         assert_eq!(
             self.last_committed(),
             Zxid::new(epoch, 0),
             "nothing commits in an epoch before it is established"
         );
         self.out.established = true;
-        let waiting: Vec<LinkId> = self
-            .links
-            .iter()
-            .filter(|(_, link)| link.phase == LinkPhase::Synced)
-            .map(|(&id, _)| id)
-            .collect();
-        for id in waiting {
+        for id in self.link_ids(|link| link.phase == LinkPhase::Synced) {
             self.send_up_to_date(id);
         }
         self.activate_inherited_view();
@@ -722,72 +694,29 @@ impl Leader {
         let verifier = &self.rule;
         self.proposals.ack(verifier, sid, zxid);
         let quorum_zxid = self.proposals.quorum_zxid(verifier);
+        let mut before = self.last_committed();
         while let Some(proposal) = self.proposals.commit_next(quorum_zxid) {
-            // A quorum has acknowledged this transaction, which confirms the leader for the `sync`
-            // requests that arrived before it was proposed. They complete before the COMMIT, so
-            // that a session's `sync` gets its response before its next write.
-            while let Some(from) = self.proposals.pop_sync_before(proposal.zxid) {
-                self.finish_sync(from);
-            }
+            // A session's `sync` must get its response before its next write.
+            self.complete_sync_requests(proposal.zxid, before);
+            before = proposal.zxid;
             if let Some(leader) = self.activate_view_if_committed(proposal.zxid) {
-                for feed in self
-                    .links
-                    .values_mut()
-                    .filter_map(|link| link.feed.as_mut())
-                {
-                    feed.designate(proposal.zxid, leader);
-                }
+                let feeds = self.links.values_mut().flat_map(|link| &mut link.feed);
+                feeds.for_each(|feed| feed.designate(proposal.zxid, leader));
             }
             self.bytes.committed += proposal.txn.len() + TXN_OVERHEAD;
             self.writes.add_to_committed_log(proposal.clone());
             self.out.committed.push(proposal);
-            self.complete_sync_requests();
         }
+        self.complete_sync_requests(before, before);
         self.step_down_if_drained();
-    }
-
-    /// Completes the `sync` requests whose proposals are committed and whose quorum confirmation
-    /// has arrived.
-    pub(super) fn complete_sync_requests(&mut self) {
-        while let Some(from) = self.proposals.pop_completed_sync() {
-            self.finish_sync(from);
-        }
-    }
-
-    fn finish_sync(&mut self, from: SyncRequestOrigin) {
-        match from {
-            SyncRequestOrigin::Local(conn) => {
-                self.out.synced.push(conn);
-                self.out.synced_after.push(self.out.committed.len());
-            }
-            SyncRequestOrigin::Learner(link) => {
-                match self.links.get(&link).map(|link| link.phase) {
-                    // See `on_voter_with_later_epoch`.
-                    Some(LinkPhase::AwaitingEpoch) => self.send_leader_info(link),
-                    Some(_) => self.send(
-                        link,
-                        QuorumPacket::without_payload(packet::SYNC, Zxid::ZERO),
-                    ),
-                    None => {}
-                }
-            }
-        }
     }
 
     /// Steps down before the epoch is established if too many voters support another server for a
     /// quorum to form. Otherwise the leader would wait for `initLimit` (ZOOKEEPER-3109).
-    pub(super) fn step_down_if_quorum_impossible(&mut self) {
-        if self.phase == LeaderPhase::Broadcast || self.is_over {
-            return;
-        }
-        let possible = discovery::is_quorum_possible(
-            &self.rule,
-            self.config.my_id,
-            |sid| self.is_connected(sid),
-            &self.voters_supporting_others,
-        );
-        if !possible {
-            self.end_role("too many voters follow or vote for another server".to_owned());
+    fn step_down_if_quorum_impossible(&mut self, elsewhere: &BTreeSet<ServerId>) {
+        let is_available = |sid| self.is_present(sid) || !elsewhere.contains(&sid);
+        if !self.is_established() && !self.rule.is_quorum(is_available) {
+            self.resign("too many voters follow or vote for another server");
         }
     }
 }

@@ -19,7 +19,7 @@ use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind;
 use super::learner_handler::{LearnerLink, LinkPhase};
 use super::sync_plan::SyncPlan;
-use super::{Outgoing, Proposal, ReadTxns};
+use super::{Outgoing, Proposal, ReadTxns, wire};
 
 impl Leader {
     /// Starts the synchronization of a learner (TLA+ `LeaderSyncFollower`), or first checks in the
@@ -41,14 +41,21 @@ impl Leader {
     /// Sends a SNAP to the learners that wait for the first read of the transaction log. Call this
     /// while the disk is stalled: the quorum may need them in its place.
     pub(crate) fn sync_waiting_learners_from_memory(&mut self) {
-        let waiting = (self.links.iter())
-            .filter(|(_, link)| link.phase == LinkPhase::AwaitingSync && link.feed.is_none());
-        for id in waiting.map(|(&id, _)| id).collect::<Vec<_>>() {
+        for id in self.link_ids(|it| it.phase == LinkPhase::AwaitingSync && it.feed.is_none()) {
             self.sync_or_throttle_learner(id, None);
             if let Some(link) = self.links.get_mut(&id) {
                 link.has_obsolete_read = true;
             }
         }
+    }
+
+    /// Returns true if the followers are a quorum only with one that waits for this server's
+    /// transaction log.
+    pub(crate) fn is_quorum_waiting_for_log(&self) -> bool {
+        let feed =
+            |sid| (self.links.values()).find_map(|it| it.feed.as_ref().filter(|_| it.sid == sid));
+        self.rule.is_quorum(|sid| feed(sid).is_some())
+            && !(self.rule).is_quorum(|sid| feed(sid).is_some_and(|it| !it.is_reading))
     }
 
     /// Returns true if the learner has been sent its DIFF, TRUNC or SNAP.
@@ -78,7 +85,7 @@ impl Leader {
 
     /// Opens a learner's window. Until a PING has reached it, that progress shows that it is alive.
     pub(super) fn on_flushed(&mut self, id: LinkId) {
-        let until = self.now + self.ticks_to_ms(self.config.init_limit);
+        let until = self.now + self.init_limit_ms();
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
@@ -102,11 +109,7 @@ impl Leader {
             window: self.limits.link_window,
         };
         let mut oldest = None::<Zxid>;
-        for feed in self
-            .links
-            .values_mut()
-            .filter_map(|link| link.feed.as_mut())
-        {
+        for feed in self.links.values_mut().flat_map(|link| &mut link.feed) {
             (self.out.read).extend(feed.advance(&source, &mut self.out.send));
             oldest = Some(oldest.map_or(feed.position(), |zxid| zxid.min(feed.position())));
         }
@@ -178,10 +181,7 @@ impl Leader {
             SyncPlan::Snap => (SyncMode::Snap, self.last_processed(), self.last_processed()),
         };
         if planted::is(Planted::DiffHole) && committed.after(cursor).nth(1).is_some() {
-            cursor = committed
-                .after(cursor)
-                .next()
-                .map_or(cursor, |txn| txn.zxid);
+            cursor = (committed.after(cursor).next()).map_or(cursor, |txn| txn.zxid);
         }
         let first = |kind| Outgoing::Packet(QuorumPacket::without_payload(kind, to));
         self.out.send.push(match mode {
@@ -208,29 +208,20 @@ impl Leader {
     /// snapshot may contain effects of any transaction committed until now, so all of those precede
     /// NEWLEADER: an Apache learner compares digests for what it applies after NEWLEADER.
     pub(super) fn on_snapshot_sent(&mut self, id: LinkId) {
-        if self
-            .links
-            .get(&id)
-            .is_some_and(LearnerLink::is_receiving_snapshot)
-        {
+        if (self.links.get(&id)).is_some_and(LearnerLink::is_receiving_snapshot) {
             self.send_new_leader(id);
         }
     }
 
     /// Sends NEWLEADER after every transaction that is committed so far.
     fn send_new_leader(&mut self, id: LinkId) {
-        let deadline = self.now + self.ticks_to_ms(self.config.init_limit);
+        let deadline = self.now + self.init_limit_ms();
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
         link.phase = LinkPhase::Syncing;
         link.silence_deadline = Some(deadline);
-        let view = self.newleader_view().text().as_bytes().to_vec();
-        let zxid = Zxid::new(self.epoch(), 0);
-        self.send(
-            id,
-            QuorumPacket::with_payload(packet::NEWLEADER, zxid, view),
-        );
+        self.send(id, wire::new_leader(self.epoch(), self.newleader_view()));
     }
 }
 

@@ -242,9 +242,9 @@ impl Learner {
             LearnerInput::Closed(reason) => self.end_role(reason),
             LearnerInput::Timeout => {
                 if self.poll_timeout().is_some_and(|at| at <= now) {
+                    let limit_ms = self.leader_silence_limit_ms();
                     self.end_role(format!(
-                        "timed out: the leader was silent for {} ms",
-                        self.leader_silence_limit_ms()
+                        "timed out: the leader was silent for {limit_ms} ms"
                     ));
                 }
             }
@@ -256,11 +256,13 @@ impl Learner {
     pub fn poll_timeout(&self) -> Option<Instant> {
         // No timeout runs during this server's own disk writes, because the leader is then waiting
         // for this server.
-        (!matches!(
-            self.state,
-            LearnerState::Truncating | LearnerState::StoringEpoch(_) | LearnerState::Ended
-        ))
-        .then_some(self.leader_silence_deadline)
+        self.reads_packets().then_some(self.leader_silence_deadline)
+    }
+
+    /// Returns false while packets wait for a disk write, and after the role has ended.
+    fn reads_packets(&self) -> bool {
+        use LearnerState::{Ended, StoringEpoch, Truncating};
+        !matches!(self.state, Truncating | StoringEpoch(_) | Ended)
     }
 
     /// Returns and clears the pending actions.
@@ -356,9 +358,7 @@ impl Learner {
     /// same failure would repeat forever.
     #[must_use]
     pub fn epoch_requiring_snap(&self) -> Option<Epoch> {
-        (self.state == LearnerState::Ended)
-            .then_some(self.force_snap_epoch)
-            .flatten()
+        self.force_snap_epoch.filter(|_| self.is_over())
     }
 
     /// Accepts only a SNAP from the leader. Use this if the data tree has diverged, which a DIFF or
@@ -512,25 +512,17 @@ impl Learner {
             LearnerKind::Observer => packet::OBSERVERINFO,
         };
         let accepted = self.writes.history().accepted_epoch;
-        self.out.send.push(wire::learner_info(
-            kind,
-            accepted,
-            self.config.my_id,
-            self.config.config_version,
-        ));
+        let (sid, version) = (self.config.my_id, self.config.config_version);
+        (self.out.send).push(wire::learner_info(kind, accepted, sid, version));
         self.state = LearnerState::AwaitingLeaderInfo;
         self.reset_deadline();
     }
 
     /// Processes the held packets until one of them requires waiting for the disk.
     fn process_packets_awaiting_disk(&mut self) {
-        while !matches!(
-            self.state,
-            LearnerState::Truncating | LearnerState::StoringEpoch(_) | LearnerState::Ended
-        ) {
-            let Some(packet) = self.packets_awaiting_disk.pop_front() else {
-                return;
-            };
+        while self.reads_packets()
+            && let Some(packet) = self.packets_awaiting_disk.pop_front()
+        {
             self.on_packet(packet);
         }
     }
@@ -567,27 +559,18 @@ impl Learner {
     /// leader not to help an older one. A higher epoch is stored before ACKEPOCH is sent, so that
     /// the promise survives a restart.
     fn on_leaderinfo(&mut self, packet: &QuorumPacket) {
-        if packet.kind != packet::LEADERINFO {
-            self.end_role(format!(
-                "expected LEADERINFO from the leader, but received {}",
-                packet::name(packet.kind)
-            ));
-            return;
-        }
-        match wire::read_leader_info(packet) {
-            Ok(version) if version >= PROTOCOL_VERSION => {}
-            Ok(version) => {
-                self.end_role(format!(
-                    "the leader uses the unsupported protocol version {version:#x}"
-                ));
-                return;
-            }
-            Err(error) => {
-                self.end_role(format!(
-                    "invalid LEADERINFO packet from the leader: {error}"
-                ));
-                return;
-            }
+        let name = packet::name(packet.kind);
+        if let Some(reason) = match wire::read_leader_info(packet) {
+            _ if packet.kind != packet::LEADERINFO => Some(format!(
+                "expected LEADERINFO from the leader, but received {name}"
+            )),
+            Ok(version) => (version < PROTOCOL_VERSION)
+                .then(|| format!("the leader uses the unsupported protocol version {version:#x}")),
+            Err(error) => Some(format!(
+                "invalid LEADERINFO packet from the leader: {error}"
+            )),
+        } {
+            return self.end_role(reason);
         }
         let epoch = packet.zxid.epoch();
         self.offered_epoch = Some(epoch);

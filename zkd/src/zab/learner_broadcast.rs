@@ -56,23 +56,17 @@ impl Learner {
     fn on_proposal(&mut self, packet: QuorumPacket) {
         let zxid = packet.zxid;
         let Some(txn) = packet.data else {
-            self.end_role(format!("the proposal {zxid} has no transaction"));
-            return;
+            return self.end_role(format!("the proposal {zxid} has no transaction"));
         };
-        let proposal = Proposal { zxid, txn };
-        if zxid == self.last_received {
+        let (proposal, last) = (Proposal { zxid, txn }, self.last_received);
+        if zxid == last {
             self.on_repeated_proposal(&proposal);
-            return;
+        } else if zxid.is_valid_successor_of(last) {
+            self.last_received = zxid;
+            self.log_and_ack(proposal);
+        } else {
+            self.end_role(format!("the proposal {zxid} does not follow {last}"));
         }
-        if !zxid.is_valid_successor_of(self.last_received) {
-            self.end_role(format!(
-                "the proposal {zxid} does not follow {}",
-                self.last_received
-            ));
-            return;
-        }
-        self.last_received = zxid;
-        self.log_and_ack(proposal);
     }
 
     /// Logs a proposal and acknowledges it once it is durable.
@@ -110,30 +104,18 @@ impl Learner {
     /// of applying transactions out of order.
     fn on_commit(&mut self, zxid: Zxid) {
         if zxid <= self.last_committed {
-            self.out
-                .notes
-                .push(format!("ignoring a duplicate commit of {zxid}"));
-            return;
-        }
-        match self.logged_uncommitted.front() {
-            Some(oldest) if oldest.zxid == zxid => {
-                let proposal = self
-                    .logged_uncommitted
-                    .pop_front()
-                    .expect("the queue is not empty");
-                self.commit(proposal);
-            }
-            Some(oldest) => {
-                let reason = format!(
-                    "invalid COMMIT from the leader: Committing zxid {zxid} but next pending txn \
-                     {}",
-                    oldest.zxid
-                );
-                self.end_role_and_stop_server(ExitStatus::UnmatchedCommit, reason);
-            }
-            None => self.out.notes.push(format!(
+            (self.out.notes).push(format!("ignoring a duplicate commit of {zxid}"));
+        } else if let Some(proposal) = self.logged_uncommitted.pop_front_if(|it| it.zxid == zxid) {
+            self.commit(proposal);
+        } else if let Some(next) = self.logged_uncommitted.front().map(|it| it.zxid) {
+            let reason = format!(
+                "invalid COMMIT from the leader: Committing zxid {zxid} but next pending txn {next}"
+            );
+            self.end_role_and_stop_server(ExitStatus::UnmatchedCommit, reason);
+        } else {
+            self.out.notes.push(format!(
                 "ignoring a COMMIT from the leader: Committing {zxid} without seeing txn"
-            )),
+            ));
         }
     }
 
@@ -143,22 +125,16 @@ impl Learner {
         let Some(proposal) = self.decode_inform(packet) else {
             return;
         };
-        if proposal.zxid <= self.last_committed {
-            self.out
-                .notes
-                .push(format!("ignoring a duplicate commit of {}", proposal.zxid));
-            return;
+        let (zxid, last) = (proposal.zxid, self.last_received);
+        if zxid <= self.last_committed {
+            (self.out.notes).push(format!("ignoring a duplicate commit of {zxid}"));
+        } else if zxid.is_valid_successor_of(last) {
+            self.last_received = zxid;
+            self.writes.write(Write::Txn(proposal.clone()));
+            self.commit(proposal);
+        } else {
+            self.end_role(format!("the transaction {zxid} does not follow {last}"));
         }
-        if !proposal.zxid.is_valid_successor_of(self.last_received) {
-            self.end_role(format!(
-                "the transaction {} does not follow {}",
-                proposal.zxid, self.last_received
-            ));
-            return;
-        }
-        self.last_received = proposal.zxid;
-        self.writes.write(Write::Txn(proposal.clone()));
-        self.commit(proposal);
     }
 
     /// Returns the transaction in an INFORM or INFORMANDACTIVATE. Ends the role if the packet is
@@ -172,15 +148,9 @@ impl Learner {
                 .data
                 .ok_or_else(|| "it has no transaction".to_owned())
         };
-        match txn {
-            Ok(txn) => Some(Proposal { zxid, txn }),
-            Err(error) => {
-                self.end_role(format!(
-                    "invalid INFORM packet for {zxid} from the leader: {error}"
-                ));
-                None
-            }
-        }
+        let invalid = |error| format!("invalid INFORM packet for {zxid} from the leader: {error}");
+        let txn = txn.map_err(|error| self.end_role(invalid(error))).ok()?;
+        Some(Proposal { zxid, txn })
     }
 
     /// Delivers a committed transaction, and adds it to the committed log for later DIFFs.

@@ -12,7 +12,7 @@ use super::discovery::{AckEpochVerdict, StateSummary};
 use super::feed::{Feed, FeedStage};
 use super::heartbeat::PingId;
 use super::leader::{Leader, LeaderPhase};
-use super::learner::LearnerKind;
+use super::learner::LearnerKind::{self, Observer, Participant};
 use super::{Heartbeat, LearnerMessage, LearnerRequest, Revalidation, wire};
 
 /// Progress of one learner's connection through Zab.
@@ -38,6 +38,7 @@ pub(super) enum LinkPhase {
 /// The leader's state for one learner's connection.
 #[derive(Debug)]
 pub(super) struct LearnerLink {
+    pub(super) id: LinkId,
     /// The learner's id; [`ServerId::NONE`] until the learner is admitted.
     pub(super) sid: ServerId,
     pub(super) kind: LearnerKind,
@@ -93,7 +94,7 @@ struct ServerIdClaim {
 impl LearnerLink {
     /// Starts the `syncLimit` timer for a proposal, unless an older one is still unacknowledged.
     pub(super) fn on_proposed(&mut self, zxid: Zxid, now: Instant) {
-        if self.kind == LearnerKind::Participant && self.was_sent(FeedStage::UpToDate) {
+        if self.kind == Participant && self.was_sent(FeedStage::UpToDate) {
             self.newest_sent = Some((zxid, now));
             self.oldest_unacked_proposal.get_or_insert((zxid, now));
         }
@@ -151,19 +152,14 @@ impl LearnerMessage {
                 timeout_ms,
             }));
         }
-        let wire::ForwardedRequest {
-            session,
-            cxid,
-            op,
-            payload,
-        } = wire::read_request(&packet)?;
+        let request = wire::read_request(&packet)?;
         Ok(Self::Request(LearnerRequest {
             link,
             sid,
-            session,
-            cxid,
-            op,
-            payload,
+            session: request.session,
+            cxid: request.cxid,
+            op: request.op,
+            payload: request.payload,
             ids: packet.authinfo.unwrap_or_default(),
         }))
     }
@@ -172,12 +168,12 @@ impl LearnerMessage {
 impl Leader {
     pub(super) fn on_connected(&mut self, id: LinkId) {
         let link = LearnerLink {
+            id,
             sid: ServerId::NONE,
-            kind: LearnerKind::Participant,
+            kind: Participant,
             phase: LinkPhase::Info,
-            silence_deadline: Some(self.now + self.ticks_to_ms(self.config.init_limit)),
-            assumed_alive_until: self.now
-                + self.ticks_to_ms(self.config.init_limit + self.config.sync_limit),
+            silence_deadline: Some(self.now + self.init_limit_ms()),
+            assumed_alive_until: self.now + self.init_limit_ms() + self.sync_limit_ms(),
             last_zxid: Zxid::NONE,
             oldest_unacked_proposal: None,
             newest_sent: None,
@@ -207,17 +203,12 @@ impl Leader {
             if let Some(claim) = gone.contested_id_claim {
                 self.detect_duplicate(claim);
             }
-            let claims = |link: &LearnerLink| {
-                link.contested_id_claim
-                    .is_some_and(|claim| claim.sid == gone.sid)
-            };
-            let claimant = self.links.iter().find(|(_, link)| claims(link));
-            if let Some((&claimant, _)) = claimant {
+            let claimed = |link: &LearnerLink| link.contested_id_claim.map(|claim| claim.sid);
+            if let Some(&claimant) = self.link_ids(|it| claimed(it) == Some(gone.sid)).first() {
                 self.resolve_claim(claimant);
             }
             self.recheck_quorums();
             self.update_no_epoch_quorum_timer();
-            self.step_down_if_quorum_impossible();
             self.step_down_if_quorum_lost();
         }
     }
@@ -228,25 +219,20 @@ impl Leader {
         let Some(link) = self.links.get_mut(&id) else {
             return self.on_heartbeat_link_packet(id, packet);
         };
+        let name = packet::name;
         let result = match (link.phase, packet.kind) {
-            (LinkPhase::Info, kind) if link.contested_id_claim.is_some() => Err(format!(
-                "unexpected {} before LEADERINFO",
-                packet::name(kind)
-            )),
+            (LinkPhase::Info, kind) if link.contested_id_claim.is_some() => {
+                Err(format!("unexpected {} before LEADERINFO", name(kind)))
+            }
             (LinkPhase::Info, packet::FOLLOWERINFO) => {
-                self.on_learner_info(id, &packet, LearnerKind::Participant)
+                self.on_learner_info(id, &packet, Participant)
             }
-            (LinkPhase::Info, packet::OBSERVERINFO) => {
-                self.on_learner_info(id, &packet, LearnerKind::Observer)
-            }
+            (LinkPhase::Info, packet::OBSERVERINFO) => self.on_learner_info(id, &packet, Observer),
             (LinkPhase::Info, packet::HEARTBEAT) => self.on_first_heartbeat(id, &packet),
             (LinkPhase::AckEpoch, packet::ACKEPOCH) => self.on_ackepoch(id, &packet),
             (LinkPhase::Syncing, packet::ACK) => self.on_ack_during_sync(id, packet.zxid),
             (LinkPhase::Synced | LinkPhase::Serving, _) => self.on_learner_packet(id, packet),
-            (phase, kind) => Err(format!(
-                "unexpected {} in phase {phase:?}",
-                packet::name(kind)
-            )),
+            (phase, kind) => Err(format!("unexpected {} in phase {phase:?}", name(kind))),
         };
         if let Err(reason) = result {
             self.close(id, &reason);
@@ -280,9 +266,8 @@ impl Leader {
         }
         let serves = |link: &LearnerLink| link.sid == sid && link.phase == LinkPhase::Serving;
         // Such a participant rejects LEADERINFO, and learns from it why it is kept out.
-        let is_kept_out = self.is_established()
-            && kind == LearnerKind::Participant
-            && info.accepted_epoch > self.epoch();
+        let is_kept_out =
+            self.is_established() && kind == Participant && info.accepted_epoch > self.epoch();
         if self.is_newer_version(info.config_version) && !is_kept_out {
             let reason = format!(
                 "learner {sid} has configuration version {:#x}, newer than the leader's {:#x}",
@@ -315,8 +300,7 @@ impl Leader {
             accepted,
             ping_to_current_holder: PingId::default(),
         };
-        let serving = self.links.iter().find(|(_, link)| serves(link));
-        if let Some((&serving, _)) = serving {
+        if let Some(&serving) = self.link_ids(serves).first() {
             claim.ping_to_current_holder = self.send_ping(serving);
             // Either the learner has reconnected before its old connection was seen to close, or
             // two servers share the id. A reply to the PING shows the latter.
@@ -335,11 +319,8 @@ impl Leader {
     /// closes, or after one tick, in which a live learner replies to a PING. Without this check,
     /// two servers with one id would keep displacing each other.
     pub(super) fn resolve_claim(&mut self, id: LinkId) {
-        let Some(claim) = self
-            .links
-            .get_mut(&id)
-            .and_then(|link| link.contested_id_claim.take())
-        else {
+        let link = self.links.get_mut(&id);
+        let Some(claim) = link.and_then(|link| link.contested_id_claim.take()) else {
             return;
         };
         if self.detect_duplicate(claim) {
@@ -374,12 +355,7 @@ impl Leader {
     /// Admits a learner. Its `acceptedEpoch` raises the proposed epoch if that is not fixed yet,
     /// and it receives LEADERINFO once the epoch is durable.
     fn admit(&mut self, id: LinkId, claim: ServerIdClaim) {
-        let ServerIdClaim {
-            sid,
-            kind,
-            accepted,
-            ..
-        } = claim;
+        let (sid, kind, accepted) = (claim.sid, claim.kind, claim.accepted);
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
@@ -391,7 +367,7 @@ impl Leader {
         if self.is_over() {
             return;
         }
-        let votes = kind == LearnerKind::Participant && self.rule.is_voter(sid);
+        let votes = kind == Participant && self.rule.is_voter(sid);
         if self.phase != LeaderPhase::AwaitingInfo && votes && accepted > self.epoch() {
             self.on_voter_with_later_epoch(id, sid, accepted);
             return;
@@ -408,13 +384,7 @@ impl Leader {
     /// Closes the earlier connections of `sid` and discards its ACKs. The new synchronization may
     /// truncate the learner's log, so an old ACK could commit a transaction that it no longer has.
     fn close_older_links(&mut self, newest: LinkId, sid: ServerId) {
-        let old: Vec<LinkId> = self
-            .links
-            .iter()
-            .filter(|&(&other, link)| other != newest && link.sid == sid)
-            .map(|(&other, _)| other)
-            .collect();
-        for other in old {
+        for other in self.link_ids(|link| link.id != newest && link.sid == sid) {
             self.close(other, "the learner has reconnected");
         }
         self.proposals.discard_acks(sid);
@@ -424,13 +394,11 @@ impl Leader {
     /// Returns true if this connection waits for another one with the same id to show that it is
     /// alive.
     pub(super) fn has_claim(&self, id: LinkId) -> bool {
-        self.links
-            .get(&id)
-            .is_some_and(|link| link.contested_id_claim.is_some())
+        (self.links.get(&id)).is_some_and(|link| link.contested_id_claim.is_some())
     }
 
     pub(super) fn send_leader_info(&mut self, id: LinkId) {
-        let limit = self.ticks_to_ms(self.config.init_limit);
+        let limit = self.init_limit_ms();
         if let Some(link) = self.links.get_mut(&id) {
             link.phase = LinkPhase::AckEpoch;
             link.silence_deadline = Some(self.now + limit);
@@ -465,17 +433,16 @@ impl Leader {
         let is_joiner = packet.zxid <= own.last_zxid
             && self.rule.is_voter(sid)
             && !self.config.view.is_participant(sid);
-        let summary = StateSummary {
-            current_epoch: if is_joiner {
-                current_epoch.min(own.current_epoch)
-            } else {
-                current_epoch
-            },
+        let mut summary = StateSummary {
+            current_epoch,
             last_zxid: packet.zxid,
         };
+        if is_joiner {
+            summary.current_epoch = current_epoch.min(own.current_epoch);
+        }
         // Observers go through the same steps but never count (ZOOKEEPER-2959). The verifier
         // already ignores non-voters; this also covers a voter that connects as an observer.
-        let counted = if kind == LearnerKind::Participant {
+        let counted = if kind == Participant {
             sid
         } else {
             ServerId::NONE
@@ -500,7 +467,7 @@ impl Leader {
     /// then never counts the ACK of NEWLEADER; this leader keeps waiting for it.
     fn on_ack_during_sync(&mut self, id: LinkId, zxid: Zxid) -> Result<(), String> {
         let new_leader = Zxid::new(self.epoch(), 0);
-        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
+        let timeout_ms = self.sync_limit_ms();
         let Some(link) = self.links.get_mut(&id) else {
             return Ok(());
         };
@@ -519,7 +486,7 @@ impl Leader {
         } else {
             link.silence_deadline = None;
         }
-        if kind == LearnerKind::Participant {
+        if kind == Participant {
             self.new_leader_acks.add(&self.rule, sid);
             self.try_establish();
         }
@@ -532,24 +499,25 @@ impl Leader {
     /// Sends UPTODATE, which lets the learner serve clients. The epoch must be established, or
     /// those clients could read uncommitted transactions.
     pub(super) fn send_up_to_date(&mut self, id: LinkId) {
-        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
+        let timeout_ms = self.sync_limit_ms();
         if let Some(link) = self.links.get_mut(&id) {
             link.phase = LinkPhase::Serving;
             link.silence_deadline = Some(self.now + timeout_ms);
             // From now on, the learner counts as alive only if it replies to PINGs.
             link.assumed_alive_until = self.now + timeout_ms;
         }
-        self.send(
-            id,
-            QuorumPacket::without_payload(packet::UPTODATE, Zxid::NONE),
-        );
+        let up_to_date = QuorumPacket::without_payload(packet::UPTODATE, Zxid::NONE);
+        self.send(id, up_to_date);
         self.update_rule();
-        self.ping_if_confirmation_pending(id);
+        // A pending quorum check may depend on this learner's reply.
+        if !self.has_quorum_with(|link| link.acked_ping >= self.ping_for_checks) {
+            self.send_ping(id);
+        }
     }
 
     /// Handles a packet from a learner that has acknowledged NEWLEADER.
     fn on_learner_packet(&mut self, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
-        let timeout_ms = self.ticks_to_ms(self.config.sync_limit);
+        let timeout_ms = self.sync_limit_ms();
         let Some(link) = self.links.get_mut(&id) else {
             return Ok(());
         };
@@ -592,7 +560,7 @@ impl Leader {
         }
         link.on_acked(zxid, self.now);
         let (sid, kind) = (link.sid, link.kind);
-        if kind == LearnerKind::Participant {
+        if kind == Participant {
             self.record_ack_and_commit(sid, zxid);
         }
     }

@@ -170,8 +170,7 @@ impl Learner {
     fn on_proposal_in_sync(&mut self, packet: QuorumPacket) {
         let zxid = packet.zxid;
         let Some(txn) = packet.data else {
-            self.end_role(format!("the proposal {zxid} has no transaction"));
-            return;
+            return self.end_role(format!("the proposal {zxid} has no transaction"));
         };
         // A snapshot may be newer than its position in the stream, so the first proposal after it
         // may repeat an earlier zxid.
@@ -197,10 +196,8 @@ impl Learner {
     /// the oldest uncommitted proposal, so that transactions are applied in zxid order. A duplicate
     /// is ignored.
     fn on_commit_in_sync(&mut self, zxid: Zxid) {
-        let next = self
-            .proposals_during_sync
-            .get(self.committed_during_sync_count)
-            .map(|txn| txn.zxid);
+        let next = (self.proposals_during_sync).get(self.committed_during_sync_count);
+        let next = next.map(|txn| txn.zxid);
         if next != Some(zxid) {
             if zxid <= self.last_committed {
                 return;
@@ -228,10 +225,8 @@ impl Learner {
     /// this until UPTODATE could exhaust memory: everything that the leader queued while this
     /// server wrote its snapshot arrives first.
     fn log_and_commit_oldest(&mut self) {
-        let proposal = self
-            .proposals_during_sync
-            .pop_front()
-            .expect("the COMMIT matched a queued proposal");
+        let proposal = self.proposals_during_sync.pop_front();
+        let proposal = proposal.expect("the COMMIT matched a queued proposal");
         if self.config.kind == LearnerKind::Participant {
             let ack = QuorumPacket::without_payload(packet::ACK, proposal.zxid);
             self.out.send_after_write.push(ack);
@@ -253,10 +248,8 @@ impl Learner {
         if self.proposals_during_sync.len() > self.committed_during_sync_count {
             self.proposals_during_sync
                 .truncate(self.committed_during_sync_count);
-            self.last_received = self
-                .proposals_during_sync
-                .back()
-                .map_or(self.last_committed, |txn| txn.zxid);
+            let newest = self.proposals_during_sync.back();
+            self.last_received = newest.map_or(self.last_committed, |txn| txn.zxid);
         }
         let Proposal { zxid, txn } = proposal;
         self.on_proposal_in_sync(QuorumPacket::with_payload(packet::PROPOSAL, zxid, txn));
@@ -291,11 +284,8 @@ impl Learner {
         // A leader without a configuration sends a single byte.
         self.newleader_config_text = packet.data.filter(|text| text.len() > 1);
         if !self.needs_reload {
-            for proposal in self
-                .proposals_during_sync
-                .iter()
-                .take(self.committed_during_sync_count)
-            {
+            let queued = self.proposals_during_sync.iter();
+            for proposal in queued.take(self.committed_during_sync_count) {
                 self.writes.write(Write::Txn(proposal.clone()));
             }
             self.deliver_committed_in_sync();

@@ -72,16 +72,14 @@ pub struct ObserverMaster {
 impl ObserverMaster {
     /// Registers a new connection on the `observerMasterPort`.
     pub fn on_connected(&mut self, now: Instant, id: LinkId) {
-        self.links.insert(
-            id,
-            ObserverLink {
-                sid: ServerId::NONE,
-                phase: ObserverPhase::Info,
-                active_at: Some(now),
-                handles_session_moves: false,
-                feed: None,
-            },
-        );
+        let link = ObserverLink {
+            sid: ServerId::NONE,
+            phase: ObserverPhase::Info,
+            active_at: Some(now),
+            handles_session_moves: false,
+            feed: None,
+        };
+        self.links.insert(id, link);
     }
 
     /// Removes a connection that has closed.
@@ -162,11 +160,7 @@ impl ObserverMaster {
             outstanding: &VecDeque::new(),
             window: self.limits.link_window,
         };
-        for feed in self
-            .links
-            .values_mut()
-            .filter_map(|link| link.feed.as_mut())
-        {
+        for feed in self.links.values_mut().flat_map(|link| &mut link.feed) {
             self.read.extend(feed.advance(&source, &mut self.send));
         }
     }
@@ -179,10 +173,8 @@ impl ObserverMaster {
         follower: &Learner,
         peer_last: Zxid,
     ) -> Result<bool, String> {
-        let (applied, epoch_start) = (
-            follower.writes.last_delivered_zxid(),
-            Zxid::new(follower.epoch, 0),
-        );
+        let applied = follower.writes.last_delivered_zxid();
+        let epoch_start = Zxid::new(follower.epoch, 0);
         let last_processed = applied.max(epoch_start);
         if peer_last > last_processed {
             return Err(format!(
@@ -225,11 +217,7 @@ impl ObserverMaster {
         if let Some(link) = self.links.get_mut(&id) {
             link.phase = ObserverPhase::NewLeaderAck;
         }
-        let (first, text) = (Zxid::new(follower.epoch, 0), view.text().as_bytes());
-        self.send_to(
-            id,
-            QuorumPacket::with_payload(packet::NEWLEADER, first, text.to_vec()),
-        );
+        self.send_to(id, wire::new_leader(follower.epoch, view));
     }
 
     /// Handles an observer's packet. Returns the message to forward to the leader, if any. An
@@ -258,11 +246,7 @@ impl ObserverMaster {
         history.committed.push(committed.clone());
         history.last_txn = committed.zxid;
         if let Some(leader) = designated {
-            for feed in self
-                .links
-                .values_mut()
-                .filter_map(|link| link.feed.as_mut())
-            {
+            for feed in self.links.values_mut().flat_map(|link| &mut link.feed) {
                 feed.designate(committed.zxid, leader);
             }
         }
@@ -274,14 +258,12 @@ impl ObserverMaster {
     pub fn expire_and_ping_observers(&mut self, follower: &Learner) {
         let config = &follower.config;
         let silent = self.links.extract_if(.., |_, link| {
-            let ticks = if link.phase == ObserverPhase::Serving {
-                config.sync_limit
-            } else {
-                config.init_limit
+            let ticks = match link.phase {
+                ObserverPhase::Serving => config.sync_limit,
+                _ => config.init_limit,
             };
-            link.active_at.is_some_and(|at| {
-                follower.now.ms_since(at) > config.tick_time_ms * u64::from(ticks)
-            })
+            let limit_ms = config.tick_time_ms * u64::from(ticks);
+            (link.active_at).is_some_and(|at| follower.now.ms_since(at) > limit_ms)
         });
         self.close
             .extend(silent.map(|(id, _)| (id, "timed out waiting for a packet".to_owned())));
@@ -329,10 +311,8 @@ impl ObserverMaster {
         let first = Zxid::new(follower.epoch, 0);
         match (link.phase, packet.kind) {
             (ObserverPhase::Info, packet::OBSERVERINFO) => {
-                link.sid = wire::read_learner_info(&packet)
-                    .map_err(describe)?
-                    .sid
-                    .unwrap_or(ServerId::NONE);
+                let info = wire::read_learner_info(&packet).map_err(describe)?;
+                link.sid = info.sid.unwrap_or(ServerId::NONE);
                 link.phase = ObserverPhase::AckEpoch;
                 self.send_to(id, wire::leader_info(follower.epoch));
             }
@@ -346,10 +326,8 @@ impl ObserverMaster {
             }
             (ObserverPhase::NewLeaderAck, packet::ACK) if packet.zxid == first => {
                 link.phase = ObserverPhase::Serving;
-                self.send_to(
-                    id,
-                    QuorumPacket::without_payload(packet::UPTODATE, Zxid::NONE),
-                );
+                let up_to_date = QuorumPacket::without_payload(packet::UPTODATE, Zxid::NONE);
+                self.send_to(id, up_to_date);
             }
             (ObserverPhase::NewLeaderAck | ObserverPhase::Serving, packet::ACK) => {}
             (ObserverPhase::Serving, packet::PING) => self

@@ -88,14 +88,10 @@ impl PendingWrites {
         if self.queued.is_empty() {
             return (Vec::new(), None);
         }
-        let first_truncation = self
-            .queued
-            .iter()
-            .position(|write| matches!(write, Write::Truncate(_)));
-        let batch = match first_truncation {
+        let is_truncation = |write: &Write| matches!(write, Write::Truncate(_));
+        let batch = match self.queued.iter().position(is_truncation) {
             None => std::mem::take(&mut self.queued),
-            Some(0) => self.queued.drain(..1).collect(),
-            Some(index) => self.queued.drain(..index).collect(),
+            Some(index) => self.queued.drain(..index.max(1)).collect(),
         };
         for write in &batch {
             match write {
@@ -133,13 +129,8 @@ impl PendingWrites {
     pub(super) fn on_delivered(&mut self, committed: &[Proposal]) {
         let Some(last) = committed.last() else { return };
         self.last_delivered_zxid = self.last_delivered_zxid.max(last.zxid);
-        while self
-            .logged_uncommitted
-            .front()
-            .is_some_and(|txn| txn.zxid <= last.zxid)
-        {
-            self.logged_uncommitted.pop_front();
-        }
+        let logged = &mut self.logged_uncommitted;
+        while logged.pop_front_if(|txn| txn.zxid <= last.zxid).is_some() {}
     }
 
     /// Drops the unsubmitted writes and undelivered commits of a role that has ended.
@@ -161,10 +152,7 @@ impl PendingWrites {
         if planted::is(Planted::TailNotApplied) {
             self.logged_uncommitted.clear();
         }
-        (
-            self.history,
-            self.logged_uncommitted.into(),
-            self.next_batch,
-        )
+        let uncommitted = self.logged_uncommitted.into();
+        (self.history, uncommitted, self.next_batch)
     }
 }

@@ -1,4 +1,4 @@
-//! The leader's outstanding proposals, their ACKs, and the `sync` requests that wait for them.
+//! The leader's outstanding proposals and their ACKs.
 //!
 //! Invariants:
 //! - Transactions commit strictly in zxid order, because each was prepared against the result of
@@ -7,17 +7,17 @@
 //!
 //! A server receives and logs proposals in zxid order, so an ACK covers all earlier zxids, and one
 //! zxid per voter is enough state. Apache counterparts: `Leader.outstandingProposals`,
-//! `Leader.tryToCommit`, `pendingSyncs`.
+//! `Leader.tryToCommit`.
 
 use std::collections::VecDeque;
 
 use super::Proposal;
-use super::leader::SyncRequestOrigin;
+
 use crate::ids::{ServerId, Zxid};
 use crate::planted::{self, Planted};
 use crate::quorum::QuorumVerifier;
 
-/// The uncommitted proposals and pending `sync` requests of one leader.
+/// The uncommitted proposals of one leader.
 #[derive(Debug)]
 pub(super) struct Proposals {
     /// Uncommitted proposals, oldest first. Invariant: they follow `last_committed` without gaps.
@@ -27,24 +27,6 @@ pub(super) struct Proposals {
     last_committed: Zxid,
     /// The highest zxid that each voter has acknowledged, in the order of their first ACKs.
     highest_ack_by_voter: Vec<(ServerId, Zxid)>,
-    /// Pending `sync` requests in arrival order, which is also the order of the zxids that they
-    /// wait for.
-    syncs: VecDeque<PendingSync>,
-    /// The number of `sync` requests received so far.
-    sync_requests_received: u64,
-    /// The number of the newest `sync` request after whose arrival a quorum has confirmed this
-    /// leader. Invariant: `last_confirmed_sync_number <= sync_requests_received`.
-    last_confirmed_sync_number: u64,
-}
-
-/// A `sync` request that has not completed yet.
-#[derive(Clone, Copy, Debug)]
-struct PendingSync {
-    /// Sequence number of the request, starting at 1.
-    number: u64,
-    /// The last zxid proposed before the request arrived, which must commit first.
-    after_commit_of: Zxid,
-    from: SyncRequestOrigin,
 }
 
 impl Proposals {
@@ -55,9 +37,6 @@ impl Proposals {
             last_proposed: last,
             last_committed: last,
             highest_ack_by_voter: Vec::new(),
-            syncs: VecDeque::new(),
-            sync_requests_received: 0,
-            last_confirmed_sync_number: 0,
         }
     }
 
@@ -105,11 +84,8 @@ impl Proposals {
         if zxid > self.last_proposed || !verifier.is_voter(sid) {
             return;
         }
-        match self
-            .highest_ack_by_voter
-            .iter_mut()
-            .find(|(known, _)| *known == sid)
-        {
+        let mut acks = self.highest_ack_by_voter.iter_mut();
+        match acks.find(|(known, _)| *known == sid) {
             Some((_, acked)) => *acked = zxid.max(*acked),
             None => self.highest_ack_by_voter.push((sid, zxid)),
         }
@@ -150,57 +126,7 @@ impl Proposals {
 
     /// Returns true if the voter `sid` has acknowledged `zxid`.
     pub(super) fn has_acked(&self, sid: ServerId, zxid: Zxid) -> bool {
-        self.highest_ack_by_voter
-            .iter()
-            .any(|&(known, acked)| known == sid && acked >= zxid)
-    }
-
-    /// Queues a `sync` request. It completes when all earlier proposals are committed and
-    /// [`Self::confirm_syncs`] has covered it.
-    pub(super) fn queue_sync_request(&mut self, from: SyncRequestOrigin) {
-        self.sync_requests_received += 1;
-        self.syncs.push_back(PendingSync {
-            number: self.sync_requests_received,
-            after_commit_of: self.last_proposed,
-            from,
-        });
-    }
-
-    /// Returns the number of `sync` requests that have not completed.
-    pub(super) fn pending_syncs(&self) -> usize {
-        self.syncs.len()
-    }
-
-    /// Returns the number of the newest `sync` request if it still needs a quorum's confirmation.
-    pub(super) fn newest_unconfirmed_sync(&self) -> Option<u64> {
-        let newest = self.syncs.back()?.number;
-        (newest > self.last_confirmed_sync_number).then_some(newest)
-    }
-
-    /// Records that a quorum has confirmed this leader after the `sync` request `number` arrived.
-    pub(super) fn confirm_syncs(&mut self, number: u64) {
-        assert!(
-            number <= self.sync_requests_received,
-            "only received sync requests are confirmed"
-        );
-        self.last_confirmed_sync_number = self.last_confirmed_sync_number.max(number);
-    }
-
-    /// Removes and returns the oldest `sync` request if it is complete.
-    pub(super) fn pop_completed_sync(&mut self) -> Option<SyncRequestOrigin> {
-        let (committed, proven) = (self.last_committed, self.last_confirmed_sync_number);
-        self.syncs
-            .pop_front_if(|sync| sync.after_commit_of <= committed && sync.number <= proven)
-            .map(|sync| sync.from)
-    }
-
-    /// Removes and returns the oldest `sync` request if it arrived before `zxid` was proposed. Call
-    /// this when `zxid` commits: its ACKs were sent after the request arrived, so they confirm the
-    /// leader as PING replies would.
-    pub(super) fn pop_sync_before(&mut self, zxid: Zxid) -> Option<SyncRequestOrigin> {
-        self.syncs
-            .pop_front_if(|sync| sync.after_commit_of < zxid)
-            .map(|sync| sync.from)
+        (self.highest_ack_by_voter.iter()).any(|&(known, acked)| known == sid && acked >= zxid)
     }
 }
 
@@ -209,7 +135,6 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::ids::ConnId;
 
     fn z(counter: i64) -> Zxid {
         Zxid(0x1_0000_0000 + counter)
@@ -270,53 +195,5 @@ mod tests {
         assert!(committed(&mut proposals, &verifier).is_empty());
         proposals.ack(&verifier, ServerId(2), z(1));
         assert_eq!(committed(&mut proposals, &verifier), [z(1)]);
-    }
-
-    #[test]
-    fn syncs_wait_for_what_was_proposed_before_them() {
-        let verifier = QuorumVerifier::majority([ServerId(1)]);
-        let mut proposals = proposals(0);
-        let sync = |conn| SyncRequestOrigin::Local(ConnId(conn));
-        proposals.queue_sync_request(sync(1));
-        assert_eq!(
-            proposals.pop_completed_sync(),
-            None,
-            "no quorum has confirmed the leader"
-        );
-        assert_eq!(proposals.newest_unconfirmed_sync(), Some(1));
-        proposals.confirm_syncs(1);
-        assert_eq!(proposals.pop_completed_sync(), Some(sync(1)));
-        proposals.propose(Proposal {
-            zxid: z(1),
-            txn: Bytes::new(),
-        });
-        proposals.queue_sync_request(sync(2));
-        proposals.confirm_syncs(2);
-        assert_eq!(proposals.newest_unconfirmed_sync(), None);
-        assert_eq!(proposals.pop_completed_sync(), None);
-        proposals.ack(&verifier, ServerId(1), z(1));
-        assert_eq!(committed(&mut proposals, &verifier), [z(1)]);
-        assert_eq!(proposals.pop_completed_sync(), Some(sync(2)));
-        assert_eq!(proposals.pop_completed_sync(), None);
-    }
-
-    /// The ACKs of a transaction confirm the leader just like replies to a PING sent at the same
-    /// time.
-    #[test]
-    fn later_commit_confirms_earlier_syncs() {
-        let verifier = QuorumVerifier::majority([ServerId(1)]);
-        let mut proposals = proposals(1);
-        let sync = |cxid| SyncRequestOrigin::Local(ConnId(cxid));
-        proposals.queue_sync_request(sync(1));
-        proposals.propose(Proposal {
-            zxid: z(2),
-            txn: Bytes::new(),
-        });
-        proposals.queue_sync_request(sync(2));
-        proposals.ack(&verifier, ServerId(1), z(2));
-        assert_eq!(committed(&mut proposals, &verifier), [z(1), z(2)]);
-        assert_eq!(proposals.pop_sync_before(z(2)), Some(sync(1)));
-        assert_eq!(proposals.pop_sync_before(z(2)), None);
-        assert_eq!(proposals.pop_completed_sync(), None);
     }
 }

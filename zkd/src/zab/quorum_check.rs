@@ -2,49 +2,91 @@
 //!
 //! The proof is a quorum of responses to a PING that was sent after that moment. One PING is in
 //! flight at a time, and all checks that begin meanwhile share the next one.
+//!
+//! A `sync` request completes only with such a proof. Otherwise a partitioned leader would keep
+//! confirming stale state. Apache's `Leader.processSync` waits only for the outstanding proposals.
 
 use super::heartbeat::PingId;
-use super::leader::Leader;
-use super::learner::LearnerKind;
+use super::leader::{Leader, SyncRequestOrigin};
+use super::learner_handler::{LearnerLink, LinkPhase};
 use super::{Outgoing, wire};
-use crate::ids::{LinkId, SessionId};
+use crate::ids::{LinkId, SessionId, Zxid};
+use crate::planted::{self, Planted};
+use crate::record::quorum::{QuorumPacket, packet};
 
 /// Handle of a quorum check: the newest PING when the check began. Replies to any later PING can
 /// complete it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QuorumCheck(PingId);
 
+/// A `sync` request that has not completed yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingSync {
+    check: QuorumCheck,
+    /// The last zxid proposed before the request arrived, which must commit first.
+    after: Zxid,
+    from: SyncRequestOrigin,
+}
+
 impl Leader {
     /// Begins a check for a request that arrived on `link`. Returns `None` if the request is the
     /// proof, because its sender and this server are a quorum.
     pub(crate) fn begin_quorum_check(&self, link: Option<LinkId>) -> Option<QuorumCheck> {
-        let mut links = self.links.iter();
-        let sender = link
-            .and_then(|id| links.find(|(main, it)| **main == id || it.heartbeat_link() == Some(id)))
-            .filter(|(_, it)| it.kind == LearnerKind::Participant);
-        let is_proof = sender.is_some_and(|(_, it)| {
-            (self.rule).is_quorum(|sid| sid == self.config.my_id || sid == it.sid)
-        });
-        (!is_proof).then_some(QuorumCheck(self.heartbeats.newest))
+        let is_sender = |it: &LearnerLink| {
+            link.is_some_and(|id| it.id == id || it.heartbeat_link() == Some(id))
+        };
+        // The clients of a leader that is a quorum by itself need no proof either.
+        (!self.has_quorum_with(is_sender)).then_some(QuorumCheck(self.newest_ping))
     }
 
     /// Returns true if a quorum has responded since the check began. Otherwise sends the PING that
     /// the check needs, unless it is already in flight.
     pub(crate) fn poll_quorum_check(&mut self, QuorumCheck(began): QuorumCheck) -> bool {
-        if self.is_over() {
-            return false;
+        let has_passed = self.has_quorum_with(|link| link.acked_ping > began);
+        if !has_passed && !self.is_over() && self.ping_for_checks <= began {
+            self.ping_for_checks = self.ping_followers();
         }
-        let has_passed = self.has_quorum_acked(began.successor());
-        if has_passed {
-            self.heartbeats.ping_for_quorum_check = None;
-        } else if self
-            .heartbeats
-            .ping_for_quorum_check
-            .is_none_or(|sent| sent <= began)
+        has_passed && !self.is_over()
+    }
+
+    /// Queues a `sync` request. It completes when all earlier proposals are committed and a quorum
+    /// has confirmed this leader. The confirmation keeps a deposed leader from allowing stale
+    /// reads, and takes one round trip without a disk write.
+    pub fn queue_sync_request(&mut self, from: SyncRequestOrigin) {
+        let (check, after) = (QuorumCheck(self.newest_ping), self.last_proposed());
+        self.syncs.push_back(PendingSync { check, after, from });
+        self.complete_sync_requests(Zxid::ZERO, self.last_committed());
+    }
+
+    /// Completes the oldest `sync` requests that need not wait any longer. A quorum has logged
+    /// `acked`, which confirms this leader for the requests that arrived before it was proposed.
+    /// `delivered` is the newest commit that precedes the responses.
+    #[inline]
+    pub(super) fn complete_sync_requests(&mut self, acked: Zxid, delivered: Zxid) {
+        while let Some(&PendingSync { check, after, from }) = self.syncs.front()
+            && (after < acked
+                || (planted::is(Planted::SyncWithoutQuorum) || self.poll_quorum_check(check))
+                    && after <= delivered)
         {
-            self.heartbeats.ping_for_quorum_check = Some(self.ping_followers());
+            self.syncs.pop_front();
+            self.finish_sync(from);
         }
-        has_passed
+    }
+
+    fn finish_sync(&mut self, from: SyncRequestOrigin) {
+        let response = QuorumPacket::without_payload(packet::SYNC, Zxid::ZERO);
+        match from {
+            SyncRequestOrigin::Local(conn) => {
+                self.out.synced.push(conn);
+                self.out.synced_after.push(self.out.committed.len());
+            }
+            SyncRequestOrigin::Learner(id) => match self.links.get(&id).map(|link| link.phase) {
+                // See `on_voter_with_later_epoch`.
+                Some(LinkPhase::AwaitingEpoch) => self.send_leader_info(id),
+                Some(_) => self.send(id, response),
+                None => {}
+            },
+        }
     }
 
     /// Responds to a learner's oldest LEASE packet.

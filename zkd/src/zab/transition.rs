@@ -10,6 +10,7 @@
 //!
 //! Apache counterparts: `Leader.tryToCommit`, `getDesignatedLeader`, `startZkServer`.
 
+use self::StepDownReason::{Deposed, HandOver, UsedUp};
 use super::Proposal;
 use super::leader::{Leader, LeaderPhase, LeaderTimer};
 use super::learner::LearnerKind;
@@ -51,7 +52,7 @@ impl Leader {
             && !self.is_over()
             && !planted::is(Planted::EpochUsedUp)
         {
-            self.planned_step_down.get_or_insert(StepDownReason::UsedUp);
+            self.planned_step_down.get_or_insert(UsedUp);
             self.step_down_if_drained();
         }
     }
@@ -63,7 +64,7 @@ impl Leader {
         if self.planned_step_down.is_none()
             && let Some(successor) = self.best_successor(|_| true)
         {
-            self.planned_step_down = Some(StepDownReason::HandOver(successor));
+            self.planned_step_down = Some(HandOver(successor));
             self.timers
                 .set(LeaderTimer::StepDown, now + TRANSFER_TIMEOUT_MS);
             self.step_down_if_drained();
@@ -100,11 +101,8 @@ impl Leader {
             _ => rule.clone(),
         };
         // Assigning the first version to a configuration does not change its quorum rule.
-        let is_same_rule = self
-            .config
-            .next_view
-            .as_ref()
-            .is_none_or(|next| next.verifier() == rule);
+        let next = self.config.next_view.as_ref();
+        let is_same_rule = next.is_none_or(|next| next.verifier() == rule);
         if self.has_oracle_grant
             && is_same_rule
             && !self.serving_followers().any(|link| rule.is_voter(link.sid))
@@ -123,7 +121,7 @@ impl Leader {
             self.try_finish_discovery();
             self.try_establish();
             self.record_ack_and_commit(self.config.my_id, self.last_committed());
-            self.confirm_syncs_with_ping_quorum();
+
             self.step_down_if_quorum_lost();
         }
     }
@@ -145,10 +143,7 @@ impl Leader {
 
     /// Returns the pending configuration that will be committed when the epoch is established.
     fn inherited_pending_view(&self) -> Option<&View> {
-        self.config
-            .next_view
-            .as_ref()
-            .filter(|_| self.phase != LeaderPhase::Broadcast)
+        (self.config.next_view.as_ref()).filter(|_| !self.is_established())
     }
 
     /// Returns true if a learner with this version would receive the pending configuration without
@@ -205,7 +200,7 @@ impl Leader {
 
     /// Schedules the step-down of a leader that the new configuration replaces.
     fn schedule_step_down_by_reconfig(&mut self, successor: Option<ServerId>) {
-        self.planned_step_down = Some(StepDownReason::Deposed(successor));
+        self.planned_step_down = Some(Deposed(successor));
         self.timers
             .set(LeaderTimer::StepDown, self.now + DEPOSED_GRACE_MS);
     }
@@ -213,12 +208,9 @@ impl Leader {
     /// Returns the connections of the followers that have received UPTODATE.
     pub(super) fn serving_followers(&self) -> impl Iterator<Item = &LearnerLink> {
         // A follower that was just reconfigured as an observer is about to reconnect as one.
-        let links = self
-            .links
-            .values()
-            .filter(|link| !self.config.view.is_observer(link.sid));
-        links.filter(|link| {
-            link.kind == LearnerKind::Participant && link.phase == LinkPhase::Serving
+        self.links.values().filter(|link| {
+            (link.kind, link.phase) == (LearnerKind::Participant, LinkPhase::Serving)
+                && !self.config.view.is_observer(link.sid)
         })
     }
 
@@ -233,10 +225,7 @@ impl Leader {
 
     /// Schedules the end of a leader transfer or zxid rollover once no proposal is outstanding.
     pub(super) fn step_down_if_drained(&mut self) {
-        if matches!(
-            self.planned_step_down,
-            Some(StepDownReason::UsedUp | StepDownReason::HandOver(_))
-        ) && self.proposals.is_empty()
+        if matches!(self.planned_step_down, Some(UsedUp | HandOver(_))) && self.proposals.is_empty()
         {
             // Ending now would drop the commits that the driver has not collected yet.
             self.timers.set(LeaderTimer::StepDown, self.now + 1);
@@ -247,19 +236,16 @@ impl Leader {
     /// have arrived.
     pub(super) fn finish_step_down(&mut self) {
         let reason = match self.planned_step_down {
-            Some(StepDownReason::UsedUp) => format!(
+            Some(UsedUp) => format!(
                 "zxid lower 32 bits have rolled over, forcing re-election after epoch {}",
                 self.epoch()
             ),
-            Some(StepDownReason::HandOver(first)) => {
-                self.planned_step_down = Some(StepDownReason::HandOver(
-                    self.best_successor(|_| true).unwrap_or(first),
-                ));
+            Some(HandOver(first)) => {
+                let successor = self.best_successor(|_| true).unwrap_or(first);
+                self.planned_step_down = Some(HandOver(successor));
                 "a leader transfer was requested".to_owned()
             }
-            Some(StepDownReason::Deposed(_)) => {
-                "the new configuration has a different leader".to_owned()
-            }
+            Some(Deposed(_)) => "the new configuration has a different leader".to_owned(),
             None => return,
         };
         self.end_role(reason);

@@ -72,13 +72,9 @@ struct FieldScanner<'a> {
 
 impl FieldScanner<'_> {
     fn int(&mut self) -> Option<i32> {
-        let bytes = self.bytes.get(self.offset..self.offset + 4)?;
+        let bytes = self.bytes.get(self.offset..)?.first_chunk()?;
         self.offset += 4;
-        Some(i32::from_be_bytes(
-            bytes
-                .try_into()
-                .expect("a slice of four bytes is four bytes"),
-        ))
+        Some(i32::from_be_bytes(*bytes))
     }
 
     /// Skips a buffer or string. Returns `None` if it is incomplete.
@@ -104,10 +100,7 @@ impl FieldScanner<'_> {
 
 /// Returns a reader over a packet's payload. A null payload is treated as empty.
 fn payload(packet: &QuorumPacket) -> Reader<'_> {
-    packet
-        .data
-        .as_ref()
-        .map_or_else(|| Reader::new(&[]), Reader::shared)
+    (packet.data.as_ref()).map_or_else(|| Reader::new(&[]), Reader::shared)
 }
 
 fn build_packet(kind: i32, zxid: Zxid, fill: impl FnOnce(&mut Writer<'_>)) -> QuorumPacket {
@@ -176,6 +169,12 @@ pub fn leader_info(epoch: Epoch) -> QuorumPacket {
     build_packet(packet::LEADERINFO, Zxid::new(epoch, 0), |out| {
         out.int(PROTOCOL_VERSION);
     })
+}
+
+/// Builds the NEWLEADER packet of `epoch`, which carries the member list.
+pub(super) fn new_leader(epoch: Epoch, view: &crate::quorum::View) -> QuorumPacket {
+    let text = view.text().as_bytes().to_vec();
+    QuorumPacket::with_payload(packet::NEWLEADER, Zxid::new(epoch, 0), text)
 }
 
 /// Returns the leader's protocol version from a LEADERINFO packet.
@@ -300,10 +299,8 @@ pub fn revalidate(session: SessionId, timeout_ms: i32) -> QuorumPacket {
 /// Fails if the payload is too short.
 pub fn read_revalidate(packet: &QuorumPacket) -> Result<(SessionId, i32), DecodeError> {
     let mut reader = payload(packet);
-    Ok((
-        SessionId(reader.long("revalidated session")?),
-        reader.int("revalidated timeout")?,
-    ))
+    let session = SessionId(reader.long("revalidated session")?);
+    Ok((session, reader.int("revalidated timeout")?))
 }
 
 /// Builds the leader's REVALIDATE response.
@@ -321,10 +318,8 @@ pub fn revalidated(session: SessionId, valid: bool) -> QuorumPacket {
 /// Fails if the payload is too short.
 pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), DecodeError> {
     let mut reader = payload(packet);
-    Ok((
-        SessionId(reader.long("revalidated session")?),
-        reader.bool("session validity")?,
-    ))
+    let session = SessionId(reader.long("revalidated session")?);
+    Ok((session, reader.bool("session validity")?))
 }
 
 /// Builds a COMMITANDACTIVATE or INFORMANDACTIVATE packet, according to `kind`. `txn` is empty for
@@ -340,13 +335,9 @@ pub fn activate_packet(kind: i32, zxid: Zxid, designated: ServerId, txn: &[u8]) 
 /// Returns the designated leader if `packet` is a valid COMMITANDACTIVATE or INFORMANDACTIVATE.
 #[must_use]
 pub fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
-    if !matches!(
-        packet.kind,
-        packet::COMMITANDACTIVATE | packet::INFORMANDACTIVATE
-    ) {
-        return None;
-    }
-    payload(packet).long("designated leader").ok().map(ServerId)
+    let activates = [packet::COMMITANDACTIVATE, packet::INFORMANDACTIVATE];
+    let mut reader = activates.contains(&packet.kind).then(|| payload(packet))?;
+    reader.long("designated leader").ok().map(ServerId)
 }
 
 /// Returns the transaction in an INFORMANDACTIVATE packet, where it follows the designated leader's

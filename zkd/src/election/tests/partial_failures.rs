@@ -78,12 +78,22 @@ fn a_leader_is_opposed_only_by_a_quorum_of_fresh_suspicions() {
     assert!(!second.is_leader_opposed(T0, &rule));
 
     first.announce_suspicion();
-    let [(ServerId(2), sent)] = &first.ready().send[..] else {
-        panic!("only the other follower is notified");
+    let [(ServerId(2), sent), (ServerId(3), _)] = &first.ready().send[..] else {
+        panic!("both other voters are notified");
     };
     let notification = Notification::decode(&sent.encode()).unwrap();
     let from = ServerId(1);
     second.step(T0, Input::Notification { from, notification });
     assert!(second.is_leader_opposed(T0, &rule));
     assert!(!second.is_leader_opposed(T0 + 1_000, &rule));
+}
+
+#[test]
+fn a_leader_that_has_restarted_counts_against_itself() {
+    let mut election = looking_election(1, 3);
+    let rule = QuorumVerifier::majority((1..=3).map(ServerId));
+    let _ = receive(&mut election, T0, 3, Leading, vote(3, 1, 0));
+    assert!(!election.is_leader_opposed(T0, &rule));
+    let _ = receive(&mut election, T0, 3, Looking, vote(3, 1, 0));
+    assert!(election.is_leader_opposed(T0, &rule));
 }

@@ -12,6 +12,7 @@ use crate::error::ErrorCode;
 use crate::ids::{SessionId, Xid, Zxid};
 use crate::path;
 use crate::peer::PeerCore;
+use crate::peer::txn_source::TxnSource;
 use crate::pipeline::{Origin, Request};
 use crate::quorum::{ReconfigError, ReconfigRules};
 use crate::record::opcode::OpCode;
@@ -89,27 +90,19 @@ impl Leading {
     }
 
     fn on_learner_request(&mut self, core: &mut PeerCore, request: LearnerRequest) {
-        let LearnerRequest {
-            link,
-            sid,
-            session,
-            cxid,
-            op,
-            payload,
-            ids,
-        } = request;
+        let (link, op) = (request.link, request.op);
         match OpCode::from_code(op) {
             Some(OpCode::Sync) => {
                 self.process_or_queue(core, LeaderRequest::Sync(SyncRequestOrigin::Learner(link)))
             }
             Some(op) if op.is_write() => {
                 let request = Request {
-                    session,
-                    cxid,
+                    session: request.session,
+                    cxid: request.cxid,
                     op,
-                    payload,
-                    ids: ids.into(),
-                    origin: Origin::Learner(sid),
+                    payload: request.payload,
+                    ids: request.ids.into(),
+                    origin: Origin::Learner(request.sid),
                 };
                 self.on_request(core, request);
             }
@@ -171,15 +164,9 @@ impl Leading {
     fn process(&mut self, core: &mut PeerCore, work: LeaderRequest, zxid: Zxid) {
         match work {
             LeaderRequest::Write(request) => {
-                self.prep
-                    .set_over_memory_limit(core.server.is_over_memory_limit());
-                let tree = core.server.tree().read();
-                let mut record =
-                    self.prep
-                        .prepare(&tree, &mut self.sessions, &request, zxid, core.now);
+                let mut record = self.source.prepare(core, &request, zxid);
                 self.fail_as_moved_if_not_owner(&request, &mut record);
-                let proposal = self.track_proposal(record);
-                self.zab.propose(proposal);
+                self.propose(record);
             }
             LeaderRequest::Reconfig(request, is_second) => {
                 self.reconfigure(core, &request, is_second, zxid)
@@ -208,14 +195,9 @@ impl Leading {
             })
         };
         let tree = core.server.tree().read();
-        let (mut record, next) = self.prep.prepare_reconfig(
-            &tree,
-            &mut self.sessions,
-            request,
-            zxid,
-            core.now,
-            validate,
-        );
+        let TxnSource { prep, sessions, .. } = &mut self.source;
+        let (mut record, next) =
+            prep.prepare_reconfig(&tree, sessions, request, zxid, core.now, validate);
         drop(tree);
         self.fail_as_moved_if_not_owner(request, &mut record);
         let proposal = self.track_proposal(record);
@@ -262,7 +244,7 @@ impl Leading {
 
     /// Encodes `record` as a proposal, and keeps the decoded form until it is committed.
     pub(super) fn track_proposal(&mut self, record: TxnRecord) -> Proposal {
-        let proposal = self.encoder.encode(&record);
+        let proposal = self.source.encoder.encode(&record);
         self.uncommitted_txns.push_back(record);
         proposal
     }

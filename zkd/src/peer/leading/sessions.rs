@@ -18,7 +18,7 @@ use crate::peer::failover::SESSION_MOVES_PROBE_ID;
 use crate::peer::lease::{
     END_SESSION, LEASE_PROBE_SESSION_ID, keeper_probe_argument, lease_probe_timeout_field,
 };
-use crate::pipeline::{Delivery, Origin, Request, session_move};
+use crate::pipeline::{Delivery, Origin, Request, session_move::session_move_txn};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
 use crate::session::{Owner, SessionTracker};
@@ -95,12 +95,8 @@ impl Leading {
 
     /// Handles a learner's REVALIDATE. `zxid` is available for a transaction.
     pub(super) fn revalidate(&mut self, core: &PeerCore, request: Revalidation, zxid: Zxid) {
-        let Revalidation {
-            sid,
-            session,
-            timeout_ms,
-            ..
-        } = request;
+        let (sid, session, timeout_ms) = (request.sid, request.session, request.timeout_ms);
+        let owner = Owner::Learner(sid);
         let is_supported = match session {
             SESSION_MOVES_PROBE_ID => core.keeps_connections(),
             LEASE_PROBE_SESSION_ID if timeout_ms == keeper_probe_argument(sid) => {
@@ -108,13 +104,8 @@ impl Leading {
             }
             LEASE_PROBE_SESSION_ID => timeout_ms == lease_probe_timeout_field(sid),
             _ => {
-                let (exists, after) = self.reassign_session_owner(
-                    core,
-                    session,
-                    timeout_ms,
-                    Owner::Learner(sid),
-                    zxid,
-                );
+                let (exists, after) =
+                    self.reassign_session_owner(core, session, timeout_ms, owner, zxid);
                 return self.respond_later(after, Response::Revalidated(request, exists));
             }
         };
@@ -135,9 +126,12 @@ impl Leading {
         let now = core.now.instant;
         entries.retain(|&(session, timeout_ms)| {
             if timeout_ms == END_SESSION {
-                end_tracked_session(core, &mut self.sessions, session);
+                end_tracked_session(core, &mut self.source.sessions, session);
             }
-            !self.sessions.touch_for_lease(session, timeout_ms, now)
+            !self
+                .source
+                .sessions
+                .touch_for_lease(session, timeout_ms, now)
         });
         self.respond_later(Zxid::ZERO, Response::Renewed(link, entries));
     }
@@ -146,7 +140,7 @@ impl Leading {
     /// this server still leads.
     pub(in crate::peer) fn end_session(&mut self, core: &mut PeerCore, session: SessionId) {
         if self.serving {
-            end_tracked_session(core, &mut self.sessions, session);
+            end_tracked_session(core, &mut self.source.sessions, session);
             self.renew_leases(core);
         }
     }
@@ -154,7 +148,7 @@ impl Leading {
     /// Renews the leases of this server's own clients.
     pub(in crate::peer) fn renew_leases(&mut self, core: &mut PeerCore) {
         if self.serving {
-            apply_touches(core, &mut self.sessions);
+            apply_touches(core, &mut self.source.sessions);
             self.respond_later(Zxid::ZERO, Response::RenewOwnLeases(core.now.instant));
         }
     }
@@ -211,26 +205,19 @@ impl Leading {
     ) -> (bool, Zxid) {
         // An observer master and its observers count as one owner, so any reconnect through a
         // learner may be a move among them.
-        let may_have_moved = self.sessions.owner(session) != Some(owner)
+        let may_have_moved = self.source.sessions.owner(session) != Some(owner)
             || owner != Owner::Local && core.uses_observer_masters();
-        let has_new_timeout = self.sessions.timeout_ms(session) != Some(timeout_ms);
-        if !self
-            .sessions
-            .reattach(session, timeout_ms, owner, core.now.instant)
-        {
+        let has_new_timeout = self.source.sessions.timeout_ms(session) != Some(timeout_ms);
+        let sessions = &mut self.source.sessions;
+        if !sessions.reattach(session, timeout_ms, owner, core.now.instant) {
             // The session may be closing; a later leader must not bring it back.
             return (false, self.zab.last_proposed());
         }
-        let mut free = Some(zxid);
+        let (mut free, now) = (Some(zxid), core.now.wall_ms);
         if has_new_timeout {
             // Apache ZooKeeper keeps the new timeout in the leader's memory only. Here connections
             // and leases outlast the leader, so the next one must find it in the database.
-            self.propose(session_timeout_change_txn(
-                session,
-                timeout_ms,
-                zxid,
-                core.now.wall_ms,
-            ));
+            self.propose(session_timeout_change_txn(session, timeout_ms, zxid, now));
             self.last_session_timeout_txn = zxid;
             free = self.zab.next_zxid();
         }
@@ -240,12 +227,7 @@ impl Leading {
                 Owner::Local => core.server.options().server_id,
             };
             match free {
-                Some(zxid) => self.propose(session_move::session_move_txn(
-                    session,
-                    to,
-                    zxid,
-                    core.now.wall_ms,
-                )),
+                Some(zxid) => self.propose(session_move_txn(session, to, zxid, now)),
                 // The epoch has no zxid left. This response and all later ones are never sent, and
                 // the clients reconnect under the next leader.
                 None => {
@@ -257,7 +239,7 @@ impl Leading {
         (true, self.last_session_timeout_txn)
     }
 
-    fn propose(&mut self, record: TxnRecord) {
+    pub(super) fn propose(&mut self, record: TxnRecord) {
         let proposal = self.track_proposal(record);
         self.zab.propose(proposal);
     }
@@ -275,7 +257,8 @@ impl Leading {
         };
         if has_failed
             && request.origin != Origin::Server
-            && (self.sessions.owner(request.session)).is_some_and(|now| now != request.owner())
+            && (self.source.sessions.owner(request.session))
+                .is_some_and(|now| now != request.owner())
         {
             record.header.kind = OpCode::Error.code();
             record.txn = Txn::Error(ErrorTxn { code: moved });

@@ -36,7 +36,8 @@ pub(super) struct HeartbeatLink {
     /// Time since that echo. It is counted in intervals, so that a pause of this process or of the
     /// whole host is not taken for the leader's silence.
     silence_ms: u64,
-    /// The round-trip time. It rises slowly, so that a stall does not count as distance.
+    /// The round-trip time. It rises by at most one interval for each burst of echoes, so that a
+    /// stall does not count as distance.
     round_trip_ms: u64,
     unanswered: u32,
     sent_at: Instant,
@@ -72,7 +73,16 @@ impl LearnerRole {
             Input::LeaderConnected(link) if link == heartbeat.link => heartbeat.due_at = Some(now),
             Input::LeaderClosed(link, _) if link == heartbeat.link => match heartbeat.echo {
                 Some(_) => heartbeat.closed_at = Some(now),
-                None => self.heartbeat = None,
+                // A dial that timed out is repeated. An older zkd accepts the link, and closes it.
+                None if heartbeat.due_at.is_none()
+                    && now - heartbeat.sent_at >= SLOW_INTERVAL_MS =>
+                {
+                    self.open_heartbeat_link(core)
+                }
+                None => {
+                    self.heartbeat = None;
+                    core.server.leases().set_grace_ms(0);
+                }
             },
             Input::LeaderPacket(link, packet) if link == heartbeat.link => {
                 if let Err(error) = self.on_heartbeat_link_packet(core, link, &packet) {
@@ -96,10 +106,12 @@ impl LearnerRole {
             packet::HEARTBEAT => {
                 let echo = Heartbeat::decode(packet)?;
                 let sample_ms = core.now.instant - echo.sent_at;
-                heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + INTERVAL_MS);
+                let rise_ms = heartbeat.silence_ms.min(INTERVAL_MS);
+                heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + rise_ms);
                 heartbeat.silence_ms = 0;
                 heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
                 heartbeat.echo = Some(echo);
+                core.server.leases().set_grace_ms(echo.grace_ms.into());
                 core.report_own(Problem::Lagging, echo.is_lagging);
                 core.report_own(Problem::Unreachable, echo.is_unreachable);
             }
@@ -148,8 +160,7 @@ impl LearnerRole {
         let packet = Heartbeat {
             sent_at: now,
             learner: core.server.options().server_id,
-            allows_early_election: core.allows_early_election()
-                && self.observers.has_only_zkd_observers(),
+            grace_ms: core.grace_ms() * u32::from(self.observers.has_only_zkd_observers()),
             is_disk_stalled: core.has_problem(Problem::DiskStalled),
             is_lagging: false,
             is_unreachable: false,
@@ -176,7 +187,7 @@ impl LearnerRole {
     /// Returns true if this server would notice a silent leader before `syncLimit`.
     pub(in crate::peer) fn detects_silence_early(&self) -> bool {
         let echo = self.heartbeat.as_ref().and_then(|heartbeat| heartbeat.echo);
-        echo.is_some_and(|echo| echo.allows_early_election)
+        echo.is_some_and(|echo| echo.grace_ms > 0)
     }
 
     fn suspects_leader(&self, core: &PeerCore) -> bool {

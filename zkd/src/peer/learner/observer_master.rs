@@ -13,9 +13,9 @@ use crate::peer::leading::into_proposals;
 use crate::peer::lease::{
     LEASE_PROBE_SESSION_ID, keeper_probe_argument, lease_probe_timeout_field,
 };
-use crate::peer::{DriverCommand, Envelope, Input, PeerCore};
+use crate::peer::{Envelope, Input, PeerCore};
 use crate::record::opcode::OpCode;
-use crate::zab::{LearnerMessage, LearnerRequest};
+use crate::zab::{LearnerMessage, LearnerRequest, Revalidation};
 
 impl PeerCore {
     /// Returns the follower that this observer should try next, in round-robin order. Returns
@@ -47,11 +47,6 @@ impl LearnerRole {
         self.serving && self.state == ServerState::Following && core.uses_observer_masters()
     }
 
-    /// Returns the follower that this observer is connected to instead of the leader, if any.
-    pub(in crate::peer) fn observer_master_id(&self) -> Option<ServerId> {
-        self.observer_master_id
-    }
-
     /// Handles an input from the connection of an observer that uses this server as its master.
     pub(super) fn on_observer_input(&mut self, core: &mut PeerCore, input: Input) {
         let now = core.now.instant;
@@ -59,9 +54,7 @@ impl LearnerRole {
             Input::LearnerConnected(link) if self.accepts_observers(core) => {
                 self.observers.on_connected(now, link)
             }
-            Input::LearnerConnected(link) => {
-                core.out.control.push(DriverCommand::CloseLearner(link))
-            }
+            Input::LearnerConnected(link) => core.close_learners([link]),
             Input::LearnerClosed(link) => self.observers.on_closed(link),
             Input::Flushed(link) => self.observers.on_flushed(now, link),
             Input::TxnsRead(link, txns) => {
@@ -74,37 +67,13 @@ impl LearnerRole {
             }
             Input::LearnerPacket(link, packet) => {
                 self.observers.on_activity(now, link);
-                match self
-                    .observers
-                    .on_packet(link, packet, &self.zab, &core.config.view)
-                {
+                let view = &core.config.view;
+                match self.observers.on_packet(link, packet, &self.zab, view) {
                     Some(LearnerMessage::Request(request)) => self.forward(request),
                     Some(LearnerMessage::Lease(link, entries)) => {
                         self.send_renewal(core, Some(link), &entries)
                     }
-                    Some(LearnerMessage::Revalidation(request))
-                        if request.session == LEASE_PROBE_SESSION_ID
-                            && request.timeout_ms == lease_probe_timeout_field(request.sid) =>
-                    {
-                        // Only zkd sends this probe.
-                        self.observers.mark_handles_session_moves(link);
-                        self.probe_leases(core, Requester::Observer(link));
-                    }
-                    Some(LearnerMessage::Revalidation(request))
-                        if request.session == LEASE_PROBE_SESSION_ID
-                            && request.timeout_ms == keeper_probe_argument(request.sid) =>
-                    {
-                        self.probe_keeper(core, Requester::Observer(link));
-                    }
-                    Some(LearnerMessage::Revalidation(request)) => {
-                        core.server.close_session_connection(request.session);
-                        self.revalidate(
-                            core,
-                            Some(Requester::Observer(link)),
-                            request.session,
-                            request.timeout_ms,
-                        );
-                    }
+                    Some(LearnerMessage::Revalidation(it)) => self.forward_revalidation(core, it),
                     None => {}
                 }
             }
@@ -112,27 +81,33 @@ impl LearnerRole {
         }
     }
 
+    /// Forwards an observer's REVALIDATE. A probe is sent in this server's own name.
+    fn forward_revalidation(&mut self, core: &PeerCore, request: Revalidation) {
+        let (sid, session, argument) = (request.sid, request.session, request.timeout_ms);
+        let observer = Requester::Observer(request.link);
+        if session == LEASE_PROBE_SESSION_ID && argument == lease_probe_timeout_field(sid) {
+            // Only zkd sends this probe.
+            self.observers.mark_handles_session_moves(request.link);
+            self.probe_leases(core, observer);
+        } else if session == LEASE_PROBE_SESSION_ID && argument == keeper_probe_argument(sid) {
+            self.probe_keeper(core, observer);
+        } else {
+            core.server.close_session_connection(session);
+            self.revalidate(core, Some(observer), session, argument);
+        }
+    }
+
     /// Forwards an observer's request to the leader. A write is dropped if its session has moved
     /// on.
     fn forward(&mut self, request: LearnerRequest) {
-        let LearnerRequest {
-            link,
-            session,
-            cxid,
-            op,
-            payload,
-            ids,
-            ..
-        } = request;
+        let (link, session, op) = (request.link, request.session, request.op);
         if op == OpCode::Sync.code() {
             self.syncs.push_back(Requester::Observer(link));
         } else if self.has_moved_from(session, Some(link)) {
             let are_moves_recorded = self.leader_records_session_moves;
-            return self
-                .observers
-                .on_write_dropped(link, session, are_moves_recorded);
+            return (self.observers).on_write_dropped(link, session, are_moves_recorded);
         }
-        self.zab.request(session, cxid, op, payload, &ids);
+        (self.zab).request(session, request.cxid, op, request.payload, &request.ids);
     }
 
     /// Returns true if the session last reconnected somewhere other than through `observer`, where
@@ -154,7 +129,7 @@ impl LearnerRole {
         }
         for (link, reason) in self.observers.close.drain(..) {
             tracing::info!("closing an observer's connection: {reason}");
-            core.out.control.push(DriverCommand::CloseLearner(link));
+            core.close_learners([link]);
         }
     }
 }

@@ -32,22 +32,21 @@ impl LearnerRole {
             // resends it once this leader has confirmed its support.
             return;
         }
-        let Request {
-            session,
-            cxid,
-            op,
-            payload,
-            ids,
-            origin,
-        } = request;
+        let (session, op) = (request.session, request.op);
         if op == OpCode::Sync
-            && let Origin::Local(conn) = origin
+            && let Origin::Local(conn) = request.origin
         {
             self.syncs.push_back(Requester::Client(conn));
         } else if self.has_moved_from(session, None) {
             return;
         }
-        self.zab.request(session, cxid, op.code(), payload, &ids);
+        (self.zab).request(
+            session,
+            request.cxid,
+            op.code(),
+            request.payload,
+            &request.ids,
+        );
     }
 
     /// Sends REVALIDATE to check whether a session is alive. If `requester` is `None`, the response
@@ -87,16 +86,13 @@ impl LearnerRole {
         core: &mut PeerCore,
         session: SessionId,
     ) -> Result<(), UnsupportedByLeader> {
-        if self.leader_grants_leases == Some(true) {
+        if self.leader_grants_leases.is_some() {
             let entry = core.begin_end_request(session).ok_or(UnsupportedByLeader)?;
             self.send_renewal(core, None, &[entry]);
             // The response to this renewal proves that the leader has received the request.
             self.renew_leases(core);
         }
-        match self.leader_grants_leases {
-            Some(false) => Err(UnsupportedByLeader),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     pub(super) fn send_renewal(
@@ -177,9 +173,12 @@ impl LearnerRole {
                     core.server.set_zkd_epoch(self.zab.epoch());
                 }
                 core.server.leases().set_enforced(valid);
+                core.leases.is_end_unsupported = !valid;
                 core.renew_leases_now();
                 if valid && self.observer_master_id.is_none() {
                     self.open_heartbeat_link(core);
+                } else {
+                    core.server.leases().set_grace_ms(0);
                 }
             }
             Some(Requester::Server) => {

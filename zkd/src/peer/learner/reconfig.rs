@@ -22,15 +22,9 @@ impl LearnerRole {
         if !self.serving && !ready.up_to_date {
             // Transactions received during learner synchronization are committed only once a quorum
             // has them. Until then, only the configuration in NEWLEADER counts, as pending.
-            if ready
-                .write
-                .iter()
-                .any(|write| matches!(write, Write::CurrentEpoch(_)))
-            {
-                core.set_next_view(
-                    self.newleader_config_text()
-                        .and_then(|text| core.parse_view_if_newer(&text)),
-                );
+            if (ready.write.iter()).any(|write| matches!(write, Write::CurrentEpoch(_))) {
+                let text = self.newleader_config_text();
+                core.set_next_view(text.and_then(|text| core.parse_view_if_newer(&text)));
             }
             return;
         }
@@ -40,10 +34,7 @@ impl LearnerRole {
         {
             // An Apache leader's NEWLEADER may name a change of this epoch that is not committed
             // yet.
-            let committed = self
-                .zab
-                .last_committed()
-                .max(Zxid::new(self.zab.epoch(), 0));
+            let committed = Zxid::new(self.zab.epoch(), 0).max(self.zab.last_committed());
             let version = Zxid(version_of(&text).unwrap_or_default());
             if version <= committed || version.epoch() != committed.epoch() {
                 core.on_committed_list(self.leader, &text);
@@ -78,11 +69,8 @@ impl LearnerRole {
 
     /// Returns the configuration text that NEWLEADER carried.
     fn newleader_config_text(&self) -> Option<Arc<str>> {
-        Some(
-            str::from_utf8(&self.zab.newleader_config_text()?)
-                .ok()?
-                .into(),
-        )
+        let text = self.zab.newleader_config_text()?;
+        Some(str::from_utf8(&text).ok()?.into())
     }
 }
 

@@ -25,7 +25,11 @@ impl TestLeader {
             committed: CommittedLog::new(20),
         };
         self.core.out = Default::default();
-        self.leading = Some(Box::new(Leading::new(&mut self.core, history, Vec::new())));
+        self.leading = Some(Box::new(Leading::new(
+            &mut self.core,
+            history,
+            Default::default(),
+        )));
         self.step(Input::LearnerConnected(FOLLOWER));
         let info = wire::learner_info(packet::FOLLOWERINFO, epoch, ServerId(2), 0);
         self.receive(info);

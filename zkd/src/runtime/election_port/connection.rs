@@ -2,7 +2,6 @@
 //!
 //! Counterpart: `QuorumCnxManager.SendWorker` and `RecvWorker`.
 
-use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,74 +21,61 @@ const FRAME_LENGTH_MAX: i32 = 524_288;
 /// Size of the read buffer. A notification is typically a few hundred bytes.
 const READ_BUFFER_LENGTH: usize = 1024;
 
-/// Identity of a connection, and the signals that the port sends to its task.
-pub(super) struct ConnectionContext {
-    pub(super) sid: ServerId,
-    pub(super) generation: u64,
-    pub(super) frame_ready: Arc<Notify>,
-    pub(super) replaced: Arc<Notify>,
+/// The signals that the port sends to a connection's task. Their address identifies the connection.
+#[derive(Debug, Default)]
+pub(super) struct ConnectionSignals {
+    /// Notified when there is a frame to send.
+    pub(super) frame_ready: Notify,
+    /// Notified when a newer connection has replaced this one.
+    pub(super) replaced: Notify,
 }
 
 /// Why a connection ended.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum CloseReason {
-    /// The peer closed it between two notifications.
+    #[error("the peer closed it")]
     Closed,
     /// An I/O error occurred, or the peer closed the connection in the middle of a notification.
-    Io(io::Error),
-    /// The length prefix is out of range.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("invalid notification length {0}")]
     InvalidLength(i32),
-    /// The peer belongs to another ensemble.
+    #[error("the peer belongs to another ensemble")]
     OtherEnsemble,
-    /// A newer connection is in use.
+    #[error("replaced by a newer connection")]
     Replaced,
-    /// This server is shutting down.
+    #[error("this server is shutting down")]
     PortClosed,
-}
-
-impl fmt::Display for CloseReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Closed => write!(f, "the peer closed it"),
-            Self::Io(error) => write!(f, "{error}"),
-            Self::InvalidLength(length) => write!(f, "invalid notification length {length}"),
-            Self::OtherEnsemble => write!(f, "the peer belongs to another ensemble"),
-            Self::Replaced => write!(f, "replaced by a newer connection"),
-            Self::PortClosed => write!(f, "this server is shutting down"),
-        }
-    }
-}
-
-impl From<io::Error> for CloseReason {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
 }
 
 /// Serves a connection until it closes. If it was the peer's current connection, reports the peer
 /// as unreachable.
 pub(super) async fn serve_connection(
     shared: Arc<PortState>,
-    context: ConnectionContext,
+    sid: ServerId,
+    signals: Arc<ConnectionSignals>,
     stream: Stream,
 ) {
     let peer = stream.socket().peer_addr();
     let peer = peer.unwrap_or(([0; 4], 0).into());
     let (input, mut output) = stream.into_split();
-    let sid = context.sid;
+    let mut closing = shared.closing.subscribe();
+    // A replaced connection is read for a while, because notifications may be in flight.
+    let replaced = async {
+        signals.replaced.notified().await;
+        tokio::time::sleep(REPLACED_DRAIN_TIMEOUT).await;
+    };
     let reason = tokio::select! {
         end = run_read_loop(&shared, sid, peer, input) => end,
-        end = run_write_loop(&shared, &context, &mut output) => end,
-        end = wait_until_replaced(&context) => end,
-        end = wait_until_port_closed(&shared) => end,
+        end = run_write_loop(&shared, sid, &signals, &mut output) => end,
+        () = replaced => CloseReason::Replaced,
+        _ = closing.wait_for(|closing| *closing) => CloseReason::PortClosed,
     };
-    let in_use = shared.remove_connection(sid, context.generation);
+    let in_use = shared.remove_connection(sid, &signals);
     if let CloseReason::OtherEnsemble = reason {
         // A frame with only the identity lets the peer log the rejection too.
-        let frame = shared
-            .handshake
-            .identity
-            .sign_frame(&[])
-            .unwrap_or_default();
+        let frame = shared.handshake.identity.sign_frame(&[]);
+        let frame = frame.unwrap_or_default();
         let _ = tokio::time::timeout(REPLACED_DRAIN_TIMEOUT, output.send(&frame)).await;
     } else if let CloseReason::InvalidLength(_) = reason {
         warn!(%sid, reason = %reason, "Connection broken: closed an election connection after a protocol error");
@@ -110,44 +96,27 @@ pub(super) async fn serve_connection(
 /// Returns true if the error means that the peer did not respond. Unlike a reset, this does not
 /// show that the server is down.
 fn is_no_response(error: &io::Error) -> bool {
+    use ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
     matches!(
         error.kind(),
-        ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable
+        TimedOut | HostUnreachable | NetworkUnreachable
     )
-}
-
-/// Completes [`DRAIN_TIMEOUT`] after the connection was replaced, so that notifications in flight
-/// are still read.
-async fn wait_until_replaced(context: &ConnectionContext) -> CloseReason {
-    context.replaced.notified().await;
-    tokio::time::sleep(REPLACED_DRAIN_TIMEOUT).await;
-    CloseReason::Replaced
-}
-
-/// Completes when the port is dropped, or at once if it already was.
-async fn wait_until_port_closed(shared: &PortState) -> CloseReason {
-    // The sender lives as long as `shared`: the wait cannot fail.
-    let _ = shared
-        .closing
-        .subscribe()
-        .wait_for(|closing| *closing)
-        .await;
-    CloseReason::PortClosed
 }
 
 async fn run_write_loop(
     shared: &PortState,
-    context: &ConnectionContext,
+    sid: ServerId,
+    signals: &Arc<ConnectionSignals>,
     output: &mut WriteHalf,
 ) -> CloseReason {
     loop {
-        while let Some(frame) = shared.take_frame(context.sid, context.generation) {
+        while let Some(frame) = shared.take_frame(sid, signals) {
             let signed = shared.handshake.identity.sign_frame(&frame);
             if let Err(error) = output.send(signed.as_deref().unwrap_or(&frame)).await {
                 return error.into();
             }
         }
-        context.frame_ready.notified().await;
+        signals.frame_ready.notified().await;
     }
 }
 
@@ -164,11 +133,7 @@ async fn run_read_loop(
         if let Err(end) = read_frame(&mut input, &mut payload).await {
             return end;
         }
-        if shared
-            .handshake
-            .identity
-            .rejects_frame(&payload, from, peer)
-        {
+        if (shared.handshake.identity).rejects_frame(&payload, from, peer) {
             return CloseReason::OtherEnsemble;
         }
         match Notification::decode(&payload) {

@@ -2,14 +2,13 @@
 //!
 //! Counterpart: `QuorumCnxManager.InitialMessage`.
 
-use std::fmt;
 use std::io;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::Stream;
 use crate::config::bracket_host;
 use crate::ids::ServerId;
+use crate::jute::Writer;
 
 /// Protocol version with one address.
 const PROTOCOL_V1: i64 = -65536;
@@ -33,68 +32,31 @@ pub(super) struct InitialMessage {
 }
 
 /// Reason why an initial message could not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum InitialMessageError {
-    /// The connection failed or closed in the middle of the message.
-    Io(io::Error),
-    /// The peer started a TLS handshake.
+    #[error("the connection closed during the initial message: {0}")]
+    Io(#[from] io::Error),
+    #[error("the peer uses TLS, but this port does not (sslQuorum, portUnification)")]
     UnexpectedTls,
-    /// Neither a server id nor a known protocol version.
+    #[error("Got unrecognized protocol version {0}")]
     Protocol(i64),
-    /// The length of the address list is out of range.
+    #[error("Unreasonable buffer length: {0} (for the address list)")]
     Length(i32),
-    /// An address is not `host:port`.
+    #[error("{0:?} is not host:port")]
     Address(String),
-}
-
-impl fmt::Display for InitialMessageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => write!(
-                f,
-                "the connection closed during the initial message: {error}"
-            ),
-            Self::UnexpectedTls => write!(
-                f,
-                "the peer uses TLS, but this port does not (sslQuorum, portUnification)"
-            ),
-            Self::Protocol(version) => write!(f, "Got unrecognized protocol version {version}"),
-            Self::Length(length) => {
-                write!(
-                    f,
-                    "Unreasonable buffer length: {length} (for the address list)"
-                )
-            }
-            Self::Address(text) => write!(f, "{text:?} is not host:port"),
-        }
-    }
-}
-
-impl From<io::Error> for InitialMessageError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
 }
 
 impl InitialMessage {
     /// Encodes this server's initial message.
     pub(super) fn encode(my_id: ServerId, addresses: &[(String, u16)]) -> Vec<u8> {
-        let version = if addresses.len() > 1 {
-            PROTOCOL_V2
-        } else {
-            PROTOCOL_V1
-        };
-        let texts: Vec<String> = addresses
+        let texts = addresses
             .iter()
-            .map(|(host, port)| format!("{}:{port}", bracket_host(host)))
-            .collect();
-        let text = texts.join("|");
-        let length = i32::try_from(text.len()).expect("addresses are far below 2 GiB");
-        let mut bytes = Vec::with_capacity(20 + text.len());
-        bytes.extend_from_slice(&version.to_be_bytes());
-        bytes.extend_from_slice(&my_id.0.to_be_bytes());
-        bytes.extend_from_slice(&length.to_be_bytes());
-        bytes.extend_from_slice(text.as_bytes());
+            .map(|(host, port)| format!("{}:{port}", bracket_host(host)));
+        let mut bytes = Vec::new();
+        let mut out = Writer::new(&mut bytes);
+        out.long([PROTOCOL_V1, PROTOCOL_V2][usize::from(addresses.len() > 1)]);
+        out.long(my_id.0);
+        out.string(&texts.collect::<Vec<_>>().join("|"));
         bytes
     }
 
@@ -113,10 +75,8 @@ impl InitialMessage {
         }
         let protocol = i64::from_be_bytes(first);
         if protocol >= 0 {
-            return Ok(Some(Self {
-                sid: ServerId(protocol),
-                addresses: Vec::new(),
-            }));
+            let (sid, addresses) = (ServerId(protocol), Vec::new());
+            return Ok(Some(Self { sid, addresses }));
         }
         if protocol != PROTOCOL_V1 && protocol != PROTOCOL_V2 {
             return Err(InitialMessageError::Protocol(protocol));
@@ -128,18 +88,9 @@ impl InitialMessage {
         }
         let mut text = vec![0; usize::try_from(length).expect("checked above")];
         stream.read_exact(&mut text).await?;
-        let text = String::from_utf8_lossy(&text);
-        Ok(Some(Self {
-            sid,
-            addresses: parse_addresses(&text)?,
-        }))
+        let addresses = parse_addresses(&String::from_utf8_lossy(&text))?;
+        Ok(Some(Self { sid, addresses }))
     }
-}
-
-/// Writes and flushes an encoded initial message.
-pub(super) async fn write(stream: &mut Stream, message: &[u8]) -> io::Result<()> {
-    stream.write_all(message).await?;
-    stream.flush().await
 }
 
 fn parse_addresses(text: &str) -> Result<Vec<(String, u16)>, InitialMessageError> {

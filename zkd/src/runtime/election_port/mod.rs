@@ -41,9 +41,10 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinHandle};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info, warn};
 
+use self::connection::{ConnectionSignals, serve_connection};
 use self::initial_message::InitialMessage;
 pub use super::net::BindError;
 use super::net::{self, HostPort, PeerHandshake, PortListener, Stream};
@@ -146,8 +147,6 @@ struct PortState {
 #[derive(Debug, Default)]
 struct PeerTable {
     by_id: BTreeMap<ServerId, PeerEntry>,
-    /// Sequence number of the most recent connection.
-    last_connection_generation: u64,
 }
 
 #[derive(Debug, Default)]
@@ -169,26 +168,15 @@ struct PeerEntry {
     pending_dial: Option<Arc<Notify>>,
     /// Number of failed dials and lost connections since the peer's last notification.
     failures: u64,
-    /// Set while the peer is needed but unreachable.
-    unreachable: Option<UnreachableWarningState>,
-}
-
-/// State for rate-limiting the warnings about an unreachable peer.
-#[derive(Debug)]
-struct UnreachableWarningState {
-    since: Instant,
-    /// The reason that was last logged, and when.
-    last_warning: Option<(String, Instant)>,
+    /// While the peer is needed but unreachable: the reason that was logged last and when, or since
+    /// when it is unreachable.
+    unreachable: Option<(Option<String>, Instant)>,
 }
 
 /// Handle of a peer's current connection.
 #[derive(Debug)]
 struct ConnectionHandle {
-    generation: u64,
-    /// Notified when there is a frame to send.
-    frame_ready: Arc<Notify>,
-    /// Notified when a newer connection has replaced this one.
-    replaced: Arc<Notify>,
+    signals: Arc<ConnectionSignals>,
     task: AbortHandle,
 }
 
@@ -215,21 +203,14 @@ impl ElectionPort {
     ) -> Result<(Self, mpsc::Receiver<ElectionEvent>), BindError> {
         let addresses = |sid: &ServerId| -> Vec<HostPort> {
             let spec = config.servers.servers.get(sid);
-            let all = spec.into_iter().flat_map(|spec| &spec.addresses);
-            all.map(|address| (address.host.clone(), address.election_port))
-                .collect()
+            spec.map_or_else(Vec::new, |it| {
+                net::endpoints::of_server(it, |at| at.election_port)
+            })
         };
         let mine = addresses(&my_id);
-        let listen = if config.quorum_listen_on_all_ips {
-            net::with_wildcard_hosts(&mine)
-        } else {
-            mine.clone()
-        };
-        let peers = config.servers.servers.keys();
-        let peers = peers
-            .filter(|&&sid| sid != my_id)
-            .map(|&sid| (sid, addresses(&sid)))
-            .collect();
+        let listen = net::endpoints::to_bind(config, mine.clone());
+        let others = config.servers.servers.keys().filter(|&&sid| sid != my_id);
+        let peers = others.map(|sid| (*sid, addresses(sid))).collect();
         let sync_limit = Duration::from_millis(config.sync_limit_ms());
         let silence_ms = config.load.election_silence_ms;
         let options = ElectionPortOptions {
@@ -276,13 +257,10 @@ impl ElectionPort {
         let port = PortListener::open("election", listen, BACKLOG, options.bind_attempts).await?;
         let local_addresses = port.addresses();
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
-        let by_id = peers.into_iter().map(|(sid, addresses)| {
-            let peer = PeerEntry {
-                addresses,
-                ..PeerEntry::default()
-            };
-            (sid, peer)
-        });
+        let mut table = PeerTable::default();
+        for (sid, addresses) in peers {
+            table.by_id.entry(sid).or_default().addresses = addresses;
+        }
         let shared = Arc::new(PortState {
             my_id,
             initial_message: Mutex::new(InitialMessage::encode(my_id, my_addresses)),
@@ -290,10 +268,7 @@ impl ElectionPort {
             handshake,
             runtime: Handle::current(),
             events,
-            peers: Mutex::new(PeerTable {
-                by_id: by_id.collect(),
-                ..PeerTable::default()
-            }),
+            peers: Mutex::new(table),
             closing: watch::Sender::new(false),
             next_anonymous_id: AtomicI64::new(-1),
         });
@@ -312,11 +287,8 @@ impl ElectionPort {
         if to == self.shared.my_id {
             return;
         }
-        let payload = notification.encode();
-        let length = i32::try_from(payload.len()).expect("a notification is far below 2 GiB");
-        let mut frame = Vec::with_capacity(4 + payload.len());
-        frame.extend_from_slice(&length.to_be_bytes());
-        frame.extend_from_slice(&payload);
+        let mut frame = Vec::new();
+        crate::jute::Writer::new(&mut frame).buffer(Some(&notification.encode()));
 
         let mut peers = self.shared.peers.lock();
         let peer = peers.by_id.entry(to).or_default();
@@ -325,7 +297,7 @@ impl ElectionPort {
         peer.votes_for_server_without_data =
             peer.newest_frame_is_looking && notification.vote.zxid == Zxid::ZERO;
         match &peer.link {
-            Some(link) => link.frame_ready.notify_one(),
+            Some(link) => link.signals.frame_ready.notify_one(),
             None => PortState::start_dial_unless_pending(&self.shared, to, peer, Vec::new()),
         }
     }
@@ -402,9 +374,7 @@ impl PortState {
                 addresses.push(address.clone());
             }
         }
-        shared
-            .runtime
-            .spawn(dial(Arc::clone(shared), sid, addresses, linked));
+        (shared.runtime).spawn(dial(Arc::clone(shared), sid, addresses, linked));
     }
 
     /// Makes `stream` the peer's connection, replacing any older one. The side that dialed keeps
@@ -417,14 +387,9 @@ impl PortState {
         is_outgoing: bool,
     ) -> bool {
         let mut peers = shared.peers.lock();
-        if !peers.by_id.contains_key(&sid)
-            && peers.unconfigured_peer_count() >= shared.options.strangers_max
-        {
+        let Some(peer) = peers.entry_within(sid, shared.options.strangers_max) else {
             return false;
-        }
-        peers.last_connection_generation += 1;
-        let generation = peers.last_connection_generation;
-        let peer = peers.by_id.entry(sid).or_default();
+        };
         if peer.next_frame.is_none() {
             peer.next_frame = peer.last_frame.clone();
         }
@@ -432,31 +397,12 @@ impl PortState {
             linked.notify_one();
         }
         peer.unreachable = None;
-        let wake = Arc::new(Notify::new());
-        let retire = Arc::new(Notify::new());
-        let context = connection::ConnectionContext {
-            sid,
-            generation,
-            frame_ready: Arc::clone(&wake),
-            replaced: Arc::clone(&retire),
-        };
-        let task = shared
-            .runtime
-            .spawn(connection::serve_connection(
-                Arc::clone(shared),
-                context,
-                stream,
-            ))
-            .abort_handle();
-        let link = ConnectionHandle {
-            generation,
-            frame_ready: wake,
-            replaced: retire,
-            task,
-        };
-        if let Some(old) = peer.link.replace(link) {
+        let signals = Arc::<ConnectionSignals>::default();
+        let serving = serve_connection(Arc::clone(shared), sid, Arc::clone(&signals), stream);
+        let task = shared.runtime.spawn(serving).abort_handle();
+        if let Some(old) = peer.link.replace(ConnectionHandle { signals, task }) {
             if is_outgoing {
-                old.replaced.notify_one();
+                old.signals.replaced.notify_one();
             } else {
                 old.task.abort();
             }
@@ -464,77 +410,49 @@ impl PortState {
         true
     }
 
-    /// Takes the next frame to send, if `generation` is still the peer's current connection.
-    fn take_frame(&self, sid: ServerId, generation: u64) -> Option<Bytes> {
+    /// Takes the next frame to send, if `signals` are still those of the peer's current connection.
+    fn take_frame(&self, sid: ServerId, signals: &Arc<ConnectionSignals>) -> Option<Bytes> {
         let mut peers = self.peers.lock();
-        let peer = peers.by_id.get_mut(&sid)?;
-        peer.link
-            .as_ref()
-            .filter(|link| link.generation == generation)?;
-        let frame = peer.next_frame.take()?;
-        peer.last_frame = Some(frame.clone());
-        Some(frame)
+        let peer = peers.by_id.get_mut(&sid).filter(|it| it.uses(signals))?;
+        peer.last_frame = Some(peer.next_frame.take()?);
+        peer.last_frame.clone()
     }
 
     /// Unregisters a closed connection. Returns true if it was the peer's current one.
-    fn remove_connection(&self, sid: ServerId, generation: u64) -> bool {
+    fn remove_connection(&self, sid: ServerId, signals: &Arc<ConnectionSignals>) -> bool {
         let mut peers = self.peers.lock();
-        let Some(peer) = peers.by_id.get_mut(&sid) else {
-            return false;
-        };
-        let in_use = peer
-            .link
-            .as_ref()
-            .is_some_and(|link| link.generation == generation);
-        if in_use {
-            peer.link = None;
-            if peer.addresses.is_empty() && peer.pending_dial.is_none() {
-                peers.by_id.remove(&sid);
-            }
-        }
-        in_use
+        let peer = peers.by_id.get_mut(&sid).filter(|it| it.uses(signals));
+        let was_current = peer.and_then(|peer| peer.link.take()).is_some();
+        peers.remove_if_unused(sid);
+        was_current
     }
 
     /// Marks the dial to `sid` as finished. Returns true if the peer now has a connection.
     fn finish_dial(&self, sid: ServerId) -> bool {
         let mut peers = self.peers.lock();
-        let Some(peer) = peers.by_id.get_mut(&sid) else {
-            return false;
-        };
-        peer.pending_dial = None;
-        let linked = peer.link.is_some();
-        if !linked && peer.addresses.is_empty() {
-            peers.by_id.remove(&sid);
-        }
-        linked
+        (peers.by_id.entry(sid)).and_modify(|peer| peer.pending_dial = None);
+        peers.remove_if_unused(sid);
+        peers.by_id.get(&sid).is_some_and(|it| it.link.is_some())
     }
 
     /// Logs, with a rate limit, why a peer stays unreachable: an election may never finish without
     /// it. Logs nothing outside LOOKING, where a server that is down is not remarkable.
     fn warn_unreachable(&self, sid: ServerId, reason: String) {
         let mut peers = self.peers.lock();
-        let Some(peer) = peers
-            .by_id
-            .get_mut(&sid)
-            .filter(|peer| peer.newest_frame_is_looking)
-        else {
+        let peer = peers.by_id.get_mut(&sid);
+        let Some(peer) = peer.filter(|peer| peer.newest_frame_is_looking) else {
             return;
         };
         let now = Instant::now();
-        let unreachable = peer.unreachable.get_or_insert(UnreachableWarningState {
-            since: now,
-            last_warning: None,
-        });
-        let should_warn = match &unreachable.last_warning {
-            None => now - unreachable.since >= UNREACHABLE_WARN_DELAY,
-            Some((last_reason, at)) if *last_reason == reason => {
-                now - *at >= UNREACHABLE_WARN_INTERVAL
-            }
-            Some((_, at)) => now - *at >= NEW_REASON_WARN_INTERVAL,
+        let (logged, at) = peer.unreachable.get_or_insert((None, now));
+        let interval = match logged {
+            None => UNREACHABLE_WARN_DELAY,
+            Some(logged) if *logged == reason => UNREACHABLE_WARN_INTERVAL,
+            Some(_) => NEW_REASON_WARN_INTERVAL,
         };
-        if should_warn {
+        if now - *at >= interval {
             warn!("Cannot open channel to {sid} at its election address: {reason}");
-            unreachable.last_warning = Some((reason, now));
+            (*logged, *at) = (Some(reason), now);
         }
     }
 
@@ -555,10 +473,7 @@ impl PortState {
 
     fn is_connected(&self, sid: ServerId) -> bool {
         let peers = self.peers.lock();
-        peers
-            .by_id
-            .get(&sid)
-            .is_some_and(|peer| peer.link.is_some())
+        peers.by_id.get(&sid).is_some_and(|it| it.link.is_some())
     }
 
     fn set_socket_options(&self, stream: &Stream) -> io::Result<()> {
@@ -573,10 +488,25 @@ impl PortState {
     }
 }
 
+impl PeerEntry {
+    fn uses(&self, signals: &Arc<ConnectionSignals>) -> bool {
+        (self.link.as_ref()).is_some_and(|link| Arc::ptr_eq(&link.signals, signals))
+    }
+}
+
 impl PeerTable {
-    fn unconfigured_peer_count(&self) -> usize {
-        let peers = self.by_id.values();
-        peers.filter(|peer| peer.addresses.is_empty()).count()
+    /// Returns the entry of `sid`, unless it would exceed the limit on unconfigured peers.
+    fn entry_within(&mut self, sid: ServerId, strangers_max: usize) -> Option<&mut PeerEntry> {
+        let strangers = self.by_id.values().filter(|it| it.addresses.is_empty());
+        let fits = self.by_id.contains_key(&sid) || strangers.count() < strangers_max;
+        fits.then(|| self.by_id.entry(sid).or_default())
+    }
+
+    /// Forgets an unconfigured peer that has neither a connection nor a dial in progress.
+    fn remove_if_unused(&mut self, sid: ServerId) {
+        self.by_id.retain(|&id, it| {
+            id != sid || !it.addresses.is_empty() || it.link.is_some() || it.pending_dial.is_some()
+        });
     }
 }
 
@@ -601,13 +531,10 @@ async fn run_accept_loop(shared: Arc<PortState>, mut port: PortListener) {
 async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: SocketAddr) {
     let mut stream = match shared.handshake.accept_tls_if_enabled(stream, peer).await {
         Ok(stream) => stream,
-        Err(error) => {
-            net::log_rejected("election", peer, &error);
-            return;
-        }
+        Err(error) => return net::log_rejected("election", peer, &error),
     };
     let reading = InitialMessage::read(&mut stream);
-    let initial = match tokio::time::timeout(shared.options.handshake_timeout, reading).await {
+    let initial = match timeout(shared.options.handshake_timeout, reading).await {
         Ok(Ok(Some(initial))) => initial,
         Ok(Ok(None)) => return,
         Ok(Err(reason)) => {
@@ -622,8 +549,7 @@ async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: Socke
     if let Err(error) = shared.handshake.authenticate_peer(&mut stream).await {
         // The peer sent an initial message, so an early EOF is a failure and not a port probe.
         let error = io::Error::new(io::ErrorKind::PermissionDenied, error);
-        net::log_rejected("election", peer, &error);
-        return;
+        return net::log_rejected("election", peer, &error);
     }
     shared.handshake.recent.request_refresh();
     let sid = match initial.sid {
@@ -642,12 +568,9 @@ async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: Socke
         drop(stream);
         debug!(%sid, %peer, "a server with a smaller id requested a dial-back");
         let mut peers = shared.peers.lock();
-        let known = peers.by_id.contains_key(&sid);
-        if !known && peers.unconfigured_peer_count() >= shared.options.strangers_max {
-            return;
+        if let Some(entry) = peers.entry_within(sid, shared.options.strangers_max) {
+            PortState::start_dial_unless_pending(shared, sid, entry, initial.addresses);
         }
-        let entry = peers.by_id.entry(sid).or_default();
-        PortState::start_dial_unless_pending(shared, sid, entry, initial.addresses);
     } else if let Err(error) = shared.set_socket_options(&stream) {
         debug!(%sid, %error, "failed to set socket options: the connection is already closed");
     } else if let Err(error) = screen::screen_replacement(shared, sid, &mut stream).await {
@@ -669,18 +592,11 @@ async fn dial(
 ) {
     let started = Instant::now();
     let mut outcome = connect_peer(&shared, sid, &addresses).await;
-    if outcome.is_ok()
-        && tokio::time::timeout(DIAL_BACK_WAIT, linked.notified())
-            .await
-            .is_err()
-    {
+    if outcome.is_ok() && timeout(DIAL_BACK_WAIT, linked.notified()).await.is_err() {
         // The peer read the dial-back request but did not dial; it may have died in between.
         outcome = connect_peer(&shared, sid, &addresses).await;
     }
-    if outcome
-        .as_ref()
-        .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-    {
+    if (outcome.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
         standalone::report_if_standalone(&shared, sid).await;
     }
     if shared.finish_dial(sid) {
@@ -707,8 +623,8 @@ async fn connect_peer(
     sid: ServerId,
     addresses: &[HostPort],
 ) -> io::Result<()> {
-    let (recent, timeout) = (&shared.handshake.recent, shared.options.connect_timeout);
-    let dialed = net::connect_any(addresses, recent, timeout).await?;
+    let (recent, limit) = (&shared.handshake.recent, shared.options.connect_timeout);
+    let dialed = net::connect_any(addresses, recent, limit).await?;
     let host = dialed.host();
     let stream = shared.handshake.connect_tls_if_enabled(dialed).await?;
     let dial_back = send_initial_message(shared, sid, stream, &host).await?;
@@ -729,35 +645,25 @@ async fn send_initial_message(
 ) -> io::Result<Option<Stream>> {
     shared.set_socket_options(&stream)?;
     let message = shared.initial_message.lock().clone();
+    // No dial-back is needed if the peer has connected in the meantime.
+    if sid > shared.my_id && shared.is_connected(sid) {
+        return Ok(None);
+    }
+    stream.write_all(&message).await?;
+    stream.flush().await?;
+    let handshake = &shared.handshake;
+    let has_authenticated = handshake.authenticate_self(&mut stream, host).await?;
     if sid > shared.my_id {
-        // No dial-back is needed if the peer has connected in the meantime.
-        if shared.is_connected(sid) {
-            return Ok(None);
-        }
-        initial_message::write(&mut stream, &message).await?;
-        if !shared
-            .handshake
-            .authenticate_self(&mut stream, host)
-            .await?
-        {
+        if !has_authenticated {
             // Close the write side, so that a peer that expects SASL does not wait for it.
             stream.shutdown().await?;
         }
         return Ok(Some(stream));
     }
-    initial_message::write(&mut stream, &message).await?;
-    shared
-        .handshake
-        .authenticate_self(&mut stream, host)
-        .await?;
     screen::screen_replacement(shared, sid, &mut stream).await?;
-    if PortState::register_connection(shared, sid, stream, true) {
-        Ok(None)
-    } else {
-        Err(io::Error::other(
-            "too many connections with servers that are not in the configuration",
-        ))
-    }
+    let error = "too many connections with servers that are not in the configuration";
+    let is_registered = PortState::register_connection(shared, sid, stream, true);
+    is_registered.then_some(None).ok_or(io::Error::other(error))
 }
 
 /// Waits for the peer to close the connection, which shows that it has read the dial-back request.
@@ -765,7 +671,7 @@ async fn send_initial_message(
 async fn wait_for_close(shared: &PortState, mut stream: Stream) -> io::Result<()> {
     let mut byte = [0];
     let closing = stream.read(&mut byte);
-    match tokio::time::timeout(shared.options.handshake_timeout, closing).await {
+    match timeout(shared.options.handshake_timeout, closing).await {
         Ok(Err(error)) => Err(error),
         Ok(Ok(_)) | Err(_) => Ok(()),
     }

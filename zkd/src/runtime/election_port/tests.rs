@@ -55,9 +55,7 @@ fn set_peer_address(port: &ElectionPort, sid: i64, at: SocketAddr) {
 /// Awaits `future`, and panics instead of hanging if it does not complete.
 async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     let limit = Duration::from_secs(20);
-    tokio::time::timeout(limit, future)
-        .await
-        .expect("timed out")
+    timeout(limit, future).await.expect("timed out")
 }
 
 async fn next(events: &mut Events) -> ElectionEvent {

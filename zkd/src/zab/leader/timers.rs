@@ -1,17 +1,11 @@
 //! The leader's timers: the limit on each phase, PINGs, and the periodic quorum check.
 
 use super::{Leader, LeaderPhase, LeaderTimer};
-use crate::ids::LinkId;
 
 impl Leader {
     pub(super) fn on_timeout(&mut self) {
-        let silent: Vec<LinkId> = self
-            .links
-            .iter()
-            .filter(|(_, link)| link.silence_deadline.is_some_and(|at| at <= self.now))
-            .map(|(&id, _)| id)
-            .collect();
-        for id in silent {
+        let now = self.now;
+        for id in self.link_ids(|link| link.silence_deadline.is_some_and(|at| at <= now)) {
             if self.has_claim(id) {
                 self.resolve_claim(id);
             } else {
@@ -41,7 +35,7 @@ impl Leader {
             LeaderPhase::AwaitingAckEpoch => "epoch to be acked by quorum",
             _ => "NEWLEADER to be acked by quorum",
         };
-        let limit = self.ticks_to_ms(self.config.init_limit);
+        let limit = self.init_limit_ms();
         self.end_role(format!(
             "Timeout while waiting for {waited_for} ({limit} ms)"
         ));

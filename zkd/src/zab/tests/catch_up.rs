@@ -117,6 +117,7 @@ fn a_follower_that_does_not_read_is_fed_from_the_log_in_order() {
     for _ in 0..400 {
         leader.step(NOW, LeaderInput::Flushed(LinkId(3)));
         for read in collect(&mut leader).0 {
+            assert!(leader.is_quorum_waiting_for_log());
             let chunk = (1..=7).map(|step| txn(Zxid(read.after.0 + step)));
             leader.step(NOW, LeaderInput::TxnsRead(read.link, Some(chunk.collect())));
             reads += 1;
@@ -127,6 +128,29 @@ fn a_follower_that_does_not_read_is_fed_from_the_log_in_order() {
     expected.insert(2 * 100, (packet::SYNC, Zxid::ZERO));
     assert_eq!(collect(&mut leader).1, expected);
     assert!(reads > 10, "the committed log has a limit");
+    assert!(!leader.is_quorum_waiting_for_log());
+}
+
+#[test]
+fn leases_get_the_grace_only_while_every_voter_is_known_to_grant_it() {
+    for (voters, expected_ms) in [(3, 1_750), (4, 1)] {
+        let mut leader = leader(voters);
+        leader.grace_ms = 1_750;
+        establish(&mut leader, &[2, 3]);
+        assert_eq!(leader.common_grace_ms(), 0, "no learner has leases yet");
+        for sid in [2_u8, 3] {
+            let heartbeat = crate::zab::Heartbeat {
+                sent_at: NOW,
+                learner: crate::ids::ServerId(sid.into()),
+                grace_ms: 2_000,
+                is_disk_stalled: false,
+                is_lagging: false,
+                is_unreachable: false,
+            };
+            let _ = connect(&mut leader, u64::from(sid) + 10, heartbeat.encode());
+        }
+        assert_eq!(leader.common_grace_ms(), expected_ms);
+    }
 }
 
 #[test]

@@ -1,0 +1,72 @@
+//! The actions that several roles add to the peer's next [`Ready`](super::Ready).
+
+use super::{DriverCommand, Envelope, PeerCore, StartServing, WriteBatch};
+use crate::event::{PeerEvent, ServerState};
+use crate::ids::{Epoch, LinkId, Zxid};
+use crate::zab::{BatchId, Write};
+
+impl PeerCore {
+    /// Allocates the id of an outgoing connection.
+    pub(super) fn allocate_link_id(&mut self) -> LinkId {
+        self.next_link += 1;
+        LinkId(self.next_link - 1)
+    }
+
+    /// Allocates a batch id for a disk operation that the peer requests outside Zab.
+    pub(super) fn allocate_batch_id(&mut self) -> BatchId {
+        self.next_batch.0 += 1;
+        BatchId(self.next_batch.0 - 1)
+    }
+
+    #[inline]
+    pub(super) fn log_zab_output(
+        &mut self,
+        notes: &[String],
+        warnings: &[String],
+        events: Vec<PeerEvent>,
+    ) {
+        notes.iter().for_each(|note| tracing::info!("{note}"));
+        warnings.iter().for_each(|text| tracing::warn!("{text}"));
+        self.out.events.extend(events);
+    }
+
+    #[inline]
+    pub(super) fn close_learners(&mut self, links: impl IntoIterator<Item = LinkId>) {
+        (self.out.control).extend(links.into_iter().map(DriverCommand::CloseLearner));
+    }
+
+    /// Queues the messages in `send`, and a write batch with the messages that wait for it.
+    #[inline]
+    pub(super) fn send_and_write<T>(
+        &mut self,
+        send: Vec<T>,
+        batch: Option<(BatchId, Vec<Write>, Vec<T>)>,
+        address: impl Fn(T) -> Envelope,
+    ) {
+        self.out.send.extend(send.into_iter().map(&address));
+        if let Some((mark, write, after)) = batch {
+            self.out.batches.push(WriteBatch {
+                write,
+                mark,
+                send_after_write: after.into_iter().map(address).collect(),
+            });
+        }
+    }
+
+    /// Opens the server to clients, and sets the established epoch in its election notifications
+    /// (Apache's `updateElectionVote`).
+    pub(super) fn start_serving(&mut self, state: ServerState, epoch: Epoch, zxid: Zxid) {
+        (self.election.iter_mut()).for_each(|it| it.set_peer_epoch(epoch));
+        self.awaits_first_commit = true;
+        self.out.serve = Some(StartServing { state, zxid });
+        let (epoch, zxid) = (epoch.0, zxid.0);
+        (self.out.events).push(PeerEvent::Serving { state, epoch, zxid });
+    }
+
+    #[inline]
+    pub(super) fn report_if_first_commit(&mut self, Zxid(zxid): Zxid) {
+        if std::mem::take(&mut self.awaits_first_commit) {
+            self.out.events.push(PeerEvent::FirstCommit { zxid });
+        }
+    }
+}

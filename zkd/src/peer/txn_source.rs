@@ -1,0 +1,97 @@
+//! The origin of all transactions, on the leader and on a standalone server: validates requests,
+//! tracks the sessions, and issues the server's own requests when their time has come.
+
+use super::PeerCore;
+use super::expiry::ContainerReaper;
+use super::txn_encoder::TxnEncoder;
+use crate::ids::Zxid;
+use crate::pipeline::{Delivery, Prep, Request};
+use crate::record::txn::{TxnHeader, TxnRecord};
+use crate::session::SessionTracker;
+use crate::time::Instant;
+
+/// The state from which a server creates transactions.
+pub(super) struct TxnSource {
+    pub(super) prep: Prep,
+    pub(super) encoder: TxnEncoder,
+    /// Every session of the ensemble; this server alone expires them.
+    pub(super) sessions: SessionTracker,
+    reaper: ContainerReaper,
+    /// Transactions delivered since the last [`Self::on_applied`].
+    delivered: Vec<TxnHeader>,
+    /// Time of the last [`Self::on_applied`]. Used as an already expired deadline to continue an
+    /// operation that takes several transactions.
+    applied_at: Instant,
+}
+
+impl TxnSource {
+    /// Creates a source whose sessions last `grace_ms` longer than their timeouts.
+    pub(super) fn new(core: &PeerCore, grace_ms: u32) -> Self {
+        Self {
+            prep: Prep::new(core.config.prep.clone()),
+            encoder: TxnEncoder::default(),
+            sessions: SessionTracker::with_grace(core.config.tick_time_ms, grace_ms.into()),
+            reaper: ContainerReaper::new(&core.config, core.now.instant),
+            delivered: Vec::new(),
+            applied_at: core.now.instant,
+        }
+    }
+
+    /// Starts the timers. Every session gets a full timeout, because its client could not send
+    /// heartbeats until now.
+    pub(super) fn start(&mut self, core: &PeerCore) {
+        let (tree, now) = (core.server.tree().read(), core.now.instant);
+        (self.prep).init_session_tracker(&tree, &mut self.sessions, now);
+        self.reaper = ContainerReaper::new(&core.config, now);
+    }
+
+    /// Turns `request` into the transaction `zxid`.
+    #[inline]
+    pub(super) fn prepare(&mut self, core: &PeerCore, request: &Request, zxid: Zxid) -> TxnRecord {
+        (self.prep).set_over_memory_limit(core.server.is_over_memory_limit());
+        let tree = core.server.tree().read();
+        (self.prep).prepare(&tree, &mut self.sessions, request, zxid, core.now)
+    }
+
+    /// Passes a committed transaction to the tree.
+    #[inline]
+    pub(super) fn deliver(&mut self, core: &mut PeerCore, record: TxnRecord) {
+        self.delivered.push(record.header);
+        core.out.deliver.push(Delivery::Txn(record));
+    }
+
+    /// Drops the outstanding changes of the delivered transactions, which are now in the tree.
+    pub(super) fn on_applied(&mut self, now: Instant) {
+        for header in self.delivered.drain(..) {
+            self.prep.on_applied(&header, &mut self.sessions);
+        }
+        self.applied_at = now;
+    }
+
+    pub(super) fn poll_timeout(&self) -> Instant {
+        if self.prep.has_unfinished(&self.delivered) {
+            return self.applied_at;
+        }
+        let check_at = self.reaper.check_at;
+        (self.sessions.poll_timeout()).map_or(check_at, |at| at.min(check_at))
+    }
+
+    /// Returns the server's own requests that are due. `apply_touches` runs before any session
+    /// expires, so that a session whose heartbeat has already been received stays.
+    pub(super) fn take_due_requests(
+        &mut self,
+        core: &mut PeerCore,
+        apply_touches: fn(&mut PeerCore, &mut SessionTracker),
+    ) -> Vec<Request> {
+        let (mut requests, now) = (self.prep.take_unfinished(), core.now.instant);
+        if self.sessions.poll_timeout().is_some_and(|at| at <= now) {
+            apply_touches(core, &mut self.sessions);
+            for session in self.sessions.mark_expired_as_closing(now) {
+                core.server.metrics().stale_sessions_expired.increment();
+                requests.push(Request::expire_session_request(session));
+            }
+        }
+        requests.extend(self.reaper.on_timeout(core));
+        requests
+    }
+}
