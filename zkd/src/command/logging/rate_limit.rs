@@ -2,7 +2,8 @@
 //!
 //! Only events with a `peer` field, the remote address, are limited. Messages count as repeats if
 //! they have the same call site, the same text apart from numbers, and the same host. The first one
-//! is logged, and a minute later the number of repeats.
+//! is logged, and a minute later the number of repeats. If a message has a `session` field, a few
+//! sessions of each host are logged, because one host often runs several applications.
 //!
 //! Memory and output are bounded: hosts and message variants beyond a limit are counted together.
 //! Messages below the `info` level are for debugging and are never suppressed.
@@ -22,6 +23,8 @@ const SUPPRESSION_WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of hosts per message group whose first message is logged. Further hosts are only
 /// counted.
 const LOGGED_HOSTS_PER_GROUP_MAX: usize = 20;
+/// Maximum number of sessions per host and message group whose first message is logged.
+const LOGGED_SESSIONS_PER_HOST_MAX: usize = 5;
 /// Maximum number of message groups per call site. Further variants share one group.
 const GROUPS_PER_CALLSITE_MAX: usize = 10;
 /// Maximum number of characters of a message that a summary quotes.
@@ -39,7 +42,8 @@ type Callsite = (&'static str, Option<u32>);
 struct MessageGroup {
     since: Instant,
     level: Level,
-    hosts: HashSet<String>,
+    /// The hosts whose message was logged, each with its logged sessions.
+    hosts: HashMap<String, HashSet<Option<String>>>,
     suppressed: u64,
     /// The most recently suppressed message.
     last_suppressed: HostTriggeredMessage,
@@ -49,6 +53,7 @@ struct MessageGroup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HostTriggeredMessage {
     host: String,
+    session: Option<String>,
     text: String,
     /// Hash of the text without its numbers.
     fingerprint: u64,
@@ -80,12 +85,17 @@ impl RateLimiter {
         let group = groups.entry(key).or_insert_with(|| MessageGroup {
             since: now,
             level,
-            hosts: HashSet::new(),
+            hosts: HashMap::new(),
             suppressed: 0,
             last_suppressed: HostTriggeredMessage::default(),
         });
-        if group.hosts.len() < LOGGED_HOSTS_PER_GROUP_MAX && group.hosts.insert(line.host.clone()) {
-            return true;
+        if group.hosts.len() < LOGGED_HOSTS_PER_GROUP_MAX || group.hosts.contains_key(&line.host) {
+            let sessions = group.hosts.entry(line.host.clone()).or_default();
+            if sessions.len() < LOGGED_SESSIONS_PER_HOST_MAX
+                && sessions.insert(line.session.clone())
+            {
+                return true;
+            }
         }
         group.suppressed += 1;
         group.last_suppressed = line;
@@ -148,6 +158,9 @@ impl HostTriggeredMessage {
             self.host = host.unwrap_or_else(|_| value.to_owned());
             return;
         }
+        if field.name() == "session" {
+            self.session = Some(value.to_owned());
+        }
         let separator = if self.text.is_empty() { "" } else { ", " };
         match field.name() {
             "message" => write!(self.text, "{separator}{value}"),
@@ -190,6 +203,7 @@ mod tests {
     fn line(host: &str, text: &str) -> HostTriggeredMessage {
         HostTriggeredMessage {
             host: host.to_owned(),
+            session: None,
             text: text.to_owned(),
             fingerprint: fingerprint(text),
         }
@@ -235,6 +249,20 @@ mod tests {
             repeats.admit_or_count_suppressed(CALLSITE, level, again, start + SUPPRESSION_WINDOW),
             "a new minute"
         );
+    }
+
+    #[test]
+    fn busy_session_hides_neither_its_neighbors_nor_other_hosts() {
+        let (mut repeats, now) = (RateLimiter::default(), Instant::now());
+        let mut admit = |host, session: usize| {
+            let mut line = line(host, "slow request");
+            line.session = Some(session.to_string());
+            repeats.admit_or_count_suppressed(CALLSITE, Level::WARN, line, now)
+        };
+        assert_eq!((0..100).filter(|_| admit("10.0.0.1", 0)).count(), 1);
+        let neighbors = (1..100).filter(|session| admit("10.0.0.1", *session));
+        assert_eq!(neighbors.count(), LOGGED_SESSIONS_PER_HOST_MAX - 1);
+        assert!(admit("10.0.0.2", 100));
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod sample;
 mod tests;
 mod window;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -43,6 +44,8 @@ use crate::time::Instant;
 
 /// Maximum number of slow requests that wait to be logged. Further ones are only counted.
 const SLOW_REQUESTS_MAX: usize = 1024;
+/// Maximum number of those that belong to one session.
+const SLOW_REQUESTS_PER_SESSION_MAX: usize = 8;
 
 /// Server-wide record of recent client activity.
 #[derive(Debug, Default)]
@@ -84,7 +87,8 @@ pub(crate) struct SlowRequest {
 #[derive(Debug, Default)]
 pub(crate) struct SlowRequests {
     pub(crate) requests: Vec<SlowRequest>,
-    /// Number of requests beyond [`SLOW_REQUESTS_MAX`].
+    count_by_session: BTreeMap<SessionId, usize>,
+    /// Number of requests beyond the limits.
     pub(crate) omitted: u64,
 }
 
@@ -123,7 +127,10 @@ impl Activity {
 
     pub(crate) fn record_slow(&self, request: SlowRequest) {
         let mut slow = self.slow.lock();
-        if slow.requests.len() < SLOW_REQUESTS_MAX {
+        let session = request.requester.session;
+        let count = slow.count_by_session.get(&session).copied().unwrap_or(0);
+        if slow.requests.len() < SLOW_REQUESTS_MAX && count < SLOW_REQUESTS_PER_SESSION_MAX {
+            slow.count_by_session.insert(session, count + 1);
             slow.requests.push(request);
         } else {
             slow.omitted += 1;

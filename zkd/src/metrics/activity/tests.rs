@@ -245,3 +245,26 @@ fn finds_the_paths_of_a_multi_and_accepts_every_truncation() {
         "x".repeat(256) + "..."
     );
 }
+
+#[test]
+fn busy_session_leaves_room_for_the_slow_requests_of_others() {
+    let activity = Activity::default();
+    for session in std::iter::repeat_n(1, 5000).chain([2]).map(SessionId) {
+        let address = address(1);
+        activity.record_slow(SlowRequest {
+            requester: Requester { address, session },
+            op: OpCode::SetData,
+            path: None,
+            zxid: Zxid::NONE,
+            received: NOW,
+            completed: NOW,
+            was_queued: true,
+        });
+    }
+    let slow = activity.take_slow().unwrap();
+    assert_eq!(
+        slow.requests.last().unwrap().requester.session,
+        SessionId(2)
+    );
+    assert_eq!(slow.requests.len() as u64 + slow.omitted, 5001);
+}
