@@ -4,13 +4,15 @@
 //! Invariant: a result has no gap. Within an epoch the zxids show that. The first transaction of an
 //! epoch may follow any zxid, and a SNAP may have replaced the history in between, so that step
 //! needs a log that zkd wrote: a SNAP starts a new log, whose sync marker names its predecessor.
+//! Recovery guesses the predecessor of a marker that a crash has lost, so no snapshot may lie
+//! between the two logs either.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
 use super::recover::continues_history;
-use super::{Disk, LogReader, StorageError, TXN_OVERHEAD};
+use super::{Disk, LogReader, StorageError, TXN_OVERHEAD, snapshot};
 use crate::ids::Zxid;
 
 /// Number of chunk ends that are remembered. Each learner that is behind needs one.
@@ -73,7 +75,9 @@ impl CatchUpReader {
             }
             let is_proven = match logs.current_marker().map(|marker| marker.prev_zxid) {
                 _ if zxid.epoch() == last.epoch() => true,
-                Some(before) => is_same_file || before == last,
+                Some(before) => {
+                    is_same_file || before == last && !has_snapshot_between(disk, last, zxid)?
+                }
                 None => false,
             };
             let is_in_chunk = bytes < self.chunk_bytes;
@@ -100,4 +104,13 @@ impl CatchUpReader {
         let file = file.to_owned();
         (self.resume_points).push_front(ResumePoint { zxid, file, offset });
     }
+}
+
+fn has_snapshot_between<D: Disk>(
+    disk: &D,
+    after: Zxid,
+    before: Zxid,
+) -> Result<bool, StorageError> {
+    let snapshots = snapshot::list(disk)?;
+    Ok((snapshots.iter()).any(|file| after < file.zxid && file.zxid < before))
 }

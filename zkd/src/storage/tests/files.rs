@@ -201,6 +201,9 @@ fn catching_up_crosses_an_epoch_only_where_no_snap_can_lie_between() {
         assert_eq!(next(old, u64::MAX), is_gapless.then(|| vec![new]));
         assert_eq!(next(new, u64::MAX), Some(vec![new + 1]));
         assert_eq!(next(old - 1, 100), None, "a snapshot is cheaper");
+        // After a crash, the marker may name the previous log although a restore lies between.
+        disk.put(Dir::Snap, "snapshot.1ffffffff", b"");
+        assert_eq!(next(old, u64::MAX), None);
     }
 }
 
