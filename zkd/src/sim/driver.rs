@@ -176,6 +176,11 @@ impl World {
         let backlog = std::mem::take(&mut server.paused_client_input);
         let election_events = std::mem::take(&mut server.paused_election_events);
         server.resumed_at_us = now_us;
+        let process = server.process.as_ref();
+        if process.is_some_and(|process| process.peer.zab_leader().is_some()) {
+            // Its followers hear it again, so a failure that follows at once is a new one.
+            self.liveness.on_server_or_link_lost(now_us);
+        }
         self.trace(format_args!("n{id} goes on"));
         for event in election_events {
             self.handle_server_event(event);
