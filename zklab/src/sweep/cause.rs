@@ -36,14 +36,7 @@ const CONNECTION_ERRORS: [&str; 15] = [
 const CONNECTION_ERROR_ENDINGS: [&str; 3] =
     ["connection loss", "connection lost", "session expired"];
 /// Words of a failed check, in lower case.
-const ASSERTIONS: [&str; 6] = [
-    "assert",
-    "invariant",
-    "violat",
-    "expected",
-    "mismatcherror",
-    "did not raise",
-];
+const ASSERTIONS: [&str; 5] = ["assert", "invariant", "violat", "expected", "did not raise"];
 /// Words after which a failed check names what it found instead, in lower case.
 const ACTUAL_VALUE_MARKERS: [&str; 2] = ["but was", "but got"];
 /// Errors that indicate a bug whatever caused them, in lower case.
@@ -264,15 +257,17 @@ fn explain_by_traffic<'l>(run: &CaseRun, error: &'l str) -> Option<&'l str> {
     if giving_up::has_ended_while_cut_off(run) {
         return Some(error);
     }
-    if !is_assertion(error) {
-        let has_given_up = giving_up::has_ended_at_lost_request(run)
-            || contains_any(error, &NO_NODE_ERRORS) && giving_up::has_ended_at_lost_ephemeral(run);
-        return has_given_up.then_some(error);
+    let is_check = is_assertion(error);
+    if !is_check
+        && (giving_up::has_ended_at_lost_request(run)
+            || contains_any(error, &NO_NODE_ERRORS) && giving_up::has_ended_at_lost_ephemeral(run))
+    {
+        return Some(error);
     }
     if giving_up::has_ended_at_lost_release(run) {
         return Some(LOST_RELEASE_CAUSE);
     }
-    giving_up::has_ended_at_reacquired_lock(run).then_some(REACQUIRED_LOCK_CAUSE)
+    (is_check && giving_up::has_ended_at_reacquired_lock(run)).then_some(REACQUIRED_LOCK_CAUSE)
 }
 
 /// Returns the connection error that ended a thread, if the lack of that thread's result can
@@ -577,6 +572,7 @@ mod tests {
             classify(&run).0
         };
         assert_eq!(kind("cannot delete", false), GaveUp);
+        assert_eq!(kind("MismatchError: Differences: [", false), GaveUp);
         assert_eq!(kind("cannot delete", true), Misbehaved);
         assert_eq!(kind("AssertionError", false), Misbehaved);
         assert_eq!(kind("NullPointerException", false), Misbehaved);
