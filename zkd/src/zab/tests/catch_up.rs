@@ -141,7 +141,7 @@ fn leases_get_the_grace_only_while_every_voter_is_known_to_grant_it() {
         for sid in [2_u8, 3] {
             let heartbeat = crate::zab::Heartbeat {
                 sent_at: NOW,
-                learner: crate::ids::ServerId(sid.into()),
+                learner: ServerId(sid.into()),
                 grace_ms: 2_000,
                 is_disk_stalled: false,
                 is_lagging: false,
