@@ -55,8 +55,8 @@ pub struct LinkDecoder {
 struct IncomingSnapshot {
     zxid: Zxid,
     loader: SnapshotLoader,
-    /// True once only the signature is missing.
-    is_complete: bool,
+    /// Set once the snapshot is complete and only the signature is missing.
+    tree: Option<Box<DataTree>>,
 }
 
 impl LinkDecoder {
@@ -93,7 +93,7 @@ impl LinkDecoder {
             self.snapshot = Some(IncomingSnapshot {
                 zxid: packet.zxid,
                 loader: SnapshotLoader::new(),
-                is_complete: false,
+                tree: None,
             });
             return self.decode_snapshot();
         }
@@ -126,13 +126,17 @@ impl LinkDecoder {
         let Some(loading) = &mut self.snapshot else {
             return Ok(None);
         };
-        if !loading.is_complete {
+        if loading.tree.is_none() {
             let progress = loading.loader.feed(&self.buffer)?;
             self.buffer.advance(progress.consumed);
-            loading.is_complete = progress.done;
+            if !progress.done {
+                return Ok(None);
+            }
+            let loader = std::mem::take(&mut loading.loader);
+            loading.tree = Some(Box::new(loader.finish()?));
         }
         let length = 4 + SNAPSHOT_SIGNATURE.len();
-        if !loading.is_complete || self.buffer.len() < length {
+        if self.buffer.len() < length {
             return Ok(None);
         }
         let mut reader = Reader::new(&self.buffer[..length]);
@@ -143,9 +147,10 @@ impl LinkDecoder {
             });
         }
         self.buffer.advance(length);
-        let (zxid, tree) = (loading.zxid, std::mem::take(&mut loading.loader).finish()?);
-        self.snapshot = None;
-        Ok(Some(LinkItem::Snapshot(zxid, Box::new(tree))))
+        let IncomingSnapshot { zxid, tree, .. } =
+            self.snapshot.take().expect("a snapshot is being read");
+        let tree = tree.expect("the body was complete before the signature was read");
+        Ok(Some(LinkItem::Snapshot(zxid, tree)))
     }
 }
 

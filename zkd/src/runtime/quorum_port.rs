@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::AsyncReadExt;
@@ -373,11 +374,7 @@ impl QuorumLinks {
             if side == LinkRole::Learner && self.backlog.is_full() {
                 self.backlog.wait_for_capacity().await;
             }
-            let buffer = decoder.buffer();
-            if buffer.capacity() - buffer.len() < READ_BUFFER_FREE_MIN {
-                buffer.reserve(READ_BUFFER_GROWTH_BYTES);
-            }
-            let count = match read.read_buf(buffer).await {
+            let count = match read.read_buf(with_free_space(decoder.buffer())).await {
                 Ok(0) => return CloseReason::Lost("closed by the peer".to_owned()),
                 Ok(count) => count,
                 Err(error) => return CloseReason::Lost(format!("failed to read: {error}")),
@@ -517,6 +514,13 @@ pub(super) enum LinkRole {
     Learner,
     /// The learner's side of a heartbeat link, which never waits for the disk.
     Heartbeat,
+}
+
+fn with_free_space(buffer: &mut BytesMut) -> &mut BytesMut {
+    if buffer.capacity() - buffer.len() < READ_BUFFER_FREE_MIN {
+        buffer.reserve(READ_BUFFER_GROWTH_BYTES);
+    }
+    buffer
 }
 
 async fn dial_until(

@@ -72,9 +72,9 @@ struct FieldScanner<'a> {
 
 impl FieldScanner<'_> {
     fn int(&mut self) -> Option<i32> {
-        let bytes = self.bytes.get(self.offset..)?.first_chunk()?;
+        let bytes = self.bytes.get(self.offset..self.offset + 4)?;
         self.offset += 4;
-        Some(i32::from_be_bytes(*bytes))
+        Some(i32::from_be_bytes(bytes.try_into().ok()?))
     }
 
     /// Skips a buffer or string. Returns `None` if it is incomplete.
