@@ -10,7 +10,7 @@
 //! session its full timeout. All times are read from this server's clock, so only the rates of the
 //! servers' clocks need to agree. `peer::lease` exchanges the messages.
 //!
-//! Apache ZooKeeper expires a session up to one tick after its timeout. A zkd leader always waits for
+//! Apache ZooKeeper expires a session up to one tick after its timeout. By default, zkd waits for
 //! most of that tick, the *grace*, and leases last that much longer. A renewal may therefore be
 //! about as late as a touch that keeps a session alive on Apache.
 

@@ -2,7 +2,8 @@
 //!
 //! Deadlines are rounded up to whole ticks so that sessions expire in batches. A session that is
 //! silent from `t` expires at the first tick boundary after `t + timeout`, which is at most
-//! `tickTime` late. Counterpart: `ExpiryQueue`.
+//! `tickTime` late. A leader with a lease grace uses only the end of that tick. Counterpart:
+//! `ExpiryQueue`.
 //!
 //! Invariant: each session belongs to exactly one expiry bucket. A touch only updates the deadline.
 //! When the bucket is due, sessions with a later deadline move to a later bucket. A touch therefore

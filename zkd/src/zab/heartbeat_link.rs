@@ -96,7 +96,8 @@ impl Leader {
         let graces = self
             .learner_health()
             .map(|(_, last, _)| last.map_or(0, |it| it.grace_ms));
-        // A voter that is away may return without a grace and be elected. 1 ms still allows that.
+        // A voter that is away may return without a grace and be elected, so leases get almost
+        // none. The result is 1 ms, because 0 would also turn early elections off.
         let is_here = |sid: &ServerId| {
             *sid == self.config.my_id || self.learner_health().any(|it| it.0 == *sid)
         };
