@@ -41,8 +41,8 @@ use crate::zab::Outgoing;
 use self::outbox::{Outbox, OutboxWriter, Segment};
 use super::inbox::{DriverInput, DriverSender};
 use super::net::{
-    self, DialedConnection, HostPort, PeerHandshake, PortListener, ReadHalf, ReservedPort, Stream,
-    WriteHalf,
+    self, CongestionCheck, DialedConnection, HostPort, PeerHandshake, PortListener, ReadHalf,
+    ReservedPort, Stream, WriteHalf,
 };
 use super::os::malloc_trim;
 use super::os::memory_budget::MemoryBudget;
@@ -325,10 +325,11 @@ impl QuorumLinks {
                 // Linux doubles the retransmission interval under BBR, whatever the other options.
                 let _ = SockRef::from(stream.socket()).set_tcp_congestion(b"reno");
             }
+            let congestion = CongestionCheck::new(stream.socket());
             let (read, write) = stream.into_split();
             tokio::select! {
                 end = self.run_read_loop(link, side, read) => end,
-                end = self.run_write_loop(link, &outbox, write) => end,
+                end = self.run_write_loop(link, &outbox, write, congestion) => end,
             }
         };
         // The watcher rarely wakes, so it gets its own task instead of a poll for each packet.
@@ -445,6 +446,7 @@ impl QuorumLinks {
         link: LinkId,
         outbox: &Outbox,
         mut write: WriteHalf,
+        mut congestion: CongestionCheck,
     ) -> CloseReason {
         loop {
             let (segment, closed) = outbox.pop_with_close_flag();
@@ -461,6 +463,7 @@ impl QuorumLinks {
                 }
                 None if closed => return CloseReason::ClosedLocally,
                 None => {
+                    congestion.wait_after_write().await;
                     outbox.wake.notified().await;
                     Ok(())
                 }

@@ -7,6 +7,7 @@
 //!
 //! The protocols and the redial policy belong to the callers.
 
+mod congestion;
 mod dial;
 pub(super) mod endpoints;
 mod identity;
@@ -23,6 +24,7 @@ use nix::{libc, setsockopt_impl, sockopt_impl};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
+pub(super) use self::congestion::CongestionCheck;
 pub(super) use self::dial::connect_any;
 pub(super) use self::identity::{Identity, SharedIdentity, is_ensemble_id};
 pub use self::listen::BindError;
