@@ -478,6 +478,9 @@ impl Election {
                 self.received_count += 1;
                 let needs_reply = notification.is_suspicion()
                     || sender_is_looking && notification.vote.election_epoch < self.round;
+                if let Some(before) = before.as_ref().filter(|_| sender_is_looking) {
+                    self.stand_back_if_abandoned(before, notification.vote);
+                }
                 let missed_own_vote = before.is_some_and(|before| !before.is_looking());
                 self.on_vote(from, &notification, missed_own_vote);
                 if needs_reply && self.phase == ElectionPhase::Looking {

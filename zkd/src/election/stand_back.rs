@@ -5,9 +5,12 @@
 //! themselves; Zab's discovery ensures that they have every committed transaction. The server
 //! becomes a candidate again if the others cannot form a quorum, or have not decided in time.
 
-use super::{Election, ElectionTimer, Notification, Reachability, Vote};
+use super::{Election, ElectionTimer, LastNotification, Notification, Reachability, Vote};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
+
+/// Time in ms after which a voter that starts a new round has tried in vain to follow its candidate.
+const FAILED_DIAL_MS: u64 = 750;
 
 impl Vote {
     /// Returns true if the sender stands back and supports no candidate yet.
@@ -35,18 +38,18 @@ impl Election {
     /// Returns true if the other voters, as far as is known, can elect a leader without this server.
     pub(crate) fn can_be_replaced(&self) -> bool {
         self.config.verifier.is_quorum(|sid| {
-            self.peers.get(&sid).is_some_and(|peer| {
-                peer.reach != Reachability::Unreachable
-                    && peer.abstention.is_none()
-                    && !self.is_avoided(sid)
-            })
+            let peer = self.peers.get(&sid).filter(|_| !self.is_avoided(sid));
+            peer.is_some_and(|it| it.reach != Reachability::Unreachable && it.abstention.is_none())
         })
     }
 
-    /// Forgets that voters were empty or abstained, if they have a leader's history by now.
+    /// Forgets that voters were empty or abstained, if they have a leader's history by now. A voter
+    /// that only stood back runs again if it is needed, and so does an avoided one.
     pub(crate) fn forget_unfit_voters(&mut self, has_history: impl Fn(ServerId) -> bool) {
-        for (_, peer) in self.peers.iter_mut().filter(|(sid, _)| has_history(**sid)) {
-            (peer.is_empty, peer.abstention) = (false, None);
+        self.avoided.0 = ServerId::NONE;
+        for (&sid, peer) in &mut self.peers {
+            peer.is_empty &= !has_history(sid);
+            (peer.abstention).take_if(|vote| has_history(sid) || vote.is_standing_back());
         }
     }
 
@@ -60,6 +63,17 @@ impl Election {
         {
             peer.is_empty = vote.is_empty();
             peer.abstention = (vote.zxid == Zxid::NONE).then_some(vote);
+        }
+    }
+
+    /// Stands back in the round of `vote` if its sender has given up on this server, which it
+    /// supported `before`. Behind a firewall, a server can win without ever hearing that it has.
+    pub(super) fn stand_back_if_abandoned(&mut self, before: &LastNotification, vote: Vote) {
+        let is_after_dial = !before.is_looking() || self.now - before.received_at >= FAILED_DIAL_MS;
+        let was_candidate = before.notification.vote.leader == self.config.my_id;
+        let may_vote = self.initial.zxid >= Zxid::ZERO;
+        if is_after_dial && was_candidate && vote.election_epoch > self.round && may_vote {
+            (self.timers).set(ElectionTimer::StandBack, self.now + FAILED_DIAL_MS);
         }
     }
 

@@ -31,8 +31,8 @@ pub(super) struct Health {
     /// How long the disk has spent on the oldest batch, in ms. It is counted in intervals, so that
     /// a pause of the process does not count.
     disk_wait_ms: u64,
-    /// The last time at which the disk was not behind a quorum of followers.
-    kept_up_at: Instant,
+    /// How long the fastest follower took to log a batch, in ms, when that was last seen.
+    follower_wait_ms: u64,
     probe_at: Instant,
     /// Attempts to lead or to reach a leader that have failed since this server last served.
     pub(super) failed_attempts: u32,
@@ -85,15 +85,15 @@ impl PeerCore {
     }
 
     /// Makes this server stand back in the election that is about to start, if it is unfit to lead.
-    /// A server that has restored a database must win, or the others would discard it.
+    /// A server that has restored a database first tries to win, or the others would discard it.
+    /// What the last leader found out about this server's ports counts only for the first attempt.
     pub(super) fn stand_back_if_unfit(&mut self) {
-        let is_unfit = std::mem::take(&mut self.health.has_failed_to_lead)
-            || self.health.disk_wait_ms >= ATTEMPT_LIMIT_MS
-            || self.has_problem(Problem::Unreachable);
+        let is_unfit = self.health.disk_wait_ms >= ATTEMPT_LIMIT_MS
+            || self.health.failed_attempts == 0 && self.has_problem(Problem::Unreachable);
         let duration_ms = self.attempt_limit_ms();
-        if is_unfit
+        let has_failed = std::mem::take(&mut self.health.has_failed_to_lead);
+        if (has_failed || is_unfit && !self.is_restore_pending())
             && self.defect == HistoryDefect::None
-            && !self.is_restore_pending()
             && let Some(election) = self.election.as_mut().filter(|it| it.may_stand_back())
         {
             election.stand_back(duration_ms);
@@ -106,9 +106,8 @@ impl PeerCore {
         if health.check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        if let Some(&(_, since)) = health.batches.front() {
-            health.disk_wait_ms = (health.disk_wait_ms + CHECK_INTERVAL_MS).min(now - since);
-        }
+        let age_ms = health.batches.front().map_or(0, |&(_, since)| now - since);
+        health.disk_wait_ms = (health.disk_wait_ms + CHECK_INTERVAL_MS).min(age_ms);
         if leader.is_some() || !health.batches.is_empty() {
             health.schedule_check(now);
         }
@@ -116,14 +115,15 @@ impl PeerCore {
         self.report_own(Problem::DiskStalled, wait_ms >= DISK_STALL_MS);
         if let Some(leader) = leader {
             self.check_learners(leader);
-            if !leader.is_disk_behind_quorum() {
-                self.health.kept_up_at = now;
+            if age_ms == 0 || leader.are_all_disks_busy() {
+                self.health.follower_wait_ms = age_ms;
             }
-            if !leader.is_established() {
-                self.resign_if_attempt_failed(leader);
-            } else if wait_ms >= ATTEMPT_LIMIT_MS {
+            if wait_ms >= ATTEMPT_LIMIT_MS && !leader.is_in_discovery() {
                 leader.sync_waiting_learners_from_memory();
-                self.transfer_if_disk_is_stalled(leader);
+            }
+            match leader.is_established() {
+                true => self.transfer_if_disk_is_stalled(leader),
+                false => self.resign_if_attempt_failed(leader),
             }
         }
     }
@@ -172,16 +172,17 @@ impl PeerCore {
     }
 
     /// Transfers a leadership that this server's disk holds up. A quorum of followers commits
-    /// without that disk, so the leader stays until writers have to wait for it. Apache learners
-    /// disconnect their clients at every election, so with them it waits for `syncLimit`.
+    /// without that disk, so the leader stays until writers have to wait for it, and as long as no
+    /// follower's disk is clearly faster. Apache learners disconnect their clients at every
+    /// election, so with them it waits for `syncLimit`.
     fn transfer_if_disk_is_stalled(&self, leader: &mut Leader) {
         let limit_ms = match leader.learner_health().all(|it| it.1.is_some()) {
             true => ATTEMPT_LIMIT_MS,
             false => self.config.tick_time_ms * u64::from(self.config.sync_limit),
         };
-        let is_behind = self.now.instant - self.health.kept_up_at >= ATTEMPT_LIMIT_MS;
-        if self.health.disk_wait_ms >= limit_ms
-            && (is_behind && leader.is_congested() || leader.is_quorum_waiting_for_log())
+        let is_congested = leader.is_congested() && leader.is_disk_behind_quorum();
+        if self.health.disk_wait_ms >= limit_ms.max(self.health.follower_wait_ms + ATTEMPT_LIMIT_MS)
+            && (is_congested || leader.is_quorum_waiting_for_log())
             && leader.step_down_reason().is_none()
             && leader.start_transfer(self.now.instant)
         {

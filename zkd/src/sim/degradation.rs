@@ -15,7 +15,7 @@ impl World {
 
     pub(super) fn degrade(&mut self, id: ServerId, degradation: Degradation) {
         self.degraded = Some((id, degradation));
-        self.liveness.on_server_or_link_lost(self.now_us);
+        self.liveness.restart(self.now_us);
         match degradation {
             Degradation::Freeze => self.server(id).paused = self.is_up(id),
             Degradation::Bandwidth(rate) => self.network.throttled = Some((id, rate)),
@@ -33,7 +33,7 @@ impl World {
         };
         self.trace(format_args!("n{id} is healthy again"));
         self.network.throttled = None;
-        self.liveness.on_server_or_link_lost(self.now_us);
+        self.liveness.restart(self.now_us);
         let incarnation = self.server(id).incarnation;
         self.resume(id, incarnation);
     }

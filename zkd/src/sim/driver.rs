@@ -135,7 +135,7 @@ impl World {
         server.paused_client_input.clear();
         server.paused_election_events.clear();
         self.trace(format_args!("n{id} is down"));
-        self.liveness.on_server_or_link_lost(self.now_us);
+        self.liveness.restart(self.now_us);
         self.network.drop_held_from(id);
         for end in self.network.ends_of(id) {
             if let Some(other) = self.network.disconnect(end) {
@@ -179,7 +179,7 @@ impl World {
         let process = server.process.as_ref();
         if process.is_some_and(|process| process.peer.zab_leader().is_some()) {
             // Its followers hear it again, so a failure that follows at once is a new one.
-            self.liveness.on_server_or_link_lost(now_us);
+            self.liveness.restart(now_us);
         }
         self.trace(format_args!("n{id} goes on"));
         for event in election_events {

@@ -12,6 +12,10 @@ impl World {
     pub(super) fn on_event(&mut self, id: ServerId, event: &PeerEvent) {
         self.trace(format_args!("n{id} {}", scripted::describe(event)));
         self.checks.coverage.on_event(id.0, event);
+        // An epoch with few zxids can begin and end between two liveness checks.
+        if matches!(event, PeerEvent::FirstCommit { .. }) {
+            self.liveness.restart(self.now_us);
+        }
         self.inject_faults_at_epoch_start(id, event);
     }
 

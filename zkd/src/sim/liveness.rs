@@ -68,12 +68,18 @@ impl Liveness {
         self.able_to_serve_since_us += delay_us;
     }
 
-    /// Restarts the time limits after a server or link was lost. The server may just have
-    /// been elected, and its loss must be detected too.
-    pub(super) fn on_server_or_link_lost(&mut self, now_us: u64) {
+    /// Restarts the time limits after a commit, or after a server or link was lost. That server may
+    /// just have been elected, and its loss must be detected too.
+    pub(super) fn restart(&mut self, now_us: u64) {
         self.waiting_since_us = now_us;
         self.able_to_serve_since_us = now_us;
     }
+}
+
+/// Returns whether a server has no transactions, if it runs.
+fn is_empty(server: &SimServer) -> Option<bool> {
+    let process = server.process.as_ref()?;
+    Some(process.zk.tree().read().last_processed_zxid() <= Zxid::ZERO)
 }
 
 impl World {
@@ -105,21 +111,25 @@ impl World {
             self.liveness.waiting_since_us = self.now_us;
             self.liveness.able_to_serve_since_us = self.now_us;
             self.liveness.has_elected_broken_server = false;
+            // A server may still be standing back after the failures that preceded this quorum.
+            if !fine {
+                self.liveness.excuse(self.raised_attempt_limit_us());
+            }
             return;
         }
         if self.is_broken_server_elected()
             && !std::mem::replace(&mut self.liveness.has_elected_broken_server, true)
         {
-            // The limit has doubled if earlier attempts have failed since the last leader.
-            let processes = self.servers.iter().filter_map(|it| it.process.as_ref());
-            let limit_ms = processes.map(|it| it.peer.dial_limit_ms()).max();
-            let is_first_fault = self.now_us - self.liveness.waiting_since_us < ATTEMPT_US;
+            // Empty servers wait as long for a silent voter's data as for a silent leader.
+            let is_first_fault = self.now_us - self.liveness.waiting_since_us < ATTEMPT_US
+                && !self.servers.iter().all(|it| is_empty(it) != Some(false));
             let included_us = if is_first_fault { ATTEMPT_US } else { 0 };
-            let limit_us = limit_ms.unwrap_or_default() * 1_000;
-            self.liveness.excuse(limit_us.saturating_sub(included_us));
+            // Each of the two fsyncs that start an epoch may stay just within a raised limit.
+            let limit_us = ATTEMPT_US + 2 * self.raised_attempt_limit_us();
+            self.liveness.excuse(limit_us - included_us);
         }
         if self.waits_for_lost_leader(&quorum) || self.has_unnoticed_dead_links(&quorum) {
-            self.liveness.able_to_serve_since_us = self.now_us;
+            self.liveness.able_to_serve_since_us = self.now_us + self.raised_attempt_limit_us();
         }
         let within_us = self.plan.serves_within_ms * 1_000 + self.network.extra_election_time_us();
         let idle_us = self.now_us - self.liveness.waiting_since_us;
@@ -144,13 +154,16 @@ impl World {
         }
     }
 
+    /// Returns by how much failed attempts since the last leader have raised their time limit.
+    fn raised_attempt_limit_us(&self) -> u64 {
+        let processes = self.servers.iter().filter_map(|it| it.process.as_ref());
+        let limit_ms = processes.map(|it| it.peer.dial_limit_ms()).max();
+        (limit_ms.unwrap_or_default() * 1_000).saturating_sub(ATTEMPT_US)
+    }
+
     /// Returns true if a half-broken server has data and another voter may have none. It then
     /// does not stand back, because that voter may have lost acknowledged writes.
     fn must_broken_server_run(&self) -> bool {
-        let is_empty = |server: &SimServer| {
-            let process = server.process.as_ref()?;
-            Some(process.zk.tree().read().last_processed_zxid() <= Zxid::ZERO)
-        };
         let is_broken = |server: &&SimServer| self.degradation_of(server.id).is_some();
         let mut voters = (self.servers.iter()).filter(|it| self.liveness.verifier.is_voter(it.id));
         self.servers.iter().find(is_broken).and_then(is_empty) == Some(false)

@@ -217,7 +217,7 @@ impl World {
         if item.is_err() && is_limited && at.link.0 < FIRST_OUTGOING_ID {
             self.trace(format_args!("n{} rejects a large packet", at.server));
             self.checks.coverage.oversized_requests += 1;
-            self.liveness.on_server_or_link_lost(self.now_us);
+            self.liveness.restart(self.now_us);
             self.close_link(at);
             return Some(Input::LearnerClosed(at.link));
         }

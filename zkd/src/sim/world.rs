@@ -596,7 +596,7 @@ impl World {
             return;
         };
         self.trace(format_args!("n{id} is to lose its leader n{leader}"));
-        self.liveness.on_server_or_link_lost(self.now_us);
+        self.liveness.restart(self.now_us);
         if self.prng.one_in(2) {
             self.kill(leader);
             let down_us = self.prng.below(200_000);

@@ -48,6 +48,8 @@ pub(super) struct Discovery {
     /// Servers whose ACKEPOCH cannot count in this epoch: they are ahead of the leader, had already
     /// accepted the epoch, or have lost data.
     servers_not_counted: BTreeSet<ServerId>,
+    /// Whether a voter would count in the next epoch, but had already accepted this one.
+    pub(super) is_epoch_reused: bool,
 }
 
 impl Discovery {
@@ -57,6 +59,7 @@ impl Discovery {
             proposed: accepted.next(),
             acks: AckSet::new(),
             servers_not_counted: BTreeSet::new(),
+            is_epoch_reused: false,
         }
     }
 
@@ -85,8 +88,9 @@ impl Discovery {
         }
         if summary.current_epoch != Epoch::NONE && summary.last_zxid != Zxid::NONE {
             self.acks.add(verifier, sid);
-        } else {
+        } else if !self.acks.servers().contains(&sid) {
             self.servers_not_counted.insert(sid);
+            self.is_epoch_reused |= verifier.is_voter(sid) && summary.last_zxid != Zxid::NONE;
         }
         AckEpochVerdict::Accepted
     }

@@ -77,34 +77,23 @@ impl Leader {
     pub(crate) fn learner_health(
         &self,
     ) -> impl Iterator<Item = (ServerId, Option<Heartbeat>, bool)> {
-        let links = self
-            .links
-            .values()
-            .filter(|link| link.was_sent(FeedStage::UpToDate));
-        links.map(|link| {
-            (
-                link.sid,
-                link.heartbeat.map(|it| it.1),
-                link.is_lagging(self.now),
-            )
-        })
+        let links = (self.links.values()).filter(|link| link.was_sent(FeedStage::UpToDate));
+        let last_heartbeat = |link: &LearnerLink| link.heartbeat.map(|(_, last)| last);
+        links.map(move |link| (link.sid, last_heartbeat(link), link.is_lagging(self.now)))
     }
 
     /// Returns the lease grace that every server grants. A learner without leases would keep serving
     /// a session that an early successor expires, so it keeps the whole ensemble at Apache's timing.
     pub(crate) fn common_grace_ms(&self) -> u32 {
-        let graces = self
-            .learner_health()
-            .map(|(_, last, _)| last.map_or(0, |it| it.grace_ms));
+        let graces = (self.learner_health()).map(|(_, last, _)| last.map_or(0, |it| it.grace_ms));
         // A voter that is away may return without a grace and be elected, so leases get almost
         // none. The result is 1 ms, because 0 would also turn early elections off.
         let is_here = |sid: &ServerId| {
             *sid == self.config.my_id || self.learner_health().any(|it| it.0 == *sid)
         };
         let is_complete = self.rule.voters().iter().all(is_here);
-        graces
-            .fold(self.grace_ms, u32::min)
-            .min(if is_complete { u32::MAX } else { 1 })
+        let least_ms = graces.fold(self.grace_ms, u32::min);
+        least_ms.min(if is_complete { u32::MAX } else { 1 })
     }
 
     /// Returns the learner whose heartbeat link is `id`, with its main connection.

@@ -44,6 +44,9 @@ use crate::time::{Instant, TimerTable};
 #[doc(hidden)]
 pub use crate::compat::in_zab_leader::*;
 
+/// See [`Leader::update_no_epoch_quorum_timer`].
+const REUSED_EPOCH_WAIT_MS: u64 = 200;
+
 /// Configuration of a [`Leader`].
 #[derive(Clone, Debug)]
 pub struct LeaderConfig {
@@ -387,6 +390,13 @@ impl Leader {
         (oldest.and_then(|batch| batch.last_txn)).is_some_and(|zxid| zxid <= self.last_committed())
     }
 
+    /// Returns true if no follower has logged the oldest batch that waits for this server's disk.
+    pub(crate) fn are_all_disks_busy(&self) -> bool {
+        let oldest = self.batches_awaiting_fsync.front();
+        let lacks = |zxid| (self.links.values()).all(|it| !self.proposals.has_acked(it.sid, zxid));
+        oldest.and_then(|batch| batch.last_txn).is_some_and(lacks)
+    }
+
     /// Sends the response to a learner's REVALIDATE, if the learner is still connected.
     pub fn send_revalidation(&mut self, request: &Revalidation, valid: bool) {
         if !self.is_over && self.links.contains_key(&request.link) {
@@ -553,15 +563,20 @@ impl Leader {
     /// Voters may be ahead of this server, have already accepted the epoch, or have disconnected.
     /// The missing ones may stay away, so a new election is faster than waiting for `initLimit`.
     /// The delay prevents a tight loop if the same server is elected again.
+    ///
+    /// If a voter had already accepted the epoch, the others get only [`REUSED_EPOCH_WAIT_MS`]. One
+    /// of them may have a hung disk, and that voter can replace it in the next epoch.
     pub(super) fn update_no_epoch_quorum_timer(&mut self) {
-        let possible = self.phase != LeaderPhase::AwaitingAckEpoch
-            || (self.discovery).can_reach_quorum(&self.rule, |sid| self.is_present(sid));
-        if possible {
-            self.timers.stop(LeaderTimer::NoEpochQuorum);
-        } else if self.timers.deadline(LeaderTimer::NoEpochQuorum).is_none() {
-            let until = self.now + self.config.tick_time_ms;
-            self.timers.set(LeaderTimer::NoEpochQuorum, until);
-        }
+        let (timer, tick_ms) = (LeaderTimer::NoEpochQuorum, self.config.tick_time_ms);
+        let is_possible = (self.discovery).can_reach_quorum(&self.rule, |sid| self.is_present(sid));
+        let until = match self.discovery.is_epoch_reused {
+            _ if self.phase != LeaderPhase::AwaitingAckEpoch => return self.timers.stop(timer),
+            true => self.now + tick_ms.min(REUSED_EPOCH_WAIT_MS),
+            false if is_possible => return self.timers.stop(timer),
+            false => self.now + tick_ms,
+        };
+        let earlier = self.timers.deadline(timer).unwrap_or(until);
+        self.timers.set(timer, earlier.min(until));
     }
 
     /// Advances to `phase`, which may take up to `initLimit`.

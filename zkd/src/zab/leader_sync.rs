@@ -39,7 +39,8 @@ impl Leader {
     }
 
     /// Sends a SNAP to the learners that wait for the first read of the transaction log. Call this
-    /// while the disk is stalled: the quorum may need them in its place.
+    /// while the disk is stalled: the quorum may need them in its place. No history may be sent
+    /// during discovery.
     pub(crate) fn sync_waiting_learners_from_memory(&mut self) {
         for id in self.link_ids(|it| it.phase == LinkPhase::AwaitingSync && it.feed.is_none()) {
             self.sync_or_throttle_learner(id, None);

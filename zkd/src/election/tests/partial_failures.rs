@@ -57,6 +57,21 @@ fn servers_that_all_stand_back_elect_the_best_one() {
 }
 
 #[test]
+fn a_candidate_stands_back_once_its_voter_has_tried_to_follow_it() {
+    for (delay_ms, stands_back) in [(10, false), (1_000, true)] {
+        let mut election = looking_election(3, 5);
+        election.look_for_leader(T0, LAST, Epoch(1));
+        let _ = receive(&mut election, T0, 1, Looking, candidate(3, LAST));
+        let next = Vote {
+            election_epoch: 3,
+            ..candidate(1, Zxid(LAST.0 - 1))
+        };
+        let _ = receive(&mut election, T0 + delay_ms, 1, Looking, next);
+        assert_eq!(election.vote().is_standing_back(), stands_back);
+    }
+}
+
+#[test]
 fn a_server_with_data_does_not_stand_back_for_an_empty_one() {
     let mut election = standing_back();
     let _ = receive(&mut election, T0, 1, Looking, vote(1, 2, 0));

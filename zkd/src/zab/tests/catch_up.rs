@@ -160,12 +160,12 @@ fn writes_wait_for_the_leaders_own_disk_as_well_as_for_the_quorum() {
     leader.limits.unsettled_max = 1;
     leader.propose(txn(z(2, 1)));
     let batch = leader.ready().mark.unwrap();
-    assert!(!leader.is_disk_behind_quorum());
+    assert!(!leader.is_disk_behind_quorum() && leader.are_all_disks_busy());
     for follower in [2, 3] {
         let _ = send_to_leader(&mut leader, follower, ack(z(2, 1)));
     }
     assert!(leader.is_congested());
-    assert!(leader.is_disk_behind_quorum());
+    assert!(leader.is_disk_behind_quorum() && !leader.are_all_disks_busy());
     leader.step(NOW, LeaderInput::Wrote(batch));
     assert!(!leader.is_congested());
 }

@@ -224,3 +224,18 @@ fn disconnected_learner_gets_no_revalidate_response() {
         assert_eq!(leader.ready().send.len(), responses);
     }
 }
+
+#[test]
+fn a_voter_that_had_accepted_the_epoch_ends_the_wait_for_a_slow_one() {
+    for is_slow in [true, false] {
+        let mut leader = leader(3);
+        let _ = connect(&mut leader, 2, info(2, 1));
+        let _ = connect(&mut leader, 3, info(3, 2));
+        let _ = send_to_leader(&mut leader, 3, wire::ack_epoch(z(1, 1), Epoch::NONE));
+        if !is_slow {
+            let _ = send_to_leader(&mut leader, 2, ack_epoch());
+        }
+        leader.step(NOW + 200, LeaderInput::Timeout);
+        assert_eq!(leader.is_over(), is_slow);
+    }
+}
