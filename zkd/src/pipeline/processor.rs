@@ -213,7 +213,8 @@ impl ServerCnxn {
             state.flow.is_blocked = false;
             return false;
         }
-        let limit = server.options().global_outstanding_limit;
+        let limit =
+            (self.outstanding_tracker).window(server.options().global_outstanding_limit, now);
         state.flow.is_blocked =
             self.outstanding_tracker
                 .must_wait(state.usage(), length, state.flow.reported, limit);
@@ -269,6 +270,9 @@ impl ServerCnxn {
         let stats = processor.stats;
         drop(tree);
         if !submits.is_empty() {
+            if !state.flow.pipelines() {
+                self.outstanding_tracker.narrow_window(now.instant);
+            }
             submit.extend(submits);
         }
         drop(state);
@@ -524,13 +528,14 @@ impl FrameProcessor<'_, '_> {
     }
 
     /// Reserves the cost of the request in `frame`, which would be queued behind requests for the
-    /// leader. Returns false if it is a read that must wait in the input instead.
+    /// leader. Returns false if it is costly, and must wait in the input instead.
     #[inline]
     fn reserve_queued_cost(&mut self, state: &ConnectionState, frame: &[u8]) -> bool {
         let (header, body) = (frame.split_first_chunk::<8>()).expect("a frame has xid and opcode");
         let code = i32::from_be_bytes([header[4], header[5], header[6], header[7]]);
         if OpCode::from_code(code).is_some_and(|op| !is_read(op)) {
-            return true;
+            let may_remove_subtree = code == OpCode::Multi.code() && self.server.keeper.is_some();
+            return !(may_remove_subtree && self.removes_large_subtree(state, body));
         }
         let cost = self.read_ctx.estimate_cost(state.session.id, code, body);
         if cost < COUNTED_COST_MIN {

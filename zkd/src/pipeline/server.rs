@@ -315,6 +315,11 @@ impl ZkServer {
             .store(Epoch::NONE.0, Ordering::Relaxed);
     }
 
+    /// Lets clients that pipeline exceed `globalOutstandingLimit` while no other client writes.
+    pub(crate) fn allow_wide_window(&self) {
+        self.outstanding_tracker.allow_wide_window();
+    }
+
     /// Records that zkd computes the digests of `epoch`.
     pub(crate) fn set_zkd_epoch(&self, epoch: Epoch) {
         self.zkd_epoch.store(epoch.0, Ordering::Relaxed);

@@ -530,6 +530,28 @@ fn an_unlimited_removal_deletes_all_that_fits_into_one_transaction() {
 }
 
 #[test]
+fn removals_of_large_subtrees_reach_the_leader_one_at_a_time() {
+    let mut s = server(|_, prep| prep.txn_max = 1 << 20);
+    let c = s.connect();
+    s.create(c, "/a");
+    for _ in 0..300 {
+        call(&mut s, c, CREATE, &create("/a/", b"", 2));
+    }
+    let removal = path_version("/a", 9);
+    let in_multi = multi_of(&[(REMOVE_RECURSIVE, removal.clone())]);
+    for (code, record) in [(REMOVE_RECURSIVE, removal), (MULTI, in_multi)] {
+        s.hold = true;
+        s.send(
+            c,
+            &[frame(1, code, &record), frame(2, code, &record)].concat(),
+        );
+        assert_eq!(s.uncommitted.len(), 1);
+        s.release();
+        assert_eq!(s.replies(c).len(), 2);
+    }
+}
+
+#[test]
 fn quotas_and_the_memory_limit_reject_only_a_create_with_effect() {
     let mut s = server(|_, prep| prep.enforce_quota = true);
     let c = s.connect();

@@ -118,6 +118,26 @@ fn readers_beyond_the_memory_limit_are_slowed_down_and_not_disconnected() {
 }
 
 #[test]
+fn reads_that_need_little_memory_do_not_wait_for_a_stalled_reader() {
+    let mut node = Node::standalone("forceSync=no\nclientMemoryMaxBytes=2097152\n");
+    node.start();
+    let (mut stalled, mut other) = (node.connect(), node.connect());
+    assert_eq!(other.create("/large", &vec![1; LARGE]).err, 0);
+    assert_eq!(other.create("/medium", &vec![2; 50_000]).err, 0);
+    let read = get_data_body("/large");
+    for _ in 0..3 {
+        stalled.send(OpCode::GetData, &read).unwrap();
+    }
+    stalled.stream.peek(&mut [0]).unwrap();
+    assert_eq!(other.get("/medium").unwrap().0.len(), 50_000);
+    assert_eq!(other.get("/large").unwrap().0.len(), LARGE);
+    // A read that waited for memory would have had this client disconnected.
+    for _ in 0..3 {
+        assert_eq!(stalled.receive().unwrap().err, 0);
+    }
+}
+
+#[test]
 fn stalled_readers_are_disconnected_once_another_waits_for_their_memory() {
     let (mut node, _stalled) = start_readers_beyond_memory_limit(10);
     node.await_log("the client is not reading its responses");

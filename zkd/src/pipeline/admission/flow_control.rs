@@ -1,6 +1,6 @@
 //! One connection's share of the server's backpressure state.
 
-use super::outstanding::ConnectionUsage;
+use super::outstanding::{ConnectionUsage, GUARANTEED_SMALL_REQUESTS};
 use super::throttle::ThrottleEntry;
 
 /// Flow-control state of one connection: what it is charged for, and which limit it waits for.
@@ -20,4 +20,13 @@ pub(crate) struct FlowControl {
     pub(crate) is_woken: bool,
     /// Whether the connection was aborted. Nothing more is sent, not even encoded output.
     pub(crate) is_aborted: bool,
+    has_pipelined: bool,
+}
+
+impl FlowControl {
+    /// Returns true if the connection has ever had many requests in flight, as last reported.
+    pub(crate) fn pipelines(&mut self) -> bool {
+        self.has_pipelined |= self.reported.pending >= GUARANTEED_SMALL_REQUESTS;
+        self.has_pipelined
+    }
 }

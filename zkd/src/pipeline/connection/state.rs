@@ -209,6 +209,10 @@ impl ConnectionState {
             .is_some_and(|next| next.serial_if_awaiting_leader().is_none())
     }
 
+    pub(crate) fn oldest_request(&self) -> Option<&PendingRequest> {
+        self.pending.front()
+    }
+
     /// Returns true if a request for the leader follows a ready response, which must therefore be
     /// encoded before that request completes.
     pub(crate) fn has_ready_response_before_submitted(&self) -> bool {

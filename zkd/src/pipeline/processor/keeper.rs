@@ -17,6 +17,7 @@ use crate::pipeline::connection::state::{
 use crate::pipeline::keeper::write::{WriteForm, wrap_in_multi};
 use crate::pipeline::keeper::{KeeperExtensions, KeeperSupport, response_bytes_max};
 use crate::pipeline::prep::{MultiPart, split_multi};
+use crate::pipeline::read::cost::BATCH_COST_MAX;
 use crate::pipeline::read::keeper::KeeperRead;
 use crate::pipeline::reply;
 use crate::record::keeper::{self, KeeperOp};
@@ -122,6 +123,20 @@ impl FrameProcessor<'_, '_> {
             _ => PreparedResponse::new(None, ErrorCode::BadArguments),
         };
         self.send_or_queue_response(state, xid, code, response);
+    }
+
+    /// Returns true if the multi in `body` contains a costly RemoveRecursive. Several of those in a
+    /// row would keep the leader from sending heartbeats.
+    #[inline(never)]
+    pub(super) fn removes_large_subtree(&self, state: &ConnectionState, body: &[u8]) -> bool {
+        let op = KeeperOp::RemoveRecursive;
+        let parts = split_multi(body).unwrap_or_default().into_iter();
+        let mut removals = parts.filter(|part| part.extension() == Some(op));
+        removals.any(|part| {
+            self.read_ctx
+                .estimate_cost(state.session.id, op.code(), part.body)
+                > BATCH_COST_MAX
+        })
     }
 
     fn admit_keeper_write(

@@ -54,7 +54,7 @@ struct Entries {
 /// Cache of the shared parts of responses; a leaf of the lock order.
 pub(crate) struct ResponseCache {
     entries: Mutex<Entries>,
-    pub(super) load: Arc<OutstandingTracker>,
+    load: Arc<OutstandingTracker>,
 }
 
 impl ResponseCache {
@@ -65,20 +65,23 @@ impl ResponseCache {
         }
     }
 
+    /// Returns a value of `node`, which is at `path`, if this version is encoded already.
+    pub(super) fn find(
+        &self,
+        kind: PartKind,
+        path: &str,
+        node: NodeRef<'_>,
+    ) -> Option<Arc<SharedPart>> {
+        let mut entries = self.entries.lock();
+        let entry = entries.by_path.get_mut(&(kind, path.to_owned()));
+        let entry = entry.filter(|entry| entry.version == version_of(kind, node))?;
+        entry.idle_sweeps = 0;
+        entry.part.upgrade()
+    }
+
     /// Returns a value of `node`, which is at `path`, and encodes it if this version is new.
     pub(super) fn get(&self, kind: PartKind, path: &str, node: NodeRef<'_>) -> Arc<SharedPart> {
-        let stat = node.stat();
-        let version = match kind {
-            // `/zookeeper/config` can change without a new zxid.
-            PartKind::Data => (stat.mzxid, stat.mtime, stat.data_length),
-            PartKind::Children => (stat.pzxid, stat.cversion.into(), stat.num_children),
-        };
-        let key = (kind, path.to_owned());
-        if let Some(entry) = self.entries.lock().by_path.get_mut(&key)
-            && entry.version == version
-            && let Some(part) = entry.part.upgrade()
-        {
-            entry.idle_sweeps = 0;
+        if let Some(part) = self.find(kind, path, node) {
             return part;
         }
         // Encode without the lock, for which the clients of other threads would have to wait.
@@ -87,7 +90,7 @@ impl ResponseCache {
             _charge: self.load.shared_bytes.charge(bytes.len()),
             bytes,
         });
-        self.insert(key, version, &part);
+        self.insert((kind, path.to_owned()), version_of(kind, node), &part);
         part
     }
 
@@ -133,6 +136,15 @@ impl Entries {
             }
             entry.part.strong_count() > 0
         });
+    }
+}
+
+fn version_of(kind: PartKind, node: NodeRef<'_>) -> PartVersion {
+    let stat = node.stat();
+    match kind {
+        // `/zookeeper/config` can change without a new zxid.
+        PartKind::Data => (stat.mzxid, stat.mtime, stat.data_length),
+        PartKind::Children => (stat.pzxid, stat.cversion.into(), stat.num_children),
     }
 }
 

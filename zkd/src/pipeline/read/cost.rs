@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 
+use super::cache::PartKind;
 use super::keeper::split_multi_read;
 use super::{ReadContext, ReadError};
 use crate::ids::SessionId;
@@ -25,6 +26,8 @@ pub(in crate::pipeline) const BATCH_COST_MAX: usize = 64 << 10;
 pub(super) const ITEM_COST: usize = 64;
 /// Cost of visiting one znode and writing its path or its `Stat`.
 const DETAILED_ITEM_COST: usize = 256;
+/// Assumed size in bytes of one name in a list of children.
+const NAME_BYTES: usize = 32;
 /// Cost of one byte of a request that is a list of paths.
 pub(super) const PATH_LIST_BYTE_COST: usize = 8;
 
@@ -32,7 +35,7 @@ impl ReadContext<'_> {
     /// Subtracts `cost` from the allowance.
     ///
     /// # Errors
-    /// [`ReadError::Deferred`] if the read must wait for a turn, or for memory. The caller must not
+    /// [`ReadError::Deferred`] if the read must wait for a turn. The caller must not
     /// have set a watch yet.
     #[inline]
     pub(super) fn spend(&self, cost: usize) -> Result<(), ReadError> {
@@ -49,7 +52,7 @@ impl ReadContext<'_> {
         let Some(left) = self.allowance.get() else {
             return true;
         };
-        if cost > left || cost >= SHARED_COST_MIN && self.cache.load.is_output_memory_scarce() {
+        if cost > left {
             return false;
         }
         if cost >= COUNTED_COST_MIN {
@@ -69,6 +72,29 @@ impl ReadContext<'_> {
             Some(_) => self.spend(self.estimate_cost(session, op.code(), body)),
             None => Ok(()),
         }
+    }
+
+    /// Returns true if the response to a read may take more than [`BATCH_COST_MAX`] bytes that no
+    /// other response shares.
+    pub(in crate::pipeline) fn allocates_much(&self, op: OpCode, body: &[u8]) -> bool {
+        let (kind, bytes): (_, fn(NodeRef<'_>) -> usize) = match op {
+            OpCode::GetData => (PartKind::Data, data_cost),
+            OpCode::GetChildren | OpCode::GetChildren2 => {
+                (PartKind::Children, |node| node.child_count() * NAME_BYTES)
+            }
+            _ => {
+                return matches!(
+                    op,
+                    OpCode::MultiRead | OpCode::GetEphemerals | OpCode::GetAcl
+                );
+            }
+        };
+        Reader::new(body).str("path").is_ok_and(|path| {
+            let node = self.tree.node(&path);
+            node.is_some_and(|node| {
+                bytes(node) > BATCH_COST_MAX && self.cache.find(kind, &path, node).is_none()
+            })
+        })
     }
 
     /// Returns a context that reads from `tree` and defers nothing.
@@ -102,7 +128,7 @@ impl ReadContext<'_> {
             (Some(OpCode::GetAllChildrenNumber), _) => {
                 of_znode(|node| subtree_cost(node, ITEM_COST))
             }
-            (_, Some(KeeperOp::ListRecursive)) => {
+            (_, Some(KeeperOp::ListRecursive | KeeperOp::RemoveRecursive)) => {
                 of_znode(|node| subtree_cost(node, DETAILED_ITEM_COST))
             }
             (_, Some(KeeperOp::FilteredListWithStatsAndData)) => of_znode(|node| {

@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use super::ZkServer;
-use crate::pipeline::CloseReason;
+use crate::pipeline::connection::state::PendingRequest;
+use crate::pipeline::{CloseReason, ServerCnxn};
 
 impl ZkServer {
     /// Sets the memory limit for all connections together: unread responses and events, requests in
@@ -18,6 +19,17 @@ impl ZkServer {
     /// Returns true if costly reads must wait until clients have received earlier large responses.
     pub(crate) fn is_output_memory_scarce(&self) -> bool {
         self.outstanding_tracker.is_output_memory_scarce()
+    }
+
+    /// Returns true if the connection's deferred read needs a large amount of new memory.
+    pub(crate) fn needs_output_memory(&self, cnxn: &ServerCnxn) -> bool {
+        let tree = self.tree().read();
+        match cnxn.state().lock().oldest_request() {
+            Some(PendingRequest::Read { op, body, .. }) => self
+                .read_context(&tree, cnxn.id())
+                .allocates_much(*op, body),
+            other => matches!(other, Some(PendingRequest::KeeperRead(_))),
+        }
     }
 
     /// Wakes throttled connections for which there is capacity, and enforces the memory limit.

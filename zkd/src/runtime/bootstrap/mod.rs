@@ -441,6 +441,9 @@ fn new_zk_server(
     let server = ZkServer::new(server_options(config, my_id), started)
         .with_metrics(Arc::clone(metrics))
         .with_nonce_key(nonce_key);
+    if config.global_outstanding_limit == Config::default().global_outstanding_limit {
+        server.allow_wide_window();
+    }
     Ok(Arc::new(server))
 }
 

@@ -315,7 +315,7 @@ impl ConnectionTask<'_> {
             }
             match interest {
                 ReadInterest::Large => {
-                    let turn = self.port.threads.turns.wait_to_read(server);
+                    let turn = self.port.threads.turns.wait_to_read(server, self.cnxn);
                     self.read_turn.get_or_insert_with(|| Box::pin(turn));
                     return Ok(self.pause(now.instant));
                 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::pipeline::ZkServer;
+use crate::pipeline::{ServerCnxn, ZkServer};
 
 /// Interval at which the first read that waits for memory checks it again.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -34,10 +34,11 @@ impl TurnQueue {
         tokio::task::yield_now().await;
     }
 
-    /// Waits for a turn in which there is memory for another large response.
-    pub(super) async fn wait_to_read(&self, server: &ZkServer) {
+    /// Waits for a turn in which there is memory for the response to the connection's next read.
+    pub(super) async fn wait_to_read(&self, server: &ZkServer, cnxn: &ServerCnxn) {
         self.wait().await;
-        if server.is_output_memory_scarce() || self.has_memory_waiters() {
+        let is_scarce = server.is_output_memory_scarce() || self.has_memory_waiters();
+        if is_scarce && server.needs_output_memory(cnxn) {
             let _first = self.memory_waiters.lock().await;
             while server.is_output_memory_scarce() {
                 tokio::time::sleep(MEMORY_CHECK_INTERVAL).await;
