@@ -129,7 +129,7 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
             return new AssertionError("the test " + message.get(2) + ": " + error + rerun, error);
         }
 
-        private void run(
+        private boolean run(
                 InvocationInterceptor.Invocation<Void> body,
                 ExtensionContext test,
                 boolean isBaseline)
@@ -178,6 +178,7 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
             send(lines, "output");
             errors.add(error);
             isRunUnfinished = false;
+            return error == null;
         }
 
         private void send(List<String> last, String... first) {
@@ -220,22 +221,24 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
         return chain;
     }
 
-    /** Code that runs in place of a test method. */
+    /** Code that runs in place of a test method. It returns true if that method ran and passed. */
     private interface Replacement {
-        void run(InvocationInterceptor.Invocation<Void> body, ExtensionContext test)
+        boolean run(InvocationInterceptor.Invocation<Void> body, ExtensionContext test)
                 throws Throwable;
     }
 
     private static TestTemplateInvocationContext invocation(String name, Replacement replacement) {
         InvocationInterceptor interceptor =
                 new InvocationInterceptor() {
+                    private boolean hasBodyPassed;
+
                     @Override
                     public void interceptTestTemplateMethod(
                             Invocation<Void> body,
                             ReflectiveInvocationContext<Method> method,
                             ExtensionContext test)
                             throws Throwable {
-                        replacement.run(body, test);
+                        hasBodyPassed = replacement.run(body, test);
                     }
 
                     @Override
@@ -246,7 +249,8 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                             throws Throwable {
                         // Clean-up may fail after a fault, or if the test method did not run.
                         Throwable error = errorOf(method);
-                        if (error != null && name.equals(BASELINE_NAME)) {
+                        boolean isFailedCheck = hasBodyPassed && error instanceof AssertionError;
+                        if (isFailedCheck || error != null && name.equals(BASELINE_NAME)) {
                             throw error;
                         }
                     }

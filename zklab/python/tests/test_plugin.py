@@ -160,3 +160,57 @@ def test_sweep_reports_misbehavior_as_a_failure_of_its_test(pytester):
     strict = pytester.runpytest_subprocess(*sweep, "--zklab-fail-on-errors", "-k", "delete")
     strict.assert_outcomes(failed=1)
     assert pytester.runpytest_subprocess(*sweep, "-k", "without").ret == pytest.ExitCode.NO_TESTS_COLLECTED
+
+
+HIDDEN_CHECKS = """
+    import threading
+    import unittest
+    import pytest
+    from kazoo.client import KazooClient
+
+    pytestmark = pytest.mark.zklab(nodes=1)
+
+    @pytest.fixture
+    def zk(zklab):
+        zk = KazooClient(zklab.hosts)
+        zk.start()
+        zk.create("/queue")
+        yield zk
+        jobs = zk.retry(zk.get_children, "/queue")
+        zk.stop()
+        assert len(jobs) <= 1, "duplicate job"
+
+    def test_fixture_checks(zk):
+        zk.retry(zk.create, "/queue/job-", sequence=True)
+
+    def test_fails_by_call(zk):
+        try:
+            zk.create("/a")
+            return
+        except Exception:
+            pass
+        pytest.fail("wrong result")
+
+    def test_thread_ends(zk):
+        created = []
+        thread = threading.Thread(target=lambda: created.append(zk.create("/a")))
+        thread.start()
+        thread.join()
+        assert created, "nothing created"
+
+    class TestAsync(unittest.IsolatedAsyncioTestCase):
+        @pytest.fixture(autouse=True)
+        def connect(self, zk):
+            self.zk = zk
+
+        async def test_async(self):
+            self.fail("body ran")
+"""
+
+
+def test_sweep_hides_no_failed_check(pytester):
+    pytester.makepyfile(HIDDEN_CHECKS)
+    result = pytester.runpytest_subprocess("--zklab-sweep", "--zklab-faults=drop-response")
+    assert result.parseoutcomes() == {"failed": 3, "passed": 1}
+    for text in ("duplicate job", "wrong result", "body ran", 'such as "AssertionError: nothing created"'):
+        assert text in result.stdout.str()

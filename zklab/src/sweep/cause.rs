@@ -33,8 +33,12 @@ const CONNECTION_ERRORS: [&str; 15] = [
 ];
 /// Descriptions of these errors. They count only at the end of a line, because a test's own message
 /// may mention them.
-const CONNECTION_ERROR_ENDINGS: [&str; 3] =
-    ["connection loss", "connection lost", "session expired"];
+const CONNECTION_ERROR_ENDINGS: [&str; 4] = [
+    "connection loss",
+    "connection lost",
+    "connection time-out",
+    "session expired",
+];
 /// Words of a failed check, in lower case.
 const ASSERTIONS: [&str; 5] = ["assert", "invariant", "violat", "expected", "did not raise"];
 /// Words after which a failed check names what it found instead, in lower case.
@@ -114,8 +118,8 @@ const WRAPPED_ERROR_MARKER: &str = "was the direct cause of";
 /// Line with which Python joins an exception to the one in whose handler it was raised.
 const HANDLED_ERROR_MARKER: &str = "During handling of the above exception";
 /// Causes of failed checks that no client could have passed.
-pub(super) const REACQUIRED_LOCK_CAUSE: &str = "a check assumed that a lock outlives its session";
-pub(super) const LOST_RELEASE_CAUSE: &str =
+const REACQUIRED_LOCK_CAUSE: &str = "a check assumed that a lock outlives its session";
+const LOST_RELEASE_CAUSE: &str =
     "a check assumed that a disconnected client can delete its ephemeral znode";
 /// Number of lines in which the traceback of a thread must name its error.
 const TRACEBACK_LINES_MAX: usize = 100;
@@ -137,6 +141,10 @@ pub(crate) struct FailureCause {
     pub(crate) kind: FailureKind,
     /// The line of output that decided the kind, or a description if there is none.
     pub(crate) cause: String,
+    /// The failed check, or the failure after a thread's end, of a command that counts as having
+    /// given up. It may hide a bug.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) excused_check: Option<String>,
 }
 
 impl FailureCause {
@@ -145,6 +153,7 @@ impl FailureCause {
         let new = |kind, cause: &str| Self {
             kind,
             cause: cause.trim().to_owned(),
+            excused_check: None,
         };
         let lines = Vec::from_iter(run.output.iter().map(|line| line.text.as_str()));
         if run.result.ok {
@@ -166,11 +175,13 @@ impl FailureCause {
             (Some((line, _)), _) if !is_timed_out => *line,
             _ => &run.result.end,
         };
-        if !is_timed_out && let Some(cause) = explain_by_traffic(run, line) {
-            return new(FailureKind::GaveUp, cause);
-        }
-        match explain_by_thread(run, lines, line) {
-            Some(error) => new(FailureKind::GaveUp, error),
+        let excuse = explain_by_traffic(run, line).filter(|_| !is_timed_out);
+        match excuse.or_else(|| explain_by_thread(run, lines, line)) {
+            Some(cause) => Self {
+                excused_check: (is_assertion(line) || excuse.is_none())
+                    .then(|| line.trim().to_owned()),
+                ..new(FailureKind::GaveUp, cause)
+            },
             None => new(FailureKind::Misbehaved, line),
         }
     }
@@ -205,7 +216,19 @@ fn is_connection_error(line: &str) -> bool {
     let is_described = CONNECTION_ERROR_ENDINGS
         .iter()
         .any(|end| text.ends_with(end));
-    (is_described || contains_any(text, &CONNECTION_ERRORS)) && !is_assertion(text)
+    (is_described || contains_any(text, &CONNECTION_ERRORS))
+        && (!is_assertion(text) || shows_only_connection_errors(text))
+}
+
+/// Returns true if a check has found connection errors and no other objects, as in
+/// `assert not [ConnectionLoss()]`.
+fn shows_only_connection_errors(check: &str) -> bool {
+    let calls = check
+        .split_inclusive('(')
+        .filter_map(|one| one.strip_suffix('('));
+    let names = calls.filter_map(|one| one.rsplit(|c: char| !c.is_alphanumeric()).next());
+    let names = Vec::from_iter(names.filter(|name| !name.is_empty()));
+    !names.is_empty() && (names.iter()).all(|name| contains_any(name, &CONNECTION_ERRORS))
 }
 
 /// Returns when the session that lost the last message got a response to the same request.
@@ -254,10 +277,11 @@ fn explain_by_traffic<'l>(run: &CaseRun, error: &'l str) -> Option<&'l str> {
     if contains_any(error, &CRASHES) || contains_any(error, &MISSING_VALUE_CRASHES) {
         return None;
     }
-    if giving_up::has_ended_while_cut_off(run) {
+    let is_check = is_assertion(error);
+    if giving_up::has_ended_while_cut_off(run) && !(is_check && giving_up::has_woken_at_fault(run))
+    {
         return Some(error);
     }
-    let is_check = is_assertion(error);
     if !is_check
         && (giving_up::has_ended_at_lost_request(run)
             || contains_any(error, &NO_NODE_ERRORS) && giving_up::has_ended_at_lost_ephemeral(run))
@@ -366,6 +390,12 @@ fn is_ignored(line: &str) -> bool {
 fn final_error<'l>(lines: &[&'l str], usual: &HashSet<String>) -> Option<(&'l str, bool)> {
     let is_new = |line: &&str| !is_ignored(line) && !usual.contains(&pattern::of_path(line));
     let at = lines.iter().rposition(is_new)?;
+    // The message of a failed comparison goes on for several lines after Python's last frame.
+    let last_frame = lines[..at]
+        .iter()
+        .rposition(|line| line.starts_with("  File \""));
+    let named = last_frame.and_then(|frame| (frame..at).find(|at| !lines[*at].starts_with(' ')));
+    let at = (named.filter(|at| lines[*at].starts_with("AssertionError"))).unwrap_or(at);
     let is_frame = |line: &str| line.starts_with(' ') || line.starts_with("Traceback (");
     let earlier = lines[..at].iter().rev();
     let mut earlier = earlier.filter(|line| !line.is_empty() && !is_frame(line));
@@ -400,9 +430,11 @@ mod tests {
         let wrapper = "\nThe above exception was the direct cause of the following exception:\n";
         let java = "org.apache.zookeeper.KeeperException$SessionExpiredException: for /a";
         let go = "lock_test.go:12: zk: connection closed";
+        let timeout = "AppError: Connection time-out";
         let wrong = "2 holders after the session expired at 3";
         for (output, kind, cause) in [
             (format!("{FRAMES}\n{LOSS}\ntook 12 ms"), GaveUp, LOSS),
+            (timeout.to_owned(), GaveUp, timeout),
             (format!("{FRAMES}\n{LOSS}\n{wrong}"), Misbehaved, wrong),
             (format!("{wrong}\nSession has expired"), Misbehaved, wrong),
             (
@@ -539,6 +571,8 @@ mod tests {
             |expected, actual| format!("AssertionError: expected {expected} but was {actual}");
         assert_eq!(kind(&check("NodeExists", LOSS)), GaveUp);
         assert_eq!(kind(&check(LOSS, "NodeExists")), Misbehaved);
+        assert_eq!(kind("assert not [ConnectionLoss()]"), GaveUp);
+        assert_eq!(kind("assert not [ConnectionLoss(), Bad('x')]"), Misbehaved);
         assert_eq!(
             kind(&format!("{LOSS}\n{WRAPPED_ERROR_MARKER}\nAssertionError")),
             GaveUp
@@ -575,23 +609,32 @@ mod tests {
         assert_eq!(kind("MismatchError: Differences: [", false), GaveUp);
         assert_eq!(kind("cannot delete", true), Misbehaved);
         assert_eq!(kind("AssertionError", false), Misbehaved);
+        let diff = format!("{FRAMES}\nAssertionError: Lists differ\n\n- []\n+ ['a']");
+        assert_eq!(kind(&diff, false), Misbehaved);
         assert_eq!(kind("NullPointerException", false), Misbehaved);
     }
 
     #[test]
     fn deadline_during_an_outage_is_giving_up() {
-        let kind = |until_us, end_us| {
+        let cause_after = |request: &str, until_s: Option<u64>, end_ms: u64| {
             let mut run = CaseRun::for_test(false, "AssertionError: not ready");
-            run.effects.end_us = end_us;
+            let mut trace = TestTrace::default();
+            trace.push_successful_request(1, request);
+            run.trace = trace.records;
+            run.effects.end_us = end_ms * 1000;
             run.effects.period = Some(FaultPeriod {
                 fault: RequestFault::Outage,
                 from_us: 0,
-                until_us,
+                until_us: until_s.map(|seconds| seconds * 1_000_000),
             });
-            classify(&run).0
+            let found = FailureCause::of(&run, &HashSet::new());
+            (found.kind, found.excused_check.is_some())
         };
-        assert_eq!(kind(None, 5), GaveUp);
-        assert_eq!(kind(Some(10), 15), GaveUp);
-        assert_eq!(kind(Some(10), 25), Misbehaved);
+        let cause = |until_s, end_ms| cause_after("exists /a watch", until_s, end_ms);
+        assert_eq!(cause_after("exists /a", None, 5), (GaveUp, true));
+        assert_eq!(cause(None, 5_000), (GaveUp, true));
+        assert_eq!(cause(Some(10), 15_000), (GaveUp, true));
+        assert_eq!(cause(Some(10), 25_000), (Misbehaved, false));
+        assert_eq!(cause(None, 5), (Misbehaved, false), "it did not wait");
     }
 }

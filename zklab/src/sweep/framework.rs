@@ -10,6 +10,7 @@
 //! < armed LIMIT_MS                          it runs the test's body; 0 means no limit
 //! > end passed|failed|timed-out
 //! < healed                                  it tears the test down
+//! > teardown-failed                         only if a check of the teardown has failed
 //! > output LINE…                            the test's errors; then the next `run` follows
 //! < finding RUN TEXT INJECTION…             RUN counts from 0
 //! < done complete|incomplete SUMMARY
@@ -24,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::case::{CaseRun, CommandEnd};
-use super::cause::{FailureCause, LOST_RELEASE_CAUSE, REACQUIRED_LOCK_CAUSE};
+use super::cause::FailureCause;
 use super::faults::ArmedFaults;
 use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
@@ -76,16 +77,19 @@ fn parse_all<'t, T: std::str::FromStr<Err = String>>(
     parsed.collect::<Result<_, _>>().map_err(LabError::usage)
 }
 
+fn fields_after(keyword: &str, line: &str) -> Result<Vec<String>, LabError> {
+    let mut fields = line.split('\t').map(str::to_owned);
+    if fields.next().as_deref() != Some(keyword) {
+        let cause = format!("expected {keyword:?} from the test framework, got {line:?}");
+        return Err(LabError::usage(cause));
+    }
+    Ok(fields.collect())
+}
+
 impl Framework {
     /// Returns the fields of the next line after its first one, which must be `keyword`.
     async fn receive(&mut self, keyword: &str) -> Result<Vec<String>, LabError> {
-        let line = self.lines.recv().await.unwrap_or_default();
-        let mut fields = line.split('\t').map(str::to_owned);
-        if fields.next().as_deref() != Some(keyword) {
-            let cause = format!("expected {keyword:?} from the test framework, got {line:?}");
-            return Err(LabError::usage(cause));
-        }
-        Ok(fields.collect())
+        fields_after(keyword, &self.lines.recv().await.unwrap_or_default())
     }
 
     async fn sweep(mut self) -> Result<(), LabError> {
@@ -162,7 +166,7 @@ impl Framework {
         let faults = ArmedFaults::arm(&lab, &info, injections).await?;
         let begin_us = faults.now_us();
         send(&["armed", &limit.as_millis().to_string()])?;
-        let end = tokio::select! {
+        let mut end = tokio::select! {
             end = self.receive("end") => end?.concat(),
             error = faults.run() => return Err(error),
         };
@@ -171,7 +175,12 @@ impl Framework {
         trace.retain(|record| record.t_us >= begin_us || record.kind != TraceKind::Request);
         faults.heal().await;
         send(&["healed"])?;
-        let lines = self.receive("output").await?.into_iter();
+        let mut line = self.lines.recv().await.unwrap_or_default();
+        if line == "teardown-failed" {
+            end = "failed".to_owned();
+            line = self.lines.recv().await.unwrap_or_default();
+        }
+        let lines = fields_after("output", &line)?.into_iter();
         self.runs += 1;
         let t_us = effects.end_us;
         Ok(CaseRun {
@@ -247,11 +256,15 @@ fn summarize(tally: &CaseResults) -> String {
     if !tally.gave_up.is_empty() {
         summary += &format!(" ({} by giving up)", tally.gave_up.len());
     }
-    for cause in [REACQUIRED_LOCK_CAUSE, LOST_RELEASE_CAUSE] {
-        let cases = tally.gave_up.iter();
-        if let count @ 1.. = cases.filter(|case| case.run.cause.cause == cause).count() {
-            summary += &format!("; in {count}, {cause}");
-        }
+    let excused = tally.gave_up.iter();
+    let mut excused =
+        excused.filter_map(|case| Some((case, case.run.cause.excused_check.as_ref()?)));
+    if let Some((case, check)) = excused.next() {
+        summary += &format!(
+            "; the fault may explain {}, such as {check:?} when {}",
+            count_noun(excused.count() + 1, "failed check"),
+            describe(&case.injections)
+        );
     }
     let unconfirmed = tally
         .unconfirmed

@@ -12,6 +12,8 @@ use crate::traffic::{self, applied_writes, is_application_request, is_ephemeral,
 
 /// Time after an event in which an exit counts as its direct result, in microseconds.
 const PROMPT_EXIT_US: u64 = 2_000_000;
+/// The shortest time for which a test is assumed to wait for a result, in microseconds.
+const DEADLINE_MIN_US: u64 = 100_000;
 /// Time by which an outage may close a connection before the sweep notices it, in microseconds.
 const OUTAGE_NOTICE_US: u64 = 1_000_000;
 
@@ -50,6 +52,17 @@ fn lost_ephemerals(trace: &[TraceRecord]) -> Vec<LostEphemeral> {
 
 fn has_ended_right_after(run: &CaseRun, record: &TraceRecord) -> bool {
     run.effects.end_us < record.t_us + PROMPT_EXIT_US
+}
+
+/// Returns true if the last request set a watch, and the command ended so soon after the fault that
+/// the disconnection must have ended its wait for the event.
+pub(super) fn has_woken_at_fault(run: &CaseRun) -> bool {
+    let record = run.trace.iter().rfind(|one| one.kind == TraceKind::Fault);
+    let period = run.effects.period.map(|period| period.from_us);
+    let begin_us = period.or(record.map(|one| one.t_us));
+    let last = run.trace.iter().rfind(|one| is_application_request(one));
+    last.is_some_and(|request| request.watch)
+        && begin_us.is_some_and(|begin_us| run.effects.end_us < begin_us + DEADLINE_MIN_US)
 }
 
 /// Returns true if the command ended before its clients could have resumed their work.

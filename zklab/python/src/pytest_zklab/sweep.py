@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import inspect
 import shlex
 import signal
 import subprocess
@@ -54,6 +55,7 @@ class Run:
         self.reports: list[pytest.TestReport] = []
         self.errors: list[str] = []
         self.has_ended = False
+        self.has_failed_in_teardown = False
         self._driver = driver
         self._status = "passed"
 
@@ -78,6 +80,12 @@ class Run:
             self._driver.send("end", self._status)
             self._driver.receive()
             self.has_ended = True
+
+    def on_teardown_error(self, error: BaseException) -> None:
+        """Counts a failed check of a fixture. Other clean-up may fail after a fault."""
+        if self._status == "passed" and _is_failed_check(error):
+            self.has_failed_in_teardown = True
+            self.errors += _describe(error)
 
     def _on_thread_error(self, args: threading.ExceptHookArgs) -> None:
         traceback.print_exception(args.exc_type, args.exc_value, args.exc_traceback)
@@ -111,12 +119,18 @@ def _is_skip(error: BaseException) -> bool:
     return isinstance(error, (pytest.skip.Exception, pytest.xfail.Exception, unittest.SkipTest))
 
 
+def _is_failed_check(error: BaseException) -> bool:
+    # testtools reports an exception other than the expected one as a mismatch of classes.
+    return isinstance(error, (AssertionError, pytest.fail.Exception)) and " is not a <class " not in str(error)
+
+
 def _describe(error: BaseException) -> list[str]:
     """Returns one line for the error, after those for the errors that it wraps."""
     lines: list[str] = []
     chain = [error]
     while True:
-        lines.insert(0, ": ".join([type(error).__name__, *str(error).splitlines()[:1]]))
+        name = "AssertionError" if _is_failed_check(error) else type(error).__name__
+        lines.insert(0, ": ".join([name, *str(error).splitlines()[:1]]))
         earlier = error.__cause__ or error.__context__
         if earlier is None or any(earlier is one for one in chain):
             return lines
@@ -169,6 +183,9 @@ class SweepPlugin:
             is_ordinary = all(report.passed for report in run.reports)
             if not run.has_ended or not (is_ordinary or run.description):
                 return run.reports
+            if run.has_failed_in_teardown:
+                driver.send("teardown-failed")
+                run.reports[1].longrepr = run.reports[-1].longrepr
             driver.send("output", *run.errors)
         findings = []
         while message[0] == "finding":
@@ -179,6 +196,8 @@ class SweepPlugin:
         if not findings:
             # A single case may have given up.
             call.outcome, call.longrepr = "passed", None
+        if runs[0].has_failed_in_teardown:
+            teardown.outcome, teardown.longrepr = "passed", None
         summary = (_COMPLETE if message[1] == "complete" else _INCOMPLETE, message[2])
         call.user_properties.append(summary)
         # JUnit XML takes the properties from this report.
@@ -215,6 +234,10 @@ class SweepPlugin:
         with faults():
             return (yield)
 
+    def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+        if call.when == "teardown" and call.excinfo and RUN in item.stash:
+            item.stash[RUN].on_teardown_error(call.excinfo.value)
+
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         for name, summary in report.user_properties:
             if name in (_COMPLETE, _INCOMPLETE) and report.when == "teardown":
@@ -247,13 +270,18 @@ class SweepPlugin:
             terminalreporter.line("no sweep is complete, so this run does not count as passed")
 
 
-def _within(context: Callable[[], Any], function: Callable[..., object]) -> Callable[..., object]:
+def _within(context: Callable[[], Any], function: Callable[..., Any]) -> Callable[..., object]:
     @functools.wraps(function)
     def wrapper(*args: object, **kwargs: object) -> object:
         with context():
             return function(*args, **kwargs)
 
-    return wrapper
+    @functools.wraps(function)
+    async def async_wrapper(*args: object, **kwargs: object) -> object:
+        with context():
+            return await function(*args, **kwargs)
+
+    return async_wrapper if inspect.iscoroutinefunction(function) else wrapper
 
 
 def _run_once(item: Any, run: Run) -> Run:
