@@ -174,7 +174,7 @@ fn frame(view: &TopView, (width, height): (usize, usize)) -> String {
     });
     let mut out = String::new();
     for (line, number) in lines.iter().zip(1..) {
-        let mut text: String = line.text.chars().take(width).collect();
+        let mut text = render::fitting(line.text.chars(), width);
         if line.is_header {
             text = format!("\x1b[7m{text:<width$}\x1b[m");
         } else if text.len() < line.text.len() {

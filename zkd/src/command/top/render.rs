@@ -3,6 +3,7 @@
 //! Invariant: a number that is not exact is marked, with `~` if it is an estimate and with `+` if
 //! it is a lower bound.
 
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 use zkd::metrics::activity::{Row, SortKey, Table};
 
 use super::collect::TopView;
@@ -62,7 +63,7 @@ impl Column {
     }
 
     fn width(&self) -> usize {
-        let widths = self.cells.iter().map(|cell| cell.chars().count());
+        let widths = self.cells.iter().map(|cell| cell.width());
         widths.max().unwrap_or(0)
     }
 }
@@ -254,10 +255,11 @@ fn lay_out(mut columns: Vec<Column>, width: usize) -> Vec<Line> {
     let line = |index: usize| {
         let cells = columns.iter().zip(&widths).map(|(column, &width)| {
             let cell = &column.cells[index];
+            let padding = " ".repeat(width - cell.width());
             if column.is_numeric {
-                format!("{cell:>width$}")
+                padding + cell
             } else {
-                format!("{cell:<width$}")
+                format!("{cell}{padding}")
             }
         });
         let text = cells.collect::<Vec<_>>().join(&" ".repeat(GAP));
@@ -283,15 +285,24 @@ fn number(mut value: f64) -> String {
     format!("{}{prefix}", text.strip_suffix(".0").unwrap_or(&text))
 }
 
-/// Replaces the middle of a text of more than `max` characters with `...`.
+/// Replaces the middle of a text that is wider than `max` columns with `...`.
 fn shortened(text: &str, max: usize) -> String {
-    let count = text.chars().count();
-    if count <= max {
+    if text.width() <= max {
         return text.to_owned();
     }
     let kept = (max - 3) / 2;
-    let (start, end) = (text.chars().take(kept), text.chars().skip(count - kept));
-    start.chain("...".chars()).chain(end).collect()
+    let end = fitting(text.chars().rev(), kept);
+    fitting(text.chars(), kept) + "..." + &String::from_iter(end.chars().rev())
+}
+
+/// Returns the first of `chars` that fit into `width` terminal columns.
+pub(super) fn fitting(chars: impl Iterator<Item = char>, width: usize) -> String {
+    let mut used = 0;
+    let fits = |c: &char| {
+        used += c.width().unwrap_or(0);
+        used <= width
+    };
+    chars.take_while(fits).collect()
 }
 
 /// Breaks `text` into lines at spaces.
@@ -317,6 +328,19 @@ mod tests {
         let values = [0.0, 0.26, 9.96, 999.4, 999.5, 12_340.0, 123_400.0, 5e9];
         let texts = ["0", "0.3", "10", "999", "1k", "12.3k", "123k", "5G"];
         assert_eq!(values.map(number), texts);
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let rows = ["/設定/値", "/a"].map(|name| Row {
+            name: name.to_owned(),
+            ..Row::default()
+        });
+        assert_eq!(
+            Column::new("PATH", &rows, |row| row.name.clone()).width(),
+            8
+        );
+        assert_eq!(shortened("/設定/値/設定", 9), "/設...定");
     }
 
     #[test]
