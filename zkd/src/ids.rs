@@ -123,6 +123,20 @@ impl SessionId {
     pub const NONE: Self = Self(0);
 }
 
+/// Parses a hexadecimal id with the prefix `0x`, or a decimal id as client libraries return it.
+impl std::str::FromStr for SessionId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let id = match text.trim().strip_prefix("0x") {
+            Some(digits) => u64::from_str_radix(digits, 16).map(u64::cast_signed),
+            None => text.trim().parse(),
+        };
+        (id.map(Self))
+            .map_err(|_| format!("{text:?} is not a session id such as 0x1000a2c3d4e0001"))
+    }
+}
+
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "0x{:x}", self.0)

@@ -5,6 +5,45 @@
 
 use std::fmt;
 use std::ops::{Add, Sub};
+use std::time::Duration;
+
+/// Parses a duration as users of both programs type it, such as `250ms`, `1.5s` or `1 hour`.
+///
+/// # Errors
+/// Fails if the number or the unit is invalid or missing.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let unit_at = text.find(char::is_alphabetic);
+    let unit_at = unit_at.ok_or_else(|| format!("{text:?} needs a unit: 250ms, 2s, 1m"))?;
+    let (number, unit) = text.split_at(unit_at);
+    let number = number
+        .trim()
+        .parse::<f64>()
+        .ok()
+        .filter(|number| *number >= 0.0);
+    let number =
+        number.ok_or_else(|| format!("{text:?} is not a duration such as 250ms, 2s, 1m"))?;
+    let seconds = match unit.trim() {
+        "us" | "µs" => number / 1e6,
+        "ms" => number / 1e3,
+        "s" | "sec" | "second" | "seconds" => number,
+        "m" | "min" | "minute" | "minutes" => number * 60.0,
+        "h" | "hour" | "hours" => number * 3600.0,
+        "d" | "day" | "days" => number * 86_400.0,
+        other => return Err(format!("unknown unit {other:?}; use ms, s, m, h or d")),
+    };
+    Duration::try_from_secs_f64(seconds).map_err(|_| format!("{text:?} is too long"))
+}
+
+/// Parses a time to wait. Unlike a delay or a tick, it may be a plain number, which means seconds.
+///
+/// # Errors
+/// Fails as [`parse_duration`] does.
+pub fn parse_wait(text: &str) -> Result<Duration, String> {
+    parse_duration(text).or_else(|error| match text.contains(char::is_alphabetic) {
+        true => Err(error),
+        false => parse_duration(&format!("{text}s")).map_err(|_| error),
+    })
+}
 
 /// A point in monotonic time, in milliseconds since the driver started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

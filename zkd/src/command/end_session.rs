@@ -33,7 +33,6 @@ Examples:
 #[command(after_help = AFTER_HELP, mut_arg("jaas", |arg| arg.hide(true)))]
 pub(crate) struct EndSessionArgs {
     /// The session id, such as 0x1000a3f5c2e0004, from `zkd top` or a znode's ephemeralOwner.
-    #[arg(value_parser = parse_session)]
     session: SessionId,
 
     /// Any member: the client address or zoo.cfg of a server on this host, or the URL of an admin
@@ -82,14 +81,4 @@ fn end_session(args: &EndSessionArgs) -> Result<(), CommandError> {
             format!("{endpoint}: {error}"),
         )),
     }
-}
-
-/// Parses a session id in hexadecimal with the prefix `0x`, or in decimal.
-fn parse_session(text: &str) -> Result<SessionId, &'static str> {
-    let id = match text.strip_prefix("0x") {
-        Some(digits) => u64::from_str_radix(digits, 16).ok().map(u64::cast_signed),
-        None => text.parse().ok(),
-    };
-    id.map(SessionId)
-        .ok_or("expected a session id such as 0x1000a3f5c2e0004")
 }

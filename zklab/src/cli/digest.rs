@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::value::duration;
-
 /// Arguments of `zklab digest`.
 #[derive(Debug, Args)]
 #[command(
@@ -20,7 +18,7 @@ pub struct DigestArgs {
     #[arg(long, conflicts_with = "at")]
     pub diff: bool,
     /// How long to wait for the nodes to reach the same zxid
-    #[arg(long, default_value = "5s", value_parser = duration, value_name = "DURATION")]
+    #[arg(long, default_value = "5s", value_parser = zkd::time::parse_wait, value_name = "DURATION")]
     pub timeout: Duration,
 }
 

@@ -64,7 +64,7 @@ pub struct TestArgs {
     #[arg(hide_short_help = true)]
     pub every: Duration,
     /// Stop the command after this time and count it as failed
-    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    #[arg(long, value_parser = zkd::time::parse_wait, value_name = "DURATION")]
     pub timeout: Option<Duration>,
     /// Server to run: zkd, apache, mixed, or a path
     #[arg(long, value_name = "SERVER")]

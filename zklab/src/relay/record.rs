@@ -25,9 +25,7 @@ impl FromStr for HexSessionId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let id = HexZxid::parse(text).map(|hex| hex.0);
-        (id.or_else(|| text.parse().ok()).map(Self))
-            .ok_or_else(|| format!("{text:?} is not a session id such as 0x1000a2c3d4e0001"))
+        text.parse().map(|zkd::ids::SessionId(id)| Self(id))
     }
 }
 

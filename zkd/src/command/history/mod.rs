@@ -48,7 +48,7 @@ pub(crate) struct HistoryArgs {
     recursive: bool,
 
     /// List only the changes by this session, such as 0x100a3f0002.
-    #[arg(long, value_name = "ID", value_parser = parse_session)]
+    #[arg(long, value_name = "ID")]
     session: Option<SessionId>,
 
     /// List only changes from this zxid or time on: 0x100000010, 2026-03-01T14:05:00Z,
@@ -70,17 +70,6 @@ pub(crate) struct HistoryArgs {
 
     #[command(flatten)]
     source: SourceArgs,
-}
-
-/// Error for an argument that is not a session id.
-#[derive(Debug, thiserror::Error)]
-#[error("expected a hexadecimal session id with the prefix 0x, such as 0x100a3f0002")]
-struct InvalidSessionError;
-
-fn parse_session(text: &str) -> Result<SessionId, InvalidSessionError> {
-    let hex = text.strip_prefix("0x").ok_or(InvalidSessionError)?;
-    let id = u64::from_str_radix(hex, 16).map_err(|_| InvalidSessionError)?;
-    Ok(SessionId(id.cast_signed()))
 }
 
 impl HistoryArgs {

@@ -243,21 +243,9 @@ fn describe_error(error: &io::Error) -> String {
 
 /// Parses a duration such as `5s`, `500ms` or `1.5s`. A plain number means seconds.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = match text.find(|c: char| c.is_ascii_alphabetic()) {
-        Some(at) => text.split_at(at),
-        None => (text, "s"),
-    };
-    let scale = match unit {
-        "ms" => 0.001,
-        "s" => 1.0,
-        "m" | "min" => 60.0,
-        _ => 0.0,
-    };
-    let seconds = number.trim().parse::<f64>().map(|number| number * scale);
-    match seconds.map(Duration::try_from_secs_f64) {
-        Ok(Ok(time)) if time >= Duration::from_millis(1) => Ok(time),
-        _ => Err("expected a duration such as 5s or 500ms".to_owned()),
-    }
+    let time = zkd::time::parse_wait(text).ok();
+    time.filter(|time| *time >= Duration::from_millis(1))
+        .ok_or_else(|| "expected a duration such as 5s or 500ms".to_owned())
 }
 
 #[cfg(test)]
@@ -266,14 +254,20 @@ mod tests {
 
     #[test]
     fn parses_durations() {
-        for (text, ms) in [("5s", 5000), ("500ms", 500), ("2", 2000), ("1.5s", 1500)] {
+        for (text, ms) in [
+            ("5s", 5000),
+            ("500ms", 500),
+            ("2", 2000),
+            ("1.5s", 1500),
+            ("1 hour", 3_600_000),
+        ] {
             assert_eq!(
                 parse_duration(text),
                 Ok(Duration::from_millis(ms)),
                 "{text}"
             );
         }
-        for text in ["", "0", "-1s", "5h", "s", "1e999", "nan"] {
+        for text in ["", "0", "-1s", "5x", "s", "1e999", "nan"] {
             assert!(parse_duration(text).is_err(), "{text:?}");
         }
     }

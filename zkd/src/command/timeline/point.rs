@@ -35,7 +35,7 @@ pub(in crate::command) struct Stamp {
 pub(in crate::command) enum PointError {
     #[error(
         "expected a zxid (0x100000010), a time with its zone (2026-03-01T14:05:00Z, \
-         '2026-03-01 15:05+01:00') or an age ('15m ago', with the unit s, m, h or d)"
+         '2026-03-01 15:05+01:00') or an age ('15m ago', '1 hour ago')"
     )]
     Syntax,
     #[error("the time has no zone; append Z for UTC, or an offset such as +01:00")]
@@ -60,12 +60,8 @@ impl Point {
 }
 
 fn parse_age_ms(text: &str) -> Result<i64, PointError> {
-    let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)];
-    let age = units.into_iter().find_map(|(unit, seconds)| {
-        let count: u32 = text.strip_suffix(unit)?.trim_end().parse().ok()?;
-        Some(i64::from(count) * seconds * 1000)
-    });
-    age.ok_or(PointError::Syntax)
+    let age = zkd::time::parse_duration(text).map_err(|_| PointError::Syntax)?;
+    i64::try_from(age.as_millis()).map_err(|_| PointError::OutOfRange)
 }
 
 fn parse_time(text: &str) -> Result<UtcTime, PointError> {

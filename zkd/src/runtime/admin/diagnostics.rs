@@ -133,7 +133,7 @@ impl Diagnostics {
     }
 
     async fn end_session(&self, query: &str, operator: Operator) -> Result<Value, DiagnosticError> {
-        let session = query_parameter(query, "session").and_then(parse_session);
+        let session = query_parameter(query, "session").and_then(|id| id.parse::<SessionId>().ok());
         let expected = "a session id, in decimal or in hexadecimal with the prefix 0x";
         let session = session.ok_or(DiagnosticError::Parameter("session", expected))?;
         let permit = Arc::clone(&self.ending_permits).try_acquire_owned();
@@ -147,15 +147,6 @@ impl Diagnostics {
         task.await.map_err(|_| DiagnosticError::Stopping)??;
         Ok(json!({"session": session.to_string()}))
     }
-}
-
-/// Parses a session id as `cons` prints it, or as the JSON of the admin commands has it.
-fn parse_session(text: &str) -> Option<SessionId> {
-    let id = match text.strip_prefix("0x") {
-        Some(digits) => u64::from_str_radix(digits, 16).ok()?.cast_signed(),
-        None => text.parse().ok()?,
-    };
-    Some(SessionId(id))
 }
 
 fn report(status: &StatusSource, sort: SortKey, limit: usize) -> ServerReport {
