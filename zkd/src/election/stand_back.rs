@@ -43,13 +43,12 @@ impl Election {
         })
     }
 
-    /// Forgets that voters were empty or abstained, if they have a leader's history by now. A voter
-    /// that only stood back runs again if it is needed, and so does an avoided one.
+    /// Forgets that voters were empty or abstained, if they have a leader's history by now.
+    /// Votes to stand back must stay, or servers with equally slow disks would resign in turn.
     pub(crate) fn forget_unfit_voters(&mut self, has_history: impl Fn(ServerId) -> bool) {
         self.avoided.0 = ServerId::NONE;
-        for (&sid, peer) in &mut self.peers {
-            peer.is_empty &= !has_history(sid);
-            (peer.abstention).take_if(|vote| has_history(sid) || vote.is_standing_back());
+        for (_, peer) in self.peers.iter_mut().filter(|(sid, _)| has_history(**sid)) {
+            (peer.is_empty, peer.abstention) = (false, None);
         }
     }
 

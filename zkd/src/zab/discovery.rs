@@ -50,6 +50,8 @@ pub(super) struct Discovery {
     servers_not_counted: BTreeSet<ServerId>,
     /// Whether a voter would count in the next epoch, but had already accepted this one.
     pub(super) is_epoch_reused: bool,
+    /// Time in ms that the leader's own disk took to store the epoch.
+    pub(super) own_write_ms: u64,
 }
 
 impl Discovery {
@@ -60,6 +62,7 @@ impl Discovery {
             acks: AckSet::new(),
             servers_not_counted: BTreeSet::new(),
             is_epoch_reused: false,
+            own_write_ms: 0,
         }
     }
 
@@ -102,10 +105,8 @@ impl Discovery {
         verifier: &QuorumVerifier,
         is_available: impl Fn(ServerId) -> bool,
     ) -> bool {
-        let acks = self.acks.servers();
-        verifier.is_quorum(|sid| {
-            acks.contains(&sid) || (!self.servers_not_counted.contains(&sid) && is_available(sid))
-        })
+        let may_count = |sid| !self.servers_not_counted.contains(&sid) && is_available(sid);
+        verifier.is_quorum(|sid| self.acks.servers().contains(&sid) || may_count(sid))
     }
 
     /// Returns true if the leader `me` and the voters that have accepted the epoch form a quorum.

@@ -44,9 +44,6 @@ use crate::time::{Instant, TimerTable};
 #[doc(hidden)]
 pub use crate::compat::in_zab_leader::*;
 
-/// See [`Leader::update_no_epoch_quorum_timer`].
-const REUSED_EPOCH_WAIT_MS: u64 = 200;
-
 /// Configuration of a [`Leader`].
 #[derive(Clone, Debug)]
 pub struct LeaderConfig {
@@ -564,14 +561,15 @@ impl Leader {
     /// The missing ones may stay away, so a new election is faster than waiting for `initLimit`.
     /// The delay prevents a tight loop if the same server is elected again.
     ///
-    /// If a voter had already accepted the epoch, the others get only [`REUSED_EPOCH_WAIT_MS`]. One
-    /// of them may have a hung disk, and that voter can replace it in the next epoch.
+    /// If a voter had already accepted the epoch, the others get 200 ms more than twice the time
+    /// that this server's disk took. One of them may have a hung disk, and that voter can replace it
+    /// in the next epoch.
     pub(super) fn update_no_epoch_quorum_timer(&mut self) {
         let (timer, tick_ms) = (LeaderTimer::NoEpochQuorum, self.config.tick_time_ms);
         let is_possible = (self.discovery).can_reach_quorum(&self.rule, |sid| self.is_present(sid));
         let until = match self.discovery.is_epoch_reused {
             _ if self.phase != LeaderPhase::AwaitingAckEpoch => return self.timers.stop(timer),
-            true => self.now + tick_ms.min(REUSED_EPOCH_WAIT_MS),
+            true => self.now + 200 + 2 * self.discovery.own_write_ms,
             false if is_possible => return self.timers.stop(timer),
             false => self.now + tick_ms,
         };
@@ -640,6 +638,8 @@ impl Leader {
     /// Sends LEADERINFO to the learners that connected while `acceptedEpoch` was being written.
     fn on_accepted_epoch_written(&mut self) {
         self.is_epoch_stored = true;
+        let limit = self.timers.deadline(LeaderTimer::InitLimit);
+        self.discovery.own_write_ms = limit.map_or(0, |at| (self.now + self.init_limit_ms()) - at);
         for id in self.link_ids(|link| link.phase == LinkPhase::AwaitingEpoch) {
             self.send_leader_info(id);
         }
