@@ -3,9 +3,9 @@
 //! Invariant: no code below layer 6 reads a clock. The driver passes [`Now`] into every step and
 //! polls for the next deadline. A state machine keeps its deadlines in a [`TimerTable`].
 
+use core::time::Duration;
 use std::fmt;
 use std::ops::{Add, Sub};
-use std::time::Duration;
 
 /// Parses a duration as users of both programs type it, such as `250ms`, `1.5s` or `1 hour`.
 ///
