@@ -119,21 +119,23 @@ fn readers_beyond_the_memory_limit_are_slowed_down_and_not_disconnected() {
 
 #[test]
 fn reads_that_need_little_memory_do_not_wait_for_a_stalled_reader() {
-    let mut node = Node::standalone("forceSync=no\nclientMemoryMaxBytes=2097152\n");
+    let mut node = Node::standalone("forceSync=no\nclientMemoryMaxBytes=16777216\n");
     node.start();
-    let (mut stalled, mut other) = (node.connect(), node.connect());
-    assert_eq!(other.create("/large", &vec![1; LARGE]).err, 0);
+    let mut other = node.connect();
     assert_eq!(other.create("/medium", &vec![2; 50_000]).err, 0);
-    let read = get_data_body("/large");
-    for _ in 0..3 {
-        stalled.send(OpCode::GetData, &read).unwrap();
+    // The last of these responses exceeds their share of the memory.
+    let mut stalled: Vec<_> = (0..7).map(|_| node.connect()).collect();
+    for (n, client) in stalled.iter_mut().enumerate() {
+        let path = format!("/{n}");
+        assert_eq!(other.create(&path, &vec![1; LARGE]).err, 0);
+        client.send(OpCode::GetData, &get_data_body(&path)).unwrap();
+        client.stream.peek(&mut [0]).unwrap();
     }
-    stalled.stream.peek(&mut [0]).unwrap();
     assert_eq!(other.get("/medium").unwrap().0.len(), 50_000);
-    assert_eq!(other.get("/large").unwrap().0.len(), LARGE);
-    // A read that waited for memory would have had this client disconnected.
-    for _ in 0..3 {
-        assert_eq!(stalled.receive().unwrap().err, 0);
+    assert_eq!(other.get("/0").unwrap().0.len(), LARGE);
+    // A read that waited for memory would have had one of these clients disconnected.
+    for client in &mut stalled {
+        assert_eq!(client.receive().unwrap().err, 0);
     }
 }
 
