@@ -11,8 +11,8 @@
 //! is rounded down to multiples of [`ACCOUNTING_UNIT`], so small requests and responses need no
 //! update of the shared byte counters.
 //!
-//! Large responses do not reach that limit. While they take more than 3/8 of it, the next costly
-//! read waits until clients have received some of them.
+//! While large responses take more than 3/8 of that limit, a read that needs over 64 KiB of new
+//! memory waits until clients have received some of them.
 //!
 //! # Fair shares
 //!

@@ -16,7 +16,7 @@ impl ZkServer {
         }
     }
 
-    /// Returns true if costly reads must wait until clients have received earlier large responses.
+    /// Returns true if large reads must wait until clients have received earlier large responses.
     pub(crate) fn is_output_memory_scarce(&self) -> bool {
         self.outstanding_tracker.is_output_memory_scarce()
     }
