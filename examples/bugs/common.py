@@ -28,7 +28,9 @@ def connect() -> Any:
     retry = {"max_tries": -1, "delay": 0.05, "max_delay": 0.2}
     hosts = os.environ["ZK_HOSTS"]
     zk = KazooClient(hosts, timeout=6, connection_retry=retry, command_retry=retry)
-    zk.start(timeout=30)
+    # `start` would fail if the connection is lost right after the handshake.
+    if not zk.start_async().wait(30):
+        raise TimeoutError(f"failed to connect to {hosts}")
     return zk
 
 
