@@ -214,3 +214,47 @@ def test_sweep_hides_no_failed_check(pytester):
     assert result.parseoutcomes() == {"failed": 3, "passed": 1}
     for text in ("duplicate job", "wrong result", "body ran", 'such as "AssertionError: nothing created"'):
         assert text in result.stdout.str()
+
+
+SUBTESTS = """
+    import unittest
+    import pytest
+    from kazoo.client import KazooClient
+
+    pytestmark = pytest.mark.zklab(nodes=1)
+
+    @pytest.fixture
+    def zk(zklab):
+        zk = KazooClient(zklab.hosts)
+        zk.start()
+        zk.create("/queue")
+        yield zk
+        zk.stop()
+
+    def test_buggy(zk, subtests):
+        with subtests.test():
+            zk.retry(zk.create, "/queue/job-", sequence=True)
+            assert len(zk.get_children("/queue")) == 1
+
+    def test_gives_up(zk, subtests):
+        with subtests.test():
+            zk.create("/a")
+
+    class TestUnit(unittest.TestCase):
+        @pytest.fixture(autouse=True)
+        def connect(self, zk):
+            self.zk = zk
+
+        def test_gives_up(self):
+            with self.subTest():
+                self.zk.create("/a")
+"""
+
+
+def test_sweep_classifies_failed_subtests(pytester):
+    pytester.makepyfile(SUBTESTS)
+    result = pytester.runpytest_subprocess("--zklab-sweep", "--zklab-faults=drop-response")
+    result.assert_outcomes(failed=1, passed=2)
+    text = result.stdout.str()
+    assert "test_buggy: 0 of 1 case passed" in text
+    assert text.count("test_gives_up: 1 of 1 case passed (1 by giving up)") == 2

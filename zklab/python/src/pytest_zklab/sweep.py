@@ -54,6 +54,7 @@ class Run:
         self.description = description
         self.reports: list[pytest.TestReport] = []
         self.errors: list[str] = []
+        self.is_in_body = False
         self.has_ended = False
         self.has_failed_in_teardown = False
         self._driver = driver
@@ -67,6 +68,7 @@ class Run:
         previous_hook = threading.excepthook
         if self.description:
             threading.excepthook = self._on_thread_error
+        self.is_in_body = True
         try:
             with self._time_limit(limit):
                 yield
@@ -76,6 +78,7 @@ class Run:
             self.errors += _describe(error)
             raise
         finally:
+            self.is_in_body = False
             threading.excepthook = previous_hook
             self._driver.send("end", self._status)
             self._driver.receive()
@@ -235,7 +238,12 @@ class SweepPlugin:
             return (yield)
 
     def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-        if call.when == "teardown" and call.excinfo and RUN in item.stash:
+        if not call.excinfo or RUN not in item.stash:
+            return
+        if item.stash[RUN].is_in_body and not _is_skip(call.excinfo.value):
+            # A subtest has failed. End the run, or pytest would report the failure unclassified.
+            raise call.excinfo.value
+        if call.when == "teardown":
             item.stash[RUN].on_teardown_error(call.excinfo.value)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
