@@ -38,6 +38,8 @@ use crate::tree::DataTree;
 const SNAPSHOT_ATTEMPTS_MAX: usize = 100;
 /// Bytes of the newest transactions that are kept for the committed log.
 const COMMITTED_LOG_BYTES_MAX: usize = 4 << 20;
+/// Number of transactions whose znodes are loaded into the CPU cache together.
+const PREFETCH_TXNS: usize = 64;
 /// The only digest version that is compared.
 const DIGEST_VERSION: i32 = 2;
 /// Bytes at the end of the newest log that are rewritten if it has no sync marker. This exceeds the
@@ -250,6 +252,9 @@ impl Replay {
                 });
             }
             let zkd_epoch = marker.and_then(|marker| marker.zkd_epoch);
+            if self.replayed.is_multiple_of(PREFETCH_TXNS as u64) {
+                self.tree.prefetch(logs.peek_txns().take(PREFETCH_TXNS));
+            }
             let digest = self.apply(&record).map_err(|e| {
                 let what = format!("failed to decode transaction {}: {e}", record.zxid);
                 StorageError::corrupt(&disk.path(Dir::Log, logs.file()), record.offset, what)

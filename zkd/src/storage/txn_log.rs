@@ -724,6 +724,17 @@ impl<D: Disk> LogReader<D> {
         }
     }
 
+    /// Returns the next transactions as far as they are buffered, without validating them.
+    pub(super) fn peek_txns(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = (self.current.as_ref()).map_or(&[][..], |(_, reader)| reader.available());
+        std::iter::from_fn(move || {
+            let (length, after) = rest.get(8..)?.split_first_chunk()?;
+            let (txn, after) = after.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+            rest = after.get(1..)?;
+            Some(txn)
+        })
+    }
+
     /// Starts at the record at `offset` if the first file is `name` and has that record there.
     pub(super) fn skip_to(&mut self, name: &str, offset: u64) -> Result<(), StorageError> {
         if self.open_next()?

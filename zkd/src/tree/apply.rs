@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::{DataTree, EphemeralKind, ROOT, byte_count, digest};
 use crate::error::ErrorCode;
 use crate::ids::Zxid;
-use crate::jute::{DecodeError, Reader};
+use crate::jute::{DecodeError, Reader, Record};
 use crate::planted::{self, Planted};
 use crate::record::data::{Acl, Stat, StatPersisted};
 use crate::record::opcode::OpCode;
@@ -106,6 +106,18 @@ impl DataTree {
         self.last_processed_zxid = self.last_processed_zxid.max(header.zxid);
         self.compact_for_growth();
         applied
+    }
+
+    /// Loads the znodes that the encoded transactions will change into the CPU cache. The
+    /// transactions may be invalid.
+    pub(crate) fn prefetch<'a>(&self, txns: impl Iterator<Item = &'a [u8]>) {
+        self.arena.prefetch(txns.filter_map(|txn| {
+            // Every transaction that changes one znode starts with its path.
+            let mut reader = Reader::new(txn);
+            TxnHeader::decode(&mut reader).ok()?;
+            let length = usize::try_from(reader.int("path").ok()?).ok()?;
+            reader.rest().get(..length)
+        }));
     }
 
     /// Applies a transaction of a type that may also appear inside a multi.

@@ -7,6 +7,7 @@
 //! - A znode's id changes only in [`Arena::compact_step`].
 
 mod compaction;
+mod prefetch;
 mod walk;
 
 use std::hash::{BuildHasher, Hasher};
