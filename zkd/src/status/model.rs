@@ -9,7 +9,7 @@ use crate::record::opcode::OpCode;
 use crate::tree::Quota;
 use crate::zab::ZabPhase;
 
-/// The role of a serving server, as shown by `ServerMode:` and `zk_server_state`.
+/// The role of a serving server, as shown by `Mode:` and `zk_server_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerMode {
     /// The leader of an ensemble.

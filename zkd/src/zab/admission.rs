@@ -5,8 +5,9 @@
 //! [`Conflict`], and the peer decides whether an election is safe. Apache counterpart: the checks
 //! in `LearnerHandler.run`.
 
-use super::leader::{Leader, LeaderPhase, SyncRequestOrigin};
+use super::leader::{Leader, LeaderPhase};
 use super::learner_handler::LinkPhase;
+use super::quorum_check::SyncWaiter;
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 
 /// A voter that cannot follow the leader without losing a promise or txns.
@@ -71,7 +72,7 @@ impl Leader {
         }
         // LEADERINFO follows when this `sync` completes. It then proves to the voter that a quorum
         // is still in the older epoch, which a deposed leader could not show.
-        self.queue_sync_request(SyncRequestOrigin::Learner(link));
+        self.queue_sync_waiter(SyncWaiter::LateVoter(link));
     }
 
     /// Reports a voter whose last zxid is beyond this leader's last proposal. That cannot happen

@@ -478,7 +478,7 @@ impl Learner {
         };
     }
 
-    /// Ends the role and stops the server with exit status `code`, because the leader's packets
+    /// Ends the role and stops the server with the exit `status`, because the leader's packets
     /// contradict this server's state.
     pub(super) fn end_role_and_stop_server(&mut self, status: ExitStatus, reason: String) {
         self.end_role(reason.clone());

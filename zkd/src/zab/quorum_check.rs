@@ -19,13 +19,21 @@ use crate::record::quorum::{QuorumPacket, packet};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QuorumCheck(PingId);
 
+/// Party that waits for the earlier commits and for a quorum's confirmation of this leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SyncWaiter {
+    Request(SyncRequestOrigin),
+    /// A voter that has accepted a later epoch, and then gets LEADERINFO.
+    LateVoter(LinkId),
+}
+
 /// A `sync` request that has not completed yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingSync {
     check: QuorumCheck,
     /// The last zxid proposed before the request arrived, which must commit first.
     after: Zxid,
-    from: SyncRequestOrigin,
+    from: SyncWaiter,
 }
 
 impl Leader {
@@ -53,6 +61,10 @@ impl Leader {
     /// has confirmed this leader. The confirmation keeps a deposed leader from allowing stale
     /// reads, and takes one round trip without a disk write.
     pub fn queue_sync_request(&mut self, from: SyncRequestOrigin) {
+        self.queue_sync_waiter(SyncWaiter::Request(from));
+    }
+
+    pub(super) fn queue_sync_waiter(&mut self, from: SyncWaiter) {
         let (check, after) = (QuorumCheck(self.newest_ping), self.last_proposed());
         self.syncs.push_back(PendingSync { check, after, from });
         self.complete_sync_requests(Zxid::ZERO, self.last_committed());
@@ -73,19 +85,21 @@ impl Leader {
         }
     }
 
-    fn finish_sync(&mut self, from: SyncRequestOrigin) {
-        let response = QuorumPacket::without_payload(packet::SYNC, Zxid::ZERO);
+    fn finish_sync(&mut self, from: SyncWaiter) {
+        let phase_of = |id| self.links.get(&id).map(|link| link.phase);
         match from {
-            SyncRequestOrigin::Local(conn) => {
+            SyncWaiter::Request(SyncRequestOrigin::Local(conn)) => {
                 self.out.synced.push(conn);
                 self.out.synced_after.push(self.out.committed.len());
             }
-            SyncRequestOrigin::Learner(id) => match self.links.get(&id).map(|link| link.phase) {
-                // See `on_voter_with_later_epoch`.
-                Some(LinkPhase::AwaitingEpoch) => self.send_leader_info(id),
-                Some(_) => self.send(id, response),
-                None => {}
-            },
+            SyncWaiter::Request(SyncRequestOrigin::Learner(id)) if phase_of(id).is_some() => {
+                self.send(id, QuorumPacket::without_payload(packet::SYNC, Zxid::ZERO));
+            }
+            SyncWaiter::LateVoter(id) if phase_of(id) == Some(LinkPhase::AwaitingEpoch) => {
+                self.send_leader_info(id);
+            }
+            // The connection has closed meanwhile.
+            SyncWaiter::Request(_) | SyncWaiter::LateVoter(_) => {}
         }
     }
 

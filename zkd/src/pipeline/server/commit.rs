@@ -9,7 +9,7 @@ use parking_lot::MutexGuard;
 use super::{ConnectionRegistry, ZkServer};
 use crate::error::ErrorCode;
 use crate::event::ServerState;
-use crate::ids::{ConnId, SessionId, Zxid};
+use crate::ids::{ConnId, ServerId, SessionId, Zxid};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
 use crate::pipeline::reply;
 use crate::pipeline::stats::BatchStats;
@@ -87,10 +87,32 @@ impl TriggerSink for CommitBatch<'_> {
     }
 }
 
-/// Returns true if `record` starts closing a session whose ephemerals do not fit into one
-/// transaction.
-fn starts_multi_txn_close(record: &TxnRecord) -> bool {
-    matches!(&record.txn, Txn::CreateSession(txn) if txn.timeout_ms == 0)
+/// What a transaction means for the connection of its session.
+enum SessionEffect {
+    /// The transaction is the result of an ordinary write.
+    Write,
+    /// The session is new, is no longer local, or has a new timeout.
+    Open,
+    /// The session has moved to this server or to another one.
+    Move {
+        is_here: bool,
+    },
+    /// The session starts to close, and its ephemerals do not fit into one transaction.
+    BeginClose,
+    Close,
+}
+
+impl SessionEffect {
+    #[inline]
+    fn of(record: &TxnRecord, this_server: ServerId) -> Self {
+        match &record.txn {
+            Txn::CreateSession(txn) if txn.timeout_ms == 0 => Self::BeginClose,
+            Txn::CreateSession(_) => Self::Open,
+            Txn::CloseSession(_) => Self::Close,
+            _ => session_move::is_move_to(record, this_server)
+                .map_or(Self::Write, |is_here| Self::Move { is_here }),
+        }
+    }
 }
 
 fn schedule_wake(
@@ -265,65 +287,59 @@ impl<'a> CommitBatch<'a> {
             self.respond_to_earlier_requests(tree, record);
         }
         let applied = self.change_tree(tree, record);
-        let header = &record.header;
         let Some(cnxn) = self.registry.by_session.get(&session).cloned() else {
             return;
         };
         let mut state = cnxn.state().lock();
-        if let Some(is_here) = session_move::is_move_to(record, self.server.options.server_id) {
-            state.on_move(is_here);
-            if self.server.options.modes.observer_master_port != 0 {
-                state.watch_for_dropped_writes();
+        let is_open = |state: &ConnectionState| {
+            matches!(
+                state.phase,
+                ConnectionPhase::Serving | ConnectionPhase::VerifyingKerberosToken(_)
+            )
+        };
+        let read_ctx = self.server.read_context(tree, cnxn.id());
+        let mut should_wake = true;
+        match SessionEffect::of(record, self.server.options.server_id) {
+            SessionEffect::Write => {
+                should_wake =
+                    state.on_txn_applied(&read_ctx, record, &applied, self.now, &mut self.stats);
             }
-            state.report_usage(&self.server.outstanding_tracker);
-            return schedule_wake(&mut state, &cnxn, &mut self.to_wake);
-        }
-        let closes = header.kind == OpCode::CloseSession.code();
-        if (closes || starts_multi_txn_close(record))
-            && matches!(state.phase, ConnectionPhase::Handshaking { .. })
-        {
+            SessionEffect::Open => {
+                drop(state);
+                return self.on_session_created(&cnxn);
+            }
+            SessionEffect::Move { is_here } => {
+                state.on_move(is_here);
+                if self.server.options.modes.observer_master_port != 0 {
+                    state.watch_for_dropped_writes();
+                }
+            }
             // Report the session as expired now. The leader's response to the reconnect may be
             // older than this transaction and still report it as alive.
-            drop(state);
-            return self.finish_handshake(&cnxn, false);
-        }
-        if starts_multi_txn_close(record) {
-            // A client must not use a session that has lost some of its ephemerals. A client that
-            // requested the close is already `Closing` and still gets its response.
-            if matches!(
-                state.phase,
-                ConnectionPhase::Serving | ConnectionPhase::VerifyingKerberosToken(_)
-            ) {
+            SessionEffect::BeginClose | SessionEffect::Close
+                if matches!(state.phase, ConnectionPhase::Handshaking { .. }) =>
+            {
+                drop(state);
+                return self.finish_handshake(&cnxn, false);
+            }
+            // A client must not use a session that has lost some of its ephemerals.
+            SessionEffect::BeginClose if is_open(&state) => {
                 state.close_with(CloseReason::Ended(session));
-                state.report_usage(&self.server.outstanding_tracker);
-                schedule_wake(&mut state, &cnxn, &mut self.to_wake);
             }
-            return;
-        }
-        if header.kind == OpCode::CreateSession.code() {
-            drop(state);
-            return self.on_session_created(&cnxn);
-        }
-        let read_ctx = self.server.read_context(tree, cnxn.id());
-        let matched = state.on_txn_applied(&read_ctx, record, &applied, self.now, &mut self.stats);
-        if closes {
-            if matches!(
-                state.phase,
-                ConnectionPhase::Serving | ConnectionPhase::VerifyingKerberosToken(_)
-            ) {
-                state.close_reason = Some(CloseReason::Ended(session));
+            // A client that requested the close is already `Closing` and still gets its response.
+            SessionEffect::BeginClose => return,
+            SessionEffect::Close => {
+                state.on_txn_applied(&read_ctx, record, &applied, self.now, &mut self.stats);
+                if is_open(&state) {
+                    state.close_reason = Some(CloseReason::Ended(session));
+                }
+                state.shut_down();
+                self.registry.by_session.remove(&session);
             }
-            state.shut_down();
         }
         state.report_usage(&self.server.outstanding_tracker);
-        if !matched && !closes {
-            return;
-        }
-        schedule_wake(&mut state, &cnxn, &mut self.to_wake);
-        let is_closing = state.phase == ConnectionPhase::Closing;
-        drop(state);
-        if is_closing && closes {
-            self.registry.by_session.remove(&session);
+        if should_wake {
+            schedule_wake(&mut state, &cnxn, &mut self.to_wake);
         }
     }
 
