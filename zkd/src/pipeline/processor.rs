@@ -214,7 +214,7 @@ impl ServerCnxn {
             return false;
         }
         let limit =
-            (self.outstanding_tracker).window(server.options().global_outstanding_limit, now);
+            (self.outstanding_tracker.window).size(server.options().global_outstanding_limit, now);
         state.flow.is_blocked =
             self.outstanding_tracker
                 .must_wait(state.usage(), length, state.flow.reported, limit);
@@ -271,7 +271,7 @@ impl ServerCnxn {
         drop(tree);
         if !submits.is_empty() {
             if !state.flow.pipelines() {
-                self.outstanding_tracker.narrow_window(now.instant);
+                self.outstanding_tracker.window.narrow(now.instant);
             }
             submit.extend(submits);
         }

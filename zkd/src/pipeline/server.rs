@@ -317,7 +317,7 @@ impl ZkServer {
 
     /// Lets clients that pipeline exceed `globalOutstandingLimit` while no other client writes.
     pub(crate) fn allow_wide_window(&self) {
-        self.outstanding_tracker.allow_wide_window();
+        self.outstanding_tracker.window.allow_growth();
     }
 
     /// Records that zkd computes the digests of `epoch`.
@@ -609,6 +609,7 @@ impl ZkServer {
             }
         }
         let (to_wake, stats) = batch.finish();
+        (self.outstanding_tracker.window).record_completed(stats.latency.count, now.instant);
         drop(tree);
         self.record_batch(&stats);
         self.enforce_limits();

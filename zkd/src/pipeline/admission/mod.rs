@@ -5,3 +5,4 @@ pub(crate) mod gauge;
 pub(crate) mod outstanding;
 pub(crate) mod shedding;
 pub(crate) mod throttle;
+pub(crate) mod window;

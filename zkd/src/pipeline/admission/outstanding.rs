@@ -23,26 +23,16 @@
 //!
 //! A share is at least [`GUARANTEED_SMALL_REQUESTS`] small requests. Admitting them one at a time
 //! costs a wake-up and two system calls each, which halved the throughput of such clients.
-//!
-//! # The window
-//!
-//! Larger batches make pipelined writes cheaper, but every other write waits behind them. While
-//! only clients that pipeline are writing, the default limit is therefore [`WINDOW_GROWTH`] times as
-//! high. A server knows only its own clients.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::gauge::Gauge;
 use super::throttle::ThrottledConnectionQueue;
-use crate::time::Instant;
+use super::window::AdmissionWindow;
 
 /// Number of small requests that any connection may have in flight, unless `globalOutstandingLimit`
 /// is lower.
 pub(super) const GUARANTEED_SMALL_REQUESTS: usize = 16;
-/// Factor by which the limit grows while only clients that pipeline are writing.
-const WINDOW_GROWTH: usize = 16;
-/// Time in ms for which a write of another client keeps the limit from growing.
-const NARROW_WINDOW_MS: u64 = 5_000;
 /// Maximum size in bytes of a small request. [`GUARANTEED_SMALL_REQUESTS`] of them take at most 64
 /// KiB, whereas one large request may take 1 MiB.
 const SMALL_REQUEST_MAX: usize = 4 << 10;
@@ -102,8 +92,7 @@ pub(crate) struct OutstandingTracker {
     request_bytes: AtomicUsize,
     total_bytes: AtomicUsize,
     memory_max: AtomicUsize,
-    /// Time from which the limit on requests is raised, or `u64::MAX` for never.
-    wide_window_from: AtomicU64,
+    pub(crate) window: AdmissionWindow,
     /// Total size in bytes of the shared parts of responses. It is not part of `total_bytes`.
     pub(crate) shared_bytes: Gauge,
     /// Total size in bytes of the large, unshared output that connection tasks are sending.
@@ -126,7 +115,7 @@ impl Default for OutstandingTracker {
             request_bytes: AtomicUsize::default(),
             total_bytes: AtomicUsize::default(),
             memory_max: AtomicUsize::new(DEFAULT_MEMORY_MAX),
-            wide_window_from: AtomicU64::new(u64::MAX),
+            window: AdmissionWindow::default(),
             shared_bytes: Gauge::default(),
             sending_bytes: Gauge::default(),
             queued_read_cost: Gauge::default(),
@@ -204,27 +193,6 @@ impl OutstandingTracker {
     /// Returns true if any connection has a ready response that has not been encoded.
     pub(crate) fn has_ready_responses(&self) -> bool {
         self.with_ready_response.load(Ordering::Relaxed) > 0
-    }
-
-    /// Lets [`Self::window`] exceed the limit.
-    pub(crate) fn allow_wide_window(&self) {
-        self.wide_window_from.store(0, Ordering::Relaxed);
-    }
-
-    /// Records a write of a client that does not pipeline.
-    pub(crate) fn narrow_window(&self, now: Instant) {
-        let until = now.0 + NARROW_WINDOW_MS;
-        if self.wide_window_from.load(Ordering::Relaxed) < until {
-            self.wide_window_from.store(until, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the number of outstanding requests above which each connection gets only its share.
-    pub(crate) fn window(&self, limit: usize, now: Instant) -> usize {
-        if now.0 < self.wide_window_from.load(Ordering::Relaxed) {
-            return limit;
-        }
-        limit * WINDOW_GROWTH
     }
 
     /// Sets the memory limit for all connections together.
@@ -357,18 +325,6 @@ mod tests {
                 "{pending}"
             );
         }
-    }
-
-    #[test]
-    fn window_grows_only_while_no_other_client_writes() {
-        let load = OutstandingTracker::default();
-        load.narrow_window(Instant(0));
-        assert_eq!(load.window(10, Instant(60_000)), 10, "not allowed");
-        load.allow_wide_window();
-        assert_eq!(load.window(10, Instant(60_000)), 160);
-        load.narrow_window(Instant(60_000));
-        assert_eq!(load.window(10, Instant(64_999)), 10);
-        assert_eq!(load.window(10, Instant(65_000)), 160);
     }
 
     #[test]
