@@ -35,6 +35,36 @@ def test_sync_on_a_leader_without_a_quorum(t):
         same("error", (reply or c.reply()).err, 0)
 
 
+def admitted(server, client):
+    """Returns the number of the client's requests that the server is processing."""
+    line = rf"queued=(\d+),.*sid={client.session:#x},"
+    return int(eventually("cons responds", lambda: re.search(line, wire.four_letter(server.host, "cons")))[1])
+
+
+@on_both("own")
+def test_admission_while_commits_are_stalled(t):
+    # No timeout ends the stall. With 2 voters, Apache's leader has the whole default limit of 1,000.
+    keys = {"syncLimit": 600, "leaderTimeoutMs": 0, "minSessionTimeout": 300_000, "maxSessionTimeout": 300_000}
+    ensemble = t.servers(2, keys=keys).start()
+    leader = ensemble.leader()
+    first, second = connect(leader), connect(leader)
+    write = i32(wire.SET_DATA) + ustring("/") + buffer(b"") + i32(-1)
+    counts = {first: 3000, second: 600}
+    # Apache checks its two queues separately, so it can admit up to twice the limit.
+    ranges = t.expected(zkd=[(1001, 1001), (500, 500)], apache=[(1001, 2100), (1, 2)])
+    with paused(*ensemble.followers()):
+        for (c, count), (least, most) in zip(counts.items(), ranges, strict=True):
+            c.sock.sendall(b"".join(buffer(i32(n + 1) + write) for n in range(count)))
+            eventually(f"{least} writes are admitted", lambda c=c, least=least: admitted(leader, c) >= least)
+            eventually("the limit is exceeded", lambda: (figure(leader, "outstanding_requests") or 0) > 1000)
+            assert not is_readable(c, QUIET_S), "the leader responded or disconnected"
+            got = admitted(leader, c)
+            assert got <= most, f"{got} of {count} writes were admitted, expected at most {most}"
+    for c, count in counts.items():
+        c.timeout_ms = 1000  # wakes an Apache 3.8.0 soon, see `wire.OVERSLEEPING`
+        same("errors after the stall", {c.reply(n + 1).err for n in range(count)}, {0})
+
+
 def unread_bytes(server, port):
     """Returns the longest receive queue among the server's connections on this port."""
     local = f"{socket.inet_aton(server.host)[::-1].hex().upper()}:{port:04X}"

@@ -18,7 +18,7 @@ from test_differences import (
 )
 from test_quorum_auth import MODULE
 from test_sync import has_logged
-from wire import buffer, eventually, four_letter, i32, i64
+from wire import buffer, eventually, four_letter, i32, i64, ustring
 
 NOT_READ_ONLY, QUOTA_EXCEEDED = -119, -125
 
@@ -29,6 +29,23 @@ def test_client_memory_limit(t):
     results = (outcome(c.exists, f"/{n}{'x' * 100_000}", True) for n in range(200))
     t.expect("20 MB of watches with a limit of 16 MiB disconnect", "closed" in results, zkd=True, apache=False)
     c.close()
+
+
+@on_both("own")
+def test_stalled_reader_while_a_read_waits_for_memory(t):
+    server = t.standalone({"clientMemoryMaxBytes": 16 << 20})
+    assert starts(server)
+    c, value = connect(server), bytes(1_000_000)
+    other, *paths = [c.made(f"/{n}", value) for n in range(9)]
+    # A response of 8 MB exceeds both 3/8 of the limit and the socket buffers.
+    reads = b"".join(i32(wire.GET_DATA) + b"\0" + i32(-1) + ustring(path) + b"\0" for path in paths)
+    stalled = connect(server)
+    stalled.send(wire.MULTI_READ, reads + i32(-1) + b"\1" + i32(-1))
+    eventually("the response starts to arrive", lambda: is_readable(stalled, 0))
+    same("another client's large read", c.get(other)[0], value)
+    t.expect("the stalled response", outcome(lambda: stalled.reply().err), zkd="closed", apache=0)
+    if t.kind == "zkd":
+        wait_for_log(server, "the client is not reading its responses")
 
 
 @on_both("standalone")
