@@ -27,6 +27,7 @@ pub use error::ServeError;
 pub use kerberos::client::KerberosClient;
 pub use kerberos::helper::{HelperOptions as KerberosTask, run as speak_kerberos};
 pub use kubernetes::KubernetesOptions;
+pub use os::allocator::RecyclingAllocator;
 pub use os::fd_budget::grow_descriptor_table;
 pub use os::static_glibc::use_builtin_name_services;
 pub use tls::{LocalTlsClient, SecureStream, TlsClient, TlsReport, check_tls, tls_problems};

@@ -103,6 +103,7 @@ fn serve_on(
     let config = &config;
     let my_id = config.my_id;
     MemoryBudget::from_config(&config.load).configure_allocator();
+    super::os::allocator::keep_free_blocks();
     let peer = peer_config(config, view, members.pending_reconfig.clone());
     let metrics = Arc::new(Metrics::default());
     let mut event_log = EventLog::open(

@@ -3,9 +3,6 @@
 //! glibc keeps freed memory that lies below a live allocation: 45 MiB after 10,000 sessions.
 //! `malloc_trim` briefly blocks other threads' allocations, so it is called only when it is likely
 //! to free much.
-//!
-//! zkd uses glibc's allocator. With mimalloc, pipelined writes were 15 % faster, but needed 28 %
-//! more memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +40,7 @@ pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
         let mut baseline = unexplained();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
+            super::allocator::release_free_blocks();
             let now = unexplained();
             baseline = baseline.min(now);
             let is_significant = now > baseline + GROWTH_BEFORE_TRIM_BYTES;
