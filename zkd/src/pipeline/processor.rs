@@ -213,11 +213,14 @@ impl ServerCnxn {
             state.flow.is_blocked = false;
             return false;
         }
-        let limit =
-            (self.outstanding_tracker.window).size(server.options().global_outstanding_limit, now);
-        state.flow.is_blocked =
-            self.outstanding_tracker
-                .must_wait(state.usage(), length, state.flow.reported, limit);
+        let limit = server.options().global_outstanding_limit;
+        state.flow.is_blocked = self.outstanding_tracker.must_wait(
+            state.usage(),
+            length,
+            state.flow.reported,
+            limit,
+            now,
+        );
         state.flow.is_blocked
             || state.is_queue_or_output_full()
             || self.outstanding_tracker.is_half_full()
@@ -537,9 +540,16 @@ impl FrameProcessor<'_, '_> {
             let may_remove_subtree = code == OpCode::Multi.code() && self.server.keeper.is_some();
             return !(may_remove_subtree && self.removes_large_subtree(state, body));
         }
-        let cost = self.read_ctx.estimate_cost(state.session.id, code, body);
+        let mut cost = self.read_ctx.estimate_cost(state.session.id, code, body);
         if cost < COUNTED_COST_MIN {
             return true;
+        }
+        if self.read_ctx.lacks_memory_for(cost) {
+            return false;
+        }
+        // Shared data is copied again only after a write, which itself costs as much.
+        if code == OpCode::GetData.code() && self.read_ctx.is_data_shared(body) {
+            cost = COUNTED_COST_MIN;
         }
         let queued = &self.server.outstanding_tracker.queued_read_cost;
         let fits = cost <= BATCH_COST_MAX && queued.get() + cost <= QUEUED_READ_COST_MAX;

@@ -609,7 +609,11 @@ impl ZkServer {
             }
         }
         let (to_wake, stats) = batch.finish();
-        (self.outstanding_tracker.window).record_completed(stats.latency.count, now.instant);
+        (self.outstanding_tracker.window).record_completed(
+            stats.writes,
+            stats.write_bytes,
+            now.instant,
+        );
         drop(tree);
         self.record_batch(&stats);
         self.enforce_limits();

@@ -128,6 +128,8 @@ pub(crate) struct BatchStats<'a> {
     pub(super) queued_reads: u64,
     /// Number of completed writes and `sync` requests.
     pub(super) writes: u64,
+    /// Total size in bytes of the completed writes.
+    pub(super) write_bytes: u64,
 }
 
 impl<'a> BatchStats<'a> {
@@ -140,6 +142,7 @@ impl<'a> BatchStats<'a> {
             immediate_reads: 0,
             queued_reads: 0,
             writes: 0,
+            write_bytes: 0,
         }
     }
 }

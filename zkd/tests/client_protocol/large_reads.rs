@@ -101,9 +101,9 @@ fn costly_read_is_not_served_by_apply_and_holds_later_writes_back() {
 #[test]
 fn cost_of_all_queued_reads_is_limited() {
     let (mut s, c) = with_large_znodes();
-    s.call(c, OpCode::SetData, &set_data("/large", &[1; 32 << 10], -1));
     let clients: Vec<_> = (0..40).map(|_| s.connect()).collect();
     for _ in 0..2 {
+        s.call(c, OpCode::SetData, &set_data("/large", &[1; 32 << 10], -1));
         s.hold = true;
         for &c in &clients {
             s.send(
@@ -116,6 +116,42 @@ fn cost_of_all_queued_reads_is_limited() {
         assert_eq!(s.server.stats().packets_sent, 40 + 32);
         s.release();
         assert!(clients.iter().all(|&c| s.replies(c).len() == 2));
+    }
+}
+
+#[test]
+fn read_of_shared_data_does_not_hold_later_writes_back() {
+    let (mut s, c) = with_large_znodes();
+    s.call(c, OpCode::GetData, &path_watch("/large", false));
+    s.hold = true;
+    s.send(
+        c,
+        &[set(1, "/", b""), get(2, "/large", false)]
+            .concat()
+            .repeat(5),
+    );
+    assert_eq!(s.uncommitted.len(), 5);
+    s.release();
+    let replies = s.replies(c);
+    assert!(replies.len() == 10 && data(&replies[9].body) == vec![1; LARGE]);
+}
+
+#[test]
+fn medium_reads_yield_once_unread_versions_fill_the_memory() {
+    let (mut s, c) = with_large_znodes();
+    s.server.set_client_memory_max(10 * 50_000 - 1);
+    for version in 0..10 {
+        s.call(
+            c,
+            OpCode::SetData,
+            &set_data("/large", &[version; 50_000], -1),
+        );
+        let stalled = s.connect();
+        s.set_reading(stalled, false);
+        s.send(stalled, &get(1, "/large", false));
+        s.yields = 0;
+        s.call(c, OpCode::GetData, &path_watch("/large", false));
+        assert_eq!(s.yields == 1, version == 9, "{version}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! One connection's share of the server's backpressure state.
 
-use super::outstanding::{ConnectionUsage, GUARANTEED_SMALL_REQUESTS};
+use super::outstanding::{BATCH_REQUESTS, ConnectionUsage};
 use super::throttle::ThrottleEntry;
 
 /// Flow-control state of one connection: what it is charged for, and which limit it waits for.
@@ -26,7 +26,7 @@ pub(crate) struct FlowControl {
 impl FlowControl {
     /// Returns true if the connection has ever had many requests in flight, as last reported.
     pub(crate) fn pipelines(&mut self) -> bool {
-        self.has_pipelined |= self.reported.pending >= GUARANTEED_SMALL_REQUESTS;
+        self.has_pipelined |= self.reported.pending >= BATCH_REQUESTS;
         self.has_pipelined
     }
 }

@@ -12,7 +12,9 @@
 //! update of the shared byte counters.
 //!
 //! While large responses take more than 3/8 of that limit, a read that needs over 64 KiB of new
-//! memory waits until clients have received some of them.
+//! memory waits until clients have received some of them. Above the whole limit, so does a read
+//! that needs 16 KiB. With the default limit, shared values first use memory that the process has
+//! to spare, so that slow readers delay no other client while memory is free.
 //!
 //! # Fair shares
 //!
@@ -21,19 +23,20 @@
 //! capacity every time, and the others get one request per round. With 256 clients of 64 writes
 //! each, the p99 latency was 9 times the mean.
 //!
-//! A share is at least [`GUARANTEED_SMALL_REQUESTS`] small requests. Admitting them one at a time
-//! costs a wake-up and two system calls each, which halved the throughput of such clients.
+//! A share is at least [`BATCH_REQUESTS`] small requests, if the server can complete that many soon.
+//! Admitting them one at a time costs a wake-up and two system calls each, which halved the
+//! throughput of such clients.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::gauge::Gauge;
 use super::throttle::ThrottledConnectionQueue;
 use super::window::AdmissionWindow;
+use crate::time::Instant;
 
-/// Number of small requests that any connection may have in flight, unless `globalOutstandingLimit`
-/// is lower.
-pub(super) const GUARANTEED_SMALL_REQUESTS: usize = 16;
-/// Maximum size in bytes of a small request. [`GUARANTEED_SMALL_REQUESTS`] of them take at most 64
+/// Number of small requests that make an efficient batch for one connection.
+pub(super) const BATCH_REQUESTS: usize = 16;
+/// Maximum size in bytes of a small request. [`BATCH_REQUESTS`] of them take at most 64
 /// KiB, whereas one large request may take 1 MiB.
 const SMALL_REQUEST_MAX: usize = 4 << 10;
 
@@ -95,6 +98,8 @@ pub(crate) struct OutstandingTracker {
     pub(crate) window: AdmissionWindow,
     /// Total size in bytes of the shared parts of responses. It is not part of `total_bytes`.
     pub(crate) shared_bytes: Gauge,
+    /// Bytes of shared parts that do not count toward the limit.
+    spare_bytes: AtomicUsize,
     /// Total size in bytes of the large, unshared output that connection tasks are sending.
     pub(crate) sending_bytes: Gauge,
     /// Total cost of the reads that are queued behind requests for the leader.
@@ -117,6 +122,7 @@ impl Default for OutstandingTracker {
             memory_max: AtomicUsize::new(DEFAULT_MEMORY_MAX),
             window: AdmissionWindow::default(),
             shared_bytes: Gauge::default(),
+            spare_bytes: AtomicUsize::default(),
             sending_bytes: Gauge::default(),
             queued_read_cost: Gauge::default(),
             large_bytes: AtomicUsize::default(),
@@ -211,18 +217,37 @@ impl OutstandingTracker {
 
     /// Returns true if all connections together use more than `eighths` / 8 of the memory limit.
     ///
-    /// Shared parts count up to their share. Only the last admitted response can exceed it, and
-    /// closing other connections would not free that response.
+    /// Shared parts count only up to their share, because closing the connections with the largest
+    /// buffers would not free them. Reads wait instead.
     pub(crate) fn memory_exceeds_eighths(&self, eighths: usize) -> bool {
         let eighth = self.memory_max() / 8;
-        let shared = self.shared_bytes.get().min(eighth * OUTPUT_EIGHTHS_MAX);
+        let shared = self.counted_shared_bytes().min(eighth * OUTPUT_EIGHTHS_MAX);
         self.total_bytes.load(Ordering::Relaxed) + shared > eighth * eighths
     }
 
     /// Returns true if large responses take their whole share of the memory limit.
     pub(crate) fn is_output_memory_scarce(&self) -> bool {
-        self.shared_bytes.get() + self.sending_bytes.get()
-            > self.memory_max() / 8 * OUTPUT_EIGHTHS_MAX
+        self.output_bytes() > self.memory_max() / 8 * OUTPUT_EIGHTHS_MAX
+    }
+
+    /// Returns true if large responses alone exceed the memory limit.
+    pub(crate) fn is_output_memory_exhausted(&self) -> bool {
+        self.output_bytes() > self.memory_max()
+    }
+
+    fn output_bytes(&self) -> usize {
+        self.counted_shared_bytes() + self.sending_bytes.get()
+    }
+
+    fn counted_shared_bytes(&self) -> usize {
+        (self.shared_bytes.get()).saturating_sub(self.spare_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Lets shared parts use half of the memory that would be free below `soft_limit` without them,
+    /// in a process that has `resident` bytes.
+    pub(crate) fn lend_free_memory(&self, resident: usize, soft_limit: usize) {
+        let free = soft_limit.saturating_sub(resident.saturating_sub(self.shared_bytes.get()));
+        self.spare_bytes.store(free / 2, Ordering::Relaxed);
     }
 
     /// Returns true if a connection with `usage` must wait before it submits another request of
@@ -237,12 +262,14 @@ impl OutstandingTracker {
         bytes: usize,
         reported: ConnectionUsage,
         limit: usize,
+        now: Instant,
     ) -> bool {
         let pending = usage.pending;
         if pending == 0 {
             return false;
         }
-        let is_over_limit = self.outstanding() + (pending - reported.pending) > limit;
+        let window = self.window.size(limit, bytes, now);
+        let is_over_limit = self.outstanding() + (pending - reported.pending) > window;
         let others_wait = self.blocked.load(Ordering::Relaxed) > usize::from(reported.is_blocked);
         let busy = self.busy.load(Ordering::Relaxed) + 1 - reported.busy_count();
         if bytes > SMALL_REQUEST_MAX {
@@ -255,12 +282,11 @@ impl OutstandingTracker {
                 return true;
             }
         }
-        let min_share = if bytes <= SMALL_REQUEST_MAX {
-            GUARANTEED_SMALL_REQUESTS.min(limit)
-        } else {
-            0
-        };
-        (is_over_limit || others_wait) && pending >= min_share.max(limit / busy)
+        // Apache ZooKeeper applies the limit to each of two queues.
+        let affordable = || self.window.capacity(bytes, now).max(2 * limit) / busy;
+        (is_over_limit || others_wait)
+            && pending >= window / busy
+            && (bytes > SMALL_REQUEST_MAX || pending >= BATCH_REQUESTS.min(limit).min(affordable()))
     }
 }
 
@@ -300,7 +326,7 @@ mod tests {
             let usage = usage_of(1, own);
             let load = tracker_with(&[usage, usage_of(1, others)]);
             assert_eq!(
-                load.must_wait(usage, bytes, usage, 1000),
+                load.must_wait(usage, bytes, usage, 1000, Instant(0)),
                 is_full,
                 "{own} {others} {bytes}"
             );
@@ -320,9 +346,39 @@ mod tests {
         ] {
             let usage = usage_of(pending, 0);
             assert_eq!(
-                tracker_with(&[usage, other]).must_wait(usage, 10, usage, 100),
+                tracker_with(&[usage, other]).must_wait(usage, 10, usage, 100, Instant(0)),
                 is_full,
                 "{pending}"
+            );
+        }
+    }
+
+    #[test]
+    fn many_connections_get_a_batch_each_only_while_writes_are_fast() {
+        let (usage, now) = (usage_of(2, 0), Instant(200));
+        let load = tracker_with(&[usage; 100]);
+        assert!(load.must_wait(usage, 10, usage, 100, now));
+        load.window.record_completed(1000, 10_000, now);
+        assert!(!load.must_wait(usage, 10, usage, 100, now));
+        assert!(load.must_wait(usage, 4000, usage, 100, now));
+    }
+
+    #[test]
+    fn shared_parts_use_free_memory_first() {
+        let load = tracker_with(&[]);
+        let _parts = load.shared_bytes.charge(100 * ACCOUNTING_UNIT);
+        for (resident, is_scarce, is_exhausted) in [
+            (100, false, false),
+            (900, false, false),
+            (1000, true, false),
+            (1200, true, true),
+        ] {
+            load.lend_free_memory(resident * ACCOUNTING_UNIT, 1000 * ACCOUNTING_UNIT);
+            assert_eq!(load.is_output_memory_scarce(), is_scarce, "{resident}");
+            assert_eq!(
+                load.is_output_memory_exhausted(),
+                is_exhausted,
+                "{resident}"
             );
         }
     }

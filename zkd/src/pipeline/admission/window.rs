@@ -15,15 +15,17 @@ const GROWTH_MAX: usize = 16;
 const NARROW_MS: u64 = 5_000;
 /// Time in ms in which the requests of a grown window must complete.
 const QUEUE_TIME_MS: u64 = 200;
+/// Cost of a write beyond its own length, in bytes.
+const WRITE_OVERHEAD_BYTES: u64 = 256;
 
 /// Number of outstanding requests above which each connection gets only its share.
 pub(crate) struct AdmissionWindow {
     /// Time from which the window may grow, or `u64::MAX` for never.
     grows_from: AtomicU64,
-    /// Start of the current measurement, and the requests that have completed since.
+    /// Start of the current measurement, and the cost of the writes that have completed since.
     measured_since: AtomicU64,
     completed: AtomicU64,
-    /// Result of the last measurement, in requests per [`QUEUE_TIME_MS`].
+    /// Result of the last measurement, as a cost per [`QUEUE_TIME_MS`].
     capacity: AtomicU64,
 }
 
@@ -52,9 +54,10 @@ impl AdmissionWindow {
         }
     }
 
-    /// Records that a commit has completed `count` requests. Only one thread may call it.
-    pub(crate) fn record_completed(&self, count: u64, now: Instant) {
-        let mut completed = self.completed.load(Relaxed) + count;
+    /// Records that a commit has completed `count` writes of `bytes` in total. Only one thread may
+    /// call it.
+    pub(crate) fn record_completed(&self, count: u64, bytes: u64, now: Instant) {
+        let mut completed = self.completed.load(Relaxed) + count * WRITE_OVERHEAD_BYTES + bytes;
         let elapsed_ms = now.ms_since(Instant(self.measured_since.load(Relaxed)));
         if elapsed_ms >= QUEUE_TIME_MS {
             let capacity = std::mem::take(&mut completed) * QUEUE_TIME_MS / elapsed_ms;
@@ -64,14 +67,21 @@ impl AdmissionWindow {
         self.completed.store(completed, Relaxed);
     }
 
-    /// Returns the window for the configured `limit`.
-    pub(crate) fn size(&self, limit: usize, now: Instant) -> usize {
-        if now.0 < self.grows_from.load(Relaxed)
-            || now.0 > self.measured_since.load(Relaxed) + 2 * QUEUE_TIME_MS
-        {
+    /// Returns the number of writes of `bytes` each that the server completes in [`QUEUE_TIME_MS`],
+    /// or 0 without a recent measurement.
+    pub(super) fn capacity(&self, bytes: usize, now: Instant) -> usize {
+        if now.0 > self.measured_since.load(Relaxed) + 2 * QUEUE_TIME_MS {
+            return 0;
+        }
+        (self.capacity.load(Relaxed) / (bytes as u64 + WRITE_OVERHEAD_BYTES)) as usize
+    }
+
+    /// Returns the window for the configured `limit` and requests of `bytes` each.
+    pub(super) fn size(&self, limit: usize, bytes: usize, now: Instant) -> usize {
+        if now.0 < self.grows_from.load(Relaxed) {
             return limit;
         }
-        (self.capacity.load(Relaxed) as usize).clamp(limit, limit * GROWTH_MAX)
+        self.capacity(bytes, now).clamp(limit, limit * GROWTH_MAX)
     }
 }
 
@@ -81,8 +91,8 @@ mod tests {
 
     /// Completes `per_ms` requests in each of `times`, and returns the window for a limit of 100.
     fn size_after(window: &AdmissionWindow, times: std::ops::Range<u64>, per_ms: u64) -> usize {
-        (times.clone()).for_each(|ms| window.record_completed(per_ms, Instant(ms)));
-        window.size(100, Instant(times.end))
+        (times.clone()).for_each(|ms| window.record_completed(per_ms, 0, Instant(ms)));
+        window.size(100, 0, Instant(times.end))
     }
 
     #[test]
@@ -101,15 +111,16 @@ mod tests {
     fn follows_the_rate_at_which_requests_complete() {
         let window = AdmissionWindow::default();
         window.allow_growth();
-        assert_eq!(window.size(100, Instant(0)), 100, "not measured yet");
+        assert_eq!(window.size(100, 0, Instant(0)), 100, "not measured yet");
         assert_eq!(size_after(&window, 0..1_000, 5), 1000);
+        assert_eq!(window.size(100, 1024, Instant(1_000)), 200, "larger writes");
         assert_eq!(size_after(&window, 1_000..2_000, 1), 200);
         assert_eq!(
-            window.size(100, Instant(2_400)),
+            window.size(100, 0, Instant(2_400)),
             100,
             "commits have stalled"
         );
-        window.record_completed(1000, Instant(5_000));
-        assert_eq!(window.size(100, Instant(5_000)), 100, "one slow batch");
+        window.record_completed(1000, 0, Instant(5_000));
+        assert_eq!(window.size(100, 0, Instant(5_000)), 100, "one slow batch");
     }
 }

@@ -324,6 +324,7 @@ impl ConnectionState {
             reply::append_txn_reply(&mut self.output.bytes, xid, header.zxid, op, applied);
         }
         self.record_completion(completed, xid, header.zxid, received, now, stats);
+        stats.write_bytes += request_body.len() as u64;
         activity::record_quota_error(completed, applied, stats.metrics);
         if applied.err == ErrorCode::Ok {
             stats.metrics.operations.record(op);

@@ -54,7 +54,7 @@ struct Entries {
 /// Cache of the shared parts of responses; a leaf of the lock order.
 pub(crate) struct ResponseCache {
     entries: Mutex<Entries>,
-    load: Arc<OutstandingTracker>,
+    pub(super) load: Arc<OutstandingTracker>,
 }
 
 impl ResponseCache {

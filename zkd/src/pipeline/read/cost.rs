@@ -26,8 +26,6 @@ pub(in crate::pipeline) const BATCH_COST_MAX: usize = 64 << 10;
 pub(super) const ITEM_COST: usize = 64;
 /// Cost of visiting one znode and writing its path or its `Stat`.
 const DETAILED_ITEM_COST: usize = 256;
-/// Assumed size in bytes of one name in a list of children.
-const NAME_BYTES: usize = 32;
 /// Cost of one byte of a request that is a list of paths.
 pub(super) const PATH_LIST_BYTE_COST: usize = 8;
 
@@ -52,7 +50,7 @@ impl ReadContext<'_> {
         let Some(left) = self.allowance.get() else {
             return true;
         };
-        if cost > left {
+        if cost > left || self.lacks_memory_for(cost) {
             return false;
         }
         if cost >= COUNTED_COST_MIN {
@@ -74,14 +72,25 @@ impl ReadContext<'_> {
         }
     }
 
-    /// Returns true if the response to a read may take more than [`BATCH_COST_MAX`] bytes that no
-    /// other response shares.
+    /// Returns true if a read of this cost could create a shared part, for which no memory is left.
+    pub(in crate::pipeline) fn lacks_memory_for(&self, cost: usize) -> bool {
+        cost >= SHARED_COST_MIN && self.cache.load.is_output_memory_exhausted()
+    }
+
+    /// Returns true if the data that a getData request asks for is encoded already.
+    pub(in crate::pipeline) fn is_data_shared(&self, body: &[u8]) -> bool {
+        Reader::new(body).str("path").is_ok_and(|path| {
+            let node = self.tree.node(&path);
+            node.is_some_and(|node| self.cache.find(PartKind::Data, &path, node).is_some())
+        })
+    }
+
+    /// Returns true if the response to a read may need more new memory than it can get without
+    /// waiting while memory is scarce.
     pub(in crate::pipeline) fn allocates_much(&self, op: OpCode, body: &[u8]) -> bool {
-        let (kind, bytes): (_, fn(NodeRef<'_>) -> usize) = match op {
+        let (kind, cost): (_, fn(NodeRef<'_>) -> usize) = match op {
             OpCode::GetData => (PartKind::Data, data_cost),
-            OpCode::GetChildren | OpCode::GetChildren2 => {
-                (PartKind::Children, |node| node.child_count() * NAME_BYTES)
-            }
+            OpCode::GetChildren | OpCode::GetChildren2 => (PartKind::Children, children_cost),
             _ => {
                 return matches!(
                     op,
@@ -92,7 +101,8 @@ impl ReadContext<'_> {
         Reader::new(body).str("path").is_ok_and(|path| {
             let node = self.tree.node(&path);
             node.is_some_and(|node| {
-                bytes(node) > BATCH_COST_MAX && self.cache.find(kind, &path, node).is_none()
+                (cost(node) > BATCH_COST_MAX || self.lacks_memory_for(cost(node)))
+                    && self.cache.find(kind, &path, node).is_none()
             })
         })
     }

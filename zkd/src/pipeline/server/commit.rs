@@ -205,14 +205,18 @@ impl<'a> CommitBatch<'a> {
             return;
         }
         let read_ctx = self.server.read_context(tree, cnxn.id());
-        let max = self.server.outstanding_tracker.memory_max();
-        while state.has_ready_response() && state.output.bytes.len() < max / 8 {
-            // Shared parts take no further memory.
+        let load = &self.server.outstanding_tracker;
+        let max = load.memory_max();
+        // Shared parts usually take no further memory, so they count only when none is left.
+        while state.has_ready_response()
+            && state.output.bytes.len() < max / 8
+            && (state.output.len() < max / 8 || !load.is_output_memory_exhausted())
+        {
             let end = state.output.len() - state.output.bytes.len() + max / 8;
             state.respond_ready(&read_ctx, end, self.now, &mut self.stats);
         }
         if state.has_ready_response() {
-            let bytes = state.usage().total_bytes;
+            let bytes = state.usage().total_bytes.max(state.output.len());
             state.abort(CloseReason::Memory(bytes, max));
         }
         state.report_usage(&self.server.outstanding_tracker);

@@ -16,6 +16,11 @@ impl ZkServer {
         }
     }
 
+    /// Lets large responses use a part of the memory between `resident` and `soft_limit` bytes.
+    pub(crate) fn lend_free_memory(&self, resident: u64, soft_limit: u64) {
+        (self.outstanding_tracker).lend_free_memory(resident as usize, soft_limit as usize);
+    }
+
     /// Returns true if large reads must wait until clients have received earlier large responses.
     pub(crate) fn is_output_memory_scarce(&self) -> bool {
         self.outstanding_tracker.is_output_memory_scarce()

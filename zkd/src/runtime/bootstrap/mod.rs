@@ -326,7 +326,8 @@ fn start_monitors(config: &Config, server: &Arc<ZkServer>) {
     super::os::malloc_trim::spawn_trimmer(Arc::clone(server));
     if config.load.memory_soft_limit_bytes != Some(0) {
         let soft_limit = MemoryBudget::from_config(&config.load).soft_limit;
-        memory_monitor::spawn_monitor(Arc::clone(server), soft_limit);
+        let lends_to_clients = config.client_memory_max_bytes.is_none();
+        memory_monitor::spawn_monitor(Arc::clone(server), soft_limit, lends_to_clients);
     }
 }
 

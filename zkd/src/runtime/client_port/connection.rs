@@ -9,6 +9,7 @@
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
+use std::os::fd::AsRawFd;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
 use super::super::kerberos::{GssExchange, HelperResponse};
-use super::super::net::Stream;
+use super::super::net::{Stream, congestion};
 use super::wakeup_limiter::IDLE_MS;
 use super::{ClientPort, TaskWaker, clock};
 use crate::config::FourLetterWord;
@@ -47,6 +48,8 @@ const KERNEL_UNSENT_BYTES_MAX: u32 = 128 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Replaces [`WRITE_TIMEOUT`] for large responses while other clients' reads wait for memory.
 const SCARCE_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Replaces [`SCARCE_WRITE_TIMEOUT`] while TCP waits to repeat a lost packet.
+const SCARCE_RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(12);
 /// Granularity, in bytes, with which a task reports its buffer usage to the server.
 const BUFFER_REPORT_STEP_BYTES: usize = 16 << 10;
 
@@ -222,20 +225,29 @@ impl ConnectionTask<'_> {
         last_write: Instant,
     ) -> Result<TaskEvent, Disconnected> {
         loop {
-            let checks = last_write.elapsed().as_secs() / SCARCE_WRITE_TIMEOUT.as_secs() + 1;
-            let stalled = Duration::from_secs(checks * SCARCE_WRITE_TIMEOUT.as_secs());
+            let stalled = Duration::from_secs(last_write.elapsed().as_secs() + 1);
             let event = self.next_event(should_read);
             if let Ok(event) = tokio::time::timeout_at(last_write + stalled, event).await {
                 return Ok(event);
             }
             let delays_others = self.out.len() >= BUFFER_REPORT_STEP_BYTES
-                && self.port.threads.turns.has_memory_waiters();
+                && self.port.threads.turns.has_memory_waiters()
+                && self.has_stopped_reading(stalled);
             if delays_others || stalled >= WRITE_TIMEOUT {
                 let unsent = self.out.len() - self.sent;
                 self.cnxn.abort_stalled(unsent, stalled.as_secs() * 1000);
                 return Err(Disconnected);
             }
         }
+    }
+
+    /// Returns true if the client, and not a slow link, is why no write has succeeded for `stalled`.
+    fn has_stopped_reading(&self, stalled: Duration) -> bool {
+        stalled >= SCARCE_WRITE_TIMEOUT
+            && congestion::tcp_info(self.stream.socket().as_raw_fd()).is_none_or(|info| {
+                Duration::from_millis(info.tcpi_last_data_sent.into()) >= SCARCE_WRITE_TIMEOUT
+                    && (info.tcpi_unacked == 0 || stalled >= SCARCE_RETRANSMIT_TIMEOUT)
+            })
     }
 
     async fn next_event(&mut self, should_read: bool) -> TaskEvent {

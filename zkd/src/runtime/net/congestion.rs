@@ -61,8 +61,9 @@ fn hold_time(info: &libc::tcp_info) -> Duration {
     (queue_delay / 2).min(HOLD_MAX)
 }
 
+/// Returns the kernel's statistics of a TCP connection.
 #[expect(unsafe_code, reason = "neither nix nor socket2 offers this option")]
-fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
+pub(in crate::runtime) fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
     let mut len = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).ok()?;
     // SAFETY: the struct holds only integers, and the kernel writes at most `len` bytes of it.
     unsafe {

@@ -7,7 +7,7 @@
 //!
 //! The protocols and the redial policy belong to the callers.
 
-mod congestion;
+pub(super) mod congestion;
 mod dial;
 pub(super) mod endpoints;
 mod identity;

@@ -19,20 +19,25 @@ const INTERVAL_OVER_LIMIT: Duration = Duration::from_millis(50);
 /// Assumed maximum growth in bytes per ms. The next check comes before that could reach the limit.
 const GROWTH_PER_MS_MAX: u64 = 1 << 20;
 
-/// Spawns a task that compares the process's memory use with `limit`.
-pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64) {
+/// Spawns a task that compares the process's memory use with `limit`. With `lends_to_clients`,
+/// large responses may use free memory beyond `clientMemoryMaxBytes`.
+pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, lends_to_clients: bool) {
     tokio::spawn(async move {
         let mut limit = SoftLimit {
             limit,
             tree_bytes_at_limit: None,
             is_over_limit: false,
         };
+        let available = super::memory_limit::process_limit();
         let mut pause = INTERVAL_MIN;
         loop {
             tokio::time::sleep(pause).await;
             let Some(bytes) = private_rss_bytes() else {
                 return; // not Linux
             };
+            if lends_to_clients {
+                server.lend_free_memory(bytes, limit.limit.min(available));
+            }
             let tree = server.tree().read();
             let data = tree.memory().used + tree.acl_bytes();
             drop(tree);
