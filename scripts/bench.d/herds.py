@@ -5,6 +5,7 @@ Usage: herds.py ZKLAB SERVER...   where a server is what `zklab up --server` acc
 
 import contextlib
 import json
+import multiprocessing
 import os
 import pathlib
 import re
@@ -50,6 +51,30 @@ def memory_mib(pid: int, field: str) -> float:
     return int(re.findall(rf"{field}:\s+(\d+)", status)[0]) / 1024
 
 
+@contextlib.contextmanager
+def bystander(host: str) -> Iterator[Any]:
+    """Sends small reads from another process, and yields their longest latency in ms as `.value`."""
+    context = multiprocessing.get_context("fork")
+    longest = context.Value("d", 0, lock=False)
+    client = wire.Raw(host, SESSION_TIMEOUT_MS)
+
+    def read() -> None:
+        while True:
+            began = time.monotonic()
+            client.exists("/")
+            longest.value = max(longest.value, (time.monotonic() - began) * 1000)
+            client.log.clear()
+            time.sleep(0.005)
+
+    process = context.Process(target=read, daemon=True)
+    process.start()
+    try:
+        yield longest
+    finally:
+        process.kill()
+        process.join()
+
+
 def discard_responses(clients: list[Any], size: int) -> int:
     """Receives `size` bytes on each connection, and returns the number of those that got all."""
     scratch, served = bytearray(size), 0
@@ -82,15 +107,17 @@ def watchers(host: str, pid: int, count: int) -> str:
         writer.set("/state", os.urandom(VALUE_BYTES))
         for client in clients:
             client.event()
-        for client in clients:
-            client.send(wire.GET_DATA, wire.ustring("/state") + wire.boolean(True))
-        # The frame's length, its header, the value with its length, and the Stat.
-        served = discard_responses(clients, 4 + 16 + 4 + VALUE_BYTES + 68)
+        with bystander(host) as longest:
+            for client in clients:
+                client.send(wire.GET_DATA, wire.ustring("/state") + wire.boolean(True))
+            # The frame's length, its header, the value with its length, and the Stat.
+            served = discard_responses(clients, 4 + 16 + 4 + VALUE_BYTES + 68)
         if served < count:
             break
     return (
         f"{served:,} served in {time.monotonic() - began:.1f} s, {cpu_s(pid) - began_cpu:.1f} s of "
-        f"CPU, {memory_mib(pid, 'VmHWM') - idle_mib:.0f} MiB of extra memory"
+        f"CPU, {memory_mib(pid, 'VmHWM') - idle_mib:.0f} MiB of extra memory; "
+        f"a small read took up to {longest.value:.0f} ms"
     )
 
 

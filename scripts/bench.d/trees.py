@@ -1,8 +1,8 @@
 """Measures what a large tree costs a standalone server, for scripts/bench.
 
 For each size: the write throughput relative to an empty tree, the snapshot bytes for each byte of
-transaction log, and the resident memory after deleting 90 % of the znodes at random, beside that of
-a server that has only created the rest.
+transaction log, the time of a restart after SIGKILL, and the resident memory after deleting 90 % of
+the znodes at random, beside that of a server that has only created the rest.
 
 Usage: trees.py ZKLAB SERVER...   where a server is what `zklab up --server` accepts
 TREE_ZNODES and TREE_SECONDS replace the sizes and the duration of each measurement.
@@ -33,13 +33,25 @@ CHILDREN = 1000
 class Node:
     """The only node of a lab."""
 
-    def __init__(self, zklab: str, status: bytes) -> None:
-        node = json.loads(status)["nodes"][0]
-        self.zklab, self.address, self.pid = zklab, node["addr"], node["pid"]
+    def __init__(self, lab: list[str]) -> None:
+        self.lab, self.zklab = lab, lab[0]
+        self.address = self.status("addr")
         self.host, port = self.address.split(":")
         self.port = int(port)
         conf = wire.four_letter(self.host, "conf", self.port)
         self.dirs = {pathlib.Path(d) for d in re.findall(r"data(?:Log)?Dir=(.*)", conf)}
+
+    def status(self, field: str) -> str:
+        report = subprocess.check_output([*self.lab, "--json", "status"])
+        return str(json.loads(report)["nodes"][0][field])
+
+    def measure_restart(self) -> float:
+        """Returns the seconds from SIGKILL until the server accepts a session again."""
+        began = time.monotonic()
+        # This command's own wait can be too short for a large tree.
+        subprocess.run([*self.lab, "-q", "restart", "--hard", "n1"], check=False)
+        subprocess.run([*self.lab, "-q", "wait", "--for", "10m"], check=True)
+        return time.monotonic() - began
 
     def write(self, operations: Iterable[tuple[int, bytes]]) -> None:
         with wire.Raw(self.host, 40_000, port=self.port) as client:
@@ -72,7 +84,7 @@ class Node:
 
     def settled_mib(self) -> float:
         time.sleep(SECONDS / 3)
-        status = pathlib.Path(f"/proc/{self.pid}/status").read_text()
+        status = pathlib.Path(f"/proc/{self.status('pid')}/status").read_text()
         return int(re.findall(r"RssAnon:\s+(\d+)", status)[0]) / 1024
 
 
@@ -86,7 +98,7 @@ def standalone(zklab: str, server: str) -> Iterator[Node]:
     options = ["--nodes", "1", "--net", "loopback", "--data", "disk", "--server", server]
     subprocess.run([*lab, "-q", "up", *options], check=True)
     try:
-        yield Node(zklab, subprocess.check_output([*lab, "--json", "status"]))
+        yield Node(lab)
     finally:
         subprocess.run([*lab, "-q", "down"], check=False)
 
@@ -103,6 +115,7 @@ def measure(zklab: str, server: str) -> None:
         with standalone(zklab, server) as node:
             node.fill(znodes, range(znodes))
             rate, amplification = node.measure_writes()
+            restart_s = node.measure_restart()
             node.write(delete(path_of(number)) for number in numbers[znodes // 10 :])
             churned = node.settled_mib()
         with standalone(zklab, server) as node:
@@ -110,8 +123,8 @@ def measure(zklab: str, server: str) -> None:
             fresh = node.settled_mib()
         print(
             f"{znodes:>9,} znodes {name:<7} {rate:>9,.0f} writes/s ({rate / empty_rate:.0%}), "
-            f"{amplification:.2f} snapshot bytes per log byte, {churned:.0f} MiB after deleting "
-            f"90 % ({churned / fresh:.2f} times {fresh:.0f} MiB)",
+            f"{amplification:.2f} snapshot bytes per log byte, restart in {restart_s:.1f} s, "
+            f"{churned:.0f} MiB after deleting 90 % ({churned / fresh:.2f} times {fresh:.0f} MiB)",
             flush=True,
         )
 

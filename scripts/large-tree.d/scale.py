@@ -79,14 +79,17 @@ def write_pipelined(client: wire.Raw, znodes: int, count: int) -> None:
 
 
 def time_slowest_restart(server: Server, znodes: int, snapshot_bytes: int) -> None:
-    """Logs 50 % of the snapshot's size, at which the next snapshot is due at the earliest."""
-    loading = server.restart()
+    """Logs 60 % of the snapshot's size, at which the next snapshot is due at the latest.
+
+    Each time is the best of 3 restarts.
+    """
+    loading = min(server.restart() for _ in range(3))
     txn_bytes = 13 + 32 + len(resize(random_path(znodes), VALUE_BYTES)[1]) + 12
-    batches = snapshot_bytes // 2 // txn_bytes // 500
+    batches = snapshot_bytes * 6 // 10 // txn_bytes // 500
     with wire.Raw(server.host, timeout_ms=40_000) as client:
         for _ in range(batches):
             write_pipelined(client, znodes, 500)
-    replaying = server.restart(signal.SIGKILL)
+    replaying = min(server.restart(signal.SIGKILL) for _ in range(3))
     print(f"standalone restart: {loading:.2f} s from the snapshot alone, {replaying:.2f} s with")
     print(f"{batches * 500} transactions after it ({replaying / loading:.1f} times as long)")
 
@@ -97,7 +100,7 @@ def run(options: argparse.Namespace, home: pathlib.Path) -> list[str]:
     size = (home / SNAPSHOT).stat().st_size
     print(f"{znodes} znodes, snapshot of {size / MIB:.0f} MiB", flush=True)
     if options.replay:
-        alone = Server(home, 9, 1, "forceSync=no\n")
+        alone = Server(home, 9, 1, "forceSync=no\nsnapCount=2000000000\nsnapSizeLimitInKb=0\n")
         os.link(home / SNAPSHOT, alone.files / SNAPSHOT)
         time_slowest_restart(alone, znodes, size)
         alone.stop()
