@@ -2,6 +2,7 @@
 
 use crate::scenario::ExpectationResult;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
+use crate::scenario::runner::host_monitor::StallMessage;
 
 /// Capitalizes the first letter, unless the text starts with a name such as `n3`.
 pub(crate) fn capitalize(text: &str) -> String {
@@ -208,8 +209,7 @@ pub(crate) fn readable_verdict_message(run: &RunJson) -> String {
 
 /// Rewrites a message of the form `host stall 300 ms > 100ms (…)` as a sentence.
 fn explain_host_stall(text: &str) -> Option<String> {
-    let (stall, rest) = text.strip_prefix("host stall ")?.split_once(" > ")?;
-    let (limit, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
+    let StallMessage { stall, limit, rest } = StallMessage::parse(text)?;
     let limit = reformat_durations(limit);
     Some(format!(
         "the host stalled for {stall}, and timings are unreliable after a stall of more than \

@@ -234,8 +234,9 @@ fn describe_request(op: &Value) -> String {
     parts.join(" ")
 }
 
-fn describe_response(op: &Value) -> String {
-    let mut parts = vec![match op["out"].as_str() {
+/// Describes how an operation ended: `ok`, its error, or `no response`.
+pub(super) fn describe_outcome(op: &Value) -> String {
+    match op["out"].as_str() {
         Some("ok") => "ok".to_owned(),
         Some("failed") => {
             let code = op["code"]
@@ -246,7 +247,21 @@ fn describe_response(op: &Value) -> String {
         }
         Some("unknown") => "no response".to_owned(),
         other => other.unwrap_or_default().to_owned(),
-    }];
+    }
+}
+
+/// Describes a response without the znode's mzxid and owner.
+pub(super) fn describe_response_briefly(op: &Value) -> String {
+    let mut op = op.clone();
+    if let Some(fields) = op.as_object_mut() {
+        fields.remove("mz");
+        fields.remove("owner");
+    }
+    describe_response(&op)
+}
+
+fn describe_response(op: &Value) -> String {
+    let mut parts = vec![describe_outcome(op)];
     if let Some(made) = op["made"].as_str() {
         parts.push(format!("created {made}"));
     }

@@ -10,6 +10,7 @@ use crate::report::format_ms;
 use crate::report::terminal::election;
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::client::{Connection, InterimMessage};
+use crate::supervisor::kill_leader::BudgetVerdict;
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{KillLeaderRequest, KillReport, ProgressMessage, Request};
 
@@ -84,7 +85,7 @@ fn print_over_budget(context: &Context, report: &KillReport, budget_ms: f64) {
         .max_by(|a, b| a.ms.no_writes.total_cmp(&b.ms.no_writes));
     let Some(longest) = longest else { return };
     let why = match report.exit {
-        Exit::Inconclusive if longest.verdict == "inconclusive" => format!(
+        Exit::Inconclusive if longest.has_verdict(BudgetVerdict::Inconclusive) => format!(
             "; the host stalled for up to {} of that, so the result is inconclusive",
             format_ms(longest.host_stall_max_ms)
         ),

@@ -3,6 +3,7 @@
 //! Bit flips require the node to be down. The others require a lab that intercepts disk I/O (`up
 //! --disk-faults` or `--disk-writes`).
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::ensemble::Ensemble;
 use crate::ensemble::faults::FaultEffect;
 use crate::ensemble::target::Target;
 use crate::error::{ErrorContext, LabError};
-use crate::event::FaultKind;
+use crate::event::{FaultDetails, FaultKind};
 use crate::id::NodeId;
 
 #[doc(hidden)]
@@ -103,7 +104,7 @@ impl PowerCutOptions {
             let loss = cut
                 .await
                 .doing(|| "the power cut was aborted".to_owned())??;
-            let fault = lab.new_fault(FaultKind::Disk, format!("power cut of {id}: {loss}"));
+            let fault = lab.new_fault(FaultKind::Disk, describe_power_cut(id, &loss));
             lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
             if let Some(act) = report.nodes.iter_mut().find(|act| act.id == id) {
                 act.text = format!("{}, {loss}", act.text);
@@ -163,7 +164,7 @@ async fn flip_bits(
         if let Some(disk) = lab.disk(id)? {
             disk.mark_all_durable().doing(context)?;
         }
-        let fault = lab.new_fault(FaultKind::Disk, format!("bit flip on {id}: {flipped}"));
+        let fault = lab.new_fault(FaultKind::Disk, describe_bit_flip(id, &flipped));
         lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
         acts.push(NodeAction {
             id,
@@ -279,6 +280,59 @@ pub(super) fn end_fault(lab: &Ensemble, fault_id: &str) -> Result<(), LabError> 
     node.map_or(Ok(()), |id| apply_active_faults(lab, id))
 }
 
+/// Effect of a disk fault that an event records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiskEffect {
+    PowerCut,
+    BitFlip,
+    /// System calls fail or, if neither flag is set, are only slow.
+    FaultyIo {
+        fails_fsync: bool,
+        is_full: bool,
+    },
+}
+
+impl DiskEffect {
+    /// Returns the effect of a fault, or `None` if it is not a disk fault.
+    ///
+    /// An event has only the description from one of this file's `describe` functions. If one of
+    /// them is reworded, its old text must still match, because saved runs contain it.
+    pub(crate) fn of(fault: &FaultDetails) -> Option<Self> {
+        (fault.what == FaultKind::Disk).then(|| Self::from_description(&fault.fault))
+    }
+
+    fn from_description(text: &str) -> Self {
+        if text.starts_with("power cut") {
+            Self::PowerCut
+        } else if text.starts_with("bit flip") {
+            Self::BitFlip
+        } else {
+            Self::FaultyIo {
+                fails_fsync: text.contains("fail"),
+                is_full: text.contains("full"),
+            }
+        }
+    }
+}
+
+fn describe_power_cut(id: NodeId, loss: &impl Display) -> String {
+    format!("power cut of {id}: {loss}")
+}
+
+fn describe_bit_flip(id: NodeId, bit: &impl Display) -> String {
+    format!("bit flip on {id}: {bit}")
+}
+
+/// Describes a disk fault that Chaos Mesh injects.
+pub(crate) fn describe_cluster_fault(disk: &DiskRequest) -> String {
+    let effects = [
+        (disk.slow_fsync_ms > 0).then(|| format!("fsync slower by {} ms", disk.slow_fsync_ms)),
+        (disk.fail_every > 0).then(|| format!("1 in {} fsyncs fails", disk.fail_every)),
+        disk.full.then(|| "disk full".to_owned()),
+    ];
+    Vec::from_iter(effects.into_iter().flatten()).join(", ")
+}
+
 fn describe(config: DiskFaultConfig) -> String {
     let slow =
         (!config.slow.is_zero()).then(|| format!("slow-fsync {} ms", config.slow.as_millis()));
@@ -375,4 +429,44 @@ fn parse_step(
         },
         lasts_us: options.for_us.unwrap_or(0),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_description_yields_its_effect() {
+        let effect = |text: String| DiskEffect::from_description(&text);
+        let (node, detail) = (NodeId(1), "full-failover/log.1");
+        assert_eq!(
+            effect(describe_power_cut(node, &detail)),
+            DiskEffect::PowerCut
+        );
+        assert_eq!(
+            effect(describe_bit_flip(node, &detail)),
+            DiskEffect::BitFlip
+        );
+        for (fail_every, full) in [(0, false), (0, true), (1, false), (25, false), (25, true)] {
+            let expected = DiskEffect::FaultyIo {
+                fails_fsync: fail_every > 0,
+                is_full: full,
+            };
+            let config = DiskFaultConfig {
+                slow: Duration::from_millis(50),
+                fail_every,
+                full,
+            };
+            assert_eq!(effect(describe(config)), expected);
+            let request = DiskRequest {
+                nodes: Vec::new(),
+                slow_fsync_ms: 50,
+                fail_every,
+                full,
+                bitflip: None,
+                for_ms: None,
+            };
+            assert_eq!(effect(describe_cluster_fault(&request)), expected);
+        }
+    }
 }

@@ -21,7 +21,7 @@ use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::Fault;
 use crate::error::{Exit, LabError};
-use crate::event::{DeliveryStatus, FaultKind, HexZxid, WireMessageDetails};
+use crate::event::{DeliveryStatus, FaultKind, HexZxid, LabEventKind, WireMessageDetails};
 use crate::id::NodeId;
 use crate::net::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
 use crate::net::emulator::Emulator;
@@ -43,7 +43,7 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
 const NODES_LISTED_MAX: usize = 3;
 
 /// End of the description in the `fault.off` event of a rule that intercepted no message.
-pub(crate) const NEVER_MATCHED_SUFFIX: &str = ": never matched";
+const NEVER_MATCHED_SUFFIX: &str = ": never matched";
 
 /// Keywords of a step that narrow down the matching messages.
 const STEP_KEYWORDS: [&str; 5] = ["from", "to", "nth", "count", "zxid"];
@@ -158,6 +158,21 @@ impl std::fmt::Display for InterceptedMessage {
     }
 }
 
+fn describe_match(rule: &str, message: &InterceptedMessage) -> String {
+    format!("{rule}: {message}")
+}
+
+/// Returns the id of a `drop` or `hold` fault if the event shows that it intercepted a message.
+pub(crate) fn matched_fault_id(event: &LabEventKind) -> Option<&String> {
+    let (fault, has_matched) = match event {
+        LabEventKind::FaultOn(fault) => (fault, fault.fault.contains(": matched at")),
+        // A match just before the fault was registered appears only at the fault's end.
+        LabEventKind::FaultOff(fault) => (fault, !fault.fault.ends_with(NEVER_MATCHED_SUFFIX)),
+        _ => return None,
+    };
+    (has_matched && matches!(fault.what, FaultKind::Drop | FaultKind::Hold)).then_some(&fault.id)
+}
+
 /// The active `drop` and `hold` rules of a lab.
 #[derive(Debug, Default)]
 pub struct InterceptRules {
@@ -250,7 +265,7 @@ pub fn record_interception(
         )
     };
     let (fault, text, catch) = update;
-    lab.set_fault_description(observed.at_us, &fault, &format!("{text}: {catch}"));
+    lab.set_fault_description(observed.at_us, &fault, &describe_match(&text, &catch));
     rules.match_count.send_modify(|count| *count += 1);
 }
 
@@ -599,4 +614,39 @@ fn parse_step(
         needs: RequiredLabFeatures::emulated_links_only(),
         lasts_us: options.for_us.unwrap_or(0),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_show_whether_a_rule_matched() {
+        use LabEventKind::{FaultOff, FaultOn};
+        let fault = |text: &str| crate::event::FaultDetails {
+            id: "h1".to_owned(),
+            fault: text.to_owned(),
+            what: FaultKind::Drop,
+            nodes: Vec::new(),
+            links: Vec::new(),
+            effective_us: 0,
+        };
+        let message = InterceptedMessage {
+            t_us: 1,
+            from: NodeId(1),
+            to: NodeId(2),
+            zxid: None,
+            epoch: None,
+        };
+        let rule = "drop ACK";
+        let unmatched = format!("{rule}{NEVER_MATCHED_SUFFIX}");
+        for (event, has_matched) in [
+            (FaultOn(fault(rule)), false),
+            (FaultOn(fault(&describe_match(rule, &message))), true),
+            (FaultOff(fault(rule)), true),
+            (FaultOff(fault(&unmatched)), false),
+        ] {
+            assert_eq!(matched_fault_id(&event).is_some(), has_matched, "{event:?}");
+        }
+    }
 }

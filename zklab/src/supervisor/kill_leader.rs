@@ -90,14 +90,14 @@ pub async fn run(
 
 /// Returns the exit status of the most severe result, in the documented order of precedence.
 fn exit_status(kills: &[Reelection], read_back: &ReadBack, died: &[NodeId]) -> Exit {
-    let verdict_is = |word: &str| kills.iter().any(|kill| kill.verdict == word);
+    let verdict_is = |verdict| kills.iter().any(|kill| kill.has_verdict(verdict));
     if !read_back.violations.is_empty() {
         Exit::Bug
     } else if !died.is_empty() {
         Exit::NodeDied
-    } else if verdict_is("over budget") {
+    } else if verdict_is(BudgetVerdict::Exceeded) {
         Exit::Missed
-    } else if verdict_is("inconclusive") || !read_back.verified_all_serving_nodes {
+    } else if verdict_is(BudgetVerdict::Inconclusive) || !read_back.verified_all_serving_nodes {
         Exit::Inconclusive
     } else {
         Exit::Ok
@@ -227,7 +227,7 @@ async fn kill_once(
         host_stall_max_ms: ms(stall_us),
         notes,
         failed_attempts: waterfall::explain_failed_epochs(old_epoch, new_epoch, &events),
-        verdict: budget_verdict(request.budget_ms, ack.at_us - killed_us, stall_us).to_owned(),
+        verdict: budget_verdict(request.budget_ms, ack.at_us - killed_us, stall_us).to_string(),
     };
     if let Some(after_ms) = request.restart_after_ms {
         let left_ms = after_ms.saturating_sub((now_us() - killed_us) / 1000);
@@ -270,16 +270,40 @@ fn choose_phase_timings(
     }
 }
 
+/// Typed value of [`Reelection::verdict`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BudgetVerdict {
+    Pass,
+    Inconclusive,
+    Exceeded,
+}
+
+impl std::fmt::Display for BudgetVerdict {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Pass => "pass",
+            Self::Inconclusive => "inconclusive",
+            Self::Exceeded => "over budget",
+        })
+    }
+}
+
+impl Reelection {
+    pub(crate) fn has_verdict(&self, verdict: BudgetVerdict) -> bool {
+        self.verdict == verdict.to_string()
+    }
+}
+
 /// Compares a write pause with the budget. The result is inconclusive if a host stall can explain
 /// the excess.
-fn budget_verdict(budget_ms: Option<u64>, pause_us: u64, stall_us: u64) -> &'static str {
+fn budget_verdict(budget_ms: Option<u64>, pause_us: u64, stall_us: u64) -> BudgetVerdict {
     let budget_us = budget_ms.map_or(u64::MAX, |budget| budget.saturating_mul(1000));
     if pause_us <= budget_us {
-        "pass"
+        BudgetVerdict::Pass
     } else if pause_us.saturating_sub(stall_us) <= budget_us {
-        "inconclusive"
+        BudgetVerdict::Inconclusive
     } else {
-        "over budget"
+        BudgetVerdict::Exceeded
     }
 }
 
@@ -342,9 +366,18 @@ mod tests {
 
     #[test]
     fn host_stall_makes_overrun_inconclusive() {
-        assert_eq!(budget_verdict(None, 9_000_000, 0), "pass");
-        assert_eq!(budget_verdict(Some(100), 90_000, 80_000), "pass");
-        assert_eq!(budget_verdict(Some(100), 190_000, 95_000), "inconclusive");
-        assert_eq!(budget_verdict(Some(100), 190_000, 5_000), "over budget");
+        assert_eq!(budget_verdict(None, 9_000_000, 0), BudgetVerdict::Pass);
+        assert_eq!(
+            budget_verdict(Some(100), 90_000, 80_000),
+            BudgetVerdict::Pass
+        );
+        assert_eq!(
+            budget_verdict(Some(100), 190_000, 95_000),
+            BudgetVerdict::Inconclusive
+        );
+        assert_eq!(
+            budget_verdict(Some(100), 190_000, 5_000),
+            BudgetVerdict::Exceeded
+        );
     }
 }

@@ -7,7 +7,8 @@ use zkd::ids::Zxid;
 use super::findings::Finding;
 use super::{Evidence, path_of, session_and_xid, zxid};
 use crate::analysis::rule_text::{capitalize, format_time_since_start};
-use crate::analysis::witness::WitnessEntry;
+use crate::analysis::witness::{WitnessEntry, describe_outcome};
+use crate::scenario::artifacts::record::CheckStatus;
 
 /// Maximum number of other clients to list.
 const CLIENTS_LISTED_MAX: usize = 4;
@@ -45,7 +46,8 @@ impl Evidence<'_> {
 /// agree.
 fn diverged_trees(evidence: &Evidence<'_>) -> Vec<Finding> {
     let checks = evidence.run_dir.run.checks.iter();
-    let mut logs = checks.filter(|check| check.rule == "logs" && check.verdict == "pass");
+    let mut logs =
+        checks.filter(|check| check.rule == "logs" && check.status() == CheckStatus::Pass);
     let logs = logs.next().map(|check| {
         format!(
             "the transaction logs of all servers agree ({} txns compared), so the servers applied \
@@ -332,7 +334,7 @@ fn partial_multi(evidence: &Evidence<'_>) -> Option<Finding> {
             evidence
                 .us_since_lab_start(&rejected["t1"])
                 .map(format_time_since_start)?,
-            refusal.answer.split(',').next().unwrap_or_default(),
+            describe_outcome(rejected),
             was + 1
         ),
         is_violation: true,

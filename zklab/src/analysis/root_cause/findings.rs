@@ -8,6 +8,7 @@ use super::disk::TxnPresence;
 use super::servers::LearnerSync;
 use super::{Evidence, decode, elected_epoch};
 use crate::analysis::rule_text::format_time_since_start;
+use crate::analysis::timeline::NodeDisplayState;
 use crate::event::{DeliveryStatus, LabEventKind};
 use crate::observe::txn_trace::TxnMessage;
 use crate::scenario::artifacts::read::RecordedEvent;
@@ -189,8 +190,11 @@ fn commit_without_quorum(evidence: &Evidence<'_>) -> Option<Finding> {
         let reached =
             others.filter(|node| !blocked_from.contains(node) && !blocked_to.contains(node));
         let up = |node: &&String| {
-            let was = evidence.describe_state(node, acked_us);
-            !was.starts_with("down") && !was.starts_with("paused")
+            let state = evidence.state_at(node, acked_us);
+            !matches!(
+                state,
+                Some(NodeDisplayState::Down | NodeDisplayState::Paused)
+            )
         };
         let reached: Vec<&str> = reached.filter(up).map(String::as_str).collect();
         let how = match reached.as_slice() {

@@ -9,8 +9,9 @@ use zkd::ids::Zxid;
 use super::findings::Finding;
 use super::{Evidence, decode};
 use crate::analysis::rule_text::format_duration;
-use crate::analysis::witness::WitnessEntry;
+use crate::analysis::witness::{WitnessEntry, describe_response_briefly};
 use crate::event::{FaultDetails, FaultKind, LabEventKind};
+use crate::fault::disk::DiskEffect;
 use crate::scenario::artifacts::read::RecordedEvent;
 
 /// Number of steps above which less important ones are dropped.
@@ -115,11 +116,7 @@ fn witness_steps(evidence: &Evidence<'_>) -> Vec<NarrativeStep> {
                 } else {
                     format!(" at {}", proof.zxid)
                 };
-                let answer = proof
-                    .answer
-                    .split(", changed at")
-                    .next()
-                    .unwrap_or_default();
+                let answer = describe_response_briefly(line);
                 let response = format!("receives: {answer}{zxid} ({})", proof.name);
                 steps.push(NarrativeStep::new(to_us, who, response, 0));
             }
@@ -226,7 +223,8 @@ fn is_in_node_event_feed(evidence: &Evidence<'_>, event: &RecordedEvent) -> bool
 fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<NarrativeStep> {
     let text = &details.fault;
     // Faults that end a server's process already appear as its exit.
-    if (details.what.ends_processes() && !details.nodes.is_empty()) || text.starts_with("power cut")
+    if (details.what.ends_processes() && !details.nodes.is_empty())
+        || DiskEffect::of(details) == Some(DiskEffect::PowerCut)
     {
         return None;
     }

@@ -6,7 +6,9 @@ use zkd::ids::Zxid;
 
 use super::disk::TxnPresence;
 use super::{Evidence, decode};
+use crate::analysis::timeline::NodeDisplayState;
 use crate::event::{DeliveryStatus, LabEventKind};
+use crate::id::NodeId;
 use crate::observe::txn_trace::TxnMessage;
 use crate::scenario::artifacts::read::RecordedEvent;
 
@@ -162,57 +164,55 @@ fn server_history(evidence: &Evidence<'_>, node: &str) -> WriteHistoryOnServer {
             .unwrap_or_default(),
         ..WriteHistoryOnServer::default()
     };
+    let (mut proposals, mut commits) = (Vec::new(), Vec::new());
     for note in flow {
-        let (from, to) = (note.from.to_string(), note.to.to_string());
-        let suffix = match note.fate {
-            DeliveryStatus::Delivered => "",
-            _ => " (blocked by a fault)",
-        };
+        let (is_sender, is_receiver) = (note.from.to_string() == node, note.to.to_string() == node);
         match note.msg.as_str() {
-            "ACK" if from == node => history.acked.push((note.t_us, format!("to {to}{suffix}"))),
-            "PROPOSAL" if to == node => {
-                history
-                    .proposed
-                    .push((note.t_us, format!("from {from}{suffix}")));
+            "ACK" if is_sender => {
+                let text = format!("to {}", describe_peer(note.to, note));
+                history.acked.push((note.t_us, text));
             }
-            "PROPOSAL" if from == node => {
-                history
-                    .proposed
-                    .push((note.t_us, format!("proposed to {to}{suffix}")));
-            }
-            "COMMIT" | "INFORM" | "COMMITANDACTIVATE" | "INFORMANDACTIVATE" if to == node => {
-                history
-                    .committed
-                    .push((note.t_us, format!("from {from}{suffix}")));
-            }
-            "COMMIT" if from == node => {
-                history
-                    .committed
-                    .push((note.t_us, format!("sent to {to}{suffix}")));
+            "PROPOSAL" if is_sender || is_receiver => proposals.push(note),
+            "COMMIT" if is_sender || is_receiver => commits.push(note),
+            "INFORM" | "COMMITANDACTIVATE" | "INFORMANDACTIVATE" if is_receiver => {
+                commits.push(note)
             }
             _ => {}
         }
     }
-    for list in [&mut history.proposed, &mut history.committed] {
-        *list = merge_broadcasts(list);
-    }
+    history.proposed = describe_messages(&proposals, node, "proposed");
+    history.committed = describe_messages(&commits, node, "sent");
     history
 }
 
-/// Merges messages of one kind that were sent to several servers within 20 ms.
-fn merge_broadcasts(list: &[(u64, String)]) -> Vec<(u64, String)> {
+fn describe_peer(peer: NodeId, message: &TxnMessage) -> String {
+    match message.fate {
+        DeliveryStatus::Delivered => peer.to_string(),
+        _ => format!("{peer} (blocked by a fault)"),
+    }
+}
+
+/// Describes messages of one kind that `node` sent or received. Those that it sent within 20 ms
+/// share a line, which starts with `verb`.
+fn describe_messages(messages: &[&TxnMessage], node: &str, verb: &str) -> Vec<(u64, String)> {
     let mut lines: Vec<(u64, String)> = Vec::new();
-    for (at_us, text) in list {
-        let name = text.rsplit(' ').next().unwrap_or_default();
-        let is_outgoing = text.starts_with("proposed to ") || text.starts_with("sent to ");
-        let last = lines.last_mut().filter(|(last_us, last)| {
-            let word = |text: &str| text.split(' ').next().map(ToOwned::to_owned);
-            is_outgoing && at_us - last_us < 20_000 && word(last) == word(text)
-        });
-        match last {
-            Some((_, last)) => last.push_str(&format!(" {name}")),
-            None => lines.push((*at_us, text.clone())),
+    let mut was_outgoing = false;
+    for message in messages {
+        let (at_us, is_outgoing) = (message.t_us, message.to.to_string() != node);
+        let peer = if is_outgoing {
+            message.to
+        } else {
+            message.from
+        };
+        let peer = describe_peer(peer, message);
+        match lines.last_mut() {
+            _ if !is_outgoing => lines.push((at_us, format!("from {peer}"))),
+            Some((first_us, line)) if was_outgoing && at_us.abs_diff(*first_us) < 20_000 => {
+                line.push_str(&format!(" {peer}"))
+            }
+            _ => lines.push((at_us, format!("{verb} to {peer}"))),
         }
+        was_outgoing = is_outgoing;
     }
     lines
 }
@@ -243,10 +243,15 @@ impl Evidence<'_> {
         acked.or_else(first).or_else(requested)
     }
 
+    /// Returns a server's state at `at_us`, if it is known.
+    pub(super) fn state_at(&self, node: &str, at_us: u64) -> Option<NodeDisplayState> {
+        let lane = self.timeline.lanes.iter().find(|lane| lane.node == node);
+        lane?.at(at_us)
+    }
+
     /// Describes a server's state at `at_us` and the peers that it could not reach.
     pub(super) fn describe_state(&self, node: &str, at_us: u64) -> String {
-        let lane = self.timeline.lanes.iter().find(|lane| lane.node == node);
-        let state = lane.and_then(|lane| lane.at(at_us));
+        let state = self.state_at(node, at_us);
         let mut text = state.map_or("not seen", |state| state.as_str()).to_owned();
         let (blocked_from, blocked_to) = self.blocked_peers(node, at_us);
         if blocked_from == blocked_to && !blocked_from.is_empty() {
@@ -339,5 +344,30 @@ impl Evidence<'_> {
             .filter(|mark| mark.node.to_string() == node && mark.until_us == at_us)
             .find_map(|mark| mark.acked.max(mark.proposed))
             .map(|zxid| Zxid(zxid.0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broadcast_names_a_blocked_receiver() {
+        let message = |to, fate| TxnMessage {
+            t_us: 5,
+            from: NodeId(1),
+            to: NodeId(to),
+            msg: "COMMIT".to_owned(),
+            zxid: crate::event::HexZxid(1),
+            fate,
+        };
+        let messages = [
+            &message(2, DeliveryStatus::Delivered),
+            &message(3, DeliveryStatus::Dropped),
+        ];
+        assert_eq!(
+            describe_messages(&messages, "n1", "sent"),
+            [(5, "sent to n2 n3 (blocked by a fault)".to_owned())]
+        );
     }
 }

@@ -130,7 +130,7 @@ impl CaseEntry {
         let run = &self.run;
         let mut lines = Vec::new();
         lines.extend(self.cause.iter().map(|cause| format!("cause: {cause}")));
-        for check in run.checks.iter().filter(|check| check.verdict == "fail") {
+        for check in run.checks.iter().filter(|check| check.has_failed()) {
             lines.push(format!("{}: {}", check.rule, check.message));
             let load = LoadSeries::default();
             let proofs = check.witness.iter();

@@ -14,7 +14,7 @@ const FAULTS_SHOWN_MAX: usize = 6;
 
 /// Prints the result of a case.
 pub fn case(out: &Printer, record: &RunRecord) {
-    let broken = || record.checks.iter().filter(|check| check.verdict == "fail");
+    let broken = || record.checks.iter().filter(|check| check.has_failed());
     let ids = broken().flat_map(|check| check.witness.iter().filter_map(|line| line.get("id")));
     let witness: Vec<_> = ids.collect();
     let proof: Vec<String> = broken()

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::record::CheckResult;
+use super::record::{CheckResult, CheckStatus};
 
 /// Name of the file in the run directory.
 pub(crate) const FILE: &str = "availability.json";
@@ -59,19 +59,19 @@ impl Availability {
     /// Returns the result of checking that no acknowledged write of a canary was lost.
     pub(crate) fn lost_writes_check(&self) -> CheckResult {
         let (verdict, message) = match self.lost_writes {
-            Some(0) => ("pass", String::new()),
+            Some(0) => (CheckStatus::Pass, String::new()),
             Some(count) => (
-                "fail",
+                CheckStatus::Fail,
                 format!("{count} znodes that the canaries created are missing"),
             ),
             None => (
-                "skipped",
+                CheckStatus::Skipped,
                 "the canaries' znodes could not be listed".to_owned(),
             ),
         };
         CheckResult {
             rule: "canary-writes".to_owned(),
-            verdict: verdict.to_owned(),
+            verdict: verdict.name().to_owned(),
             count: self.acked_writes - self.acked_burst_writes,
             ms: 0.0,
             message,

@@ -203,7 +203,7 @@ impl RunJson {
     /// Returns the verdict as a title. A failed user command is distinguished from other
     /// unmet expectations.
     pub(crate) fn title(&self) -> &'static str {
-        let is_command = |expect: &ExpectationResult| !expect.ok && expect.wanted == "exit code 0";
+        let is_command = |expect: &ExpectationResult| !expect.ok && expect.is_about_program();
         if self.outcome == RunOutcome::Missed && self.expects.iter().any(is_command) {
             return "Test command failed";
         }
@@ -260,7 +260,7 @@ impl RunJson {
     /// Returns the failed checks, closest to the root cause first.
     #[must_use]
     pub fn failed_checks(&self) -> Vec<&CheckResult> {
-        let failed = self.checks.iter().filter(|check| check.verdict == "fail");
+        let failed = self.checks.iter().filter(|check| check.has_failed());
         let mut failed: Vec<&CheckResult> = failed.collect();
         failed.sort_by_key(|check| self.sort_key(check));
         failed

@@ -112,15 +112,50 @@ pub(crate) const EXISTING_LAB_SKIP_REASON: &str = "the lab keeps running";
 pub(crate) const LOGS_STAY_IN_CLUSTER: &str = "the transaction logs stay in the pods' volumes";
 /// The `net` value of a run on a cluster.
 pub(crate) const KUBERNETES_NETWORK: &str = "kubernetes";
-/// The `wanted` value of the expectations about the user's programs.
-pub(crate) const WANTED_PROGRAM_RESULT: &str = "exit code 0";
+
+/// Typed value of [`CheckResult::verdict`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckStatus {
+    Pass,
+    Fail,
+    Skipped,
+}
+
+impl CheckStatus {
+    /// Returns the status of a check that was performed.
+    pub(crate) fn pass_if(has_passed: bool) -> Self {
+        if has_passed { Self::Pass } else { Self::Fail }
+    }
+
+    /// Returns the value in `run.json`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Pass => "pass",
+            Self::Fail => "fail",
+            Self::Skipped => "skipped",
+        }
+    }
+}
 
 impl CheckResult {
+    /// Returns the check's status. An unknown value in a saved run counts as skipped.
+    pub(crate) fn status(&self) -> CheckStatus {
+        let mut performed = [CheckStatus::Pass, CheckStatus::Fail].into_iter();
+        performed
+            .find(|status| status.name() == self.verdict)
+            .unwrap_or(CheckStatus::Skipped)
+    }
+
+    /// Returns true if the check found a violation.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.status() == CheckStatus::Fail
+    }
+
     /// Returns true if the check applies to the run but could not be performed.
     pub(crate) fn is_incomplete(&self) -> bool {
         let applies =
             ![EXISTING_LAB_SKIP_REASON, LOGS_STAY_IN_CLUSTER].contains(&self.message.as_str());
-        self.verdict == "skipped" && applies
+        self.status() == CheckStatus::Skipped && applies
     }
 }
 
@@ -256,7 +291,7 @@ impl RunRecord {
     /// Describes the missed expectations and incomplete checks, apart from the user's programs.
     pub(crate) fn ensemble_problems(&self) -> Vec<String> {
         let missed = self.expects.iter();
-        let missed = missed.filter(|one| !one.ok && one.wanted != WANTED_PROGRAM_RESULT);
+        let missed = missed.filter(|one| !one.ok && !one.is_about_program());
         let incomplete = self.checks.iter().filter(|check| check.is_incomplete());
         let incomplete = incomplete.map(|one| format!("{} not checked: {}", one.rule, one.message));
         missed

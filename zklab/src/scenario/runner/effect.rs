@@ -8,15 +8,15 @@ use std::collections::{HashMap, HashSet};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::event::{FaultKind, LabEvent, LabEventKind};
+use crate::event::{LabEvent, LabEventKind};
 use crate::fault::client::ClientRequest;
-use crate::fault::message::NEVER_MATCHED_SUFFIX;
+use crate::fault::message::matched_fault_id;
 use crate::fault::registry::{ParsedStep, is_option_keyword};
 use crate::id::NodeId;
 use crate::relay::RuleStatus;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::plan::{PlannedStep, random_faults};
-use crate::scenario::verdict::exits::{EIO_TEXT, ENOSPC_TEXT};
+use crate::scenario::verdict::exits::injected_errors;
 use crate::supervisor::protocol::{
     ActionReport, DropOrHoldReport, Fault, FaultReport, HealReport, MemberReport, NetworkRequest,
 };
@@ -178,11 +178,7 @@ impl StepSummary {
             }
             Fault::Disk(disk) if disk.slow_fsync_ms > 0 => if_running(ids),
             Fault::Disk(disk) if disk.bitflip.is_none() => {
-                let errors = [
-                    (disk.fail_every > 0).then_some(EIO_TEXT),
-                    disk.full.then_some(ENOSPC_TEXT),
-                ];
-                ObservedEffect::IfLogged(ids, errors.into_iter().flatten().collect())
+                ObservedEffect::IfLogged(ids, injected_errors(disk.fail_every > 0, disk.full))
             }
             Fault::Clock(clock) if !clock.reset => if_running(ids),
             _ => ObservedEffect::Certain,
@@ -362,18 +358,10 @@ pub(crate) fn find_ineffective_steps(
 impl RunEvidence<'_> {
     /// Returns the ids of the faults that intercepted a message between servers.
     fn matched_faults(&self) -> HashSet<&String> {
-        let matched = self.events.iter().filter_map(|event| match &event.kind {
-            LabEventKind::FaultOn(fault) if fault.fault.contains(": matched at") => Some(&fault.id),
-            // A match just before the fault was registered appears only at the fault's end.
-            LabEventKind::FaultOff(fault)
-                if matches!(fault.what, FaultKind::Drop | FaultKind::Hold)
-                    && !fault.fault.ends_with(NEVER_MATCHED_SUFFIX) =>
-            {
-                Some(&fault.id)
-            }
-            _ => None,
-        });
-        matched.collect()
+        let events = self.events.iter();
+        events
+            .filter_map(|event| matched_fault_id(&event.kind))
+            .collect()
     }
 
     fn has_node_started_during(&self, nodes: &[NodeId], from_us: u64, lasts_us: u64) -> bool {
@@ -399,6 +387,7 @@ impl RunEvidence<'_> {
 mod tests {
     use super::*;
     use crate::fault::registry::StepOptions;
+    use crate::scenario::verdict::exits::{EIO_TEXT, ENOSPC_TEXT};
 
     fn step(id: &str, action: &str, optional: bool) -> PlannedStep {
         PlannedStep {

@@ -15,7 +15,7 @@ use crate::observe::waterfall::join_names;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::record::{
-    CheckResult, LoadRecord, ProgramResult, RunRecord, Verdict, WANTED_PROGRAM_RESULT,
+    CheckResult, CheckStatus, LoadRecord, ProgramResult, RunRecord, Verdict,
 };
 use crate::scenario::spec::expect::{self, ExpectationResult, Measurements};
 use crate::scenario::verdict::{self, VerdictInputs, exits, resource_exhaustion};
@@ -211,7 +211,7 @@ fn omissions(
     let skipped = record
         .checks
         .iter()
-        .filter(|check| check.verdict == "skipped");
+        .filter(|check| check.status() == CheckStatus::Skipped);
     notes.extend(skipped.map(|check| format!("{} not checked: {}", check.rule, check.message)));
     notes.join("; ")
 }
@@ -300,16 +300,12 @@ fn implicit_expectations(execution: &Execution) -> Vec<ExpectationResult> {
 
 /// Returns the expectation that a user program exits with status 0, unless the program is optional.
 fn program_expectation((result, is_required): &(ProgramResult, bool)) -> Option<ExpectationResult> {
-    is_required.then(|| ExpectationResult {
-        what: match result.step.as_str() {
-            "" => "your command".to_owned(),
-            app if app.starts_with(apps::STEP_PREFIX) => app.to_owned(),
-            step => format!("step {step}"),
-        },
-        wanted: WANTED_PROGRAM_RESULT.to_owned(),
-        got: result.end.clone(),
-        ok: result.ok,
-    })
+    let name = match result.step.as_str() {
+        "" => None,
+        app if app.starts_with(apps::STEP_PREFIX) => Some(app.to_owned()),
+        step => Some(format!("step {step}")),
+    };
+    is_required.then(|| ExpectationResult::for_program(name, result.end.clone(), result.ok))
 }
 
 /// Counts the session expirations in the history.

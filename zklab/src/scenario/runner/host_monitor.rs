@@ -51,6 +51,24 @@ impl HostReading {
     }
 }
 
+/// Parts of a verdict's message that blames a host stall. A saved run has only the message.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct StallMessage<'a> {
+    pub(crate) stall: &'a str,
+    pub(crate) limit: &'a str,
+    /// The text after the limit, with its leading space.
+    pub(crate) rest: &'a str,
+}
+
+impl<'a> StallMessage<'a> {
+    /// Splits a message that starts with a stall from `HostReading::unreliable_timing_reason`.
+    pub(crate) fn parse(message: &'a str) -> Option<Self> {
+        let (stall, rest) = message.strip_prefix("host stall ")?.split_once(" > ")?;
+        let (limit, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
+        Some(Self { stall, limit, rest })
+    }
+}
+
 impl HostMonitor {
     /// Returns the monitor, starting it if necessary.
     #[must_use]
@@ -107,4 +125,26 @@ pub fn describe_host() -> String {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let count = std::thread::available_parallelism().map_or(1, usize::from);
     format!("Linux {}, {count} CPUs", release.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stall_parses_as_one() {
+        let reading = HostReading {
+            stall_us: 300_000,
+            stall_end_us: 0,
+            busy_percent: Some(99),
+        };
+        let reason = |limit_us| reading.unreliable_timing_reason(limit_us).unwrap();
+        let expected = StallMessage {
+            stall: "300 ms",
+            limit: "100ms",
+            rest: "",
+        };
+        assert_eq!(StallMessage::parse(&reason(100_000)), Some(expected));
+        assert_eq!(StallMessage::parse(&reason(400_000)), None);
+    }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn save_txn_trace(
 /// Returns the zxids in the messages and witnesses of the failed checks.
 fn zxids(checks: &[CheckResult]) -> Vec<HexZxid> {
     let mut found: BTreeSet<HexZxid> = BTreeSet::new();
-    for check in checks.iter().filter(|check| check.verdict == "fail") {
+    for check in checks.iter().filter(|check| check.has_failed()) {
         found.extend(HexZxid::all_in(&check.message));
         let witness = check.witness.iter();
         found.extend(witness.filter_map(|line| HexZxid::parse(line["z"].as_str()?)));

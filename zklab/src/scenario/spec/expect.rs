@@ -180,6 +180,31 @@ pub struct ExpectationResult {
 }
 
 impl ExpectationResult {
+    // Saved runs are classified by these two values, so they must not change.
+    const PROGRAM_SUCCESS: &str = "exit code 0";
+    const TEST_COMMAND: &str = "your command";
+
+    /// Returns the result of expecting a user's program to succeed. The command of `zklab test` has
+    /// no name.
+    pub(crate) fn for_program(name: Option<String>, end: String, ok: bool) -> Self {
+        Self {
+            what: name.unwrap_or_else(|| Self::TEST_COMMAND.to_owned()),
+            wanted: Self::PROGRAM_SUCCESS.to_owned(),
+            got: end,
+            ok,
+        }
+    }
+
+    /// Returns true if the expectation is about a user's program, and not about the ensemble.
+    pub(crate) fn is_about_program(&self) -> bool {
+        self.wanted == Self::PROGRAM_SUCCESS
+    }
+
+    /// Returns true if the expectation is about the command of `zklab test`.
+    pub(crate) fn is_about_test_command(&self) -> bool {
+        self.what == Self::TEST_COMMAND
+    }
+
     /// Describes the result, such as `epoch_bumps 2, expected 1`.
     pub(crate) fn describe(&self) -> String {
         format!("{} {}, expected {}", self.what, self.got, self.wanted)

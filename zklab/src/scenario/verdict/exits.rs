@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind};
+use crate::event::{EventSource, LabEvent, LabEventKind};
+use crate::fault::disk::DiskEffect;
 use crate::id::NodeId;
 
 /// Text of EIO, which a failing fsync returns.
@@ -40,11 +41,17 @@ impl<'e> NodeHistory<'e> {
     fn observe(&mut self, event: &'e LabEvent) {
         self.has_feed |= event.src == EventSource::Zkd;
         match &event.kind {
-            LabEventKind::FaultOn(fault) if fault.what == FaultKind::Disk => {
-                self.is_corrupted |= fault.fault.starts_with("bit flip");
-                self.disk_faults
-                    .insert(&fault.id, (injected_errors(fault), None));
-            }
+            LabEventKind::FaultOn(fault) => match DiskEffect::of(fault) {
+                Some(DiskEffect::BitFlip) => self.is_corrupted = true,
+                Some(DiskEffect::FaultyIo {
+                    fails_fsync,
+                    is_full,
+                }) => {
+                    let errors = injected_errors(fails_fsync, is_full);
+                    self.disk_faults.insert(&fault.id, (errors, None));
+                }
+                Some(DiskEffect::PowerCut) | None => {}
+            },
             LabEventKind::FaultOff(fault) => {
                 if let Some((_, healed_us)) = self.disk_faults.get_mut(fault.id.as_str()) {
                     *healed_us = Some(event.t_us);
@@ -92,10 +99,12 @@ impl<'e> NodeHistory<'e> {
 }
 
 /// Returns the errors that a disk fault makes system calls return.
-fn injected_errors(fault: &FaultDetails) -> Vec<&'static str> {
-    let errors = [("fail", EIO_TEXT), ("full", ENOSPC_TEXT)].into_iter();
-    let injected = errors.filter(|(word, _)| fault.fault.contains(word));
-    injected.map(|(_, error)| error).collect()
+pub(crate) fn injected_errors(fails_fsync: bool, is_full: bool) -> Vec<&'static str> {
+    let errors = [
+        fails_fsync.then_some(EIO_TEXT),
+        is_full.then_some(ENOSPC_TEXT),
+    ];
+    errors.into_iter().flatten().collect()
 }
 
 /// Returns the nodes whose history after all events satisfies `is_selected`.
@@ -172,6 +181,7 @@ fn last_line(log: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::event::{FaultDetails, FaultKind};
 
     /// Returns events of n1, 10 s apart.
     fn events(kinds: &[LabEventKind]) -> Vec<LabEvent> {

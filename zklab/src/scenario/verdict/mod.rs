@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use self::tree_diff::TreeComparison;
-use super::artifacts::record::{CheckResult, Verdict, root_cause_distance};
+use super::artifacts::record::{CheckResult, CheckStatus, Verdict, root_cause_distance};
 use super::spec::expect::{EnabledChecks, ExpectationResult};
 use crate::check;
 use crate::check::logs::{self, LoggedTxn, LogsVerdict};
@@ -44,7 +44,7 @@ pub(super) fn check_history(file: &Path, checks: &EnabledChecks) -> Vec<CheckRes
             let first = found.next();
             CheckResult {
                 rule: result.rule.name().to_owned(),
-                verdict: if result.broken == 0 { "pass" } else { "fail" }.to_owned(),
+                verdict: CheckStatus::pass_if(result.broken == 0).name().to_owned(),
                 count: result.cases,
                 ms: took,
                 message: first.map(|v| v.what.clone()).unwrap_or_default(),
@@ -88,7 +88,7 @@ fn witnesses(file: &Path, verdict: &check::Verdict) -> BTreeMap<u32, Value> {
 pub(super) fn skipped(rule: &str, why: &str) -> CheckResult {
     CheckResult {
         rule: rule.to_owned(),
-        verdict: "skipped".to_owned(),
+        verdict: CheckStatus::Skipped.name().to_owned(),
         count: 0,
         ms: 0.0,
         message: why.to_owned(),
@@ -98,8 +98,8 @@ pub(super) fn skipped(rule: &str, why: &str) -> CheckResult {
 
 /// Converts the comparison of the data trees to the result of the `digest` check.
 pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
-    let check = |verdict: &str, count: usize, message: String| CheckResult {
-        verdict: verdict.to_owned(),
+    let check = |verdict: CheckStatus, count: usize, message: String| CheckResult {
+        verdict: verdict.name().to_owned(),
         count: count as u64,
         message,
         ..skipped("digest", "")
@@ -109,12 +109,14 @@ pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
             "digest",
             "the data trees could not all be read at the same zxid",
         ),
-        TreeComparison::Equal(zxid, count) => check("pass", *count, format!("equal at {zxid}")),
+        TreeComparison::Equal(zxid, count) => {
+            check(CheckStatus::Pass, *count, format!("equal at {zxid}"))
+        }
         TreeComparison::Different(zxid, digests, znodes) => {
             let text = format!("the data trees differ at {zxid}: {}", digests.join(", "));
             CheckResult {
                 witness: znodes.clone(),
-                ..check("fail", digests.len(), text)
+                ..check(CheckStatus::Fail, digests.len(), text)
             }
         }
     }
@@ -146,7 +148,7 @@ pub(super) fn check_logs(
     let (unreadable, errors): (Vec<NodeId>, Vec<String>) = errors.unzip();
     let rest = logs_check(compare(&unreadable), history);
     match unreadable.iter().position(|node| !corrupted.contains(node)) {
-        Some(index) if rest.verdict != "fail" => skipped("logs", &errors[index]),
+        Some(index) if !rest.has_failed() => skipped("logs", &errors[index]),
         _ => rest,
     }
 }
@@ -164,7 +166,7 @@ fn logs_check(found: Result<LogsVerdict, String>, history: &Path) -> CheckResult
     let mut witness = causing_operations(history, txns);
     witness.extend(txns.iter().map(txn_witness));
     CheckResult {
-        verdict: if message.is_some() { "fail" } else { "pass" }.to_owned(),
+        verdict: CheckStatus::pass_if(message.is_none()).name().to_owned(),
         count: verdict.compared,
         message: message.unwrap_or_default(),
         witness,
@@ -295,7 +297,7 @@ pub(super) fn verdict(inputs: &VerdictInputs<'_>) -> (Verdict, Option<String>, S
 
 /// Returns the failed check that is closest to the root cause.
 fn first_failed(checks: &[CheckResult]) -> Option<&CheckResult> {
-    let failed = checks.iter().filter(|check| check.verdict == "fail");
+    let failed = checks.iter().filter(|check| check.has_failed());
     failed.min_by_key(|check| root_cause_distance(&check.rule))
 }
 

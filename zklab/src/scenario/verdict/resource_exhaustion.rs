@@ -5,14 +5,23 @@ use std::fs;
 use std::path::Path;
 
 use crate::disk::free_space;
-use crate::event::{FaultKind, LabEvent, LabEventKind};
+use crate::event::{LabEvent, LabEventKind};
+use crate::fault::disk::DiskEffect;
 use crate::id::NodeId;
 
-/// Server log messages that indicate resource exhaustion, each with the name of the resource.
-const EXHAUSTION_MESSAGES: [(&str, &str); 3] = [
-    ("No space left on device", "space"),
-    ("Too many open files", "open files"),
-    ("Cannot allocate memory", "memory"),
+/// Resource that a host can run out of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Resource {
+    Space,
+    OpenFiles,
+    Memory,
+}
+
+/// Errors of the operating system in a server log, each with the exhausted resource.
+const EXHAUSTION_MESSAGES: [(&str, Resource); 3] = [
+    ("No space left on device", Resource::Space),
+    ("Too many open files", Resource::OpenFiles),
+    ("Cannot allocate memory", Resource::Memory),
 ];
 
 /// Returns the number of processes that the kernel's OOM killer has terminated since boot.
@@ -32,7 +41,10 @@ pub(crate) fn detect(
     oom_kills_before: u64,
 ) -> Option<String> {
     let was_filled = events.iter().any(|event| match &event.kind {
-        LabEventKind::FaultOn(note) => note.what == FaultKind::Disk && note.fault.contains("full"),
+        LabEventKind::FaultOn(fault) => matches!(
+            DiskEffect::of(fault),
+            Some(DiskEffect::FaultyIo { is_full: true, .. })
+        ),
         _ => false,
     });
     let was_killed = events.iter().any(|event| {
@@ -51,16 +63,16 @@ pub(crate) fn detect(
     let mut nodes = nodes.filter_map(|(node, dir)| {
         let log = fs::read(dir.join("server.log")).ok()?;
         let log = String::from_utf8_lossy(&log);
-        let lacks = |(message, resource): &&(&str, &'static str)| {
-            log.contains(message) && !(was_filled && *resource == "space")
+        let lacks = |(message, resource): &&(&str, Resource)| {
+            log.contains(message) && !(was_filled && *resource == Resource::Space)
         };
         let (_, what) = EXHAUSTION_MESSAGES.iter().find(lacks)?;
-        Some(explain(node, what, &dir))
+        Some(explain(node, *what, &dir))
     });
     nodes.next()
 }
 
-fn explain(node: NodeId, resource: &str, dir: &Path) -> String {
+fn explain(node: NodeId, resource: Resource, dir: &Path) -> String {
     let free = free_space::free_bytes(dir).map_or_else(String::new, |free| {
         format!(
             ": {} KiB are free in {}; use --data disk for more space",
@@ -68,18 +80,18 @@ fn explain(node: NodeId, resource: &str, dir: &Path) -> String {
             dir.display()
         )
     });
-    let detail = if resource == "space" {
-        free
-    } else {
-        String::new()
+    let (name, detail) = match resource {
+        Resource::Space => ("space", free.as_str()),
+        Resource::OpenFiles => ("open files", ""),
+        Resource::Memory => ("memory", ""),
     };
-    format!("the host had no {resource} left for {node}{detail}")
+    format!("the host had no {name} left for {node}{detail}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{EventSource, FaultDetails};
+    use crate::event::{EventSource, FaultDetails, FaultKind};
 
     #[test]
     fn full_disk_is_host_problem_unless_injected() {

@@ -9,7 +9,9 @@ use crate::report::page::{self, Table};
 use crate::report::terminal::history::format_count;
 use crate::scenario::LoadRecord;
 use crate::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
-use crate::scenario::artifacts::read::{RunData, RunOutcome};
+use crate::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+
+const VERDICT_ROW_KEY: &str = "verdict";
 
 /// One row of a comparison: a property and its value in each run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +60,7 @@ pub(in crate::report::run) fn rows(
         });
     };
     row("scenario", &|folder, _| folder.run.name.clone());
-    row("verdict", &|folder, _| {
+    row(VERDICT_ROW_KEY, &|folder, _| {
         let run = &folder.run;
         match run.outcome {
             RunOutcome::Bug => format!("{}: {}", run.title(), run.rule),
@@ -162,7 +164,7 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
     };
     let expects = runs.iter().flat_map(|folder| &folder.run.expects);
     for what in unique(expects.map(|expect| &expect.what)) {
-        let name = format!("expected: {}", rule_text::describe_expectation_key(what));
+        let name = expectation_row_key(what);
         row(name.clone(), name, &|folder| {
             let mut expects = folder.run.expects.iter();
             let expect = expects.find(|expect| expect.what == what)?;
@@ -177,7 +179,7 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
     let checks = runs.iter().flat_map(|folder| &folder.run.checks);
     for rule in unique(checks.map(|check| &check.rule)) {
         let title = format!("guarantee: {}", rule_text::rule_title(rule));
-        row(format!("check: {rule}"), title, &|folder| {
+        row(check_row_key(rule), title, &|folder| {
             let check = folder.run.checks.iter().find(|check| check.rule == rule)?;
             Some(format!(
                 "{} ({} cases)",
@@ -186,6 +188,23 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
             ))
         });
     }
+}
+
+fn expectation_row_key(what: &str) -> String {
+    format!("expected: {}", rule_text::describe_expectation_key(what))
+}
+
+fn check_row_key(rule: &str) -> String {
+    format!("check: {rule}")
+}
+
+/// Returns true if the row with this key shows a violation or a missed expectation of `run`.
+fn is_failure(key: &str, run: &RunJson) -> bool {
+    let mut missed = run.expects.iter().filter(|expect| !expect.ok);
+    let mut failed = run.checks.iter().filter(|check| check.has_failed());
+    (key == VERDICT_ROW_KEY && run.outcome == RunOutcome::Bug)
+        || missed.any(|expect| expectation_row_key(&expect.what) == key)
+        || failed.any(|check| check_row_key(&check.rule) == key)
 }
 
 fn load_cell_text(folder: &RunData, of: impl Fn(&LoadRecord) -> String) -> String {
@@ -248,10 +267,8 @@ pub fn compare(runs: &[RunData]) -> String {
         table
             .row(if differs { "" } else { "same" })
             .row_heading(row.title);
-        for cell in row.cells {
-            let is_bad = cell.contains("NOT MET")
-                || cell.starts_with("fail")
-                || cell.starts_with(RunOutcome::Bug.title());
+        for (cell, folder) in row.cells.into_iter().zip(runs) {
+            let is_bad = is_failure(&row.key, &folder.run);
             table.cell(if is_bad { "fail" } else { "" }, cell);
         }
     }

@@ -77,7 +77,7 @@ fn has_only_command_failed(run: &RunJson) -> bool {
     let mut missed = run.expects.iter().filter(|expect| !expect.ok).peekable();
     run.outcome == RunOutcome::Missed
         && missed.peek().is_some()
-        && missed.all(|expect| expect.what == "your command")
+        && missed.all(|expect| expect.is_about_test_command())
         && !run.checks.iter().any(CheckResult::is_incomplete)
 }
 

@@ -6,6 +6,7 @@ use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
 use crate::scenario::artifacts::read::{RunData, RunOutcome};
+use crate::scenario::artifacts::record::CheckStatus;
 
 /// Writes a section with a heading.
 fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Markup)) {
@@ -79,10 +80,10 @@ pub(super) fn checks(page: &mut Markup, run_dir: &RunData) {
         let columns = ["", "guarantee", "cases checked", "description"];
         let mut table = Table::begin(page, "cards", columns);
         for check in &run_dir.run.checks {
-            let (class, word) = match check.verdict.as_str() {
-                "pass" => ("mark ok", "passed"),
-                "fail" => ("mark fail", "VIOLATED"),
-                _ => ("mark skip", "not checked"),
+            let (class, word) = match check.status() {
+                CheckStatus::Pass => ("mark ok", "passed"),
+                CheckStatus::Fail => ("mark fail", "VIOLATED"),
+                CheckStatus::Skipped => ("mark skip", "not checked"),
             };
             table.row("").cell(class, word);
             table.markup_cell("rule", |page| {

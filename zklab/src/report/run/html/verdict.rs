@@ -10,6 +10,7 @@ use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
 use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunOutcome};
+use crate::scenario::artifacts::record::CheckStatus;
 
 /// How long before the first witness operation events are listed as possible causes.
 const LOOKBACK_US: u64 = 1_500_000;
@@ -165,7 +166,10 @@ fn pass_summary(run_dir: &RunData) -> String {
         1 => format!("1 {one}"),
         _ => format!("{count} {more}"),
     };
-    let checks = run.checks.iter().filter(|check| check.verdict == "pass");
+    let checks = run
+        .checks
+        .iter()
+        .filter(|check| check.status() == CheckStatus::Pass);
     let expects = run.expects.iter().filter(|expect| expect.ok);
     let mut parts = vec![
         number(checks.count(), "check passed", "checks passed"),

@@ -20,7 +20,7 @@ use crate::ensemble::select;
 use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
 use crate::fault::Request;
-use crate::fault::disk::DiskRequest;
+use crate::fault::disk::describe_cluster_fault;
 use crate::fault::network::{FaultReport, NetworkRequest};
 use crate::id::NodeId;
 use crate::scenario::chaos_mesh::Experiment;
@@ -66,7 +66,7 @@ impl ClusterLab {
                 Ok(json!({"healed": healed.await?}))
             }
             Request::Disk(disk) => {
-                let fault = (FaultKind::Disk, describe_disk_fault(disk));
+                let fault = (FaultKind::Disk, describe_cluster_fault(disk));
                 self.inject_on_nodes(request, &disk.nodes, fault, disk.for_ms)
                     .await
             }
@@ -266,16 +266,6 @@ impl ClusterLab {
         }
         Ok(())
     }
-}
-
-/// Describes a disk fault with the words by which the verdict recognizes the injected errors.
-fn describe_disk_fault(disk: &DiskRequest) -> String {
-    let effects = [
-        (disk.slow_fsync_ms > 0).then(|| format!("fsync slower by {} ms", disk.slow_fsync_ms)),
-        (disk.fail_every > 0).then(|| format!("1 in {} fsyncs fails", disk.fail_every)),
-        disk.full.then(|| "disk full".to_owned()),
-    ];
-    Vec::from_iter(effects.into_iter().flatten()).join(", ")
 }
 
 /// Returns why a resource does not count as injected, if it does not.
