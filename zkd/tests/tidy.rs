@@ -96,11 +96,10 @@ const RETIRED_WORDS: [(&str, &str); 9] = [
 
 /// Places where a retired word is correct: the start of a file's path, and the word, or an empty
 /// string for all words.
-const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 5] = [
+const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 4] = [
     ("zkd/tests/tidy.rs", ""),
     // Released names.
     ("zklab/src/compat/", "patience"),
-    ("zklab/tests/released_api.rs", "patience"),
     // A released value in events, for a vote that names no server.
     ("zklab/src/event.rs", "nobody"),
     // The Unix user.

@@ -40,11 +40,20 @@ pub trait SaslExchange: fmt::Debug + Send + Sync {
 
 /// A token for the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct SaslResponse {
     /// The token's bytes.
     pub token: Vec<u8>,
     /// True if the server is authenticated, and only has to accept this token.
     pub is_last: bool,
+}
+
+impl SaslResponse {
+    /// Creates the result of [`SaslExchange::respond`].
+    #[must_use]
+    pub fn new(token: Vec<u8>, is_last: bool) -> Self {
+        Self { token, is_last }
+    }
 }
 
 /// Passes the server's SASL response to `exchange`.

@@ -162,6 +162,7 @@ fn parse_property_flag(
 
 /// A difference between the flags of a running Apache server and the configuration of zkd.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct FlagDifference {
     /// True if zkd would lose a flag that controls access or a protection.
     pub is_error: bool,
