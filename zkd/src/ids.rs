@@ -85,6 +85,19 @@ impl Zxid {
     }
 }
 
+/// Parses a zxid as it is displayed: hexadecimal, with the prefix `0x`. Without the prefix, the
+/// digits could come from a file name (hexadecimal) or from a client library (decimal).
+impl std::str::FromStr for Zxid {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let digits = text.trim().strip_prefix("0x");
+        let bits = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        bits.map(|bits| Self(bits.cast_signed()))
+            .ok_or_else(|| format!("{text:?} is not a zxid such as 0x100000003"))
+    }
+}
+
 impl fmt::Display for Zxid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "0x{:x}", self.0)

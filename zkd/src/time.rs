@@ -1,4 +1,4 @@
-//! Time and timers for the sans-I/O state machines.
+//! Time and timers for the sans-I/O state machines, and the parsers of durations and times.
 //!
 //! Invariant: no code below layer 6 reads a clock. The driver passes [`Now`] into every step and
 //! polls for the next deadline. A state machine keeps its deadlines in a [`TimerTable`].
@@ -6,6 +6,9 @@
 use core::time::Duration;
 use std::fmt;
 use std::ops::{Add, Sub};
+
+use ::time::{Date, Month};
+use regex::Regex;
 
 /// Parses a duration as users of both programs type it, such as `250ms`, `1.5s` or `1 hour`.
 ///
@@ -43,6 +46,67 @@ pub fn parse_wait(text: &str) -> Result<Duration, String> {
         true => Err(error),
         false => parse_duration(&format!("{text}s")).map_err(|_| error),
     })
+}
+
+/// Error for text that is not a point in time.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum WallTimeError {
+    /// The text is neither a timestamp nor an age.
+    #[error(
+        "expected a time with its zone (2026-03-01T14:05:00Z, '2026-03-01 15:05+01:00') or an age \
+         ('15m ago', '1 hour ago')"
+    )]
+    Syntax,
+    /// The timestamp names no zone.
+    #[error("the time has no zone; append Z for UTC, or an offset such as +01:00")]
+    MissingZone,
+    /// The date or the time does not exist.
+    #[error("no such date or time")]
+    OutOfRange,
+}
+
+/// Parses a point in time as users of both programs type it: a timestamp, or an age such as
+/// `1 hour ago`. The result and `now_ms` count from the Unix epoch.
+///
+/// # Errors
+/// Fails for other text. A timestamp needs its zone, because servers and operators are often in
+/// different zones. An age needs `ago`, because `10000001d` may be meant as a zxid.
+pub fn parse_wall_time_ms(text: &str, now_ms: i64) -> Result<i64, WallTimeError> {
+    let Some(age) = text.trim().strip_suffix("ago") else {
+        return parse_timestamp_ms(text.trim());
+    };
+    let age = parse_duration(age).map_err(|_| WallTimeError::Syntax)?;
+    let age_ms = i64::try_from(age.as_millis()).map_err(|_| WallTimeError::OutOfRange)?;
+    Ok(now_ms.saturating_sub(age_ms))
+}
+
+fn parse_timestamp_ms(text: &str) -> Result<i64, WallTimeError> {
+    let pattern = Regex::new(concat!(
+        r"^([0-9]{4})-([0-9]{2})-([0-9]{2})[Tt ]([0-9]{2}):([0-9]{2})",
+        r"(?::([0-9]{2})(?:[.,]([0-9]{1,3})[0-9]*)?)?",
+        r" ?(?:([Zz]|UTC)|([+-])([0-9]{2})(?::?([0-9]{2}))?)?$"
+    ))
+    .expect("the pattern is valid");
+    let parts = pattern.captures(text).ok_or(WallTimeError::Syntax)?;
+    let part = |index: usize| parts.get(index).map_or("", |found| found.as_str());
+    let two_digits = |index: usize| part(index).parse::<u8>().unwrap_or(0);
+    if part(8).is_empty() && part(9).is_empty() {
+        return Err(WallTimeError::MissingZone);
+    }
+    let year = part(1).parse().map_err(|_| WallTimeError::Syntax)?;
+    let local = Month::try_from(two_digits(2))
+        .and_then(|month| Date::from_calendar_date(year, month, two_digits(3)))
+        .and_then(|date| date.with_hms(two_digits(4), two_digits(5), two_digits(6)))
+        .map_err(|_| WallTimeError::OutOfRange)?;
+    if two_digits(10) > 23 || two_digits(11) > 59 {
+        return Err(WallTimeError::OutOfRange);
+    }
+    let sign = if part(9) == "-" { -1 } else { 1 };
+    let offset_s = sign * (i64::from(two_digits(10)) * 60 + i64::from(two_digits(11))) * 60;
+    let fraction_ms: i64 = format!("{:0<3}", part(7)).parse().unwrap_or(0);
+    let seconds = local.assume_utc().unix_timestamp() - offset_s;
+    Ok(seconds * 1000 + fraction_ms)
 }
 
 /// A point in monotonic time, in milliseconds since the driver started.
@@ -168,5 +232,32 @@ mod tests {
         assert_eq!(table.pop_expired(Instant(15)), Some('b'));
         assert_eq!(table.pop_expired(Instant(99)), None);
         assert_eq!(table.next(), None);
+    }
+
+    #[test]
+    fn ages_count_back_from_now() {
+        for (text, age_ms) in [
+            ("15m ago", 900_000),
+            ("1 hour ago", 3_600_000),
+            ("1.5h ago", 5_400_000),
+        ] {
+            assert_eq!(parse_wall_time_ms(text, 7), Ok(7 - age_ms), "{text}");
+        }
+    }
+
+    #[test]
+    fn unclear_points_are_rejected() {
+        for (text, error) in [
+            ("2026-03-01 14:05:00", WallTimeError::MissingZone),
+            ("2026-02-30T14:05Z", WallTimeError::OutOfRange),
+            ("2026-03-01T14:05+25:00", WallTimeError::OutOfRange),
+            ("2026-03-01 14:05 CET", WallTimeError::Syntax),
+            ("100000010", WallTimeError::Syntax),
+            ("10000001d", WallTimeError::Syntax),
+            ("-5m ago", WallTimeError::Syntax),
+            ("", WallTimeError::Syntax),
+        ] {
+            assert_eq!(parse_wall_time_ms(text, 0), Err(error), "{text}");
+        }
     }
 }

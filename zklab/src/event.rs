@@ -114,10 +114,7 @@ impl HexZxid {
     /// Parses `0x…` as ZooKeeper writes it, with negative values in two's complement.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let digits = text.trim().strip_prefix("0x")?;
-        u64::from_str_radix(digits, 16)
-            .ok()
-            .map(|bits| Self(bits.cast_signed()))
+        text.parse().ok().map(|Zxid(zxid)| Self(zxid))
     }
 
     /// Returns all hexadecimal zxids that occur in `text`, in order.

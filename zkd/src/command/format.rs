@@ -68,15 +68,12 @@ pub(super) fn perm_letters(bits: i32) -> String {
     .collect()
 }
 
-/// Parses a zxid in the form `0x100000010`.
+/// Parses the zxid of a transaction, which is never negative.
 pub(super) fn parse_zxid(text: &str) -> Result<Zxid, String> {
-    text.strip_prefix("0x")
-        .and_then(|hex| i64::from_str_radix(hex, 16).ok())
-        .filter(|zxid| *zxid >= 0)
-        .map(Zxid)
-        .ok_or_else(|| {
-            "expected a hexadecimal zxid with the prefix 0x, such as 0x100000010".to_owned()
-        })
+    match text.parse()? {
+        Zxid(..0) => Err(format!("{text:?} is too large for a zxid")),
+        zxid => Ok(zxid),
+    }
 }
 
 #[cfg(test)]

@@ -241,4 +241,18 @@ mod tests {
         command_with_grouped_help().debug_assert();
         ClientCli::command().debug_assert();
     }
+
+    #[test]
+    fn options_accept_the_grammar_of_zkd() {
+        for args in [
+            ["zklab", "wait", "--timeout", "5"],
+            ["zklab", "wait", "--timeout", "1h"],
+            ["zklab", "events", "--since", "1 hour ago"],
+            ["zklab", "digest", "--at", "0x1a"],
+            ["zklab", "digest", "--at", "1a"],
+        ] {
+            let parsed = command_with_grouped_help().try_get_matches_from(args);
+            assert!(parsed.is_ok(), "{args:?}");
+        }
+    }
 }

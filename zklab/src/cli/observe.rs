@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::external::ExternalArgs;
-use super::value::duration;
+use super::value::{duration, parse_age};
 use crate::load::ClientKind;
 
 /// Arguments of `zklab wait`.
@@ -31,8 +31,8 @@ pub struct WaitArgs {
     #[arg(long)]
     pub all: bool,
     /// Timeout
-    #[arg(long = "for", visible_alias = "timeout", value_parser = duration, value_name = "DURATION")]
-    #[arg(default_value = "30s")]
+    #[arg(long = "for", visible_alias = "timeout", value_name = "DURATION")]
+    #[arg(default_value = "30s", value_parser = zkd::time::parse_wait)]
     pub for_: Duration,
 }
 
@@ -76,8 +76,8 @@ pub struct EventsArgs {
     /// Print only the events of these nodes or roles
     #[arg(long, value_delimiter = ',', value_name = "NODE")]
     pub node: Vec<String>,
-    /// Print only events newer than this duration
-    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    /// Print only events from this time on: 30s, '1 hour ago' or 2026-03-01T14:05:00Z
+    #[arg(long, value_parser = parse_age, value_name = "TIME")]
     pub since: Option<Duration>,
 }
 

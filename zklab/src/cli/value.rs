@@ -2,6 +2,10 @@
 //! is re-exported from `clock`.
 
 use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use zkd::ids::Zxid;
+use zkd::time::parse_wall_time_ms;
 
 pub use crate::clock::duration;
 use crate::event::HexZxid;
@@ -26,7 +30,20 @@ pub fn parse_node_server(text: &str) -> Result<(NodeId, String), String> {
 /// # Errors
 /// Fails if the text is not a zxid.
 pub fn zxid(text: &str) -> Result<HexZxid, String> {
-    HexZxid::parse(text).ok_or_else(|| format!("{text:?} is not a zxid such as 0x100000003"))
+    text.parse().map(|Zxid(zxid)| HexZxid(zxid))
+}
+
+/// Parses a point in time or a plain duration, and returns how long ago that is.
+pub(super) fn parse_age(text: &str) -> Result<Duration, String> {
+    duration(text).or_else(|_| {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
+        let then_ms = parse_wall_time_ms(text, now_ms).map_err(|error| error.to_string())?;
+        let age_ms = u64::try_from(now_ms.saturating_sub(then_ms));
+        age_ms
+            .map(Duration::from_millis)
+            .map_err(|_| format!("{text:?} is in the future"))
+    })
 }
 
 /// Parses a ratio of reads to writes, such as `9:1`.
@@ -59,5 +76,14 @@ mod tests {
         assert_eq!(zxid("0x100000003"), Ok(HexZxid(0x1_0000_0003)));
         let error = zxid("12").unwrap_err();
         assert_eq!(error, "\"12\" is not a zxid such as 0x100000003");
+    }
+
+    #[test]
+    fn ages_are_durations_or_points_in_time() {
+        for text in ["1h", "1 hour ago"] {
+            assert_eq!(parse_age(text), Ok(Duration::from_secs(3600)));
+        }
+        assert!(parse_age("2001-03-01T14:05Z").is_ok());
+        assert!(parse_age("9001-03-01T14:05Z").is_err());
     }
 }

@@ -589,10 +589,8 @@ fn parse_step(
             "nth" => selection.nth = number()?,
             "count" => selection.count = number()?,
             "zxid" => {
-                let zxid = HexZxid::parse(value);
-                let invalid =
-                    || StepParseError::new(format!("{value:?} is not a zxid such as 0x100000002"));
-                selection.zxid = Some(zxid.ok_or_else(invalid)?);
+                let zkd::ids::Zxid(zxid) = value.parse().map_err(StepParseError::new)?;
+                selection.zxid = Some(HexZxid(zxid));
             }
             other => {
                 return Err(StepParseError::unknown_token(
