@@ -10,8 +10,8 @@ use clap::{Args, ValueEnum};
 use zkd::client::ConnectString;
 use zkd::error::ExitStatus;
 
+use super::connection::ConnectArgs;
 use super::progress::Progress;
-use super::shell::connection::ConnectArgs;
 use super::timeline::{PointArgs, SourceArgs};
 use super::walk::{self, SubtreeWalk};
 use super::znode_text::{self, counted};

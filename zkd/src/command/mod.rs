@@ -1,13 +1,14 @@
 //! The subcommands of `zkd`, one module each, with their arguments and exit codes.
 //!
 //! Each command is self-contained and builds on the library. `logging` sets up the server log;
-//! `data_dirs` and `format` are shared by the offline tools, and `security` by the commands that
-//! connect as a client. `cli` assembles the command line.
+//! `data_dirs` and `format` are shared by the offline tools, and `connection` and `security` by the
+//! commands that connect as a client. `cli` assembles the command line.
 
 mod admin_client;
 pub(crate) mod backup;
 mod changes;
 pub(crate) mod check;
+mod connection;
 mod data_dirs;
 pub(crate) mod du;
 pub(crate) mod end_session;

@@ -5,5 +5,6 @@
 pub(crate) mod elections;
 pub(crate) mod root_cause;
 pub(crate) mod rule_text;
+pub(crate) mod time_text;
 pub(crate) mod timeline;
 pub(crate) mod witness;

@@ -17,7 +17,7 @@ use rustyline::{Context, Editor, ExternalPrinter, Helper};
 
 use super::grammar::CommandLine;
 use super::requests::TypedRequests;
-use super::session::{EventCallback, Session};
+use crate::command::connection::session::{EventCallback, Session, WatchedEvent};
 
 /// Maximum number of events queued for the terminal. When the queue is full, the session stops
 /// reading from its connection.
@@ -105,7 +105,7 @@ impl Terminal {
     ///
     /// The history is kept only in memory, so that `addauth` passwords never reach a file.
     pub(super) fn open(
-        show: impl Fn(&super::session::WatchedEvent) -> Option<String> + Send + Sync + 'static,
+        show: impl Fn(&WatchedEvent) -> Option<String> + Send + Sync + 'static,
     ) -> rustyline::Result<(Self, EventCallback)> {
         let config = rustyline::Config::builder()
             .completion_type(CompletionType::List)

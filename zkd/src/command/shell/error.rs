@@ -5,8 +5,8 @@ use std::io;
 use zkd::error::{ErrorCode, ExitStatus};
 use zkd::jute::DecodeError;
 
-use super::session::SessionError;
 use crate::command::CommandError;
+use crate::command::connection::session::SessionError;
 
 /// Failure of a shell command, with its exit status and message.
 #[derive(Clone, Debug, PartialEq, Eq)]

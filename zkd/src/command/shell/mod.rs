@@ -4,7 +4,6 @@
 //! Connection state changes are shown only in interactive mode. Apache counterpart:
 //! `ZooKeeperMain`.
 
-pub(super) mod connection;
 mod editor;
 mod error;
 mod grammar;
@@ -12,8 +11,6 @@ mod output;
 mod quota;
 mod reconfig;
 mod requests;
-mod session;
-mod transport;
 mod znodes;
 
 use std::ffi::OsString;
@@ -34,8 +31,8 @@ use self::error::ShellError;
 use self::grammar::{CommandLine, OnOff, ShellCommand, tokenize};
 use self::output::Output;
 use self::requests::TypedRequests;
-use self::session::{EventCallback, Session, SessionOptions, WatchedEvent};
 use self::znodes::{ShellResult, resolve_path};
+use super::connection::session::{EventCallback, Session, SessionOptions, WatchedEvent};
 use super::format::escape_control;
 use super::print_stderr;
 use super::security::SecurityArgs;

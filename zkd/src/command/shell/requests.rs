@@ -14,7 +14,7 @@ use zkd::record::proto::{
 use zkd::watch::WatchMode;
 
 use super::error::ShellError;
-use super::session::Session;
+use crate::command::connection::session::Session;
 
 /// Typed requests on a [`Session`].
 #[derive(Clone, Copy)]

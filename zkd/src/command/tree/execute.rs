@@ -15,15 +15,15 @@ use zkd::record::proto::{
 };
 use zkd::tree::EphemeralKind;
 
-use super::super::progress::Progress;
-use super::super::shell::connection::{
+use super::super::connection::{
     BATCH_ZNODES, Connection, ConnectionError, Lookup, Request, error_name, read_request,
 };
+use super::super::progress::Progress;
 use super::super::{CommandError, print_stderr, walk};
 use super::interrupt;
 use super::plan::{Action, Plan, Step};
-use super::restore::TargetArgs;
 use super::survey::{self, LiveState};
+use super::target::TargetArgs;
 
 /// Size in bytes of a request's header, which counts against `jute.maxbuffer`.
 const HEADER_BYTES: usize = 8;

@@ -13,6 +13,7 @@ mod plan;
 mod report;
 mod restore;
 mod survey;
+mod target;
 
 use std::io::Write;
 

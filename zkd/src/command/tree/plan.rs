@@ -19,11 +19,11 @@ use zkd::path;
 use zkd::record::data::{Acl, Stat};
 use zkd::record::opcode::OpCode;
 
+use super::super::connection::{Connection, ConnectionError, Lookup, read_request};
 use super::super::progress::Progress;
-use super::super::shell::connection::{Connection, ConnectionError, Lookup, read_request};
 use super::execute;
-use super::restore::{TargetArgs, WantedTree};
 use super::survey::{self, AclMatch, LiveState, LiveZnode, Survey};
+use super::target::{TargetArgs, WantedTree};
 
 /// Number of digits that the server appends to the name of a sequential znode.
 const SEQUENCE_DIGITS: usize = 10;

@@ -9,8 +9,8 @@ use super::super::znode_text::{self, DataPreview, counted};
 use super::super::{CommandError, format, print_stderr};
 use super::execute;
 use super::plan::{Action, Plan};
-use super::restore::TargetArgs;
 use super::survey::LiveState;
+use super::target::TargetArgs;
 
 /// Number of znodes that a message lists.
 const LISTED_MAX: usize = 10;

@@ -9,12 +9,10 @@ use zkd::record::data::{Acl, Id, Stat, perms};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{AclResponse, ChildrenStatResponse, ClientInfo, DataResponse};
 
+use super::super::connection::{BATCH_ZNODES, Connection, ConnectionError, Lookup, read_request};
 use super::super::progress::Progress;
-use super::super::shell::connection::{
-    BATCH_ZNODES, Connection, ConnectionError, Lookup, read_request,
-};
 use super::super::walk;
-use super::restore::{WantedTree, WantedZnode};
+use super::target::{WantedTree, WantedZnode};
 
 /// Permissions of the ACL entry that a restore adds for itself while it creates a znode's children.
 /// A later run recognizes the entry by them.

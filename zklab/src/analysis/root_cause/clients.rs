@@ -6,7 +6,8 @@ use zkd::ids::Zxid;
 
 use super::findings::Finding;
 use super::{Evidence, path_of, session_and_xid, zxid};
-use crate::analysis::rule_text::{capitalize, format_time_since_start};
+use crate::analysis::rule_text::capitalize;
+use crate::analysis::time_text::format_time_since_start;
 use crate::analysis::witness::{WitnessEntry, describe_outcome};
 use crate::scenario::artifacts::record::CheckStatus;
 

@@ -7,7 +7,7 @@ use zkd::ids::Zxid;
 use super::disk::TxnPresence;
 use super::servers::LearnerSync;
 use super::{Evidence, decode, elected_epoch};
-use crate::analysis::rule_text::format_time_since_start;
+use crate::analysis::time_text::format_time_since_start;
 use crate::analysis::timeline::NodeDisplayState;
 use crate::event::{DeliveryStatus, LabEventKind};
 use crate::observe::txn_trace::TxnMessage;

@@ -8,7 +8,7 @@ use zkd::ids::Zxid;
 
 use super::findings::Finding;
 use super::{Evidence, decode};
-use crate::analysis::rule_text::format_duration;
+use crate::analysis::time_text::format_duration;
 use crate::analysis::witness::{WitnessEntry, describe_response_briefly};
 use crate::event::{FaultDetails, FaultKind, LabEventKind};
 use crate::fault::disk::DiskEffect;

@@ -3,9 +3,9 @@
 
 use super::html::{ComparisonRow, rows, titles};
 use crate::analysis::root_cause::RootCause;
-use crate::analysis::rule_text;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
+use crate::analysis::{rule_text, time_text};
 use crate::scenario::artifacts::read::{RunData, RunOutcome};
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
@@ -86,8 +86,8 @@ fn failure_details(run_dir: &RunData) -> String {
         text.push_str(&format!(
             "- {}: expected {}, got {}\n",
             cell(&rule_text::describe_expectation_key(&missed.what)),
-            cell(&rule_text::reformat_durations(&missed.wanted)),
-            cell(&rule_text::reformat_durations(&missed.got))
+            cell(&time_text::reformat_durations(&missed.wanted)),
+            cell(&time_text::reformat_durations(&missed.got))
         ));
     }
     for (word, command) in [("Reproduce", &run.repro), ("Minimize", &run.shrink)] {

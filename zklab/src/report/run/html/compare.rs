@@ -2,8 +2,8 @@
 
 use super::{end, format_duration, timeline};
 use crate::analysis::elections::ElectionOutcome;
-use crate::analysis::rule_text;
 use crate::analysis::timeline::RunTimeline;
+use crate::analysis::{rule_text, time_text};
 use crate::report::markup::Markup;
 use crate::report::page::{self, Table};
 use crate::report::terminal::history::format_count;
@@ -169,10 +169,10 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
             let mut expects = folder.run.expects.iter();
             let expect = expects.find(|expect| expect.what == what)?;
             let mark = if expect.ok { "" } else { " (NOT MET)" };
-            let got = rule_text::reformat_durations(&expect.got);
+            let got = time_text::reformat_durations(&expect.got);
             Some(format!(
                 "{got}, {}{mark}",
-                rule_text::reformat_durations(&expect.wanted)
+                time_text::reformat_durations(&expect.wanted)
             ))
         });
     }

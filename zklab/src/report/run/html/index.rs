@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::super::junit::CaseEntry;
 use super::format_duration;
-use crate::analysis::rule_text;
+use crate::analysis::{rule_text, time_text};
 use crate::error::LabError;
 use crate::report::capitalize;
 use crate::report::markup::Markup;
@@ -135,7 +135,7 @@ impl RunIndex {
         let mut facts = vec![
             distinct(|run| &run.server),
             distinct(|run| &run.machine),
-            started.map_or(String::new(), |time| rule_text::format_utc(time)),
+            started.map_or(String::new(), |time| time_text::format_utc(time)),
         ];
         facts.retain(|fact| !fact.is_empty());
         page.element("p", &[("class", &"facts")], facts.join(" · "));

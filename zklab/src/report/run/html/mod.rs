@@ -22,7 +22,7 @@ pub(super) use self::compare::{rows, titles};
 pub use self::index::{RunIndex, write_index, write_index_as};
 
 use crate::analysis::root_cause::RootCause;
-use crate::analysis::rule_text::{format_duration, format_time_since_start};
+use crate::analysis::time_text::{format_duration, format_time_since_start};
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::report::markup::Markup;

@@ -1,7 +1,7 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
 use super::{format_duration, format_time_since_start};
-use crate::analysis::rule_text;
+use crate::analysis::{rule_text, time_text};
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
@@ -64,8 +64,8 @@ pub(super) fn expectations(page: &mut Markup, run_dir: &RunData) {
             };
             table.row("").cell(class, word);
             table.cell("", rule_text::describe_expectation_key(&expect.what));
-            table.cell("number", rule_text::reformat_durations(&expect.wanted));
-            table.cell("number", rule_text::reformat_durations(&expect.got));
+            table.cell("number", time_text::reformat_durations(&expect.wanted));
+            table.cell("number", time_text::reformat_durations(&expect.got));
         }
         table.end();
     });
@@ -181,7 +181,7 @@ pub(super) fn environment(page: &mut Markup, run_dir: &RunData) {
     let mut entries = vec![
         ("scenario", run.file.clone()),
         ("seed", run.seed.clone()),
-        ("started", rule_text::format_utc(&run.started)),
+        ("started", time_text::format_utc(&run.started)),
         ("server", run.server.clone()),
     ];
     entries.extend(servers_if_mixed(run_dir));

@@ -2,9 +2,9 @@
 
 use super::{format_duration, format_time_since_start, root_cause, violations};
 use crate::analysis::root_cause::RootCause;
-use crate::analysis::rule_text;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness::WitnessEntry;
+use crate::analysis::{rule_text, time_text};
 use crate::report::capitalize;
 use crate::report::markup::Markup;
 use crate::report::page::Table;
@@ -51,7 +51,7 @@ pub(super) fn header(page: &mut Markup, run_dir: &RunData) {
     if run.ms > 0.0 {
         facts.push(format!("duration {:.1} s", run.ms / 1e3));
     }
-    facts.push(rule_text::format_utc(&run.started));
+    facts.push(time_text::format_utc(&run.started));
     facts.retain(|fact| !fact.is_empty());
     page.element("p", &[("class", &"facts")], facts.join(" · "));
     page.close("header");

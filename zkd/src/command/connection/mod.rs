@@ -1,7 +1,10 @@
 //! Client connection for commands that read or write many znodes, such as `zkd du` and `zkd tree`.
 //!
-//! It uses the shell's session, and sends requests in batches to save round trips. All paths are
-//! server paths: the caller adds the chroot.
+//! It sends requests in batches to save round trips. All paths are server paths: the caller adds
+//! the chroot. The shell uses the underlying `session` directly.
+
+pub(super) mod session;
+mod transport;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +18,12 @@ use zkd::record::data::Stat;
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{ChildrenStatResponse, PathRequest, PathWatchRequest};
 
-use super::super::security::SecurityArgs;
-use super::super::{CommandError, walk};
-use super::session::{Session, SessionError, SessionOptions};
+use self::session::{Session, SessionError, SessionOptions};
+use super::security::SecurityArgs;
+use super::{CommandError, walk};
 
 /// Number of znodes whose requests are sent together.
-pub(in crate::command) const BATCH_ZNODES: usize = 128;
+pub(super) const BATCH_ZNODES: usize = 128;
 /// Bytes of reads that may be in flight. The session does not receive while it sends, so reads,
 /// whose responses can be large, must fit into the socket's buffers.
 const READ_BYTES_MAX: usize = 32 << 10;
@@ -30,7 +33,7 @@ const READ_ATTEMPTS: usize = 3;
 /// Client options other than the connect string.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Client options")]
-pub(in crate::command) struct ConnectArgs {
+pub(super) struct ConnectArgs {
     /// Authenticate as with zkCli's addauth, such as digest:USER:PASSWORD. Repeatable. Prefer the
     /// variable, which other users cannot see in the process list.
     #[arg(
@@ -51,7 +54,7 @@ pub(in crate::command) struct ConnectArgs {
 
 /// Failure of a connection or a request.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::command) enum ConnectionError {
+pub(super) enum ConnectionError {
     #[error("invalid --auth: expected SCHEME:CREDENTIALS, such as digest:USER:PASSWORD")]
     AuthSyntax,
     #[error(
@@ -92,15 +95,15 @@ impl From<ConnectionError> for CommandError {
 }
 
 /// Returns the name of an error code, such as `NoAuth`.
-pub(in crate::command) fn error_name(code: i32) -> String {
+pub(super) fn error_name(code: i32) -> String {
     ErrorCode::from_code(code).map_or_else(|| format!("error {code}"), |known| known.to_string())
 }
 
 /// An operation with its encoded request record.
-pub(in crate::command) type Request = (OpCode, Vec<u8>);
+pub(super) type Request = (OpCode, Vec<u8>);
 
 /// Returns a request that reads `path` without setting a watch.
-pub(in crate::command) fn read_request(op: OpCode, path: &str) -> Request {
+pub(super) fn read_request(op: OpCode, path: &str) -> Request {
     let path = path.to_owned();
     match op {
         OpCode::GetAcl | OpCode::Sync => (op, PathRequest { path }.to_vec()),
@@ -109,7 +112,7 @@ pub(in crate::command) fn read_request(op: OpCode, path: &str) -> Request {
 }
 
 /// Result of reading one znode.
-pub(in crate::command) enum Lookup<T> {
+pub(super) enum Lookup<T> {
     Found(T),
     Missing,
     /// The znode's ACL does not permit the read.
@@ -118,10 +121,7 @@ pub(in crate::command) enum Lookup<T> {
 
 impl<T: Record> Lookup<T> {
     /// Decodes the response to a read of `path`.
-    pub(in crate::command) fn new(
-        response: &Response,
-        path: &str,
-    ) -> Result<Self, ConnectionError> {
+    pub(super) fn new(response: &Response, path: &str) -> Result<Self, ConnectionError> {
         match ErrorCode::from_code(response.err) {
             Some(ErrorCode::Ok) => Ok(Self::Found(response.read()?)),
             Some(ErrorCode::NoNode) => Ok(Self::Missing),
@@ -135,16 +135,13 @@ impl<T: Record> Lookup<T> {
 }
 
 /// An authenticated session. Dropping it closes the session.
-pub(in crate::command) struct Connection {
+pub(super) struct Connection {
     session: Session,
 }
 
 impl ConnectArgs {
     /// Connects and authenticates, and waits until the server has all committed writes.
-    pub(in crate::command) fn connect(
-        &self,
-        servers: &ConnectString,
-    ) -> Result<Connection, CommandError> {
+    pub(super) fn connect(&self, servers: &ConnectString) -> Result<Connection, CommandError> {
         let identities = self.auth.iter().map(|auth| auth.split_once(':'));
         let identities: Option<Vec<_>> = identities.collect();
         let identities = identities.ok_or(ConnectionError::AuthSyntax)?;
@@ -170,7 +167,7 @@ impl ConnectArgs {
 
 impl Connection {
     /// Adds the `digest` identity for `USER:PASSWORD` to the session.
-    pub(in crate::command) fn add_digest_identity(
+    pub(super) fn add_digest_identity(
         &self,
         credentials: &'static str,
     ) -> Result<(), ConnectionError> {
@@ -182,7 +179,7 @@ impl Connection {
     }
 
     /// Sends reads and returns their responses in order. Retries them if the connection closes.
-    pub(in crate::command) fn read_all(
+    pub(super) fn read_all(
         &self,
         mut requests: &[Request],
     ) -> Result<Vec<Response>, ConnectionError> {
@@ -210,16 +207,13 @@ impl Connection {
 
     /// Sends writes once, and returns their responses in order. If the connection closes, there are
     /// fewer responses, and the remaining writes may or may not have been applied.
-    pub(in crate::command) fn write_all(
-        &self,
-        requests: &[Request],
-    ) -> Result<Vec<Response>, ConnectionError> {
+    pub(super) fn write_all(&self, requests: &[Request]) -> Result<Vec<Response>, ConnectionError> {
         Ok(self.session.request_all(requests)?)
     }
 
     /// Lists the subtrees at `roots` in path order. A znode that may not be read has no Stat, and
     /// its descendants are missing. `on_batch` receives the number of znodes read in each batch.
-    pub(in crate::command) fn list_subtrees(
+    pub(super) fn list_subtrees(
         &self,
         roots: Vec<String>,
         on_batch: impl Fn(usize),

@@ -1,4 +1,4 @@
-//! A blocking client session for the shell, which sends one request or batch at a time.
+//! A blocking client session, which sends one request or batch at a time.
 //!
 //! A background thread reads, sends pings and fails over to the next server. The calling thread
 //! writes its request and waits. A response is returned only after all earlier watch events have
@@ -37,30 +37,30 @@ const READ_BUFFER_SIZE: usize = 64 << 10;
 
 /// Options for opening a session.
 #[derive(Clone, Debug)]
-pub(super) struct SessionOptions {
-    pub(super) timeout: Duration,
-    pub(super) read_only: bool,
+pub(in crate::command) struct SessionOptions {
+    pub(in crate::command) timeout: Duration,
+    pub(in crate::command) read_only: bool,
     /// Keep trying to connect until the timeout, instead of trying each server once.
-    pub(super) retry_until_timeout: bool,
-    pub(super) security: ClientSecurity,
+    pub(in crate::command) retry_until_timeout: bool,
+    pub(in crate::command) security: ClientSecurity,
 }
 
 /// A watch event or connection state change, with the fields that zkCli prints.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct WatchedEvent {
-    pub(super) state: &'static str,
-    pub(super) event_type: &'static str,
+pub(in crate::command) struct WatchedEvent {
+    pub(in crate::command) state: &'static str,
+    pub(in crate::command) event_type: &'static str,
     /// The watched path, or `None` for a connection state change.
-    pub(super) path: Option<String>,
-    pub(super) zxid: Zxid,
+    pub(in crate::command) path: Option<String>,
+    pub(in crate::command) zxid: Zxid,
 }
 
 /// Callback that receives watch events and connection state changes.
-pub(super) type EventCallback = Arc<dyn Fn(WatchedEvent) + Send + Sync>;
+pub(in crate::command) type EventCallback = Arc<dyn Fn(WatchedEvent) + Send + Sync>;
 
 /// Reason why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SessionError {
+pub(in crate::command) enum SessionError {
     /// No server granted a session. Holds the last connection error.
     Unreachable(String),
     /// The connection closed or timed out before the response arrived.
@@ -110,7 +110,7 @@ struct SharedSession {
 }
 
 /// A blocking ZooKeeper session. Dropping it closes the session.
-pub(super) struct Session {
+pub(in crate::command) struct Session {
     shared: Arc<SharedSession>,
 }
 
@@ -122,7 +122,7 @@ impl Drop for Session {
 
 impl Session {
     /// Starts connecting in the background.
-    pub(super) fn open(
+    pub(in crate::command) fn open(
         servers: ConnectString,
         options: &SessionOptions,
         on_event: EventCallback,
@@ -154,7 +154,7 @@ impl Session {
     }
 
     /// Returns the session state as zkCli's prompt shows it, such as `CONNECTED`.
-    pub(super) fn status_name(&self) -> &'static str {
+    pub(in crate::command) fn status_name(&self) -> &'static str {
         match self.shared.state.lock().status {
             SessionStatus::Connecting => "CONNECTING",
             SessionStatus::Connected => "CONNECTED",
@@ -165,19 +165,19 @@ impl Session {
     }
 
     /// Returns true if a request can be sent without waiting for a connection.
-    pub(super) fn is_attached(&self) -> bool {
+    pub(in crate::command) fn is_attached(&self) -> bool {
         self.shared.state.lock().client.is_attached()
     }
 
     /// Waits for a connection, with the same time limit as a request.
-    pub(super) fn wait_connected(&self) -> Result<(), SessionError> {
+    pub(in crate::command) fn wait_connected(&self) -> Result<(), SessionError> {
         let mut state = self.shared.state.lock();
         self.shared
             .wait_attached(&mut state, self.request_deadline())
     }
 
     /// Converts a user path to a server path by adding the chroot.
-    pub(super) fn server_path(&self, path: &str) -> String {
+    pub(in crate::command) fn server_path(&self, path: &str) -> String {
         let chroot = &self.shared.servers.chroot;
         if path == "/" && !chroot.is_empty() {
             return chroot.clone();
@@ -186,7 +186,7 @@ impl Session {
     }
 
     /// Converts a server path to a user path by removing the chroot.
-    pub(super) fn user_path(&self, path: &str) -> String {
+    pub(in crate::command) fn user_path(&self, path: &str) -> String {
         self.shared.user_path(path)
     }
 
@@ -196,7 +196,7 @@ impl Session {
 
     /// Sends a request and waits for the response. An error code from the server is returned inside
     /// the response.
-    pub(super) fn request(
+    pub(in crate::command) fn request(
         &self,
         op: OpCode,
         watch: Option<(WatchMode, String)>,
@@ -220,7 +220,7 @@ impl Session {
 
     /// Sends encoded requests together, and returns their responses in order. If the connection
     /// closes or a response times out, returns only the earlier responses. Nothing is retried.
-    pub(super) fn request_all(
+    pub(in crate::command) fn request_all(
         &self,
         requests: &[(OpCode, Vec<u8>)],
     ) -> Result<Vec<Response>, SessionError> {
@@ -239,7 +239,11 @@ impl Session {
     }
 
     /// Adds credentials to this session and its later connections. Returns the server's response.
-    pub(super) fn add_identity(&self, scheme: &str, auth: Bytes) -> Result<Response, SessionError> {
+    pub(in crate::command) fn add_identity(
+        &self,
+        scheme: &str,
+        auth: Bytes,
+    ) -> Result<Response, SessionError> {
         let deadline = self.request_deadline();
         let mut state = self.shared.state.lock();
         self.shared.wait_attached(&mut state, deadline)?;
@@ -251,7 +255,7 @@ impl Session {
     }
 
     /// Forgets watches that the server has removed, and emits an event for each type.
-    pub(super) fn forget_watches(&self, path: &str, kind: WatcherType) {
+    pub(in crate::command) fn forget_watches(&self, path: &str, kind: WatcherType) {
         let removed = self.shared.state.lock().client.forget_watches(path, kind);
         for kind in removed {
             (self.shared.on_event)(WatchedEvent {
@@ -268,7 +272,7 @@ impl Session {
     }
 
     /// Closes the session, which deletes its ephemeral znodes.
-    pub(super) fn close(&self) {
+    pub(in crate::command) fn close(&self) {
         let mut state = self.shared.state.lock();
         if state.status == SessionStatus::Closed {
             return;
