@@ -1,5 +1,29 @@
 //! Old names of released public methods and constants. Each forwards to the current name.
 
+/// Defines the method `old`, which calls `new`: `forward!(old => new(&self, a: A) -> R)`.
+macro_rules! forward {
+    ($old:ident => $new:ident(self $(, $arg:ident: $type:ty)*) $(-> $result:ty)?) => {
+        pub fn $old(self, $($arg: $type),*) $(-> $result)? {
+            self.$new($($arg),*)
+        }
+    };
+    ($old:ident => $new:ident(&self $(, $arg:ident: $type:ty)*) $(-> $result:ty)?) => {
+        pub fn $old(&self, $($arg: $type),*) $(-> $result)? {
+            self.$new($($arg),*)
+        }
+    };
+    ($old:ident => $new:ident(&mut self $(, $arg:ident: $type:ty)*) $(-> $result:ty)?) => {
+        pub fn $old(&mut self, $($arg: $type),*) $(-> $result)? {
+            self.$new($($arg),*)
+        }
+    };
+    ($old:ident => $new:ident($($arg:ident: $type:ty),*) $(-> $result:ty)?) => {
+        pub fn $old($($arg: $type),*) $(-> $result)? {
+            Self::$new($($arg),*)
+        }
+    };
+}
+
 mod auth;
 mod client;
 mod config;

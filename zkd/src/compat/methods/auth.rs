@@ -4,45 +4,30 @@ use super::*;
 
 #[doc(hidden)]
 impl Challenge {
-    pub fn read(&self, token: &[u8]) -> Result<DigestResponse, SaslError> {
-        self.parse_response(token)
-    }
+    forward!(read => parse_response(&self, token: &[u8]) -> Result<DigestResponse, SaslError>);
 }
 
 #[doc(hidden)]
 impl DigestResponse {
-    pub fn check(&self, password: &crate::config::Secret) -> Result<Vec<u8>, SaslError> {
-        self.verify_and_build_rspauth(password)
-    }
+    forward!(check => verify_and_build_rspauth(
+        &self, password: &crate::config::Secret
+    ) -> Result<Vec<u8>, SaslError>);
 }
 
 #[doc(hidden)]
 impl Exchange {
-    pub fn prove(&mut self, proof: Result<GssOutcome, String>) {
-        self.set_gss_outcome(proof)
-    }
-    pub fn proved(&mut self, config: &SaslConfig) -> Option<Result<SaslStep, SaslError>> {
-        self.take_step_from_gss_outcome(config)
-    }
-    pub fn take_token(&mut self) -> Option<Vec<u8>> {
-        self.take_unverified_gss_token()
-    }
+    forward!(prove => set_gss_outcome(&mut self, proof: Result<GssOutcome, String>));
+    forward!(proved => take_step_from_gss_outcome(
+        &mut self, config: &SaslConfig
+    ) -> Option<Result<SaslStep, SaslError>>);
+    forward!(take_token => take_unverified_gss_token(&mut self) -> Option<Vec<u8>>);
 }
 
 #[doc(hidden)]
 impl crate::auth::AuthConfig {
-    pub fn permits(
-        &self,
-        acl: &[crate::record::data::Acl],
-        perm: i32,
-        ids: &[crate::record::data::Id],
-    ) -> bool {
-        self.permits_or_skips_acl(acl, perm, ids)
-    }
-    pub fn requires(&self, scheme: Scheme) -> bool {
-        self.is_enforced_scheme(scheme)
-    }
-    pub fn admits(&self, ids: &[crate::record::data::Id]) -> bool {
-        self.meets_enforced_schemes(ids)
-    }
+    forward!(permits => permits_or_skips_acl(
+        &self, acl: &[crate::record::data::Acl], perm: i32, ids: &[crate::record::data::Id]
+    ) -> bool);
+    forward!(requires => is_enforced_scheme(&self, scheme: Scheme) -> bool);
+    forward!(admits => meets_enforced_schemes(&self, ids: &[crate::record::data::Id]) -> bool);
 }

@@ -4,15 +4,9 @@ use super::*;
 
 #[doc(hidden)]
 impl Client {
-    pub fn log_in_as(&mut self, login: SaslCredentials) {
-        self.set_sasl_login(login)
-    }
-    pub fn ticket(&self) -> &SessionState {
-        self.session()
-    }
-    pub fn next_arrival(&mut self) -> Option<ClientEvent> {
-        self.next_event()
-    }
+    forward!(log_in_as => set_sasl_login(&mut self, login: SaslCredentials));
+    forward!(ticket => session(&self) -> &SessionState);
+    forward!(next_arrival => next_event(&mut self) -> Option<ClientEvent>);
     pub fn ask(
         &mut self,
         op: OpCode,
@@ -21,27 +15,19 @@ impl Client {
     ) -> Xid {
         self.send_request(op, watch, body)
     }
-    pub fn connected(&mut self) {
-        self.on_connected()
-    }
-    pub fn closed(&mut self) {
-        self.on_connection_closed()
-    }
+    forward!(connected => on_connected(&mut self));
+    forward!(closed => on_connection_closed(&mut self));
 }
 
 #[doc(hidden)]
 impl SessionState {
-    pub fn hello(&self, timeout_ms: i32) -> Vec<u8> {
-        self.connect_frame(timeout_ms)
-    }
-    pub fn accept(&mut self, response: &crate::record::proto::ConnectResponse) -> bool {
-        self.apply_connect_response(response)
-    }
+    forward!(hello => connect_frame(&self, timeout_ms: i32) -> Vec<u8>);
+    forward!(accept => apply_connect_response(
+        &mut self, response: &crate::record::proto::ConnectResponse
+    ) -> bool);
 }
 
 #[doc(hidden)]
 impl crate::client::FrameDecoder {
-    pub fn take(&mut self) -> Result<Option<bytes::Bytes>, DecodeError> {
-        self.take_frame()
-    }
+    forward!(take => take_frame(&mut self) -> Result<Option<bytes::Bytes>, DecodeError>);
 }

@@ -4,12 +4,8 @@ use super::*;
 
 #[doc(hidden)]
 impl AuthSettings {
-    pub fn auditor(&self) -> Option<String> {
-        self.server_audit_user()
-    }
-    pub fn obstacle(&self, section: &str, role: JaasRole) -> Option<String> {
-        self.section_problem(section, role)
-    }
+    forward!(auditor => server_audit_user(&self) -> Option<String>);
+    forward!(obstacle => section_problem(&self, section: &str, role: JaasRole) -> Option<String>);
 }
 
 #[doc(hidden)]
@@ -25,80 +21,60 @@ impl AuthToLocalRules {
 
 #[doc(hidden)]
 impl Config {
-    pub fn quorum_auth_obstacle(&self) -> Option<String> {
-        self.quorum_auth_problem()
-    }
-    pub fn listing(&self, lines: &[crate::config::ConfigLine]) -> String {
-        self.annotated_effective_text(lines)
-    }
-    pub fn read(
-        text: &str,
-        file: &str,
-        extra: Vec<crate::config::Property>,
-    ) -> Result<crate::config::ParsedConfig, ConfigError> {
-        Self::parse_with_extra(text, file, extra)
-    }
+    forward!(quorum_auth_obstacle => quorum_auth_problem(&self) -> Option<String>);
+    forward!(listing => annotated_effective_text(
+        &self, lines: &[crate::config::ConfigLine]
+    ) -> String);
+    forward!(read => parse_with_extra(
+        text: &str, file: &str, extra: Vec<crate::config::Property>
+    ) -> Result<crate::config::ParsedConfig, ConfigError>);
 }
 
 #[doc(hidden)]
 impl ConfigError {
-    pub fn whole_file(file: &str, what: String) -> Self {
-        Self::without_line_number(file, what)
-    }
+    forward!(whole_file => without_line_number(file: &str, what: String) -> Self);
 }
 
 #[doc(hidden)]
 impl ContainerEnvConfig {
-    pub fn of(variables: EnvLookup<'_>) -> Result<Option<Self>, ConfigError> {
-        Self::from_env(variables)
-    }
+    forward!(of => from_env(variables: EnvLookup<'_>) -> Result<Option<Self>, ConfigError>);
 }
 
 #[doc(hidden)]
 impl Scheme {
-    pub fn of(name: &str) -> Option<Self> {
-        Self::from_name(name)
-    }
+    forward!(of => from_name(name: &str) -> Option<Self>);
 }
 
 #[doc(hidden)]
 impl SourceLocation {
-    pub fn whole(name: &str) -> Self {
-        Self::without_line(name)
-    }
+    forward!(whole => without_line(name: &str) -> Self);
 }
 
 #[doc(hidden)]
 impl TlsSettings {
-    pub fn versions(&self) -> Vec<&'static str> {
-        self.enabled_tls_versions()
-    }
+    forward!(versions => enabled_tls_versions(&self) -> Vec<&'static str>);
 }
 
 #[doc(hidden)]
 impl crate::config::Jaas {
-    pub fn account(&self, section: &str) -> Option<(String, crate::config::Secret)> {
-        self.username_and_password(section)
-    }
+    forward!(account => username_and_password(
+        &self, section: &str
+    ) -> Option<(String, crate::config::Secret)>);
 }
 
 #[doc(hidden)]
 impl crate::config::Membership {
-    pub fn with_addresses_of(self, other: &Self) -> Self {
-        self.fill_wildcard_addresses_from(other)
-    }
+    forward!(with_addresses_of => fill_wildcard_addresses_from(self, other: &Self) -> Self);
 }
 
 #[doc(hidden)]
 impl crate::config::ServerSpec {
-    pub fn address(&self) -> &crate::config::ServerAddress {
-        self.first_address()
-    }
+    forward!(address => first_address(&self) -> &crate::config::ServerAddress);
 }
 
 #[doc(hidden)]
 impl crate::config::TlsConfig {
-    pub fn admin(&self, admin: &crate::config::AdminConfig) -> Option<TlsSettings> {
-        self.admin_port_settings(admin)
-    }
+    forward!(admin => admin_port_settings(
+        &self, admin: &crate::config::AdminConfig
+    ) -> Option<TlsSettings>);
 }

@@ -4,7 +4,5 @@ use super::*;
 
 #[doc(hidden)]
 impl Zxid {
-    pub fn follows(self, previous: Self) -> bool {
-        self.is_valid_successor_of(previous)
-    }
+    forward!(follows => is_valid_successor_of(self, previous: Self) -> bool);
 }

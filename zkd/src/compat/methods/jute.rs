@@ -4,7 +4,5 @@ use super::*;
 
 #[doc(hidden)]
 impl<'a> crate::jute::Reader<'a> {
-    pub fn finish(&self) -> Result<(), DecodeError> {
-        self.ensure_fully_read()
-    }
+    forward!(finish => ensure_fully_read(&self) -> Result<(), DecodeError>);
 }

@@ -4,15 +4,9 @@ use super::*;
 
 #[doc(hidden)]
 impl AckLatencySampler {
-    pub fn see_follower(&mut self, link: LinkId, sid: i64, metrics: &Metrics) {
-        self.add_follower(link, sid, metrics)
-    }
-    pub fn see_closed(&mut self, link: LinkId) {
-        self.remove_follower(link)
-    }
-    pub fn see_proposal(&mut self, zxid: Zxid, now_us: u64) {
-        self.record_proposal(zxid, now_us)
-    }
+    forward!(see_follower => add_follower(&mut self, link: LinkId, sid: i64, metrics: &Metrics));
+    forward!(see_closed => remove_follower(&mut self, link: LinkId));
+    forward!(see_proposal => record_proposal(&mut self, zxid: Zxid, now_us: u64));
     pub fn see_ack(&mut self, link: LinkId, zxid: Zxid, now_us: impl FnOnce() -> u64) {
         self.record_ack(link, zxid, now_us)
     }
@@ -20,28 +14,20 @@ impl AckLatencySampler {
 
 #[doc(hidden)]
 impl EventMeter {
-    pub fn see(&mut self, event: &PeerEvent, t_us: u64, metrics: &Metrics) {
-        self.record(event, t_us, metrics)
-    }
+    forward!(see => record(&mut self, event: &PeerEvent, t_us: u64, metrics: &Metrics));
 }
 
 #[doc(hidden)]
 impl Operations {
-    pub fn see(&self, op: OpCode) {
-        self.record(op)
-    }
+    forward!(see => record(&self, op: OpCode));
 }
 
 #[doc(hidden)]
 impl crate::metrics::Histogram {
-    pub fn record_us_times(&self, us: u64, count: u64) {
-        self.record_us_repeated(us, count)
-    }
+    forward!(record_us_times => record_us_repeated(&self, us: u64, count: u64));
 }
 
 #[doc(hidden)]
 impl crate::metrics::Summary {
-    pub fn record_times(&self, value: u64, count: u64) {
-        self.record_repeated(value, count)
-    }
+    forward!(record_times => record_repeated(&self, value: u64, count: u64));
 }

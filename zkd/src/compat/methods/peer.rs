@@ -4,30 +4,20 @@ use super::*;
 
 #[doc(hidden)]
 impl QuorumPeer {
-    pub fn takes_learners(&self) -> bool {
-        self.accepts_learners()
-    }
-    pub fn takes_observers(&self) -> bool {
-        self.accepts_observers()
-    }
-    pub fn master(&self) -> Option<ServerId> {
-        self.observer_master_id()
-    }
-    pub fn leading(&self) -> Option<&Leader> {
-        self.zab_leader()
-    }
+    forward!(takes_learners => accepts_learners(&self) -> bool);
+    forward!(takes_observers => accepts_observers(&self) -> bool);
+    forward!(master => observer_master_id(&self) -> Option<ServerId>);
+    forward!(leading => zab_leader(&self) -> Option<&Leader>);
 }
 
 #[doc(hidden)]
 impl StartServing {
-    pub fn carry_out(self, server: &ZkServer, leader_serves: bool) {
-        self.execute(server, leader_serves)
-    }
+    forward!(carry_out => execute(self, server: &ZkServer, leader_serves: bool));
 }
 
 #[doc(hidden)]
 impl crate::peer::PeerConfig {
-    pub fn delay_max_ms(&self, kind: crate::zab::learner::LearnerKind) -> u64 {
-        self.connect_delay_max_ms(kind)
-    }
+    forward!(delay_max_ms => connect_delay_max_ms(
+        &self, kind: crate::zab::learner::LearnerKind
+    ) -> u64);
 }

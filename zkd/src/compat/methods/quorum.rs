@@ -4,12 +4,8 @@ use super::*;
 
 #[doc(hidden)]
 impl crate::quorum::QuorumVerifier {
-    pub fn granted_to(&self, sid: ServerId) -> Self {
-        self.with_oracle_grant(sid)
-    }
-    pub fn and(&self, other: &Self) -> Self {
-        self.joint_with(other)
-    }
+    forward!(granted_to => with_oracle_grant(&self, sid: ServerId) -> Self);
+    forward!(and => joint_with(&self, other: &Self) -> Self);
 }
 
 #[doc(hidden)]

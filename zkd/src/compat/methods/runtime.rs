@@ -4,27 +4,25 @@ use super::*;
 
 #[doc(hidden)]
 impl LocalTlsClient {
-    pub fn of(settings: &TlsSettings) -> Result<Self, String> {
-        Self::from_settings(settings)
-    }
-    pub fn enter(&self, stream: TcpStream) -> std::io::Result<impl Read + Write + use<>> {
-        self.connect(stream)
-    }
+    forward!(of => from_settings(settings: &TlsSettings) -> Result<Self, String>);
+    forward!(enter => connect(
+        &self, stream: TcpStream
+    ) -> std::io::Result<impl Read + Write + use<>>);
 }
 
 #[doc(hidden)]
 impl TlsClient {
-    pub fn of(settings: &TlsSettings, key: Option<&Path>) -> Result<Self, String> {
-        Self::from_settings(settings, key)
-    }
-    pub fn enter(&self, socket: TcpStream, host: &str) -> std::io::Result<SecureStream> {
-        self.connect(socket, host)
-    }
+    forward!(of => from_settings(
+        settings: &TlsSettings, key: Option<&Path>
+    ) -> Result<Self, String>);
+    forward!(enter => connect(
+        &self, socket: TcpStream, host: &str
+    ) -> std::io::Result<SecureStream>);
 }
 
 #[doc(hidden)]
 impl crate::runtime::election_port::ElectionPort {
-    pub fn move_to(&mut self, listen: Vec<(String, u16)>, advertised: &[(String, u16)]) {
-        self.rebind_and_advertise(listen, advertised)
-    }
+    forward!(move_to => rebind_and_advertise(
+        &mut self, listen: Vec<(String, u16)>, advertised: &[(String, u16)]
+    ));
 }

@@ -4,24 +4,14 @@ use super::*;
 
 #[doc(hidden)]
 impl SessionTracker {
-    pub fn check(
-        &mut self,
-        session: SessionId,
-        owner: crate::session::Owner,
-    ) -> Result<(), crate::error::ErrorCode> {
-        self.check_and_claim_owner(session, owner)
-    }
-    pub fn expired(&mut self, now: Instant) -> Vec<SessionId> {
-        self.mark_expired_as_closing(now)
-    }
+    forward!(check => check_and_claim_owner(
+        &mut self, session: SessionId, owner: crate::session::Owner
+    ) -> Result<(), crate::error::ErrorCode>);
+    forward!(expired => mark_expired_as_closing(&mut self, now: Instant) -> Vec<SessionId>);
 }
 
 #[doc(hidden)]
 impl crate::session::TouchCell {
-    pub fn assign(&self, session: SessionId, timeout_ms: i32) {
-        self.bind_session(session, timeout_ms)
-    }
-    pub fn is_overdue(&self, now: Instant) -> bool {
-        self.is_silent_past_timeout(now)
-    }
+    forward!(assign => bind_session(&self, session: SessionId, timeout_ms: i32));
+    forward!(is_overdue => is_silent_past_timeout(&self, now: Instant) -> bool);
 }

@@ -3,43 +3,25 @@
 #[cfg(any(test, feature = "sim"))]
 #[doc(hidden)]
 impl crate::sim::FaultyDisk {
-    pub fn turn_bits(&self, prng: &mut crate::prng::Prng) -> Option<String> {
-        self.flip_bits_in_txn_log(prng)
-    }
-    pub fn doom(&self) {
-        self.lose_power_in_fsync()
-    }
-    pub fn is_doomed(&self) -> bool {
-        self.is_power_loss_pending()
-    }
+    forward!(turn_bits => flip_bits_in_txn_log(
+        &self, prng: &mut crate::prng::Prng
+    ) -> Option<String>);
+    forward!(doom => lose_power_in_fsync(&self));
+    forward!(is_doomed => is_power_loss_pending(&self) -> bool);
 }
 
 #[cfg(any(test, feature = "sim"))]
 #[doc(hidden)]
 impl crate::sim::ScriptedEnsemble {
-    pub fn say(&mut self, line: &str) {
-        self.annotate(line)
-    }
-    pub fn has(&self, id: i64, path: &str) -> bool {
-        self.has_znode(id, path)
-    }
-    pub fn mute(&mut self, id: i64) {
-        self.block_outgoing_traffic(id)
-    }
-    pub fn create(&mut self, id: i64, path: &str) {
-        self.send_create_request(id, path)
-    }
+    forward!(say => annotate(&mut self, line: &str));
+    forward!(has => has_znode(&self, id: i64, path: &str) -> bool);
+    forward!(mute => block_outgoing_traffic(&mut self, id: i64));
+    forward!(create => send_create_request(&mut self, id: i64, path: &str));
 }
 
 #[doc(hidden)]
 impl crate::sim::FaultyDisk {
-    pub fn crash(&self, prng: &mut crate::prng::Prng) {
-        self.simulate_power_loss(prng)
-    }
-    pub fn process_died(&self) {
-        self.simulate_process_crash()
-    }
-    pub fn fail_sync_in(&self, n: u64) {
-        self.fail_after_n_fsyncs(n)
-    }
+    forward!(crash => simulate_power_loss(&self, prng: &mut crate::prng::Prng));
+    forward!(process_died => simulate_process_crash(&self));
+    forward!(fail_sync_in => fail_after_n_fsyncs(&self, n: u64));
 }

@@ -4,23 +4,13 @@ use super::*;
 
 #[doc(hidden)]
 impl PrometheusExporter {
-    pub fn answer(
-        &mut self,
-        status: &Status,
-        metrics: &Metrics,
-        process: Option<&ProcessStatus>,
-        now_ms: u64,
-    ) -> String {
-        self.render(status, metrics, process, now_ms)
-    }
+    forward!(answer => render(
+        &mut self, status: &Status, metrics: &Metrics, process: Option<&ProcessStatus>, now_ms: u64
+    ) -> String);
 }
 
 #[doc(hidden)]
 impl StatusQuery {
-    pub fn of(word: FourLetterWord) -> Self {
-        Self::for_word(word)
-    }
-    pub fn is_long(self) -> bool {
-        self.may_have_large_response()
-    }
+    forward!(of => for_word(word: FourLetterWord) -> Self);
+    forward!(is_long => may_have_large_response(self) -> bool);
 }

@@ -4,7 +4,5 @@ use super::*;
 
 #[doc(hidden)]
 impl<T: Copy + PartialEq> crate::time::TimerTable<T> {
-    pub fn expired(&mut self, now: Instant) -> Option<T> {
-        self.pop_expired(now)
-    }
+    forward!(expired => pop_expired(&mut self, now: Instant) -> Option<T>);
 }

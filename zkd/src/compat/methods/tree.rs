@@ -4,41 +4,25 @@ use super::*;
 
 #[doc(hidden)]
 impl NodeDecoder {
-    pub fn unpack(
-        &mut self,
-        input: &[u8],
-        out: &mut DecodedNodes,
-    ) -> Result<LoadProgress, DecodeError> {
-        self.decode(input, out)
-    }
+    forward!(unpack => decode(
+        &mut self, input: &[u8], out: &mut DecodedNodes
+    ) -> Result<LoadProgress, DecodeError>);
 }
 
 #[doc(hidden)]
 impl SnapshotCursor {
-    pub fn is_of(&self, tree: &DataTree) -> bool {
-        self.belongs_to(tree)
-    }
+    forward!(is_of => belongs_to(&self, tree: &DataTree) -> bool);
 }
 
 #[doc(hidden)]
 impl SnapshotLoader {
-    pub fn into_part(self) -> Option<DataTree> {
-        self.into_partial_tree()
-    }
-    pub fn split(&mut self) -> Option<NodeDecoder> {
-        self.split_off_decoder()
-    }
-    pub fn add(&mut self, decoded: &DecodedNodes) -> Result<(), DecodeError> {
-        self.insert_decoded(decoded)
-    }
-    pub fn join(&mut self, decoder: NodeDecoder) -> Result<(), DecodeError> {
-        self.rejoin_decoder(decoder)
-    }
+    forward!(into_part => into_partial_tree(self) -> Option<DataTree>);
+    forward!(split => split_off_decoder(&mut self) -> Option<NodeDecoder>);
+    forward!(add => insert_decoded(&mut self, decoded: &DecodedNodes) -> Result<(), DecodeError>);
+    forward!(join => rejoin_decoder(&mut self, decoder: NodeDecoder) -> Result<(), DecodeError>);
 }
 
 #[doc(hidden)]
 impl crate::tree::EphemeralKind {
-    pub fn owner(self) -> i64 {
-        self.to_stored_owner()
-    }
+    forward!(owner => to_stored_owner(self) -> i64);
 }

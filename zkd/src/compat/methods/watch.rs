@@ -2,20 +2,10 @@
 
 #[doc(hidden)]
 impl crate::watch::WatchManager {
-    pub fn remove_watcher(&mut self, conn: crate::ids::ConnId) -> bool {
-        self.start_removing_watcher(conn)
-    }
-    pub fn remove_more(&mut self) -> bool {
-        self.remove_stale_watch_batch()
-    }
-    pub fn by_path(
-        &self,
-        cursor: usize,
-        out: &mut Vec<(String, Vec<crate::ids::ConnId>)>,
-    ) -> Option<usize> {
-        self.append_data_watch_page(cursor, out)
-    }
-    pub fn bytes(&self) -> usize {
-        self.memory_bytes()
-    }
+    forward!(remove_watcher => start_removing_watcher(&mut self, conn: crate::ids::ConnId) -> bool);
+    forward!(remove_more => remove_stale_watch_batch(&mut self) -> bool);
+    forward!(by_path => append_data_watch_page(
+        &self, cursor: usize, out: &mut Vec<(String, Vec<crate::ids::ConnId>)>
+    ) -> Option<usize>);
+    forward!(bytes => memory_bytes(&self) -> usize);
 }

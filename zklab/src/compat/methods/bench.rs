@@ -4,29 +4,19 @@ use super::*;
 
 #[doc(hidden)]
 impl BackgroundClients {
-    pub fn enough(&self) {
-        self.stop_recording()
-    }
+    forward!(enough => stop_recording(&self));
 }
 
 #[doc(hidden)]
 impl HostLoad {
-    pub fn disturb(&self) -> bool {
-        self.is_busy()
-    }
-    pub fn host_disturbs(&self) -> bool {
-        self.has_high_steal()
-    }
+    forward!(disturb => is_busy(&self) -> bool);
+    forward!(host_disturbs => has_high_steal(&self) -> bool);
 }
 
 #[doc(hidden)]
 impl HostLoadMeter {
-    pub fn others(self) -> HostLoad {
-        self.finish()
-    }
-    pub fn now() -> Self {
-        Self::start()
-    }
+    forward!(others => finish(self) -> HostLoad);
+    forward!(now => start() -> Self);
 }
 
 #[doc(hidden)]
@@ -36,24 +26,18 @@ impl MntrResponses {
 
 #[doc(hidden)]
 impl PendingMntr {
-    pub fn ask(servers: &[SocketAddr]) -> Self {
-        Self::send(servers)
-    }
-    pub fn answers(self) -> Option<MntrResponses> {
-        self.wait()
-    }
+    forward!(ask => send(servers: &[SocketAddr]) -> Self);
+    forward!(answers => wait(self) -> Option<MntrResponses>);
 }
 
 #[doc(hidden)]
 impl crate::bench::PerProcessResult {
-    pub fn sum(plan: &crate::bench::BenchPlan, parts: &[Self]) -> crate::bench::Measurement {
-        Self::merge(plan, parts)
-    }
+    forward!(sum => merge(
+        plan: &crate::bench::BenchPlan, parts: &[Self]
+    ) -> crate::bench::Measurement);
 }
 
 #[doc(hidden)]
 impl crate::bench::baseline::RelayMode {
-    pub fn all_for(work: crate::bench::Workload, dir: &Path) -> Vec<Self> {
-        Self::applicable_modes(work, dir)
-    }
+    forward!(all_for => applicable_modes(work: crate::bench::Workload, dir: &Path) -> Vec<Self>);
 }

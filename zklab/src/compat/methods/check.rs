@@ -4,10 +4,6 @@ use super::*;
 
 #[doc(hidden)]
 impl TreeCopy {
-    pub fn is_still(&self) -> bool {
-        self.was_unchanged_during_read()
-    }
-    pub fn differs(&self, other: &Self) -> Option<(String, Difference)> {
-        self.first_difference(other)
-    }
+    forward!(is_still => was_unchanged_during_read(&self) -> bool);
+    forward!(differs => first_difference(&self, other: &Self) -> Option<(String, Difference)>);
 }

@@ -2,7 +2,5 @@
 
 #[doc(hidden)]
 impl crate::cli::bench::BenchArgs {
-    pub fn nodes(&self) -> u8 {
-        self.ensemble_size()
-    }
+    forward!(nodes => ensemble_size(&self) -> u8);
 }

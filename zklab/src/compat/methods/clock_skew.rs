@@ -4,12 +4,8 @@ use super::*;
 
 #[doc(hidden)]
 impl Skew {
-    pub fn shown_at(&self, true_ns: i64) -> i64 {
-        self.to_skewed_ns(true_ns)
-    }
-    pub fn apply(&self, real_ns: i64) -> i64 {
-        self.to_skewed_ns(real_ns)
-    }
+    forward!(shown_at => to_skewed_ns(&self, true_ns: i64) -> i64);
+    forward!(apply => to_skewed_ns(&self, real_ns: i64) -> i64);
 }
 
 #[doc(hidden)]

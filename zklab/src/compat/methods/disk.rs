@@ -5,9 +5,9 @@ use super::*;
 #[doc(hidden)]
 impl FlipTarget {
     pub const WORDS: [&str; 2] = Self::NAMES;
-    pub fn one(self, root: &Path, prng: &mut Prng) -> std::io::Result<Option<FlippedBit>> {
-        self.flip_bit(root, prng)
-    }
+    forward!(one => flip_bit(
+        self, root: &Path, prng: &mut Prng
+    ) -> std::io::Result<Option<FlippedBit>>);
 }
 
 #[doc(hidden)]
@@ -19,16 +19,8 @@ impl NodeDisk {
     ) -> std::io::Result<()> {
         self.intercept(command, waits)
     }
-    pub fn order(&self, orders: DiskFaultConfig) {
-        self.set_faults(orders)
-    }
-    pub fn take_stock(&self) -> std::io::Result<()> {
-        self.mark_all_durable()
-    }
-    pub fn cut(&self, torn: bool, seed: u64) -> Result<PowerLossReport, LabError> {
-        self.cut_power(torn, seed)
-    }
-    pub fn has_failed(&self) -> bool {
-        self.has_injected_io_failure()
-    }
+    forward!(order => set_faults(&self, orders: DiskFaultConfig));
+    forward!(take_stock => mark_all_durable(&self) -> std::io::Result<()>);
+    forward!(cut => cut_power(&self, torn: bool, seed: u64) -> Result<PowerLossReport, LabError>);
+    forward!(has_failed => has_injected_io_failure(&self) -> bool);
 }

@@ -4,108 +4,60 @@ use super::*;
 
 #[doc(hidden)]
 impl App {
-    pub fn view(&self) -> crate::ensemble::apps::AppState {
-        self.state_snapshot()
-    }
+    forward!(view => state_snapshot(&self) -> crate::ensemble::apps::AppState);
 }
 
 #[doc(hidden)]
 impl Ensemble {
-    pub fn guest(&self, name: &str) -> Option<usize> {
-        self.client_slot(name)
-    }
-    pub fn name_at(&self, place: usize) -> String {
-        self.slot_name(place)
-    }
-    pub async fn app_gone(&self, app: &App, timeout: Duration) -> Result<(), LabError> {
-        self.wait_for_app_exit(app, timeout).await
-    }
-    pub fn fault_happened(&self, at_us: u64, fault: &Fault) {
-        self.record_instant_fault(at_us, fault)
-    }
-    pub fn fault_shrunk(&self, at_us: u64, id: &str, links: Vec<String>) {
-        self.set_fault_links(at_us, id, links)
-    }
-    pub fn fault_reworded(&self, at_us: u64, id: &str, words: &str) {
-        self.set_fault_description(at_us, id, words)
-    }
-    pub fn standing(&self) -> Vec<Fault> {
-        self.active_faults()
-    }
+    forward!(guest => client_slot(&self, name: &str) -> Option<usize>);
+    forward!(name_at => slot_name(&self, place: usize) -> String);
+    forward!(async app_gone => wait_for_app_exit(
+        &self, app: &App, timeout: Duration
+    ) -> Result<(), LabError>);
+    forward!(fault_happened => record_instant_fault(&self, at_us: u64, fault: &Fault));
+    forward!(fault_shrunk => set_fault_links(&self, at_us: u64, id: &str, links: Vec<String>));
+    forward!(fault_reworded => set_fault_description(&self, at_us: u64, id: &str, words: &str));
+    forward!(standing => active_faults(&self) -> Vec<Fault>);
     pub fn standing_on(&self, node: NodeId, is_meant: impl Fn(FaultKind) -> bool) -> Vec<Fault> {
         self.active_faults_on(node, is_meant)
     }
-    pub fn places(&self) -> Vec<usize> {
-        self.slots()
-    }
-    pub fn has(&self, id: NodeId) -> bool {
-        self.has_node(id)
-    }
-    pub fn join(&self, node: NodeSpec) {
-        self.add_node(node)
-    }
-    pub fn leave(&self, id: NodeId) {
-        self.remove_node(id)
-    }
+    forward!(places => slots(&self) -> Vec<usize>);
+    forward!(has => has_node(&self, id: NodeId) -> bool);
+    forward!(join => add_node(&self, node: NodeSpec));
+    forward!(leave => remove_node(&self, id: NodeId));
     pub async fn until(&self, deadline: Instant, condition: impl Fn(&Self) -> bool) -> bool {
         self.wait_until(deadline, condition).await
     }
-    pub fn describe(&self) -> Result<(), LabError> {
-        self.write_zoo_cfgs()
-    }
-    pub async fn gone(&self, id: NodeId, timeout: Duration) -> Result<(), LabError> {
-        self.wait_for_exit(id, timeout).await
-    }
-    pub async fn end_all(&self, gently: bool) -> Result<(), LabError> {
-        self.stop_all(gently).await
-    }
-    pub fn fault_on(&self, at_us: u64, fault: Fault) {
-        self.register_active_fault(at_us, fault)
-    }
-    pub fn fault_off(&self, at_us: u64, id: &str) -> Option<Fault> {
-        self.mark_fault_healed(at_us, id)
-    }
-    pub fn is_dynamic(&self) -> bool {
-        self.uses_reconfig()
-    }
-    pub fn views(&self) -> Vec<(NodeId, crate::ensemble::ReportedState)> {
-        self.reported_states()
-    }
-    pub fn view(&self, id: NodeId) -> crate::ensemble::ReportedState {
-        self.reported_state(id)
-    }
-    pub fn set_server(&self, id: NodeId, server: crate::node::ServerKind) {
-        self.set_server_program(id, server)
-    }
+    forward!(describe => write_zoo_cfgs(&self) -> Result<(), LabError>);
+    forward!(async gone => wait_for_exit(
+        &self, id: NodeId, timeout: Duration
+    ) -> Result<(), LabError>);
+    forward!(async end_all => stop_all(&self, gently: bool) -> Result<(), LabError>);
+    forward!(fault_on => register_active_fault(&self, at_us: u64, fault: Fault));
+    forward!(fault_off => mark_fault_healed(&self, at_us: u64, id: &str) -> Option<Fault>);
+    forward!(is_dynamic => uses_reconfig(&self) -> bool);
+    forward!(views => reported_states(&self) -> Vec<(NodeId, crate::ensemble::ReportedState)>);
+    forward!(view => reported_state(&self, id: NodeId) -> crate::ensemble::ReportedState);
+    forward!(set_server => set_server_program(&self, id: NodeId, server: crate::node::ServerKind));
 }
 
 #[doc(hidden)]
 impl EventLog {
-    pub fn tip(&self) -> u64 {
-        self.last_seq()
-    }
-    pub fn now(&self) -> u64 {
-        self.elapsed_us()
-    }
+    forward!(tip => last_seq(&self) -> u64);
+    forward!(now => elapsed_us(&self) -> u64);
 }
 
 #[doc(hidden)]
 impl Fault {
-    pub fn shown(&self) -> String {
-        self.table_label()
-    }
+    forward!(shown => table_label(&self) -> String);
 }
 
 #[doc(hidden)]
 impl NodeStatus {
-    pub fn leads(&self) -> bool {
-        self.is_leader()
-    }
+    forward!(leads => is_leader(&self) -> bool);
 }
 
 #[doc(hidden)]
 impl Status {
-    pub fn advice(&self) -> Option<String> {
-        self.recovery_hint()
-    }
+    forward!(advice => recovery_hint(&self) -> Option<String>);
 }

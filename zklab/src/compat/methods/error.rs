@@ -4,7 +4,5 @@ use super::*;
 
 #[doc(hidden)]
 impl Exit {
-    pub fn of(code: i32) -> Option<Self> {
-        Self::from_code(code)
-    }
+    forward!(of => from_code(code: i32) -> Option<Self>);
 }

@@ -4,14 +4,10 @@ use super::*;
 
 #[doc(hidden)]
 impl FaultKind {
-    pub fn letter(self) -> char {
-        self.id_prefix_letter()
-    }
+    forward!(letter => id_prefix_letter(self) -> char);
 }
 
 #[doc(hidden)]
 impl crate::event::LabEventKind {
-    pub fn of_server(event: zkd::event::PeerEvent) -> Self {
-        Self::from_peer_event(event)
-    }
+    forward!(of_server => from_peer_event(event: zkd::event::PeerEvent) -> Self);
 }

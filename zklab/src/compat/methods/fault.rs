@@ -4,46 +4,33 @@ use super::*;
 
 #[doc(hidden)]
 impl InterceptRules {
-    pub fn fate(&self, seen: &Observation) -> (DeliveryStatus, Option<u32>) {
-        self.delivery_status_and_rule(seen)
-    }
+    forward!(fate => delivery_status_and_rule(
+        &self, seen: &Observation
+    ) -> (DeliveryStatus, Option<u32>));
 }
 
 #[doc(hidden)]
 impl LinkChange {
-    pub fn over(&self, other: &Self) -> Self {
-        self.with_defaults(other)
-    }
-    pub fn covers(&self, other: &Self) -> bool {
-        self.sets_all_fields_of(other)
-    }
+    forward!(over => with_defaults(&self, other: &Self) -> Self);
+    forward!(covers => sets_all_fields_of(&self, other: &Self) -> bool);
 }
 
 #[doc(hidden)]
 impl LinkFaultSet {
-    pub fn join(&self, net: &dyn Network, node: NodeId, profile: Option<&LinkProfile>) {
-        self.add_node(net, node, profile)
-    }
-    pub fn leave(&self, net: &dyn Network, node: NodeId) -> HealOutcome {
-        self.remove_node(net, node)
-    }
+    forward!(join => add_node(
+        &self, net: &dyn Network, node: NodeId, profile: Option<&LinkProfile>
+    ));
+    forward!(leave => remove_node(&self, net: &dyn Network, node: NodeId) -> HealOutcome);
     pub fn draw<T>(&self, draw: impl FnOnce(&mut Prng) -> T) -> T {
         self.with_prng(draw)
     }
-    pub fn put(&self, net: &dyn Network, layer: FaultLayer) -> (Vec<String>, Receiver<u64>) {
-        self.inject(net, layer)
-    }
-    pub fn alter(
-        &self,
-        net: &dyn Network,
-        id: &str,
-        alter: impl FnOnce(&mut FaultLayer),
-    ) -> Option<Receiver<u64>> {
-        self.modify(net, id, alter)
-    }
-    pub fn has(&self, id: &str) -> bool {
-        self.contains(id)
-    }
+    forward!(put => inject(
+        &self, net: &dyn Network, layer: FaultLayer
+    ) -> (Vec<String>, Receiver<u64>));
+    forward!(alter => modify(
+        &self, net: &dyn Network, id: &str, alter: impl FnOnce(&mut FaultLayer)
+    ) -> Option<Receiver<u64>>);
+    forward!(has => contains(&self, id: &str) -> bool);
     pub fn heal_core(
         &self,
         net: &dyn Network,
@@ -52,37 +39,27 @@ impl LinkFaultSet {
     ) -> HealOutcome {
         self.heal_links_within_group(net, core, is_selected)
     }
-    pub fn reset(
-        &self,
-        net: &dyn Network,
-        links: &[crate::fault::links::partition::LinkEnds],
-    ) -> HealOutcome {
-        self.remove_link_settings(net, links)
-    }
+    forward!(reset => remove_link_settings(
+        &self, net: &dyn Network, links: &[crate::fault::links::partition::LinkEnds]
+    ) -> HealOutcome);
 }
 
 #[doc(hidden)]
 impl LinkProfile {
-    pub fn change(&self, from: usize, to: usize) -> LinkChange {
-        self.link_settings(from, to)
-    }
+    forward!(change => link_settings(&self, from: usize, to: usize) -> LinkChange);
 }
 
 #[doc(hidden)]
 impl PartitionStyle {
-    pub fn gate(self) -> ForwardState {
-        self.forward_state()
-    }
-    pub fn done(self) -> &'static str {
-        self.past_tense()
-    }
+    forward!(gate => forward_state(self) -> ForwardState);
+    forward!(done => past_tense(self) -> &'static str);
 }
 
 #[doc(hidden)]
 impl PowerCutOptions {
-    pub async fn cut(&self, lab: &Ensemble, report: &mut ActionReport) -> Result<(), LabError> {
-        self.apply(lab, report).await
-    }
+    forward!(async cut => apply(
+        &self, lab: &Ensemble, report: &mut ActionReport
+    ) -> Result<(), LabError>);
 }
 
 #[doc(hidden)]
@@ -90,7 +67,5 @@ impl<'a> SelectorResolver<'a> {
     pub async fn of(lab: &'a Ensemble, words: &[String]) -> Self {
         Self::new(lab, words).await
     }
-    pub fn nodes(&self, selector: &str) -> Result<Vec<usize>, LabError> {
-        self.slots_matching(selector)
-    }
+    forward!(nodes => slots_matching(&self, selector: &str) -> Result<Vec<usize>, LabError>);
 }

@@ -4,44 +4,28 @@ use super::*;
 
 #[doc(hidden)]
 impl History {
-    pub fn calls(&self) -> Vec<ExportedZnodeOp<'_>> {
-        self.single_znode_ops()
-    }
+    forward!(calls => single_znode_ops(&self) -> Vec<ExportedZnodeOp<'_>>);
 }
 
 #[doc(hidden)]
 impl Op {
-    pub fn is_answered(&self) -> bool {
-        self.has_response()
-    }
-    pub fn target(&self) -> Option<crate::history::PathId> {
-        self.affected_path()
-    }
-    pub fn is_ordered_failure(&self) -> bool {
-        self.failed_with_error_txn()
-    }
+    forward!(is_answered => has_response(&self) -> bool);
+    forward!(target => affected_path(&self) -> Option<crate::history::PathId>);
+    forward!(is_ordered_failure => failed_with_error_txn(&self) -> bool);
 }
 
 #[doc(hidden)]
 impl OpIndex {
-    pub fn at(self) -> usize {
-        self.get()
-    }
+    forward!(at => get(self) -> usize);
 }
 
 #[doc(hidden)]
 impl OpKind {
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
+    forward!(word => as_str(self) -> &'static str);
 }
 
 #[doc(hidden)]
 impl WatchEventType {
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
-    pub fn of_code(code: i32) -> Option<Self> {
-        Self::from_code(code)
-    }
+    forward!(word => as_str(self) -> &'static str);
+    forward!(of_code => from_code(code: i32) -> Option<Self>);
 }

@@ -4,10 +4,6 @@ use super::*;
 
 #[doc(hidden)]
 impl NodeId {
-    pub fn place(self) -> usize {
-        self.index()
-    }
-    pub fn at(place: usize) -> Self {
-        Self::from_index(place)
-    }
+    forward!(place => index(self) -> usize);
+    forward!(at => from_index(place: usize) -> Self);
 }

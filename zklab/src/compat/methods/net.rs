@@ -4,94 +4,61 @@ use super::*;
 
 #[doc(hidden)]
 impl CaptureReceiver {
-    pub async fn filled(&self) {
-        self.wait_for_packets().await
-    }
+    forward!(async filled => wait_for_packets(&self));
 }
 
 #[doc(hidden)]
 impl Emulator {
-    pub fn listen(
-        &self,
-        sink: impl FnMut(&[Observation]) + Send + 'static,
-    ) -> Result<(), LabError> {
-        self.start_dissector(sink)
-    }
-    pub fn listens(&self) -> bool {
-        self.has_dissector()
-    }
-    pub fn let_go(&self, rule: u32) -> Receiver<u64> {
-        self.remove_rule(rule)
-    }
-    pub fn withhold(&self, rule: crate::net::dissect::MessageRule) -> Receiver<u64> {
-        self.add_withhold_rule(rule)
-    }
-    pub fn change(&self, change: impl FnOnce(&mut LinkMatrix)) -> Receiver<u64> {
-        self.change_links(change)
-    }
+    forward!(listen => start_dissector(
+        &self, sink: impl FnMut(&[Observation]) + Send + 'static
+    ) -> Result<(), LabError>);
+    forward!(listens => has_dissector(&self) -> bool);
+    forward!(let_go => remove_rule(&self, rule: u32) -> Receiver<u64>);
+    forward!(withhold => add_withhold_rule(
+        &self, rule: crate::net::dissect::MessageRule
+    ) -> Receiver<u64>);
+    forward!(change => change_links(&self, change: impl FnOnce(&mut LinkMatrix)) -> Receiver<u64>);
 }
 
 #[doc(hidden)]
 impl LinkFaults {
-    pub fn needs_real_packets(&self) -> bool {
-        self.has_per_packet_faults()
-    }
-    pub fn is_clean(&self) -> bool {
-        self.is_fault_free()
-    }
+    forward!(needs_real_packets => has_per_packet_faults(&self) -> bool);
+    forward!(is_clean => is_fault_free(&self) -> bool);
 }
 
 #[doc(hidden)]
 impl LinkMatrix {
-    pub fn number(&self, from: usize, to: usize) -> usize {
-        self.link_number(from, to)
-    }
-    pub fn needs_real_packets(&self, from: usize) -> bool {
-        self.must_disable_offload(from)
-    }
-    pub fn clean(count: usize) -> Self {
-        Self::fault_free(count)
-    }
+    forward!(number => link_number(&self, from: usize, to: usize) -> usize);
+    forward!(needs_real_packets => must_disable_offload(&self, from: usize) -> bool);
+    forward!(clean => fault_free(count: usize) -> Self);
 }
 
 #[doc(hidden)]
 impl MessageType {
-    pub fn is_of_broadcast(self) -> bool {
-        self.is_broadcast_phase_message()
-    }
+    forward!(is_of_broadcast => is_broadcast_phase_message(self) -> bool);
 }
 
 #[doc(hidden)]
 impl NamespacedNetwork {
-    pub fn publish(&mut self, wanted: Option<u16>) -> Result<(), LabError> {
-        self.forward_ports(wanted)
-    }
+    forward!(publish => forward_ports(&mut self, wanted: Option<u16>) -> Result<(), LabError>);
 }
 
 #[doc(hidden)]
 impl NetKind {
-    pub fn choices(self) -> &'static [Self] {
-        self.backends_to_try()
-    }
+    forward!(choices => backends_to_try(self) -> &'static [Self]);
 }
 
 #[doc(hidden)]
 impl Observation {
-    pub fn name(&self) -> Option<MessageType> {
-        self.message_type()
-    }
+    forward!(name => message_type(&self) -> Option<MessageType>);
 }
 
 #[doc(hidden)]
 impl crate::net::Loopback {
-    pub fn number(&self) -> u8 {
-        self.lab_number()
-    }
+    forward!(number => lab_number(&self) -> u8);
 }
 
 #[doc(hidden)]
 impl crate::net::pcapng::PcapngWriter {
-    pub fn end(&mut self, at_us: u64, out: &mut Vec<u8>) {
-        self.finish_with_statistics(at_us, out)
-    }
+    forward!(end => finish_with_statistics(&mut self, at_us: u64, out: &mut Vec<u8>));
 }

@@ -4,24 +4,16 @@ use super::*;
 
 #[doc(hidden)]
 impl NodeSpec {
-    pub fn votes(&self) -> bool {
-        self.is_voter()
-    }
+    forward!(votes => is_voter(&self) -> bool);
 }
 
 #[doc(hidden)]
 impl ProcessHandle {
-    pub fn is_left(self) -> bool {
-        self.is_group_alive()
-    }
+    forward!(is_left => is_group_alive(self) -> bool);
 }
 
 #[doc(hidden)]
 impl Settings {
-    pub fn judge(&self) -> Result<Vec<String>, LabError> {
-        self.validate()
-    }
-    pub fn leave_super_user(&self) -> bool {
-        self.allows_lab_super_user()
-    }
+    forward!(judge => validate(&self) -> Result<Vec<String>, LabError>);
+    forward!(leave_super_user => allows_lab_super_user(&self) -> bool);
 }

@@ -4,16 +4,12 @@ use super::*;
 
 #[doc(hidden)]
 impl FeedReader {
-    pub fn rest(self) -> Vec<FeedLine> {
-        self.drain()
-    }
+    forward!(rest => drain(self) -> Vec<FeedLine>);
 }
 
 #[doc(hidden)]
 impl Session {
-    pub fn ticket(&self) -> SessionState {
-        self.session_state()
-    }
+    forward!(ticket => session_state(&self) -> SessionState);
     pub async fn look(&mut self, path: &str) -> Result<(Zxid, DataResponse), SessionError> {
         self.get_with_zxid(path).await
     }

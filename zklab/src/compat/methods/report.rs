@@ -4,133 +4,79 @@ use super::*;
 
 #[doc(hidden)]
 impl BenchReport {
-    pub fn complaints(&self) -> Vec<String> {
-        self.problems()
-    }
-    pub fn disturbance(&self) -> Option<String> {
-        self.busy_host_warning()
-    }
-    pub fn set_floor(&mut self, floor: crate::report::bench::ComparedServer) {
-        self.set_baseline(floor)
-    }
-    pub fn advantage(&self, kind: &Metric) -> Option<MinMedianMax> {
-        self.first_server_advantage(kind)
-    }
+    forward!(complaints => problems(&self) -> Vec<String>);
+    forward!(disturbance => busy_host_warning(&self) -> Option<String>);
+    forward!(set_floor => set_baseline(&mut self, floor: crate::report::bench::ComparedServer));
+    forward!(advantage => first_server_advantage(&self, kind: &Metric) -> Option<MinMedianMax>);
 }
 
 #[doc(hidden)]
 impl Colorizer {
-    pub fn states(self, line: &str) -> String {
-        self.color_state_names(line)
-    }
+    forward!(states => color_state_names(self, line: &str) -> String);
 }
 
 #[doc(hidden)]
 impl FaultSpan {
-    pub fn hits(&self, node: &str) -> bool {
-        self.affects(node)
-    }
+    forward!(hits => affects(&self, node: &str) -> bool);
 }
 
 #[doc(hidden)]
 impl Metric {
-    pub fn more(self) -> Self {
-        self.higher_is_better()
-    }
-    pub fn aside(self) -> Self {
-        self.exclude_from_comparison()
-    }
+    forward!(more => higher_is_better(self) -> Self);
+    forward!(aside => exclude_from_comparison(self) -> Self);
 }
 
 #[doc(hidden)]
 impl MinMedianMax {
-    pub fn times(&self) -> String {
-        self.format_ratio()
-    }
-    pub fn median_times(&self) -> String {
-        self.format_median_ratio()
-    }
-    pub fn verdict(&self) -> String {
-        self.format_advantage()
-    }
+    forward!(times => format_ratio(&self) -> String);
+    forward!(median_times => format_median_ratio(&self) -> String);
+    forward!(verdict => format_advantage(&self) -> String);
 }
 
 #[doc(hidden)]
 impl NodeDisplayState {
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
-    pub fn meaning(self) -> &'static str {
-        self.description()
-    }
+    forward!(word => as_str(self) -> &'static str);
+    forward!(meaning => description(self) -> &'static str);
 }
 
 #[doc(hidden)]
 impl Printer {
-    pub fn folded(&self, text: &str, indent: usize) -> String {
-        self.wrap(text, indent)
-    }
-    pub fn doing(&self, text: &str) {
-        self.print_verbose(text)
-    }
-    pub fn aside(&self, text: &str) {
-        self.stderr_line(text)
-    }
-    pub fn paint_aside(&self) -> Colorizer {
-        self.stderr_colorizer()
-    }
-    pub fn failure(&self, failure: &LabError) {
-        self.error(failure)
-    }
+    forward!(folded => wrap(&self, text: &str, indent: usize) -> String);
+    forward!(doing => print_verbose(&self, text: &str));
+    forward!(aside => stderr_line(&self, text: &str));
+    forward!(paint_aside => stderr_colorizer(&self) -> Colorizer);
+    forward!(failure => error(&self, failure: &LabError));
 }
 
 #[doc(hidden)]
 impl Progress {
-    pub fn say(&self, text: &str) {
-        self.set_message(text)
-    }
-    pub fn step(&self, text: &str) {
-        self.advance(text)
-    }
-    pub fn line_with(&self, print: impl FnOnce()) {
-        self.suspend_while(print)
-    }
+    forward!(say => set_message(&self, text: &str));
+    forward!(step => advance(&self, text: &str));
+    forward!(line_with => suspend_while(&self, print: impl FnOnce()));
 }
 
 #[doc(hidden)]
 impl RowKind {
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
+    forward!(word => as_str(self) -> &'static str);
 }
 
 #[doc(hidden)]
 impl RunTimeline {
-    pub fn standing(&self, t_us: u64) -> impl Iterator<Item = &FaultSpan> {
-        self.active_faults(t_us)
-    }
-    pub fn first_fault(&self) -> Option<u64> {
-        self.first_fault_us()
-    }
+    forward!(standing => active_faults(&self, t_us: u64) -> impl Iterator<Item = &FaultSpan>);
+    forward!(first_fault => first_fault_us(&self) -> Option<u64>);
 }
 
 #[doc(hidden)]
 impl Unit {
-    pub fn text(self, value: f64) -> String {
-        self.format(value)
-    }
+    forward!(text => format(self, value: f64) -> String);
 }
 
 #[doc(hidden)]
 impl crate::report::bench::ComparedServer {
-    pub fn spread(&self, key: &str) -> Option<MinMedianMax> {
-        self.min_median_max(key)
-    }
+    forward!(spread => min_median_max(&self, key: &str) -> Option<MinMedianMax>);
 }
 
 #[doc(hidden)]
 impl crate::report::run::WitnessEntry {
-    pub fn span(&self) -> String {
-        self.format_time_span()
-    }
+    forward!(span => format_time_span(&self) -> String);
 }

@@ -4,102 +4,59 @@ use super::*;
 
 #[doc(hidden)]
 impl Case {
-    pub fn leave(&self) {
-        self.clean_up()
-    }
-    pub fn not_done(&self, why: &str) -> RunRecord {
-        self.skipped_record(why)
-    }
+    forward!(leave => clean_up(&self));
+    forward!(not_done => skipped_record(&self, why: &str) -> RunRecord);
 }
 
 #[doc(hidden)]
 impl ExistingLab {
-    pub fn of(name: &str) -> Result<Self, LabError> {
-        Self::inspect(name)
-    }
-    pub fn fit(&self, scenario: &mut Scenario) {
-        self.adapt_scenario(scenario)
-    }
-    pub fn allows(&self, plan: &Plan) -> Result<(), LabError> {
-        self.check_support(plan)
-    }
-    pub fn leave(&self) -> Result<(), LabError> {
-        self.restore()
-    }
+    forward!(of => inspect(name: &str) -> Result<Self, LabError>);
+    forward!(fit => adapt_scenario(&self, scenario: &mut Scenario));
+    forward!(allows => check_support(&self, plan: &Plan) -> Result<(), LabError>);
+    forward!(leave => restore(&self) -> Result<(), LabError>);
 }
 
 #[doc(hidden)]
 impl Expectations {
-    pub fn of(&self, is_apache: bool) -> Self {
-        self.for_server(is_apache)
-    }
+    forward!(of => for_server(&self, is_apache: bool) -> Self);
 }
 
 #[doc(hidden)]
 impl LoadSeries {
-    pub fn columns(&self, width_us: u64, end_us: u64) -> Vec<TimeBucket> {
-        self.buckets(width_us, end_us)
-    }
-    pub fn gaps(
-        &self,
-        min_us: u64,
-        max_count: usize,
-        longest_us: u64,
-    ) -> Vec<crate::scenario::artifacts::load_series::WriteGap> {
-        self.longest_write_gaps(min_us, max_count, longest_us)
-    }
+    forward!(columns => buckets(&self, width_us: u64, end_us: u64) -> Vec<TimeBucket>);
+    forward!(gaps => longest_write_gaps(
+        &self, min_us: u64, max_count: usize, longest_us: u64
+    ) -> Vec<crate::scenario::artifacts::load_series::WriteGap>);
 }
 
 #[doc(hidden)]
 impl Plan {
-    pub fn of(scenario: &Scenario, seed: HexSeed) -> Result<Self, LabError> {
-        Self::from_scenario(scenario, seed)
-    }
-    pub fn total(&self) -> u8 {
-        self.total_nodes()
-    }
-    pub fn watched(&self) -> InterceptMode {
-        self.intercept_mode()
-    }
-    pub fn needs_links(&self) -> Option<&PlannedStep> {
-        self.first_step_needing_links()
-    }
-    pub fn needs_disks(&self) -> Option<&PlannedStep> {
-        self.step_needing_disk_intercept()
-    }
-    pub fn needs_clocks(&self) -> Option<&PlannedStep> {
-        self.first_step_skewing_clock()
-    }
-    pub fn leaves_faults(&self) -> bool {
-        self.may_leave_faults()
-    }
+    forward!(of => from_scenario(scenario: &Scenario, seed: HexSeed) -> Result<Self, LabError>);
+    forward!(total => total_nodes(&self) -> u8);
+    forward!(watched => intercept_mode(&self) -> InterceptMode);
+    forward!(needs_links => first_step_needing_links(&self) -> Option<&PlannedStep>);
+    forward!(needs_disks => step_needing_disk_intercept(&self) -> Option<&PlannedStep>);
+    forward!(needs_clocks => first_step_skewing_clock(&self) -> Option<&PlannedStep>);
+    forward!(leaves_faults => may_leave_faults(&self) -> bool);
 }
 
 #[doc(hidden)]
 impl PlannedStep {
-    pub fn deed(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
-        self.parse_action(nodes)
-    }
-    pub fn program(&self) -> Option<&str> {
-        self.exec_command()
-    }
+    forward!(deed => parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError>);
+    forward!(program => exec_command(&self) -> Option<&str>);
 }
 
 #[doc(hidden)]
 impl RecordedEvent {
-    pub fn of(value: Value) -> Self {
-        Self::from_json(value)
-    }
-    pub fn names(&self, key: &str) -> Vec<String> {
-        self.name_list_field(key)
-    }
+    forward!(of => from_json(value: Value) -> Self);
+    forward!(names => name_list_field(&self, key: &str) -> Vec<String>);
 }
 
 #[doc(hidden)]
 impl RunDir {
-    pub fn json(&self, name: &str, value: &impl serde::Serialize) -> Result<(), LabError> {
-        self.write_json(name, value)
-    }
+    forward!(json => write_json(
+        &self, name: &str, value: &impl serde::Serialize
+    ) -> Result<(), LabError>);
     pub fn lines<T: serde::Serialize>(
         &self,
         name: &str,
@@ -111,54 +68,33 @@ impl RunDir {
 
 #[doc(hidden)]
 impl RunJson {
-    pub fn of(value: &Value) -> Self {
-        Self::from_json(value)
-    }
-    pub fn broken(&self) -> Vec<&CheckResult> {
-        self.failed_checks()
-    }
-    pub fn failed_check(&self) -> Option<&CheckResult> {
-        self.root_failed_check()
-    }
+    forward!(of => from_json(value: &Value) -> Self);
+    forward!(broken => failed_checks(&self) -> Vec<&CheckResult>);
+    forward!(failed_check => root_failed_check(&self) -> Option<&CheckResult>);
 }
 
 #[doc(hidden)]
 impl RunOutcome {
-    pub fn of(word: &str) -> Self {
-        Self::from_name(word)
-    }
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
+    forward!(of => from_name(word: &str) -> Self);
+    forward!(word => as_str(self) -> &'static str);
 }
 
 #[doc(hidden)]
 impl crate::scenario::HostMonitor {
-    pub fn mark(&self) -> crate::scenario::runner::host_monitor::IntervalStart {
-        self.start_interval()
-    }
-    pub fn since(
-        &self,
-        mark: crate::scenario::runner::host_monitor::IntervalStart,
-    ) -> crate::scenario::runner::host_monitor::HostReading {
-        self.reading_since(mark)
-    }
+    forward!(mark => start_interval(&self) -> crate::scenario::runner::host_monitor::IntervalStart);
+    forward!(since => reading_since(
+        &self, mark: crate::scenario::runner::host_monitor::IntervalStart
+    ) -> crate::scenario::runner::host_monitor::HostReading);
 }
 
 #[doc(hidden)]
 impl crate::scenario::Verdict {
-    pub fn rank(self) -> u8 {
-        self.exit_precedence()
-    }
+    forward!(rank => exit_precedence(self) -> u8);
 }
 
 #[doc(hidden)]
 impl crate::scenario::artifacts::read::RunData {
-    pub fn gaps(
-        &self,
-        min_us: u64,
-        max_count: usize,
-    ) -> Vec<crate::scenario::artifacts::load_series::WriteGap> {
-        self.longest_write_gaps(min_us, max_count)
-    }
+    forward!(gaps => longest_write_gaps(
+        &self, min_us: u64, max_count: usize
+    ) -> Vec<crate::scenario::artifacts::load_series::WriteGap>);
 }

@@ -4,50 +4,30 @@ use super::*;
 
 #[doc(hidden)]
 impl Connection {
-    pub fn launch_to_measure(net: NetKind) -> Result<Self, LabError> {
-        Self::launch_for_benchmark(net)
-    }
-    pub fn ender(&self) -> Result<impl FnOnce() + Send + use<>, LabError> {
-        self.write_half_closer()
-    }
-    pub fn wait_closed(self) {
-        self.wait_for_supervisor_exit()
-    }
+    forward!(launch_to_measure => launch_for_benchmark(net: NetKind) -> Result<Self, LabError>);
+    forward!(ender => write_half_closer(&self) -> Result<impl FnOnce() + Send + use<>, LabError>);
+    forward!(wait_closed => wait_for_supervisor_exit(self));
 }
 
 #[doc(hidden)]
 impl LabDir {
-    pub fn note(&self, belongings: &CleanupList) -> Result<(), LabError> {
-        self.save_cleanup_list(belongings)
-    }
+    forward!(note => save_cleanup_list(&self, belongings: &CleanupList) -> Result<(), LabError>);
 }
 
 #[doc(hidden)]
 impl ProgressSink {
-    pub fn tell(&self, news: ProgressMessage) {
-        self.send(news)
-    }
+    forward!(tell => send(&self, news: ProgressMessage));
 }
 
 #[doc(hidden)]
 impl RuntimeDir {
-    pub fn home(&self, name: &str) -> Result<LabDir, LabError> {
-        self.lab_dir(name)
-    }
-    pub fn last_words(&self, lab: &str) -> Result<PathBuf, LabError> {
-        self.startup_logs_dir(lab)
-    }
-    pub fn labs(&self) -> Result<Vec<String>, LabError> {
-        self.list_running_and_clean_up()
-    }
-    pub fn sweep_after(supervisor: nix::unistd::Pid) -> Result<(), LabError> {
-        Self::clean_up_after_supervisor(supervisor)
-    }
-    pub fn claim(
-        &self,
-        name: &str,
-        cleanup: &CleanupList,
-    ) -> Result<(LabDir, crate::supervisor::lab_dir::LabLock), LabError> {
-        self.create_and_lock_lab_dir(name, cleanup)
-    }
+    forward!(home => lab_dir(&self, name: &str) -> Result<LabDir, LabError>);
+    forward!(last_words => startup_logs_dir(&self, lab: &str) -> Result<PathBuf, LabError>);
+    forward!(labs => list_running_and_clean_up(&self) -> Result<Vec<String>, LabError>);
+    forward!(sweep_after => clean_up_after_supervisor(
+        supervisor: nix::unistd::Pid
+    ) -> Result<(), LabError>);
+    forward!(claim => create_and_lock_lab_dir(
+        &self, name: &str, cleanup: &CleanupList
+    ) -> Result<(LabDir, crate::supervisor::lab_dir::LabLock), LabError>);
 }
