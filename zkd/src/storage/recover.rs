@@ -252,10 +252,7 @@ impl Replay {
                 });
             }
             let zkd_epoch = marker.and_then(|marker| marker.zkd_epoch);
-            if self.replayed.is_multiple_of(PREFETCH_TXNS as u64) {
-                self.tree.prefetch(logs.peek_txns().take(PREFETCH_TXNS));
-            }
-            let digest = self.apply(&record).map_err(|e| {
+            let digest = self.apply(&record, logs.peek_txns()).map_err(|e| {
                 let what = format!("failed to decode transaction {}: {e}", record.zxid);
                 StorageError::corrupt(&disk.path(Dir::Log, logs.file()), record.offset, what)
             })?;
@@ -306,8 +303,16 @@ impl Replay {
         }
     }
 
-    /// Applies a transaction to the tree, and returns the digest that it carries.
-    fn apply(&mut self, record: &LogRecord) -> Result<Option<TxnDigest>, DecodeError> {
+    /// Applies a transaction to the tree, and returns the digest that it carries. Now and then,
+    /// also prefetches the znodes of the `upcoming` transactions.
+    fn apply<'a>(
+        &mut self,
+        record: &LogRecord,
+        upcoming: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<Option<TxnDigest>, DecodeError> {
+        if self.replayed.is_multiple_of(PREFETCH_TXNS as u64) {
+            self.tree.prefetch(upcoming.take(PREFETCH_TXNS));
+        }
         let txn = TxnRecord::from_bytes(&record.txn)?;
         // Ignore the result: on a fuzzy tree, the znode may already exist or be gone.
         let _applied = self.tree.apply(&txn, &mut ());
