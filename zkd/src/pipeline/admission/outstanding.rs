@@ -230,7 +230,7 @@ impl OutstandingTracker {
         self.output_bytes() > self.memory_max() / 8 * OUTPUT_EIGHTHS_MAX
     }
 
-    /// Returns true if large responses alone exceed the memory limit.
+    /// Returns true if large responses alone exceed the memory limit plus the spare memory.
     pub(crate) fn is_output_memory_exhausted(&self) -> bool {
         self.output_bytes() > self.memory_max()
     }

@@ -1,7 +1,7 @@
-//! Reuses the small blocks that the driver's thread frees, so that a steady stream of writes needs
-//! no call of `malloc`.
+//! Reuses the small blocks that the driver's thread frees, so that a steady stream of writes calls
+//! `malloc` far less often.
 //!
-//! A write needs about 12 such blocks for its path and identities, and a batch frees thousands at
+//! A write needs several such blocks for its path and identities, and a batch frees thousands at
 //! once, whereas glibc's thread cache holds 7 of each size. mimalloc handles that well, but needed
 //! 28 % more memory.
 
