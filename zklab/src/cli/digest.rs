@@ -25,5 +25,6 @@ pub struct DigestArgs {
 /// Parses a zxid. Earlier releases accepted this option without the prefix `0x`.
 fn zxid(text: &str) -> Result<i64, String> {
     let zxid = super::value::zxid(text).map(|zxid| zxid.0);
-    zxid.or_else(|error| i64::from_str_radix(text, 16).map_err(|_| error))
+    let digits = text.strip_prefix("0x").unwrap_or(text);
+    zxid.or_else(|error| i64::from_str_radix(digits, 16).map_err(|_| error))
 }
