@@ -4,9 +4,10 @@
 pub(crate) mod state;
 
 use std::net::IpAddr;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::state::{ConnectionCounters, ConnectionState};
 use super::Waker;
@@ -68,6 +69,44 @@ pub struct ServerCnxn {
     state: Mutex<ConnectionState>,
 }
 
+/// The only way to change a connection's state. It updates the server-wide counters before it
+/// releases the lock, so that they never miss a change.
+pub(super) struct StateGuard<'a> {
+    state: MutexGuard<'a, ConnectionState>,
+    tracker: &'a OutstandingTracker,
+}
+
+impl StateGuard<'_> {
+    /// Updates the counters without releasing the lock.
+    #[inline]
+    pub(super) fn report_now(&mut self) {
+        self.state.report_usage(self.tracker);
+    }
+}
+
+impl Deref for StateGuard<'_> {
+    type Target = ConnectionState;
+
+    #[inline]
+    fn deref(&self) -> &ConnectionState {
+        &self.state
+    }
+}
+
+impl DerefMut for StateGuard<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut ConnectionState {
+        &mut self.state
+    }
+}
+
+impl Drop for StateGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.report_now();
+    }
+}
+
 impl ServerCnxn {
     pub(super) fn new(
         id: ConnId,
@@ -92,34 +131,33 @@ impl ServerCnxn {
     /// Adds identities that the client established before its first frame, for example with a TLS
     /// certificate.
     pub fn add_identities(&self, more: Vec<Id>) {
-        let mut state = self.state.lock();
+        let mut state = self.state_mut();
         state.session.ids = auth::merge_ids(&state.session.ids, more);
     }
 
     /// Takes the Kerberos token that awaits verification, if any.
     #[must_use]
     pub fn take_unverified_gss_token(&self) -> Option<Vec<u8>> {
-        self.state.lock().session.sasl.take_unverified_gss_token()
+        self.state_mut().session.sasl.take_unverified_gss_token()
     }
 
     /// Supplies the result of verifying the token from [`Self::take_unverified_gss_token`].
     pub fn set_gss_outcome(&self, outcome: Result<GssOutcome, String>) {
-        self.state.lock().session.sasl.set_gss_outcome(outcome);
+        self.state_mut().session.sasl.set_gss_outcome(outcome);
     }
 
     /// Aborts the connection because the client has read none of the `bytes` that its task buffers
     /// for `ms` milliseconds.
     pub fn abort_stalled(&self, bytes: usize, ms: u64) {
-        let mut state = self.state.lock();
+        let mut state = self.state_mut();
         let waiting = bytes + state.output.len();
         state.abort(CloseReason::NotReading(waiting, ms));
-        state.report_usage(&self.outstanding_tracker);
     }
 
     /// Returns true if the connection was aborted, so that unsent output can be discarded.
     #[must_use]
     pub fn is_aborted(&self) -> bool {
-        self.state.lock().flow.is_aborted
+        self.state().flow.is_aborted
     }
 
     /// Moves the pending output to the end of `out`.
@@ -135,9 +173,8 @@ impl ServerCnxn {
 
     #[inline]
     fn take_output_with(&self, take: impl FnOnce(&mut Output)) -> OutputStatus {
-        let mut state = self.state.lock();
+        let mut state = self.state_mut();
         state.take_output(take);
-        state.report_usage(&self.outstanding_tracker);
         OutputStatus {
             close: state.is_output_finished(),
             given_up: state.flow.is_aborted,
@@ -151,13 +188,13 @@ impl ServerCnxn {
 
     /// Counts the response to a four-letter word, which bypasses the output buffer.
     pub(crate) fn record_four_letter_response(&self, bytes: usize, now: Instant) {
-        self.state.lock().activity.counts_mut(now).sent_bytes += bytes as u64;
+        self.state_mut().activity.counts_mut(now).sent_bytes += bytes as u64;
     }
 
     /// Takes the reason why the server closed the connection, so that it is logged once. Returns
     /// `None` if there is none.
     pub fn take_close_reason(&self) -> Option<CloseReason> {
-        self.state.lock().close_reason.take()
+        self.state_mut().close_reason.take()
     }
 
     /// Returns the connection's id.
@@ -175,7 +212,7 @@ impl ServerCnxn {
     /// Returns the session id, or 0 before the handshake.
     #[must_use]
     pub fn session(&self) -> SessionId {
-        self.state.lock().session.id
+        self.state().session.id
     }
 
     /// Returns the time at which the connection was accepted.
@@ -187,16 +224,27 @@ impl ServerCnxn {
     /// Returns the statistics that the `cons` command reports.
     #[must_use]
     pub fn stats(&self) -> ConnectionStats {
-        let state = self.state.lock();
+        let state = self.state();
         state.stats(self.id, self.peer, self.accepted_at, self.touch.last())
     }
 
     pub(super) fn reset_stats(&self) {
-        self.state.lock().counters = ConnectionCounters::default();
+        self.state_mut().counters = ConnectionCounters::default();
     }
 
-    pub(super) fn state(&self) -> &Mutex<ConnectionState> {
-        &self.state
+    /// Locks the state for reading.
+    #[inline]
+    pub(super) fn state(&self) -> impl Deref<Target = ConnectionState> {
+        self.state.lock()
+    }
+
+    /// Locks the state for a change.
+    #[inline]
+    pub(super) fn state_mut(&self) -> StateGuard<'_> {
+        StateGuard {
+            state: self.state.lock(),
+            tracker: &self.outstanding_tracker,
+        }
     }
 
     pub(super) fn touch(&self) -> &Arc<TouchCell> {
@@ -209,16 +257,15 @@ impl ServerCnxn {
 
     /// Closes the connection like [`Self::shut_down`], and records the reason for the server log.
     pub(super) fn close_with(&self, reason: CloseReason) -> ReadInterest {
-        self.state.lock().close_reason = Some(reason);
+        self.state_mut().close_reason = Some(reason);
         self.shut_down()
     }
 
     /// Stops processing requests and drops the pending ones. Output that is already encoded is
     /// still sent.
     pub(super) fn shut_down(&self) -> ReadInterest {
-        let mut state = self.state.lock();
+        let mut state = self.state_mut();
         state.shut_down();
-        state.report_usage(&self.outstanding_tracker);
         if let Some(entry) = state.flow.throttled.take() {
             self.outstanding_tracker.throttled_connections.remove(entry);
         }

@@ -83,7 +83,7 @@ impl ServerCnxn {
         now: Now,
         submit: &mut impl Extend<DriverSubmission>,
     ) -> ReadInterest {
-        let phase = self.state().lock().phase;
+        let phase = self.state().phase;
         match phase {
             ConnectionPhase::Accepted => self.handle_first_frame(server, input, now, submit),
             ConnectionPhase::Handshaking { .. } => ReadInterest::Hold,
@@ -119,7 +119,7 @@ impl ServerCnxn {
 
     /// Touches the session because the client was active, although no request was processed.
     pub fn touch_session(&self, server: &ZkServer, now: Instant) {
-        if self.state().lock().phase == ConnectionPhase::Serving {
+        if self.state().phase == ConnectionPhase::Serving {
             server.touches().touch(self.touch(), now);
         }
     }
@@ -127,10 +127,9 @@ impl ServerCnxn {
     /// Records how many bytes the connection's task buffers: unprocessed input and unsent output.
     /// They count toward `clientMemoryMaxBytes`.
     pub fn set_buffered_bytes(&self, server: &ZkServer, bytes: usize) {
-        let mut state = self.state().lock();
+        let mut state = self.state_mut();
         if !state.flow.is_aborted {
             state.flow.task_buffer_bytes = bytes;
-            state.report_usage(&self.outstanding_tracker);
         }
         drop(state);
         server.enforce_limits();
@@ -141,7 +140,7 @@ impl ServerCnxn {
     #[must_use]
     pub fn has_throttled_to_drop_on_eof(&self, server: &ZkServer) -> bool {
         let load = &server.options().load;
-        load.drops_stale && load.stale_by_connection && self.state().lock().flow.throttled.is_some()
+        load.drops_stale && load.stale_by_connection && self.state().flow.throttled.is_some()
     }
 
     fn handle_first_frame(
@@ -159,7 +158,7 @@ impl ServerCnxn {
             if word == FourLetterWord::Stmk && input.len() < FourLetterWord::STMK_LENGTH {
                 return ReadInterest::Read;
             }
-            let mut state = self.state().lock();
+            let mut state = self.state_mut();
             state.phase = ConnectionPhase::Closing;
             state.counters.received += 1;
             drop(state);
@@ -176,7 +175,7 @@ impl ServerCnxn {
         };
         let request = ConnectRequest::decode(&mut Reader::new(&input[4..4 + length]));
         input.advance(4 + length);
-        self.state().lock().counters.received += 1;
+        self.state_mut().counters.received += 1;
         server.count_first_packet();
         match request {
             Ok(request) => server.handshake(self, &request, now, submit),
@@ -236,7 +235,7 @@ impl ServerCnxn {
         let mut submits = Vec::new();
         let tree =
             server.lock_counting_contention(server.tree().try_read(), || server.tree().read());
-        let mut state = self.state().lock();
+        let mut state = self.state_mut();
         let mut processor = FrameProcessor {
             read_ctx: server.read_context(&tree, self.id()),
             now,
@@ -269,16 +268,21 @@ impl ServerCnxn {
         state.submit_move_check(self.id(), processor.submit);
         let (requests, bytes) = (processor.stats.received, input_len - input.len());
         state.activity.record_input(requests, bytes, now.instant);
-        state.report_usage(&self.outstanding_tracker);
         let stats = processor.stats;
-        drop(tree);
-        if !submits.is_empty() {
+        // The next commit looks for ready responses in the counters, so they are updated while the
+        // tree is locked. The driver is woken only once it can lock the tree.
+        if submits.is_empty() {
+            drop(state);
+            drop(tree);
+        } else {
+            state.report_now();
+            drop(tree);
             if !state.flow.pipelines() {
                 self.outstanding_tracker.window.narrow(now.instant);
             }
             submit.extend(submits);
+            drop(state);
         }
-        drop(state);
         if stats.received > 0 {
             server.touches().touch(self.touch(), now.instant);
         }

@@ -484,8 +484,7 @@ impl ZkServer {
         let load = Arc::clone(&self.outstanding_tracker);
         let cnxn = Arc::new(ServerCnxn::new(conn, peer, waker, load, now));
         if let Some(threshold) = self.options.load.large_request_threshold {
-            cnxn.state()
-                .lock()
+            cnxn.state_mut()
                 .set_large_threshold(threshold.saturating_sub(HEADER_LEN));
         }
         registry.by_id.insert(conn, Arc::clone(&cnxn));
@@ -522,7 +521,7 @@ impl ZkServer {
     pub fn close_timed_out(&self, now: Instant) {
         let registry = self.registry.lock();
         for cnxn in registry.by_id.values() {
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             match state.phase {
                 ConnectionPhase::Accepted => {
                     let age_ms = now.ms_since(cnxn.accepted_at());
@@ -547,7 +546,6 @@ impl ZkServer {
                 ConnectionPhase::Handshaking { .. } | ConnectionPhase::Closing => continue,
             }
             state.shut_down();
-            state.report_usage(&self.outstanding_tracker);
             drop(state);
             cnxn.wake();
         }

@@ -620,7 +620,7 @@ impl ConnectionState {
 
     /// Reports changes in this connection's usage to the server-wide counters.
     #[inline]
-    pub(crate) fn report_usage(&mut self, load: &OutstandingTracker) {
+    pub(super) fn report_usage(&mut self, load: &OutstandingTracker) {
         let usage = self.usage();
         if usage.is_negligible() && self.flow.reported.is_negligible() {
             return; // Fast path, taken by every small read.

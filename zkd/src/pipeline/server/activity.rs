@@ -15,7 +15,7 @@ impl ZkServer {
     /// Moves the activity of a closing connection to the server's record. The caller must hold the
     /// registry's lock, so that a snapshot counts the connection exactly once.
     pub(super) fn retain_activity(&self, cnxn: &ServerCnxn) {
-        let state = cnxn.state().lock();
+        let state = cnxn.state();
         let activity = &self.metrics.activity;
         activity.record_closed(&state.activity, state.session.id);
     }
@@ -25,7 +25,7 @@ impl ZkServer {
         let registry = self.registry.lock();
         let mut snapshot = self.metrics.activity.snapshot(now);
         let connections = registry.by_id.values().map(|cnxn| {
-            let state = cnxn.state().lock();
+            let state = cnxn.state();
             OpenConnection {
                 id: cnxn.id(),
                 peer: SocketAddr::new(cnxn.peer(), 0),

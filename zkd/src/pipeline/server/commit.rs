@@ -61,7 +61,7 @@ impl TriggerSink for CommitBatch<'_> {
             let Some(cnxn) = self.registry.by_id.get(conn) else {
                 continue;
             };
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             state.on_watch_fired();
             let auth = &self.server.options.auth;
             let may_read = auth.permits_or_skips_acl(acl, perms::READ, &state.session.ids);
@@ -75,7 +75,6 @@ impl TriggerSink for CommitBatch<'_> {
             });
             events += 1;
             state.activity.counts_mut(self.now).events += 1;
-            state.report_usage(&self.server.outstanding_tracker);
             self.stats.sent += 1;
             schedule_wake(&mut state, cnxn, &mut self.to_wake);
         }
@@ -200,7 +199,7 @@ impl<'a> CommitBatch<'a> {
     /// If the responses need more than 1/8 of the client memory limit, the connection is aborted:
     /// its client keeps sending requests without reading, and the znodes have grown since.
     fn encode_ready_responses(&mut self, tree: &DataTree, cnxn: &Arc<ServerCnxn>) {
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         if !state.has_ready_response_before_submitted() {
             return;
         }
@@ -219,7 +218,6 @@ impl<'a> CommitBatch<'a> {
             let bytes = state.usage().total_bytes.max(state.output.len());
             state.abort(CloseReason::Memory(bytes, max));
         }
-        state.report_usage(&self.server.outstanding_tracker);
         schedule_wake(&mut state, cnxn, &mut self.to_wake);
     }
 
@@ -252,11 +250,7 @@ impl<'a> CommitBatch<'a> {
             return;
         };
         self.encode_ready_responses(tree, &cnxn);
-        while cnxn
-            .state()
-            .lock()
-            .has_pending_sync_before_write(&record.header)
-        {
+        while cnxn.state().has_pending_sync_before_write(&record.header) {
             self.on_sync_done(tree, cnxn.id());
             self.encode_ready_responses(tree, &cnxn);
         }
@@ -294,7 +288,7 @@ impl<'a> CommitBatch<'a> {
         let Some(cnxn) = self.registry.by_session.get(&session).cloned() else {
             return;
         };
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         let is_open = |state: &ConnectionState| {
             matches!(
                 state.phase,
@@ -341,7 +335,6 @@ impl<'a> CommitBatch<'a> {
                 self.registry.by_session.remove(&session);
             }
         }
-        state.report_usage(&self.server.outstanding_tracker);
         if should_wake {
             schedule_wake(&mut state, &cnxn, &mut self.to_wake);
         }
@@ -356,9 +349,8 @@ impl<'a> CommitBatch<'a> {
         };
         self.encode_ready_responses(tree, &cnxn);
         let read_ctx = self.server.read_context(tree, conn);
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         let progressed = state.on_sync_done(&read_ctx, self.now, &mut self.stats);
-        state.report_usage(&self.server.outstanding_tracker);
         if progressed {
             schedule_wake(&mut state, &cnxn, &mut self.to_wake);
         }
@@ -378,7 +370,7 @@ impl<'a> CommitBatch<'a> {
             return;
         };
         if !matches!(
-            cnxn.state().lock().phase,
+            cnxn.state().phase,
             ConnectionPhase::Handshaking { reattach: true, .. }
         ) {
             return;
@@ -391,7 +383,7 @@ impl<'a> CommitBatch<'a> {
 
     /// Handles a createSession transaction: a new session, an upgraded local one, or a new timeout.
     fn on_session_created(&mut self, cnxn: &Arc<ServerCnxn>) {
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         let was_local = std::mem::replace(&mut state.session.scope, SessionScope::Global)
             != SessionScope::Global;
         let is_new = matches!(
@@ -413,7 +405,7 @@ impl<'a> CommitBatch<'a> {
 
     /// Sends the connect response, which reports whether the session `exists`.
     fn finish_handshake(&mut self, cnxn: &Arc<ServerCnxn>, exists: bool) {
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         let ConnectionPhase::Handshaking { has_read_only, .. } = state.phase else {
             return;
         };
@@ -421,7 +413,6 @@ impl<'a> CommitBatch<'a> {
         if exists && leases.has_ended(cnxn.touch(), self.now) {
             // The leader's response is older than the lease, so the session may have expired since.
             state.close_with(CloseReason::LeaseEnded);
-            state.report_usage(&self.server.outstanding_tracker);
         } else {
             let session = if exists {
                 state.session.id

@@ -123,10 +123,9 @@ impl ZkServer {
         mut change: impl FnMut(&mut ConnectionState),
     ) {
         for cnxn in registry.by_id.values() {
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             if is_selected(&state) {
                 change(&mut state);
-                state.report_usage(&self.outstanding_tracker);
                 if state.failover_deadline().is_none() {
                     cnxn.wake();
                 }

@@ -71,7 +71,7 @@ impl ZkServer {
         }
         if read_only {
             self.touches.touch(cnxn.touch(), now.instant);
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             state.session.read_only = !planted::is(Planted::ReadOnlyWrites);
             self.send_local_connect_response(
                 &mut state,
@@ -94,7 +94,7 @@ impl ZkServer {
         submit: &mut impl Extend<DriverSubmission>,
     ) -> ReadInterest {
         let mut registry = self.registry.lock();
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         let (
             ConnectionPhase::Handshaking {
                 reattach,
@@ -121,7 +121,6 @@ impl ZkServer {
                 submit.extend([DriverSubmission::Request(
                     state.begin_session_takeover(cnxn.id()),
                 )]);
-                state.report_usage(&self.outstanding_tracker);
             }
         } else if reattach {
             let revalidate = DriverSubmission::Revalidate {
@@ -133,7 +132,6 @@ impl ZkServer {
             // session's requests from other servers, so the `sync` request covers all earlier
             // writes.
             let sync = DriverSubmission::Request(state.begin_session_takeover(cnxn.id()));
-            state.report_usage(&self.outstanding_tracker);
             submit.extend([revalidate, sync]);
         } else {
             submit.extend([DriverSubmission::Request(
@@ -198,7 +196,7 @@ impl ZkServer {
         if is_password_valid && self.tree.read().sessions().contains_key(&session) {
             return Some(cnxn.shut_down());
         }
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         state.session.read_only = read_only;
         self.send_local_connect_response(
             &mut state,
@@ -222,7 +220,7 @@ impl ZkServer {
         let Some(shared) = registry.by_id.get(&cnxn.id()).cloned() else {
             return false;
         };
-        let mut state = cnxn.state().lock();
+        let mut state = cnxn.state_mut();
         if state.phase != ConnectionPhase::Accepted || !self.mode().accepts_clients() {
             return false;
         }

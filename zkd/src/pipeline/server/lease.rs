@@ -30,13 +30,12 @@ impl ZkServer {
         if let Some(cnxn) = self.registry.lock().by_session.get(&session) {
             // The leader may have confirmed a handshake before it ended the session.
             cnxn.touch().revoke_lease();
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             if !matches!(
                 state.phase,
                 ConnectionPhase::Handshaking { .. } | ConnectionPhase::Closing
             ) {
                 state.close_with(CloseReason::Ended(session));
-                state.report_usage(&self.outstanding_tracker);
                 cnxn.wake();
             }
         }
@@ -70,7 +69,7 @@ impl ZkServer {
     pub(crate) fn close_lease_expired(&self, now: Instant) -> Option<RemainingLeases> {
         let mut remaining: Option<RemainingLeases> = None;
         for cnxn in self.registry.lock().by_id.values() {
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             if matches!(
                 state.phase,
                 ConnectionPhase::Accepted | ConnectionPhase::Closing
@@ -87,7 +86,6 @@ impl ZkServer {
             };
             if end <= now {
                 self.end_lease(cnxn, &mut state);
-                state.report_usage(&self.outstanding_tracker);
                 cnxn.wake();
                 continue;
             }

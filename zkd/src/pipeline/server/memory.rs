@@ -29,7 +29,7 @@ impl ZkServer {
     /// Returns true if the connection's deferred read needs a large amount of new memory.
     pub(crate) fn needs_output_memory(&self, cnxn: &ServerCnxn) -> bool {
         let tree = self.tree().read();
-        match cnxn.state().lock().oldest_request() {
+        match cnxn.state().oldest_request() {
             Some(PendingRequest::Read { op, body, .. }) => self
                 .read_context(&tree, cnxn.id())
                 .allocates_much(*op, body),
@@ -69,9 +69,8 @@ impl ZkServer {
         };
         drop(watches);
         if let Some(cnxn) = self.registry.lock().by_id.get(&conn) {
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             state.abort(CloseReason::Watches(bytes, max));
-            state.report_usage(&self.outstanding_tracker);
             drop(state);
             cnxn.wake();
         }
@@ -86,7 +85,7 @@ impl ZkServer {
         let mut holders: Vec<_> = registry
             .by_id
             .values()
-            .map(|cnxn| (cnxn.state().lock().flow.reported.total_bytes, cnxn))
+            .map(|cnxn| (cnxn.state().flow.reported.total_bytes, cnxn))
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
         holders.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
@@ -94,12 +93,11 @@ impl ZkServer {
             if !self.outstanding_tracker.memory_exceeds_eighths(7) {
                 return;
             }
-            let mut state = cnxn.state().lock();
+            let mut state = cnxn.state_mut();
             state.abort(CloseReason::Memory(
                 bytes,
                 self.outstanding_tracker.memory_max(),
             ));
-            state.report_usage(&self.outstanding_tracker);
             drop(state);
             cnxn.wake();
         }

@@ -28,7 +28,7 @@ fn concurrent_reconnects_leave_one_connection() {
     for cnxn in &connections {
         assert!(server.bind_session(cnxn, session, 4000, phase));
     }
-    let phases = connections.map(|cnxn| cnxn.state().lock().phase);
+    let phases = connections.map(|cnxn| cnxn.state().phase);
     assert_eq!(phases, [ConnectionPhase::Closing, phase]);
 }
 
