@@ -79,9 +79,12 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
             mark,
             send_after_write,
         } = batch;
-        driver
-            .batches_awaiting_fsync()
-            .push_back((mark, send_after_write));
+        let awaiting = driver.batches_awaiting_fsync();
+        debug_assert!(
+            awaiting.back().is_none_or(|(last, _)| *last < mark),
+            "batch ids increase, so that an fsync releases no packet of a later batch"
+        );
+        awaiting.push_back((mark, send_after_write));
         driver.store(write, mark);
     }
     driver.deliver(&deliver);

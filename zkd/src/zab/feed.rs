@@ -185,7 +185,13 @@ impl Feed {
         while let Some((_, packet)) = self.held.pop_front_if(|(after, _)| *after <= committed) {
             match packet.kind {
                 packet::NEWLEADER => self.stage = FeedStage::NewLeader,
-                packet::UPTODATE => self.stage = FeedStage::UpToDate,
+                packet::UPTODATE => {
+                    debug_assert!(
+                        self.stage > FeedStage::History,
+                        "NEWLEADER precedes UPTODATE"
+                    );
+                    self.stage = FeedStage::UpToDate;
+                }
                 _ => {}
             }
             send.push((self.link, Outgoing::Packet(packet)));
@@ -214,12 +220,21 @@ impl Feed {
     }
 
     fn send_proposal(&mut self, txn: &Proposal, send: &mut Vec<(LinkId, Outgoing)>) {
+        debug_assert!(
+            txn.zxid > self.proposed,
+            "proposals are sent once, in order"
+        );
         self.proposed = txn.zxid;
         let packet = QuorumPacket::with_payload(packet::PROPOSAL, txn.zxid, txn.txn.clone());
         send.push((self.link, Outgoing::Packet(packet)));
     }
 
     fn send_commit(&mut self, txn: &Proposal, send: &mut Vec<(LinkId, Outgoing)>) {
+        debug_assert!(txn.zxid > self.committed, "commits are sent once, in order");
+        debug_assert!(
+            self.kind == LearnerKind::Observer || txn.zxid <= self.proposed,
+            "a follower receives a proposal before its commit"
+        );
         self.committed = txn.zxid;
         self.proposed = self.proposed.max(txn.zxid);
         let designated = self.designated.pop_front_if(|(zxid, _)| *zxid <= txn.zxid);

@@ -166,6 +166,10 @@ impl Leader {
     /// Sends the DIFF, TRUNC or SNAP and starts the learner's feed at the same position, so that no
     /// transaction can fall between them (ZOOKEEPER-962, 3104). With `from_log`, the mode is DIFF.
     fn send_history(&mut self, id: LinkId, from_log: Option<Feed>) {
+        debug_assert!(
+            self.phase >= LeaderPhase::Synchronizing,
+            "a learner is synchronized only after a quorum has accepted the epoch"
+        );
         let Some(link) = self.links.get(&id) else {
             return;
         };

@@ -398,6 +398,10 @@ impl Leader {
     }
 
     pub(super) fn send_leader_info(&mut self, id: LinkId) {
+        debug_assert!(
+            self.is_epoch_stored,
+            "acceptedEpoch is durable before LEADERINFO"
+        );
         let limit = self.init_limit_ms();
         if let Some(link) = self.links.get_mut(&id) {
             link.phase = LinkPhase::AckEpoch;
@@ -499,6 +503,10 @@ impl Leader {
     /// Sends UPTODATE, which lets the learner serve clients. The epoch must be established, or
     /// those clients could read uncommitted transactions.
     pub(super) fn send_up_to_date(&mut self, id: LinkId) {
+        debug_assert!(
+            self.phase == LeaderPhase::Broadcast,
+            "a learner serves only after a quorum has acknowledged NEWLEADER"
+        );
         let timeout_ms = self.sync_limit_ms();
         if let Some(link) = self.links.get_mut(&id) {
             link.phase = LinkPhase::Serving;

@@ -128,6 +128,10 @@ impl PendingWrites {
     /// Records that `committed` was delivered to the tree. Call this after [`Self::take_batch`].
     pub(super) fn on_delivered(&mut self, committed: &[Proposal]) {
         let Some(last) = committed.last() else { return };
+        debug_assert!(
+            committed.is_sorted_by(|earlier, later| earlier.zxid < later.zxid),
+            "transactions are delivered once, in zxid order"
+        );
         self.last_delivered_zxid = self.last_delivered_zxid.max(last.zxid);
         let logged = &mut self.logged_uncommitted;
         while logged.pop_front_if(|txn| txn.zxid <= last.zxid).is_some() {}
