@@ -23,6 +23,7 @@ fn clock_offset(lab: &LabFixture, path: &str) -> i64 {
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "clock faults need x86-64")]
 fn clock_skew_persists_across_restarts_until_healed() {
     let lab = LabFixture::new();
     lab.expect(0, "up --nodes 3 --net loopback --tick 200ms");

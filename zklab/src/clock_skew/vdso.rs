@@ -152,6 +152,14 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(not(target_arch = "x86_64"))]
+    fn other_architectures_are_reported_as_unsupported() {
+        let error = Vdso::read_own().err().unwrap();
+        assert!(error.to_string().contains("only x86-64"), "{error}");
+    }
+
+    #[test]
+    #[cfg(target_arch = "x86_64")]
     fn own_vdso_has_time_functions_and_free_space() {
         let image = Vdso::read_own().unwrap();
         let mut offsets: Vec<_> = image.functions().map(|(at, _, _)| at).collect();
@@ -171,6 +179,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_arch = "x86_64")]
     fn rejects_invalid_vdso() {
         let whole = Vdso::read_own().unwrap().bytes;
         for length in (0..whole.len()).step_by(7) {

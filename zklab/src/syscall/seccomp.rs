@@ -273,13 +273,13 @@ fn build_filter(options: FilterOptions) -> Vec<libc::sock_filter> {
         filter.extend([bpf(JEQ, 0, 1, call as u32), bpf(RETURN, 0, 0, NOTIFY)]);
     }
     // Calls that are intercepted only with certain flags: (call, argument index, flags).
-    let mut flagged = vec![
+    let flagged = [
         (libc::SYS_msync, 2, libc::MS_SYNC as u32),
         (libc::SYS_openat, 2, libc::O_DSYNC as u32),
         (libc::SYS_pwritev2, 5, DURABLE_WRITE_FLAGS),
+        #[cfg(target_arch = "x86_64")]
+        (libc::SYS_open, 1, libc::O_DSYNC as u32),
     ];
-    #[cfg(target_arch = "x86_64")]
-    flagged.push((libc::SYS_open, 1, libc::O_DSYNC as u32));
     for (call, argument, flags) in flagged {
         let offset = arg_offset(argument);
         filter.extend([
