@@ -11,6 +11,7 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import ConnectionClosedError, ConnectionLoss, NodeExistsError, OperationTimeoutError
 from kazoo.retry import KazooRetry
 from tree import converged
+from short_sessions import ephemeral_owner
 from wire import Closed, Raw, eventually
 
 
@@ -305,8 +306,7 @@ def test_watches_move_with_their_session(t):
 @test("five")
 def test_ephemerals_of_a_dead_client_go_after_a_failover(t):
     leader = t.ensemble.leader()
-    c = Raw(t.ensemble.followers()[0].host, timeout_ms=2000)
-    c.made(t.path, flags=1)
+    c = ephemeral_owner(t.ensemble.followers()[0].host, t.path)
     c.abandon()
     leader.kill()
     t.ensemble.ready()

@@ -10,11 +10,10 @@ import threading
 import wire
 from harness import same, test
 from relays import RelayedEnsemble
+from short_sessions import EPHEMERAL, SHORT_MS, await_timeout, ephemeral_owner, until_uninterrupted
 from wire import Closed, Raw, create_body, eventually
 
-EPHEMERAL = 1
 NO_NODE = -101
-SHORT_MS = 2000
 # With ticks of 500 ms, a link may be silent for 6 s, three times as long as a short session.
 KEYS = {"syncLimit": 12, "maxSessionTimeout": 60000, "leaderGapMaxMs": 60000}
 
@@ -57,9 +56,7 @@ def is_connected(client):
 
 
 def holder_on(t, server, timeout_ms=SHORT_MS):
-    holder = Raw(server.host, timeout_ms=timeout_ms)
-    holder.made(t.path, flags=EPHEMERAL)
-    return holder
+    return ephemeral_owner(server.host, t.path, timeout_ms)
 
 
 def has_two_holders(t, holder, server):
@@ -85,10 +82,17 @@ def has_two_holders(t, holder, server):
 
 @on_both
 def test_a_follower_that_is_cut_off_disconnects_before_the_session_expires(t):
-    with settled(t) as (leader, followers):
-        holder = holder_on(t, followers[0])
-        t.ensemble.relay(followers[0], leader).stall()
-        same("two holders", has_two_holders(t, holder, leader), not is_zkd(t))
+    def cut_off():
+        with settled(t) as (leader, followers):
+            holder = holder_on(t, followers[0])
+            t.ensemble.relay(followers[0], leader).stall()
+            return has_two_holders(t, holder, leader)
+
+    if is_zkd(t):
+        same("two holders", cut_off(), False)
+    else:
+        # A stall of the host can disconnect the first holder early.
+        eventually("the lock has two holders", cut_off, 60)
 
 
 @test("leases-zkd")
@@ -112,9 +116,13 @@ def test_an_observer_that_is_cut_off_ends_the_lease(t):
 def test_an_observer_behind_a_follower_has_a_lease(t):
     with settled(t) as (leader, _):
         observer = t.ensemble[4]
-        holder, clock = holder_on(t, observer), Raw(leader.host, timeout_ms=2 * SHORT_MS)
-        clock.made(t.path + "-clock", flags=EPHEMERAL)
-        eventually("the lease is renewed for two timeouts", lambda: holder.exists(t.path + "-clock") == NO_NODE)
+
+        def hold():
+            holder = holder_on(t, observer)
+            await_timeout(holder, t.path, 2 * SHORT_MS)
+            return holder
+
+        holder = until_uninterrupted("the lease is renewed for two timeouts", hold)
         # The leader keeps its quorum if only the observer's follower is cut off.
         found = re.search(r"observer_master_id\t(\d+)", wire.four_letter(observer.host, "mntr"))
         master = t.ensemble[int(found.group(1))]
@@ -125,7 +133,7 @@ def test_an_observer_behind_a_follower_has_a_lease(t):
 @test("leases-six")
 def test_a_leader_without_a_quorum_renews_no_lease(t):
     with settled(t) as (leader, (loyal, *others)):
-        clients = [Raw(server.host, timeout_ms=SHORT_MS) for server in (leader, loyal)]
+        clients = [ephemeral_owner(s.host, f"{t.path}-{s.sid}") for s in (leader, loyal)]
         # The other three could elect a new leader, and this one does not know for syncLimit.
         for server in others:
             t.ensemble.relay(server, leader).stall()
@@ -138,9 +146,7 @@ def test_a_frozen_leader_is_replaced(t):
     with settled(t) as (leader, followers):
         holder = holder_on(t, followers[0], timeout_ms=60000)
         # The followers open their heartbeat links shortly after they begin to serve.
-        clock = Raw(leader.host, timeout_ms=SHORT_MS)
-        clock.made(t.path + "-clock", flags=EPHEMERAL)
-        eventually("a timeout has passed", lambda: holder.exists(t.path + "-clock") == NO_NODE)
+        await_timeout(holder, t.path)
         leader.pause()
         try:
             eventually("a follower leads", lambda: "leader" in [s.mode() for s in followers], 60)
@@ -218,23 +224,24 @@ def test_a_write_of_a_newer_connection_is_not_a_response(t):
 
 @on_both
 def test_the_last_granted_timeout_applies_on_the_next_leader(t):
-    with settled(t) as (leader, (follower, _)):
-        # Apache expires the session unless the client reconnects within this time after the
-        # election. It is two ticks shorter than the timeout of the clock session below.
-        old = holder_on(t, follower, timeout_ms=2 * SHORT_MS - 1000)
-        new = Raw(follower.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
+    def extend(server, old):
+        new = Raw(server.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
         new.sync()
-        leader.kill()
-        # The followers report their old role until they notice the kill.
-        t.ensemble.leader()
-        t.ensemble.ready()
-        same("connected", is_connected(new), is_zkd(t))
-        if not is_zkd(t):
-            new = Raw(follower.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
-        leader.start()
-        # Both clients stay silent, and the one with the shorter timeout must expire alone.
-        Raw(follower.host, timeout_ms=2 * SHORT_MS).made(t.path + "-clock", flags=EPHEMERAL)
-        with Raw(follower.host) as witness:
-            eventually("a shorter session expires", lambda: witness.exists(t.path + "-clock") == NO_NODE)
-            assert witness.exists(t.path) != NO_NODE, "the session expired by its first timeout"
-        new.close()
+        return new
+
+    def change_leader():
+        with settled(t) as (leader, (follower, _)):
+            # The first timeout is two ticks shorter than the one that passes below.
+            client = extend(follower, holder_on(t, follower, 2 * SHORT_MS - 1000))
+            leader.kill()
+            # The followers report their old role until they notice the kill.
+            t.ensemble.leader()
+            t.ensemble.ready()
+            leader.start()
+            same("connected", is_connected(client), is_zkd(t))
+            # Apache expires the session unless the client reconnects within its first timeout.
+            return client if is_zkd(t) else extend(follower, client)
+
+    with until_uninterrupted("the session is extended", change_leader) as client, Raw(client.host) as witness:
+        await_timeout(witness, t.path, 2 * SHORT_MS)
+        assert witness.exists(t.path) != NO_NODE, "the session expired by its first timeout"

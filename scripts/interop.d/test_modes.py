@@ -67,10 +67,12 @@ def test_local_sessions(t):
 def test_local_sessions_have_no_ephemerals_and_expire(t):
     with running(t, [t.run.mode] * 3, {"localSessionsEnabled": "true"}) as e:
         server = e.leader()
-        c = Raw(server.host, timeout_ms=2000)
+        c = Raw(server.host)
         same("create", c.create("/a", flags=1)[0], EPHEMERAL_ON_LOCAL)
         ops = [(wire.CREATE, wire.create_body(f"/{n}", flags=n % 2)) for n in range(3)]
         same("multi", [result[-1] for result in c.multi(ops)[1]], [0, EPHEMERAL_ON_LOCAL, -2])
+        c.close()
+        c = Raw(server.host, timeout_ms=2000)
         c.abandon()
         eventually("it expires", lambda: figure(server, "local_sessions") == 0)
         same("for good", again(c, server).session, 0)

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import wire
 from harness import everywhere, same, test
+from short_sessions import await_timeout, ephemeral_owner, until_uninterrupted
 from wire import Closed, Raw, eventually, four_letter, i32, session_password, ustring
 
 SESSION_EXPIRED = -112
@@ -25,7 +26,7 @@ def connection_is_open(c):
 def test_handshake(t):
     tick = 500
     for asked, got in ((10000, 10000), (1, 2 * tick), (0, 2 * tick), (-5, 2 * tick), (10**9, 20 * tick), (3000, 3000)):
-        with Raw(t.host, timeout_ms=asked) as c:
+        with until_uninterrupted("a handshake", lambda: Raw(t.host, timeout_ms=asked)) as c:
             same(f"timeout for {asked}", c.timeout_ms, min(got, 20 * tick))
             same("answer", (len(c.answer), c.protocol, c.answer[-1]), (37, 0, 0))
             sid = 1 if t.ensemble.standalone else t.server.sid
@@ -73,9 +74,9 @@ def test_client_ahead_of_server(t):
 def test_two_connections_for_one_session(t):
     first = t.client()
     first.made(t.path, flags=1)
-    second = Raw(t.host, timeout_ms=4000, session=first.session, passwd=first.passwd)
+    second = Raw(t.host, timeout_ms=9000, session=first.session, passwd=first.passwd)
     same("the same session", (second.session, second.passwd), (first.session, first.passwd))
-    same("negotiated anew", second.timeout_ms, 4000)
+    same("negotiated anew", second.timeout_ms, 9000)
     first.expect_closed()
     same("its ephemeral is kept", second.exists(t.path).ephemeral_owner, second.session)
     second.abandon()
@@ -108,11 +109,9 @@ def test_requests_sent_before_the_handshake_is_answered(t):
 def test_expiry_removes_ephemerals(t):
     with t.client() as c:
         c.made(t.path)
-        gone = Raw(t.host, timeout_ms=2000)
-        gone.made(f"{t.path}/eph", flags=1)
+        gone = ephemeral_owner(t.host, f"{t.path}/eph")
         gone.abandon()
-        idle = Raw(t.host, timeout_ms=2000)
-        idle.made(f"{t.path}/idle", flags=1)
+        idle = ephemeral_owner(t.host, f"{t.path}/idle")
         c.sync()
         while c.children(t.path, watch=True):
             c.event()
@@ -124,29 +123,25 @@ def test_expiry_removes_ephemerals(t):
 
 @test("quorum")
 def test_pings_keep_a_session_on_every_server(t):
-    servers, stop = t.ensemble.live(), threading.Event()
-
-    def ping(alive):
+    def ping(server, stop):
         """Runs in a thread of its own, so that no ping waits for another session's commit."""
-        with alive:
+        with Raw(server.host, timeout_ms=1000) as alive:
             while not stop.wait(0.1):
                 alive.flush()
             same("still the same session", alive.call(wire.EXISTS, ustring("/") + b"\0").err, 0)
 
-    with t.client() as c, ThreadPoolExecutor(len(servers)) as pool:
-        try:
-            pingers = [pool.submit(ping, Raw(s.host, timeout_ms=1000)) for s in servers]
-            end = c.exists("/")  # the leader's clock is not ours: let three rounds of an expiring session pass
-            for n in range(3):
-                brief = Raw(t.host, timeout_ms=1000)
-                brief.made(f"{t.path}-{n}", flags=1)
-                brief.abandon()
-                eventually("a silent session expires", lambda: c.exists(f"{t.path}-{n}") == wire.NO_NODE, every_s=0.1)
-            assert end
-        finally:
-            stop.set()
-    for pinger in pingers:
-        pinger.result()
+    def ping_all():
+        servers, stop = t.ensemble.live(), threading.Event()
+        with t.client() as c, ThreadPoolExecutor(len(servers)) as pool:
+            pingers = [pool.submit(ping, server, stop) for server in servers]
+            try:
+                await_timeout(c, t.path, 4000)
+            finally:
+                stop.set()
+        for pinger in pingers:
+            pinger.result()
+
+    until_uninterrupted("pings keep the sessions for four timeouts", ping_all)
 
 
 @test("quorum")

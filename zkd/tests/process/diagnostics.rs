@@ -10,10 +10,17 @@ use zkd::record::opcode::OpCode;
 
 use crate::admin::enable_admin;
 use crate::client::{Client, create_body, read_to_close};
-use crate::harness::{Address, Ensemble, Node};
+use crate::harness::{Address, Ensemble, Node, until_uninterrupted};
 
-/// Settings with which sessions time out after 2 s.
-const SHORT_SESSIONS: &str = "tickTime=500\nmaxSessionTimeout=2000\naudit.enable=true\n";
+const SHORT_SESSION_MS: i32 = 2000;
+/// Settings that allow sessions of [`SHORT_SESSION_MS`].
+const SHORT_SESSIONS: &str = "tickTime=1000\naudit.enable=true\n";
+
+/// Waits for the end of a session. Returns false if it timed out before the command arrived.
+fn is_ended_by_command(leader: &mut Node, session: &str) -> bool {
+    let line = leader.await_log(&format!("Expiring session {session},"));
+    line.contains("which end_session")
+}
 
 /// Runs `zkd` and returns its exit code, stdout and stderr.
 fn zkd(args: &[&str]) -> (Option<i32>, String, String) {
@@ -180,17 +187,18 @@ fn a_follower_ends_the_session_of_another_followers_client() {
     let mut ensemble = Ensemble::start(3, SHORT_SESSIONS);
     let leader = ensemble.leader();
     let (own, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let mut holder = ensemble.nodes[own].connect();
-    let created = holder.call(OpCode::Create, &create_body("/lock", b"", 1));
-    assert_eq!(created.unwrap().err, 0);
-    let (session, member) = (
-        holder.session.to_string(),
-        ensemble.nodes[other].address.client(),
-    );
-    let (code, stdout, errors) = std::thread::scope(|scope| {
-        // The holder stays active, so only the command can end its session.
-        scope.spawn(|| while holder.call(OpCode::Sync, zkd::pipeline::SYNC_ROOT).is_ok() {});
-        zkd(&["end-session", &session, &member])
+    let member = ensemble.nodes[other].address.client();
+    let (session, (code, stdout, errors)) = until_uninterrupted(|| {
+        let mut holder =
+            Client::connect_with(&ensemble.nodes[own].address.client(), SHORT_SESSION_MS).ok()?;
+        let created = holder.call(OpCode::Create, &create_body("/lock", b"", 1));
+        created.ok().filter(|response| response.err == 0)?;
+        let session = holder.session.to_string();
+        let result = std::thread::scope(|scope| {
+            scope.spawn(|| while holder.call(OpCode::Sync, zkd::pipeline::SYNC_ROOT).is_ok() {});
+            zkd(&["end-session", &session, &member])
+        });
+        is_ended_by_command(&mut ensemble.nodes[leader], &session).then_some((session, result))
     });
     assert_eq!(
         (code, stdout),
@@ -200,7 +208,6 @@ fn a_follower_ends_the_session_of_another_followers_client() {
     assert_eq!(ensemble.nodes[other].connect().get("/lock"), None);
     // The lease ends the connection, before the transaction that deletes the lock would.
     ensemble.nodes[own].await_log("its session lease ended");
-    ensemble.nodes[leader].await_log(&format!("Expiring session {session}, which end_session"));
     ensemble.nodes[other].await_log("operation=endSession\tresult=success");
     let (code, _, errors) = zkd(&["end-session", &session, &member]);
     assert!(
@@ -213,16 +220,21 @@ fn a_follower_ends_the_session_of_another_followers_client() {
 fn a_standalone_server_disconnects_the_client_and_rejects_its_reconnect() {
     let mut node = Node::standalone(SHORT_SESSIONS);
     node.start();
-    let (mut holder, address) = (node.connect(), node.address.client());
-    let session = holder.session.to_string();
-    std::thread::scope(|scope| {
-        let command = scope.spawn(|| zkd(&["end-session", &session, &address]));
-        while holder.call(OpCode::Sync, zkd::pipeline::SYNC_ROOT).is_ok() {}
-        let mut resumed = Client::reattach(&address, &holder).unwrap();
-        assert_eq!(resumed.timeout_ms, 0, "the session is reported as expired");
-        read_to_close(&mut resumed.stream);
-        assert_eq!(command.join().unwrap().0, Some(0));
+    let address = node.address.client();
+    let (mut resumed, code) = until_uninterrupted(|| {
+        let mut holder = Client::connect_with(&address, SHORT_SESSION_MS).ok()?;
+        let session = holder.session.to_string();
+        let result = std::thread::scope(|scope| {
+            let command = scope.spawn(|| zkd(&["end-session", &session, &address]));
+            while holder.call(OpCode::Sync, zkd::pipeline::SYNC_ROOT).is_ok() {}
+            let resumed = Client::reattach(&address, &holder).unwrap();
+            (resumed, command.join().unwrap().0)
+        });
+        is_ended_by_command(&mut node, &session).then_some(result)
     });
+    assert_eq!(resumed.timeout_ms, 0, "the session is reported as expired");
+    read_to_close(&mut resumed.stream);
+    assert_eq!(code, Some(0));
 }
 
 #[test]

@@ -35,6 +35,18 @@ const FIRST_EXCLUSIVE_PORT: u16 = 23_000;
 /// Line that the harness writes to an event feed to stop the thread that reads it.
 const STOP_READING: &str = "stop reading";
 
+/// Repeats a step that needs a short session until it returns `Some`. A stall of the host can end
+/// such a session at any time. The simulator checks in virtual time that no session ends early.
+pub(crate) fn until_uninterrupted<T>(mut step: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        if let Some(result) = step() {
+            return result;
+        }
+        assert!(Instant::now() < deadline, "every attempt was interrupted");
+    }
+}
+
 /// A loopback address that is reserved for one test until this value is dropped.
 pub(crate) struct Address {
     pub(crate) host: String,

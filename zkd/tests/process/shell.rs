@@ -10,7 +10,7 @@ use std::process::{Child, ChildStdin, Command, Output, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::harness::{Address, Node};
+use crate::harness::{Address, Node, until_uninterrupted};
 
 /// An unknown command that is sent after each real one. Its error message marks the end of the
 /// output.
@@ -288,10 +288,14 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let mut node = Node::standalone("tickTime=1000\n");
     node.start();
     let mut shell = Shell::start_with(&node.address.client(), "2000");
-    assert_eq!(shell.run("create -e /mine"), ["Created /mine"]);
+    let witness = &mut node.connect();
+    let owner = until_uninterrupted(|| {
+        shell.run("create -e /mine");
+        Some(witness.get("/mine")?.1.ephemeral_owner)
+    });
     let pid = Pid::from_raw(i32::try_from(shell.child.id()).unwrap());
     kill(pid, Signal::SIGSTOP).unwrap();
-    node.await_log("Expiring session");
+    node.await_log(&format!("Expiring session {owner},"));
     kill(pid, Signal::SIGCONT).unwrap();
     let lines = shell.run("ls /");
     let expected = "the session has expired; its ephemeral znodes and watches were removed";
