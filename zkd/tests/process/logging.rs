@@ -24,6 +24,10 @@ fn normal_run_logs_few_lines_and_no_warnings() {
     assert_eq!(node.four_letter("ruok"), "imok");
     assert_eq!(node.stop(), Some(0));
     let log = node.log();
+    let is_about_server =
+        |line: &&str| !line.contains("this process was stalled") && !line.contains("slow request");
+    // The host may stall at any time, and the server is right to report that.
+    let log: String = log.split_inclusive('\n').filter(is_about_server).collect();
     // A build with planted bugs warns about them at startup.
     let warnings = usize::from(cfg!(feature = "planted"));
     assert_eq!(log.matches("WARN").count(), warnings, "{log}");

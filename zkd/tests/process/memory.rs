@@ -84,6 +84,7 @@ fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
         unreachable!("there are three servers")
     };
     let count = fill(leader);
+    assert_caught_up(lagging, leader, "filled");
 
     lagging.kill();
     // Less than a third of the tree, but more than a learner may hold in memory.

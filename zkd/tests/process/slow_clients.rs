@@ -1,6 +1,6 @@
 //! Tests clients that read their responses slowly or not at all, and their effect on other clients.
 
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::net::Shutdown;
 
 use zkd::jute::{Record, Writer};
@@ -129,7 +129,9 @@ fn reads_that_need_little_memory_do_not_wait_for_a_stalled_reader() {
         let path = format!("/{n}");
         assert_eq!(other.create(&path, &vec![1; LARGE]).err, 0);
         client.send(OpCode::GetData, &get_data_body(&path)).unwrap();
-        client.stream.peek(&mut [0]).unwrap();
+        while let Err(error) = client.stream.peek(&mut [0]) {
+            assert_eq!(error.kind(), ErrorKind::Interrupted);
+        }
     }
     assert_eq!(other.get("/medium").unwrap().0.len(), 50_000);
     assert_eq!(other.get("/0").unwrap().0.len(), LARGE);
