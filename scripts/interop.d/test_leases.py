@@ -10,7 +10,13 @@ import threading
 import wire
 from harness import same, test
 from relays import RelayedEnsemble
-from short_sessions import EPHEMERAL, SHORT_MS, await_timeout, ephemeral_owner, until_uninterrupted
+from short_sessions import (
+    EPHEMERAL,
+    SHORT_MS,
+    await_timeout,
+    ephemeral_owner,
+    until_uninterrupted,
+)
 from wire import Closed, Raw, create_body, eventually
 
 NO_NODE = -101
