@@ -65,6 +65,24 @@ def test_admission_while_commits_are_stalled(t):
         same("errors after the stall", {c.reply(n + 1).err for n in range(count)}, {0})
 
 
+@on_both("own")
+def test_large_list_between_two_writes(t):
+    keys = {"syncLimit": 600, "leaderTimeoutMs": 0}
+    ensemble = t.servers(2, keys=keys).start()
+    leader = ensemble.leader()
+    c = connect(leader)
+    c.multi([(wire.CREATE, wire.create_body(f"/{n}")) for n in range(1100)])
+    write = (wire.SET_DATA, ustring("/") + buffer(b"") + i32(-1))
+    expected = t.expected(zkd=1, apache=3)
+    with paused(*ensemble.followers()):
+        xids = [c.send(*request) for request in (write, (wire.GET_CHILDREN, ustring("/") + b"\0"), write)]
+        eventually("the requests are admitted", lambda: admitted(leader, c) >= expected)
+        assert not is_readable(c, QUIET_S), "the leader responded or disconnected"
+        same("admitted requests", admitted(leader, c), expected)
+    c.timeout_ms = 1000  # wakes an Apache 3.8.0 soon, see `wire.OVERSLEEPING`
+    same("errors after the stall", {c.reply(xid).err for xid in xids}, {0})
+
+
 def unread_bytes(server, port):
     """Returns the longest receive queue among the server's connections on this port."""
     local = f"{socket.inet_aton(server.host)[::-1].hex().upper()}:{port:04X}"

@@ -339,3 +339,15 @@ def test_four_letter_words(t):
             same("servers in /zookeeper/config", [l.split("=")[0] for l in lines], [f"server.{s.sid}" for s in t.ensemble.servers] + ["version"])
             same("its version", (lines[-1], stat.version), ("version=0", -1))
             same("its shape", lines[0], f"server.1={t.ensemble[1].host}:2888:3888:participant")
+
+
+@test("single", "standalone")
+def test_client_that_sends_all_requests_before_it_reads(t):
+    with t.client() as c:
+        value = bytes(1_000_000)
+        path = ustring(c.made(t.path, value))
+        # Each direction has more than the socket buffers hold.
+        xids = [c.send(wire.GET_DATA, path + b"\0") for _ in range(20)]
+        xids += [c.send(wire.SET_DATA, path + wire.buffer(value) + i32(-1)) for _ in range(20)]
+        same("errors", {c.reply(xid).err for xid in xids}, {0})
+        c.delete(t.path)

@@ -275,3 +275,23 @@ fn failover_releases_only_the_shared_values_that_predate_it() {
     let after = s.replies(c);
     assert!(after.len() == 2 && data(&after[1].body) == [2; 20_000]);
 }
+
+#[test]
+fn reads_of_a_znode_that_has_grown_may_use_all_free_memory() {
+    for (reads, is_served) in [(300, true), (700, false)] {
+        let mut s = TestServer::new();
+        s.server.set_client_memory_max(8 << 20);
+        let c = s.connect();
+        s.create(c, "/a");
+        s.hold = true;
+        let gets = get(2, "/a", false).repeat(reads);
+        s.send(
+            c,
+            &[set(1, "/a", &[1; 15_000]), gets, set(3, "/a", b"")].concat(),
+        );
+        s.set_reading(c, false);
+        s.release();
+        s.set_reading(c, true);
+        assert_eq!(s.replies(c).len() == reads + 2, is_served);
+    }
+}

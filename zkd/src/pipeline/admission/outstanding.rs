@@ -210,9 +210,27 @@ impl OutstandingTracker {
         self.memory_max.load(Ordering::Relaxed)
     }
 
+    /// Returns the part of the memory limit that the connections' own buffers leave free.
+    pub(crate) fn free_bytes(&self) -> usize {
+        self.memory_max()
+            .saturating_sub(self.total_bytes.load(Ordering::Relaxed))
+    }
+
     /// Returns true if the connections' own buffers take more than half of the memory limit.
     pub(crate) fn is_half_full(&self) -> bool {
         self.total_bytes.load(Ordering::Relaxed) > self.memory_max() / 2
+    }
+
+    /// Returns true if a connection may add to its `bytes` of unprocessed input. Such input stops
+    /// well before [`Self::is_half_full`], so that it slows no other client down.
+    pub(crate) fn can_read_ahead(&self, bytes: usize) -> bool {
+        let max = self.memory_max();
+        bytes < max / 8 && self.total_bytes.load(Ordering::Relaxed) < max / 4
+    }
+
+    /// Returns true if a new shared part would use spare memory, which no other output can take.
+    pub(crate) fn has_spare_memory(&self) -> bool {
+        self.shared_bytes.get() < self.spare_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns true if all connections together use more than `eighths` / 8 of the memory limit.
@@ -302,6 +320,25 @@ mod tests {
             total_bytes: bytes,
             ..ConnectionUsage::default()
         }
+    }
+
+    #[test]
+    fn read_ahead_is_limited_per_connection_and_in_total() {
+        let load = tracker_with(&[usage_of(1, 19)]);
+        assert!(load.can_read_ahead(10 * ACCOUNTING_UNIT - 1));
+        assert!(!load.can_read_ahead(10 * ACCOUNTING_UNIT));
+        assert!(!tracker_with(&[usage_of(1, 20)]).can_read_ahead(0));
+    }
+
+    #[test]
+    fn unshared_output_leaves_the_spare_memory_to_shared_parts() {
+        let load = tracker_with(&[]);
+        assert!(!load.has_spare_memory());
+        load.lend_free_memory(100, 300);
+        let _sending = load.sending_bytes.charge(load.memory_max());
+        assert!(load.is_output_memory_scarce() && load.has_spare_memory());
+        let _shared = load.shared_bytes.charge(100);
+        assert!(!load.has_spare_memory());
     }
 
     fn tracker_with(usages: &[ConnectionUsage]) -> OutstandingTracker {

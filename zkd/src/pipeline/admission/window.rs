@@ -15,6 +15,8 @@ const GROWTH_MAX: usize = 16;
 const NARROW_MS: u64 = 5_000;
 /// Time in ms in which the requests of a grown window must complete.
 const QUEUE_TIME_MS: u64 = 200;
+/// Maximum cost in bytes of a grown window. It bounds the backlog when a link suddenly slows down.
+const CAPACITY_MAX_BYTES: u64 = 4 << 20;
 /// Cost of a write beyond its own length, in bytes.
 const WRITE_OVERHEAD_BYTES: u64 = 256;
 
@@ -61,7 +63,8 @@ impl AdmissionWindow {
         let elapsed_ms = now.ms_since(Instant(self.measured_since.load(Relaxed)));
         if elapsed_ms >= QUEUE_TIME_MS {
             let capacity = std::mem::take(&mut completed) * QUEUE_TIME_MS / elapsed_ms;
-            self.capacity.store(capacity, Relaxed);
+            self.capacity
+                .store(capacity.min(CAPACITY_MAX_BYTES), Relaxed);
             self.measured_since.store(now.0, Relaxed);
         }
         self.completed.store(completed, Relaxed);
@@ -105,6 +108,14 @@ mod tests {
         window.narrow(Instant(7_000));
         assert_eq!(size_after(&window, 7_000..11_999, 50), 100);
         assert_eq!(size_after(&window, 11_999..12_000, 50), 1600);
+    }
+
+    #[test]
+    fn backlog_is_bounded_at_any_rate() {
+        let window = AdmissionWindow::default();
+        window.allow_growth();
+        size_after(&window, 0..1_000, 10_000);
+        assert_eq!(window.size(100, 4096 - 256, Instant(1_000)), 1024);
     }
 
     #[test]

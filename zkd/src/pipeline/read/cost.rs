@@ -102,6 +102,7 @@ impl ReadContext<'_> {
             let node = self.tree.node(&path);
             node.is_some_and(|node| {
                 (cost(node) > BATCH_COST_MAX || self.lacks_memory_for(cost(node)))
+                    && !self.cache.load.has_spare_memory()
                     && self.cache.find(kind, &path, node).is_none()
             })
         })

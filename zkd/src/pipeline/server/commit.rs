@@ -21,6 +21,9 @@ use crate::record::txn::{Txn, TxnRecord};
 use crate::time::Instant;
 use crate::tree::{DataTree, EventKind, TriggerSink, TxnResult, digest};
 
+/// Maximum size in bytes of the responses that are encoded before one transaction, which waits.
+const READY_RESPONSES_MAX_BYTES: usize = 128 << 20;
+
 /// State of one call of [`ZkServer::apply`].
 pub(super) struct CommitBatch<'a> {
     server: &'a ZkServer,
@@ -196,8 +199,8 @@ impl<'a> CommitBatch<'a> {
     /// Encodes all ready responses of a connection before its session's next transaction or `sync`
     /// request completes. Otherwise a queued read would show a write that the client sent after it.
     ///
-    /// If the responses need more than 1/8 of the client memory limit, the connection is aborted:
-    /// its client keeps sending requests without reading, and the znodes have grown since.
+    /// The znodes may have grown since the reads were admitted. If the responses would exceed the
+    /// client memory limit or [`READY_RESPONSES_MAX_BYTES`], the connection is aborted.
     fn encode_ready_responses(&mut self, tree: &DataTree, cnxn: &Arc<ServerCnxn>) {
         let mut state = cnxn.state_mut();
         if !state.has_ready_response_before_submitted() {
@@ -206,12 +209,16 @@ impl<'a> CommitBatch<'a> {
         let read_ctx = self.server.read_context(tree, cnxn.id());
         let load = &self.server.outstanding_tracker;
         let max = load.memory_max();
+        let own_max = load
+            .free_bytes()
+            .max(max / 8)
+            .min(READY_RESPONSES_MAX_BYTES);
         // Shared parts usually take no further memory, so they count only when none is left.
         while state.has_ready_response()
-            && state.output.bytes.len() < max / 8
+            && state.output.bytes.len() < own_max
             && (state.output.len() < max / 8 || !load.is_output_memory_exhausted())
         {
-            let end = state.output.len() - state.output.bytes.len() + max / 8;
+            let end = state.output.len() + (own_max - state.output.bytes.len()).min(max / 8);
             state.respond_ready(&read_ctx, end, self.now, &mut self.stats);
         }
         if state.has_ready_response() {

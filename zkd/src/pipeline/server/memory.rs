@@ -21,6 +21,11 @@ impl ZkServer {
         (self.outstanding_tracker).lend_free_memory(resident as usize, soft_limit as usize);
     }
 
+    /// Returns true if a connection may add to the `bytes` of input that wait behind its output.
+    pub(crate) fn can_read_ahead(&self, bytes: usize) -> bool {
+        self.outstanding_tracker.can_read_ahead(bytes)
+    }
+
     /// Returns true if large reads must wait until clients have received earlier large responses.
     pub(crate) fn is_output_memory_scarce(&self) -> bool {
         self.outstanding_tracker.is_output_memory_scarce()

@@ -2,8 +2,8 @@
 //! locally and submits the rest to the driver. Accumulated output is written in one system call.
 //!
 //! New requests are processed only after the client has read the earlier responses. Meanwhile the
-//! socket is still read, up to [`UNPROCESSED_MAX`], so that the pings of a client that reads large
-//! responses slowly keep its session alive.
+//! socket is still read as far as memory allows. The pings of a slow reader must keep its session
+//! alive, and clients such as kazoo read nothing until they have sent their whole request.
 //!
 //! Costly reads, large requests and large output wait for a [turn](super::turns).
 
@@ -31,7 +31,7 @@ use crate::pipeline::{Output, ReadInterest, ServerCnxn};
 const INPUT_GROWTH_BYTES: usize = 16 << 10;
 /// The input buffer grows before a read if fewer bytes than this are free.
 const READ_SPACE_MIN: usize = 2 << 10;
-/// Maximum bytes buffered for requests that cannot be processed yet.
+/// Maximum bytes buffered for requests that wait for the server, or while memory is short.
 const UNPROCESSED_MAX: usize = 32 << 10;
 /// Input or output above this size in bytes waits for a turn.
 const LARGE_IO_THRESHOLD_BYTES: usize = 64 << 10;
@@ -160,7 +160,11 @@ impl ConnectionTask<'_> {
                 ReadInterest::Read
                 | ReadInterest::Hold
                 | ReadInterest::Large
-                | ReadInterest::Prove => self.input.len() < UNPROCESSED_MAX,
+                | ReadInterest::Prove => {
+                    self.input.len() < UNPROCESSED_MAX
+                        || self.last_write_progress.is_some()
+                            && self.port.server.can_read_ahead(self.input.len())
+                }
                 ReadInterest::FourLetter(_) | ReadInterest::Close => false,
             };
         let event = match self.last_write_progress {
@@ -224,30 +228,29 @@ impl ConnectionTask<'_> {
         should_read: bool,
         last_write: Instant,
     ) -> Result<TaskEvent, Disconnected> {
-        loop {
-            let stalled = Duration::from_secs(last_write.elapsed().as_secs() + 1);
-            let event = self.next_event(should_read);
-            if let Ok(event) = tokio::time::timeout_at(last_write + stalled, event).await {
-                return Ok(event);
-            }
-            let delays_others = self.out.len() >= BUFFER_REPORT_STEP_BYTES
-                && self.port.threads.turns.has_memory_waiters()
-                && self.has_stopped_reading(stalled);
-            if delays_others || stalled >= WRITE_TIMEOUT {
-                let unsent = self.out.len() - self.sent;
-                self.cnxn.abort_stalled(unsent, stalled.as_secs() * 1000);
-                return Err(Disconnected);
-            }
+        let stalled = Duration::from_secs(last_write.elapsed().as_secs() + 1);
+        let event = self.next_event(should_read);
+        if let Ok(event) = tokio::time::timeout_at(last_write + stalled, event).await {
+            return Ok(event);
         }
+        let delays_others = self.out.len() >= BUFFER_REPORT_STEP_BYTES
+            && self.port.threads.turns.has_memory_waiters()
+            && has_stopped_reading(stalled, self.link_activity());
+        if delays_others || stalled >= WRITE_TIMEOUT {
+            let unsent = self.out.len() - self.sent;
+            self.cnxn.abort_stalled(unsent, stalled.as_secs() * 1000);
+            return Err(Disconnected);
+        }
+        // Memory for further input may have become free.
+        Ok(TaskEvent::Woken)
     }
 
-    /// Returns true if the client, and not a slow link, is why no write has succeeded for `stalled`.
-    fn has_stopped_reading(&self, stalled: Duration) -> bool {
-        stalled >= SCARCE_WRITE_TIMEOUT
-            && congestion::tcp_info(self.stream.socket().as_raw_fd()).is_none_or(|info| {
-                Duration::from_millis(info.tcpi_last_data_sent.into()) >= SCARCE_WRITE_TIMEOUT
-                    && (info.tcpi_unacked == 0 || stalled >= SCARCE_RETRANSMIT_TIMEOUT)
-            })
+    fn link_activity(&self) -> Option<LinkActivity> {
+        let info = congestion::tcp_info(self.stream.socket().as_raw_fd())?;
+        Some(LinkActivity {
+            since_last_packet: Duration::from_millis(info.tcpi_last_data_sent.into()),
+            awaits_ack: info.tcpi_unacked != 0,
+        })
     }
 
     async fn next_event(&mut self, should_read: bool) -> TaskEvent {
@@ -499,6 +502,21 @@ impl ConnectionTask<'_> {
     }
 }
 
+/// What TCP is doing with the output that the socket has accepted.
+struct LinkActivity {
+    since_last_packet: Duration,
+    awaits_ack: bool,
+}
+
+/// Returns true if the client, and not a slow link, is why no write has succeeded for `stalled`.
+fn has_stopped_reading(stalled: Duration, link: Option<LinkActivity>) -> bool {
+    stalled >= SCARCE_WRITE_TIMEOUT
+        && link.is_none_or(|link| {
+            link.since_last_packet >= SCARCE_WRITE_TIMEOUT
+                && (!link.awaits_ack || stalled >= SCARCE_RETRANSMIT_TIMEOUT)
+        })
+}
+
 fn was_idle(since: crate::time::Instant) -> bool {
     clock::monotonic_instant().ms_since(since) >= IDLE_MS
 }
@@ -513,4 +531,25 @@ fn poll_read(
         input.reserve(INPUT_GROWTH_BYTES);
     }
     pin!(stream.read_buf(input)).poll(cx)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_or_lossy_link_is_not_a_stalled_client() {
+        let has_stopped = |stalled_s, last_packet_s, awaits_ack| {
+            let link = LinkActivity {
+                since_last_packet: Duration::from_secs(last_packet_s),
+                awaits_ack,
+            };
+            has_stopped_reading(Duration::from_secs(stalled_s), Some(link))
+        };
+        assert!(!has_stopped(2, 9, false));
+        assert!(has_stopped(3, 3, false), "the client's window is closed");
+        assert!(!has_stopped(50, 2, true), "packets still leave");
+        assert!(!has_stopped(11, 6, true), "TCP waits to repeat a packet");
+        assert!(has_stopped(12, 6, true));
+    }
 }

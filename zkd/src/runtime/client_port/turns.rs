@@ -40,7 +40,7 @@ impl TurnQueue {
         let is_scarce = server.is_output_memory_scarce() || self.has_memory_waiters();
         if is_scarce && server.needs_output_memory(cnxn) {
             let _first = self.memory_waiters.lock().await;
-            while server.is_output_memory_scarce() {
+            while server.is_output_memory_scarce() && server.needs_output_memory(cnxn) {
                 tokio::time::sleep(MEMORY_CHECK_INTERVAL).await;
             }
             self.wait().await;
