@@ -19,7 +19,7 @@ pub enum LinkCommand {
     Set(Box<LinkSetArgs>),
     /// Show link settings and packet counts
     Show {
-        /// Links to show: n1:n2 (both directions), n1>n2 (one direction), n1 (all links to other
+        /// Links to show: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
         /// nodes), clients:n1 (external clients) or web:n1 (an application); roles also work
         /// (default: all except client links)
         #[arg(value_name = "LINK")]
@@ -27,7 +27,7 @@ pub enum LinkCommand {
     },
     /// Remove all faults from links
     Reset {
-        /// Links to reset: n1:n2 (both directions), n1>n2 (one direction), n1 (all links to other
+        /// Links to reset: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
         /// nodes), clients:n1 or web:n1; roles also work
         #[arg(value_name = "LINK", default_value = "all")]
         links: Vec<String>,
@@ -40,7 +40,7 @@ pub enum LinkCommand {
     zklab link set n1:n2 --delay 20ms --jitter 5ms --loss 1%\n  \
     zklab link set clients:leader --delay 300ms")]
 pub struct LinkSetArgs {
-    /// Links to change: n1:n2 (both directions), n1>n2 (one direction), n1 (all links to other
+    /// Links to change: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
     /// nodes), clients:n1 (all clients outside the lab) or web:n1 (an application in the lab);
     /// roles also work
     #[arg(required = true, value_name = "LINK")]
@@ -97,7 +97,7 @@ pub struct LinkSetArgs {
     \n  leader          cut the leader off from the others\
     \n  bridge          split into two halves, with one node connected to both\n  \
     ring            leave each node connected to a different majority\
-    \n  one-way A>B     block traffic from A to B\
+    \n  one-way 'A>B'   block traffic from A to B\
     \n  cut A:B         block traffic between A and B\
     \n  firewall NODE   block new quorum and election connections to this node\
     \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times")]
