@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use self::state::{ConnectionCounters, ConnectionState};
 use super::Waker;
 use super::admission::gauge::Charge;
-use super::admission::outstanding::OutstandingTracker;
+use super::admission::outstanding::{ConnectionUsage, OutstandingTracker};
 use super::close_reason::CloseReason;
 use super::output::Output;
 use super::stats::ConnectionStats;
@@ -67,6 +67,14 @@ pub struct ServerCnxn {
     /// The server-wide backpressure counters.
     pub(super) outstanding_tracker: Arc<OutstandingTracker>,
     state: Mutex<ConnectionState>,
+}
+
+impl Drop for ServerCnxn {
+    fn drop(&mut self) {
+        let reported = self.state.get_mut().flow.reported;
+        self.outstanding_tracker
+            .update(reported, ConnectionUsage::default());
+    }
 }
 
 /// The only way to change a connection's state. It updates the server-wide counters before it

@@ -277,8 +277,8 @@ fn failover_releases_only_the_shared_values_that_predate_it() {
 }
 
 #[test]
-fn reads_of_a_znode_that_has_grown_may_use_all_free_memory() {
-    for (reads, is_served) in [(300, true), (700, false)] {
+fn reads_of_a_znode_that_has_grown_are_limited() {
+    for (reads, is_served) in [(60, true), (300, false)] {
         let mut s = TestServer::new();
         s.server.set_client_memory_max(8 << 20);
         let c = s.connect();

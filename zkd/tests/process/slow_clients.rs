@@ -1,13 +1,13 @@
 //! Tests clients that read their responses slowly or not at all, and their effect on other clients.
 
-use std::io::{ErrorKind, Read};
+use std::io::{ErrorKind, Read, Write};
 use std::net::Shutdown;
 
 use zkd::jute::{Record, Writer};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::PathWatchRequest;
 
-use crate::client::{Client, create_body, read_to_close};
+use crate::client::{Client, create_body, frame, read_to_close};
 use crate::harness::Node;
 
 const LARGE: usize = 1_000_000;
@@ -146,4 +146,18 @@ fn stalled_readers_are_disconnected_once_another_waits_for_their_memory() {
     let (mut node, _stalled) = start_readers_beyond_memory_limit(10);
     node.await_log("the client is not reading its responses");
     assert_eq!(node.connect().get("/9").unwrap().0.len(), LARGE);
+}
+
+#[test]
+fn closed_connections_return_their_memory() {
+    let mut node = Node::standalone("forceSync=no\nclientMemoryMaxBytes=16777216\n");
+    node.start();
+    let request = frame(&vec![0; LARGE]);
+    for _ in 0..40 {
+        let mut client = node.connect();
+        client.stream.write_all(&request[..LARGE / 2]).unwrap();
+        client.stream.shutdown(Shutdown::Write).unwrap();
+        read_to_close(&mut client.stream);
+    }
+    assert_eq!(node.connect().create("/large", &vec![0; LARGE]).err, 0);
 }

@@ -210,10 +210,14 @@ impl OutstandingTracker {
         self.memory_max.load(Ordering::Relaxed)
     }
 
-    /// Returns the part of the memory limit that the connections' own buffers leave free.
-    pub(crate) fn free_bytes(&self) -> usize {
-        self.memory_max()
-            .saturating_sub(self.total_bytes.load(Ordering::Relaxed))
+    /// Returns how many bytes of responses one connection may get while a transaction waits: 1/8 of
+    /// the limit, or up to 1/4 if both the process and the other connections leave room.
+    pub(crate) fn ready_responses_max(&self) -> usize {
+        let max = self.memory_max();
+        let unused = max.saturating_sub(self.total_bytes.load(Ordering::Relaxed));
+        // A growing buffer briefly needs twice its size.
+        let spare = self.spare_bytes.load(Ordering::Relaxed) / 2;
+        unused.min(spare).clamp(max / 8, max / 4)
     }
 
     /// Returns true if the connections' own buffers take more than half of the memory limit.
@@ -339,6 +343,15 @@ mod tests {
         assert!(load.is_output_memory_scarce() && load.has_spare_memory());
         let _shared = load.shared_bytes.charge(100);
         assert!(!load.has_spare_memory());
+    }
+
+    #[test]
+    fn ready_responses_use_only_memory_that_is_free() {
+        for (used, free, expected) in [(0, 0, 10), (0, 60, 15), (0, 999, 20), (68, 999, 12)] {
+            let load = tracker_with(&[usage_of(1, used)]);
+            load.lend_free_memory(0, free * ACCOUNTING_UNIT);
+            assert_eq!(load.ready_responses_max(), expected * ACCOUNTING_UNIT);
+        }
     }
 
     fn tracker_with(usages: &[ConnectionUsage]) -> OutstandingTracker {

@@ -21,9 +21,6 @@ use crate::record::txn::{Txn, TxnRecord};
 use crate::time::Instant;
 use crate::tree::{DataTree, EventKind, TriggerSink, TxnResult, digest};
 
-/// Maximum size in bytes of the responses that are encoded before one transaction, which waits.
-const READY_RESPONSES_MAX_BYTES: usize = 128 << 20;
-
 /// State of one call of [`ZkServer::apply`].
 pub(super) struct CommitBatch<'a> {
     server: &'a ZkServer,
@@ -199,8 +196,8 @@ impl<'a> CommitBatch<'a> {
     /// Encodes all ready responses of a connection before its session's next transaction or `sync`
     /// request completes. Otherwise a queued read would show a write that the client sent after it.
     ///
-    /// The znodes may have grown since the reads were admitted. If the responses would exceed the
-    /// client memory limit or [`READY_RESPONSES_MAX_BYTES`], the connection is aborted.
+    /// The znodes may have grown since the reads were admitted. If the responses do not fit into
+    /// the memory that is left for them, the connection is aborted.
     fn encode_ready_responses(&mut self, tree: &DataTree, cnxn: &Arc<ServerCnxn>) {
         let mut state = cnxn.state_mut();
         if !state.has_ready_response_before_submitted() {
@@ -209,10 +206,7 @@ impl<'a> CommitBatch<'a> {
         let read_ctx = self.server.read_context(tree, cnxn.id());
         let load = &self.server.outstanding_tracker;
         let max = load.memory_max();
-        let own_max = load
-            .free_bytes()
-            .max(max / 8)
-            .min(READY_RESPONSES_MAX_BYTES);
+        let own_max = load.ready_responses_max();
         // Shared parts usually take no further memory, so they count only when none is left.
         while state.has_ready_response()
             && state.output.bytes.len() < own_max

@@ -66,6 +66,7 @@ pub(super) async fn serve(
         waker,
         stream,
         input: BytesMut::new(),
+        input_peak: 0,
         session_touched_up_to: 0,
         is_eof: false,
         out: Output::default(),
@@ -89,6 +90,8 @@ struct ConnectionTask<'a> {
     waker: &'a TaskWaker,
     stream: Stream,
     input: BytesMut,
+    /// The greatest length of `input` since it was allocated. Any remainder keeps that much memory.
+    input_peak: usize,
     /// Offset in `input` up to which complete requests have already touched the session.
     session_touched_up_to: usize,
     /// True once the client has closed its side of the connection.
@@ -186,6 +189,7 @@ impl ConnectionTask<'_> {
             }
             TaskEvent::Read(count) => {
                 let count = count?;
+                self.input_peak = self.input_peak.max(self.input.len());
                 self.port
                     .server
                     .metrics()
@@ -211,8 +215,8 @@ impl ConnectionTask<'_> {
             TaskEvent::Writable(ready) => {
                 ready?;
                 self.send(false).await?;
-                if !should_read {
-                    // Reading is paused, so the client's pings are stuck in the socket. Write
+                if !should_read || self.input.len() >= UNPROCESSED_MAX {
+                    // The client's pings may be stuck behind its other requests. Write
                     // progress counts as a session touch instead.
                     let now = clock::monotonic_instant();
                     self.cnxn.touch_session(&self.port.server, now);
@@ -368,7 +372,7 @@ impl ConnectionTask<'_> {
         let is_large_wait = self.is_read_deferred || self.out_charge.is_some();
         if is_large_wait && self.input.len() < READ_SPACE_MIN {
             // Usually a ping, for which the clients of a herd must not hold a buffer each.
-            self.input = BytesMut::from(&self.input[..]);
+            self.shrink_input();
         }
         self.shrink_and_report_buffers();
         ReadInterest::Hold
@@ -457,14 +461,19 @@ impl ConnectionTask<'_> {
         self.out_charge = None;
     }
 
-    /// Frees an empty input buffer, and reports this task's buffer usage to the server if it has
-    /// changed by a full step.
+    fn shrink_input(&mut self) {
+        self.input = BytesMut::from(&self.input[..]);
+        self.input_peak = self.input.len();
+    }
+
+    /// Shrinks a mostly empty input buffer, and reports this task's buffer usage to the server if it
+    /// has changed by a full step.
     fn shrink_and_report_buffers(&mut self) {
-        if self.input.is_empty() {
-            // Thousands of idle clients must not hold a buffer each.
-            self.input = BytesMut::new();
+        // Thousands of idle clients must not hold a buffer each.
+        if self.input.len() <= self.input_peak / 4 {
+            self.shrink_input();
         }
-        let bytes = (self.input.len() + self.out.bytes.len()) / BUFFER_REPORT_STEP_BYTES
+        let bytes = (self.input_peak + self.out.bytes.len()) / BUFFER_REPORT_STEP_BYTES
             * BUFFER_REPORT_STEP_BYTES;
         if bytes != self.reported_bytes {
             self.reported_bytes = bytes;
