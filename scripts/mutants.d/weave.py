@@ -40,6 +40,9 @@ def insertions(source, root, number, mutant):
         return [Insertion(start, (1, -len(source), number), f"if {on} {{ return {replacement}; }} ", number)]
     node = root.named_descendant_for_byte_range(start, end)
     if mutant["genre"] == "MatchArm":
+        # cargo-mutants also takes `_ if …` for a catch-all. The compiler's error would point at no mutant.
+        if not any(arm.type == "match_arm" and arm.child_by_field_name("pattern").text == b"_" for arm in node.parent.children):
+            return []
         pattern = node.child_by_field_name("pattern")
         if guard := pattern.child_by_field_name("condition"):
             return around(guard, number, f"!{on} && (", ")")
