@@ -74,9 +74,9 @@ def test_client_ahead_of_server(t):
 def test_two_connections_for_one_session(t):
     first = t.client()
     first.made(t.path, flags=1)
-    second = Raw(t.host, timeout_ms=9000, session=first.session, passwd=first.passwd)
+    second = Raw(t.host, timeout_ms=4000, session=first.session, passwd=first.passwd)
     same("the same session", (second.session, second.passwd), (first.session, first.passwd))
-    same("negotiated anew", second.timeout_ms, 9000)
+    same("negotiated anew", second.timeout_ms, 4000)
     first.expect_closed()
     same("its ephemeral is kept", second.exists(t.path).ephemeral_owner, second.session)
     second.abandon()

@@ -35,8 +35,8 @@ const FIRST_EXCLUSIVE_PORT: u16 = 23_000;
 /// Line that the harness writes to an event feed to stop the thread that reads it.
 const STOP_READING: &str = "stop reading";
 
-/// Repeats a step that needs a short session until it returns `Some`. A stall of the host can end
-/// such a session at any time. The simulator checks in virtual time that no session ends early.
+/// Repeats a step until it returns `Some`, for steps that a stall of the host can spoil, such as
+/// one with a short session. The simulator checks in virtual time that no session ends early.
 pub(crate) fn until_uninterrupted<T>(mut step: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {

@@ -10,24 +10,23 @@ use zkd::event::PeerEvent;
 use zkd::record::opcode::OpCode;
 
 use crate::client::create_body;
-use crate::harness::{Ensemble, Node};
+use crate::harness::{Ensemble, Node, until_uninterrupted};
 
 #[test]
 fn normal_run_logs_few_lines_and_no_warnings() {
-    // A busy disk must not add a warning about a slow fsync.
-    let mut node = Node::standalone("autopurge.purgeInterval=24\nfsync.warningthresholdms=60000");
-    node.start();
-    for n in 0..20 {
-        let mut client = node.connect();
-        assert_eq!(client.create(&format!("/n{n}"), b"").err, 0);
-    }
-    assert_eq!(node.four_letter("ruok"), "imok");
-    assert_eq!(node.stop(), Some(0));
-    let log = node.log();
-    let is_about_server =
-        |line: &&str| !line.contains("this process was stalled") && !line.contains("slow request");
-    // The host may stall at any time, and the server is right to report that.
-    let log: String = log.split_inclusive('\n').filter(is_about_server).collect();
+    let log = until_uninterrupted(|| {
+        // A busy disk must not add a warning about a slow fsync.
+        let mut node =
+            Node::standalone("autopurge.purgeInterval=24\nfsync.warningthresholdms=60000");
+        node.start();
+        for n in 0..20 {
+            let mut client = node.connect();
+            assert_eq!(client.create(&format!("/n{n}"), b"").err, 0);
+        }
+        assert_eq!(node.four_letter("ruok"), "imok");
+        assert_eq!(node.stop(), Some(0));
+        Some(node.log()).filter(|log| !log.contains("this process was stalled"))
+    });
     // A build with planted bugs warns about them at startup.
     let warnings = usize::from(cfg!(feature = "planted"));
     assert_eq!(log.matches("WARN").count(), warnings, "{log}");

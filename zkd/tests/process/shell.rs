@@ -290,7 +290,11 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let mut shell = Shell::start_with(&node.address.client(), "2000");
     let witness = &mut node.connect();
     let owner = until_uninterrupted(|| {
-        shell.run("create -e /mine");
+        let lines = shell.run("create -e /mine");
+        if lines != ["Created /mine"] {
+            shell.run("delete /mine");
+            return None;
+        }
         Some(witness.get("/mine")?.1.ephemeral_owner)
     });
     let pid = Pid::from_raw(i32::try_from(shell.child.id()).unwrap());

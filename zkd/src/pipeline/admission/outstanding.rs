@@ -226,7 +226,7 @@ impl OutstandingTracker {
     }
 
     /// Returns true if a connection may add to its `bytes` of unprocessed input. Such input stops
-    /// well before [`Self::is_half_full`], so that it slows no other client down.
+    /// well before [`Self::is_half_full`], above which other clients cannot pipeline.
     pub(crate) fn can_read_ahead(&self, bytes: usize) -> bool {
         let max = self.memory_max();
         bytes < max / 8 && self.total_bytes.load(Ordering::Relaxed) < max / 4
