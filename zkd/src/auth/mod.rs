@@ -105,7 +105,13 @@ impl AuthConfig {
     /// disabled.
     #[must_use]
     pub fn permits_or_skips_acl(&self, acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
-        self.skip_acl || self.acl_grants(acl, perm, ids)
+        // Most znodes are open to anyone, which is much cheaper to check than an identity.
+        let is_open = |entry: &Acl| {
+            entry.perms & perm != 0
+                && entry.id.scheme.as_deref() == Some("world")
+                && entry.id.id.as_deref() == Some("anyone")
+        };
+        self.skip_acl || acl.first().is_some_and(is_open) || self.acl_grants(acl, perm, ids)
     }
 
     /// Returns true if `scheme` is one of the enforced schemes, of which a client needs at least
