@@ -34,8 +34,8 @@ pub enum CloseReason {
     /// The client has read none of its pending output. The fields are the output's size in bytes
     /// and the duration in ms.
     NotReading(usize, u64),
-    /// All connections together exceed the memory limit (second field), and this one is among the
-    /// largest (first field). Both are in bytes.
+    /// The connection uses more memory (first field) than its share of the limit for all clients
+    /// (second field). Both are in bytes.
     Memory(usize, usize),
     /// All watches together exceed the memory limit (second field), and this connection's take the
     /// most (first field). Both are in bytes.
@@ -118,8 +118,8 @@ impl fmt::Display for CloseReason {
             ),
             Self::Memory(bytes, max) => write!(
                 f,
-                "all clients together exceed clientMemoryMaxBytes ({max}), and this \
-                     connection is among the largest with {bytes} bytes pending"
+                "this connection exceeds its share of clientMemoryMaxBytes ({max}) with {bytes} \
+                     bytes pending; raise the limit, or pipeline fewer large requests"
             ),
             Self::Watches(bytes, max) => write!(
                 f,

@@ -74,7 +74,7 @@ fn stalled_client_is_disconnected_at_memory_limit() {
     for _ in 0..800 {
         assert_eq!(writer.set(&long, b"").err, 0);
     }
-    let line = node.await_log("this connection is among the largest");
+    let line = node.await_log("this connection exceeds its share");
     assert!(line.contains("clientMemoryMaxBytes"), "{line}");
     let mut rest = Vec::new();
     let _ = stuck.stream.read_to_end(&mut rest);
