@@ -83,6 +83,22 @@ def test_large_list_between_two_writes(t):
     same("errors after the stall", {c.reply(xid).err for xid in xids}, {0})
 
 
+@on_both("own")
+def test_responses_between_two_writes_outgrow_their_share(t):
+    keys = {"syncLimit": 600, "leaderTimeoutMs": 0, "clientMemoryMaxBytes": 16 << 20}
+    ensemble = t.servers(2, keys=keys).start()
+    leader = ensemble.leader()
+    c = connect(leader)
+    # The znode is empty when the reads are admitted. Their responses then take 6 MB.
+    write = (wire.SET_DATA, ustring("/") + buffer(bytes(15_000)) + i32(-1))
+    requests = [write, *[(wire.GET_DATA, ustring("/") + b"\0")] * 400, write]
+    with paused(*ensemble.followers()):
+        xids = [c.send(*request) for request in requests]
+        eventually("the requests are admitted", lambda: admitted(leader, c) == len(requests))
+    c.timeout_ms = 1000  # wakes an Apache 3.8.0 soon, see `wire.OVERSLEEPING`
+    t.expect("errors", outcome(lambda: {c.reply(xid).err for xid in xids}), zkd="closed", apache={0})
+
+
 def unread_bytes(server, port):
     """Returns the longest receive queue among the server's connections on this port."""
     local = f"{socket.inet_aton(server.host)[::-1].hex().upper()}:{port:04X}"

@@ -1,6 +1,7 @@
 """Settings, limits and monitoring in which zkd and Apache ZooKeeper differ."""
 
 import pathlib
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import wire
 from harness import same
@@ -20,7 +21,7 @@ from test_quorum_auth import MODULE
 from test_sync import has_logged
 from wire import buffer, eventually, four_letter, i32, i64, ustring
 
-NOT_READ_ONLY, QUOTA_EXCEEDED = -119, -125
+NO_NODE, NOT_READ_ONLY, QUOTA_EXCEEDED = -101, -119, -125
 
 
 @on_both("standalone")
@@ -46,6 +47,23 @@ def test_stalled_reader_while_a_read_waits_for_memory(t):
     t.expect("the stalled response", outcome(lambda: stalled.reply().err), zkd="closed", apache=0)
     if t.kind == "zkd":
         wait_for_log(server, "the client is not reading its responses")
+
+
+@on_both("own")
+def test_requests_of_a_client_that_reads_no_responses(t):
+    server = t.standalone({"clientMemoryMaxBytes": 16 << 20})
+    assert starts(server)
+    c, value = connect(server), bytes(1_000_000)
+    path = c.made("/large", value)
+    # Both the responses and the requests behind them exceed the socket buffers.
+    reads = [(wire.GET_DATA, ustring(path) + b"\0")] * 20
+    writes = [(wire.SET_DATA, ustring("/missing") + buffer(value) + i32(-1))] * 50
+    with ThreadPoolExecutor() as pool:
+        sending = pool.submit(lambda: [c.send(*request) for request in reads + writes])
+        wait([sending], t.expected(zkd=QUIET_S, apache=None))
+        t.expect("all requests are accepted", sending.done(), zkd=False, apache=True)
+        errors = [c.reply().err for _ in reads + writes]
+    same("errors once the client reads", errors, [0] * len(reads) + [NO_NODE] * len(writes))
 
 
 @on_both("standalone")
