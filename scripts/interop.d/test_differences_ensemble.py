@@ -88,15 +88,21 @@ def test_responses_between_two_writes_outgrow_their_share(t):
     keys = {"syncLimit": 600, "leaderTimeoutMs": 0, "clientMemoryMaxBytes": 16 << 20}
     ensemble = t.servers(2, keys=keys).start()
     leader = ensemble.leader()
-    c = connect(leader)
-    # The znode is empty when the reads are admitted. Their responses then take 6 MB.
-    write = (wire.SET_DATA, ustring("/") + buffer(bytes(15_000)) + i32(-1))
-    requests = [write, *[(wire.GET_DATA, ustring("/") + b"\0")] * 400, write]
-    with paused(*ensemble.followers()):
-        xids = [c.send(*request) for request in requests]
-        eventually("the requests are admitted", lambda: admitted(leader, c) == len(requests))
-    c.timeout_ms = 1000  # wakes an Apache 3.8.0 soon, see `wire.OVERSLEEPING`
-    t.expect("errors", outcome(lambda: {c.reply(xid).err for xid in xids}), zkd="closed", apache={0})
+    reads = (i32(wire.GET_DATA) + b"\0" + i32(-1) + ustring("/") + b"\0") * 7 + i32(-1) + b"\1" + i32(-1)
+
+    def errors(size):
+        """Queues 2,800 reads of an empty znode behind a write that gives it this size."""
+        c = connect(leader)
+        grow, clear = [(wire.SET_DATA, ustring("/") + buffer(bytes(n)) + i32(-1)) for n in (size, 0)]
+        requests = [grow, *[(wire.MULTI_READ, reads)] * 400, clear]
+        with paused(*ensemble.followers()):
+            xids = [c.send(*request) for request in requests]
+            eventually("the requests are admitted", lambda: admitted(leader, c) == len(requests))
+        c.timeout_ms = 1000  # wakes an Apache 3.8.0 soon, see `wire.OVERSLEEPING`
+        return outcome(lambda: {c.reply(xid).err for xid in xids})
+
+    same("errors with a shared value", errors(5000), {0})
+    t.expect("errors with a copied value", errors(1000), zkd="closed", apache={0})
 
 
 def unread_bytes(server, port):

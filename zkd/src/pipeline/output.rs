@@ -126,8 +126,11 @@ impl Output {
     /// is empty.
     pub(crate) fn slices(&self, mut skip: usize, mut max: usize) -> impl Iterator<Item = &[u8]> {
         let tail = self.insertions.last().map_or(0, |last| last.offset);
-        let mut start = 0;
-        let pairs = self.insertions.iter().flat_map(move |it| {
+        let count = (self.insertions).partition_point(|it| it.offset + it.shared_len <= skip);
+        let (passed, rest) = self.insertions.split_at(count);
+        let mut start = passed.last().map_or(0, |last| last.offset);
+        skip -= start + passed.last().map_or(0, |last| last.shared_len);
+        let pairs = rest.iter().flat_map(move |it| {
             let own = &self.bytes[std::mem::replace(&mut start, it.offset)..it.offset];
             [own, &it.part.bytes]
         });

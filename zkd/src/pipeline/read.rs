@@ -28,7 +28,7 @@ use crate::tree::{DataTree, EventKind, NodeRef};
 use crate::watch::{WatchManager, WatchMode, WatcherType};
 
 use self::cache::{PartKind, ResponseCache};
-use self::cost::{ITEM_COST, PATH_LIST_BYTE_COST, SHARED_COST_MIN, children_cost};
+use self::cost::{ITEM_COST, PATH_LIST_BYTE_COST, children_cost, is_copied};
 use super::keeper::KeeperExtensions;
 use super::output::Output;
 use super::reply::{self, OpenReplyFrame};
@@ -272,7 +272,7 @@ impl ReadContext<'_> {
         let (data, stat) = (node.data(), node.stat());
         let cost = data.map_or(0, <[u8]>::len);
         self.spend(cost)?;
-        if cost < SHARED_COST_MIN {
+        if is_copied(cost, out) {
             Writer::new(&mut out.bytes).buffer(data);
         } else {
             Writer::new(&mut out.bytes).int(stat.data_length);
@@ -298,9 +298,9 @@ impl ReadContext<'_> {
         let node = self.readable_node(&path, ids)?;
         let (stat, cost) = (node.stat(), children_cost(node));
         self.spend(cost)?;
-        let mut list = Writer::new(&mut out.bytes);
-        list.int(stat.num_children);
-        if cost < SHARED_COST_MIN {
+        Writer::new(&mut out.bytes).int(stat.num_children);
+        if is_copied(cost, out) {
+            let mut list = Writer::new(&mut out.bytes);
             node.children().for_each(|name| list.string(name));
         } else {
             out.push_shared(self.cache.get(PartKind::Children, &path, node));

@@ -39,20 +39,20 @@ fn server_stops_reading_from_stalled_client() {
 
 #[test]
 fn queued_reads_finish_before_later_write_or_client_is_evicted() {
-    // The znode grows after its reads are queued, to a size that is not shared.
-    for (count, is_evicted) in [(60, false), (120, true)] {
+    // The znode grows after its reads are queued. Values below 1 KiB are never shared.
+    for (size, count, is_evicted) in [(1000, 400, false), (1000, 800, true), (15_000, 800, false)] {
         let (mut s, c) = with_large_znode();
-        s.server.set_client_memory_max(8 << 20);
+        s.server.set_client_memory_max(4 << 20);
         let write = |size| frame(2, 5, &set_data("/large", &vec![7; size], -1));
         s.send(c, &write(0));
         s.set_reading(c, false);
-        s.send(c, &[write(15 << 10), reads(count), write(0)].concat());
+        s.send(c, &[write(size), reads(count), write(0)].concat());
         assert_eq!(s.is_evicted(c), is_evicted);
         s.set_reading(c, true);
         let full_replies = s
             .replies(c)
             .into_iter()
-            .filter(|reply| reply.body.len() > 15 << 10);
+            .filter(|reply| reply.body.len() > size);
         assert_eq!(full_replies.count(), if is_evicted { 0 } else { count });
     }
 }
@@ -73,6 +73,17 @@ fn only_complete_unread_request_touches_session() {
     let reason = s.cnxn(c).take_close_reason().unwrap();
     assert!(matches!(reason, CloseReason::NotReading(1.., 1000)));
     assert!(!reason.is_ordinary() && CloseReason::Silent(1000).is_ordinary());
+}
+
+#[test]
+fn buffers_of_an_unregistered_connection_cause_no_eviction() {
+    let (mut s, c) = with_large_znode();
+    s.server.set_client_memory_max(8 << 20);
+    let closed = s.connect();
+    s.cnxn(closed).set_buffered_bytes(&s.server, 6 << 20);
+    s.server.unregister_connection(s.cnxn(closed).id());
+    s.cnxn(c).set_buffered_bytes(&s.server, 6 << 20);
+    assert!(!s.is_evicted(c));
 }
 
 #[test]

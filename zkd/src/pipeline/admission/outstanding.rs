@@ -47,6 +47,10 @@ const ACCOUNTING_UNIT: usize = 16 << 10;
 const FAIR_SHARE_THRESHOLD_BYTES: usize = 32 << 20;
 /// Share of the memory limit, in eighths, above which no further large response is encoded.
 const OUTPUT_EIGHTHS_MAX: usize = 3;
+/// Size in bytes of ready responses that a connection gets even if others have used up the limit.
+const READY_BYTES_MIN: usize = 512 << 10;
+/// Maximum size in bytes of a connection's ready responses. Commits wait while they are encoded.
+const READY_BYTES_MAX: usize = 128 << 20;
 /// Default memory limit in bytes for all connections together.
 const DEFAULT_MEMORY_MAX: usize = 1 << 30;
 
@@ -211,13 +215,11 @@ impl OutstandingTracker {
     }
 
     /// Returns how many bytes of responses one connection may get while a transaction waits: 1/8 of
-    /// the limit, or up to 1/4 if both the process and the other connections leave room.
+    /// the limit, or less if the connections together would exceed the limit.
     pub(crate) fn ready_responses_max(&self) -> usize {
         let max = self.memory_max();
         let unused = max.saturating_sub(self.total_bytes.load(Ordering::Relaxed));
-        // A growing buffer briefly needs twice its size.
-        let spare = self.spare_bytes.load(Ordering::Relaxed) / 2;
-        unused.min(spare).clamp(max / 8, max / 4)
+        (unused.clamp(READY_BYTES_MIN, READY_BYTES_MAX)).min(max / 8)
     }
 
     /// Returns true if the connections' own buffers take more than half of the memory limit.
@@ -347,9 +349,14 @@ mod tests {
 
     #[test]
     fn ready_responses_use_only_memory_that_is_free() {
-        for (used, free, expected) in [(0, 0, 10), (0, 60, 15), (0, 999, 20), (68, 999, 12)] {
+        for (max, used, expected) in [
+            (800, 0, 100),
+            (800, 750, 50),
+            (800, 900, 32),
+            (80_000, 0, 8192),
+        ] {
             let load = tracker_with(&[usage_of(1, used)]);
-            load.lend_free_memory(0, free * ACCOUNTING_UNIT);
+            load.set_memory_max(max * ACCOUNTING_UNIT);
             assert_eq!(load.ready_responses_max(), expected * ACCOUNTING_UNIT);
         }
     }

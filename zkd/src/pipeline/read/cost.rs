@@ -11,6 +11,8 @@ use super::keeper::split_multi_read;
 use super::{ReadContext, ReadError};
 use crate::ids::SessionId;
 use crate::jute::Reader;
+use crate::pipeline::connection::state::OUTPUT_PAUSE_BYTES;
+use crate::pipeline::output::Output;
 use crate::record::keeper::KeeperOp;
 use crate::record::opcode::OpCode;
 use crate::tree::{DataTree, NodeRef};
@@ -18,7 +20,7 @@ use crate::tree::{DataTree, NodeRef};
 /// Cost below which a read is not counted.
 pub(in crate::pipeline) const COUNTED_COST_MIN: usize = 1 << 10;
 /// Cost from which a value is shared between responses.
-pub(super) const SHARED_COST_MIN: usize = 16 << 10;
+const SHARED_COST_MIN: usize = 16 << 10;
 /// Cost that one batch of a connection's requests may spend without waiting for a turn.
 pub(in crate::pipeline) const BATCH_COST_MAX: usize = 64 << 10;
 
@@ -160,6 +162,16 @@ impl ReadContext<'_> {
             _ => 0,
         }
     }
+}
+
+/// Returns true if a value of this cost is copied into `out` instead of being shared.
+///
+/// Output grows beyond [`OUTPUT_PAUSE_BYTES`] only where it cannot wait for the client: in a
+/// multiRead, or between two writes. It then shares smaller values too, so that its memory follows
+/// the data and not the number of reads.
+#[inline]
+pub(super) fn is_copied(cost: usize, out: &Output) -> bool {
+    cost < COUNTED_COST_MIN || cost < SHARED_COST_MIN && out.bytes.len() < OUTPUT_PAUSE_BYTES
 }
 
 fn data_cost(node: NodeRef<'_>) -> usize {

@@ -41,6 +41,8 @@ const IDLE_OUTPUT_CAPACITY_MAX: usize = 32 << 10;
 const WRITE_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of slices in one write call.
 const WRITE_SLICES_MAX: usize = 64;
+/// Maximum number of bytes that are joined for one TLS write, so that small slices share a record.
+const TLS_WRITE_BYTES_MAX: usize = 64 << 10;
 /// Bytes of large output that the kernel accepts before it can send them. By default it would copy
 /// megabytes for each client, and a slow client would appear stalled until it has read a third.
 const KERNEL_UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -433,13 +435,16 @@ impl ConnectionTask<'_> {
         if let Some(bytes) = self.out.as_contiguous() {
             return self.stream.try_write(&bytes[start..end]);
         }
-        let mut slices = self.out.slices(start, end - start);
         match &self.stream {
             Stream::Plain(socket) => {
+                let slices = self.out.slices(start, end - start);
                 let slices: Vec<_> = slices.take(WRITE_SLICES_MAX).map(IoSlice::new).collect();
                 socket.try_write_vectored(&slices)
             }
-            Stream::Tls(_) => self.stream.try_write(slices.next().unwrap_or_default()),
+            Stream::Tls(_) => {
+                let slices = self.out.slices(start, TLS_WRITE_BYTES_MAX.min(end - start));
+                self.stream.try_write(&slices.collect::<Vec<_>>().concat())
+            }
         }
     }
 
