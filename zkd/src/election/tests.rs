@@ -814,3 +814,61 @@ fn random_payloads_never_panic() {
         }
     }
 }
+
+#[test]
+fn an_observing_voter_does_not_confirm_a_leader() {
+    for (sender, result) in [(Following, Following), (Observing, Looking)] {
+        let mut election = looking_election(1, 5);
+        let _ = receive(&mut election, T0, 3, Leading, vote(3, 1, 0));
+        let _ = receive(&mut election, T0, 2, sender, vote(3, 1, 0));
+        assert_eq!(election.state(), result);
+    }
+}
+
+#[test]
+fn voters_added_by_a_reconfiguration_count() {
+    let lines = [1, 4, 5].map(|id| format!("server.{id}=10.0.0.{id}:2888:3888\n"));
+    let mut election = looking_election(1, 3);
+    election.reconfigure(&crate::quorum::View::parse(&lines.concat()).unwrap());
+    election.look_for_leader(T0, Zxid::ZERO, Epoch(0));
+    for from in [4, 5] {
+        let _ = receive(&mut election, T0, from, Looking, vote(5, 2, 0));
+    }
+    assert_eq!(election.state(), Following);
+}
+
+#[test]
+fn a_better_vote_for_this_server_is_adopted_unless_it_hides_a_divergence() {
+    let zxid = Zxid::new(Epoch(1), 5);
+    let better = Vote {
+        zxid,
+        ..vote(3, 2, 2)
+    };
+    let (mut intact, mut diverged) = (looking_election(3, 3), looking_election(3, 3));
+    intact.look_for_leader(T0, zxid, Epoch(1));
+    diverged.look_as_diverged(T0, zxid, Epoch(1));
+    for election in [&mut intact, &mut diverged] {
+        let _ = receive(election, T0, 1, Looking, better);
+    }
+    assert_eq!(intact.vote(), better);
+    assert!(diverged.vote().is_diverged());
+}
+
+#[test]
+fn a_changed_finalize_wait_applies_to_the_next_quorum() {
+    let mut election = looking_election(3, 3);
+    election.set_finalize_wait(700);
+    let _ = receive(&mut election, T0, 1, Looking, vote(3, 1, 0));
+    for (elapsed_ms, state) in [(699, Looking), (700, Leading)] {
+        election.step(T0 + elapsed_ms, Input::Timeout);
+        assert_eq!(election.state(), state);
+    }
+}
+
+#[test]
+fn silent_voters_do_not_count_as_empty() {
+    let mut election = looking_election(1, 3);
+    assert!(!election.has_quorum_of_empty_peers());
+    let _ = receive(&mut election, T0, 2, Looking, vote(2, 1, 0));
+    assert!(election.has_quorum_of_empty_peers());
+}

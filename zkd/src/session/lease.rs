@@ -159,4 +159,23 @@ mod tests {
         leases.set_enforced(false);
         assert_eq!(leases.close_deadline(&cell), None);
     }
+
+    #[test]
+    fn the_grace_extends_a_lease() {
+        let (leases, cell) = leased_at(1000);
+        let end = leases.close_deadline(&cell).unwrap();
+        leases.set_grace_ms(500);
+        assert_eq!(leases.close_deadline(&cell), Some(end + 500));
+    }
+
+    /// Within one millisecond, the confirmation may have come first.
+    #[test]
+    fn a_confirmation_of_the_leader_covers_only_earlier_times() {
+        for confirm in [Leases::renew_all, Leases::confirm_touches_up_to] {
+            let leases = Leases::default();
+            confirm(&leases, Instant(1000));
+            assert!(leases.is_leader_confirmed_since(Instant(999)));
+            assert!(!leases.is_leader_confirmed_since(Instant(1000)));
+        }
+    }
 }

@@ -112,3 +112,125 @@ fn a_leader_that_has_restarted_counts_against_itself() {
     let _ = receive(&mut election, T0, 3, Looking, vote(3, 1, 0));
     assert!(election.is_leader_opposed(T0, &rule));
 }
+
+/// Returns the election of one of three servers, which has joined `leader` in round 1.
+fn follower_of(my_id: i64, leader: i64) -> Election {
+    let mut election = looking_election(my_id, 3);
+    let _ = receive(&mut election, T0, leader, Leading, vote(leader, 1, 0));
+    assert_eq!(election.state(), Following);
+    election
+}
+
+#[test]
+fn a_follower_replies_only_to_a_suspicion_of_another_leader() {
+    for (suspected, replies) in [(3, 0), (1, 1)] {
+        let (mut election, mut sender) = (follower_of(1, 3), follower_of(2, suspected));
+        assert_eq!(
+            receive(&mut election, T0, 2, Following, sender.vote()).send,
+            []
+        );
+        sender.announce_suspicion();
+        let (from, notification) = (ServerId(2), sender.ready().send.remove(0).1);
+        election.step(T0, Input::Notification { from, notification });
+        assert_eq!(election.ready().send.len(), replies);
+    }
+}
+
+#[test]
+fn an_avoided_leader_is_joined_only_after_a_delay() {
+    let mut election = follower_of(1, 3);
+    election.avoid_leader(T0);
+    election.look_for_leader(T0, Zxid::ZERO, Epoch(0));
+    for (now, state) in [(T0 + 10, Looking), (T0 + 5_000, Following)] {
+        let _ = receive(&mut election, now, 2, Following, vote(3, 1, 0));
+        let _ = receive(&mut election, now, 3, Leading, vote(3, 1, 0));
+        assert_eq!(election.state(), state);
+    }
+}
+
+#[test]
+fn a_server_that_stands_back_supports_neither_itself_nor_a_diverged_candidate() {
+    let diverged = Vote {
+        peer_epoch: Epoch(0),
+        ..candidate(1, LAST)
+    };
+    for offered in [candidate(3, LAST), diverged] {
+        let mut election = standing_back();
+        let _ = receive(&mut election, T0, 1, Looking, offered);
+        assert!(election.vote().is_standing_back(), "{offered:?}");
+    }
+}
+
+#[test]
+fn a_voter_with_lost_data_replaces_no_leader_until_it_has_a_history_again() {
+    let mut election = standing_back();
+    assert!(election.can_be_replaced());
+    let behind = Zxid(LAST.0 - 1);
+    for (sent, is_fit) in [
+        (candidate(1, Zxid::NONE), false),
+        (candidate(2, behind), false),
+        (candidate(1, behind), true),
+        (candidate(1, Zxid::NONE), false),
+    ] {
+        let _ = receive(&mut election, T0, 1, Looking, sent);
+        assert_eq!(election.can_be_replaced(), is_fit, "{sent:?}");
+    }
+    for (synced, is_fit) in [(2, false), (1, true)] {
+        election.forget_unfit_voters(|sid| sid == ServerId(synced));
+        assert_eq!(election.can_be_replaced(), is_fit);
+    }
+}
+
+#[test]
+fn a_needed_server_stands_back_until_all_others_have_voted_or_abstained() {
+    let mut election = standing_back();
+    let _ = receive(&mut election, T0, 1, Looking, candidate(1, Zxid::NONE));
+    assert!(election.vote().is_standing_back());
+    let _ = receive(
+        &mut election,
+        T0,
+        2,
+        Looking,
+        candidate(2, Zxid(LAST.0 - 1)),
+    );
+    assert_eq!(election.vote(), candidate(3, LAST));
+}
+
+#[test]
+fn a_repeated_vote_does_not_make_its_candidate_stand_back() {
+    let mut election = looking_election(3, 5);
+    election.look_for_leader(T0, LAST, Epoch(1));
+    for now in [T0, T0 + 5_000] {
+        let _ = receive(&mut election, now, 1, Looking, candidate(3, LAST));
+    }
+    let _ = receive(&mut election, T0 + 5_000, 2, Looking, vote(2, 3, 1));
+    assert_eq!((election.round(), election.vote().leader), (3, ServerId(3)));
+}
+
+#[test]
+fn only_a_later_round_shows_that_a_voter_has_left_the_elected_leader() {
+    let mut election = looking_election(3, 3);
+    for from in [1, 2] {
+        let _ = receive(&mut election, T0, from, Looking, vote(3, 1, 0));
+    }
+    assert_eq!(election.state(), Leading);
+    assert!(!election.has_voter_given_up());
+    let _ = receive(&mut election, T0, 1, Looking, vote(1, 2, 0));
+    assert!(election.has_voter_given_up());
+}
+
+#[test]
+fn empty_servers_wait_for_a_voter_with_data_that_stood_back_and_failed() {
+    let mut election = looking_election(1, 3);
+    for sent in [candidate(3, LAST), standing_back().vote()] {
+        let _ = receive(&mut election, T0, 3, Looking, sent);
+    }
+    let _ = unreachable(&mut election, 3);
+    let _ = receive(&mut election, T0, 2, Looking, vote(2, 3, 0));
+    for _ in 0..10 {
+        election.step(election.poll_timeout().unwrap(), Input::Timeout);
+        assert_eq!(election.state(), Looking);
+    }
+    let warnings = election.ready().warnings;
+    assert!(warnings[0].contains("Start server 3"), "{warnings:?}");
+}

@@ -347,3 +347,87 @@ fn rejects_an_accepted_epoch_below_minus_one() {
         assert_eq!(ready.close.is_empty(), is_admitted);
     }
 }
+
+/// As the next leader, this server builds its DIFFs from that log.
+#[test]
+fn a_learner_adds_the_txns_of_a_diff_to_its_committed_log() {
+    let mut learner = syncing_learner();
+    for packet in [
+        proposal(z(1, 2)),
+        bare(COMMIT, z(1, 2)),
+        bare(NEWLEADER, z(2, 0)),
+    ] {
+        let _ = send_to_learner(&mut learner, packet);
+    }
+    let log = learner.into_history().0.committed;
+    let txns: Vec<_> = log.after(Zxid::NONE).cloned().collect();
+    assert_eq!(txns, [z(1, 1), z(1, 2)].map(txn));
+}
+
+#[test]
+fn a_last_zxid_that_is_no_txn_is_not_looked_up_in_the_txn_log() {
+    for last in [Zxid::NONE, Zxid::ZERO, z(1, 0)] {
+        let mut leader = leader(3);
+        establish(&mut leader, &[2]);
+        let _ = connect(&mut leader, 3, info(3, 1));
+        let ready = send_to_leader(&mut leader, 3, wire::ack_epoch(last, Epoch(1)));
+        assert_eq!(ready.read, []);
+        assert_eq!(sent(&ready.send, 3), [(SNAP, z(2, 0))]);
+    }
+}
+
+#[test]
+fn a_follower_that_does_not_read_is_sent_about_one_window() {
+    let mut leader = serving_leader();
+    leader.limits.link_window = 40_000;
+    for counter in 1..=100 {
+        let (zxid, txn) = (z(2, counter), Bytes::from(vec![0; 1_000]));
+        leader.propose(Proposal { zxid, txn });
+    }
+    let mut send = leader.ready().send;
+    send.retain(|(_, outgoing)| *outgoing != Outgoing::Flush);
+    let count = sent(&send, 3).len();
+    assert!((30..=50).contains(&count), "{count} proposals");
+}
+
+#[test]
+fn txns_stay_in_memory_for_a_learner_that_is_slightly_behind() {
+    let short = History {
+        committed: CommittedLog::new(2),
+        ..history(1, 1, &[z(1, 1)])
+    };
+    let mut leader = Leader::new(leader_config(1, 1), short, BatchId(1), NOW);
+    let _ = flush_writes(&mut leader);
+    establish(&mut leader, &[2]);
+    leader.limits.link_window = 0;
+    for counter in 1..=20 {
+        leader.propose(txn(z(2, counter)));
+        assert_eq!(flush_writes(&mut leader).committed.len(), 1);
+    }
+    leader.step(NOW, LeaderInput::Flushed(LinkId(2)));
+    let ready = leader.ready();
+    assert!(ready.read.is_empty() && !ready.send.is_empty());
+}
+
+#[test]
+fn earlier_commits_do_not_raise_the_limit_on_uncommitted_proposals() {
+    let mut leader = serving_leader();
+    leader.limits.unsettled_max = 1;
+    commit(&mut leader, 1..=3);
+    assert!(!leader.is_congested());
+    leader.propose(txn(z(2, 4)));
+    let _ = flush_writes(&mut leader);
+    assert!(leader.is_congested());
+}
+
+#[test]
+fn a_diff_is_held_until_its_total_size_reaches_the_limit() {
+    let mut learner = syncing_learner();
+    learner.diff_bytes_left = 1_500;
+    for (zxid, applied) in [(z(1, 2), 0), (z(1, 3), 2)] {
+        let large = QuorumPacket::with_payload(PROPOSAL, zxid, vec![0; 1_000]);
+        let _ = send_to_learner(&mut learner, large);
+        let ready = send_to_learner(&mut learner, bare(COMMIT, zxid));
+        assert_eq!(ready.committed.len(), applied);
+    }
+}

@@ -1,5 +1,6 @@
 //! Tests of Zab's leader and learner, and their shared fixtures.
 
+mod admission;
 mod catch_up;
 mod membership;
 mod observer_master;

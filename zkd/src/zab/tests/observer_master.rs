@@ -5,7 +5,7 @@ use super::*;
 use crate::ids::{LinkId, SessionId};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::zab::observer_master::ObserverMaster;
-use crate::zab::{LearnerMessage, wire};
+use crate::zab::{LearnerMessage, Outgoing, wire};
 
 const LINK: LinkId = LinkId(4);
 
@@ -104,5 +104,47 @@ fn silent_observer_times_out() {
             master.expire_and_ping_observers(&follower);
             assert_eq!(master.close.len() as u64, late);
         }
+    }
+}
+
+#[test]
+fn an_observer_without_leases_counts_only_once_it_serves() {
+    let mut master = master(z(1, 1));
+    assert!(master.has_only_zkd_observers());
+    receive(&mut master, ack(z(2, 0)));
+    assert!(!master.has_only_zkd_observers());
+    master.mark_handles_session_moves(LINK);
+    assert!(master.has_only_zkd_observers());
+}
+
+/// Returns an observer master whose observer has a full window and is behind the committed log.
+fn master_with_backlog() -> ObserverMaster {
+    let mut master = master(z(1, 1));
+    receive(&mut master, ack(z(2, 0)));
+    master.limits.link_window = 0;
+    (1..=600).for_each(|counter| master.inform(&txn(z(2, counter)), None));
+    master.send.clear();
+    master
+}
+
+#[test]
+fn only_a_lease_response_bypasses_an_observers_backlog() {
+    let mut master = master_with_backlog();
+    master.send_to(LINK, bare(packet::SYNC, Zxid::ZERO));
+    master.send_to(LINK, wire::lease(&[]));
+    assert_eq!(take_sent_kinds(&mut master), [packet::LEASE]);
+}
+
+#[test]
+fn a_slow_observer_is_fed_from_the_txn_log_or_disconnected() {
+    for is_in_log in [true, false] {
+        let mut master = master_with_backlog();
+        master.on_flushed(NOW, LINK);
+        let next = master.read[0].after.next().unwrap();
+        master.on_txns_read(LINK, is_in_log.then(|| vec![txn(next)]));
+        master.send.retain(|(_, it)| *it != Outgoing::Flush);
+        let expected = is_in_log.then_some((packet::INFORM, next));
+        assert_eq!(sent(&master.send, LINK.0), expected.as_slice());
+        assert_eq!(master.close.is_empty(), is_in_log);
     }
 }

@@ -239,3 +239,111 @@ fn a_voter_that_had_accepted_the_epoch_ends_the_wait_for_a_slow_one() {
         assert_eq!(leader.is_over(), is_slow);
     }
 }
+
+#[test]
+fn a_learner_that_cannot_count_in_the_next_epoch_does_not_end_the_wait_for_a_slow_voter() {
+    for (sid, last) in [(9, z(1, 1)), (3, Zxid::NONE)] {
+        let mut leader = leader(3);
+        let _ = connect(&mut leader, 2, info(2, 1));
+        let _ = connect(&mut leader, 3, info(sid, 2));
+        let _ = send_to_leader(&mut leader, 3, wire::ack_epoch(last, Epoch::NONE));
+        assert_eq!(first_closed(&mut leader, &[], 5), None, "server {sid}");
+    }
+}
+
+#[test]
+fn a_follower_lags_once_a_proposal_stays_unacknowledged() {
+    let mut leader = serving_leader();
+    leader.propose(txn(z(2, 1)));
+    let _ = send_to_leader(&mut leader, 2, ack(z(2, 1)));
+    for (ticks, expected) in [(0, [false, false]), (4, [false, true])] {
+        assert_eq!(first_closed(&mut leader, &[2, 3], ticks), None);
+        let lagging: Vec<_> = leader
+            .learner_health()
+            .map(|(.., is_lagging)| is_lagging)
+            .collect();
+        assert_eq!(lagging, expected);
+    }
+}
+
+#[test]
+fn a_follower_less_than_sync_limit_behind_the_quorum_stays_connected() {
+    let mut leader = serving_leader();
+    for counter in 1..=4 {
+        leader.propose(txn(z(2, counter)));
+        let batch = leader.ready().mark.unwrap();
+        leader.step(leader.now, LeaderInput::Wrote(batch));
+        for (link, acked) in [(2, counter), (3, counter - 1)] {
+            leader.step(
+                leader.now,
+                LeaderInput::Packet(LinkId(link), ack(z(2, acked))),
+            );
+        }
+        assert_eq!(first_closed(&mut leader, &[2, 3], 4), None);
+    }
+}
+
+#[test]
+fn init_limit_restarts_when_a_synchronizing_learner_reads_data() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2]);
+    join(&mut leader, 3, 3);
+    assert_eq!(first_closed(&mut leader, &[2], 8), None);
+    leader.step(leader.now, LeaderInput::Flushed(LinkId(3)));
+    assert_eq!(first_closed(&mut leader, &[2], 30), Some((3, 10)));
+}
+
+#[test]
+fn acks_keep_the_quorum_alive_only_until_the_first_ping_reply() {
+    for (responsive, is_over) in [(&[][..], false), (&[2], true)] {
+        let mut leader = leader(3);
+        establish(&mut leader, &[2]);
+        assert_eq!(first_closed(&mut leader, responsive, 1), None);
+        for counter in 1..=10 {
+            leader.propose(txn(z(2, counter)));
+            leader.step(
+                leader.now,
+                LeaderInput::Packet(LinkId(2), ack(z(2, counter))),
+            );
+            first_closed(&mut leader, &[], 1);
+        }
+        assert_eq!(leader.is_over(), is_over);
+    }
+}
+
+#[test]
+fn disconnected_learner_gets_no_sync_or_lease_response() {
+    for (is_closed, responses) in [(false, 2), (true, 0)] {
+        let mut leader = serving_leader();
+        leader.queue_sync_request(SyncRequestOrigin::Learner(LinkId(3)));
+        let reply = wire::ping_reply(sent(&leader.ready().send, 2)[0].1, &[]);
+        if is_closed {
+            leader.step(NOW, LeaderInput::Closed(LinkId(3)));
+        }
+        leader.send_lease_response(LinkId(3), &[]);
+        let ready = send_to_leader(&mut leader, 2, reply);
+        assert_eq!(sent(&ready.send, 3).len(), responses);
+    }
+}
+
+#[test]
+fn a_resigned_leader_neither_checks_its_quorum_nor_grants_leases() {
+    let mut leader = serving_leader();
+    let check = leader.begin_quorum_check(None).unwrap();
+    leader.resign("test");
+    assert!(!leader.poll_quorum_check(check));
+    leader.send_lease_response(LinkId(2), &[]);
+    assert_eq!(leader.ready().send, []);
+}
+
+#[test]
+fn only_a_serving_learner_renews_leases() {
+    let entries = [(SessionId(7), 4000)];
+    for (mut learner, expected) in [
+        (syncing_learner(), vec![]),
+        (serving_follower(), vec![wire::lease(&entries)]),
+    ] {
+        learner.renew_leases(&entries);
+        assert_eq!(learner.ready().send, expected);
+    }
+}
