@@ -7,7 +7,6 @@ mod observer_master;
 mod pair;
 mod rejections;
 mod scripted_peer;
-mod simulation;
 mod streams;
 mod succession;
 mod timeouts;
