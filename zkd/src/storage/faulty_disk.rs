@@ -613,4 +613,74 @@ mod tests {
         }
         assert!(found.iter().all(|count| *count > 20), "{found:?}");
     }
+
+    #[test]
+    fn a_torn_write_keeps_the_length_and_each_sector_independently() {
+        for (keep_all, lose_all, expected) in [
+            (true, false, &["xx"][..]),
+            (false, true, &[""]),
+            (false, false, &["", "\0\0", "\0x", "x", "x\0", "xx"]),
+        ] {
+            let outcomes = (0..100).map(|seed| {
+                let mut inode = Inode {
+                    visible: vec![b'x'; 2 * SECTOR],
+                    ..Inode::default()
+                };
+                inode.mark_dirty(0, 2 * SECTOR);
+                inode.simulate_power_loss(&mut Prng::new(seed), keep_all, lose_all);
+                String::from_utf8(inode.visible.into_iter().step_by(SECTOR).collect()).unwrap()
+            });
+            assert_eq!(Vec::from_iter(BTreeSet::from_iter(outcomes)), expected);
+        }
+    }
+
+    #[test]
+    fn bit_rot_flips_1_or_2_bits_and_reaches_the_last_byte() {
+        for seed in 0..20 {
+            let disk = FaultyDisk::default();
+            disk.put(Dir::Log, "log.1", &[0xff; LOG_HEADER + 1]);
+            disk.flip_bits_in_txn_log(&mut Prng::new(seed)).unwrap();
+            let flipped = disk.get(Dir::Log, "log.1")[LOG_HEADER].count_zeros();
+            assert!((1..=2).contains(&flipped), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn fsyncs_fail_from_the_chosen_one_on() {
+        let disk = FaultyDisk::default();
+        let file = disk.create(Dir::Log, "a").unwrap();
+        disk.fail_after_n_fsyncs(2);
+        assert_eq!(
+            [(); 4].map(|()| file.sync().is_ok()),
+            [true, true, false, false]
+        );
+        assert!(!disk.is_power_loss_pending());
+        disk.lose_power_in_fsync();
+        assert!(disk.is_power_loss_pending());
+    }
+
+    #[test]
+    fn a_full_or_failed_disk_stores_nothing_more() {
+        let disk = FaultyDisk::default();
+        let file = disk.create(Dir::Log, "a").unwrap();
+        disk.fill_up_after(2);
+        file.write_at(0, b"ab").unwrap();
+        file.write_at(2, b"c").unwrap_err();
+        disk.simulate_process_crash();
+        disk.fail_from_nth_call(1, 0);
+        file.sync().unwrap_err();
+        file.write_at(2, b"d").unwrap_err();
+        assert_eq!(disk.get(Dir::Log, "a"), b"ab");
+    }
+
+    #[test]
+    fn matching_files_are_copied_durably() {
+        let (from, to) = (FaultyDisk::default(), FaultyDisk::default());
+        from.put(Dir::Log, "a", b"copied");
+        from.put(Dir::Log, "b", b"skipped");
+        to.copy_files(&from, |name| name == "a");
+        to.simulate_power_loss(&mut Prng::new(1));
+        assert_eq!(to.names(Dir::Log), ["a"]);
+        assert_eq!(to.get(Dir::Log, "a"), b"copied");
+    }
 }

@@ -6,7 +6,9 @@ mod crashes;
 mod files;
 mod inspect;
 pub(super) mod large_snapshots;
+mod learner_catch_up;
 mod restored;
+mod snapshotting;
 mod sync_markers;
 mod tail_classification;
 mod truncation;
@@ -587,4 +589,53 @@ fn preallocation_is_sparse() {
     let (snapshots, logs) = disk_usage(&disk).unwrap();
     assert_eq!(logs, 16 + (64 << 20));
     assert_eq!(newest_snapshot_size(&disk).unwrap(), Some(snapshots));
+}
+
+#[test]
+fn a_reload_finds_the_database_with_or_without_txns() {
+    let (mut storage, _) = open(&FaultyDisk::default()).unwrap();
+    assert_eq!(storage.reload().unwrap().last_zxid, Zxid::ZERO);
+    storage.append(Zxid(1), &txn(1)).unwrap();
+    assert_eq!(storage.reload().unwrap().last_zxid, Zxid(1));
+}
+
+#[test]
+fn the_recovered_committed_log_is_limited_but_has_the_last_txn() {
+    const OVERSIZED: usize = 5 << 20;
+    for (sizes, expected) in [
+        (vec![1; 5], vec![3, 4, 5]),
+        (vec![1, OVERSIZED], vec![2]),
+        (vec![OVERSIZED, 1, 1], vec![2, 3]),
+    ] {
+        let options = StorageOptions {
+            commit_log_count: 3,
+            force_sync: false,
+            ..options()
+        };
+        let (mut storage, _) = Storage::open(FaultyDisk::default(), options).unwrap();
+        for (zxid, size) in (1..).zip(sizes) {
+            let txn = create(zxid, &format!("/n{zxid}"), size);
+            storage.append(Zxid(zxid), &txn).unwrap();
+        }
+        let committed = storage.reload().unwrap().committed;
+        let zxids: Vec<_> = committed.iter().map(|(zxid, _)| zxid.0).collect();
+        assert_eq!(zxids, expected);
+    }
+}
+
+/// The first batch of a log also fsyncs the sync marker, concurrently.
+#[test]
+fn a_batch_costs_one_fsync_and_none_without_force_sync() {
+    for (force_sync, sizes, expected) in [(true, [1, 2000], [2, 1]), (false, [2000, 1], [0, 0])] {
+        let disk = FaultyDisk::default();
+        let mut writer = LogWriter::new(disk.clone(), PREALLOC, force_sync, Zxid::ZERO);
+        for ((zxid, size), fsyncs) in (1..).zip(sizes).zip(expected) {
+            let before = disk.sync_count();
+            writer
+                .append(Zxid(zxid), &create(zxid, "/n", size))
+                .unwrap();
+            writer.sync().unwrap();
+            assert_eq!(disk.sync_count() - before, fsyncs, "{force_sync} {zxid}");
+        }
+    }
 }

@@ -293,3 +293,17 @@ fn assert_epochs_survive_power_loss(disk: &FaultyDisk, expected: Epoch) {
         }
     }
 }
+
+/// Records after a lost header would look like corruption, and the server would not start.
+#[test]
+fn a_power_loss_in_the_first_large_batch_of_a_log_is_recoverable() {
+    let disk = FaultyDisk::default();
+    let (mut storage, _) = Storage::open(disk.clone(), small_options()).unwrap();
+    storage.append(Zxid(1), &create(1, "/n", 2000)).unwrap();
+    disk.lose_power_in_fsync();
+    storage.sync().unwrap_err();
+    for seed in 0..40 {
+        let (_, recovered) = open(&disk.copy_after_power_loss(seed)).unwrap();
+        assert_eq!(recovered.untrusted, None, "seed {seed}");
+    }
+}

@@ -357,3 +357,56 @@ fn digest_of_unsupported_version_is_ignored() {
         assert_eq!(loaded.trailers.digest, None);
     }
 }
+
+#[test]
+fn an_epoch_file_that_cannot_be_opened_is_not_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+    symlink(epoch::CURRENT, disk.path(Dir::Snap, epoch::CURRENT)).unwrap();
+    epoch::store(&disk, epoch::CURRENT, Epoch(1)).unwrap_err();
+}
+
+/// A backup of hard links must keep its epochs. A log keeps the identity that its marker records.
+#[test]
+fn a_writable_file_is_copied_only_if_it_is_a_hard_linked_epoch_file() {
+    for (kind, name, is_linked, is_copied) in [
+        (Dir::Snap, epoch::CURRENT, true, true),
+        (Dir::Snap, epoch::CURRENT, false, false),
+        (Dir::Log, "log.1", true, false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+        let before = disk.create(kind, name).unwrap().identity().unwrap();
+        if is_linked {
+            std::fs::hard_link(disk.path(kind, name), dir.path().join("backup")).unwrap();
+        }
+        disk.own(kind, name).unwrap();
+        let after = disk.open(kind, name).unwrap().identity().unwrap();
+        assert_eq!(after != before, is_copied, "{name} {is_linked}");
+    }
+}
+
+#[test]
+fn validation_predicts_whether_the_directories_can_be_opened() {
+    for (file, autocreate, expected) in [
+        ("log/version-2/log.1", false, None),
+        ("log/other", true, None),
+        ("log/other", false, Some("cannot open")),
+        ("log/version-2", false, Some("cannot open")),
+        ("log", true, Some("cannot create")),
+        ("data/version-2/log.1", true, Some("wrong directory")),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let [data, log, path] = ["data", "log", file].map(|name| dir.path().join(name));
+        std::fs::create_dir_all(data.join("version-2")).unwrap();
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, b"").unwrap();
+        match (RealDisk::validate(&data, &log, autocreate), expected) {
+            (Err(error), Some(text)) => assert!(error.to_string().contains(text), "{error}"),
+            (Ok(()), None) => {}
+            other => panic!("{file}: {other:?}"),
+        }
+        let opened = RealDisk::open(&data, &log, autocreate);
+        assert_eq!(opened.is_ok(), expected.is_none(), "{file}");
+    }
+}

@@ -193,3 +193,12 @@ fn concurrently_written_log_is_not_corrupt() {
         assert_eq!(count, 9, "the first read saw zeros from offset {from}");
     }
 }
+
+#[test]
+fn a_partly_written_snapshot_is_not_complete() {
+    let disk = FaultyDisk::default();
+    let name = write_database(&disk, &DataTree::new()).unwrap();
+    assert!(offline::is_complete_snapshot(&disk, &name).unwrap());
+    disk.edit(Dir::Snap, &name, |bytes| bytes.truncate(bytes.len() - 1));
+    assert!(!offline::is_complete_snapshot(&disk, &name).unwrap());
+}

@@ -197,3 +197,83 @@ fn a_database_is_not_read_if_its_files_show_later_transactions() {
         read_database(&disk, Some(Zxid(5))).unwrap();
     }
 }
+
+fn empty_tree_at(zxid: Zxid) -> DataTree {
+    let mut tree = DataTree::new();
+    tree.set_last_processed_zxid(zxid);
+    tree
+}
+
+/// Otherwise the next leader would assign zxids below those of the restored znodes.
+#[test]
+fn a_restore_in_an_ensemble_durably_accepts_the_epoch_of_the_tree() {
+    for distributed in [false, true] {
+        let disk = FaultyDisk::default();
+        let options = StorageOptions {
+            distributed,
+            ..options()
+        };
+        let (mut storage, _) = Storage::open(disk.clone(), options).unwrap();
+        let tree = empty_tree_at(Zxid::new(Epoch(7), 1));
+        storage.restore(tree, Zxid::ZERO).unwrap();
+        let stored = epoch::load(&disk.copy_after_power_loss(1), epoch::ACCEPTED).unwrap();
+        assert_eq!(stored, distributed.then_some(Epoch(7)));
+    }
+}
+
+/// A leader rejects a learner that has accepted epoch `i32::MAX`.
+#[test]
+fn a_config_version_raises_the_epoch_only_if_newer_and_the_next_epoch_is_valid() {
+    let tree = empty_tree_at(Zxid::new(Epoch(7), 1));
+    let max = i64::from(i32::MAX);
+    for (number, is_raised) in [(7, false), (8, true), (max - 2, true), (max - 1, false)] {
+        let disk = FaultyDisk::default();
+        backup::raise_epoch_above_config(&disk, &tree, Zxid::new(Epoch(number), 5).0).unwrap();
+        let stored = epoch::load(&disk, epoch::ACCEPTED).unwrap();
+        assert_eq!(stored, is_raised.then_some(Epoch(number)));
+    }
+}
+
+#[test]
+fn the_initial_snapshot_of_a_server_is_not_a_backup() {
+    for (zxid, kind) in [
+        (0, backup::SnapshotOnlyDirKind::PartialServerData),
+        (1, backup::SnapshotOnlyDirKind::Unmarked),
+    ] {
+        let disk = FaultyDisk::default();
+        write_database(&disk, &empty_tree_at(Zxid(zxid))).unwrap();
+        assert_eq!(backup::classify(&disk).unwrap(), kind);
+    }
+}
+
+#[test]
+fn a_copied_log_is_reported_only_if_it_ends_before_its_marker() {
+    let source = FaultyDisk::with_unique_device_id();
+    log_txns(&source, 1..=5);
+    for marker_last in [4, 5, 6] {
+        let disk = FaultyDisk::with_unique_device_id();
+        log_txns(&disk, 1..=9);
+        open(&disk).unwrap().0.truncate(Zxid(marker_last)).unwrap();
+        copy_files(&source, &disk, &["log."]);
+        let (_, notes) = read_database(&disk, None).unwrap();
+        let is_reported = matches!(notes[..], [RecoveryNote::Shorter(_)]);
+        assert_eq!(is_reported, marker_last > 5, "{marker_last}: {notes:?}");
+    }
+}
+
+/// A log from another server may follow a different zxid than the log that it replaces.
+#[test]
+fn a_marker_names_the_preceding_txn_unless_only_its_log_was_replaced() {
+    for (copied, preceding) in [
+        (&[][..], Zxid(5)),
+        (&[""], Zxid(5)),
+        (&["log."], Zxid::NONE),
+    ] {
+        let disk = FaultyDisk::default();
+        log_txns(&disk, 1..=5);
+        log_txns(&disk, 6..=9);
+        copy_files(&disk, &disk, copied);
+        let range = offline::fsynced_range(&disk, "log.6").unwrap();
+        assert_eq!(range, Some((preceding, Zxid(9))), "{copied:?}");
+    }
+}

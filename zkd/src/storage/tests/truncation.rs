@@ -180,3 +180,27 @@ fn first_of_two_txns_with_one_zxid_wins() {
     );
     assert!(has_duplicate && recovered.untrusted.is_none());
 }
+
+#[test]
+fn truncation_uses_a_snapshot_that_ends_exactly_at_the_target() {
+    let (disk, mut storage, tree) = log_nine_txns(5);
+    write_database(&disk, &tree).unwrap();
+    let recovered = storage.truncate(Zxid(5)).unwrap();
+    assert_eq!((recovered.snapshot_zxid, recovered.replayed), (Zxid(5), 0));
+}
+
+#[test]
+fn truncation_without_force_sync_neither_fsyncs_nor_writes_a_marker() {
+    let disk = FaultyDisk::default();
+    let options = StorageOptions {
+        force_sync: false,
+        ..options()
+    };
+    let (mut storage, _) = Storage::open(disk.clone(), options).unwrap();
+    for zxid in 1..=2 {
+        storage.append(Zxid(zxid), &txn(zxid)).unwrap();
+    }
+    disk.fail_after_n_fsyncs(0);
+    assert_eq!(storage.truncate(Zxid(1)).unwrap().last_zxid, Zxid(1));
+    assert_eq!(disk.names(Dir::Log), ["log.1"]);
+}
