@@ -31,16 +31,24 @@ fn audit_lines(steps: impl FnOnce(&mut TestServer, Client)) -> Vec<String> {
     audit_lines_of(TestServer::with(options, PrepOptions::default()), steps)
 }
 
-fn audit_lines_of(mut s: TestServer, steps: impl FnOnce(&mut TestServer, Client)) -> Vec<String> {
+/// Returns what `steps` writes to the server log and the audit log.
+pub(crate) fn capture_log(steps: impl FnOnce()) -> String {
+    // While only one dispatcher exists, `tracing` disables a message for all threads if a thread
+    // without a subscriber reaches it first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let buffer = Buffer::default();
     let writer = buffer.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
-    tracing::subscriber::with_default(subscriber.with_ansi(false).finish(), || {
+    tracing::subscriber::with_default(subscriber.with_ansi(false).finish(), steps);
+    String::from_utf8(buffer.0.lock().unwrap().clone()).unwrap()
+}
+
+fn audit_lines_of(mut s: TestServer, steps: impl FnOnce(&mut TestServer, Client)) -> Vec<String> {
+    let text = capture_log(|| {
         let client = s.connect();
         s.hold = true;
         steps(&mut s, client);
     });
-    let text = String::from_utf8(buffer.0.lock().unwrap().clone()).unwrap();
     let summary = |line: &str| {
         let field = |name| line.split_once(name)?.1.split_whitespace().next();
         let fields = [field("operation=")?, field("znode=")?, field("result=")?];
@@ -147,4 +155,42 @@ fn keeper_writes_are_recorded_by_their_effect() {
         "delete /c invoked",
     ];
     assert_eq!(lines, expected);
+}
+
+#[test]
+fn a_lost_write_is_recorded_when_its_session_resumes_or_expires() {
+    for resumes in [true, false] {
+        let lines = audit_lines(|s, client| {
+            send_create(s, client, 1, "/missing/a", 0);
+            s.disconnect(client);
+            s.uncommitted.clear();
+            if resumes {
+                s.reconnect(client);
+            } else {
+                s.advance(60_000);
+            }
+            s.release();
+        });
+        assert_eq!(lines, ["create /missing/a invoked"]);
+    }
+}
+
+#[test]
+fn a_write_takes_the_result_only_of_a_txn_with_its_xid_operation_and_path() {
+    for (xid, op, record) in [
+        (2, OpCode::Create, create("/ab", b"", 0)),
+        (1, OpCode::Create, create("/b", b"", 0)),
+        (1, OpCode::SetData, set_data("/a", b"", -1)),
+    ] {
+        let lines = audit_lines(|s, client| {
+            s.release();
+            s.create(client, "/a");
+            s.hold = true;
+            s.inject(&request(s.session(client), xid, op, &record));
+            send_create(s, client, 1, "/a", 0);
+            s.disconnect(client);
+            s.release();
+        });
+        assert_eq!(lines, ["create /a success", "create /a failure"]);
+    }
 }

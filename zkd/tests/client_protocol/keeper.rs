@@ -1,6 +1,9 @@
 //! Tests ClickHouse Keeper's extensions against their wire formats. The simulator covers leaders
 //! without them, and `scripts/clickhouse` runs a real ClickHouse.
 
+mod limits;
+mod routing;
+
 use zkd::error::ErrorCode::{self, *};
 use zkd::jute::{Reader, Record};
 use zkd::pipeline::{Delivery, PrepOptions, ServerOptions};

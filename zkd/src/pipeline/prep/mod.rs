@@ -746,3 +746,6 @@ fn check_and_increment_version(current: i32, expected: i32) -> Result<i32, Error
 fn data_length(data: Option<&Bytes>) -> i64 {
     data.map_or(0, |data| data.len().cast_signed() as i64)
 }
+
+#[cfg(test)]
+mod tests;

@@ -72,3 +72,6 @@ impl ZkServer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
