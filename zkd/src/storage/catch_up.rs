@@ -3,9 +3,9 @@
 //!
 //! Invariant: a result has no gap. Within an epoch the zxids show that. The first transaction of an
 //! epoch may follow any zxid, and a SNAP may have replaced the history in between, so that step
-//! needs a log that zkd wrote: a SNAP starts a new log, whose sync marker names its predecessor.
-//! Recovery guesses the predecessor of a marker that a crash has lost, so no snapshot may lie
-//! between the two logs either.
+//! needs proof. In zkd, a SNAP starts a new log, whose sync marker names its predecessor. But
+//! recovery also creates markers, after a crash and for the logs of Apache ZooKeeper, which can
+//! continue a log after a SNAP. So no snapshot may ever have lain between the two zxids either.
 
 use std::collections::VecDeque;
 
@@ -76,7 +76,7 @@ impl CatchUpReader {
             let is_proven = match logs.current_marker().map(|marker| marker.prev_zxid) {
                 _ if zxid.epoch() == last.epoch() => true,
                 Some(before) => {
-                    is_same_file || before == last && !has_snapshot_between(disk, last, zxid)?
+                    (is_same_file || before == last) && !may_hide_snapshot(disk, last, zxid)?
                 }
                 None => false,
             };
@@ -106,11 +106,10 @@ impl CatchUpReader {
     }
 }
 
-fn has_snapshot_between<D: Disk>(
-    disk: &D,
-    after: Zxid,
-    before: Zxid,
-) -> Result<bool, StorageError> {
+/// Returns true if a snapshot lies between the two zxids, or if a purge may have deleted one there.
+/// A purge deletes the oldest snapshots first.
+fn may_hide_snapshot<D: Disk>(disk: &D, after: Zxid, before: Zxid) -> Result<bool, StorageError> {
     let snapshots = snapshot::list(disk)?;
-    Ok((snapshots.iter()).any(|file| after < file.zxid && file.zxid < before))
+    let mut zxids = snapshots.iter().map(|file| file.zxid);
+    Ok(zxids.clone().min() > Some(after) || zxids.any(|zxid| after < zxid && zxid < before))
 }

@@ -111,3 +111,29 @@ fn an_older_duplicate_txn_does_not_hide_a_snap_between_two_logs() {
         None
     );
 }
+
+#[test]
+fn a_log_that_apache_continued_after_a_snap_gives_no_diff_across_it() {
+    let (old, new) = (0x1_0000_0001, 0x2_0000_0001);
+    // The snapshot of the SNAP exists, was purged, or has never existed.
+    for (snapshots, is_gapless) in [
+        ([old, old + 8], false),
+        ([new, new + 1], false),
+        ([old + 1, new], true),
+    ] {
+        let disk = disk_with_logs(&[&[old, old + 1, new, new + 1]]);
+        disk.remove(Dir::Log, "synced.100000001").unwrap();
+        for zxid in snapshots {
+            let mut tree = DataTree::new();
+            tree.set_last_processed_zxid(Zxid(zxid));
+            write_database(&disk, &tree).unwrap();
+        }
+        recover_clean(&disk);
+        let diff = read_zxids(&mut CatchUpReader::new(1 << 20), &disk, (old, new), 1 << 20);
+        assert_eq!(
+            diff,
+            is_gapless.then(|| vec![old + 1, new]),
+            "{snapshots:x?}"
+        );
+    }
+}
