@@ -308,6 +308,20 @@ fn small_znodes_grow_only_by_a_fixed_total_above_the_soft_memory_limit() {
 }
 
 #[test]
+fn failed_multis_use_none_of_the_growth_above_the_soft_memory_limit() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    assert_eq!(s.err(c, OpCode::Create, &create("/a", b"", 0)), 0);
+    s.prep.set_over_memory_limit(true);
+    let grow = |path| set_data(path, &[7; 1024], -1);
+    let failing = multi(&["/a", "/missing"].map(|path| (OpCode::SetData, grow(path))));
+    for _ in 0..2048 {
+        s.err(c, OpCode::Multi, &failing);
+    }
+    assert_eq!(s.err(c, OpCode::SetData, &grow("/a")), 0);
+}
+
+#[test]
 fn version_wraparound_skips_minus_one() {
     let mut s = TestServer::new();
     let c = s.connect();

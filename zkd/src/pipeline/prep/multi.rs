@@ -44,6 +44,7 @@ impl Prep {
         let mut deletes = RecursiveDeletes::default();
         let mut length = 0;
         let mut failed = false;
+        let growth_before = self.growth_over_memory_limit;
         self.outstanding.begin_undo_log();
         for operation in operations {
             let result = match operation {
@@ -71,12 +72,14 @@ impl Prep {
             let delete_bytes = if failed { 0 } else { deletes.txn_bytes };
             if let Err(too_long) = self.remaining_txn_capacity(length + delete_bytes) {
                 self.outstanding.roll_back();
+                self.growth_over_memory_limit = growth_before;
                 return Err(too_long);
             }
             ops.push(op);
         }
         if failed && !planted::is(Planted::MultiHalf) {
             self.outstanding.roll_back();
+            self.growth_over_memory_limit = growth_before;
         } else {
             self.outstanding.discard_undo_log();
             ops = deletes.merge_into(ops);
