@@ -507,8 +507,8 @@ impl ZkServer {
             }
         }
         drop(registry);
-        cnxn.shut_down();
         cnxn.state_mut().flow.task_buffer_bytes = 0;
+        cnxn.shut_down();
         self.watches.lock().start_removing_watcher(conn);
         self.enforce_limits();
     }
