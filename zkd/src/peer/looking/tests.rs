@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tracing::level_filters::LevelFilter;
+
 use crate::config::ThrottleConfig;
 use crate::election::{self, Notification, Vote};
 use crate::event::ServerState::{self, Following, Leading, Looking};
@@ -145,6 +147,11 @@ impl TestPeer {
     /// Follows server 3 in epoch 5 until this server serves.
     fn follow(&mut self, view: &View) {
         self.meet_leader(5, view);
+        self.synchronize(view);
+    }
+
+    /// Runs learner synchronization in epoch 5, with `view` in NEWLEADER.
+    fn synchronize(&mut self, view: &View) {
         for packet in [
             QuorumPacket::without_payload(packet::DIFF, zxid(4, 1)),
             QuorumPacket::with_payload(
@@ -464,4 +471,108 @@ fn empty_server_ignores_a_foreign_server_at_a_member_address() {
     let mut rig = TestPeer::start(12, list(&[11, 12, 13], 0), false, Zxid::ZERO);
     rig.notify(11, Following, vote(3, zxid(1, 0)), &list(&THREE, 0));
     assert_eq!(rig.voted_zxid(), Zxid::ZERO);
+}
+
+#[test]
+fn empty_server_abstains_only_if_another_quorum_rule_may_be_in_use() {
+    let four = [1, 2, 3, 4];
+    for (is_dynamic, theirs, history, abstains) in [
+        (false, list(&THREE, 1), zxid(1, 1), true),
+        (false, list(&THREE, 1), Zxid::ZERO, false),
+        (false, list(&four, 1), zxid(1, 1), false),
+        (true, list(&THREE, 1), zxid(1, 1), false),
+        (true, list(&THREE, 2), zxid(1, 1), true),
+    ] {
+        let mut rig = TestPeer::start(4, list(&four, 2), is_dynamic, Zxid::ZERO);
+        rig.notify(1, Looking, vote(1, history), &theirs);
+        assert_eq!(rig.voted_zxid() == Zxid::NONE, abstains, "{theirs:?}");
+    }
+}
+
+#[test]
+fn an_adopted_list_restarts_the_election_only_if_the_voters_differ() {
+    for (ids, round) in [(THREE, 1), ([1, 2, 4], 2)] {
+        let mut rig = TestPeer::start(1, list(&THREE, 0), true, zxid(4, 1));
+        rig.notify(2, Looking, vote(2, zxid(3, 1)), &list(&ids, 1 << 32));
+        assert_eq!(rig.peer.core.election.unwrap().round(), round);
+    }
+}
+
+#[test]
+fn a_voter_at_the_zxid_of_the_leader_is_not_ahead() {
+    let mut rig = TestPeer::leading(true);
+    rig.notify(1, Looking, vote(1, zxid(2, 0)), &list(&THREE, 0));
+    rig.connect_learner(1, 7, 0);
+    assert_eq!(rig.peer.state(), Looking);
+}
+
+#[test]
+fn a_connection_that_ends_after_discovery_is_no_rejection() {
+    let view = list(&THREE, 0);
+    let mut rig = TestPeer::start(1, view.clone(), false, zxid(4, 1));
+    for _ in 0..20 {
+        rig.meet_leader(5, &view);
+        assert_eq!(rig.peer.state(), Following);
+        rig.step(Input::LeaderClosed(rig.link, String::new()));
+    }
+}
+
+/// Asserts that `run` writes each of `phrases` to the server log exactly once.
+fn assert_logs_once(phrases: &[&str], run: impl FnOnce()) {
+    // While only one subscriber exists, `tracing` disables a message for all threads if a thread
+    // without a subscriber reaches it first.
+    let silent = tracing_subscriber::fmt().with_max_level(LevelFilter::OFF);
+    let _second = tracing::Dispatch::new(silent.finish());
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+    tracing::subscriber::with_default(subscriber.finish(), run);
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    for phrase in phrases {
+        assert_eq!(log.matches(phrase).count(), 1, "{phrase}: {log}");
+    }
+}
+
+#[test]
+fn a_server_that_only_accepted_a_later_epoch_warns_once_and_keeps_voting() {
+    let view = list(&THREE, 0);
+    let mut rig = TestPeer::start(1, view.clone(), false, zxid(4, 1));
+    rig.meet_leader(7, &view);
+    rig.step(Input::LeaderClosed(rig.link, String::new()));
+    assert_logs_once(&["failed to join server 3", "stop server 1"], || {
+        for _ in 0..20 {
+            rig.meet_leader(4, &view);
+            assert_eq!((rig.peer.state(), rig.voted_zxid()), (Looking, zxid(4, 1)));
+        }
+    });
+}
+
+#[test]
+fn a_leader_logs_once_why_a_voter_cannot_join() {
+    let five = [0, 1, 2, 3, 4];
+    for (history, reason) in [
+        (zxid(7, 3), "keeping server 1 out"),
+        (zxid(1, 1), "once server 4 follows"),
+    ] {
+        let mut rig = TestPeer::leading_among(&five, true);
+        rig.notify(1, Looking, vote(1, history), &list(&five, 0));
+        assert_logs_once(&[reason, "serves in epoch 2"], || {
+            for _ in 0..3 {
+                let link = rig.connect_learner(1, 7, 0);
+                rig.step(Input::LearnerClosed(link));
+            }
+        });
+    }
+}
+
+#[test]
+fn a_differing_static_list_in_a_vote_or_in_newleader_is_logged_once() {
+    let mut rig = TestPeer::start(1, list(&THREE, 0), false, zxid(4, 1));
+    let other = list(&[1, 2, 3, 4], 0);
+    assert_logs_once(&["server 2 has another list"], || {
+        for _ in 0..2 {
+            rig.notify(2, Looking, vote(2, zxid(3, 1)), &other);
+        }
+    });
+    rig.meet_leader(5, &list(&THREE, 0));
+    assert_logs_once(&["server 3 has another list"], || rig.synchronize(&other));
 }

@@ -1,5 +1,11 @@
 //! Tests of one follower in an ensemble of three, with a scripted leader.
 
+mod heartbeats;
+mod observers;
+mod roles;
+mod sessions;
+mod snapshots;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,39 +13,68 @@ use bytes::Bytes;
 use super::config;
 use crate::election::{self, Notification, Vote};
 use crate::event::{PeerEvent, ServerState};
-use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
+use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::jute::Record;
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::peer::{
-    DriverCommand, Envelope, HistoryDefect, Input, QuorumPeer, RecoveredState, StartServing,
+    DriverCommand, Envelope, HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState,
+    StartServing,
 };
-use crate::pipeline::{Delivery, ServerOptions, ZkServer};
+use crate::pipeline::{Delivery, Origin, Request, ServerOptions, ZkServer};
 use crate::quorum::{CommittedAndNextViews, ReconfigRules, View};
 use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::record::txn::{CreateSessionTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use crate::time::{Instant, Now};
 use crate::tree::{DataTree, digest};
-use crate::zab::{BatchId, Write, wire};
+use crate::zab::{BatchId, Outgoing, Write, wire};
 
 const LEADER: ServerId = ServerId(3);
 const EPOCH: Epoch = Epoch(5);
+const SESSION: SessionId = SessionId(7);
+/// A connection to an earlier leader.
+const STALE_LINK: LinkId = LinkId(99);
+/// Responses of a zkd leader to the probes for leases and for recorded session moves.
+const ZKD: &[bool] = &[true, true];
+/// Responses of an Apache leader to the probes for leases and for recorded session moves.
+const APACHE: &[bool] = &[false, false];
+
+/// The settings and the history with which a server starts.
+struct Setup {
+    config: PeerConfig,
+    options: ServerOptions,
+    recovered: RecoveredState,
+}
+
+impl Setup {
+    fn set_history(&mut self, epoch: Epoch, last_zxid: Zxid) {
+        self.recovered.committed.clear();
+        self.recovered.last_zxid = last_zxid;
+        self.recovered.accepted_epoch = epoch;
+        self.recovered.current_epoch = epoch;
+    }
+}
 
 /// The actions that the peer has requested since they were last collected.
 #[derive(Default)]
 struct Actions {
     view: Option<Box<View>>,
+    next_view: Option<View>,
     control: Vec<DriverCommand>,
     notifications: Vec<(ServerId, Notification)>,
     sent: Vec<QuorumPacket>,
+    sent_on_heartbeat_link: Vec<QuorumPacket>,
+    sent_to_learners: Vec<QuorumPacket>,
     written: Vec<Write>,
+    delivered: Vec<Delivery>,
 }
 
 struct Follower {
     peer: QuorumPeer,
     server: Arc<ZkServer>,
     link: LinkId,
+    heartbeat_link: Option<LinkId>,
     now: Now,
     in_flight: BatchesAwaitingFsync,
     actions: Actions,
@@ -52,11 +87,16 @@ impl Driver for Follower {
 
     fn adopt_and_store_views(&mut self, views: CommittedAndNextViews) {
         self.actions.view = Some(Box::new(views.view));
+        self.actions.next_view = views.next;
     }
 
     fn control(&mut self, control: DriverCommand) {
-        if let DriverCommand::ConnectLeader(link, _) = control {
-            self.link = link;
+        match control {
+            DriverCommand::ConnectLeader(link, _) | DriverCommand::ConnectMaster(link, _) => {
+                self.link = link
+            }
+            DriverCommand::ConnectHeartbeat(link, _) => self.heartbeat_link = Some(link),
+            _ => {}
         }
         self.actions.control.push(control);
     }
@@ -66,7 +106,13 @@ impl Driver for Follower {
             Envelope::Election(to, notification) => {
                 self.actions.notifications.push((to, notification))
             }
+            Envelope::Leader(link, packet) if Some(link) == self.heartbeat_link => {
+                self.actions.sent_on_heartbeat_link.push(packet)
+            }
             Envelope::Leader(_, packet) => self.actions.sent.push(packet),
+            Envelope::Learner(_, Outgoing::Packet(packet)) => {
+                self.actions.sent_to_learners.push(packet)
+            }
             Envelope::Learner(..) => {}
         }
     }
@@ -76,6 +122,7 @@ impl Driver for Follower {
     }
 
     fn deliver(&mut self, deliveries: &[Delivery]) {
+        self.actions.delivered.extend_from_slice(deliveries);
         self.server.apply(deliveries, self.now);
     }
 
@@ -93,26 +140,38 @@ impl Driver for Follower {
 impl Follower {
     /// Starts server 1, whose last transaction is the first of epoch 4.
     fn start(defect: HistoryDefect) -> (Self, Actions) {
-        let server = Arc::new(ZkServer::new(ServerOptions::default(), Instant(0)));
+        Self::start_with(|setup| setup.recovered.doubt = defect)
+    }
+
+    /// Starts the server of [`Self::start`] with the changes that `adjust` makes.
+    fn start_with(adjust: impl FnOnce(&mut Setup)) -> (Self, Actions) {
         let recovered = RecoveredState {
             last_zxid: Zxid::new(Epoch(4), 1),
             committed: vec![(Zxid::new(Epoch(4), 1), Bytes::new())],
             accepted_epoch: Epoch(4),
             current_epoch: Epoch(4),
-            doubt: defect,
+            doubt: HistoryDefect::None,
         };
         let mut config = config();
         config.prep.reconfig = Some(ReconfigRules {
             standalone_enabled: false,
             multi_address_enabled: false,
         });
-        let mut peer = QuorumPeer::new(config, Arc::clone(&server), recovered);
+        let mut setup = Setup {
+            config,
+            options: ServerOptions::default(),
+            recovered,
+        };
+        adjust(&mut setup);
+        let server = Arc::new(ZkServer::new(setup.options, Instant(0)));
+        let mut peer = QuorumPeer::new(setup.config, Arc::clone(&server), setup.recovered);
         let now = Now::default();
         peer.start(now);
         let mut follower = Self {
             peer,
             server,
             link: LinkId(0),
+            heartbeat_link: None,
             now,
             in_flight: BatchesAwaitingFsync::new(),
             actions: Actions::default(),
@@ -180,7 +239,7 @@ impl Follower {
 
     /// Runs learner synchronization up to UPTODATE with the configuration `text`: by SNAP if `tree`
     /// is given, otherwise by DIFF.
-    fn synchronize(&mut self, tree: Option<DataTree>, text: &str) {
+    fn synchronize(&mut self, tree: Option<DataTree>, text: &str) -> Actions {
         let last = Zxid::new(Epoch(4), 1);
         match tree {
             Some(tree) => drop(self.step(Input::LeaderSnapshot(self.link, last, Box::new(tree)))),
@@ -189,8 +248,90 @@ impl Follower {
         let first = Zxid::new(EPOCH, 0);
         let text = text.as_bytes().to_vec();
         let _ = self.receive(QuorumPacket::with_payload(packet::NEWLEADER, first, text));
-        let _ = self.receive(QuorumPacket::without_payload(packet::UPTODATE, Zxid::NONE));
+        let done = self.receive(QuorumPacket::without_payload(packet::UPTODATE, Zxid::NONE));
         assert!(self.server.is_serving());
+        done
+    }
+
+    /// Joins the leader by DIFF, and delivers `responses` to the first probes.
+    fn join(&mut self, responses: &[bool]) -> Actions {
+        self.join_with(None, responses)
+    }
+
+    /// Joins the leader, by SNAP if `tree` is given, and delivers `responses` to the first probes.
+    fn join_with(&mut self, tree: Option<DataTree>, responses: &[bool]) -> Actions {
+        self.elect();
+        self.run_discovery();
+        let sent = self.synchronize(tree, &text("0")).sent;
+        let probes = sent.iter().filter(|it| it.kind == packet::REVALIDATE);
+        for (probe, &is_valid) in probes.zip(responses) {
+            let (session, _) = wire::read_revalidate(probe).unwrap();
+            self.actions = self.receive(wire::revalidated(session, is_valid));
+        }
+        self.run_until_idle()
+    }
+
+    /// Advances the clock by `ms`, and fires each timer on time.
+    fn wait(&mut self, ms: u64) -> Actions {
+        let end = self.now.instant + ms;
+        while let Some(at) = self.peer.poll_timeout().filter(|at| *at <= end) {
+            self.now.instant = self.now.instant.max(at);
+            self.actions = self.step(Input::Timeout);
+        }
+        self.now.instant = end;
+        self.run_until_idle()
+    }
+
+    /// Advances the clock until the peer performs the expected action. Returns the elapsed ms.
+    fn wait_for(&mut self, is_expected: impl Fn(Actions) -> bool) -> u64 {
+        let steps = (1..500).find(|_| is_expected(self.wait(10)));
+        10 * steps.expect("the action occurs within 5 s")
+    }
+
+    /// Delivers a notification that repeats this server's vote, with the configuration `text`.
+    fn notify(&mut self, from: i64, state: ServerState, text: &str) {
+        let vote = self.peer.core.election.as_ref().unwrap().vote();
+        self.step(Input::Election(election::Input::Notification {
+            from: ServerId(from),
+            notification: Notification::new(state, vote, text.into()),
+        }));
+    }
+
+    fn close(&mut self, link: LinkId) -> Actions {
+        self.step(Input::LeaderClosed(link, String::new()))
+    }
+
+    /// Reconnects the client of [`SESSION`] to this server.
+    fn resume_session(&mut self) -> Actions {
+        self.step(Input::Revalidate {
+            session: SESSION,
+            timeout_ms: 4000,
+        })
+    }
+
+    /// Submits a request of [`SESSION`]. Returns true if the server forwards it to the leader.
+    fn submit(&mut self, op: OpCode, payload: Vec<u8>) -> bool {
+        let done = self.step(Input::Request(Request {
+            session: SESSION,
+            cxid: Xid(1),
+            op,
+            payload: payload.into(),
+            ids: [].into(),
+            origin: Origin::Local(ConnId(1)),
+        }));
+        kinds(&done.sent) == [packet::REQUEST]
+    }
+
+    /// Delivers the PROPOSAL of the configuration `text` as the epoch's first transaction.
+    fn propose_reconfig(&mut self, text: &str) -> Actions {
+        let txn = Txn::SetData(SetDataTxn {
+            path: "/zookeeper/config".to_owned(),
+            data: Some(text.to_owned().into()),
+            version: -1,
+        });
+        let zxid = Zxid::new(EPOCH, 1);
+        let txn = record(zxid, OpCode::Reconfig, txn).to_vec();
+        self.receive(QuorumPacket::with_payload(packet::PROPOSAL, zxid, txn))
     }
 
     /// Delivers the response to the lease probe, which shows whether the leader is zkd.
@@ -202,18 +343,11 @@ impl Follower {
     fn commit(&mut self, counter: u32, kind: OpCode, txn: Txn, tree_digest: i64) -> Actions {
         let zxid = Zxid::new(EPOCH, counter);
         let record = TxnRecord {
-            header: TxnHeader {
-                client_id: SessionId(7),
-                cxid: Xid(0),
-                zxid,
-                time: 0,
-                kind: kind.code(),
-            },
-            txn,
             digest: Some(TxnDigest {
                 version: digest::VERSION,
                 tree_digest,
             }),
+            ..record(zxid, kind, txn)
         };
         let _ = self.receive(QuorumPacket::with_payload(
             packet::PROPOSAL,
@@ -222,6 +356,33 @@ impl Follower {
         ));
         self.receive(QuorumPacket::without_payload(packet::COMMIT, zxid))
     }
+}
+
+fn record(zxid: Zxid, kind: OpCode, txn: Txn) -> TxnRecord {
+    TxnRecord {
+        header: TxnHeader {
+            client_id: SESSION,
+            cxid: Xid(0),
+            zxid,
+            time: 0,
+            kind: kind.code(),
+        },
+        txn,
+        digest: None,
+    }
+}
+
+/// Returns the packet that commits [`Follower::propose_reconfig`] and designates `leader`.
+fn activation(leader: ServerId) -> QuorumPacket {
+    wire::activate_packet(packet::COMMITANDACTIVATE, Zxid::new(EPOCH, 1), leader, &[])
+}
+
+fn bare(kind: i32) -> QuorumPacket {
+    QuorumPacket::without_payload(kind, Zxid::new(EPOCH, 0))
+}
+
+fn kinds(packets: &[QuorumPacket]) -> Vec<i32> {
+    packets.iter().map(|packet| packet.kind).collect()
 }
 
 fn session() -> Txn {

@@ -1,0 +1,148 @@
+//! Tests of the follower's heartbeat link: detection of a silent leader, and lease renewals.
+
+use super::*;
+use crate::zab::Heartbeat;
+
+const LEADER_TIMEOUT_MS: u64 = 1000;
+const GRACE_MS: u32 = 1500;
+
+impl Follower {
+    /// Returns a serving follower and its heartbeat link, which is still connecting.
+    fn dialing() -> (Self, LinkId) {
+        let (mut follower, _) = Self::start_with(|setup| {
+            setup.options.modes.leader_timeout_ms = LEADER_TIMEOUT_MS.try_into().unwrap();
+        });
+        follower.join(ZKD);
+        let link = follower.heartbeat_link.unwrap();
+        (follower, link)
+    }
+
+    /// Connects the heartbeat link, and echoes the first heartbeat at once.
+    fn establish_heartbeats(&mut self, grace_ms: u32) {
+        self.step(Input::LeaderConnected(self.heartbeat_link.unwrap()));
+        self.wait(0);
+        self.echo(0, grace_ms);
+    }
+
+    fn echo(&mut self, round_trip_ms: u64, grace_ms: u32) {
+        let echo = Heartbeat {
+            sent_at: Instant(self.now.instant.0.saturating_sub(round_trip_ms)),
+            learner: ServerId(1),
+            grace_ms,
+            is_disk_stalled: false,
+            is_lagging: false,
+            is_unreachable: false,
+        };
+        let link = self.heartbeat_link.unwrap();
+        self.step(Input::LeaderPacket(link, echo.encode()));
+    }
+
+    /// Advances the clock by `ms`, and only then fires the timers.
+    fn pause(&mut self, ms: u64) -> Actions {
+        self.now.instant = self.now.instant + ms;
+        self.step(Input::Timeout)
+    }
+}
+
+#[test]
+fn leader_is_suspected_after_its_timeout_and_several_round_trips() {
+    for (round_trip_ms, extra_ms) in [(0, 0..200), (300, 600..2400)] {
+        let (mut follower, _) = Follower::dialing();
+        follower.establish_heartbeats(GRACE_MS);
+        for _ in 0..10 {
+            follower.wait(100);
+            follower.echo(round_trip_ms, GRACE_MS);
+        }
+        let ms = follower.wait_for(|done| !done.notifications.is_empty());
+        assert!(extra_ms.contains(&(ms - LEADER_TIMEOUT_MS)), "{ms}");
+    }
+}
+
+#[test]
+fn pause_of_the_follower_is_not_silence_of_the_leader() {
+    let (mut follower, _) = Follower::dialing();
+    follower.establish_heartbeats(GRACE_MS);
+    let done = follower.pause(5 * LEADER_TIMEOUT_MS);
+    assert!(done.notifications.is_empty());
+}
+
+#[test]
+fn early_election_needs_silence_a_quorum_and_a_lease_grace() {
+    for (silence_ms, grace_ms, state) in [
+        (2 * LEADER_TIMEOUT_MS, GRACE_MS, ServerState::Looking),
+        (2 * LEADER_TIMEOUT_MS, 0, ServerState::Following),
+        (LEADER_TIMEOUT_MS / 2, GRACE_MS, ServerState::Following),
+    ] {
+        let (mut follower, _) = Follower::dialing();
+        follower.establish_heartbeats(grace_ms);
+        follower.wait(silence_ms);
+        assert!(follower.server.is_serving());
+        follower.notify(2, ServerState::Looking, &text("0"));
+        assert_eq!(follower.peer.state(), state, "{silence_ms} {grace_ms}");
+    }
+}
+
+/// The main connection works, and the follower's timers fire slightly late.
+#[test]
+fn silent_heartbeat_link_disconnects_clients_after_sync_limit() {
+    let (mut follower, _) = Follower::dialing();
+    follower.establish_heartbeats(GRACE_MS);
+    let limit = Instant(config().tick_time_ms * u64::from(config().sync_limit));
+    while follower.server.is_serving() {
+        assert!(follower.now.instant < limit + 500);
+        follower.receive(bare(packet::PING));
+        assert!(!follower.pause(140).delivered.contains(&Delivery::GapBegins));
+    }
+    assert!(follower.now.instant >= limit);
+}
+
+/// The last packets on the main connection may designate the next leader.
+#[test]
+fn closed_heartbeat_link_starts_a_failover_after_a_delay() {
+    let (mut follower, link) = Follower::dialing();
+    follower.establish_heartbeats(GRACE_MS);
+    follower.close(link);
+    let ms = follower.wait_for(|done| done.delivered == [Delivery::GapBegins]);
+    assert!(ms > 200, "{ms}");
+}
+
+#[test]
+fn heartbeat_link_is_dialed_again_only_after_a_connect_timeout() {
+    for (is_accepted, ms, is_retried) in
+        [(false, 1000, true), (false, 0, false), (true, 1000, false)]
+    {
+        let (mut follower, link) = Follower::dialing();
+        follower.wait(ms);
+        if is_accepted {
+            follower.step(Input::LeaderConnected(link));
+        }
+        follower.close(link);
+        assert_eq!(follower.heartbeat_link != Some(link), is_retried);
+        assert!(follower.server.is_serving());
+    }
+}
+
+#[test]
+fn stale_link_is_not_taken_for_the_heartbeat_link() {
+    let (mut follower, _) = Follower::dialing();
+    follower.step(Input::LeaderConnected(STALE_LINK));
+    assert_eq!(follower.wait(1000).sent_on_heartbeat_link, []);
+    let ping = Input::LeaderPacket(STALE_LINK, bare(packet::PING));
+    assert_eq!(follower.step(ping).sent, []);
+    assert_eq!(follower.close(STALE_LINK).control, []);
+}
+
+#[test]
+fn lease_responses_apply_in_request_order_across_both_links() {
+    let (mut follower, link) = Follower::dialing();
+    let server = Arc::clone(&follower.server);
+    follower.resume_session();
+    follower.wait_for(|done| kinds(&done.sent) == [packet::LEASE]);
+    let first_sent = follower.now.instant;
+    follower.establish_heartbeats(GRACE_MS);
+    follower.wait_for(|done| kinds(&done.sent_on_heartbeat_link).contains(&packet::LEASE));
+    follower.step(Input::LeaderPacket(link, wire::lease(&[])));
+    assert!(!server.leases().is_leader_confirmed_since(Instant(0)));
+    follower.receive(wire::lease(&[]));
+    assert!(server.leases().is_leader_confirmed_since(first_sent));
+}
