@@ -196,4 +196,11 @@ mod tests {
             assert_eq!(gauge.get(), on_wire - offset);
         }
     }
+
+    #[test]
+    fn positions_of_shared_parts_are_relative_to_the_offset() {
+        let output = sample(&Gauge::default());
+        let parts: Vec<_> = output.shared_parts_from(1).collect();
+        assert_eq!(parts, [(1, 3), (2, 2)]);
+    }
 }

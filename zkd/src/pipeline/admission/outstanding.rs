@@ -458,4 +458,12 @@ mod tests {
         load.update(pending, completed);
         assert_eq!(load.request_bytes.load(Ordering::Relaxed), 0);
     }
+
+    #[test]
+    fn shared_parts_count_toward_eviction_up_to_their_share() {
+        let load = tracker_with(&[]);
+        let _parts = load.shared_bytes.charge(load.memory_max());
+        assert!(load.memory_exceeds_eighths(OUTPUT_EIGHTHS_MAX - 1));
+        assert!(!load.memory_exceeds_eighths(OUTPUT_EIGHTHS_MAX));
+    }
 }

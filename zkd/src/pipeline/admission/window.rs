@@ -134,4 +134,11 @@ mod tests {
         window.record_completed(1000, 0, Instant(5_000));
         assert_eq!(window.size(100, 0, Instant(5_000)), 100, "one slow batch");
     }
+
+    #[test]
+    fn measurement_stays_valid_if_the_next_one_is_slightly_late() {
+        let window = AdmissionWindow::default();
+        window.record_completed(500, 0, Instant(QUEUE_TIME_MS));
+        assert_eq!(window.capacity(0, Instant(QUEUE_TIME_MS * 5 / 2)), 500);
+    }
 }

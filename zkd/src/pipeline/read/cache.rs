@@ -159,3 +159,41 @@ fn encode(kind: PartKind, node: NodeRef<'_>) -> Box<[u8]> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::DataTree;
+
+    const PART_BYTES: usize = 100;
+
+    /// Reads one version of the data at `path`, and returns the number of parts left in memory.
+    fn read(cache: &ResponseCache, path: &str, version: i64) -> usize {
+        let mut tree = DataTree::new();
+        tree.set_config_node(&[0; PART_BYTES], version, 0);
+        let node = tree.node(crate::path::CONFIG).unwrap();
+        cache.get(PartKind::Data, path, node);
+        cache.load.shared_bytes.get() / PART_BYTES
+    }
+
+    #[test]
+    fn newest_versions_are_retained_up_to_an_eighth_of_the_memory_limit() {
+        let cache = ResponseCache::new(Arc::default());
+        cache.load.set_memory_max(8 * 3 * PART_BYTES);
+        read(&cache, "/a", 1);
+        assert_eq!([1, 2, 3].map(|version| read(&cache, "/b", version)), [2; 3]);
+        let parts = ["/c", "/d", "/e", "/f"].map(|path| read(&cache, path, 1));
+        assert_eq!(parts, [3, 1, 2, 3]);
+    }
+
+    #[test]
+    fn unused_part_expires_together_with_its_entry() {
+        let cache = ResponseCache::new(Arc::default());
+        read(&cache, "/a", 1);
+        (0..IDLE_SWEEPS_MAX).for_each(|_| cache.expire());
+        assert_eq!(cache.load.shared_bytes.get(), PART_BYTES);
+        cache.expire();
+        assert_eq!(cache.load.shared_bytes.get(), 0);
+        assert!(cache.entries.lock().by_path.is_empty());
+    }
+}

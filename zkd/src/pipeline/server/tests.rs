@@ -1,6 +1,12 @@
 //! Tests of internal server state: concurrent reconnects, digest mismatches and
 //! `/zookeeper/config`.
 
+mod backpressure;
+mod harness;
+mod reads;
+mod sessions;
+
+use self::harness::{TestServer, create, frame, path_watch};
 use super::*;
 use crate::ids::Xid;
 use crate::ids::Zxid;
@@ -158,4 +164,53 @@ fn a_request_after_the_end_of_the_lease_closes_the_connection() {
     cnxn.on_bytes(&server, &mut ping, now, &mut Vec::new());
     assert!(cnxn.take_output(&mut out).close && out.is_empty());
     assert_eq!(server.metrics().lease_expired_count.count(), 1);
+}
+
+#[test]
+fn config_node_keeps_its_mtime_only_for_the_same_dynamic_configuration() {
+    for (stored_version, text, version, mtime) in [
+        (7, "old", 7, 1),
+        (7, "new", 7, 2),
+        (7, "old", 8, 2),
+        (0, "old", 0, 2),
+    ] {
+        let server = ZkServer::new(ServerOptions::default(), Instant(0));
+        (server.tree().write()).set_config_node(b"old", stored_version, 1);
+        server.set_config_node(text.to_owned(), version, 2);
+        server.start_serving(ServerState::Following);
+        assert_eq!(config(&server), (text.as_bytes().to_vec(), -1, version));
+        let tree = server.tree().read();
+        assert_eq!(tree.node(crate::path::CONFIG).unwrap().stat().mtime, mtime);
+    }
+}
+
+#[test]
+fn writes_events_and_processed_input_are_counted() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    let before = s.server.activity(s.now.instant).connections[0].counts;
+    let watch = frame(OpCode::Exists, &path_watch("/a", true));
+    let requests = [watch, frame(OpCode::Create, &create("/a", 0, 0))].concat();
+    // The last frame is incomplete.
+    s.send(&c, &[&requests[..], &requests[..5]].concat());
+    s.commit_all();
+    let after = s.server.activity(s.now.instant).connections[0].counts;
+    let received = after.received_bytes - before.received_bytes;
+    assert_eq!(received, requests.len() as u64);
+    assert_eq!((after.writes, after.events), (1, 1));
+    let namespaces = s.server.metrics().namespaces.by_label(str::to_owned);
+    assert_eq!(namespaces["a"].writes.value().cnt, 1);
+}
+
+#[test]
+fn same_writes_yield_the_same_digest_on_every_server() {
+    let digests = [1, 2, 3].map(|id| {
+        let mut s = TestServer::with(|it| it.server_id.0 = id);
+        let c = s.connect();
+        for n in 0..40 {
+            s.call(&c, OpCode::Create, &create(&format!("/{n}"), 0, 0));
+        }
+        s.server.tree().read().digest()
+    });
+    assert_eq!(digests, [digests[0]; 3]);
 }
