@@ -1,8 +1,10 @@
 //! Tests of the LEADING role with one scripted follower: the order of session moves, writes and
 //! lease renewals.
 
+mod ensemble;
 mod following;
 mod later_epoch;
+mod leader_requests;
 
 use std::sync::Arc;
 
@@ -12,7 +14,9 @@ use crate::config::ThrottleConfig;
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::jute::{Reader, Record, Writer};
-use crate::pipeline::{Origin, PrepOptions, Request, ServerOptions, ZkServer, session_move};
+use crate::pipeline::{
+    Delivery, Origin, PrepOptions, Request, ServerOptions, ZkServer, session_move,
+};
 use crate::quorum::View;
 use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
@@ -54,6 +58,7 @@ struct TestLeader {
     proposed: Vec<TxnRecord>,
     /// All other packets to the follower.
     sent: Vec<QuorumPacket>,
+    delivered: Vec<Delivery>,
 }
 
 impl TestLeader {
@@ -73,6 +78,7 @@ impl TestLeader {
             leading: Some(leading),
             proposed: Vec::new(),
             sent: Vec::new(),
+            delivered: Vec::new(),
         };
         leader.step(Input::LearnerConnected(FOLLOWER));
         leader.receive(wire::learner_info(
@@ -148,6 +154,7 @@ impl TestLeader {
             };
             self.leading = Some(leading);
             let out = std::mem::take(&mut self.core.out);
+            self.delivered.extend(out.deliver);
             for envelope in out.send {
                 let super::Envelope::Learner(FOLLOWER, Outgoing::Packet(packet)) = envelope else {
                     continue;
@@ -208,6 +215,17 @@ fn delete() -> bytes::Bytes {
     out.string("/none");
     out.int(-1);
     request.into()
+}
+
+/// Returns a learner's REQUEST packet with the payload of [`delete`].
+fn forwarded(op: OpCode) -> QuorumPacket {
+    let request = wire::ForwardedRequest {
+        session: SESSION,
+        cxid: Xid(1),
+        op: op.code(),
+        payload: delete(),
+    };
+    wire::request(&request, &[])
 }
 
 const MOVED: ErrorCode = ErrorCode::SessionMoved;

@@ -1,0 +1,210 @@
+//! Tests of partial failures: how they are reported, and when they end or prevent a leadership.
+
+use super::*;
+use crate::metrics::Problem;
+
+impl Ensemble {
+    fn servers_with(&self, problem: Problem, seen_by: i64) -> Vec<i64> {
+        let servers = self
+            .server(seen_by)
+            .metrics()
+            .problems
+            .servers_with(problem);
+        servers.iter().map(|sid| sid.0).collect()
+    }
+
+    /// Delivers a LOOKING vote for server 3 to that server.
+    fn vote(&mut self, from: i64, election_epoch: i64) {
+        let vote = Vote {
+            leader: ServerId(3),
+            zxid: Zxid::new(Epoch(1), 1),
+            election_epoch,
+            peer_epoch: Epoch(1),
+        };
+        let (from, text) = (ServerId(from), Arc::clone(config().view.text()));
+        let notification = Notification::new(ServerState::Looking, vote, text);
+        let input = election::Input::Notification { from, notification };
+        self.step(3, Input::Election(input));
+    }
+
+    fn report_unreachable(&mut self, sid: i64) {
+        let input = election::Input::Unreachable(ServerId(sid));
+        self.step(3, Input::Election(input));
+    }
+
+    /// Returns after how many whole seconds server 3 first stepped down.
+    fn step_down_s(&mut self) -> Option<u64> {
+        self.host(3).first_role_ended_at.map(|ms| ms / 1000)
+    }
+}
+
+#[test]
+fn a_stalled_disk_is_reported_until_it_recovers_or_its_server_leaves() {
+    for (sid, leaves) in [(1, false), (1, true), (3, false)] {
+        let mut zk = Ensemble::new();
+        zk.run(0);
+        zk.host(sid).stalls_after = Some(0);
+        zk.connect(2, 60_000);
+        zk.run(500);
+        assert!(zk.servers_with(Problem::DiskStalled, 3).is_empty());
+        zk.run(3000);
+        assert_eq!(zk.servers_with(Problem::DiskStalled, 3), [sid]);
+        match leaves {
+            true => zk.disconnect(sid),
+            false => zk.host(sid).stalls_after = None,
+        }
+        zk.run(300);
+        assert!(zk.servers_with(Problem::DiskStalled, 3).is_empty());
+    }
+}
+
+#[test]
+fn the_leader_periodically_probes_the_ports_of_zkd_followers_only() {
+    let mut zk = Ensemble::new();
+    zk.host(1).lacks_heartbeats = true;
+    zk.run(12_000);
+    assert_eq!(zk.host(1).port_probes, 0);
+    assert!((2..12).contains(&zk.host(2).port_probes));
+}
+
+#[test]
+fn a_follower_with_a_stalled_disk_or_blocked_ports_stands_back() {
+    for (is_stalled, is_blocked) in [(false, false), (true, false), (false, true)] {
+        let mut zk = Ensemble::new();
+        zk.run(0);
+        zk.host(2).stalls_after = is_stalled.then_some(0);
+        zk.host(2).fails_port_probes = is_blocked;
+        zk.connect(1, TIMEOUT_MS);
+        zk.run(1500);
+        zk.disconnect(3);
+        assert_eq!(zk.host(2).has_stood_back, is_stalled || is_blocked);
+    }
+}
+
+#[test]
+fn a_stalled_leader_transfers_once_writes_wait_and_a_follower_is_clearly_faster() {
+    for (unsettled_max, is_mixed, follower_stall_ms, step_down_s) in [
+        (usize::MAX, false, 0, None),
+        (1, false, 0, Some(1)),
+        (1, false, 3000, Some(4)),
+        // With an Apache follower, `syncLimit` applies.
+        (1, true, 0, Some(10)),
+    ] {
+        let mut zk = Ensemble::new();
+        zk.peer(3).core.limits.unsettled_max = unsettled_max;
+        zk.host(1).lacks_heartbeats = is_mixed;
+        zk.run(0);
+        (1..=3).for_each(|sid| zk.host(sid).stalls_after = Some(0));
+        zk.connect(2, 60_000);
+        zk.run(follower_stall_ms);
+        (1..=2).for_each(|sid| zk.host(sid).stalls_after = None);
+        zk.run(11_000);
+        assert_eq!(zk.step_down_s(), step_down_s);
+    }
+}
+
+#[test]
+fn a_learner_waits_for_the_transaction_log_only_until_the_leaders_disk_stalls() {
+    let mut zk = Ensemble::new();
+    zk.run(0);
+    zk.disconnect(1);
+    for _ in 0..2 * config().commit_log_count {
+        zk.connect(3, 60_000);
+    }
+    zk.host(1).is_partitioned = false;
+    zk.run(1500);
+    assert!(!zk.server(1).is_serving());
+    zk.host(3).stalls_after = Some(0);
+    let client = zk.connect(3, 60_000);
+    zk.run(1500);
+    assert!(zk.has_session(1, &client));
+}
+
+#[test]
+fn an_elected_leader_with_a_stalled_disk_resigns_only_if_an_election_may_do_better() {
+    let step_down_s = |prepare: fn(&mut Ensemble)| {
+        let mut zk = Ensemble::new();
+        zk.host(3).stalls_after = Some(1);
+        prepare(&mut zk);
+        zk.run(3000);
+        zk.step_down_s()
+    };
+    assert_eq!(step_down_s(|_| {}), Some(1));
+    let exceptions: [fn(&mut Ensemble); 3] = [
+        |zk| (1..=2).for_each(|sid| zk.host(sid).stalls_after = Some(1)),
+        |zk| zk.peer(3).core.restore = Some(RestoreState::Pending),
+        |zk| {
+            zk.host(1).is_partitioned = true;
+            zk.report_unreachable(1);
+        },
+    ];
+    assert_eq!(exceptions.map(step_down_s), [None; 3]);
+}
+
+#[test]
+fn a_slow_discovery_ends_early_only_if_a_voter_has_started_a_later_round() {
+    for (round, step_down_s) in [(1, None), (2, Some(1))] {
+        let mut zk = Ensemble::new();
+        zk.host(1).is_partitioned = true;
+        zk.host(2).stalls_after = Some(0);
+        zk.run(300);
+        zk.vote(1, round);
+        zk.run(3000);
+        assert_eq!(zk.step_down_s(), step_down_s);
+    }
+}
+
+#[test]
+fn an_elected_leader_without_voters_gives_up_and_stands_back_after_a_long_attempt() {
+    for (attempt_ms, stands_back) in [(400, false), (900, true)] {
+        let mut zk = Ensemble::new();
+        zk.host(3).is_partitioned = true;
+        assert!(!zk.peer(3).accepts_learners());
+        zk.vote(1, 1);
+        assert!(zk.peer(3).accepts_learners());
+        zk.vote(2, 1);
+        zk.run(attempt_ms);
+        (1..=2).for_each(|sid| zk.report_unreachable(sid));
+        assert_eq!(zk.peer(3).state(), ServerState::Looking);
+        assert_eq!(zk.host(3).has_stood_back, stands_back);
+    }
+}
+
+#[test]
+fn the_attempt_limit_doubles_after_every_second_failure_up_to_the_connect_limit() {
+    let mut zk = Ensemble::new();
+    let peer = zk.peer(1);
+    let first_ms = peer.dial_limit_ms();
+    peer.core.now.instant = Instant(first_ms);
+    let limits_ms = [(); 30].map(|()| {
+        assert!(peer.core.record_failed_attempt());
+        peer.dial_limit_ms()
+    });
+    assert_eq!(limits_ms[..4], [1, 2, 2, 4].map(|it| it * first_ms));
+    assert_eq!(limits_ms[29], 20_000, "initLimit");
+}
+
+#[test]
+fn a_stall_and_its_end_are_logged_once_and_a_transfer_logs_no_failure() {
+    let scenario = || {
+        let mut zk = Ensemble::new();
+        zk.run(0);
+        zk.host(3).stalls_after = Some(0);
+        zk.connect(2, 60_000);
+        zk.run(3000);
+        zk.host(3).stalls_after = None;
+        zk.run(300);
+        zk.step(3, Input::HandOver);
+    };
+    // `tracing` caches at its first use whether a message is enabled. This run keeps a concurrent
+    // test from being the first, which would disable the message for the subscriber too.
+    scenario();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+    tracing::subscriber::with_default(subscriber.finish(), scenario);
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    let (_, after) = log.split_once("disk of this server is stalled").unwrap();
+    assert_eq!(log.matches("WARN").count(), 1, "{log}");
+    assert_eq!(after.matches("this server has recovered").count(), 1);
+    assert!(!log.contains("transfer is not possible"), "{log}");
+}

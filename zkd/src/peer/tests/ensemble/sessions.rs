@@ -1,0 +1,134 @@
+//! Tests of session expiry, leases, and connections that are held during a failover.
+
+use super::*;
+use crate::record::data::Acl;
+use crate::record::proto::CreateRequest;
+
+impl Ensemble {
+    fn ping(&mut self, client: &TestClient) {
+        self.send_frame(client, &[-2, 11].map(i32::to_be_bytes).concat());
+    }
+}
+
+#[test]
+fn a_session_lasts_while_its_client_pings_and_expires_afterwards() {
+    for (count, sid) in [(1, 1), (3, 1), (3, 3)] {
+        let mut zk = Ensemble::with(count, |_, _| {});
+        // Leases then have no grace, and no heartbeat timer wakes the follower.
+        zk.host(1).lacks_heartbeats = true;
+        let client = zk.connect(sid, 600);
+        for _ in 0..20 {
+            zk.run(200);
+            zk.ping(&client);
+        }
+        assert!(client.is_open(), "server {sid} of {count}");
+        zk.run(3000);
+        zk.step(count, Input::Timeout);
+        assert!(!zk.has_session(sid, &client));
+        assert!(zk.peer(count).sessions().unwrap().is_empty());
+    }
+}
+
+#[test]
+fn a_partitioned_server_disconnects_its_client_before_the_session_expires() {
+    for sid in [1, 3] {
+        let mut zk = Ensemble::new();
+        let client = zk.connect(sid, TIMEOUT_MS);
+        zk.run(200);
+        zk.host(sid).is_partitioned = true;
+        zk.run(3000);
+        assert!(client.is_open());
+        while client.is_open() {
+            assert!(zk.now.instant < Instant(10_000));
+            zk.run(100);
+        }
+        assert!(zk.has_session(2, &client), "server {sid}");
+    }
+}
+
+#[test]
+fn the_client_of_an_ended_session_is_disconnected_within_half_a_tick_of_its_ping() {
+    let mut zk = Ensemble::new();
+    let (client, now) = (zk.connect(1, 60_000), zk.now);
+    zk.peer(3).end_session(now, client.1.session()).unwrap();
+    zk.ping(&client);
+    zk.run(1000);
+    assert!(!client.is_open() && zk.has_session(3, &client));
+}
+
+#[test]
+fn a_leader_that_renews_instead_of_ending_a_session_gets_no_second_request() {
+    let mut core = TestLeader::new().core;
+    let entry = core.begin_end_request(SESSION).unwrap();
+    core.finish_renewal(&[entry]);
+    assert!(core.begin_end_request(SESSION).is_some());
+    core.finish_renewal(&[]);
+    assert!(core.begin_end_request(SESSION).is_none());
+}
+
+#[test]
+fn the_grace_is_most_of_a_tick_and_needs_both_leases_and_early_elections() {
+    for (timeout_ms, has_leases, grace_ms) in [
+        (1400, true, 1000..2000),
+        (0, true, 0..1),
+        (1400, false, 0..1),
+    ] {
+        let mut zk = Ensemble::with(3, |_, modes| {
+            (modes.leader_timeout_ms, modes.session_leases) = (timeout_ms, has_leases);
+        });
+        zk.run(200);
+        assert!((1..=3).all(|sid| grace_ms.contains(&zk.server(sid).leases().grace_ms())));
+        assert_eq!(zk.peer(1).detects_silence_early(), grace_ms.start > 0);
+    }
+}
+
+#[test]
+fn held_connections_resume_and_renew_their_leases_at_once_under_the_next_leader() {
+    let mut zk = Ensemble::new();
+    let clients = [1, 2].map(|sid| zk.connect(sid, 60_000));
+    zk.disconnect(3);
+    zk.run(300);
+    assert!((1..=2).all(|sid| {
+        zk.server(sid)
+            .leases()
+            .is_leader_confirmed_since(Instant(0))
+    }));
+    zk.run(3000);
+    assert!(clients.iter().all(TestClient::is_open));
+}
+
+#[test]
+fn connections_are_held_only_if_enabled_with_an_intact_history_and_no_missed_epoch() {
+    for (gap_max_ms, defect, next_epoch, is_kept) in [
+        (2000, HistoryDefect::None, 2, true),
+        (2000, HistoryDefect::None, 3, true),
+        (2000, HistoryDefect::None, 4, false),
+        (2000, HistoryDefect::Content, 3, false),
+        (0, HistoryDefect::None, 3, false),
+    ] {
+        let mut zk = Ensemble::with(3, |_, modes| modes.leader_gap_max_ms = gap_max_ms);
+        let client = zk.connect(1, TIMEOUT_MS);
+        zk.peer(1).core.defect = defect;
+        zk.disconnect(1);
+        zk.peer(1).core.finish_failover(Epoch(next_epoch), true);
+        assert_eq!(client.is_open(), is_kept, "{defect:?}, {next_epoch}");
+    }
+}
+
+#[test]
+fn an_unused_container_is_deleted_at_the_next_check() {
+    let mut zk = Ensemble::with(1, |config, _| config.container_never_used_ms = 1);
+    let client = zk.connect(1, TIMEOUT_MS);
+    let header = [1, OpCode::CreateContainer.code()].map(i32::to_be_bytes);
+    let create = CreateRequest {
+        path: "/c".to_owned(),
+        data: None,
+        acl: Some(Acl::open()),
+        flags: 4,
+    };
+    zk.send_frame(&client, &[header.concat(), create.to_vec()].concat());
+    for exists in [true, false] {
+        zk.run(config().container_check_interval_ms / 2);
+        assert_eq!(zk.server(1).tree().read().node("/c").is_some(), exists);
+    }
+}
