@@ -320,3 +320,14 @@ fn moves_in_one_burst_apply_in_arrival_order() {
     leader.run_until_idle();
     assert_eq!(leader.outcomes(), [(Xid(1), EXECUTED), (Xid(2), MOVED)]);
 }
+
+/// Returns what `run` writes to the server log.
+pub(super) fn capture_log(run: impl FnOnce()) -> String {
+    // While only one subscriber exists, `tracing` disables a message for all threads if a thread
+    // without a subscriber reaches it first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+    tracing::subscriber::with_default(subscriber.finish(), run);
+    std::fs::read_to_string(log.path()).unwrap()
+}

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use tracing::level_filters::LevelFilter;
-
 use crate::config::ThrottleConfig;
 use crate::election::{self, Notification, Vote};
 use crate::event::ServerState::{self, Following, Leading, Looking};
@@ -519,14 +517,7 @@ fn a_connection_that_ends_after_discovery_is_no_rejection() {
 
 /// Asserts that `run` writes each of `phrases` to the server log exactly once.
 fn assert_logs_once(phrases: &[&str], run: impl FnOnce()) {
-    // While only one subscriber exists, `tracing` disables a message for all threads if a thread
-    // without a subscriber reaches it first.
-    let silent = tracing_subscriber::fmt().with_max_level(LevelFilter::OFF);
-    let _second = tracing::Dispatch::new(silent.finish());
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
-    tracing::subscriber::with_default(subscriber.finish(), run);
-    let log = std::fs::read_to_string(log.path()).unwrap();
+    let log = crate::peer::tests::capture_log(run);
     for phrase in phrases {
         assert_eq!(log.matches(phrase).count(), 1, "{phrase}: {log}");
     }

@@ -196,13 +196,7 @@ fn a_stall_and_its_end_are_logged_once_and_a_transfer_logs_no_failure() {
         zk.run(300);
         zk.step(3, Input::HandOver);
     };
-    // `tracing` caches at its first use whether a message is enabled. This run keeps a concurrent
-    // test from being the first, which would disable the message for the subscriber too.
-    scenario();
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
-    tracing::subscriber::with_default(subscriber.finish(), scenario);
-    let log = std::fs::read_to_string(log.path()).unwrap();
+    let log = capture_log(scenario);
     let (_, after) = log.split_once("disk of this server is stalled").unwrap();
     assert_eq!(log.matches("WARN").count(), 1, "{log}");
     assert_eq!(after.matches("this server has recovered").count(), 1);
