@@ -23,8 +23,8 @@ pub(super) const OVERRIDE_SETTING: &str = "history.trust.damaged=true";
 /// Reason why a readable history cannot be trusted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IntegrityError {
-    /// Transactions are missing before a log: its sync marker names a predecessor that the history
-    /// does not reach.
+    /// Transactions are missing before a log: a sync marker or a snapshot names a zxid that the
+    /// history does not reach.
     Hole {
         /// The log after the gap.
         path: PathBuf,

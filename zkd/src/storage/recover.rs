@@ -9,8 +9,8 @@
 //! A transaction at or below the last zxid is skipped, because some servers log a zxid twice.
 //!
 //! The first transaction of a new epoch may follow any zxid, so zxids alone cannot reveal a gap
-//! before it. The sync marker ([`super::sync_marker`]) and the leader's digests can, and the
-//! history is then returned as untrusted.
+//! before it. The sync marker ([`super::sync_marker`]), the name of an unreadable snapshot and the
+//! leader's digests can, and the history is then returned as untrusted.
 //!
 //! That applies only to digests that zkd computed, according to the sync marker. Any other mismatch
 //! is only reported, because Apache ZooKeeper's digest can differ for intact data: it depends on
@@ -198,7 +198,7 @@ struct Replay {
     /// may contain transactions after its name, up to an unknown zxid, and the digests agree again
     /// once those are replayed.
     digest_mismatch: Option<IntegrityError>,
-    /// Whether that run includes a digest that zkd computed.
+    /// Whether that run includes a digest that zkd computed, or follows a skipped snapshot.
     is_diverged: bool,
     /// The first duplicate zxid and the number of duplicates.
     first_duplicate_and_count: Option<(Zxid, u64)>,
@@ -241,6 +241,9 @@ impl Replay {
                     found: record.zxid,
                     last: self.last,
                 });
+            }
+            if record.zxid.epoch() != self.last.epoch() {
+                self.check_skipped_snapshots(disk, logs.file(), record.zxid)?;
             }
             let marker = logs.current_marker();
             let preceding = marker.map(|marker| marker.prev_zxid);
@@ -289,6 +292,27 @@ impl Replay {
                 .filter(|_| !planted::is(Planted::HoleBehindEpoch)),
             truncate_at,
         })
+    }
+
+    /// Assumes a gap before `next`, the first zxid of an epoch, if a snapshot that could not be loaded
+    /// lies there. It may come from a SNAP, of which Apache ZooKeeper's logs show no sign. Only a
+    /// matching digest proves that nothing is missing.
+    fn check_skipped_snapshots<D: Disk>(
+        &mut self,
+        disk: &D,
+        log: &str,
+        next: Zxid,
+    ) -> Result<(), StorageError> {
+        let mut zxids = snapshot::list(disk)?.into_iter().map(|file| file.zxid);
+        if let Some(missing) = zxids.find(|&zxid| self.last < zxid && zxid < next) {
+            self.is_diverged = true;
+            self.digest_mismatch = Some(IntegrityError::Hole {
+                path: disk.path(Dir::Log, log),
+                last: self.last,
+                missing,
+            });
+        }
+        Ok(())
     }
 
     /// Reports duplicate transactions, and a digest mismatch that lasted until the end.

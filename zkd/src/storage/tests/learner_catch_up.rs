@@ -137,3 +137,34 @@ fn a_log_that_apache_continued_after_a_snap_gives_no_diff_across_it() {
         );
     }
 }
+
+#[test]
+fn an_unreadable_snapshot_between_epochs_means_a_gap_unless_a_digest_matches() {
+    let mut tree = DataTree::new();
+    let [_, mut record] = [1, NEXT_EPOCH].map(|zxid| {
+        let record = TxnRecord::from_bytes(&txn(zxid).into()).unwrap();
+        let _ = tree.apply(&record, &mut ());
+        record
+    });
+    for (snapshot, digest, is_gap) in [
+        (NEXT_EPOCH - 1, Some(tree.digest()), false),
+        (NEXT_EPOCH - 1, Some(tree.digest() + 1), true),
+        (NEXT_EPOCH - 1, None, true),
+        (1, None, false),
+        (NEXT_EPOCH, None, false),
+    ] {
+        record.digest = digest.map(|tree_digest| crate::record::txn::TxnDigest {
+            version: 2,
+            tree_digest,
+        });
+        let disk = FaultyDisk::with_unique_device_id();
+        write_database(&disk, &DataTree::new()).unwrap();
+        let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
+        writer.append(Zxid(1), &txn(1)).unwrap();
+        writer.append(Zxid(NEXT_EPOCH), &record.to_vec()).unwrap();
+        writer.close().unwrap();
+        disk.put(Dir::Snap, &format!("snapshot.{snapshot:x}"), b"truncated");
+        let untrusted = open(&disk).unwrap().1.untrusted;
+        assert_eq!(untrusted.is_some(), is_gap, "{snapshot:x}, {digest:?}");
+    }
+}
