@@ -249,18 +249,19 @@ impl OutstandingTracker {
         self.total_bytes.load(Ordering::Relaxed) + shared > eighth * eighths
     }
 
-    /// Returns true if large responses take their whole share of the memory limit.
+    /// Returns true if large responses take their whole share of the memory limit. Once shared parts
+    /// exceed the spare memory, they count in full, which leaves room for the last large multiRead.
     pub(crate) fn is_output_memory_scarce(&self) -> bool {
-        self.output_bytes() > self.memory_max() / 8 * OUTPUT_EIGHTHS_MAX
+        let shared = match self.counted_shared_bytes() {
+            0 => 0,
+            _ => self.shared_bytes.get(),
+        };
+        shared + self.sending_bytes.get() > self.memory_max() / 8 * OUTPUT_EIGHTHS_MAX
     }
 
     /// Returns true if large responses alone exceed the memory limit plus the spare memory.
     pub(crate) fn is_output_memory_exhausted(&self) -> bool {
-        self.output_bytes() > self.memory_max()
-    }
-
-    fn output_bytes(&self) -> usize {
-        self.counted_shared_bytes() + self.sending_bytes.get()
+        self.counted_shared_bytes() + self.sending_bytes.get() > self.memory_max()
     }
 
     fn counted_shared_bytes(&self) -> usize {
@@ -427,6 +428,7 @@ mod tests {
         for (resident, is_scarce, is_exhausted) in [
             (100, false, false),
             (900, false, false),
+            (910, true, false),
             (1000, true, false),
             (1200, true, true),
         ] {

@@ -4,23 +4,22 @@ use super::harness::*;
 
 #[test]
 fn reads_between_two_writes_are_served_only_within_the_memory_limit() {
-    const MAX: usize = 8 << 20;
-    // Values of 64 KiB are shared between responses, and values of 15 KiB are not.
-    for (kib, reads, sending, free, is_reading, is_served) in [
-        (15, 60, 0, 0, false, true),
-        (15, 78, 0, 0, false, false),
-        (15, 78, 0, 0, true, true),
-        (15, 78, 0, 1 << 30, false, true),
-        (64, 60, 0, 0, false, true),
-        (64, 12, 2 * MAX, 0, false, true),
-        (64, 28, 2 * MAX, 1 << 30, false, false),
+    const MAX: usize = 4 << 20;
+    // Values below 1 KiB are never shared between responses.
+    for (size, reads, sending, is_reading, is_served) in [
+        (1000, 400, 0, false, true),
+        (1000, 600, 0, false, false),
+        (1000, 600, 0, true, true),
+        (15 << 10, 78, 0, false, true),
+        (64 << 10, 60, 0, false, true),
+        (64 << 10, 6, 2 * MAX, false, true),
+        (64 << 10, 14, 2 * MAX, false, false),
     ] {
         let mut s = TestServer::new();
         s.server.set_client_memory_max(MAX);
-        s.server.lend_free_memory(0, free);
         let (c, other) = (s.connect(), s.connect());
         let _sending = other.cnxn.charge_sending(sending);
-        s.send(&c, &write_root(kib << 10));
+        s.send(&c, &write_root(size));
         s.send(&c, &[read_root().repeat(reads), write_root(0)].concat());
         s.commit_next();
         let mut frames = Vec::new();
@@ -29,8 +28,8 @@ fn reads_between_two_writes_are_served_only_within_the_memory_limit() {
         }
         s.commit_next();
         frames.extend(c.take_frames());
-        frames.retain(|frame| frame.len() > kib << 10);
-        assert_eq!(c.cnxn.is_aborted(), !is_served, "{reads} of {kib} KiB");
+        frames.retain(|frame| frame.len() > size);
+        assert_eq!(c.cnxn.is_aborted(), !is_served, "{reads} of {size} bytes");
         assert_eq!(frames.len(), if is_served { reads } else { 0 });
     }
 }
