@@ -278,16 +278,16 @@ fn failover_releases_only_the_shared_values_that_predate_it() {
 
 #[test]
 fn reads_of_a_znode_that_has_grown_are_limited() {
-    for (reads, is_served) in [(60, true), (300, false)] {
+    for (size, reads, is_served) in [(1000, 400, true), (1000, 800, false), (15_000, 800, true)] {
         let mut s = TestServer::new();
-        s.server.set_client_memory_max(8 << 20);
+        s.server.set_client_memory_max(4 << 20);
         let c = s.connect();
         s.create(c, "/a");
         s.hold = true;
         let gets = get(2, "/a", false).repeat(reads);
         s.send(
             c,
-            &[set(1, "/a", &[1; 15_000]), gets, set(3, "/a", b"")].concat(),
+            &[set(1, "/a", &vec![1; size]), gets, set(3, "/a", b"")].concat(),
         );
         s.set_reading(c, false);
         s.release();
