@@ -16,13 +16,15 @@ from test_differences import (
     wait_for_log,
     write_epochs,
     write_file,
+    write_snapshot,
     znodes,
 )
 from test_modes import figure
-from wire import eventually, i64
+from wire import SET_DATA, buffer, eventually, i32, i64, ustring
 
 NAMES = [f"n{n}" for n in range(10)]
 LOG_HEADER, RECORD_HEADER = 16, 12
+EPOCH_1, EPOCH_2 = 1 << 32, 2 << 32
 
 
 def crashed_server(t):
@@ -57,6 +59,32 @@ def alter_txn(server, old, new):
     log.write_bytes(data)
 
 
+def write_history(server, *zxids):
+    """Gives the server a snapshot with /old at version 0, and one log that sets the root's data at each zxid."""
+    write_snapshot(server, EPOCH_1)
+    log = b"ZKLG" + i32(2) + i64(0)
+    for version, zxid in enumerate(zxids, 1):
+        header = struct.pack("!qiqqi", 1, version, zxid, 0, SET_DATA)  # session, cxid, zxid, time, type
+        txn = header + ustring("/") + buffer(b"") + i32(version)
+        log += i64(zlib.adler32(txn)) + buffer(txn) + b"B"
+    write_file(server, f"log.{zxids[0]:x}", log)
+    write_epochs(server, zxids[-1] >> 32)
+
+
+def write_log_across_a_snap(server):
+    """Writes the files that Apache leaves after a SNAP at an epoch change.
+
+    The log continues in the same file. Only the SNAP's snapshot has the write that set /old to version 1.
+    """
+    write_history(server, EPOCH_1 + 1, EPOCH_1 + 2, EPOCH_2 + 1)
+    write_snapshot(server, EPOCH_2, version=1)
+
+
+def version_of_old(server):
+    with connect(server) as c:
+        return c.get("/old")[1].version
+
+
 def znodes_after_start(server):
     if not starts(server):
         same("exit status is an error", server.process.returncode > 0, True)
@@ -82,6 +110,30 @@ def test_log_that_lost_acknowledged_txns(t):
     if t.kind == "zkd":
         server.ensemble.keys["history.trust.damaged"] = "true"
         same("znodes with history.trust.damaged", znodes_after_start(server), NAMES[:5])
+
+
+@on_both("own")
+def test_log_across_a_snap_with_an_unreadable_snapshot(t):
+    server = t.standalone()
+    write_log_across_a_snap(server)
+    os.truncate(files(server, "snapshot.*")[-1], 100)
+    version = version_of_old(server) if starts(server) else "refuses to start"
+    t.expect("version of /old", version, zkd="refuses to start", apache=0)
+    if t.kind == "zkd":
+        assert "gap in the transaction log" in log_of(server), server.last_lines()
+
+
+@on_both("own")
+def test_log_across_a_snap_on_the_leader(t):
+    # The factor allows a DIFF from the log although the snapshot is tiny. With digests, a zkd
+    # follower would repair an incomplete DIFF before the test could see it.
+    ensemble = t.servers(2, keys={"snapshotSizeFactor": 1000, "digest.enabled": "false"})
+    learner, leader = ensemble.servers
+    write_history(learner, EPOCH_1 + 1)
+    write_log_across_a_snap(leader)
+    ensemble.start()
+    same("version of /old on the leader", version_of_old(leader), 1)
+    t.expect("version of /old on the learner", version_of_old(learner), zkd=1, apache=0)
 
 
 @on_both("own")
