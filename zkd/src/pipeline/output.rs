@@ -4,6 +4,10 @@ use std::sync::Arc;
 
 use super::admission::gauge::Charge;
 
+/// Size in bytes of buffered output at which a connection stops producing responses, until the
+/// client has read them and other connections have run.
+pub(crate) const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
+
 /// Encoded data or child list of one version of a znode, without its length prefix. All responses
 /// that contain it share it.
 pub(crate) struct SharedPart {

@@ -30,10 +30,10 @@ use super::admission::gauge::Charge;
 use super::admission::shedding::{LoadShedder, Rejection};
 use super::close_reason::CloseReason;
 use super::connection::state::{
-    ConnectionPhase, ConnectionState, OUTPUT_PAUSE_BYTES, PendingRequest, PreparedResponse,
-    SessionScope,
+    ConnectionPhase, ConnectionState, PendingRequest, PreparedResponse, SessionScope,
 };
 use super::connection::{ReadInterest, ServerCnxn};
+use super::output::OUTPUT_PAUSE_BYTES;
 use super::read::cost::{BATCH_COST_MAX, COUNTED_COST_MIN};
 use super::read::{ReadContext, ReadRequest, is_read};
 use super::server::ZkServer;

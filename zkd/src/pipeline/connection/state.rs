@@ -55,7 +55,7 @@ use crate::pipeline::admission::flow_control::FlowControl;
 use crate::pipeline::admission::outstanding::{ConnectionUsage, OutstandingTracker};
 use crate::pipeline::close_reason::CloseReason;
 use crate::pipeline::keeper::write::write_response;
-use crate::pipeline::output::Output;
+use crate::pipeline::output::{OUTPUT_PAUSE_BYTES, Output};
 use crate::pipeline::read::{ReadContext, ReadRequest, is_read};
 use crate::pipeline::reply::{self, OpenReplyFrame};
 use crate::pipeline::stats::{BatchStats, ConnectionStats};
@@ -68,9 +68,6 @@ use crate::tree::{DataTree, TxnResult};
 
 /// Number of pending requests at which the server stops reading from a connection.
 const PENDING_MAX: usize = 4096;
-/// Size in bytes of buffered output at which a connection stops producing responses, until the
-/// client has read them and other connections have run.
-pub(crate) const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
 
 /// Lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,10 +12,11 @@ use crate::error::ErrorCode;
 use crate::ids::Xid;
 use crate::jute::{Reader, Record};
 use crate::pipeline::connection::state::{
-    ConnectionState, OUTPUT_PAUSE_BYTES, PendingRequest, PreparedResponse, SessionScope,
+    ConnectionState, PendingRequest, PreparedResponse, SessionScope,
 };
 use crate::pipeline::keeper::write::{WriteForm, wrap_in_multi};
 use crate::pipeline::keeper::{KeeperExtensions, KeeperSupport, response_bytes_max};
+use crate::pipeline::output::OUTPUT_PAUSE_BYTES;
 use crate::pipeline::prep::{MultiPart, split_multi};
 use crate::pipeline::read::cost::BATCH_COST_MAX;
 use crate::pipeline::read::keeper::KeeperRead;
