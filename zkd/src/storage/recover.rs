@@ -242,9 +242,7 @@ impl Replay {
                     last: self.last,
                 });
             }
-            if record.zxid.epoch() != self.last.epoch() {
-                self.check_skipped_snapshots(disk, logs.file(), record.zxid)?;
-            }
+            self.check_skipped_snapshots(disk, logs.file(), record.zxid)?;
             let marker = logs.current_marker();
             let preceding = marker.map(|marker| marker.prev_zxid);
             if let Some(missing) = preceding.filter(|zxid| *zxid > self.last) {
@@ -277,13 +275,12 @@ impl Replay {
         }
         // Copy each transaction, so that it does not keep its whole read chunk alive.
         let copy = |(zxid, txn): (Zxid, Bytes)| (zxid, Bytes::copy_from_slice(&txn));
-        let recent = self.recent.into_iter().map(copy).collect();
         Ok(ReplayedHistory {
             tree: self.tree,
             last: self.last,
             snapshot_zxid: base,
             fuzzy_until: self.fuzzy_until,
-            recent,
+            recent: self.recent.into_iter().map(copy).collect(),
             replayed: self.replayed,
             replayed_bytes: self.replayed_bytes,
             scanned_logs,
@@ -294,7 +291,7 @@ impl Replay {
         })
     }
 
-    /// Assumes a gap before `next`, the first zxid of an epoch, if a snapshot that could not be loaded
+    /// Assumes a gap before `next` if it starts an epoch, and a snapshot that could not be loaded
     /// lies there. It may come from a SNAP, of which Apache ZooKeeper's logs show no sign. Only a
     /// matching digest proves that nothing is missing.
     fn check_skipped_snapshots<D: Disk>(
@@ -303,6 +300,9 @@ impl Replay {
         log: &str,
         next: Zxid,
     ) -> Result<(), StorageError> {
+        if next.epoch() == self.last.epoch() {
+            return Ok(());
+        }
         let mut zxids = snapshot::list(disk)?.into_iter().map(|file| file.zxid);
         if let Some(missing) = zxids.find(|&zxid| self.last < zxid && zxid < next) {
             self.is_diverged = true;
