@@ -68,7 +68,9 @@ fn assert_caught_up(node: &Node, leader: &Node, situation: &str) {
     assert_within_limit(leader, situation);
 }
 
+/// Waits for a restarted server's recovery, and then for its synchronization.
 fn await_sync(node: &mut Node) -> SyncMode {
+    node.await_log("transaction log replayed");
     node.await_event(|event| match event {
         PeerEvent::Sync { mode, .. } => Some(*mode),
         _ => None,
