@@ -63,6 +63,17 @@ fn slow_inline_fsync_causes_no_election() {
     assert_eq!(epoch(), before);
 }
 
+/// The workload's setup makes about 30 writes, which together take longer than its timeout.
+#[test]
+fn workload_starts_on_a_slow_disk() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1 --net loopback --disk-faults");
+    lab.expect(0, "disk n1 --slow-fsync 600ms");
+    let history = lab.dir.path().join("history.ndjson");
+    let history = history.display();
+    lab.expect(0, &format!("load --for 1s --clients 1 --history {history}"));
+}
+
 #[test]
 fn failed_fsync_stops_the_server() {
     let lab = LabFixture::new();

@@ -19,7 +19,7 @@ use zkd::record::opcode::OpCode;
 use zkd::record::proto::{ReplyHeader, WatcherEvent, xid};
 
 use super::access::ConnectionSettings;
-use super::connection::Connection;
+use super::connection::{Connection, describe};
 use super::generator::OpGenerator;
 use super::handle::LoadHandle;
 use super::mix::{OpMix, WorkloadOp};
@@ -27,6 +27,7 @@ use super::recorder::Recorder;
 use super::request::{LoadRequest, ResponseBody};
 use super::watches::ActiveWatches;
 use crate::clock::now_us;
+use crate::error::{Exit, LabError};
 use crate::history::{
     EventLine, HistoryLine, OpKind, OpLine, Outcome, SessionLine, WatchEventType,
 };
@@ -80,6 +81,8 @@ pub(super) struct BuiltinClient {
     deliberately_left_server: Option<SocketAddr>,
     /// Address of the most recently connected server.
     server: Option<SocketAddr>,
+    /// The server and the error of the last connection attempt, if it failed.
+    connect_failure: Option<(SocketAddr, SessionError)>,
 }
 
 impl BuiltinClient {
@@ -111,6 +114,7 @@ impl BuiltinClient {
             is_closed: false,
             deliberately_left_server: None,
             server: None,
+            connect_failure: None,
         }
     }
 
@@ -281,6 +285,20 @@ impl BuiltinClient {
         self.negotiated_timeout
     }
 
+    /// Returns the error for a request that got no response before its deadline.
+    pub(super) fn unavailable_error(&self) -> LabError {
+        let cause = match &self.connect_failure {
+            Some((address, error)) => {
+                format!(
+                    "no server accepts a session: {address}: {}",
+                    describe(error)
+                )
+            }
+            None => "a server accepted a session, but did not respond in time".to_owned(),
+        };
+        LabError::new(Exit::Missed, cause).hint("`zklab status` shows whether there is a quorum")
+    }
+
     async fn connect(&mut self) {
         let mut address = *self.generator.prng.pick(&self.addresses);
         if self.deliberately_left_server == Some(address) {
@@ -292,6 +310,7 @@ impl BuiltinClient {
                 self.negotiated_timeout = conn.negotiated_timeout;
                 self.connection = Some(conn);
                 self.server = Some(address);
+                self.connect_failure = None;
                 self.connection_number += 1;
                 self.frames_received = 0;
                 self.last_received = Instant::now();
@@ -312,7 +331,10 @@ impl BuiltinClient {
                 self.session = SessionState::default();
                 self.watches.clear();
             }
-            Err(_) => sleep(Duration::from_millis(self.generator.prng.between(5, 40))).await,
+            Err(error) => {
+                self.connect_failure = Some((address, error));
+                sleep(Duration::from_millis(self.generator.prng.between(5, 40))).await;
+            }
         }
     }
 

@@ -42,13 +42,13 @@ use self::request::LoadRequest;
 pub(crate) use self::subtree::{SubtreeClient, probe_server};
 use self::third_party_client::ThirdPartyClient;
 use crate::clock::{ms, now_us};
-use crate::error::{ErrorContext, Exit, LabError};
+use crate::error::{ErrorContext, LabError};
 use crate::history::OpKind;
 
 #[doc(hidden)]
 pub use crate::compat::in_load::*;
 
-/// Maximum time to wait for the ensemble during setup and while reading the final state.
+/// Maximum time to wait for one response during setup and while reading the final state.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Configuration of a workload.
@@ -134,7 +134,6 @@ pub(crate) async fn run_with(
     let write_error = || format!("cannot write {}", plan.history.display());
     let mut file = File::create(&plan.history).doing(write_error)?;
     let mut prng = Prng::new(plan.seed);
-    let started = Instant::now();
     let start_us = now_us();
     let mut creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
     let root = creator.create_root().await;
@@ -154,7 +153,7 @@ pub(crate) async fn run_with(
         )
     };
     let mut first = new_client(0, &mut prng);
-    create_initial_znodes(&mut first, &root, started + READY_TIMEOUT).await?;
+    create_initial_znodes(&mut first, &root).await?;
     // Close the setup session, because nothing would keep it alive during the workload.
     first.close(Instant::now() + READY_TIMEOUT).await;
     recorder.reset_stats(now_us());
@@ -233,22 +232,15 @@ fn summarize(mut counts: OpStats, root: String, end: Option<Zxid>) -> LoadSummar
     }
 }
 
-fn no_server_error() -> LabError {
-    LabError::new(Exit::Missed, "no server accepts a session")
-        .hint("`zklab status` shows whether there is a quorum")
-}
-
 /// Creates the parent znodes, the registers and the pairs.
-async fn create_initial_znodes(
-    client: &mut BuiltinClient,
-    root: &str,
-    until: Instant,
-) -> Result<(), LabError> {
+async fn create_initial_znodes(client: &mut BuiltinClient, root: &str) -> Result<(), LabError> {
     let dirs = ["r", "n", "s", "e", "m"].map(|dir| format!("{root}/{dir}"));
     let registers = (0..REGISTER_COUNT).map(|number| format!("{root}/r/{number}"));
     let pairs = (0..MULTI_PAIR_COUNT)
         .flat_map(|number| ["a", "b"].map(|half| format!("{root}/m/{number}-{half}")));
     for path in dirs.into_iter().chain(registers).chain(pairs) {
+        // Each request has its own deadline, so that a slow ensemble is not taken for a dead one.
+        let until = Instant::now() + READY_TIMEOUT;
         // Retrying is safe: if the first attempt succeeded, the retry fails with `NodeExists`.
         while client
             .call_recorded(LoadRequest::new(OpKind::Create, &path), until)
@@ -256,7 +248,7 @@ async fn create_initial_znodes(
             .is_none()
         {
             if Instant::now() >= until {
-                return Err(no_server_error());
+                return Err(client.unavailable_error());
             }
         }
     }

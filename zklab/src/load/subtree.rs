@@ -21,7 +21,7 @@ use super::connection::{self, Connection};
 use super::generator::OpGenerator;
 use super::recorder::Recorder;
 use super::request::{self, LoadRequest, RequestPart};
-use super::{LoadHandle, READY_TIMEOUT, no_server_error};
+use super::{LoadHandle, READY_TIMEOUT};
 use crate::clock::now_us;
 use crate::error::LabError;
 use crate::history::{FinalLine, HistoryLine, OpKind};
@@ -111,11 +111,11 @@ impl SubtreeClient {
             match response.await {
                 Some(Ok((_, root))) => return Ok(root),
                 Some(Err(code)) => return Err(create_error(&chroot, code)),
-                None if Instant::now() >= until => return Err(no_server_error()),
+                None if Instant::now() >= until => return Err(self.client.unavailable_error()),
                 None => {}
             }
             let found = self.find_root(&request.path, &token).await;
-            if let Some(root) = found.ok_or_else(no_server_error)? {
+            if let Some(root) = found.ok_or_else(|| self.client.unavailable_error())? {
                 return Ok(root);
             }
         }
