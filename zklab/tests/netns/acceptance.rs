@@ -9,6 +9,8 @@ use super::*;
 
 /// Number of pings per measurement.
 const PINGS: u32 = 1000;
+/// Few enough to fit into a socket's buffer while its process waits for a CPU.
+const PINGS_IN_FLIGHT: u32 = 32;
 /// The delay of the link, once in each direction.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 const TOLERANCE: Duration = Duration::from_millis(1);
@@ -30,35 +32,33 @@ pub(super) fn echo() -> ExitCode {
 pub(super) fn ping(to: &str, count: u32) -> ExitCode {
     let socket = UdpSocket::bind(("0.0.0.0", 0)).unwrap();
     socket.connect((to, ECHO_PORT)).unwrap();
-    socket
-        .set_read_timeout(Some(Duration::from_millis(2)))
-        .unwrap();
-    let mut sent = Vec::new();
+    socket.set_read_timeout(Some(SILENCE)).unwrap();
     let mut received = BTreeSet::new();
+    let mut sent_at = Vec::new();
+    let mut sent = 0_u32;
     let mut fastest = Duration::MAX;
-    let mut last = Instant::now();
-    loop {
-        if let Ok(number) = u32::try_from(sent.len())
-            && number < count
-        {
-            sent.push(Instant::now());
-            socket.send(&number.to_be_bytes()).unwrap();
-            last = Instant::now();
+    let mut send_limit = PINGS_IN_FLIGHT;
+    let mut last_response = Instant::now();
+    // The link keeps the order, so a packet is lost once a later one has returned. The packets
+    // from number `count` on only settle the last ones in that way.
+    while received.last().is_none_or(|last| *last < count) {
+        while sent < send_limit {
+            sent_at.push(Instant::now());
+            socket.send(&sent.to_be_bytes()).unwrap();
+            sent += 1;
         }
-        // Checked before the read, so that responses that arrived during a stall are counted.
-        let is_over = sent.len() == count as usize && last.elapsed() >= SILENCE;
         let mut packet = [0; 4];
-        if let Ok(4) = socket.recv(&mut packet) {
+        if socket.recv(&mut packet).is_ok() {
             let number = u32::from_be_bytes(packet);
-            fastest = fastest.min(sent[number as usize].elapsed());
+            fastest = fastest.min(sent_at[number as usize].elapsed());
             received.insert(number);
-        } else if is_over {
-            break;
+            send_limit = number + PINGS_IN_FLIGHT;
+            last_response = Instant::now();
         }
+        assert!(last_response.elapsed() < WAIT_TIMEOUT, "no response");
     }
     // A busy host can delay every packet of a burst, so wait for one that travels undisturbed.
-    socket.set_read_timeout(Some(SILENCE)).unwrap();
-    for number in count..2 * count {
+    for number in sent..sent + count {
         if fastest < ROUND_TRIP + TOLERANCE {
             break;
         }
@@ -74,7 +74,7 @@ pub(super) fn ping(to: &str, count: u32) -> ExitCode {
     }
     println!(
         "{{\"lost\":{},\"fastest_us\":{}}}",
-        count as usize - received.len(),
+        count as usize - received.range(..count).count(),
         fastest.as_micros()
     );
     ExitCode::SUCCESS
