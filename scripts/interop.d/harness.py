@@ -10,6 +10,7 @@ import sys
 import time
 import traceback
 
+from servers import end_all
 from wire import Raw
 
 # Where Apache 3.8.0 (Debian's) and 3.9.5 (which zkd follows) answer differently. A test names the
@@ -148,6 +149,8 @@ class Run:
                 problem += f" ({os.path.basename(at.filename)}:{at.lineno})"
                 with open(os.path.join(self.dir, "failures.log"), "a") as f:
                     f.write(f"--- {title}\n{traceback.format_exc()}\n")
+                if ensemble is None:
+                    end_all()  # servers that the test left running would block the next test's ports
         self.report(title, problem, time.monotonic() - begin, case.drifts if case else [])
 
     def report(self, title, problem, seconds, drifts=()):

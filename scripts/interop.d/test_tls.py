@@ -15,6 +15,7 @@ from test_failover import Load
 from test_quorum_auth import STEPS, with_passwords
 from test_sasl import KEYS as SASL_KEYS
 from test_sasl import with_users
+from tls_pki import KEYTOOL
 from wire import eventually
 
 PASSWORD = "mellon"
@@ -35,7 +36,7 @@ class Authority:
         os.makedirs(directory)
         run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", self.at("ca.key"), "-out", self.at("ca.pem"),
             "-subj", "/CN=Test authority", "-days", "30")
-        run("keytool", "-importcert", "-noprompt", "-alias", "ca", "-file", self.at("ca.pem"), "-keystore", self.at("trust.jks"),
+        run(*KEYTOOL, "-importcert", "-alias", "ca", "-file", self.at("ca.pem"), "-keystore", self.at("trust.jks"),
             "-storetype", "JKS", "-storepass", PASSWORD)
 
     def at(self, name):
@@ -51,7 +52,7 @@ class Authority:
             "-days", "20", "-extfile", f"{new}.ext", "-out", f"{new}.crt")
         run("openssl", "pkcs12", "-export", "-inkey", f"{new}.key", "-in", f"{new}.crt", "-certfile", self.at("ca.pem"),
             "-name", name, "-passout", f"pass:{PASSWORD}", "-out", f"{new}.p12")
-        run("keytool", "-importkeystore", "-noprompt", "-srckeystore", f"{new}.p12", "-srcstorepass", PASSWORD,
+        run(*KEYTOOL, "-importkeystore", "-srckeystore", f"{new}.p12", "-srcstorepass", PASSWORD,
             "-destkeystore", f"{new}.jks", "-deststoretype", "JKS", "-deststorepass", PASSWORD)
         with open(f"{new}.pem", "w") as f:
             for part in (f"{new}.crt", f"{new}.key"):
