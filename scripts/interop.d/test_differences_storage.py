@@ -124,6 +124,22 @@ def test_log_across_a_snap_with_an_unreadable_snapshot(t):
 
 
 @on_both("own")
+def test_complete_log_without_digests_and_an_unreadable_snapshot(t):
+    # Nothing readable distinguishes these files from those of the previous test.
+    server = t.standalone({"digest.enabled": "false"})
+    write_history(server, EPOCH_1 + 1, EPOCH_1 + 2, EPOCH_2 + 1)
+    write_snapshot(server, EPOCH_2)
+    snapshot = files(server, "snapshot.*")[-1]
+    os.truncate(snapshot, 100)
+    t.expect("starts", starts(server), zkd=False, apache=True)
+    if t.kind == "zkd":
+        snapshot.unlink()
+        assert starts(server), server.last_lines()
+    with connect(server) as c:
+        same("version of the root", c.get("/")[1].version, 3)
+
+
+@on_both("own")
 def test_log_across_a_snap_on_the_leader(t):
     # The factor allows a DIFF from the log although the snapshot is tiny. With digests, a zkd
     # follower would repair an incomplete DIFF before the test could see it.
