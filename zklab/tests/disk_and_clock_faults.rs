@@ -26,7 +26,7 @@ fn clock_offset(lab: &LabFixture, path: &str) -> i64 {
 #[cfg_attr(not(target_arch = "x86_64"), ignore = "clock faults need x86-64")]
 fn clock_skew_persists_across_restarts_until_healed() {
     let lab = LabFixture::new();
-    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms");
+    lab.expect(0, "up --nodes 3 --net loopback");
     assert!(clock_offset(&lab, "/a").abs() < TOLERANCE_MS);
     let output = lab.expect(0, "clock all --jump +1h");
     assert_eq!(output.matches("wall clock +1h").count(), 3, "{output}");
@@ -46,7 +46,7 @@ fn clock_skew_persists_across_restarts_until_healed() {
 fn server_exits_on_full_disk_and_recovers_after_heal() {
     let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
-    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms --disk-writes");
+    lab.expect(0, "up --nodes 3 --net loopback --disk-writes");
     let output = lab.expect(0, "disk any-follower --full");
     assert!(output.contains("d1 full"), "{output}");
     let load = format!("load --for 1s --rate 4000 --history {}", history.display());
@@ -67,6 +67,7 @@ fn server_exits_on_full_disk_and_recovers_after_heal() {
     assert!(log.contains("No space left on device"), "{log}");
     lab.expect(0, "heal disk");
     lab.expect(0, "start all");
+    lab.expect(0, "wait --all");
     let digest = lab.expect(0, "digest");
     assert!(digest.contains("n1 n2 n3"), "{digest}");
 }
@@ -83,7 +84,7 @@ fn healing_a_hung_disk_ends_the_fsync_that_is_in_progress() {
 fn bit_flip_never_causes_a_diverged_tree() {
     let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
-    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms");
+    lab.expect(0, "up --nodes 3 --net loopback");
     lab.expect(2, "disk n2 --bitflip log");
     lab.expect(
         0,

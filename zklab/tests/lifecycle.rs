@@ -136,6 +136,8 @@ fn minority_rejects_writes_and_recovers_all_data() {
     lab.json("up --nodes 5");
     lab.expect(0, "cli create /a one");
     lab.json("kill n1 n2");
+    // If the leader was killed, new sessions are rejected until the election ends.
+    lab.expect(0, "wait");
     lab.expect(0, "cli set /a two");
     let killed = lab.json("kill n3");
     assert_eq!(killed["quorum"], false);
@@ -489,16 +491,10 @@ fn children_of_start_script_stop_with_their_node() {
     lab.expect(0, "down");
     assert!(!is_running(), "the server survived `down`");
     lab.expect(0, &up);
-    let supervisor = lab.json("env")["supervisor_pid"].to_string();
-    let killed = Command::new("kill").args(["-9", &supervisor]).status();
-    assert!(killed.unwrap().success());
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while is_running() {
-        assert!(
-            Instant::now() < deadline,
-            "the server outlived its supervisor"
-        );
-    }
+    let reaper = reaper_pid(&lab);
+    kill_supervisor(&lab);
+    wait_until("the server has exited", || !is_running());
+    wait_until("the reaper has exited", || !is_alive(reaper));
     lab.expect(0, "ls");
     lab.assert_nothing_left();
 }

@@ -115,7 +115,7 @@ fn adding_and_removing_observer_restarts_no_server() {
 fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
     let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
-    let (_, data) = up_static(&lab, "--nodes 3 --tick 500ms");
+    let (_, data) = up_static(&lab, "--nodes 3");
     let args = format!(
         "--json load --for 6s --clients 4 --rate 200 --seed 5 --session-timeout 4s --history {}",
         history.display()

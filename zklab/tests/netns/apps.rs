@@ -4,6 +4,25 @@
 use super::lab::{Lab, json_lines};
 use super::*;
 
+/// Sends UDP packets to the `--echo` program at `to`, and asserts that none returns.
+pub(super) fn expect_silence(to: &str) -> ExitCode {
+    const ECHO_PORT: u16 = 7007;
+    let socket = UdpSocket::bind(("0.0.0.0", 0)).unwrap();
+    socket.connect((to, ECHO_PORT)).unwrap();
+    for _ in 0..20 {
+        socket.send(b"x").unwrap();
+    }
+    assert!(receives_nothing(&socket));
+    ExitCode::SUCCESS
+}
+
+#[track_caller]
+fn assert_unreachable(lab: &Lab, node: &str, addr: &str) {
+    let mut command = lab.self_exec_in(node, &["--expect-silence", addr]);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 pub(super) fn application_has_its_own_links() {
     let lab = Lab::new();
     let mut command = lab.command(&format!("--json up --nodes 3 --net {} --app", kind()));
@@ -46,10 +65,8 @@ pub(super) fn application_has_its_own_links() {
         "{slow}"
     );
     lab.json("partition cut web:n1");
-    assert_eq!(
-        (&ping("n1")["lost"], &ping("n2")["lost"]),
-        (&20.into(), &0.into())
-    );
+    assert_unreachable(&lab, "n1", &addr);
+    assert_eq!(ping("n2")["lost"], 0);
     let status = lab.json("status");
     assert_eq!(
         status["apps"][0]["faults"],
@@ -57,7 +74,7 @@ pub(super) fn application_has_its_own_links() {
     );
     lab.json("heal");
     lab.json("partition isolate web");
-    assert_eq!(ping("n2")["lost"], 20);
+    assert_unreachable(&lab, "n2", &addr);
     lab.json("heal");
     assert_eq!(ping("n2")["lost"], 0);
     let shown = json_lines(&lab.run("--json link show"));

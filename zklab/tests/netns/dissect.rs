@@ -185,7 +185,7 @@ pub(super) fn held_proposal_is_not_committed() {
 
 pub(super) fn messages_can_be_held_and_dropped() {
     let lab = Lab::new();
-    let up = lab.up("--nodes 3 --tick 200ms");
+    let up = lab.up(&format!("--nodes 3 {FREQUENT_PINGS}"));
     let leader = up["leader"].as_str().unwrap();
     let follower = if leader == "n1" { "n2" } else { "n1" };
     let mut hold = lab.command(&format!("--json hold ACKEPOCH --from {follower} --wait"));
@@ -213,9 +213,16 @@ pub(super) fn messages_can_be_held_and_dropped() {
     );
     let heal = lab.json("heal h1 --wait");
     assert_eq!(heal["serving"], 3, "{heal}");
-    let drop = lab.json(&format!(
-        "drop PING --from leader --to {follower} --for 500ms --wait"
-    ));
+    // A stalled leader sends no PING before the fault ends.
+    let args = format!("--json drop PING --from leader --to {follower} --for 500ms --wait");
+    let mut drop = Value::Null;
+    retry_until("a PING is dropped", || {
+        let output = lab.run(&args);
+        drop = json_lines(&output).remove(0);
+        let is_caught = drop["caught"][0].is_object();
+        assert_eq!(output.status.success(), is_caught, "{output:?}");
+        is_caught
+    });
     assert_eq!(drop["caught"].as_array().unwrap().len(), 1, "{drop}");
     assert_eq!(drop["healed"]["serving"], 3, "{drop}");
     assert_eq!(lab.json("status")["faults"], serde_json::json!([]));

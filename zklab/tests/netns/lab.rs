@@ -201,7 +201,8 @@ pub(super) fn links_are_set_shown_and_reset() {
 
 pub(super) fn isolated_leader_is_replaced_and_rejoins() {
     let lab = Lab::new();
-    let up = lab.up("--nodes 5 --tick 100ms");
+    // With a shorter tick, a stalled server would cause further elections.
+    let up = lab.up("--nodes 5 --tick 800ms");
     let old = up["leader"].as_str().unwrap().to_owned();
     let cut = lab.json("partition isolate leader");
     assert_eq!(cut["links"].as_array().unwrap().len(), 8);
@@ -227,6 +228,7 @@ pub(super) fn isolated_leader_is_replaced_and_rejoins() {
     };
     assert!(replaced["epoch"].as_i64() > up["epoch"].as_i64());
     let new = replaced["id"].as_str().unwrap();
+    lab.json(&format!("wait {new}"));
     assert!(
         lab.run(&format!("cli {new} create /a hello"))
             .status

@@ -46,6 +46,10 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time without a packet after which a test concludes that none will arrive, even on a busy host.
 const SILENCE: Duration = Duration::from_millis(300);
 
+/// Options of `up` for frequent pings between servers, with the timeouts of the default tick.
+const FREQUENT_PINGS: &str =
+    "--tick 200ms --set syncLimit=50 --set initLimit=100 --set maxSessionTimeout=40000";
+
 type Test = (&'static str, fn());
 
 const TESTS: [Test; 36] = [
@@ -194,6 +198,7 @@ fn main() -> ExitCode {
     match args.first().map(String::as_str) {
         Some("--echo") => return acceptance::echo(),
         Some("--ping") => return acceptance::ping(&args[1], args[2].parse().unwrap()),
+        Some("--expect-silence") => return apps::expect_silence(&args[1]),
         _ => {}
     }
     if let Err(failure) = enter_user_namespace() {
@@ -324,6 +329,16 @@ fn flush_n1(net: &NamespacedNetwork) {
     receiver.recv(&mut [0; 1]).unwrap();
 }
 
+/// Calls `attempt` until it returns true. Panics after `WAIT_TIMEOUT`.
+#[track_caller]
+fn retry_until(goal: &str, mut attempt: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !attempt() {
+        assert!(Instant::now() < deadline, "timed out waiting until {goal}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
 /// Sets the faults of the link n1>n2.
 fn set_faults(net: &NamespacedNetwork, faults: LinkFaults) {
     change_links(net, |matrix| *matrix.link_mut(0, 1) = faults);
@@ -358,6 +373,9 @@ fn send_numbers(net: &NamespacedNetwork, from: &UdpSocket, to: &UdpSocket, count
         }
     }
     std::thread::sleep(SILENCE);
+    // All delayed packets are due now, and the emulator delivers those between any two changes.
+    settle(net);
+    settle(net);
     drain();
     to.set_nonblocking(false).unwrap();
     arrived
@@ -498,23 +516,18 @@ fn delay_matches_setting() {
             ..LinkFaults::default()
         };
         set_faults(&net, faults);
-        // A busy host delays some packets further, so the test uses the fastest. No packet may
-        // arrive early.
-        let best = (0..40)
-            .map(|_| {
-                let begin = Instant::now();
-                a.send(b"x").unwrap();
-                b.recv(&mut [0; 1]).unwrap();
-                begin.elapsed()
-            })
-            .min()
-            .unwrap();
         let expected = Duration::from_millis(delay_ms);
-        assert!(best >= expected, "{best:?} is early");
-        assert!(
-            best < expected + Duration::from_millis(1),
-            "{best:?} for {expected:?}"
-        );
+        // A busy host delays some packets further, but no packet may arrive early.
+        let is_on_time = || {
+            let begin = Instant::now();
+            a.send(b"x").unwrap();
+            b.recv(&mut [0; 1]).unwrap();
+            let took = begin.elapsed();
+            assert!(took >= expected, "{took:?} is early");
+            took < expected + Duration::from_millis(1)
+        };
+        let on_time = (0..40).filter(|_| is_on_time()).count();
+        retry_until("a packet is on time", || on_time > 0 || is_on_time());
     }
 }
 
@@ -571,17 +584,19 @@ fn rate_limit_delays_and_drops_packets() {
         ..LinkFaults::default()
     };
     set_faults(&net, faults);
-    let begin = Instant::now();
-    for _ in 0..50 {
-        a.send(&[7; 972]).unwrap();
-    }
-    for _ in 0..50 {
-        assert_eq!(b.recv(&mut [0; 1500]).unwrap(), 972);
-    }
-    // 50 packets of 1,000 bytes take 40 ms at 10 Mbit/s.
-    let took = begin.elapsed();
-    assert!(took >= Duration::from_millis(40), "{took:?}");
-    assert!(took < Duration::from_millis(400), "{took:?}");
+    retry_until("a burst takes less than 400 ms", || {
+        let begin = Instant::now();
+        for _ in 0..50 {
+            a.send(&[7; 972]).unwrap();
+        }
+        for _ in 0..50 {
+            assert_eq!(b.recv(&mut [0; 1500]).unwrap(), 972);
+        }
+        // 50 packets of 1,000 bytes take 40 ms at 10 Mbit/s.
+        let took = begin.elapsed();
+        assert!(took >= Duration::from_millis(40), "{took:?}");
+        took < Duration::from_millis(400)
+    });
     let begin = Instant::now();
     for _ in 0..200 {
         a.send(&[7; 972]).unwrap();
@@ -589,11 +604,14 @@ fn rate_limit_delays_and_drops_packets() {
     flush_n1(&net);
     // The queue holds 64 KiB, and one packet leaves it every 800 µs while the rest are being sent.
     let most = 67 + begin.elapsed().as_micros() / 800;
-    let mut arrived = 0;
+    for _ in 0..60 {
+        b.recv(&mut [0; 1500]).unwrap();
+    }
+    let mut arrived = 60;
     while !receives_nothing(&b) {
         arrived += 1;
     }
-    assert!((60..=most).contains(&arrived), "{arrived}, at most {most}");
+    assert!(arrived <= most, "{arrived}, at most {most}");
 }
 
 fn a_cut_is_one_way_until_healed() {
@@ -605,6 +623,7 @@ fn a_cut_is_one_way_until_healed() {
     };
     set_faults(&net, faults);
     a.send(b"lost").unwrap();
+    flush_n1(&net);
     assert!(receives_nothing(&b));
     b.send(b"back").unwrap();
     assert_eq!(a.recv(&mut [0; 4]).unwrap(), 4);
@@ -641,6 +660,11 @@ fn jam_releases_all_packets_when_healed() {
 }
 
 fn cut_also_drops_packets_in_flight() {
+    retry_until("the cut precedes the delivery", try_cut_in_flight);
+}
+
+/// Checks that a cut drops a delayed packet. Returns false if the packet was due before the cut.
+fn try_cut_in_flight() -> bool {
     let net = three_nodes();
     let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
     let mut faults = LinkFaults {
@@ -648,20 +672,19 @@ fn cut_also_drops_packets_in_flight() {
         ..LinkFaults::default()
     };
     set_faults(&net, faults);
+    let due = Instant::now() + Duration::from_micros(faults.delay_us);
     a.send(b"in flight").unwrap();
-    // After a packet has passed in the other direction, the emulator has certainly read the first
-    // one.
-    b.send(b"x").unwrap();
-    a.recv(&mut [0; 1]).unwrap();
+    flush_n1(&net);
     faults.cut = true;
     set_faults(&net, faults);
-    assert!(receives_nothing(&b));
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while net.links().unwrap().traffic(0, 1).dropped == 0 {
-        assert!(Instant::now() < deadline, "the packet was not dropped");
-        std::thread::sleep(Duration::from_millis(1));
+    if Instant::now() >= due {
+        return false;
     }
-    assert_eq!(net.links().unwrap().traffic(0, 1).dropped, 1);
+    let dropped = || net.links().unwrap().traffic(0, 1).dropped;
+    retry_until("the packet is dropped", || dropped() > 0);
+    assert!(receives_nothing(&b));
+    assert_eq!(dropped(), 1);
+    true
 }
 
 /// Streams random bytes from n1 to n2 and asserts that they arrive intact. Calls `meanwhile`
@@ -747,14 +770,14 @@ fn change_is_active_when_acknowledged() {
             }
         });
         a.send(&[round]).unwrap();
+        retry_until("the packet is dropped", || {
+            net.links().unwrap().traffic(0, 1).dropped > u64::from(round)
+        });
         change_links(&net, |matrix| *matrix = LinkMatrix::fault_free(3));
         a.send(&[round]).unwrap();
         b.recv(&mut [0; 1]).unwrap();
     }
     flush_n1(&net);
     let traffic = net.links().unwrap().traffic(0, 1);
-    // On a slow host, a packet sent during the cut may be read after it and be delivered. No packet
-    // is lost without a cut.
-    assert_eq!(traffic.sent + traffic.dropped, 400);
-    assert!(traffic.dropped > 0);
+    assert_eq!((traffic.sent, traffic.dropped), (200, 200));
 }

@@ -199,7 +199,7 @@ fn check_capture_to_file(lab: &Lab) {
 
 pub(super) fn pcap_records_packets_and_drops() {
     let lab = Lab::new();
-    lab.up("--nodes 3 --tick 200ms");
+    lab.up(&format!("--nodes 3 {FREQUENT_PINGS}"));
     check_capture_to_file(&lab);
     // Captures to stdout until SIGINT, while a node is added and a fault is injected.
     let mut child = lab
