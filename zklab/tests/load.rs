@@ -10,7 +10,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use fixture::{LabFixture, expect_exit};
+use background_load::BackgroundLoad;
+use fixture::LabFixture;
 
 #[test]
 fn leader_kill_under_load_violates_no_guarantee() {
@@ -24,19 +25,10 @@ fn leader_kill_under_load_violates_no_guarantee() {
             data.display()
         ),
     );
-    let args = format!(
-        "--json load --for 2s --clients 4 --rate 400 --seed 5 --session-timeout 2s --history {}",
-        history.display()
-    );
-    let load = background_load::start(&lab, &args, &history);
+    let command = lab.command("load --clients 4 --rate 400 --seed 5 --session-timeout 2s");
+    let load = BackgroundLoad::start(command, &history);
     lab.expect(0, "kill-leader --restart");
-    let load: Value =
-        serde_json::from_str(&expect_exit(0, &args, &load.wait_with_output().unwrap())).unwrap();
-    assert!(load["ok"].as_u64().unwrap() > 0, "{load}");
-    assert!(
-        load["end_zxid"].is_string(),
-        "the final state must have been read: {load}"
-    );
+    load.finish();
 
     let check = format!("--json check {}", history.display());
     let verdict: Value = serde_json::from_str(&lab.expect(0, &check)).unwrap();

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use fixture::{LabFixture, expect_exit};
+use background_load::BackgroundLoad;
+use fixture::LabFixture;
 
 #[track_caller]
 fn json(lab: &LabFixture, args: &str) -> Value {
@@ -116,11 +117,8 @@ fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
     let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
     let (_, data) = up_static(&lab, "--nodes 3");
-    let args = format!(
-        "--json load --for 6s --clients 4 --rate 200 --seed 5 --session-timeout 4s --history {}",
-        history.display()
-    );
-    let load = background_load::start(&lab, &args, &history);
+    let command = lab.command("load --clients 4 --rate 200 --seed 5 --session-timeout 4s");
+    let load = BackgroundLoad::start(command, &history);
     for (id, voters) in [("n4", 4), ("n5", 5)] {
         let added = json(&lab, "add");
         assert_eq!(
@@ -136,9 +134,7 @@ fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
             "{added}"
         );
     }
-    let load: Value =
-        serde_json::from_str(&expect_exit(0, &args, &load.wait_with_output().unwrap())).unwrap();
-    assert!(load["ok"].as_u64().unwrap() > 0, "{load}");
+    load.finish();
     let verdict = json(&lab, &format!("check {}", history.display()));
     assert_eq!(verdict["verdict"], "pass", "{verdict}");
     let status = await_equal_digests(&lab, 5);
@@ -236,11 +232,8 @@ fn membership_changes_use_reconfig_by_default() {
     let history = lab.dir.path().join("history.ndjson");
     let data = PathBuf::from(json(&lab, "up --nodes 3")["data_dir"].as_str().unwrap());
     assert_configured(&data, &[1, 2, 3]);
-    let args = format!(
-        "--json load --for 3s --clients 4 --rate 200 --history {}",
-        history.display()
-    );
-    let load = background_load::start(&lab, &args, &history);
+    let command = lab.command("load --clients 4 --rate 200");
+    let load = BackgroundLoad::start(command, &history);
     for (change, role, nodes) in [
         ("add", "follower", 4),
         ("add --observer", "observer", 5),
@@ -257,7 +250,7 @@ fn membership_changes_use_reconfig_by_default() {
             .collect();
         assert_configured(&data, &ids);
     }
-    expect_exit(0, &args, &load.wait_with_output().unwrap());
+    load.finish();
     lab.expect(0, &format!("check {}", history.display()));
     lab.expect(0, "restart all");
     await_equal_digests(&lab, 3);

@@ -1,47 +1,31 @@
 //! Tests power loss and fsync faults on real processes. Acknowledged writes must survive, and a
 //! failed fsync must stop the server.
 
+mod background_load;
 mod fixture;
 
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use fixture::{LabFixture, expect_exit};
+use background_load::BackgroundLoad;
+use fixture::LabFixture;
 
 #[test]
 fn acknowledged_writes_survive_power_loss_of_all_servers() {
     let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
-    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms --disk-faults");
+    lab.expect(0, "up --nodes 3 --net loopback --disk-faults");
     lab.expect(0, "disk all --slow-fsync 3ms");
-    let args = format!(
-        "load --for 3s --clients 4 --rate 600 --seed 5 --session-timeout 4s --history {}",
-        history.display()
-    );
-    let mut load = lab
-        .command(&args)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let command = lab.command("load --clients 4 --rate 600 --seed 5 --session-timeout 4s");
+    let mut load = BackgroundLoad::start(command, &history);
     for _ in 0..3 {
-        // Waits until the history grows, which shows that the clients are active again. On a slow
-        // host, the workload may have ended by now.
-        let size = || std::fs::metadata(&history).map_or(0, |file| file.len());
-        let (before, deadline) = (size(), Instant::now() + Duration::from_secs(60));
-        while size() < before + 20_000 && Instant::now() < deadline {
-            if load.try_wait().unwrap().is_some() {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        load.wait_for_progress();
         let output = lab.expect(0, "kill all --lose-unsynced --torn");
         assert_eq!(output.matches("un-synced").count(), 3, "{output}");
         lab.expect(0, "start all");
     }
-    expect_exit(0, &args, &load.wait_with_output().unwrap());
+    load.finish();
     lab.expect(0, &format!("check {}", history.display()));
-    let healed = lab.expect(0, "heal disk");
+    let healed = lab.expect(0, "heal disk --wait");
     assert!(healed.contains("3/3 voters serving"), "{healed}");
 }
 
@@ -77,7 +61,7 @@ fn workload_starts_on_a_slow_disk() {
 #[test]
 fn failed_fsync_stops_the_server() {
     let lab = LabFixture::new();
-    lab.expect(0, "up --nodes 3 --net loopback --tick 200ms --disk-faults");
+    lab.expect(0, "up --nodes 3 --net loopback --disk-faults");
     let output = lab.expect(0, "disk n2 --fail-fsync eio");
     assert!(output.contains("n2 d1 every fsync fails"), "{output}");
     let deadline = Instant::now() + Duration::from_secs(30);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use super::background_load::BackgroundLoad;
 use super::lab::{Lab, json_lines, netns_of, open_netns, processes_in};
 use super::*;
 
@@ -14,7 +15,7 @@ const PINGS_IN_FLIGHT: u32 = 32;
 /// The delay of the link, once in each direction.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 const TOLERANCE: Duration = Duration::from_millis(1);
-const ECHO_PORT: u16 = 7007;
+pub(super) const ECHO_PORT: u16 = 7007;
 
 /// Echoes every UDP packet. Runs until its lab is torn down.
 pub(super) fn echo() -> ExitCode {
@@ -90,12 +91,12 @@ fn check_links_and_partitions(lab: &Lab) {
     let open_to_all = std::fs::metadata("/dev/net/tun")
         .is_ok_and(|tun| std::os::unix::fs::PermissionsExt::mode(&tun.permissions()) & 0o006 == 6);
     let up = if lab.drops_privileges() && kind() == NetKind::Tun {
-        let up = lab.json("up --nodes 5 --tick 200ms --net auto");
+        let up = lab.json("up --nodes 5 --tick 800ms --net auto");
         assert_eq!(up["net"], if open_to_all { "tun" } else { "packet" });
         assert_eq!(up["rootless"], true);
         up
     } else {
-        lab.up("--nodes 5 --tick 200ms")
+        lab.up("--nodes 5 --tick 800ms")
     };
     check_delay_and_loss(lab);
     check_leader_isolation(lab, &up);
@@ -140,15 +141,14 @@ fn check_delay_and_loss(lab: &Lab) {
 
 fn check_leader_isolation(lab: &Lab, up: &Value) {
     let old = up["leader"].as_str().unwrap();
-    let load = lab
-        .command("--json load --for 4s --rate 300 --clients 5 --history history.ndjson")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let healed = lab.json("partition isolate leader --for 3s --wait");
-    assert_eq!(healed["healed"]["serving"], 5, "{healed}");
-    let load = load.wait_with_output().unwrap();
-    assert!(load.status.success(), "{load:?}");
+    let command = lab.command("load --rate 300 --clients 5");
+    let history = command.get_current_dir().unwrap().join("history.ndjson");
+    let load = BackgroundLoad::start(command, &history);
+    lab.json("partition isolate leader");
+    lab.wait_for_leader_other_than(old);
+    let healed = lab.json("heal --wait");
+    assert_eq!(healed["serving"], 5, "{healed}");
+    load.finish();
     let events = json_lines(&lab.run("--json events"));
     let of_kind = |kind: &'static str| events.iter().filter(move |event| event["kind"] == kind);
     assert!(

@@ -1,12 +1,12 @@
 //! Tests the links of endpoints that are not servers: applications inside the lab, and the outside
 //! clients as a group.
 
+use super::acceptance::ECHO_PORT;
 use super::lab::{Lab, json_lines};
 use super::*;
 
 /// Sends UDP packets to the `--echo` program at `to`, and asserts that none returns.
 pub(super) fn expect_silence(to: &str) -> ExitCode {
-    const ECHO_PORT: u16 = 7007;
     let socket = UdpSocket::bind(("0.0.0.0", 0)).unwrap();
     socket.connect((to, ECHO_PORT)).unwrap();
     for _ in 0..20 {

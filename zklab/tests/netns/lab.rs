@@ -131,6 +131,29 @@ impl Lab {
     pub(super) fn assert_empty(&self) {
         assert_eq!(std::fs::read_dir(self.root()).unwrap().count(), 0);
     }
+
+    /// Waits until another node than `old` is the only leader, and returns its status.
+    pub(super) fn wait_for_leader_other_than(&self, old: &str) -> Value {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        loop {
+            let status = self.json("status");
+            let leaders: Vec<&Value> = status["nodes"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter(|node| node["role"] == "leader")
+                .collect();
+            if let [leader] = leaders[..]
+                && leader["id"] != old
+            {
+                return leader.clone();
+            }
+            assert!(
+                Instant::now() < deadline,
+                "the leader was never replaced: {status}"
+            );
+        }
+    }
 }
 
 impl Drop for Lab {
@@ -207,25 +230,7 @@ pub(super) fn isolated_leader_is_replaced_and_rejoins() {
     let cut = lab.json("partition isolate leader");
     assert_eq!(cut["links"].as_array().unwrap().len(), 8);
     assert_eq!(cut["of"], 20);
-    let deadline = Instant::now() + Duration::from_secs(30);
-    let replaced = loop {
-        let status = lab.json("status");
-        let leaders: Vec<&Value> = status["nodes"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter(|node| node["role"] == "leader")
-            .collect();
-        if let [leader] = leaders[..]
-            && leader["id"] != *old
-        {
-            break leader.clone();
-        }
-        assert!(
-            Instant::now() < deadline,
-            "the leader was never replaced: {status}"
-        );
-    };
+    let replaced = lab.wait_for_leader_other_than(&old);
     assert!(replaced["epoch"].as_i64() > up["epoch"].as_i64());
     let new = replaced["id"].as_str().unwrap();
     lab.json(&format!("wait {new}"));

@@ -15,6 +15,8 @@
 
 mod acceptance;
 mod apps;
+#[path = "../background_load/mod.rs"]
+mod background_load;
 mod dissect;
 mod faults;
 mod lab;
