@@ -33,10 +33,8 @@ struct LoadTarget {
 pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabError> {
     let mix = OpMix::parse(&args.mix)?;
     let is_external = args.external.servers.is_some();
-    if is_external {
-        // Ctrl-C must not leave the workload's znodes on an ensemble that is in use.
-        interrupt::install_signal_handler()?;
-    }
+    // Ctrl-C must leave a complete history, and none of the workload's znodes.
+    interrupt::install_signal_handler()?;
     let runtime = client_runtime()?;
     let target = find_target(context, &args, &runtime)?;
     let seed = args.seed.unwrap_or_else(now_us);
