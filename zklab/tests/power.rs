@@ -49,13 +49,18 @@ fn slow_inline_fsync_causes_no_election() {
 
 /// The workload's setup makes about 30 writes, which together take longer than its timeout.
 #[test]
-fn workload_starts_on_a_slow_disk() {
+fn steps_wait_for_the_workload_on_a_slow_disk() {
     let lab = LabFixture::new();
     lab.expect(0, "up --nodes 1 --net loopback --disk-faults");
     lab.expect(0, "disk n1 --slow-fsync 600ms");
-    let history = lab.dir.path().join("history.ndjson");
-    let history = history.display();
-    lab.expect(0, &format!("load --for 1s --clients 1 --history {history}"));
+    let (scenario, runs) = (lab.dir.path().join("s.toml"), lab.dir.path().join("runs"));
+    let text = r#"name = "slow"
+        load = { clients = 2, session_timeout = "20s" }
+        step = [{ do = "disk n1 slow-fsync 1ms" }]
+        expect = { ops_min = 10 }"#;
+    std::fs::write(&scenario, text).unwrap();
+    let (scenario, runs) = (scenario.display(), runs.display());
+    lab.expect(0, &format!("run -L default {scenario} --runs {runs}"));
 }
 
 #[test]

@@ -56,6 +56,11 @@ impl LoadHandle {
         self.lock().is_stopped
     }
 
+    /// Returns true once the initial znodes exist and the clients start.
+    pub(crate) fn is_setup_done(&self) -> bool {
+        self.lock().is_setup_done
+    }
+
     /// Sets the number of acknowledged writes, for a workload that runs in another process.
     pub(crate) fn set_writes(&self, count: u64) {
         self.writes.store(count, Ordering::Relaxed);
@@ -75,7 +80,7 @@ impl LoadHandle {
     }
 
     pub(super) fn record_write(&self) {
-        if self.lock().is_setup_done {
+        if self.is_setup_done() {
             self.writes.fetch_add(1, Ordering::Relaxed);
         }
     }

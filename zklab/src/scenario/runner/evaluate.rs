@@ -77,7 +77,8 @@ pub(super) fn evaluate(
             .or_else(|| host.unreliable_timing_reason(case.stall_limit_us))
             .or_else(|| cluster?.excuse(&record.expects)),
         ineffective: &ineffective.required_step_descriptions,
-        ops_ok: record.load.ok,
+        // Each client ends by closing its session, which tests nothing.
+        ops_ok: record.load.ok.saturating_sub(case.plan.clients.into()),
     };
     (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
     if record.verdict == Verdict::Pass {

@@ -543,6 +543,7 @@ async fn execute(
     let elected = initial_leader::elect(&lab, case.plan.own.leader).await;
     let handle = LoadHandle::default();
     let load = start_load(case, info, run_dir, &handle);
+    wait_for_setup(&handle, load.as_ref()).await;
     wait_for_first_writes(&handle, load.as_ref()).await;
     let canaries = availability::start_canaries(&case.plan, info, &handle).await;
     let programs = ProgramRunner::new(info, run_dir.path());
@@ -645,6 +646,13 @@ fn start_load(
     };
     let handle = handle.clone();
     Ok(tokio::spawn(async move { load::run(&plan, &handle).await }))
+}
+
+/// Waits until the workload's setup succeeds or fails. Faults before that would test nothing.
+async fn wait_for_setup(handle: &LoadHandle, load: Result<&LoadTask, &LabError>) {
+    while !handle.is_setup_done() && load.is_ok_and(|load| !load.is_finished()) {
+        sleep(Duration::from_millis(2)).await;
+    }
 }
 
 /// Waits until the workload has completed its first writes.
