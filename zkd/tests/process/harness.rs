@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use std::os::fd::AsFd;
 use zkd::event::{FeedLine, PeerEvent, ServerState};
@@ -22,6 +23,9 @@ use crate::client::Client;
 
 /// Timeout of every wait in these tests. Only a failing test reaches it.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeouts of an ensemble. The tests assume that a running leader stays the leader, and the
+/// default `leaderTimeoutMs` would replace one that the host stalls for 1.4 s.
+pub(crate) const ENSEMBLE_TIMEOUTS: &str = "initLimit=10\nsyncLimit=5\nleaderTimeoutMs=10000\n";
 /// Client port of every server.
 pub(crate) const CLIENT_PORT: u16 = 2181;
 /// Quorum port of every server.
@@ -322,8 +326,14 @@ impl Node {
         process.log.text()
     }
 
+    /// Sends a signal. After SIGSTOP, waits until all threads have stopped: the others keep running
+    /// until the thread that receives the signal is scheduled.
     pub(crate) fn signal(&self, signal: Signal) {
         kill(self.pid(), signal).unwrap();
+        if signal == Signal::SIGSTOP {
+            let status = waitpid(self.pid(), Some(WaitPidFlag::WUNTRACED));
+            assert_eq!(status, Ok(WaitStatus::Stopped(self.pid(), signal)));
+        }
     }
 
     pub(crate) fn await_exit(&mut self) -> ExitStatus {
@@ -348,6 +358,14 @@ impl Node {
 
     pub(crate) fn connect(&self) -> Client {
         Client::connect(&self.address.client()).expect("failed to connect to the server")
+    }
+
+    /// Opens a short session, and retries if the session expires during the handshake.
+    pub(crate) fn connect_short(&self, timeout_ms: i32) -> Client {
+        until_uninterrupted(|| {
+            let client = Client::connect_with(&self.address.client(), timeout_ms).ok()?;
+            (client.timeout_ms > 0).then_some(client)
+        })
     }
 
     /// Sends a four-letter word and returns the response.
@@ -508,7 +526,7 @@ impl Ensemble {
                 )
             })
             .collect();
-        let config = format!("initLimit=10\nsyncLimit=5\n{extra}\n{members}");
+        let config = format!("{ENSEMBLE_TIMEOUTS}{extra}\n{members}");
         let nodes = addresses.into_iter().zip(1..).map(|(address, id)| {
             let node = Node::new(address, &config);
             fs::write(node.data_dir().join("myid"), format!("{id}\n")).unwrap();

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use zkd::prng::Prng;
 
-use crate::harness::{Ensemble, Node};
+use crate::harness::{ENSEMBLE_TIMEOUTS, Ensemble, Node};
 use crate::membership_safety::{create, has, kill, start, wipe};
 
 /// Waits until each server logs that it has adopted an id, and returns that id.
@@ -96,7 +96,7 @@ fn two_ensembles_keep_their_data_when_their_addresses_are_shuffled() {
         for (index, node) in nodes.iter().enumerate() {
             let own = index / 3;
             let mut config = format!(
-                "initLimit=10\nsyncLimit=5\nclientPort=2181\nclientPortAddress={}\n",
+                "{ENSEMBLE_TIMEOUTS}clientPort=2181\nclientPortAddress={}\n",
                 hosts[index]
             );
             for member in own * 3..own * 3 + 3 {

@@ -12,7 +12,7 @@ use zkd::config::Membership;
 
 use self::api::Objects;
 use crate::client::Client;
-use crate::harness::{Ensemble, Node, WAIT_TIMEOUT};
+use crate::harness::{Ensemble, Node, WAIT_TIMEOUT, until_uninterrupted};
 
 struct StatefulSet {
     nodes: Vec<Node>,
@@ -58,8 +58,8 @@ impl StatefulSet {
     }
 
     fn await_ready(&mut self, ids: RangeInclusive<usize>) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
         for id in ids {
+            let deadline = Instant::now() + WAIT_TIMEOUT;
             // No event marks the moment at which a follower becomes a voter.
             while !api::is_ready(&self.pod(id).address.host) {
                 assert!(Instant::now() < deadline, "{}", self.pod(id).log());
@@ -80,6 +80,15 @@ impl StatefulSet {
         let text = self.read(1, "/zookeeper/config").unwrap();
         let members = Membership::parse_text(str::from_utf8(&text).unwrap()).unwrap();
         assert_eq!(members.voters().len(), replicas);
+    }
+
+    /// Opens a session while an election may be about to start, which a readiness probe cannot
+    /// show. A server without a leader rejects new connections.
+    fn connect_during_failover(&mut self, id: usize) -> Client {
+        until_uninterrupted(|| {
+            self.await_ready(id..=id);
+            Client::connect(&self.pod(id).address.client()).ok()
+        })
     }
 
     fn read(&mut self, id: usize, path: &str) -> Option<Vec<u8>> {
@@ -112,7 +121,7 @@ fn resizing_keeps_writes_and_sessions_and_retained_volumes_form_no_quorum() {
     set.pod(1).signal(Signal::SIGUSR1);
     set.pod(1).await_log("a leader transfer was requested");
     set.await_ready(1..=5);
-    let client = Client::connect_with(&set.pod(5).address.client(), 30_000).unwrap();
+    let client = set.connect_during_failover(5);
     set.scale(1);
     let mut client = Client::reattach(&set.pod(1).address.client(), &client).unwrap();
     assert_eq!(client.create("/after-5", b"").err, 0);
@@ -162,10 +171,16 @@ fn a_deleted_pod_keeps_running_while_the_quorum_needs_it() {
     set.delete(3);
     set.pod(3)
         .await_log("the other ready pods are not a quorum");
-    set.create(1, "/written");
+    // The pod that was killed, and later the one that exits, may have been the leader.
+    assert_eq!(
+        set.connect_during_failover(1).create("/written", b"").err,
+        0
+    );
     set.start(2..=2);
     assert_eq!(set.pod(3).await_exit().code(), Some(0));
-    assert!(set.read(2, "/written").is_some());
+    let mut client = set.connect_during_failover(2);
+    client.sync("/");
+    assert!(client.get("/written").is_some());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! These tests set the soft limit and compare each process's peak with the memory that a container
 //! with that default would have. `scripts/memory-limits` does the same in real cgroups.
 
+use std::io::{Read, Seek, SeekFrom};
 use std::net::TcpStream;
 
 use nix::sys::signal::Signal;
@@ -19,6 +20,8 @@ const SOFT_LIMIT: usize = 72 * MIB;
 const HARD_LIMIT: usize = 96 * MIB;
 const ZNODE_BYTES: usize = MIB / 2;
 const QUOTA_EXCEEDED: i32 = -125;
+/// Text in the server log that marks the end of recovery.
+const RECOVERED: &str = "transaction log replayed";
 
 fn config() -> String {
     format!("memorySoftLimitBytes={SOFT_LIMIT}\nforceSync=no\npreAllocSize=1024\n")
@@ -70,7 +73,7 @@ fn assert_caught_up(node: &Node, leader: &Node, situation: &str) {
 
 /// Waits for a restarted server's recovery, and then for its synchronization.
 fn await_sync(node: &mut Node) -> SyncMode {
-    node.await_log("transaction log replayed");
+    node.await_log(RECOVERED);
     node.await_event(|event| match event {
         PeerEvent::Sync { mode, .. } => Some(*mode),
         _ => None,
@@ -116,12 +119,30 @@ fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
     log_without_quorum(leader, [lagging, other]);
     lagging.spawn();
     other.spawn();
+    lagging.await_log(RECOVERED);
+    other.await_log(RECOVERED);
     lagging.await_serving();
     other.await_serving();
     leader.spawn();
     assert_eq!(await_sync(leader), SyncMode::Trunc);
     leader.await_serving();
     assert_caught_up(leader, other, "restart and TRUNC");
+}
+
+/// Returns true if `text` is near the end of a transaction log, allowing for preallocated space.
+fn has_logged_recently(node: &Node, text: &str) -> bool {
+    node.files("log.").iter().rev().any(|path| {
+        let mut file = std::fs::File::open(path).unwrap();
+        let start = file
+            .metadata()
+            .unwrap()
+            .len()
+            .saturating_sub(3 * MIB as u64);
+        file.seek(SeekFrom::Start(start)).unwrap();
+        let mut tail = Vec::new();
+        file.read_to_end(&mut tail).unwrap();
+        String::from_utf8_lossy(&tail).contains(text)
+    })
 }
 
 /// Makes the leader log a write that no follower gets, and kills all three.
@@ -133,16 +154,17 @@ fn log_without_quorum(leader: &mut Node, followers: [&mut Node; 2]) {
     for follower in &followers {
         follower.signal(Signal::SIGSTOP);
     }
-    let marker = b"never committed";
+    let marker = "never committed";
     let request = SetDataRequest {
         path: "/0".to_owned(),
-        data: Some(marker[..].into()),
+        data: Some(marker.as_bytes().into()),
         version: -1,
     };
     let batches = || leader.metric("cnt_sync_processor_batch_size").unwrap();
     let (before, started) = (batches(), std::time::Instant::now());
     client.send(OpCode::SetData, &request.to_vec()).unwrap();
-    while batches() == before {
+    // The count alone can also rise for an earlier txn, which the followers logged first.
+    while batches() == before || !has_logged_recently(leader, marker) {
         assert!(started.elapsed() < WAIT_TIMEOUT, "{}", leader.log());
     }
     leader.kill();

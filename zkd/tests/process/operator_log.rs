@@ -22,7 +22,7 @@ use crate::harness::{Node, WAIT_TIMEOUT};
 fn expired_session_is_logged() {
     let mut node = Node::standalone("tickTime=100");
     node.start();
-    let client = node.connect();
+    let client = node.connect_short(2000);
     let line = format!(
         "Expiring session {}, timeout of {}ms exceeded",
         client.session, client.timeout_ms

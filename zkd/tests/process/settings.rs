@@ -4,7 +4,9 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use crate::client::{Client, connect_request, dial, read_to_close};
-use crate::harness::{CLIENT_PORT, ELECTION_PORT, Ensemble, Node, QUORUM_PORT};
+use crate::harness::{
+    CLIENT_PORT, ELECTION_PORT, ENSEMBLE_TIMEOUTS, Ensemble, Node, QUORUM_PORT, until_uninterrupted,
+};
 
 #[test]
 fn max_client_cnxns_limits_connections_per_address() {
@@ -43,13 +45,13 @@ fn session_timeouts_are_clamped_to_configured_range() {
         Node::standalone("tickTime=1000\nminSessionTimeout=3000\nmaxSessionTimeout=9000");
     node.start();
     for (requested, granted) in [(1, 3000), (5000, 5000), (100_000, 9000)] {
-        let client = Client::connect_with(&node.address.client(), requested).unwrap();
+        let client = node.connect_short(requested);
         assert_eq!(client.timeout_ms, granted);
     }
     let mut node = Node::standalone("tickTime=500");
     node.start();
     for (requested, granted) in [(1, 1000), (100_000, 10_000)] {
-        let client = Client::connect_with(&node.address.client(), requested).unwrap();
+        let client = node.connect_short(requested);
         assert_eq!(client.timeout_ms, granted);
     }
 }
@@ -199,7 +201,7 @@ fn quorum_listen_on_all_ips_binds_wildcard_address() {
         .collect();
     for node in &ensemble.nodes {
         node.configure(&format!(
-            "quorumListenOnAllIPs=true\ninitLimit=10\nsyncLimit=5\n{members}"
+            "quorumListenOnAllIPs=true\n{ENSEMBLE_TIMEOUTS}{members}"
         ));
     }
     for node in &mut ensemble.nodes {
@@ -264,15 +266,20 @@ fn global_outstanding_limit_keeps_responses_in_order() {
 
 #[test]
 fn sessionless_connection_times_out() {
-    let mut node = Node::standalone("nio.sessionlessCnxnTimeout=200");
-    node.start();
-    let mut stream = dial(&node.address.client()).unwrap();
-    stream.write_all(&connect_request(10_000)[..3]).unwrap();
-    assert_eq!(read_to_close(&mut stream), b"");
-    assert_eq!(
-        node.metric("sessionless_connections_expired").as_deref(),
-        Some("1")
-    );
+    let metrics = until_uninterrupted(|| {
+        let mut node = Node::standalone("nio.sessionlessCnxnTimeout=200");
+        node.start();
+        let mut stream = dial(&node.address.client()).unwrap();
+        stream.write_all(&connect_request(10_000)[..3]).unwrap();
+        assert_eq!(read_to_close(&mut stream), b"");
+        // The short timeout also applies to the connection that requests the metrics.
+        let mut stream = dial(&node.address.client()).unwrap();
+        stream.write_all(b"mntr").ok()?;
+        let metrics = String::from_utf8(read_to_close(&mut stream)).unwrap();
+        (!metrics.is_empty()).then_some(metrics)
+    });
+    let expected = "zk_sessionless_connections_expired\t1";
+    assert!(metrics.lines().any(|line| line == expected), "{metrics}");
 }
 
 /// Clients are served the same way on the driver's thread and on separate client threads.
