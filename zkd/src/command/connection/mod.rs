@@ -44,12 +44,22 @@ pub(super) struct ConnectArgs {
     )]
     auth: Vec<String>,
 
-    /// Session timeout in ms. Also limits the wait for each response.
-    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u32).range(1..))]
-    timeout: u32,
+    /// Session timeout, and the limit for each response. A plain number means ms, as in zkCli.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_session_timeout)]
+    timeout: Duration,
 
     #[command(flatten)]
     security: SecurityArgs,
+}
+
+/// Parses a duration such as `5s`. A plain number means milliseconds.
+pub(super) fn parse_session_timeout(text: &str) -> Result<Duration, String> {
+    let plain = text.parse().map(Duration::from_millis);
+    let timeout = plain.or_else(|_| zkd::time::parse_duration(text))?;
+    match u32::try_from(timeout.as_millis()) {
+        Ok(1..) => Ok(timeout),
+        _ => Err("expected a duration between 1ms and 49d".to_owned()),
+    }
 }
 
 /// Failure of a connection or a request.
@@ -146,7 +156,7 @@ impl ConnectArgs {
         let identities: Option<Vec<_>> = identities.collect();
         let identities = identities.ok_or(ConnectionError::AuthSyntax)?;
         let options = SessionOptions {
-            timeout: Duration::from_millis(self.timeout.into()),
+            timeout: self.timeout,
             read_only: false,
             retry_until_timeout: false,
             security: self.security.load()?,
@@ -239,5 +249,20 @@ impl Connection {
         }
         found.sort_unstable_by(|a, b| walk::compare_paths(&a.0, &b.0));
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_timeout_has_a_unit_or_is_in_milliseconds() {
+        for (text, ms) in [("5", 5), ("5s", 5000), ("1.5 min", 90_000)] {
+            assert_eq!(parse_session_timeout(text), Ok(Duration::from_millis(ms)));
+        }
+        for text in ["0", "-1", "10us", "1.5", "50d", "soon"] {
+            assert!(parse_session_timeout(text).is_err(), "{text}");
+        }
     }
 }

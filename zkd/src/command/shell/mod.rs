@@ -32,6 +32,7 @@ use self::grammar::{CommandLine, OnOff, ShellCommand, tokenize};
 use self::output::Output;
 use self::requests::TypedRequests;
 use self::znodes::{ShellResult, resolve_path};
+use super::connection::parse_session_timeout;
 use super::connection::session::{EventCallback, Session, SessionOptions, WatchedEvent};
 use super::format::escape_control;
 use super::print_stderr;
@@ -73,9 +74,9 @@ pub(crate) struct ShellArgs {
     )]
     server: String,
 
-    /// Session timeout in ms. Also limits the wait for each response.
-    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(i32).range(1..))]
-    timeout: i32,
+    /// Session timeout, and the limit for each response. A plain number means ms, as in zkCli.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_session_timeout)]
+    timeout: Duration,
 
     /// Accept a server that has lost its quorum and is in read-only mode.
     #[arg(short, long)]
@@ -141,7 +142,7 @@ pub(crate) fn run(args: &ShellArgs) -> ExitStatus {
     let prints_watches = Arc::new(AtomicBool::new(true));
     let mut shell = Shell {
         options: SessionOptions {
-            timeout: Duration::from_millis(args.timeout.unsigned_abs().into()),
+            timeout: args.timeout,
             read_only: args.read_only,
             retry_until_timeout: args.is_patient,
             security: access,
