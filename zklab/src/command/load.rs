@@ -15,6 +15,7 @@ use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::load::{
     self, ClientKind, ConnectionSettings, LoadConfig, LoadHandle, OpMix, SubtreeClient,
 };
+use crate::report::Printer;
 use crate::report::terminal::history as report;
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::protocol::{LabInfo, Request};
@@ -52,7 +53,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     };
     context.out.print_verbose(&format!("seed {seed:#x}"));
     let handle = LoadHandle::default();
-    runtime.spawn(stop_on_interrupt(handle.clone()));
+    runtime.spawn(stop_on_interrupt(handle.clone(), context.out.clone()));
     if !is_external {
         let handle = handle.clone();
         hangup::fail_when_lab_stops(context, move || {
@@ -140,9 +141,10 @@ fn choose_client(
     }
 }
 
-async fn stop_on_interrupt(handle: LoadHandle) {
+async fn stop_on_interrupt(handle: LoadHandle, out: Printer) {
     while !interrupt::is_requested() {
         tokio::time::sleep(INTERRUPT_INTERVAL).await;
     }
+    out.stderr_line("finishing the history; press Ctrl-C again to exit now");
     handle.stop();
 }

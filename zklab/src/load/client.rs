@@ -296,7 +296,9 @@ impl BuiltinClient {
             }
             None => "a server accepted a session, but did not respond in time".to_owned(),
         };
-        LabError::new(Exit::Missed, cause).hint("`zklab status` shows whether there is a quorum")
+        LabError::new(Exit::Missed, cause).hint(format!(
+            "`zklab status` shows whether there is a quorum; a server has {CONNECT_TIMEOUT:?} to respond"
+        ))
     }
 
     async fn connect(&mut self) {

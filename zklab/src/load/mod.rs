@@ -48,7 +48,7 @@ use crate::history::OpKind;
 #[doc(hidden)]
 pub use crate::compat::in_load::*;
 
-/// Maximum time to wait for one response during setup and while reading the final state.
+/// Time for all attempts of one request during setup and while reading the final state.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Configuration of a workload.

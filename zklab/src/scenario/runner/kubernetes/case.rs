@@ -186,7 +186,7 @@ async fn execute_plan(
         host.get_or_init(|| reading);
         Ok(summary)
     });
-    // The setup succeeds or fails within this time. A mix without writes waits for all of it.
+    // A mix without writes waits for the whole timeout.
     let is_set_up = |_: &ClusterState| lab.workload.writes() > 0 || workload.is_finished();
     lab.wait_until(WORKLOAD_SETUP_TIMEOUT, is_set_up).await;
     let mut new_roots: Vec<String> = lab.agent.call(AgentRequest::ListWorkloadRoots).await?;
