@@ -33,6 +33,16 @@ def test_bad_configuration(t):
 
 
 @test("startup")
+def test_failed_fsync_of_a_directory(t):
+    server = alone(t, "directory-fsync")[1]
+    server.configure()
+    # With -D, the server stays the child process, so that the timeout would end it.
+    strace = ["strace", "-D", "-f", "-o", os.devnull, "-P", server.data, "-e", "inject=fsync:error=EIO"]
+    done = subprocess.run([*strace, server.zkd, "serve", server.cfg], capture_output=True, text=True, timeout=30)
+    assert done.returncode > 0 and "fsync" in done.stderr and "Input/output error" in done.stderr, done
+
+
+@test("startup")
 def test_bad_myid(t):
     for n, text in enumerate(("9\n", "one\n", "")):
         server = Ensemble(t.run, f"myid{n}", ["zkd"] * 3)[1]
