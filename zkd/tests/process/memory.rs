@@ -13,7 +13,8 @@ use zkd::record::opcode::OpCode;
 use zkd::record::proto::SetDataRequest;
 
 use crate::admin::{enable_admin, exchange};
-use crate::harness::{Ensemble, Node, WAIT_TIMEOUT};
+use crate::client::Client;
+use crate::harness::{Ensemble, Node, WAIT_TIMEOUT, until_uninterrupted};
 
 const MIB: usize = 1 << 20;
 const SOFT_LIMIT: usize = 72 * MIB;
@@ -82,7 +83,9 @@ fn await_sync(node: &mut Node) -> SyncMode {
 
 #[test]
 fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
-    let mut ensemble = Ensemble::start(3, &config());
+    // However long the writes and the SNAP take, the leader must keep the lagging follower.
+    let config = format!("{}syncLimit=300\ninitLimit=300\n", config());
+    let mut ensemble = Ensemble::start(3, &config);
     let leader_index = ensemble.leader();
     ensemble.nodes.rotate_left(leader_index);
     let [leader, lagging, other] = &mut ensemble.nodes[..] else {
@@ -110,10 +113,8 @@ fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
     lagging.signal(Signal::SIGSTOP);
     overwrite(leader, count);
     lagging.signal(Signal::SIGCONT);
-    // On a slow host the leader may have given up on the follower meanwhile.
-    while !lagging.four_letter("srvr").contains("Mode: follower") {
-        lagging.await_serving();
-    }
+    // A handshake waits behind the follower's backlog, and can time out there.
+    until_uninterrupted(|| Client::connect(&lagging.address.client()).ok());
     assert_caught_up(lagging, leader, "stalled follower");
 
     log_without_quorum(leader, [lagging, other]);
