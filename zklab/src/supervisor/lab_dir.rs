@@ -466,7 +466,11 @@ impl CleanupList {
     fn create_and_lock_data_dir(&self) -> Result<Option<File>, LabError> {
         let dir = &self.data_dir;
         let context = || format!("cannot create {}", dir.display());
-        fs::create_dir_all(dir).doing(context)?;
+        let shared_parents = DATA_PARENT_DIRS.map(user_data_parent);
+        match shared_parents.iter().find(|one| dir.parent() == Some(one)) {
+            Some(parent) => create_in_private_dir(parent, dir)?,
+            None => fs::create_dir_all(dir).doing(context)?,
+        }
         let data = File::open(dir).doing(context)?;
         match data.try_lock() {
             Ok(()) => Ok(Some(data)),
@@ -555,19 +559,36 @@ fn ignore_not_found(result: io::Result<()>) -> Result<(), LabError> {
     }
 }
 
-/// Creates a directory that only this user can access, or validates the existing one.
+/// Creates a directory that only this user can access, or validates the existing one. While it is
+/// empty, the cleanup of another lab may remove it at any time.
 fn ensure_private_dir(path: &Path) -> Result<(), LabError> {
-    let made = DirBuilder::new().mode(0o700).create(path);
-    if let Err(error) = made
-        && error.kind() != io::ErrorKind::AlreadyExists
-    {
-        return Err(LabError::environment(format!(
-            "cannot create {}: {error}",
-            path.display()
-        )));
+    loop {
+        if let Err(error) = DirBuilder::new().mode(0o700).create(path)
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(error).doing(|| format!("cannot create {}", path.display()));
+        }
+        match fs::symlink_metadata(path) {
+            Ok(found) => return check_private(path, &found),
+            // `link/` is not found either if the link dangles, and a retry would not change that.
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && !path.components().as_path().is_symlink() => {}
+            Err(error) => return Err(error).doing(|| format!("cannot read {}", path.display())),
+        }
     }
-    let found = fs::symlink_metadata(path).doing(|| format!("cannot read {}", path.display()))?;
-    check_private(path, &found)
+}
+
+/// Creates `dir` and its private parent, and retries if another lab removes the parent meanwhile.
+fn create_in_private_dir(parent: &Path, dir: &Path) -> Result<(), LabError> {
+    loop {
+        ensure_private_dir(parent)?;
+        match fs::create_dir(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
+            result => return result.doing(|| format!("cannot create {}", dir.display())),
+        }
+    }
 }
 
 /// Checks that the path is a directory that this user owns and no other user can write to.
@@ -713,6 +734,34 @@ mod tests {
         assert!(one.list_running_and_clean_up().unwrap().is_empty());
         release(held);
         drop(one.create_and_lock_lab_dir("b", &belongings).unwrap());
+    }
+
+    #[test]
+    fn directories_are_created_while_other_labs_remove_their_parent() {
+        let base = tempfile::tempdir().unwrap();
+        let parent = base.path().join("shared");
+        let start_and_stop = |name: &str| {
+            for _ in 0..1000 {
+                create_in_private_dir(&parent, &parent.join(name)).unwrap();
+                assert_eq!(fs::metadata(&parent).unwrap().mode() & 0o777, 0o700);
+                fs::remove_dir(parent.join(name)).unwrap();
+                // This fails while the other lab has its directory.
+                let _ = fs::remove_dir(&parent);
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| start_and_stop("a"));
+            start_and_stop("b");
+        });
+    }
+
+    #[test]
+    fn dangling_link_is_not_a_private_directory() {
+        let base = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("missing", base.path().join("link")).unwrap();
+        for name in ["link", "link/"] {
+            assert!(ensure_private_dir(&base.path().join(name)).is_err());
+        }
     }
 
     #[test]
