@@ -36,6 +36,8 @@ const OPEN_LOOP_BACKLOG_MAX: usize = 1 << 20;
 const CHILDREN_PER_PARENT: u64 = 1000;
 /// Delay between two attempts to connect to a server that is starting.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(1);
+/// Shortest time that a starting server gets to open a session and respond to a read.
+const READ_ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// ZooKeeper's error code for a znode that already exists.
 const NODE_EXISTS: i32 = -110;
 
@@ -400,8 +402,11 @@ pub fn time_first_read(plan: &BenchPlan, timeout: Duration) -> Result<Duration, 
     loop {
         let mut engine = ClientEventLoop::new()?;
         let server = plan.servers[0];
+        // Apache can leave a connection unanswered if it arrives during startup. The limit grows,
+        // so that a server that is only slow succeeds too.
+        let attempt_timeout = READ_ATTEMPT_TIMEOUT_MIN.max(begin.elapsed() / 2);
         if engine.connect(server, None, plan.session_timeout).is_ok()
-            && read_once(&mut engine, timeout, &mut |out| {
+            && read_once(&mut engine, attempt_timeout.min(timeout), &mut |out| {
                 maker.put_read_leaf(last / CHILDREN_PER_PARENT, last, out);
             })?
         {

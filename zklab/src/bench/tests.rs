@@ -14,7 +14,7 @@ use zkd::record::opcode::OpCode;
 use zkd::record::proto::{ConnectResponse, ReplyHeader};
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
-use super::run::{run, send_setup_requests_and_wait};
+use super::run::{run, send_setup_requests_and_wait, time_first_read};
 use super::{BenchPlan, Workload};
 
 /// Opcodes received on each connection, in order.
@@ -130,6 +130,22 @@ fn every_session_syncs_before_it_measures() {
             "{ops:?}"
         );
     }
+}
+
+#[test]
+fn first_read_is_retried_if_a_connection_gets_no_response() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let plan = plan(listener.local_addr().unwrap(), Workload::Read);
+    let received = ReceivedOps::new(Mutex::new(vec![Vec::new()]));
+    let all = Arc::clone(&received);
+    thread::spawn(move || {
+        let _ignored = listener.accept().unwrap();
+        for stream in listener.incoming() {
+            serve(stream.unwrap(), &all, 0, |_| 0);
+        }
+    });
+    time_first_read(&plan, Duration::from_secs(60)).unwrap();
+    assert!(received.lock().unwrap()[0].contains(&OpCode::GetData.code()));
 }
 
 #[test]
