@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::engine::{ClientEventLoop, ConnectionEvent};
+use super::engine::{ClientEventLoop, ConnectionEvent, TimedEvent};
 use super::recorder::{Latency, Percentile, Recorder, TimeSlice};
 use super::sessions::close_sessions;
 use super::warm_up::WarmUpDetector;
@@ -36,8 +36,8 @@ const OPEN_LOOP_BACKLOG_MAX: usize = 1 << 20;
 const CHILDREN_PER_PARENT: u64 = 1000;
 /// Delay between two attempts to connect to a server that is starting.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(1);
-/// Shortest time that a starting server gets to open a session and respond to a read.
-const READ_ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Shortest time that a starting server gets to respond before another connection is opened.
+const EXTRA_CONNECTION_DELAY_MIN: Duration = Duration::from_millis(50);
 /// ZooKeeper's error code for a znode that already exists.
 const NODE_EXISTS: i32 = -110;
 
@@ -399,63 +399,58 @@ pub fn time_first_read(plan: &BenchPlan, timeout: Duration) -> Result<Duration, 
     let begin = Instant::now();
     let mut maker = RequestGenerator::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
     let last = plan.keys.saturating_sub(1);
-    loop {
-        let mut engine = ClientEventLoop::new()?;
-        let server = plan.servers[0];
-        // Apache can leave a connection unanswered if it arrives during startup. The limit grows,
-        // so that a server that is only slow succeeds too.
-        let attempt_timeout = READ_ATTEMPT_TIMEOUT_MIN.max(begin.elapsed() / 2);
-        if engine.connect(server, None, plan.session_timeout).is_ok()
-            && read_once(&mut engine, attempt_timeout.min(timeout), &mut |out| {
-                maker.put_read_leaf(last / CHILDREN_PER_PARENT, last, out);
-            })?
-        {
-            let took = begin.elapsed();
-            close_sessions(&mut engine)?;
-            return Ok(took);
+    let (mut engine, server) = (ClientEventLoop::new()?, plan.servers[0]);
+    let (mut next_attempt_ns, mut lost) = (0, None);
+    while begin.elapsed() <= timeout {
+        if engine.now_ns() >= next_attempt_ns {
+            let attempt = match lost {
+                Some(client) => engine.reconnect(client, server, plan.session_timeout),
+                None => engine.connect(server, None, plan.session_timeout).map(drop),
+            };
+            // No event signals that a starting server is listening, so poll.
+            let mut delay = CONNECT_RETRY_DELAY;
+            if attempt.is_ok() {
+                // Apache can leave a connection unanswered if it arrives during startup, so others
+                // follow. It stays open, because the server may only be slow.
+                (lost, delay) = (None, EXTRA_CONNECTION_DELAY_MIN.max(begin.elapsed() / 20));
+            }
+            next_attempt_ns = engine.now_ns() + nanos(delay);
         }
-        if begin.elapsed() > timeout {
-            return Err(LabError::new(
-                Exit::Missed,
-                format!(
-                    "{server} did not serve a read within {} s",
-                    timeout.as_secs()
-                ),
-            ));
+        if engine.events.is_empty() {
+            engine.poll(next_attempt_ns)?;
         }
-        // No event signals that a starting server is listening, so poll.
-        std::thread::sleep(CONNECT_RETRY_DELAY);
-    }
-}
-
-/// Returns true if the connected server opens a session and then responds to a read.
-fn read_once(
-    engine: &mut ClientEventLoop,
-    timeout: Duration,
-    put: &mut dyn FnMut(&mut Vec<u8>),
-) -> Result<bool, LabError> {
-    let give_up_ns = engine.now_ns() + nanos(timeout);
-    while engine.now_ns() < give_up_ns {
-        engine.poll(give_up_ns)?;
-        for arrival in std::mem::take(&mut engine.events) {
-            match arrival.event {
+        for TimedEvent { client, event, .. } in std::mem::take(&mut engine.events) {
+            match event {
                 ConnectionEvent::SessionOpened => {
-                    engine.send(0, SETUP_MARKER_TIMESTAMP, &mut *put);
-                    engine.flush(0);
+                    engine.send(client, SETUP_MARKER_TIMESTAMP, |out| {
+                        maker.put_read_leaf(last / CHILDREN_PER_PARENT, last, out);
+                    });
+                    engine.flush(client);
                 }
-                ConnectionEvent::Response(0) => return Ok(true),
+                ConnectionEvent::Response(0) => {
+                    let took = begin.elapsed();
+                    close_sessions(&mut engine)?;
+                    return Ok(took);
+                }
                 ConnectionEvent::Response(err) => {
                     return Err(LabError::new(
                         Exit::Bug,
                         format!("cannot read a znode that existed before the restart: error {err}"),
                     ));
                 }
-                ConnectionEvent::Lost => return Ok(false),
+                ConnectionEvent::Lost => {
+                    lost = Some(client);
+                    next_attempt_ns = engine.now_ns() + nanos(CONNECT_RETRY_DELAY);
+                }
                 ConnectionEvent::Pong | ConnectionEvent::WatchEvent => {}
             }
         }
     }
-    Ok(false)
+    let cause = format!(
+        "{server} did not serve a read within {} s",
+        timeout.as_secs()
+    );
+    Err(LabError::new(Exit::Missed, cause))
 }
 
 /// Opens all sessions of the plan, with limited concurrency and from as many source addresses as

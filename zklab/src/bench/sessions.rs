@@ -403,6 +403,9 @@ pub(super) fn close_sessions(engine: &mut ClientEventLoop) -> Result<(), LabErro
         if engine.is_open(client) {
             engine.send(client, 0, put_close_session);
             engine.flush(client);
+        } else {
+            // A handshake that completes later would prolong the wait below.
+            engine.close_connection_silently(client);
         }
     }
     let give_up_ns = engine.now_ns() + RESPONSE_TIMEOUT_NS;

@@ -149,6 +149,21 @@ fn first_read_is_retried_if_a_connection_gets_no_response() {
 }
 
 #[test]
+fn first_read_accepts_a_response_on_an_earlier_connection() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let plan = plan(listener.local_addr().unwrap(), Workload::Read);
+    let received = ReceivedOps::new(Mutex::new(vec![Vec::new()]));
+    let all = Arc::clone(&received);
+    thread::spawn(move || {
+        let (first, _) = listener.accept().unwrap();
+        let _ignored = listener.accept().unwrap();
+        serve(first, &all, 0, |_| 0);
+    });
+    time_first_read(&plan, Duration::from_secs(60)).unwrap();
+    assert!(received.lock().unwrap()[0].contains(&OpCode::GetData.code()));
+}
+
+#[test]
 fn late_response_is_not_counted_for_setup_request() {
     let (server, _) = server(|op| match op {
         op if op == OpCode::SetData.code() => -101,
