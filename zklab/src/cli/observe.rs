@@ -108,7 +108,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "MIX")]
     #[arg(default_value = "cas=3,set=3,get=3,watch=1,create,delete,seq,ephemeral,multi,sync")]
     pub mix: String,
-    /// Duration of the workload
+    /// Duration of the workload, from its first request
     #[arg(long = "for", default_value = "10s", value_parser = duration, value_name = "DURATION")]
     pub for_: Duration,
     /// Requested session timeout

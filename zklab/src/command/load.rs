@@ -81,7 +81,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     } else {
         report::load(&context.out, seed, &name, &summary, left);
     }
-    Ok(match summary.ok {
+    Ok(match summary.ok + summary.refused {
         _ if interrupt::is_requested() => Exit::Interrupted,
         0 => Exit::Missed,
         _ => Exit::Ok,

@@ -157,6 +157,7 @@ impl BuiltinClient {
                 () = sleep_until(due), if can_send => {
                     // Drop requests that are overdue instead of sending them in a burst.
                     due = (due + interval).max(Instant::now().checked_sub(TICK_INTERVAL).unwrap_or(due));
+                    handle.record_request();
                     self.send_next(&mix).await;
                 }
                 () = sleep(TICK_INTERVAL) => {}

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::READY_TIMEOUT;
+
 /// Progress and stop handle of one workload. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct LoadHandle {
@@ -17,6 +19,8 @@ pub struct LoadHandle {
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
     deadline: Instant,
+    /// The workload's duration, until the first request starts it.
+    pending_duration: Option<Duration>,
     /// A stop was requested, possibly before the workload started.
     is_stopped: bool,
     /// The setup phase is over.
@@ -27,6 +31,7 @@ impl Default for LoadHandle {
     fn default() -> Self {
         let schedule = Schedule {
             deadline: Instant::now(),
+            pending_duration: None,
             is_stopped: false,
             is_setup_done: false,
         };
@@ -48,6 +53,7 @@ impl LoadHandle {
     pub fn stop(&self) {
         let mut schedule = self.lock();
         schedule.deadline = Instant::now();
+        schedule.pending_duration = None;
         schedule.is_stopped = true;
     }
 
@@ -61,17 +67,28 @@ impl LoadHandle {
         self.lock().is_setup_done
     }
 
-    /// Sets the number of acknowledged writes, for a workload that runs in another process.
-    pub(crate) fn set_writes(&self, count: u64) {
-        self.writes.store(count, Ordering::Relaxed);
+    /// Copies the progress of a workload that runs in another process.
+    pub(crate) fn set_progress(&self, is_setup_done: bool, writes: u64) {
+        self.lock().is_setup_done |= is_setup_done;
+        self.writes.store(writes, Ordering::Relaxed);
     }
 
+    /// Ends the setup phase. The duration counts from the first request, so that a short workload
+    /// does not end before any client has connected.
     pub(super) fn start(&self, duration: Duration) {
         self.writes.store(0, Ordering::Relaxed);
         let mut schedule = self.lock();
         schedule.is_setup_done = true;
         if !schedule.is_stopped {
-            schedule.deadline = Instant::now() + duration;
+            schedule.deadline = Instant::now() + READY_TIMEOUT + duration;
+            schedule.pending_duration = Some(duration);
+        }
+    }
+
+    pub(super) fn record_request(&self) {
+        let mut schedule = self.lock();
+        if let Some(duration) = schedule.pending_duration.take() {
+            schedule.deadline = schedule.deadline.min(Instant::now() + duration);
         }
     }
 
@@ -87,5 +104,31 @@ impl LoadHandle {
 
     fn lock(&self) -> MutexGuard<'_, Schedule> {
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duration_counts_from_the_first_request() {
+        let (handle, before) = (LoadHandle::default(), Instant::now());
+        handle.start(Duration::ZERO);
+        assert!(handle.deadline() >= before + READY_TIMEOUT);
+        handle.record_request();
+        let deadline = handle.deadline();
+        assert!(deadline <= Instant::now());
+        handle.record_request();
+        assert_eq!(handle.deadline(), deadline);
+    }
+
+    #[test]
+    fn first_request_does_not_undo_a_stop() {
+        let handle = LoadHandle::default();
+        handle.start(Duration::from_secs(1000));
+        handle.stop();
+        handle.record_request();
+        assert!(handle.deadline() <= Instant::now());
     }
 }

@@ -140,6 +140,15 @@ impl OpStats {
     }
 
     fn add(&mut self, op: &OpLine<'_>) {
+        if op.outcome == Outcome::Ok && op.kind.is_write() {
+            let gap = op.t1.saturating_sub(self.last_write_us);
+            self.longest_write_gap_us = self.longest_write_gap_us.max(gap);
+            self.last_write_us = self.last_write_us.max(op.t1);
+        }
+        // Each client closes its session after the workload, which tests nothing.
+        if op.kind == OpKind::Close {
+            return;
+        }
         match op.outcome {
             Outcome::Ok => self.ok += 1,
             Outcome::Failed(code) => {
@@ -153,12 +162,7 @@ impl OpStats {
             self.latencies_us
                 .push(u32::try_from(latency).unwrap_or(u32::MAX));
         }
-        self.has_attempted_write |= op.kind.is_write() && op.kind != OpKind::Close;
-        if op.outcome == Outcome::Ok && op.kind.is_write() {
-            let gap = op.t1.saturating_sub(self.last_write_us);
-            self.longest_write_gap_us = self.longest_write_gap_us.max(gap);
-            self.last_write_us = self.last_write_us.max(op.t1);
-        }
+        self.has_attempted_write |= op.kind.is_write();
     }
 }
 
@@ -214,6 +218,15 @@ mod tests {
             counts.add(&op);
         }
         assert_eq!((counts.failed, counts.expected_conflicts), (2, 1));
+    }
+
+    #[test]
+    fn closing_a_session_ends_a_write_gap_but_is_not_counted() {
+        let mut counts = OpStats::default();
+        let mut op = OpLine::new(OpKind::Close);
+        (op.outcome, op.t1) = (Outcome::Ok, 900);
+        counts.add(&op);
+        assert_eq!((counts.ok, counts.longest_write_gap_us), (0, 900));
     }
 
     #[test]

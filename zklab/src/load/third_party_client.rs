@@ -142,6 +142,7 @@ impl ThirdPartyClient {
                 () = poll_fn(|context| session.poll(context)) => {}
                 () = sleep_until(due), if can_send => {
                     due = (due + interval).max(Instant::now().checked_sub(TICK_INTERVAL).unwrap_or(due));
+                    handle.record_request();
                     self.send_next(&mix);
                 }
                 () = sleep(TICK_INTERVAL) => {}

@@ -77,8 +77,7 @@ pub(super) fn evaluate(
             .or_else(|| host.unreliable_timing_reason(case.stall_limit_us))
             .or_else(|| cluster?.excuse(&record.expects)),
         ineffective: &ineffective.required_step_descriptions,
-        // Each client ends by closing its session, which tests nothing.
-        ops_ok: record.load.ok.saturating_sub(case.plan.clients.into()),
+        ops_ok: record.load.ok,
     };
     (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
     if record.verdict == Verdict::Pass {

@@ -259,6 +259,7 @@ impl Agent {
                     at_us: now_us(),
                     result,
                     acknowledged_writes: self.workload.writes(),
+                    is_setup_pending: !self.workload.is_setup_done(),
                 };
                 // A stalled connection must not stall the probes. The next report replaces this
                 // one.

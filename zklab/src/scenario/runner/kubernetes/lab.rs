@@ -304,7 +304,8 @@ impl ClusterLab {
 
     async fn receive_probes(self: Arc<Self>, mut reports: mpsc::Receiver<ProbeReport>) {
         while let Some(report) = reports.recv().await {
-            self.workload.set_writes(report.acknowledged_writes);
+            self.workload
+                .set_progress(!report.is_setup_pending, report.acknowledged_writes);
             let at_us = self.agent.to_host_time(report.at_us);
             self.update(|state| state.on_probe(at_us, report));
         }

@@ -93,6 +93,9 @@ pub(super) struct ProbeReport {
     pub(super) result: Option<ProbeResult>,
     /// Number of the workload's acknowledged writes so far.
     pub(super) acknowledged_writes: u64,
+    /// True until the workload's clients start. The agent of an older image omits it.
+    #[serde(default)]
+    pub(super) is_setup_pending: bool,
 }
 
 /// Message from the agent.

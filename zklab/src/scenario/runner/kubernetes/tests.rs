@@ -102,6 +102,7 @@ fn probe(node: u8, pod_uid: &str, mode: &str, epoch: u8) -> ProbeReport {
         at_us: 0,
         result: Some(parse_status("", &srvr)),
         acknowledged_writes: 0,
+        is_setup_pending: false,
     }
 }
 
