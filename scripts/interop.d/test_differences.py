@@ -20,7 +20,7 @@ import harness
 import servers
 from harness import Case, same, test
 from servers import Ensemble
-from wire import Closed, Raw, eventually, i32, i64, ustring
+from wire import Closed, Raw, buffer, eventually, i32, i64, ustring
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/reference/differences.md"
@@ -129,7 +129,16 @@ def connect(server, **options):
 
 
 def is_readable(client, within_s):
-    return bool(client.pending or select.select([client.sock], [], [], within_s)[0])
+    """Returns True if a message or the end of the stream arrives. Skips the response to `Raw.wake_server`."""
+    if not (client.pending or select.select([client.sock], [], [], within_s)[0]):
+        return False
+    if not client.owes_pong or (frame := outcome(client.recv_frame)) == "closed":
+        return True
+    if not frame.startswith(i32(-2)):
+        client.pending = buffer(frame) + client.pending
+        return True
+    client.owes_pong = False
+    return is_readable(client, within_s)
 
 
 def outcome(request, *args):
