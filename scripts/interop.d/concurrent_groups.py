@@ -26,7 +26,7 @@ def run_groups(groups: list[str], jobs: int, arguments: list[str]) -> int:
     def run_group(group: str) -> tuple[int, list[str]]:
         """Prints the output of the group, and returns the number of passes and the failures."""
         started = time.monotonic()
-        command = [sys.executable, sys.argv[0], *arguments, "--group", group]
+        command = [sys.executable, sys.argv[0], "--group", group, *arguments]
         # A file, because a pipe would stay open as long as any process that a failed test has left.
         with tempfile.TemporaryFile("w+", errors="replace") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log)
