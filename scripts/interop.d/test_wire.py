@@ -6,6 +6,7 @@ import threading
 
 import wire
 from harness import same, test
+from test_differences import is_readable
 from wire import Raw, i32, i64
 
 
@@ -29,4 +30,8 @@ def test_a_server_that_sleeps_on_an_answer_is_woken(t):
         with contextlib.closing(c.sock):
             for _ in range(3):
                 c.call(wire.WHO_AM_I)
-        same("the answers, and none to a ping", [reply.xid for reply in c.log], [1, 2, 3])
+            assert not is_readable(c, 0), "the response to the last ping counts as a message"
+            c.send(wire.PING)
+            assert is_readable(c, 30), "the response to the test's own request is missed"
+            c.reply()
+        same("the answers, and none to a ping", [reply.xid for reply in c.log], [1, 2, 3, 4])
