@@ -140,6 +140,7 @@ impl OpStats {
     }
 
     fn add(&mut self, op: &OpLine<'_>) {
+        // This includes session closes, or a mix without writes would meet any `no_writes_max`.
         if op.outcome == Outcome::Ok && op.kind.is_write() {
             let gap = op.t1.saturating_sub(self.last_write_us);
             self.longest_write_gap_us = self.longest_write_gap_us.max(gap);

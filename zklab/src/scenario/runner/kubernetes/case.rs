@@ -187,6 +187,7 @@ async fn execute_plan(
         Ok(summary)
     });
     runner::wait_for_setup(&lab.workload, Ok(&workload)).await;
+    // The agent of an older image reports only its writes, not the end of its setup.
     // A mix without writes waits for the whole timeout.
     let is_set_up = |_: &ClusterState| lab.workload.writes() > 0 || workload.is_finished();
     lab.wait_until(WORKLOAD_SETUP_TIMEOUT, is_set_up).await;
