@@ -24,6 +24,8 @@ from test_sync import has_logged
 from wire import Reader, buffer, create_body, eventually, i32, i64, ustring
 
 OBSERVER_MASTER_KEYS = {"observerMasterPort": 2191, "maxSessionTimeout": SESSION_MS}
+# No timeout ends a stall of the followers, or a session that waits for them.
+STALL_KEYS = {"syncLimit": 600, "leaderTimeoutMs": 0, "minSessionTimeout": 300_000, "maxSessionTimeout": 300_000}
 
 
 @on_both("ensemble")
@@ -43,9 +45,8 @@ def admitted(server, client):
 
 @on_both("own")
 def test_admission_while_commits_are_stalled(t):
-    # No timeout ends the stall. With 2 voters, Apache's leader has the whole default limit of 1,000.
-    keys = {"syncLimit": 600, "leaderTimeoutMs": 0, "minSessionTimeout": 300_000, "maxSessionTimeout": 300_000}
-    ensemble = t.servers(2, keys=keys).start()
+    # With 2 voters, Apache's leader has the whole default limit of 1,000.
+    ensemble = t.servers(2, keys=STALL_KEYS).start()
     leader = ensemble.leader()
     first, second = connect(leader), connect(leader)
     write = i32(wire.SET_DATA) + ustring("/") + buffer(b"") + i32(-1)
@@ -67,8 +68,7 @@ def test_admission_while_commits_are_stalled(t):
 
 @on_both("own")
 def test_large_list_between_two_writes(t):
-    keys = {"syncLimit": 600, "leaderTimeoutMs": 0}
-    ensemble = t.servers(2, keys=keys).start()
+    ensemble = t.servers(2, keys=STALL_KEYS).start()
     leader = ensemble.leader()
     c = connect(leader)
     c.multi([(wire.CREATE, wire.create_body(f"/{n}")) for n in range(1100)])
@@ -85,7 +85,7 @@ def test_large_list_between_two_writes(t):
 
 @on_both("own")
 def test_responses_between_two_writes_outgrow_their_share(t):
-    keys = {"syncLimit": 600, "leaderTimeoutMs": 0, "clientMemoryMaxBytes": 16 << 20}
+    keys = {**STALL_KEYS, "clientMemoryMaxBytes": 16 << 20}
     ensemble = t.servers(2, keys=keys).start()
     leader = ensemble.leader()
     reads = (i32(wire.GET_DATA) + b"\0" + i32(-1) + ustring("/") + b"\0") * 7 + i32(-1) + b"\1" + i32(-1)
