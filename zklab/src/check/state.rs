@@ -458,6 +458,8 @@ fn check_mutations(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &m
         timeline.may_be_deleted(mutations[0].path, Zxid::ZERO, UNBOUNDED, u64::MAX);
     let mut previous: Option<&Mutation> = None;
     let mut version = None;
+    // Each unknown operation can explain only one skipped version.
+    let mut skipped = 0;
     for mutation in mutations {
         findings.count_case(Rule::AckedWrites);
         let unknown = timeline.count_unknown_ops_before(mutation.path, mutation.op);
@@ -493,11 +495,14 @@ fn check_mutations(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &m
                     report(what, true);
                 }
                 let next = version.map(|version: i32| version.wrapping_add(1));
-                if let Some(next) = next.filter(|_| actual >= 0 && !gone && !may_restart)
-                    && (actual < next || actual > next.saturating_add(unknown))
-                {
-                    let what = describe_bad_version(name, actual, mutation, next - 1, previous);
-                    report(what, actual >= next);
+                if let Some(next) = next.filter(|_| actual >= 0 && !gone && !may_restart) {
+                    let gap = actual.saturating_sub(next);
+                    if (0..=(unknown - skipped).max(0)).contains(&gap) {
+                        skipped += gap;
+                    } else {
+                        let what = describe_bad_version(name, actual, mutation, next - 1, previous);
+                        report(what, actual >= next);
+                    }
                 }
                 version = if actual >= 0 { Some(actual) } else { next };
             }

@@ -145,6 +145,34 @@ fn unknown_write_explains_only_responses_after_it_was_sent() {
 }
 
 #[test]
+fn unknown_multi_explains_gap_only_in_znodes_that_it_writes() {
+    let with = |kind| {
+        let create = op(1, 1, (10, 20), OpKind::Create, "/a", 1);
+        let mut multi = with_outcome(op(2, 2, (25, 0), OpKind::Multi, "", 0), Outcome::Unknown);
+        multi.parts = pair_parts(kind, -1);
+        let gap = stat(op(3, 1, (30, 40), OpKind::Set, "/a", 3), 1, 3, 2, 3);
+        violated(&ops(vec![create, multi, gap]))
+    };
+    assert_eq!(with(OpKind::Set), []);
+    assert_eq!(with(OpKind::Check), [Rule::AckedWrites]);
+}
+
+#[test]
+fn unknown_write_explains_only_one_skipped_version() {
+    let with = |first, second| {
+        violated(&ops(vec![
+            register().remove(0),
+            with_outcome(op(2, 2, (25, 0), OpKind::Set, "/r", 0), Outcome::Unknown),
+            stat(op(3, 1, (30, 40), OpKind::Set, "/r", 3), 1, 3, first, 3),
+            stat(op(4, 1, (50, 60), OpKind::Set, "/r", 5), 1, 5, second, 4),
+        ]))
+    };
+    assert_eq!(with(2, 3), []);
+    assert_eq!(with(1, 3), []);
+    assert_eq!(with(2, 4), [Rule::AckedWrites]);
+}
+
+#[test]
 fn final_zxid_below_acknowledged_write_is_violation() {
     let end = |zxid| {
         let mut history = ops(register());

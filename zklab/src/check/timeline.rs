@@ -318,14 +318,7 @@ impl<'h> Timeline<'h> {
     }
 
     fn add_unknown(&mut self, op: &Op, index: OpIndex) {
-        if op.kind == OpKind::Multi {
-            for part in self.history.parts_of(op) {
-                self.unobserved_unanswered_writes
-                    .entry(part.path)
-                    .or_default()
-                    .push(index);
-            }
-        } else if let Some(path) = op.path {
+        for path in written_paths(self.history, op) {
             self.unobserved_unanswered_writes
                 .entry(path)
                 .or_default()
@@ -433,7 +426,7 @@ impl<'h> Timeline<'h> {
                 && op.failed_with_error_txn()
                 && op.zxid > after
                 && op.zxid < before
-                && history.parts_of(op).iter().any(|part| part.path == path)
+                && written_paths(history, op).any(|written| written == path)
         });
         found.map(op_index)
     }
@@ -624,6 +617,15 @@ fn index_by_id(history: &History) -> Vec<u32> {
         table[id] = op_index(index).0;
     }
     table
+}
+
+/// Returns the znodes that a write changes if it succeeds. A `check` in a multi changes nothing.
+fn written_paths(history: &History, op: &Op) -> impl Iterator<Item = PathId> {
+    let parts = history.parts_of(op).iter();
+    parts
+        .filter(|part| part.kind.is_write())
+        .map(|part| part.path)
+        .chain(op.path.filter(|_| op.kind != OpKind::Multi))
 }
 
 /// Returns true if the operation could have written its value to `path`.
