@@ -60,8 +60,6 @@ pub(super) enum SnapshotError {
     ShuttingDown,
     #[error("this server's data tree is being replaced")]
     TreeReplaced,
-    #[error("another snapshot is being written")]
-    Busy,
     #[error("this server no longer leads epoch {0}")]
     LeadershipLost(Epoch),
     #[error(transparent)]

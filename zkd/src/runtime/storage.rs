@@ -13,7 +13,6 @@ pub(crate) mod inline_sync;
 mod queue;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
@@ -71,7 +70,7 @@ pub(super) enum Job {
     /// Runs work on closed files in a background thread with this name. It starts once all earlier
     /// jobs are durable and delays no write, and no file is truncated while it runs.
     Background(&'static str, BackgroundWork),
-    /// Takes a snapshot now and sends the result.
+    /// Takes a snapshot and sends the result.
     Snapshot(SnapshotReply),
     /// Replaces the database with this tree and returns its zxid. In an ensemble, this happens only
     /// if no later epoch than this one has been accepted.
@@ -226,7 +225,8 @@ struct Worker {
     batch_executor: worker::Worker<RealDisk>,
     host: BatchExecutorContext,
     backlog: Arc<DiskBacklog>,
-    snapshotting: Arc<AtomicBool>,
+    /// Held while a snapshot is written. Each snapshot thread owns a clone until it has finished.
+    snapshot_lock: Arc<Mutex<()>>,
     /// When the last snapshot failed, if it did.
     snapshot_failed: Arc<Mutex<Option<Instant>>>,
 }
@@ -322,7 +322,7 @@ impl Worker {
                 fsync_warning_threshold: slow_sync,
                 last_fsync_duration: Duration::ZERO,
             },
-            snapshotting: Arc::default(),
+            snapshot_lock: Arc::default(),
             snapshot_failed: Arc::default(),
         }
     }
@@ -348,8 +348,12 @@ impl Worker {
 
     /// Returns true if the next fsync is likely to be fast enough to run inline.
     fn is_fsync_fast(&self) -> bool {
-        self.host.last_fsync_duration < INLINE_FSYNC_LATENCY_MAX
-            && !self.snapshotting.load(Ordering::Acquire)
+        self.host.last_fsync_duration < INLINE_FSYNC_LATENCY_MAX && !self.is_snapshotting()
+    }
+
+    /// Returns true if a snapshot is being written or waits for its turn.
+    fn is_snapshotting(&self) -> bool {
+        Arc::strong_count(&self.snapshot_lock) > 1
     }
 
     fn execute(&mut self, job: Job) -> Result<(), StorageError> {
@@ -445,15 +449,12 @@ impl Worker {
     /// Rolls the transaction log and writes a snapshot on a separate thread while clients are
     /// served. A failed snapshot loses no data, because the log has every write; it only makes
     /// startup slower and keeps old logs from being purged.
+    ///
+    /// While another snapshot is being written, a periodic snapshot is skipped and a requested one
+    /// waits, as in Apache ZooKeeper (`FileSnap.serialize` is synchronized).
     fn take_snapshot(&mut self, reply: Option<SnapshotReply>) {
-        if self.snapshotting.load(Ordering::Acquire)
-            && let Some(reply) = reply
-        {
-            let _ = reply.send(Err(SnapshotError::Busy));
-            return;
-        }
         self.batch_executor.storage_mut().on_snapshot_started();
-        if self.snapshotting.swap(true, Ordering::AcqRel) {
+        if reply.is_none() && self.is_snapshotting() {
             tracing::warn!(
                 "Too busy to snap, skipping: the previous snapshot is still being written"
             );
@@ -462,14 +463,15 @@ impl Worker {
         let storage = self.batch_executor.storage();
         let (server, disk) = (Arc::clone(&self.host.server), storage.disk().clone());
         let options = storage.options().clone();
-        let (metrics, busy, failed) = (
+        let (metrics, lock, failed) = (
             Arc::clone(&self.host.metrics),
-            Arc::clone(&self.snapshotting),
+            Arc::clone(&self.snapshot_lock),
             Arc::clone(&self.snapshot_failed),
         );
         let spawned = std::thread::Builder::new()
             .name("snapshot".to_owned())
             .spawn(move || {
+                let guard = lock.lock();
                 if server.tree().read().node_count() > LARGE_SNAPSHOT_NODES_AND_DELAY.0 {
                     std::thread::sleep(LARGE_SNAPSHOT_NODES_AND_DELAY.1);
                 }
@@ -477,7 +479,8 @@ impl Worker {
                 let zxid = server.tree().read().last_processed_zxid();
                 let result = write_snapshot(&server, &disk, &options, zxid);
                 match &result {
-                    Ok(_) => {
+                    Ok(None) => tracing::info!(%zxid, "abandoned the snapshot"),
+                    Ok(Some(_)) => {
                         let took_ms =
                             u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
                         metrics.snapshottime.record_us(took_ms * 1000);
@@ -495,7 +498,7 @@ impl Worker {
                         *failed.lock() = Some(Instant::now());
                     }
                 }
-                busy.store(false, Ordering::Release);
+                drop(guard);
                 if let Some(reply) = reply {
                     let _ = reply.send(match result {
                         Ok(written) => written.ok_or(SnapshotError::TreeReplaced),
@@ -504,7 +507,6 @@ impl Worker {
                 }
             });
         if let Err(error) = spawned {
-            self.snapshotting.store(false, Ordering::Release);
             tracing::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
         }
     }
@@ -522,6 +524,10 @@ fn write_snapshot(
     options: &StorageOptions,
     zxid: Zxid,
 ) -> Result<Option<WrittenSnapshot>, StorageError> {
+    // During a SNAP, the storage thread writes the temporary file for the same zxid.
+    if !server.can_snapshot() {
+        return Ok(None);
+    }
     let mut snapshot = FuzzySnapshot::with_options(disk.clone(), zxid, options)?;
     loop {
         let is_wanted = || server.can_snapshot();
@@ -600,6 +606,39 @@ mod tests {
             "written and synced"
         );
         drop(guard);
+    }
+
+    /// Regression test: the admin command `snapshot` failed during a periodic snapshot.
+    #[test]
+    fn requested_snapshot_waits_for_the_previous_one_and_delays_no_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut worker = worker(&dir);
+        worker.host.server.start_serving(ServerState::Following);
+        let previous = Arc::clone(&worker.snapshot_lock);
+        let guard = previous.lock();
+        let (reply, mut result) = oneshot::channel();
+        worker.execute(Job::Snapshot(reply)).unwrap();
+        worker.execute(batch(1)).unwrap();
+        worker.flush_and_snapshot_if_due().unwrap();
+        let early = result.try_recv().unwrap_err();
+        assert_eq!(early, oneshot::error::TryRecvError::Empty);
+        drop(guard);
+        assert_eq!(result.blocking_recv().unwrap().unwrap().name, "snapshot.0");
+    }
+
+    #[test]
+    fn requested_snapshot_leaves_the_file_of_a_snap_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut worker = worker(&dir);
+        let (executor, host) = (&mut worker.batch_executor, &mut worker.host);
+        let snap = vec![Write::Snapshot(Zxid::ZERO)];
+        executor.submit(snap, BatchId(1), host).unwrap();
+        let storage = executor.storage();
+        let written = write_snapshot(&host.server, storage.disk(), storage.options(), Zxid::ZERO);
+        assert_eq!(written.unwrap(), None);
+        while executor.is_suspended() {
+            executor.resume_suspended_batch(1, host).unwrap();
+        }
     }
 
     /// Regression test: commits that came with NEWLEADER waited for the whole snapshot of a large

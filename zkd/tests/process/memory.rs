@@ -183,7 +183,7 @@ fn a_restore_that_does_not_fit_beside_the_tree_is_rejected() {
         exchange(stream, line, "Authorization: digest super:test\r\n", body)
     };
     let snapshot = admin("GET /commands/snapshot?streaming=false", b"");
-    assert_eq!(snapshot.status, 200);
+    assert_eq!(snapshot.status, 200, "{}", snapshot.text());
     assert_within_limit(&node, "snapshot");
     let files = node.files("snapshot.");
     let bytes = std::fs::read(files.last().unwrap()).unwrap();
