@@ -58,8 +58,11 @@ impl From<BindError> for ServeError {
 pub(super) enum SnapshotError {
     #[error("the server is shutting down")]
     ShuttingDown,
-    #[error("this server's data tree is being replaced")]
-    TreeReplaced,
+    #[error(
+        "this server's data may differ from the ensemble's, because it is not synchronized with a \
+         leader; use another server, or run `zkd backup`"
+    )]
+    TreeUnconfirmed,
     #[error("this server no longer leads epoch {0}")]
     LeadershipLost(Epoch),
     #[error(transparent)]

@@ -68,7 +68,7 @@ pub(super) enum Job {
     /// Writes files outside the database that must be durable before any later job runs.
     DurableSideWrite(Box<dyn FnOnce() -> Result<(), StorageError> + Send>),
     /// Runs work on closed files in a background thread with this name. It starts once all earlier
-    /// jobs are durable and delays no write, and no file is truncated while it runs.
+    /// jobs are durable and delays no write.
     Background(&'static str, BackgroundWork),
     /// Takes a snapshot and sends the result.
     Snapshot(SnapshotReply),
@@ -87,6 +87,7 @@ pub(super) enum Job {
 type SnapshotReply = oneshot::Sender<Result<WrittenSnapshot, SnapshotError>>;
 
 /// Handle for taking and restoring snapshots through the storage thread.
+#[derive(Clone)]
 pub(super) struct SnapshotHandle(JobQueue);
 
 impl SnapshotHandle {
@@ -97,14 +98,14 @@ impl SnapshotHandle {
         result.await.unwrap_or(Err(SnapshotError::ShuttingDown))
     }
 
-    /// Runs `work` on closed files in a background thread. Returns `None` if the thread could not
-    /// be started.
+    /// Runs `work` on closed files in a background thread. The files may be purged or truncated
+    /// meanwhile. Returns `None` if the thread could not be started.
     pub(super) async fn run_in_background<T: Send + 'static>(
         &self,
         work: impl FnOnce(&RealDisk) -> T + Send + 'static,
     ) -> Option<T> {
         let (reply, done) = oneshot::channel();
-        let work = move |disk: &RealDisk, _: &DriverSender| {
+        let work = move |disk: &RealDisk, _: &DriverSender, _: &Mutex<()>| {
             let _ = reply.send(work(disk));
         };
         self.0.push(Job::Background("backup", Box::new(work)));
@@ -123,8 +124,9 @@ impl SnapshotHandle {
     }
 }
 
-/// Closure that a background thread runs. It can send its result to the driver.
-type BackgroundWork = Box<dyn FnOnce(&RealDisk, &DriverSender) + Send>;
+/// Closure that a background thread runs. It can send its result to the driver. While it holds the
+/// mutex, no other thread purges or truncates files, but learner synchronization may have to wait.
+type BackgroundWork = Box<dyn FnOnce(&RealDisk, &DriverSender, &Mutex<()>) + Send>;
 
 /// Handle for requesting purges from the storage thread.
 pub(super) struct PurgeHandle(JobQueue);
@@ -137,20 +139,23 @@ impl PurgeHandle {
     }
 
     fn job(retain: usize) -> Job {
-        let purge = move |disk: &RealDisk, _: &DriverSender| match purge(disk, retain) {
-            Ok(removed) if removed.is_empty() => {}
-            Ok(removed) => {
-                let names = removed.join(", ");
-                tracing::info!(
-                    "Purge task completed: purged {} old files: {names}",
-                    removed.len()
-                );
+        let purge = move |disk: &RealDisk, _: &DriverSender, old_files: &Mutex<()>| {
+            let _old_files = old_files.lock();
+            match purge(disk, retain) {
+                Ok(removed) if removed.is_empty() => {}
+                Ok(removed) => {
+                    let names = removed.join(", ");
+                    tracing::info!(
+                        "Purge task completed: purged {} old files: {names}",
+                        removed.len()
+                    );
+                }
+                // Leftover old files do not endanger the data.
+                Err(error) => tracing::warn!(
+                    %error,
+                    "Error occurred while purging; retrying at the next purge interval"
+                ),
             }
-            // Leftover old files do not endanger the data.
-            Err(error) => tracing::warn!(
-                %error,
-                "Error occurred while purging; retrying at the next purge interval"
-            ),
         };
         Job::Background("purge", Box::new(purge))
     }
@@ -186,7 +191,8 @@ impl StorageThread {
     /// [`Input::TxnsRead`].
     pub(super) fn read_txns(&self, link: LinkId, after: Zxid, until: Zxid, bytes_max: u64) {
         let reader = Arc::clone(&self.catch_up);
-        let read = move |disk: &RealDisk, driver: &DriverSender| {
+        let read = move |disk: &RealDisk, driver: &DriverSender, old_files: &Mutex<()>| {
+            let _old_files = old_files.lock();
             let txns = reader.lock().read(disk, (after, until), bytes_max);
             let txns = txns.unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
@@ -431,10 +437,7 @@ impl Worker {
         let old_files = Arc::clone(&self.host.old_files_lock);
         let spawned = std::thread::Builder::new()
             .name(name.to_owned())
-            .spawn(move || {
-                let _old_files = old_files.lock();
-                work(&disk, &driver);
-            });
+            .spawn(move || work(&disk, &driver, &old_files));
         if let Err(error) = spawned {
             tracing::warn!(%error, "failed to start the {name} thread; skipping this task");
         }
@@ -501,7 +504,7 @@ impl Worker {
                 drop(guard);
                 if let Some(reply) = reply {
                     let _ = reply.send(match result {
-                        Ok(written) => written.ok_or(SnapshotError::TreeReplaced),
+                        Ok(written) => written.ok_or(SnapshotError::TreeUnconfirmed),
                         Err(error) => Err(error.into()),
                     });
                 }
@@ -524,11 +527,7 @@ fn write_snapshot(
     options: &StorageOptions,
     zxid: Zxid,
 ) -> Result<Option<WrittenSnapshot>, StorageError> {
-    // During a SNAP, the storage thread writes the temporary file for the same zxid.
-    if !server.can_snapshot() {
-        return Ok(None);
-    }
-    let mut snapshot = FuzzySnapshot::with_options(disk.clone(), zxid, options)?;
+    let mut snapshot = FuzzySnapshot::in_background(disk.clone(), zxid, options)?;
     loop {
         let is_wanted = || server.can_snapshot();
         match snapshot.step(server.tree(), SNAPSHOT_CHUNK_NODES, is_wanted)? {

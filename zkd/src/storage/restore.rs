@@ -13,8 +13,9 @@ use crate::record::txn::TxnRecord;
 use crate::tree::{DataTree, digest};
 
 use super::disk::{Dir, Disk};
+use super::recover::continues_history;
 use super::snapshot::{SalvagedSnapshot, read_snapshot};
-use super::{RecoveredData, Storage, StorageError, txns_between};
+use super::{LogReader, LogRecord, RecoveredData, Storage, StorageError, TXN_OVERHEAD};
 
 /// The zxid counter of a standalone server's restored database, in a new epoch.
 const STANDALONE_RESTORE_COUNTER: u32 = 1 << 30;
@@ -49,16 +50,27 @@ pub fn rebuild_tree_at<D: Disk>(
         path: disk.path(Dir::Snap, snapshot),
         what,
     };
-    let Some(txns) = txns_between(disk, begun, last, bytes_max)? else {
-        return Ok(None);
-    };
+    let mut logs = LogReader::new(disk, begun)?;
     let read = read_snapshot(disk, snapshot)?;
     if let Some((offset, what)) = read.damage {
         return Err(layout_error(format!("corrupt at offset {offset}: {what}")));
     }
     let mut tree = read.tree;
     let mut expected = None;
-    for (zxid, txn) in txns {
+    // The log has no record for `begun` if that is the zxid of a new epoch or of a SNAP.
+    let (mut applied, mut bytes) = (begun, 0);
+    while applied != last {
+        let Some(LogRecord { zxid, txn, .. }) = logs.next_record()? else {
+            return Ok(None);
+        };
+        if zxid <= applied {
+            continue;
+        }
+        bytes += txn.len() as u64 + TXN_OVERHEAD;
+        if !continues_history(zxid, applied) || zxid > last || bytes > bytes_max {
+            return Ok(None);
+        }
+        applied = zxid;
         let record = TxnRecord::from_bytes(&txn);
         let record = record.map_err(|error| {
             layout_error(format!("failed to decode transaction {zxid}: {error}"))

@@ -14,7 +14,7 @@
 //! transactions, because the tree changes while it is written. Transactions are idempotent, so
 //! replaying them gives the correct tree.
 //!
-//! A snapshot is always written to `<name>.tmp`, fsynced and then renamed. A crash therefore cannot
+//! A snapshot is always written to a `.tmp` file, fsynced and renamed. A crash therefore cannot
 //! leave a partial file under the final name, which a purge might count as usable. Apache ZooKeeper
 //! writes periodic snapshots in place. Counterpart: `FileSnap`, `SnapStream`.
 
@@ -40,6 +40,9 @@ pub(crate) use read::read_snapshot_if_it_fits;
 pub(super) use read::{LoadedSnapshot, load};
 pub use read::{SalvagedSnapshot, read_snapshot};
 
+/// Suffix of a snapshot that is being written outside the storage thread, which may write a SNAP
+/// with the same zxid at the same time.
+pub(super) const BACKGROUND_TMP_SUFFIX: &str = ".background.tmp";
 /// Size in bytes of one read, and minimum size of one write.
 const IO_CHUNK_BYTES: usize = 512 * 1024;
 /// Maximum number of znodes that are encoded in one chunk.
@@ -132,7 +135,8 @@ pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<SnapshotFile>, StorageError>
 
 /// Returns true if `name` is a temporary snapshot file.
 pub(super) fn is_tmp(name: &str) -> bool {
-    name.strip_suffix(TMP_SUFFIX)
+    name.strip_suffix(BACKGROUND_TMP_SUFFIX)
+        .or_else(|| name.strip_suffix(TMP_SUFFIX))
         .is_some_and(|name| parse_name(name).is_some())
 }
 
@@ -170,6 +174,7 @@ pub struct SnapshotWriter<D: Disk> {
     disk: D,
     file: D::File,
     name: String,
+    tmp_name: String,
     tmp_path: PathBuf,
     /// Running checksum of the uncompressed bytes.
     adler: Adler32,
@@ -188,8 +193,18 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Errors
     /// If the file cannot be created.
     pub fn begin(disk: D, zxid: Zxid, compression: Compression) -> Result<Self, StorageError> {
+        Self::with_tmp_suffix(disk, zxid, compression, TMP_SUFFIX)
+    }
+
+    /// Works like [`Self::begin`], with a temporary file whose name ends in `tmp_suffix`.
+    pub(super) fn with_tmp_suffix(
+        disk: D,
+        zxid: Zxid,
+        compression: Compression,
+        tmp_suffix: &str,
+    ) -> Result<Self, StorageError> {
         let name = file_name(zxid, compression);
-        let tmp = format!("{name}{TMP_SUFFIX}");
+        let tmp = format!("{name}{tmp_suffix}");
         let tmp_path = disk.path(Dir::Snap, &tmp);
         let file = disk
             .create(Dir::Snap, &tmp)
@@ -200,6 +215,7 @@ impl<D: Disk> SnapshotWriter<D> {
             disk,
             file,
             name,
+            tmp_name: tmp,
             tmp_path,
             adler: Adler32::new(),
             encoder,
@@ -312,9 +328,8 @@ impl<D: Disk> SnapshotWriter<D> {
                 .sync()
                 .map_err(|e| StorageError::io("fsync", &self.tmp_path, e))?;
         }
-        let tmp = format!("{}{TMP_SUFFIX}", self.name);
         self.disk
-            .rename(Dir::Snap, &tmp, &self.name)
+            .rename(Dir::Snap, &self.tmp_name, &self.name)
             .map_err(|e| StorageError::io("rename", &self.tmp_path, e))?;
         if sync {
             self.disk
@@ -330,7 +345,7 @@ impl<D: Disk> SnapshotWriter<D> {
     /// If the file cannot be removed.
     pub fn abandon(self) -> Result<(), StorageError> {
         self.disk
-            .remove(Dir::Snap, &format!("{}{TMP_SUFFIX}", self.name))
+            .remove(Dir::Snap, &self.tmp_name)
             .map_err(|e| StorageError::io("remove", &self.tmp_path, e))
     }
 

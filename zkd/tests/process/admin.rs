@@ -161,7 +161,7 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
 /// Regression test: the transaction log was read while its last record was being written, and was
 /// reported as corrupt.
 #[test]
-fn a_snapshot_taken_while_clients_write_lacks_none_of_their_txns() {
+fn concurrent_snapshots_taken_while_clients_write_lack_none_of_their_txns() {
     let mut node = Node::standalone("");
     enable_admin(&node, "admin.rateLimiterIntervalInMS=0\n");
     node.start();
@@ -177,10 +177,12 @@ fn a_snapshot_taken_while_clients_write_lacks_none_of_their_txns() {
                 }
             }
         });
-        let take = |_| http(host, 8080, "GET /commands/snapshot", SUPER, b"");
-        let taken = (0..4).map(take).collect();
+        let take = move || http(host, 8080, "GET /commands/snapshot", SUPER, b"");
+        let taken = [(); 4]
+            .map(|()| scope.spawn(take))
+            .map(|thread| thread.join());
         stop.store(true, Ordering::Relaxed);
-        taken
+        taken.map(Result::unwrap).into()
     });
     for snapshot in snapshots {
         assert_eq!(snapshot.status, 200);

@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
@@ -33,12 +34,11 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The ensemble continues above the snapshot's epoch, and epochs have 31 bits.
 const RESTORED_SNAPSHOT_EPOCH_MAX: Epoch = Epoch(1 << 30);
 
-/// Snapshot file that is ready for download, with its temporary directory if it has one.
+/// Snapshot file that is open for download. It may already have been unlinked.
 struct SnapshotDownload {
     file: File,
     size: u64,
     last_zxid: Zxid,
-    scratch_dir: Option<ScratchDir>,
 }
 
 /// Temporary directory that is removed on drop.
@@ -77,28 +77,13 @@ pub(super) async fn handle_snapshot_command(
     let is_streaming = request
         .parameter("streaming")
         .is_none_or(|value| value.eq_ignore_ascii_case("true"));
-    let written = match server.snapshots.take().await {
-        Ok(written) => written,
-        Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-    };
-    let scratch = server.status.startup_config.data_dir.join("snapshot.admin");
-    let budget = MemoryBudget::from_config(&server.status.startup_config.load);
-    let work =
-        move |disk: &RealDisk| prepare_download(disk, &written, scratch, is_streaming, budget);
-    let copy = match server.snapshots.run_in_background(work).await {
-        Some(Ok(copy)) => copy,
-        Some(Err(error)) => {
-            metrics.snapshot_error_count.increment();
-            return failed(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
-        }
-        None => {
-            let error = "failed to prepare the snapshot: no worker thread is available";
-            return failed(StatusCode::INTERNAL_SERVER_ERROR, error);
-        }
+    let copy = match take_snapshot(server, is_streaming).await {
+        Ok(copy) => copy,
+        Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error),
     };
     let (last_zxid, size) = (copy.last_zxid, copy.size);
     let mut response = if is_streaming {
-        let body = Body::stream_file(copy.file, size, copy.scratch_dir);
+        let body = Body::stream_file(copy.file, size);
         http::response(StatusCode::OK, "application/octet-stream", body)
     } else {
         json_response(StatusCode::OK, &admin::bare_response(name, None))
@@ -112,6 +97,30 @@ pub(super) async fn handle_snapshot_command(
         headers.insert(key, value);
     }
     response
+}
+
+/// Takes a snapshot and opens it. Requests take turns, because they share the temporary directory,
+/// and a second snapshot with the same zxid replaces the file of the first.
+async fn take_snapshot(
+    server: &AdminServer,
+    is_streaming: bool,
+) -> Result<SnapshotDownload, String> {
+    let turn = Arc::clone(&server.snapshot_turn).lock_owned().await;
+    let (snapshots, metrics) = (server.snapshots.clone(), Arc::clone(&server.status.metrics));
+    let scratch = server.status.startup_config.data_dir.join("snapshot.admin");
+    let budget = MemoryBudget::from_config(&server.status.startup_config.load);
+    // The task keeps the turn until its work has ended, even if the client disconnects.
+    let task = tokio::spawn(async move {
+        let _turn = turn;
+        let written = snapshots.take().await.map_err(|error| error.to_string())?;
+        let work =
+            move |disk: &RealDisk| prepare_download(disk, &written, scratch, is_streaming, budget);
+        let copy = snapshots.run_in_background(work).await;
+        copy.ok_or("failed to prepare the snapshot: no worker thread is available")?
+            .inspect_err(|_| metrics.snapshot_error_count.increment())
+            .map_err(|error| error.to_string())
+    });
+    task.await.map_err(|error| error.to_string())?
 }
 
 /// Replaces the database with the uploaded snapshot. In an ensemble this runs on the leader, and
@@ -325,7 +334,7 @@ fn prepare_download(
 ) -> Result<SnapshotDownload, StorageError> {
     let is_consistent = snapshot.start_zxid == snapshot.end_zxid;
     if is_consistent || !is_streaming {
-        return open_download(disk, &snapshot.name, snapshot.end_zxid, None);
+        return open_download(disk, &snapshot.name, snapshot.end_zxid);
     }
     // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
@@ -339,35 +348,28 @@ fn prepare_download(
                     .to_owned(),
         });
     }
-    let bytes_max = 2 * budget.log_read_max();
     let tree = storage::rebuild_tree_at(
         disk,
         &snapshot.name,
         snapshot.start_zxid,
         snapshot.end_zxid,
-        bytes_max,
+        u64::MAX,
     )?;
     let tree = tree.ok_or_else(|| StorageError::Layout {
         path: disk.path(Dir::Snap, &snapshot.name),
         what: "the transaction log lacks some of the writes made during the snapshot; retry"
             .to_owned(),
     })?;
-    let scratch_dir = ScratchDir(scratch.clone());
+    let _scratch_dir = ScratchDir(scratch.clone());
     let scratch_disk = RealDisk::open(&scratch, &scratch, true)?;
     let name = storage::write_database(&scratch_disk, &tree)?;
-    open_download(
-        &scratch_disk,
-        &name,
-        tree.last_processed_zxid(),
-        Some(scratch_dir),
-    )
+    open_download(&scratch_disk, &name, tree.last_processed_zxid())
 }
 
 fn open_download(
     disk: &RealDisk,
     name: &str,
     last_zxid: Zxid,
-    scratch_dir: Option<ScratchDir>,
 ) -> Result<SnapshotDownload, StorageError> {
     let path = disk.path(Dir::Snap, name);
     let failed = |source| StorageError::Io {
@@ -381,6 +383,5 @@ fn open_download(
         file,
         size,
         last_zxid,
-        scratch_dir,
     })
 }

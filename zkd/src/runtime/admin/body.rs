@@ -28,12 +28,10 @@ impl From<String> for Body {
 }
 
 impl Body {
-    /// Streams the first `size` bytes of `file`. A blocking thread reads ahead of the client and
-    /// drops `guard` when it finishes.
-    pub(super) fn stream_file(file: File, size: u64, guard: impl Send + 'static) -> Self {
+    /// Streams the first `size` bytes of `file`. A blocking thread reads ahead of the client.
+    pub(super) fn stream_file(file: File, size: u64) -> Self {
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         tokio::task::spawn_blocking(move || {
-            let _guard = guard;
             let mut file = file.take(size);
             loop {
                 let mut chunk = Vec::with_capacity(CHUNK_BYTES);

@@ -38,6 +38,8 @@ pub(super) struct AdminServer {
     pub(super) status: Arc<StatusSource>,
     diagnostics: Arc<Diagnostics>,
     pub(super) snapshots: SnapshotHandle,
+    /// Held while the file for a `snapshot` command is prepared.
+    pub(super) snapshot_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) snapshot_rate: RateLimiter,
     pub(super) restore_rate: RateLimiter,
     /// The text of the configuration that the server was started with.
@@ -136,6 +138,7 @@ impl AdminServer {
             status,
             diagnostics,
             snapshots,
+            snapshot_turn: Arc::default(),
             snapshot_rate: RateLimiter::new(interval_ms),
             restore_rate: RateLimiter::new(interval_ms),
             initial_config: initial.map(|text| crate::config::without_secrets(&text)),

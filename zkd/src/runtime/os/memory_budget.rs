@@ -51,11 +51,6 @@ impl MemoryBudget {
         }
     }
 
-    /// Bytes of transactions that may be read from the log files at once.
-    pub(crate) fn log_read_max(self) -> u64 {
-        self.reserve_above_soft_limit / 8
-    }
-
     /// Returns the limits of replication in an ensemble of `members` servers. A learner that is
     /// behind costs its window twice: in its send queue, and as a chunk of the transaction log.
     pub(crate) fn flow_limits(self, members: usize) -> FlowLimits {

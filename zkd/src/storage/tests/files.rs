@@ -100,10 +100,15 @@ fn purge_removes_markers_and_open_removes_tmp_snapshots() {
     let disk = captured_disk("A-393/s3");
     disk.put(Dir::Log, "synced.100000001", b"");
     disk.put(Dir::Snap, "snapshot.300000031.tmp", b"");
+    disk.put(Dir::Snap, "snapshot.5.gz.background.tmp", b"");
     purge(&disk, 3).unwrap();
     assert!(disk.open(Dir::Log, "synced.100000001").is_err());
     open(&disk).unwrap();
     assert!(disk.open(Dir::Snap, "snapshot.300000031.tmp").is_err());
+    assert!(
+        disk.open(Dir::Snap, "snapshot.5.gz.background.tmp")
+            .is_err()
+    );
 }
 
 #[test]
@@ -178,6 +183,33 @@ fn tree_at_replays_the_log_and_checks_the_digest() {
     assert_eq!(from(&snapshot).unwrap().unwrap().digest(), digest);
     assert!(from("snapshot.0").is_err());
     assert!(read_snapshot(&disk, &snapshot).unwrap().newest_zxid() >= Zxid(begun));
+}
+
+/// Regression test: the admin command `snapshot` failed if the first write after an election or a
+/// SNAP arrived while it ran.
+#[test]
+fn tree_at_needs_exactly_the_txns_after_the_snapshot() {
+    let (name, last, _, begun, digest) = APACHE_DIRS[0];
+    let (source, snapshot) = (captured_disk(name), format!("snapshot.{begun:x}"));
+    let (begun, last) = (Zxid(begun), Zxid(last));
+    let txns = txns_between(&source, begun, last, u64::MAX)
+        .unwrap()
+        .unwrap();
+    let rebuilt = |txns: &[(Zxid, Bytes)], bytes_max| {
+        let disk = disk_with_log(&[]);
+        disk.put(Dir::Snap, &snapshot, &source.get(Dir::Snap, &snapshot));
+        let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, begun);
+        for (zxid, txn) in txns {
+            writer.append(*zxid, txn).unwrap();
+        }
+        writer.sync().unwrap();
+        let tree = rebuild_tree_at(&disk, &snapshot, begun, last, bytes_max).unwrap();
+        tree.map(|tree| tree.digest())
+    };
+    assert_eq!(rebuilt(&txns, u64::MAX), Some(digest));
+    assert_eq!(rebuilt(&txns[1..], u64::MAX), None);
+    assert_eq!(rebuilt(&txns[..txns.len() - 1], u64::MAX), None);
+    assert_eq!(rebuilt(&txns, 1), None);
 }
 
 #[test]

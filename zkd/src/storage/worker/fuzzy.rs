@@ -8,6 +8,7 @@
 use parking_lot::RwLock;
 
 use crate::ids::Zxid;
+use crate::storage::snapshot::BACKGROUND_TMP_SUFFIX;
 use crate::storage::{Compression, Disk, SnapshotWriter, StorageError, StorageOptions};
 use crate::tree::{DataTree, SnapshotCursor};
 
@@ -49,25 +50,44 @@ impl<D: Disk> FuzzySnapshot<D> {
     /// # Errors
     /// If the file cannot be created.
     pub fn begin(disk: D, zxid: Zxid, compression: Compression) -> Result<Self, StorageError> {
-        Ok(Self {
-            writer: Some(SnapshotWriter::begin(disk, zxid, compression)?),
-            cursor: SnapshotCursor::new(),
-            start_zxid: zxid,
-            chunk: Vec::new(),
-            has_digest: true,
-        })
+        let writer = SnapshotWriter::begin(disk, zxid, compression)?;
+        Ok(Self::new(writer, zxid, true))
     }
 
     /// Works like [`Self::begin`], in the format that `options` select. Apache ZooKeeper with
     /// `digest.enabled=false` rejects a snapshot that has a digest.
-    pub(crate) fn with_options(
+    pub(super) fn with_options(
         disk: D,
         zxid: Zxid,
         options: &StorageOptions,
     ) -> Result<Self, StorageError> {
-        let mut snapshot = Self::begin(disk, zxid, options.compression)?;
-        snapshot.has_digest = options.digest_enabled;
-        Ok(snapshot)
+        let writer = SnapshotWriter::begin(disk, zxid, options.compression)?;
+        Ok(Self::new(writer, zxid, options.digest_enabled))
+    }
+
+    /// Works like [`Self::with_options`], for a thread that runs beside the storage thread.
+    pub(crate) fn in_background(
+        disk: D,
+        zxid: Zxid,
+        options: &StorageOptions,
+    ) -> Result<Self, StorageError> {
+        let writer = SnapshotWriter::with_tmp_suffix(
+            disk,
+            zxid,
+            options.compression,
+            BACKGROUND_TMP_SUFFIX,
+        )?;
+        Ok(Self::new(writer, zxid, options.digest_enabled))
+    }
+
+    fn new(writer: SnapshotWriter<D>, start_zxid: Zxid, has_digest: bool) -> Self {
+        Self {
+            writer: Some(writer),
+            cursor: SnapshotCursor::new(),
+            start_zxid,
+            chunk: Vec::new(),
+            has_digest,
+        }
     }
 
     /// Writes up to `max_nodes` znodes. The tree is locked only while they are encoded. `is_wanted`
