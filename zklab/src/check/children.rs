@@ -70,7 +70,7 @@ fn check_listed_child(
 ) {
     if let Some(last) = timeline.last_change_at_or_before(child, state)
         && last.change == Change::Deleted
-        && timeline.count_unknown_ops_before(child, index) == 0
+        && !timeline.may_be_created(child, timeline.history.ops[index.get()].t1)
     {
         let what = || {
             let span = ZxidSpan {

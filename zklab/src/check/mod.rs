@@ -16,6 +16,7 @@ mod children;
 mod ephemerals;
 mod explain;
 pub mod logs;
+mod mutations;
 mod parent_index;
 mod persistent_watches;
 mod real_time;

@@ -234,5 +234,5 @@ fn are_all_triggers_known(
     let parent = timeline.parents.parent(path);
     event_type == WatchEventType::Changed
         && !timeline.has_unknown_ops(path)
-        && parent.is_some_and(|parent| timeline.parents.are_all_child_changes_known(parent))
+        && parent.is_some_and(|parent| timeline.are_all_child_changes_known(parent))
 }

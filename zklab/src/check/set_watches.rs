@@ -164,10 +164,10 @@ fn report_if_event_unexplained(
     let op = &timeline.history.ops[index.get()];
     let parent = timeline.parents.parent(part.path);
     let is_certain = match part.kind {
-        OpKind::Children => timeline.parents.are_all_child_changes_known(part.path),
+        OpKind::Children => timeline.are_all_child_changes_known(part.path),
         _ => {
             !timeline.has_unknown_ops(part.path)
-                && parent.is_some_and(|parent| timeline.parents.are_all_child_changes_known(parent))
+                && parent.is_some_and(|parent| timeline.are_all_child_changes_known(parent))
         }
     };
     let has_cause = match part.kind {

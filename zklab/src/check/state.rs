@@ -9,6 +9,7 @@ use zkd::ids::Zxid;
 
 use super::bounds::{UNBOUNDED, ZxidSpan, has_no_zxid};
 use super::children::check_listing;
+use super::mutations::check_mutations;
 use super::timeline::{Change, Mutation, Timeline, writes_to};
 use super::{Findings, Rule, op_index};
 use crate::history::{History, Op, OpIndex, OpKind, Outcome, PathId};
@@ -135,15 +136,6 @@ fn check_response(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &m
         (OpKind::Set | OpKind::Delete, Outcome::Failed(-103)) => {
             check_bad_version(timeline, path, before, index, op.expected, findings);
         }
-        (OpKind::Set, Outcome::Ok) if op.expected >= 0 && op.version != op.expected + 1 => {
-            let what = || {
-                format!(
-                    "a setData that expected version {} was acknowledged with version {}",
-                    op.expected, op.version
-                )
-            };
-            findings.report(Rule::AckedWrites, what, &[index]);
-        }
         _ => {}
     }
 }
@@ -162,7 +154,7 @@ fn check_node_exists(
         && !timeline
             .changes_within(path, before)
             .any(|m| m.change == Change::Created)
-        && timeline.count_unknown_ops_before(path, index) == 0
+        && !timeline.may_be_created(path, timeline.history.ops[index.get()].t1)
     {
         let what = || {
             format!(
@@ -189,7 +181,9 @@ fn check_bad_version(
     if let Some(last) = timeline.last_change_at_or_before(path, before.from)
         && version_after(last.change) == Some(expected)
         && timeline.changes_within(path, before).next().is_none()
-        && timeline.count_unknown_ops_before(path, index) == 0
+        && let until = timeline.history.ops[index.get()].t1
+        && timeline.count_unknown(path, OpKind::Set, until) == 0
+        && !timeline.may_be_created(path, until)
     {
         let what = || {
             format!(
@@ -278,7 +272,7 @@ fn check_observed(timeline: &Timeline<'_>, seen: &ObservedZnode, findings: &mut 
         } else if last.zxid == seen.mzxid {
             if version_after(last.change).is_some_and(|version| version != seen.version) {
                 let what = format!(
-                    "{path} at {} has version {}, which differs from the acknowledged version",
+                    "{path} at {} has version {}, which differs from the version in another response",
                     last.zxid, seen.version
                 );
                 report(rule, what, Some(last.op));
@@ -396,128 +390,6 @@ pub(super) fn check_reported_missing(
     };
     let rule = violated_rule(timeline, last, span.from, Rule::Reads);
     findings.report(rule, what, &[last.op, by]);
-}
-
-/// Returns the violated rule and the witness for a mutation that is inconsistent with `previous`.
-///
-/// A rejected multi between the two is the likely cause if `may_be_partial` is set. A partly
-/// applied multi can explain an extra change, but not a lost one.
-fn violated_rule_and_witness(
-    timeline: &Timeline<'_>,
-    previous: Option<&Mutation>,
-    mutation: &Mutation,
-    may_be_partial: bool,
-) -> (Rule, Vec<OpIndex>) {
-    let since = previous.map_or(Zxid::ZERO, |previous| previous.zxid);
-    let multi = timeline
-        .rejected_multi(mutation.path, since, mutation.zxid)
-        .filter(|_| may_be_partial);
-    let rule = if multi.is_some() {
-        Rule::Multi
-    } else {
-        Rule::AckedWrites
-    };
-    let first = previous.iter().map(|previous| previous.op).chain(multi);
-    (rule, first.chain([mutation.op]).collect())
-}
-
-/// Describes two acknowledged writes whose versions are not consecutive.
-fn describe_bad_version(
-    name: &str,
-    version: i32,
-    mutation: &Mutation,
-    before: i32,
-    previous: Option<&Mutation>,
-) -> String {
-    let at = mutation.zxid;
-    let since = previous.map_or_else(String::new, |previous| format!(" at {}", previous.zxid));
-    if version == before {
-        format!(
-            "{name} got version {version} at {at}, although an acknowledged write had already given \
-             it this version{since}: that write was lost"
-        )
-    } else if version < before {
-        format!(
-            "{name} got version {version} at {at}, although an acknowledged write had already given \
-             it version {before}{since}: that write was lost"
-        )
-    } else {
-        format!(
-            "{name} got version {version} at {at}, but the previous write gave it version \
-             {before}{since}: it was changed by a write that was never acknowledged"
-        )
-    }
-}
-
-/// Checks that the known writes to one znode are consistent: versions neither repeat nor skip, and
-/// creates and deletes alternate.
-fn check_mutations(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Findings<'_>) {
-    let history = timeline.history;
-    let name = history.path_text(mutations[0].path);
-    let may_be_deleted =
-        timeline.may_be_deleted(mutations[0].path, Zxid::ZERO, UNBOUNDED, u64::MAX);
-    let mut previous: Option<&Mutation> = None;
-    let mut version = None;
-    // Each unknown operation can explain only one skipped version.
-    let mut skipped = 0;
-    for mutation in mutations {
-        findings.count_case(Rule::AckedWrites);
-        let unknown = timeline.count_unknown_ops_before(mutation.path, mutation.op);
-        let certain = unknown == 0;
-        // If unknown operations deleted and re-created the znode, its version restarts at 0.
-        let may_restart = !certain && may_be_deleted;
-        let at = mutation.zxid;
-        let mut report = |what: String, may_be_partial: bool| {
-            let (rule, witness) =
-                violated_rule_and_witness(timeline, previous, mutation, may_be_partial);
-            findings.report(rule, || what, &witness);
-        };
-        let gone = previous.is_some_and(|previous| previous.change == Change::Deleted);
-        match mutation.change {
-            Change::Created => {
-                let was_ephemeral = timeline
-                    .last_create_at_or_before(mutation.path, Zxid(mutation.zxid.0 - 1))
-                    .is_some_and(|birth| history.ops[birth.op.get()].ephemeral);
-                let since = previous.map_or(mutation.zxid, |previous| previous.zxid);
-                let was_deleted =
-                    timeline.may_have_acked_delete_between(mutation.path, since, mutation.zxid);
-                if certain && previous.is_some() && !gone && !was_ephemeral && !was_deleted {
-                    report(
-                        format!("{name} was created at {at} although it already existed"),
-                        true,
-                    );
-                }
-                version = Some(0);
-            }
-            Change::Set(actual) => {
-                if certain && gone {
-                    let what = format!("{name} was set at {at} after it had been deleted");
-                    report(what, true);
-                }
-                let next = version.map(|version: i32| version.wrapping_add(1));
-                if let Some(next) = next.filter(|_| actual >= 0 && !gone && !may_restart) {
-                    let gap = actual.saturating_sub(next);
-                    if (0..=(unknown - skipped).max(0)).contains(&gap) {
-                        skipped += gap;
-                    } else {
-                        let what = describe_bad_version(name, actual, mutation, next - 1, previous);
-                        report(what, actual >= next);
-                    }
-                }
-                version = if actual >= 0 { Some(actual) } else { next };
-            }
-            Change::Deleted => {
-                if certain && gone {
-                    report(
-                        format!("{name} was deleted at {at} although it did not exist"),
-                        true,
-                    );
-                }
-                version = None;
-            }
-        }
-        previous = Some(mutation);
-    }
 }
 
 /// Checks that the final state contains every znode that must still exist.

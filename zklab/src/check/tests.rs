@@ -2,6 +2,7 @@
 
 mod model;
 mod third_party_client;
+mod unknown_writes;
 mod watches;
 
 use zkd::ids::{SessionId, Zxid};
@@ -127,52 +128,6 @@ fn accepts_valid_register_and_names_rule_for_each_corruption() {
 }
 
 #[test]
-fn unknown_write_explains_only_responses_after_it_was_sent() {
-    let gap = stat(op(2, 2, (30, 40), OpKind::Set, "/r", 3), 1, 3, 2, 2);
-    let mut rejected = with_outcome(
-        op(2, 2, (30, 40), OpKind::Set, "/r", 3),
-        Outcome::Failed(-103),
-    );
-    rejected.expected = 0;
-    for (suspect, rule) in [(gap, Rule::AckedWrites), (rejected, Rule::Reads)] {
-        let with_unknown_at = |t0| {
-            let unknown = with_outcome(op(3, 3, (t0, 0), OpKind::Set, "/r", 0), Outcome::Unknown);
-            violated(&ops(vec![register().remove(0), suspect.clone(), unknown]))
-        };
-        assert_eq!(with_unknown_at(40), []);
-        assert_eq!(with_unknown_at(41), [rule]);
-    }
-}
-
-#[test]
-fn unknown_multi_explains_gap_only_in_znodes_that_it_writes() {
-    let with = |kind| {
-        let create = op(1, 1, (10, 20), OpKind::Create, "/a", 1);
-        let mut multi = with_outcome(op(2, 2, (25, 0), OpKind::Multi, "", 0), Outcome::Unknown);
-        multi.parts = pair_parts(kind, -1);
-        let gap = stat(op(3, 1, (30, 40), OpKind::Set, "/a", 3), 1, 3, 2, 3);
-        violated(&ops(vec![create, multi, gap]))
-    };
-    assert_eq!(with(OpKind::Set), []);
-    assert_eq!(with(OpKind::Check), [Rule::AckedWrites]);
-}
-
-#[test]
-fn unknown_write_explains_only_one_skipped_version() {
-    let with = |first, second| {
-        violated(&ops(vec![
-            register().remove(0),
-            with_outcome(op(2, 2, (25, 0), OpKind::Set, "/r", 0), Outcome::Unknown),
-            stat(op(3, 1, (30, 40), OpKind::Set, "/r", 3), 1, 3, first, 3),
-            stat(op(4, 1, (50, 60), OpKind::Set, "/r", 5), 1, 5, second, 4),
-        ]))
-    };
-    assert_eq!(with(2, 3), []);
-    assert_eq!(with(1, 3), []);
-    assert_eq!(with(2, 4), [Rule::AckedWrites]);
-}
-
-#[test]
 fn final_zxid_below_acknowledged_write_is_violation() {
     let end = |zxid| {
         let mut history = ops(register());
@@ -201,33 +156,6 @@ fn out_of_order_responses_violate_session_fifo() {
         .unwrap();
     assert_eq!(violation.witness, [3, 2]);
     assert!(violation.lines[0].contains("set /r"), "{violation:?}");
-}
-
-#[test]
-fn unknown_write_is_unconstrained_until_observed() {
-    let mut lines = register();
-    lines.push(with_outcome(
-        op(6, 5, (85, u64::MAX), OpKind::Set, "/r", 0),
-        Outcome::Unknown,
-    ));
-    assert_eq!(violated(&ops(lines.clone())), []);
-    lines.push(stat(op(7, 3, (90, 95), OpKind::Get, "/r", 4), 1, 4, 3, 6));
-    assert_eq!(
-        violated(&ops(lines.clone())),
-        [],
-        "the write took effect at zxid 4"
-    );
-    // Once observed, the write must be visible to other clients too.
-    let mut stays = lines.clone();
-    stays.push(stat(op(8, 1, (96, 99), OpKind::Get, "/r", 5), 1, 3, 2, 3));
-    assert_eq!(violated(&ops(stays)), [Rule::Reads]);
-    // The write must be ordered after every response that arrived before it was sent.
-    let mut early = lines.clone();
-    early.push(op(8, 1, (81, 84), OpKind::Create, "/y", 4));
-    assert!(violated(&ops(early)).contains(&Rule::ZxidOrder));
-    // The write must not be applied twice.
-    lines.push(stat(op(8, 1, (96, 99), OpKind::Get, "/r", 5), 1, 5, 4, 6));
-    assert_eq!(violated(&ops(lines)), [Rule::AckedWrites]);
 }
 
 #[test]

@@ -4,7 +4,8 @@
 //! returned its value; the accompanying `Stat` gives the zxid. Closing a session deletes its
 //! ephemerals. Writes that may or may not have taken effect are in `unobserved_unanswered_writes`.
 //! Acknowledged deletes whose zxid is hidden are in `deletes_with_zxid_range`, with the range of
-//! their possible zxids.
+//! their possible zxids. A killed workload does not record its last operations, so from the first
+//! missing operation on, any write may have taken effect.
 
 use hashbrown::HashMap;
 use std::sync::OnceLock;
@@ -51,11 +52,14 @@ pub(super) struct Timeline<'h> {
     /// Writes without a response whose value was observed, with the zxid and the path at which it
     /// was observed.
     observed_unanswered_writes: HashMap<OpIndex, (Zxid, PathId)>,
+    /// Version that was read together with the value of a write without a response.
+    observed_versions: HashMap<(OpIndex, PathId), i32>,
     /// Writes whose value was observed at two different zxids, with the second zxid.
     pub(super) applied_twice: Vec<(OpIndex, Zxid)>,
-    /// For each znode, the writes without a response whose value was never observed, sorted by send
-    /// time.
-    unobserved_unanswered_writes: HashMap<PathId, Vec<OpIndex>>,
+    /// For each znode, the writes without a response whose value was never observed.
+    unobserved_unanswered_writes: HashMap<PathId, UnknownWrites>,
+    /// Time from which operations are missing in the history of a killed workload.
+    unrecorded_since_us: Option<u64>,
     /// Acknowledged deletes for which only a range of zxids is known.
     deletes_with_zxid_range: HashMap<PathId, DeleteSpans>,
     /// Maps an operation id to its index.
@@ -71,6 +75,14 @@ pub(super) struct Timeline<'h> {
 
 /// Entry of `by_id` for an id that no operation has.
 const NO_OP: u32 = u32::MAX;
+
+/// Writes to one znode that may or may not have taken effect.
+#[derive(Debug, Default)]
+struct UnknownWrites {
+    /// Sorted send times of the creates, sets and deletes.
+    sent: HashMap<OpKind, Vec<u64>>,
+    has_ephemeral_create: bool,
+}
 
 /// Deletes of one znode for which only a range of zxids is known.
 #[derive(Debug, Default)]
@@ -166,7 +178,9 @@ impl<'h> Timeline<'h> {
             latest_create_index: Vec::new(),
             path_start_indexes: Vec::new(),
             observed_unanswered_writes: HashMap::new(),
+            observed_versions: HashMap::new(),
             applied_twice: Vec::new(),
+            unrecorded_since_us: None,
             unobserved_unanswered_writes: HashMap::new(),
             deletes_with_zxid_range: HashMap::new(),
             by_id: index_by_id(history),
@@ -175,8 +189,21 @@ impl<'h> Timeline<'h> {
             changes_by_zxid: OnceLock::new(),
             multi_effects: OnceLock::new(),
         };
+        timeline.unrecorded_since_us = timeline.find_first_unrecorded_us();
         timeline.resolve_unknown_writes();
         timeline
+    }
+
+    /// Returns the earliest send time of an operation that an incomplete history lacks. Operations
+    /// get consecutive ids when they are sent, and are recorded when they end.
+    fn find_first_unrecorded_us(&self) -> Option<u64> {
+        if self.history.end.is_some() {
+            return None;
+        }
+        let ops = &self.history.ops;
+        let missing = (1..=op_index(ops.len()).0).find(|id| self.op_that_wrote(*id).is_none())?;
+        let previous = self.op_that_wrote(missing - 1);
+        Some(previous.map_or(0, |index| ops[index.get()].t0))
     }
 
     /// Completes the timeline by collecting and sorting all changes.
@@ -216,13 +243,13 @@ impl<'h> Timeline<'h> {
             .ops
             .iter()
             .filter(|op| op.kind == OpKind::Get && op.outcome == Outcome::Ok)
-            .filter_map(|op| Some((op.path?, op.value, op.mzxid)));
+            .filter_map(|op| Some((op.path?, op.value, op.mzxid, op.version)));
         let finals = self
             .history
             .finals
             .iter()
-            .map(|f| (f.path, f.value, f.mzxid));
-        for (path, value, mzxid) in seen.chain(finals) {
+            .map(|f| (f.path, f.value, f.mzxid, f.version));
+        for (path, value, mzxid, version) in seen.chain(finals) {
             let Some(writer) = self.op_that_wrote(value) else {
                 continue;
             };
@@ -230,6 +257,9 @@ impl<'h> Timeline<'h> {
             if op.has_response() || !writes_to(self.history, op, path) {
                 continue;
             }
+            self.observed_versions
+                .entry((writer, path))
+                .or_insert(version);
             let (zxid, _) = *self
                 .observed_unanswered_writes
                 .entry(writer)
@@ -259,11 +289,14 @@ impl<'h> Timeline<'h> {
                 None if op.outcome == Outcome::Ok => {
                     self.add_delete_without_zxid(op, index, responses)
                 }
-                None => self.add_unknown(op, index),
+                None => self.add_unknown(op),
             }
         }
-        for ops in self.unobserved_unanswered_writes.values_mut() {
-            ops.sort_by_key(|index| self.history.ops[index.get()].t0);
+        for writes in self.unobserved_unanswered_writes.values_mut() {
+            writes
+                .sent
+                .values_mut()
+                .for_each(|times| times.sort_unstable());
         }
         for deletes in self.deletes_with_zxid_range.values_mut() {
             deletes.sort();
@@ -288,6 +321,7 @@ impl<'h> Timeline<'h> {
     }
 
     fn add(&mut self, op: &Op, index: OpIndex, zxid: Zxid) {
+        let first = self.mutations.len();
         let mut push = |path: Option<PathId>, kind: OpKind, version: i32| {
             let change = match kind {
                 OpKind::Create => Change::Created,
@@ -315,14 +349,24 @@ impl<'h> Timeline<'h> {
                 .map(|(_, path)| *path);
             push(op.made.or(resolved).or(op.path), op.kind, op.version);
         }
+        if op.has_response() {
+            return;
+        }
+        // If a multi changes a znode more than once, a read shows only the last change.
+        for mutation in self.mutations[first..].iter_mut().rev() {
+            if let Some(observed) = self.observed_versions.remove(&(index, mutation.path))
+                && let Change::Set(version) = &mut mutation.change
+            {
+                *version = observed;
+            }
+        }
     }
 
-    fn add_unknown(&mut self, op: &Op, index: OpIndex) {
-        for path in written_paths(self.history, op) {
-            self.unobserved_unanswered_writes
-                .entry(path)
-                .or_default()
-                .push(index);
+    fn add_unknown(&mut self, op: &Op) {
+        for (path, kind) in writes_of(self.history, op) {
+            let writes = self.unobserved_unanswered_writes.entry(path).or_default();
+            writes.sent.entry(kind).or_default().push(op.t0);
+            writes.has_ephemeral_create |= op.ephemeral;
         }
     }
 
@@ -426,7 +470,7 @@ impl<'h> Timeline<'h> {
                 && op.failed_with_error_txn()
                 && op.zxid > after
                 && op.zxid < before
-                && written_paths(history, op).any(|written| written == path)
+                && writes_of(history, op).any(|(written, _)| written == path)
         });
         found.map(op_index)
     }
@@ -462,18 +506,34 @@ impl<'h> Timeline<'h> {
         self.unobserved_unanswered_writes.contains_key(&path)
     }
 
-    /// Counts the unknown operations that may have changed the znode before the operation `index`.
-    /// Those sent after its response arrived do not count.
-    pub(super) fn count_unknown_ops_before(&self, path: PathId, index: OpIndex) -> i32 {
-        let count = self
-            .unobserved_unanswered_writes
-            .get(&path)
-            .map_or(0, |doubts| {
-                let ops = &self.history.ops;
-                let op = &ops[index.get()];
-                doubts.partition_point(|other| !op.has_response() || ops[other.get()].t0 <= op.t1)
-            });
+    /// Returns true if every create and delete of a child of `dir` is known.
+    pub(super) fn are_all_child_changes_known(&self, dir: PathId) -> bool {
+        self.unrecorded_since_us.is_none() && self.parents.are_all_child_changes_known(dir)
+    }
+
+    /// Counts the unknown creates, sets or deletes of a znode that were sent by the time `until`.
+    pub(super) fn count_unknown(&self, path: PathId, kind: OpKind, until: u64) -> i32 {
+        if self.unrecorded_since_us.is_some_and(|since| since <= until) {
+            return i32::MAX;
+        }
+        let writes = self.unobserved_unanswered_writes.get(&path);
+        let times = writes.and_then(|writes| writes.sent.get(&kind));
+        let count = times.map_or(0, |times| times.partition_point(|sent| *sent <= until));
         i32::try_from(count).unwrap_or(i32::MAX)
+    }
+
+    /// Returns true if an unknown create of the znode was sent by the time `until`.
+    pub(super) fn may_be_created(&self, path: PathId, until: u64) -> bool {
+        self.count_unknown(path, OpKind::Create, until) > 0
+    }
+
+    /// Returns true if the znode may be an ephemeral at `zxid`, so that it can disappear without a
+    /// delete.
+    pub(super) fn may_be_ephemeral(&self, path: PathId, zxid: Zxid) -> bool {
+        let known = self.last_create_at_or_before(path, zxid);
+        let unknown = self.unobserved_unanswered_writes.get(&path);
+        known.is_some_and(|create| self.history.ops[create.op.get()].ephemeral)
+            || unknown.is_some_and(|writes| writes.has_ephemeral_create)
     }
 
     /// Returns true if the znode may have been deleted at an unknown zxid between `after` and
@@ -485,31 +545,9 @@ impl<'h> Timeline<'h> {
         state: Zxid,
         until: u64,
     ) -> bool {
-        if self.may_have_acked_delete_between(path, after, state) {
-            return true;
-        }
-        self.unknown_ops_of(path).any(|index| {
-            let op = &self.history.ops[index.get()];
-            let deletes = op.kind == OpKind::Delete
-                || self
-                    .history
-                    .parts_of(op)
-                    .iter()
-                    .any(|part| part.path == path && part.kind == OpKind::Delete);
-            deletes && op.t0 <= until
-        })
-    }
-
-    /// Returns true if an acknowledged delete with a hidden zxid may lie between `after` and
-    /// `until`.
-    pub(super) fn may_have_acked_delete_between(
-        &self,
-        path: PathId,
-        after: Zxid,
-        until: Zxid,
-    ) -> bool {
-        let deletes = self.deletes_with_zxid_range.get(&path);
-        deletes.is_some_and(|deletes| deletes.may_be_between(after, until))
+        let acknowledged = self.deletes_with_zxid_range.get(&path);
+        acknowledged.is_some_and(|deletes| deletes.may_be_between(after, state))
+            || self.count_unknown(path, OpKind::Delete, until) > 0
     }
 
     /// Returns a delete that certainly took effect after the zxid `created` and at or before
@@ -551,15 +589,6 @@ impl<'h> Timeline<'h> {
         let last = (self.path_start_indexes[path.0 as usize] as usize + before).checked_sub(1)?;
         let index = self.latest_create_index[last].filter(|_| before > 0)?;
         self.mutations.get(index as usize)
-    }
-
-    /// Returns the unknown operations that may have changed this znode.
-    pub(super) fn unknown_ops_of(&self, path: PathId) -> impl Iterator<Item = OpIndex> {
-        self.unobserved_unanswered_writes
-            .get(&path)
-            .into_iter()
-            .flatten()
-            .copied()
     }
 
     /// Returns the zxid of a write that is known to have been applied, or of its error transaction.
@@ -619,13 +648,14 @@ fn index_by_id(history: &History) -> Vec<u32> {
     table
 }
 
-/// Returns the znodes that a write changes if it succeeds. A `check` in a multi changes nothing.
-fn written_paths(history: &History, op: &Op) -> impl Iterator<Item = PathId> {
+/// Returns the creates, sets and deletes that a write consists of. A `check` in a multi changes
+/// nothing.
+fn writes_of(history: &History, op: &Op) -> impl Iterator<Item = (PathId, OpKind)> {
     let parts = history.parts_of(op).iter();
     parts
-        .filter(|part| part.kind.is_write())
-        .map(|part| part.path)
-        .chain(op.path.filter(|_| op.kind != OpKind::Multi))
+        .map(|part| (part.path, part.kind))
+        .chain(op.path.map(|path| (path, op.kind)))
+        .filter(|(_, kind)| matches!(kind, OpKind::Create | OpKind::Set | OpKind::Delete))
 }
 
 /// Returns true if the operation could have written its value to `path`.

@@ -62,7 +62,7 @@ fn set_watches_reports_missed_changes() {
     let with = |request: OpLine<'static>, events: &[HistoryLine<'static>]| {
         let mut ops = register();
         // Mention the root, so that the checker knows the parent of /r.
-        ops.push(op(9, 4, (81, 82), OpKind::Sync, "/", 3));
+        ops.push(op(7, 4, (81, 82), OpKind::Sync, "/", 3));
         ops.push(request);
         violated_rules(ops, events)
     };
