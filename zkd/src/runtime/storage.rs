@@ -84,7 +84,14 @@ pub(super) enum Job {
 }
 
 /// Channel on which the result of a requested snapshot is sent.
-type SnapshotReply = oneshot::Sender<Result<WrittenSnapshot, SnapshotError>>;
+type SnapshotReply = oneshot::Sender<Result<(WrittenSnapshot, SnapshotPause), SnapshotError>>;
+
+/// Guard that skips periodic snapshots. They could replace a requested snapshot's file, or let a
+/// purge remove the logs that it needs.
+#[derive(Debug)]
+pub(super) struct SnapshotPause {
+    _snapshot_lock: Arc<Mutex<()>>,
+}
 
 /// Handle for taking and restoring snapshots through the storage thread.
 #[derive(Clone)]
@@ -92,7 +99,7 @@ pub(super) struct SnapshotHandle(JobQueue);
 
 impl SnapshotHandle {
     /// Takes a new snapshot, or returns why that failed.
-    pub(super) async fn take(&self) -> Result<WrittenSnapshot, SnapshotError> {
+    pub(super) async fn take(&self) -> Result<(WrittenSnapshot, SnapshotPause), SnapshotError> {
         let (reply, result) = oneshot::channel();
         self.0.push(Job::Snapshot(reply));
         result.await.unwrap_or(Err(SnapshotError::ShuttingDown))
@@ -357,7 +364,7 @@ impl Worker {
         self.host.last_fsync_duration < INLINE_FSYNC_LATENCY_MAX && !self.is_snapshotting()
     }
 
-    /// Returns true if a snapshot is being written or waits for its turn.
+    /// Returns true if a snapshot is being written, waits for its turn, or is prepared for download.
     fn is_snapshotting(&self) -> bool {
         Arc::strong_count(&self.snapshot_lock) > 1
     }
@@ -504,7 +511,13 @@ impl Worker {
                 drop(guard);
                 if let Some(reply) = reply {
                     let _ = reply.send(match result {
-                        Ok(written) => written.ok_or(SnapshotError::TreeUnconfirmed),
+                        Ok(Some(written)) => Ok((
+                            written,
+                            SnapshotPause {
+                                _snapshot_lock: lock,
+                            },
+                        )),
+                        Ok(None) => Err(SnapshotError::TreeUnconfirmed),
                         Err(error) => Err(error.into()),
                     });
                 }
@@ -622,7 +635,12 @@ mod tests {
         let early = result.try_recv().unwrap_err();
         assert_eq!(early, oneshot::error::TryRecvError::Empty);
         drop(guard);
-        assert_eq!(result.blocking_recv().unwrap().unwrap().name, "snapshot.0");
+        drop(previous);
+        let (written, pause) = result.blocking_recv().unwrap().unwrap();
+        assert_eq!(written.name, "snapshot.0");
+        assert!(worker.is_snapshotting());
+        drop(pause);
+        assert!(!worker.is_snapshotting());
     }
 
     #[test]

@@ -49,6 +49,7 @@ pub use integrity::IntegrityError;
 pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use recovery_note::RecoveryNote;
 pub use restore::rebuild_tree_at;
+pub(crate) use restore::rebuild_tree_if_it_fits;
 pub use snapshot::{Compression, SalvagedSnapshot, SnapshotWriter, read_snapshot};
 pub(crate) use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
 pub use txn_log::{LogReader, LogRecord};

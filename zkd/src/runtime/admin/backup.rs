@@ -112,7 +112,13 @@ async fn take_snapshot(
     // The task keeps the turn until its work has ended, even if the client disconnects.
     let task = tokio::spawn(async move {
         let _turn = turn;
-        let written = snapshots.take().await.map_err(|error| error.to_string())?;
+        let (written, _pause) = loop {
+            let (written, pause) = snapshots.take().await.map_err(|error| error.to_string())?;
+            // The log cannot be replayed up to the zxid of a new epoch, which has no record.
+            if written.end_zxid == written.start_zxid || written.end_zxid.counter() != 0 {
+                break (written, pause);
+            }
+        };
         let work =
             move |disk: &RealDisk| prepare_download(disk, &written, scratch, is_streaming, budget);
         let copy = snapshots.run_in_background(work).await;
@@ -338,28 +344,28 @@ fn prepare_download(
     }
     // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
-    if !budget.fits_second_tree() {
+    let mut fits = budget.fits_second_tree();
+    let has_capacity = || {
+        fits = fits && budget.is_below_soft_limit();
+        fits
+    };
+    let zxids = (snapshot.start_zxid, snapshot.end_zxid);
+    let tree =
+        storage::rebuild_tree_if_it_fits(disk, &snapshot.name, zxids, u64::MAX, has_capacity)?;
+    let Some(tree) = tree else {
+        malloc_trim::trim();
+        let what = if fits {
+            "the transaction log lacks some of the writes made during the snapshot; retry"
+        } else {
+            "clients wrote while this snapshot was taken, and there is not enough memory for the \
+             second data tree that makes it consistent; retry while no client writes, or run \
+             `zkd backup`"
+        };
         return Err(StorageError::Layout {
             path: disk.path(Dir::Snap, &snapshot.name),
-            what:
-                "clients wrote while this snapshot was taken, and there is not enough memory for \
-                   the second data tree that makes it consistent; retry while no client writes, \
-                   or run `zkd backup`"
-                    .to_owned(),
+            what: what.to_owned(),
         });
-    }
-    let tree = storage::rebuild_tree_at(
-        disk,
-        &snapshot.name,
-        snapshot.start_zxid,
-        snapshot.end_zxid,
-        u64::MAX,
-    )?;
-    let tree = tree.ok_or_else(|| StorageError::Layout {
-        path: disk.path(Dir::Snap, &snapshot.name),
-        what: "the transaction log lacks some of the writes made during the snapshot; retry"
-            .to_owned(),
-    })?;
+    };
     let _scratch_dir = ScratchDir(scratch.clone());
     let scratch_disk = RealDisk::open(&scratch, &scratch, true)?;
     let name = storage::write_database(&scratch_disk, &tree)?;
