@@ -416,9 +416,9 @@ impl<'h> Timeline<'h> {
             let Some(close) = self.close_op_by_session[op.session.0 as usize] else {
                 continue;
             };
-            let zxid = self.history.ops[close.get()].zxid;
+            let Op { zxid, t1, .. } = self.history.ops[close.get()];
             // Skip the ephemeral if a client may have deleted it before the session closed.
-            if self.may_be_deleted(created.path, created.zxid, zxid, u64::MAX) {
+            if self.may_be_deleted(created.path, created.zxid, zxid, t1) {
                 continue;
             }
             let deleted = self

@@ -32,6 +32,19 @@ pub(super) fn run(
     history: &History,
     rules: &[Rule],
 ) -> Result<Exit, LabError> {
+    // Ids are consecutive. The servers would show writes that such a history cannot explain.
+    if history.end.is_none()
+        && history
+            .ops
+            .iter()
+            .any(|op| op.id as usize > history.ops.len())
+    {
+        let cause = format!(
+            "{} lacks the last operations of a killed workload",
+            path.display()
+        );
+        return Err(LabError::new(Exit::Inconclusive, cause).hint("check it without --servers"));
+    }
     let runtime = client_runtime()?;
     let ensemble = runtime.block_on(ExternalEnsemble::connect(servers, args))?;
     let (root, chroot) = (&history.root, &ensemble.credentials_and_tls.chroot);

@@ -47,6 +47,12 @@ fn workload_stays_inside_its_subtree_of_the_chroot() {
     assert!(root.starts_with("/app/load-"), "{root}");
     let check = format!("check history.ndjson {servers}");
     assert_eq!(expect(&lab, 0, &check).matches("ops checked").count(), 3);
+    let history = fs::read_to_string(lab.dir.path().join("history.ndjson")).unwrap();
+    let is_recorded = |line: &&str| !line.contains(r#""id":2,"#) && !line.contains(r#""k":"end""#);
+    let killed: String = history.split_inclusive('\n').filter(is_recorded).collect();
+    fs::write(lab.dir.path().join("killed.ndjson"), killed).unwrap();
+    let output = expect(&lab, 4, &format!("check killed.ndjson {servers}"));
+    assert!(output.contains("of a killed workload"), "{output}");
     lab.expect(0, "kill any-follower");
     let output = expect(&lab, 4, &check);
     assert!(output.contains("not every server was checked"), "{output}");

@@ -144,3 +144,16 @@ fn unrecorded_operation_explains_only_later_responses() {
     assert_eq!(with(5, 2), [Rule::AckedWrites]);
     assert_eq!(with(6, 3), [Rule::AckedWrites]);
 }
+
+#[test]
+fn later_unknown_delete_does_not_hide_a_session_close() {
+    let mut create = op(1, 1, (1, 2), OpKind::Create, "/r", 1);
+    create.ephemeral = true;
+    let close = op(2, 1, (3, 4), OpKind::Close, "", 2);
+    let rejected = with_outcome(
+        op(3, 2, (5, 6), OpKind::Create, "/r", 3),
+        Outcome::Failed(-110),
+    );
+    let lines = vec![create, close, rejected, unknown(4, OpKind::Delete)];
+    assert_eq!(violated(&ops(lines)), [Rule::Ephemerals]);
+}
