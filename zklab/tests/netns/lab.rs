@@ -336,6 +336,20 @@ pub(super) fn processes_in(netns: &str) -> Vec<String> {
         .collect()
 }
 
+/// Returns the inode of the socket that listens on a node's client address. Another lab can reuse
+/// a freed address at once, so only the inode identifies the socket.
+fn listener_inode(node: &Value) -> Option<String> {
+    const TCP_LISTEN: &str = "0A";
+    let addr: SocketAddrV4 = node["addr"].as_str().unwrap().parse().unwrap();
+    let ip = u32::from_ne_bytes(addr.ip().octets());
+    let local = format!("{ip:08X}:{:04X}", addr.port());
+    let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    sockets.lines().find_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        (fields[1] == local && fields[3] == TCP_LISTEN).then(|| fields[9].to_owned())
+    })
+}
+
 pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
     let lab = Lab::new();
     let up = lab.up("--nodes 3");
@@ -347,6 +361,9 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         .collect();
     let namespaces: Vec<(String, File)> = pids.iter().filter_map(|pid| open_netns(pid)).collect();
     assert_eq!(namespaces.len(), 3);
+    let nodes = up["nodes"].as_array().unwrap();
+    let listeners: Vec<_> = nodes.iter().map(listener_inode).collect();
+    assert!(listeners.iter().all(Option::is_some), "{listeners:?}");
     // Starts a process that detaches from its session and its parent.
     let mut stray = lab
         .command("exec n1 --")
@@ -387,8 +404,8 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         assert!(Instant::now() < deadline, "files are left");
         std::thread::sleep(Duration::from_millis(1));
     }
-    for node in up["nodes"].as_array().unwrap() {
-        assert!(TcpListener::bind(node["addr"].as_str().unwrap()).is_ok());
+    for (node, listener) in nodes.iter().zip(listeners) {
+        assert_ne!(listener_inode(node), listener, "{node} still listens");
     }
 }
 
