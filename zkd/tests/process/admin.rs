@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use serde_json::Value;
 use zkd::storage::{ReadOnlyDisk, read_snapshot};
@@ -156,6 +157,27 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     for node in &ensemble.nodes {
         assert_eq!(node.metric("tree_digest"), digest);
     }
+}
+
+#[test]
+fn a_read_only_server_takes_no_snapshot_until_it_has_a_leader() {
+    let mut ensemble = Ensemble::new(3, "readonlymode.enabled=true\n");
+    let (node, others) = ensemble.nodes.split_first_mut().unwrap();
+    enable_admin(node, "admin.rateLimiterIntervalInMS=0\n");
+    node.spawn();
+    node.await_log("starting read-only mode");
+    // The log line comes just before the change of mode.
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !node.four_letter("srvr").contains("Mode: read-only") {
+        assert!(Instant::now() < deadline, "{}", node.log());
+    }
+    let host = &node.address.host;
+    let refused = http(host, 8080, "GET /commands/snapshot", SUPER, b"");
+    assert_eq!(refused.status, 500, "{}", refused.text());
+    assert!(refused.text().contains("zkd backup"), "{}", refused.text());
+    others[0].start();
+    node.await_serving();
+    assert!(snapshot_of(node).starts_with(b"ZKSN"));
 }
 
 /// Regression test: the transaction log was read while its last record was being written, and was
