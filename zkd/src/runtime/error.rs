@@ -59,8 +59,8 @@ pub(super) enum SnapshotError {
     #[error("the server is shutting down")]
     ShuttingDown,
     #[error(
-        "this server's data may differ from the ensemble's, because it is not synchronized with a \
-         leader; use another server, or run `zkd backup`"
+        "this server's data may differ from the ensemble's, because it was not synchronized with a \
+         leader throughout the snapshot; use another server, or run `zkd backup`"
     )]
     TreeUnconfirmed,
     #[error("this server no longer leads epoch {0}")]

@@ -540,10 +540,19 @@ fn write_snapshot(
     options: &StorageOptions,
     zxid: Zxid,
 ) -> Result<Option<WrittenSnapshot>, StorageError> {
-    let mut snapshot = FuzzySnapshot::in_background(disk.clone(), zxid, options)?;
+    let snapshot = FuzzySnapshot::in_background(disk.clone(), zxid, options)?;
+    complete_snapshot(snapshot, server.tree(), || server.can_snapshot())
+}
+
+/// Writes all of `tree` to `snapshot`. Returns `None` if the tree is replaced or `is_wanted`
+/// returns false.
+pub(super) fn complete_snapshot(
+    mut snapshot: FuzzySnapshot<RealDisk>,
+    tree: &RwLock<DataTree>,
+    is_wanted: impl Fn() -> bool,
+) -> Result<Option<WrittenSnapshot>, StorageError> {
     loop {
-        let is_wanted = || server.can_snapshot();
-        match snapshot.step(server.tree(), SNAPSHOT_CHUNK_NODES, is_wanted)? {
+        match snapshot.step(tree, SNAPSHOT_CHUNK_NODES, &is_wanted)? {
             SnapshotStep::InProgress => {}
             SnapshotStep::Written(written) => return Ok(Some(written)),
             SnapshotStep::Abandoned => return Ok(None),

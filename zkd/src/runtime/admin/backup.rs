@@ -7,11 +7,13 @@ use std::fs::File;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode};
+use parking_lot::RwLock;
 use tokio::io::AsyncWriteExt;
 
 use super::body::Body;
@@ -23,16 +25,24 @@ use crate::peer::RestoreState;
 use crate::runtime::os::malloc_trim;
 use crate::runtime::os::memory_budget::MemoryBudget;
 use crate::runtime::os::memory_limit;
+use crate::runtime::storage::complete_snapshot;
 use crate::status::ZabPhase;
 use crate::status::admin::{self, Command};
-use crate::storage::worker::WrittenSnapshot;
-use crate::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
+use crate::storage::worker::{FuzzySnapshot, WrittenSnapshot};
+use crate::storage::{self, Compression, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
 use crate::tree::DataTree;
 
 /// How often a restore checks whether a quorum has the data.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The ensemble continues above the snapshot's epoch, and epochs have 31 bits.
 const RESTORED_SNAPSHOT_EPOCH_MAX: Epoch = Epoch(1 << 30);
+/// Interval between memory checks while a download's second tree is written.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const LOG_INCOMPLETE: &str = "the transaction log lacks some of the writes made during the \
+    snapshot; retry after admin.rateLimiterIntervalInMS";
+const NO_MEMORY: &str = "clients wrote while this snapshot was taken, and there is not enough \
+    memory for the second data tree that makes it consistent; run `zkd backup`, or retry after \
+    admin.rateLimiterIntervalInMS while no client writes";
 
 /// Snapshot file that is open for download. It may already have been unlinked.
 struct SnapshotDownload {
@@ -123,7 +133,10 @@ async fn take_snapshot(
             move |disk: &RealDisk| prepare_download(disk, &written, scratch, is_streaming, budget);
         let copy = snapshots.run_in_background(work).await;
         copy.ok_or("failed to prepare the snapshot: no worker thread is available")?
-            .inspect_err(|_| metrics.snapshot_error_count.increment())
+            .inspect_err(|error| {
+                tracing::warn!("failed to prepare a snapshot for download: {error}");
+                metrics.snapshot_error_count.increment();
+            })
             .map_err(|error| error.to_string())
     });
     task.await.map_err(|error| error.to_string())?
@@ -344,32 +357,60 @@ fn prepare_download(
     }
     // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
+    // These steps can block on the disk, so they come before the second tree takes memory.
+    let _scratch_dir = ScratchDir(scratch.clone());
+    let scratch_disk = RealDisk::open(&scratch, &scratch, true)?;
+    let copy = FuzzySnapshot::begin(scratch_disk.clone(), snapshot.end_zxid, Compression::None)?;
+    let failed = |what: &str| {
+        malloc_trim::trim();
+        StorageError::Layout {
+            path: disk.path(Dir::Snap, &snapshot.name),
+            what: what.to_owned(),
+        }
+    };
     let mut fits = budget.fits_second_tree();
     let has_capacity = || {
-        fits = fits && budget.is_below_soft_limit();
+        fits = fits && budget.has_room_for_optional_work();
         fits
     };
     let zxids = (snapshot.start_zxid, snapshot.end_zxid);
     let tree =
         storage::rebuild_tree_if_it_fits(disk, &snapshot.name, zxids, u64::MAX, has_capacity)?;
-    let Some(tree) = tree else {
+    let tree = tree.ok_or_else(|| failed(if fits { LOG_INCOMPLETE } else { NO_MEMORY }))?;
+    let copy = write_while_it_fits(&scratch_disk, copy, tree, || {
+        budget.has_room_for_optional_work()
+    })?;
+    let copy = copy.ok_or_else(|| failed(NO_MEMORY))?;
+    open_download(&scratch_disk, &copy.name, copy.end_zxid)
+}
+
+/// Writes `tree` to `snapshot`. Frees it as soon as `has_capacity` returns false, even while the
+/// disk blocks, and returns `None` if that came too early for the snapshot.
+fn write_while_it_fits(
+    disk: &RealDisk,
+    snapshot: FuzzySnapshot<RealDisk>,
+    tree: DataTree,
+    has_capacity: impl Fn() -> bool + Sync,
+) -> Result<Option<WrittenSnapshot>, StorageError> {
+    let tree = RwLock::new(tree);
+    // Before its first chunk, a snapshot would not notice that its tree was replaced.
+    let is_freed = AtomicBool::new(false);
+    let is_wanted = || !is_freed.load(Ordering::Relaxed) && has_capacity();
+    std::thread::scope(|scope| {
+        let write = || complete_snapshot(snapshot, &tree, is_wanted);
+        let writer = std::thread::Builder::new().spawn_scoped(scope, write);
+        let writer = writer.map_err(|error| StorageError::Layout {
+            path: disk.path(Dir::Snap, ""),
+            what: format!("failed to start a thread: {error}"),
+        })?;
+        while !writer.is_finished() && has_capacity() {
+            std::thread::sleep(MEMORY_POLL_INTERVAL);
+        }
+        is_freed.store(true, Ordering::Relaxed);
+        *tree.write() = DataTree::new();
         malloc_trim::trim();
-        let what = if fits {
-            "the transaction log lacks some of the writes made during the snapshot; retry"
-        } else {
-            "clients wrote while this snapshot was taken, and there is not enough memory for the \
-             second data tree that makes it consistent; retry while no client writes, or run \
-             `zkd backup`"
-        };
-        return Err(StorageError::Layout {
-            path: disk.path(Dir::Snap, &snapshot.name),
-            what: what.to_owned(),
-        });
-    };
-    let _scratch_dir = ScratchDir(scratch.clone());
-    let scratch_disk = RealDisk::open(&scratch, &scratch, true)?;
-    let name = storage::write_database(&scratch_disk, &tree)?;
-    open_download(&scratch_disk, &name, tree.last_processed_zxid())
+        writer.join().expect("the writer does not panic")
+    })
 }
 
 fn open_download(
@@ -390,4 +431,43 @@ fn open_download(
         size,
         last_zxid,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn begin(disk: &RealDisk) -> FuzzySnapshot<RealDisk> {
+        FuzzySnapshot::begin(disk.clone(), Zxid::ZERO, Compression::None).unwrap()
+    }
+
+    /// Regression test: a follower ran out of memory while it wrote the second tree.
+    #[test]
+    fn second_tree_is_written_only_while_it_fits() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+        let write =
+            |fits| write_while_it_fits(&disk, begin(&disk), DataTree::new(), || fits).unwrap();
+        assert_eq!(write(false), None);
+        let files = std::fs::read_dir(disk.path(Dir::Snap, "")).unwrap();
+        let mut names = files.map(|file| file.unwrap().file_name());
+        assert!(!names.any(|name| name.to_string_lossy().starts_with("snapshot")));
+        let read = storage::read_snapshot(&disk, &write(true).unwrap().name).unwrap();
+        assert_eq!(read.damage, None);
+    }
+
+    #[test]
+    fn freed_tree_never_gives_an_empty_snapshot() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+        let monitor = std::thread::current().id();
+        // Freeing the tree makes room, so the writer sees capacity again.
+        let has_capacity = || std::thread::current().id() != monitor;
+        for _ in 0..20 {
+            let mut tree = DataTree::new();
+            tree.set_last_processed_zxid(Zxid(7));
+            let copy = write_while_it_fits(&disk, begin(&disk), tree, has_capacity).unwrap();
+            assert!(copy.is_none_or(|copy| copy.end_zxid == Zxid(7)));
+        }
+    }
 }

@@ -96,6 +96,12 @@ impl MemoryBudget {
         private_rss_bytes().is_none_or(|bytes| bytes < self.soft_limit / 2)
     }
 
+    /// Returns whether work that can be abandoned may keep its memory. The margin lets it give way
+    /// before the soft limit rejects any write.
+    pub(crate) fn has_room_for_optional_work(self) -> bool {
+        private_rss_bytes().is_none_or(|bytes| bytes < self.soft_limit - self.soft_limit / 8)
+    }
+
     fn reserve_divided_by(self, divisor: u64) -> usize {
         usize::try_from(self.reserve_above_soft_limit / divisor).unwrap_or(usize::MAX)
     }
