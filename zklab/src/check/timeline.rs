@@ -201,7 +201,8 @@ impl<'h> Timeline<'h> {
             return None;
         }
         let ops = &self.history.ops;
-        let missing = (1..=op_index(ops.len()).0).find(|id| self.op_that_wrote(*id).is_none())?;
+        let last_id = op_index(ops.len()).0 + u32::from(self.history.is_cut_off());
+        let missing = (1..=last_id).find(|id| self.op_that_wrote(*id).is_none())?;
         let previous = self.op_that_wrote(missing - 1);
         Some(previous.map_or(0, |index| ops[index.get()].t0))
     }

@@ -32,19 +32,6 @@ pub(super) fn run(
     history: &History,
     rules: &[Rule],
 ) -> Result<Exit, LabError> {
-    // Ids are consecutive. The servers would show writes that such a history cannot explain.
-    if history.end.is_none()
-        && history
-            .ops
-            .iter()
-            .any(|op| op.id as usize > history.ops.len())
-    {
-        let cause = format!(
-            "{} lacks the last operations of a killed workload",
-            path.display()
-        );
-        return Err(LabError::new(Exit::Inconclusive, cause).hint("check it without --servers"));
-    }
     let runtime = client_runtime()?;
     let ensemble = runtime.block_on(ExternalEnsemble::connect(servers, args))?;
     let (root, chroot) = (&history.root, &ensemble.credentials_and_tls.chroot);
@@ -71,6 +58,14 @@ pub(super) fn run(
         }
     }
     if !is_clean {
+        if history.is_cut_off() && check_history(history, rules).is_clean() {
+            let cause = format!(
+                "{} may lack the last writes of a killed workload, so zklab cannot tell which of \
+                 these violations are real",
+                path.display()
+            );
+            return Err(LabError::new(Exit::Inconclusive, cause));
+        }
         return Ok(Exit::Bug);
     }
     if problems.is_empty() {

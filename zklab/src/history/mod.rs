@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! {"k":"history","v":1,"lab":"default","seed":"0x7","start_us":100,"root":"/load-0000000000",
-//!  "own":6, …}
+//!  "own":6,"marks_stop":true, …}
 //! {"k":"open","c":1,"s":"0x100…","conn":1,"at":120,"node":"127.0.1.2:2181"}
 //! {"k":"op","id":9,"c":1,"s":"0x100…","conn":1,"xid":3,"op":"set","path":"/r/1","exp":4,"val":9,
 //!  "t0":130,"t1":145,"pos":2,"out":"ok","z":"0x100000012","ver":5,"cz":"0x…","mz":"0x…"}
@@ -13,13 +13,16 @@
 //!  "z":"0x100000013"}
 //! {"k":"lost","c":1,"s":"0x100…","conn":1,"at":160}
 //! {"k":"expired","c":1,"s":"0x100…","at":900}
+//! {"k":"stopped"}
 //! {"k":"final","path":"/r/1","val":9,"ver":5,"cz":"0x…","mz":"0x…","z":"0x…"}
 //! {"k":"end","z":"0x…","at":990}
 //! ```
 //!
 //! `history` is the first line. `open` and `lost` record that a session connected and disconnected,
 //! and `expired` that the client learned of its session's expiry. `final` is a znode of the final
-//! state, and `end` confirms that every znode below `root` has a `final` line.
+//! state, and `end` confirms that every znode below `root` has a `final` line. `stopped` confirms
+//! that every operation is recorded, even if the final state then cannot be read. It is expected
+//! only if the header has `marks_stop`.
 //!
 //! Fields of an operation:
 //! - `id` starts at 1 and has no large gaps.
@@ -65,6 +68,9 @@ use crate::error::{Exit, LabError};
 
 #[doc(hidden)]
 pub use crate::compat::in_history::*;
+
+/// Line that follows the last operation.
+pub(crate) const STOPPED_LINE: &str = r#"{"k":"stopped"}"#;
 
 /// Index of a path in [`History::paths`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -366,6 +372,8 @@ pub struct History {
     pub finals: Vec<FinalZnode>,
     /// Zxid of the final state, if that was read completely.
     pub end: Option<Zxid>,
+    /// Whether the `stopped` line was read. `None` if the header does not announce one.
+    has_stopped: Option<bool>,
     path_ids: HashMap<Box<str>, PathId>,
     session_ids: HashMap<SessionId, SessionIndex>,
 }
@@ -381,6 +389,11 @@ impl History {
         Ok(history)
     }
 
+    /// Returns true if the workload was killed, so that its last operations may be missing.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.has_stopped == Some(false) && self.end.is_none()
+    }
+
     fn parse_header(&mut self, line: &[u8]) -> Result<(), ParseError> {
         let header: serde_json::Value =
             serde_json::from_slice(line).map_err(|_| ParseError::new("not JSON"))?;
@@ -394,6 +407,7 @@ impl History {
         }
         let text = |key: &str| header[key].as_str().unwrap_or_default().to_owned();
         self.start_us = header["start_us"].as_u64().unwrap_or_default();
+        self.has_stopped = (header["marks_stop"] == true).then_some(false);
         self.lab = text("lab");
         self.root = text("root");
         let own = header["own"].as_u64();
@@ -551,6 +565,7 @@ impl History {
         self.expired
             .extend(expired.map(|(local, at)| (session(*local), *at)));
         self.end = other.end.or(self.end);
+        self.has_stopped = other.has_stopped.take().or(self.has_stopped);
         other.clear();
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::num::NonZero;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-use super::{History, HistoryLine, ParseError};
+use super::{History, HistoryLine, ParseError, STOPPED_LINE};
 use crate::error::LabError;
 
 /// Approximate block size, small enough to stay in the CPU cache during parsing.
@@ -133,6 +133,9 @@ fn parse_block(block: &mut Block) {
         let start = rest;
         let length = rest.skip_until(b'\n').expect("a slice is readable");
         let text = &start[..length];
+        if text.trim_ascii_end() == STOPPED_LINE.as_bytes() {
+            block.parsed.has_stopped = Some(true);
+        }
         let line = HistoryLine::decode(text);
         match line.and_then(|line| line.map_or(Ok(()), |line| block.parsed.push(&line))) {
             Ok(()) => {}

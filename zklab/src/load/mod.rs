@@ -180,6 +180,7 @@ pub(crate) async fn run_with(
     let mut counts = recorder.take_counts();
     let since = u64::try_from(handle.deadline().elapsed().as_micros()).unwrap_or(0);
     counts.close_last_write_gap(now_us().saturating_sub(since));
+    recorder.mark_stopped().doing(write_error)?;
     // Use a new client that has seen no zxid, because a server that has lost its data rejects
     // clients that are ahead of it.
     let mut last = SubtreeClient::new(&plan.addresses, access, prng.fork());
@@ -207,6 +208,7 @@ fn header(plan: &LoadConfig, start_us: u64, root: &str, keep: bool) -> serde_jso
         "rate": plan.rate,
         "servers": plan.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "keep": keep,
+        "marks_stop": true,
     })
 }
 

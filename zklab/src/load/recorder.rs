@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use zkd::error::ErrorCode;
 
 use super::handle::LoadHandle;
-use crate::history::{HistoryLine, OpKind, OpLine, Outcome};
+use crate::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
 
 /// Statistics of the recorded operations.
 #[derive(Debug, Default)]
@@ -100,6 +100,13 @@ impl Recorder {
         let mut counts = OpStats::default();
         self.with_state(|state| counts = std::mem::take(&mut state.counts));
         counts
+    }
+
+    /// Records that no operation follows, unless a write to the history file has failed.
+    pub(super) fn mark_stopped(&self) -> io::Result<()> {
+        self.flush()?;
+        self.with_state(|state| state.error = writeln!(state.file, "{STOPPED_LINE}").err());
+        self.flush()
     }
 
     /// Flushes the history file. Returns the error if this or an earlier write failed.

@@ -48,17 +48,29 @@ fn workload_stays_inside_its_subtree_of_the_chroot() {
     let check = format!("check history.ndjson {servers}");
     assert_eq!(expect(&lab, 0, &check).matches("ops checked").count(), 3);
     let history = fs::read_to_string(lab.dir.path().join("history.ndjson")).unwrap();
-    let is_recorded = |line: &&str| !line.contains(r#""id":2,"#) && !line.contains(r#""k":"end""#);
-    let killed: String = history.split_inclusive('\n').filter(is_recorded).collect();
-    fs::write(lab.dir.path().join("killed.ndjson"), killed).unwrap();
-    let output = expect(&lab, 4, &format!("check killed.ndjson {servers}"));
-    assert!(output.contains("of a killed workload"), "{output}");
+    // A kill can lose the last operations without leaving a gap in the ids.
+    let (operations, _) = history.split_once(r#"{"k":"stopped"}"#).unwrap();
+    let without_gap = operations
+        .split_inclusive('\n')
+        .take_while(|line| !line.contains(r#""id":3,"#));
+    let with_gap = operations
+        .split_inclusive('\n')
+        .filter(|line| !line.contains(r#""id":2,"#));
+    for killed in [without_gap.collect::<String>(), with_gap.collect()] {
+        fs::write(lab.dir.path().join("killed.ndjson"), killed).unwrap();
+        let output = expect(&lab, 4, &format!("check killed.ndjson {servers}"));
+        assert!(output.contains("of a killed workload"), "{output}");
+    }
     lab.expect(0, "kill any-follower");
     let output = expect(&lab, 4, &check);
     assert!(output.contains("not every server was checked"), "{output}");
     lab.expect(0, &format!("cli leader delete {root}/r/3"));
     let output = expect(&lab, 1, &check);
     assert!(output.contains("FAIL acked-writes"), "{output}");
+    // The loss is also certain if the ensemble was down for the workload's own final read.
+    let (unread, _) = history.split_once(r#"{"k":"final""#).unwrap();
+    fs::write(lab.dir.path().join("history.ndjson"), unread).unwrap();
+    expect(&lab, 1, &check);
 }
 
 /// Creates `/private`, which only three identities may use.

@@ -157,3 +157,19 @@ fn later_unknown_delete_does_not_hide_a_session_close() {
     let lines = vec![create, close, rejected, unknown(4, OpKind::Delete)];
     assert_eq!(violated(&ops(lines)), [Rule::Ephemerals]);
 }
+
+#[test]
+fn killed_workload_may_lack_its_last_write_without_a_gap_in_the_ids() {
+    let ending_with = |last_line: &str| {
+        let text = [r#"{"k":"history","v":1,"marks_stop":true}"#, last_line].join("\n");
+        let mut history = History::read(text.as_bytes(), "test").unwrap();
+        // An unrecorded operation 3 can have overtaken this one and written version 1.
+        let set = stat(op(2, 2, (30, 40), OpKind::Set, "/r", 3), 1, 3, 2, 2);
+        for line in [op(1, 1, (10, 20), OpKind::Create, "/r", 1), set] {
+            history.push(&HistoryLine::Op(line)).unwrap();
+        }
+        verdict(&history).is_clean()
+    };
+    assert!(ending_with(""));
+    assert!(!ending_with(crate::history::STOPPED_LINE));
+}
