@@ -18,6 +18,8 @@ pub(super) const UNBOUNDED: Zxid = Zxid(i64::MAX);
 pub(super) struct ZxidBounds {
     /// Indexed by operation. Empty if every response carries its zxid.
     spans: Vec<ZxidSpan>,
+    /// For each write: its response time, and the greatest zxid that was acknowledged by then.
+    acknowledged_by_time: Vec<(u64, Zxid)>,
 }
 
 /// Inclusive range of zxids.
@@ -44,6 +46,18 @@ fn is_ordered_write(op: &Op) -> bool {
     op.zxid > Zxid::ZERO
         && op.kind.is_write()
         && (op.outcome == Outcome::Ok || op.failed_with_error_txn())
+}
+
+fn acknowledged_by_time(history: &History) -> Vec<(u64, Zxid)> {
+    let writes = history.ops.iter().filter(|op| is_ordered_write(op));
+    let mut acknowledged: Vec<(u64, Zxid)> = writes.map(|op| (op.t1, op.zxid)).collect();
+    acknowledged.sort_unstable();
+    let mut greatest = Zxid::ZERO;
+    for (_, zxid) in &mut acknowledged {
+        greatest = greatest.max(*zxid);
+        *zxid = greatest;
+    }
+    acknowledged
 }
 
 impl ZxidBounds {
@@ -83,7 +97,29 @@ impl ZxidBounds {
                 next = next.min(before);
             }
         }
-        Self { spans }
+        Self {
+            spans,
+            acknowledged_by_time: acknowledged_by_time(history),
+        }
+    }
+
+    /// Returns the range of zxids whose state may have caused the rejection of a write. Unlike a
+    /// read, it follows every write that was acknowledged to any client before it was sent.
+    pub(super) fn span_before_write(&self, history: &History, index: OpIndex) -> ZxidSpan {
+        let op = &history.ops[index.get()];
+        if !has_no_zxid(op) {
+            let zxid = Zxid(op.zxid.0 - 1);
+            return ZxidSpan {
+                from: zxid,
+                to: zxid,
+            };
+        }
+        let mut span = self.span(history, index);
+        let writes = &self.acknowledged_by_time;
+        if let Some((_, zxid)) = writes[..writes.partition_point(|(t1, _)| *t1 < op.t0)].last() {
+            span.from = span.from.max(span.to.min(*zxid));
+        }
+        span
     }
 
     /// Returns the range of zxids from which the operation's response may have been served.

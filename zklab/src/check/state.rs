@@ -95,16 +95,7 @@ fn check_response(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &m
         return;
     };
     let span = timeline.bounds.span(timeline.history, index);
-    // A rejected write reveals the state just before its own zxid.
-    let before = if has_no_zxid(op) {
-        span
-    } else {
-        let zxid = Zxid(op.zxid.0 - 1);
-        ZxidSpan {
-            from: zxid,
-            to: zxid,
-        }
-    };
+    let before = || timeline.bounds.span_before_write(timeline.history, index);
     match (op.kind, op.outcome) {
         (OpKind::Get | OpKind::Exists, Outcome::Ok) => {
             findings.count_case(Rule::Reads);
@@ -128,13 +119,13 @@ fn check_response(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &m
         }
         (OpKind::Set | OpKind::Delete, Outcome::Failed(-101)) => {
             findings.count_case(Rule::Reads);
-            check_reported_missing(timeline, path, before, index, findings);
+            check_reported_missing(timeline, path, before(), index, findings);
         }
         (OpKind::Create, Outcome::Failed(-110)) if !op.sequential => {
-            check_node_exists(timeline, path, before, index, findings);
+            check_node_exists(timeline, path, before(), index, findings);
         }
         (OpKind::Set | OpKind::Delete, Outcome::Failed(-103)) => {
-            check_bad_version(timeline, path, before, index, op.expected, findings);
+            check_bad_version(timeline, path, before(), index, op.expected, findings);
         }
         _ => {}
     }

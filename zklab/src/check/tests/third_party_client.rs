@@ -168,3 +168,16 @@ fn third_party_watches_fire_before_change_is_visible() {
     assert_eq!(with(false, Some((2, WatchEventType::Created, 4))), []);
     assert_eq!(with(false, None), [Rule::Watches], "lost");
 }
+
+/// Regression test: only Porcupine rejected a `NoNode` for a znode that another client had created.
+#[test]
+fn rejected_write_follows_the_acknowledged_writes_of_other_clients() {
+    let no_node = |kind, sent| {
+        let create = op(1, 1, (10, 20), OpKind::Create, "/r", 1);
+        let rejected = with_outcome(op(2, 2, (sent, 40), kind, "/r", 0), Outcome::Failed(-101));
+        violated(&ops(vec![create, rejected]))
+    };
+    assert_eq!(no_node(OpKind::Set, 30), [Rule::Reads]);
+    assert_eq!(no_node(OpKind::Set, 15), []);
+    assert_eq!(no_node(OpKind::Get, 30), []);
+}
