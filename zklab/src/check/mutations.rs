@@ -20,6 +20,8 @@ pub(super) fn check_mutations(
     let name = timeline.history.path_text(path);
     let mut previous: Option<&Mutation> = None;
     let mut version = None;
+    // Unlike `version`, this does not count sets whose resulting version is unknown.
+    let mut observed_version = 0;
     let mut skipped = 0;
     for mutation in mutations {
         findings.count_case(Rule::AckedWrites);
@@ -47,6 +49,7 @@ pub(super) fn check_mutations(
                         true,
                     );
                 }
+                observed_version = 0;
                 Some(0)
             }
             Change::Set(actual) => {
@@ -59,15 +62,24 @@ pub(super) fn check_mutations(
                 if let Some(before) = before.filter(|_| actual >= 0) {
                     let gap = i64::from(actual) - i64::from(before) - 1;
                     let unknown = i64::from(timeline.count_unknown(path, OpKind::Set, until));
-                    if gap == 0 || gap > 0 && skipped + gap <= unknown {
+                    let matching = || {
+                        timeline.count_unknown_sets_on(path, observed_version..actual - 1, until)
+                    };
+                    if gap == 0
+                        || gap > 0 && skipped + gap <= unknown && gap <= i64::from(matching())
+                    {
                         skipped += gap;
                     } else {
                         let what = describe_bad_version((before, since), (actual, at), skipped);
                         report(what, gap > 0);
                     }
                 }
-                let next = before.map(|before: i32| before.wrapping_add(1));
-                if actual >= 0 { Some(actual) } else { next }
+                if actual >= 0 {
+                    observed_version = actual;
+                    Some(actual)
+                } else {
+                    before.map(|before: i32| before.wrapping_add(1))
+                }
             }
             Change::Deleted => {
                 if is_gone && !may_be_created {

@@ -173,7 +173,7 @@ fn check_bad_version(
         && version_after(last.change) == Some(expected)
         && timeline.changes_within(path, before).next().is_none()
         && let until = timeline.history.ops[index.get()].t1
-        && timeline.count_unknown(path, OpKind::Set, until) == 0
+        && timeline.count_unknown_sets_on(path, expected..=expected, until) == 0
         && !timeline.may_be_created(path, until)
     {
         let what = || {

@@ -8,6 +8,7 @@
 //! missing operation on, any write may have taken effect.
 
 use hashbrown::HashMap;
+use std::ops::RangeBounds;
 use std::sync::OnceLock;
 
 use zkd::ids::Zxid;
@@ -81,6 +82,8 @@ const NO_OP: u32 = u32::MAX;
 struct UnknownWrites {
     /// Sorted send times of the creates, sets and deletes.
     sent: HashMap<OpKind, Vec<u64>>,
+    /// Send time and expected version of each conditional set outside a multi.
+    conditional_sets: Vec<(u64, i32)>,
     has_ephemeral_create: bool,
 }
 
@@ -367,6 +370,9 @@ impl<'h> Timeline<'h> {
         for (path, kind) in writes_of(self.history, op) {
             let writes = self.unobserved_unanswered_writes.entry(path).or_default();
             writes.sent.entry(kind).or_default().push(op.t0);
+            if op.kind == OpKind::Set && op.expected >= 0 {
+                writes.conditional_sets.push((op.t0, op.expected));
+            }
             writes.has_ephemeral_create |= op.ephemeral;
         }
     }
@@ -521,6 +527,22 @@ impl<'h> Timeline<'h> {
         let times = writes.and_then(|writes| writes.sent.get(&kind));
         let count = times.map_or(0, |times| times.partition_point(|sent| *sent <= until));
         i32::try_from(count).unwrap_or(i32::MAX)
+    }
+
+    /// Counts the unknown sets of a znode that were sent by the time `until` and can succeed on one
+    /// of `versions`.
+    pub(super) fn count_unknown_sets_on(
+        &self,
+        path: PathId,
+        versions: impl RangeBounds<i32>,
+        until: u64,
+    ) -> i32 {
+        let writes = self.unobserved_unanswered_writes.get(&path);
+        let sets = writes.iter().flat_map(|writes| &writes.conditional_sets);
+        let mismatched =
+            sets.filter(|(sent, expected)| *sent <= until && !versions.contains(expected));
+        self.count_unknown(path, OpKind::Set, until)
+            - i32::try_from(mismatched.count()).unwrap_or(0)
     }
 
     /// Returns true if an unknown create of the znode was sent by the time `until`.

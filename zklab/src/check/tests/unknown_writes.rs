@@ -173,3 +173,25 @@ fn killed_workload_may_lack_its_last_write_without_a_gap_in_the_ids() {
     assert!(ending_with(""));
     assert!(!ending_with(crate::history::STOPPED_LINE));
 }
+
+#[test]
+fn unknown_conditional_set_explains_only_the_version_that_it_expects() {
+    let gap = stat(op(4, 2, (50, 60), OpKind::Set, "/r", 4), 1, 4, 3, 4);
+    let mut rejected = with_outcome(
+        op(4, 2, (50, 60), OpKind::Set, "/r", 4),
+        Outcome::Failed(-103),
+    );
+    rejected.expected = 1;
+    for (suspect, rule) in [(gap, Rule::AckedWrites), (rejected, Rule::Reads)] {
+        let expecting = |version| {
+            let mut lines = register();
+            lines.truncate(2);
+            lines.extend([unknown(3, OpKind::Set), suspect.clone()]);
+            lines[2].expected = version;
+            violated(&ops(lines))
+        };
+        assert_eq!(expecting(0), [rule]);
+        assert_eq!(expecting(1), []);
+        assert_eq!(expecting(2), [rule]);
+    }
+}
