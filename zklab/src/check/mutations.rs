@@ -21,7 +21,7 @@ pub(super) fn check_mutations(
     let mut previous: Option<&Mutation> = None;
     let mut version = None;
     // Unlike `version`, this does not count sets whose resulting version is unknown.
-    let mut observed_version = 0;
+    let mut last_seen = 0;
     let mut skipped = 0;
     for mutation in mutations {
         findings.count_case(Rule::AckedWrites);
@@ -29,27 +29,18 @@ pub(super) fn check_mutations(
         let until = if op.has_response() { op.t1 } else { u64::MAX };
         let may_be_created = timeline.may_be_created(path, until);
         let is_gone = previous.is_some_and(|previous| previous.change == Change::Deleted);
-        let may_be_gone = || {
-            is_gone
-                || previous.is_none_or(|previous| {
-                    timeline.may_be_deleted(path, previous.zxid, at, until)
-                        || timeline.may_be_ephemeral(path, previous.zxid)
-                })
-        };
+        let may_be_gone = || previous.is_none_or(|last| may_be_gone_at(timeline, last, at, until));
         let mut report = |what: String, may_be_partial: bool| {
-            let (rule, witness) =
-                violated_rule_and_witness(timeline, previous, mutation, may_be_partial);
+            let (rule, witness) = rule_and_witness(timeline, previous, mutation, may_be_partial);
             findings.report(rule, || format!("{name} {what}"), &witness);
         };
         version = match mutation.change {
             Change::Created => {
                 if !may_be_gone() {
-                    report(
-                        format!("was created at {at} although it already existed"),
-                        true,
-                    );
+                    let what = format!("was created at {at} although it already existed");
+                    report(what, true);
                 }
-                observed_version = 0;
+                last_seen = 0;
                 Some(0)
             }
             Change::Set(actual) => {
@@ -62,12 +53,9 @@ pub(super) fn check_mutations(
                 if let Some(before) = before.filter(|_| actual >= 0) {
                     let gap = i64::from(actual) - i64::from(before) - 1;
                     let unknown = i64::from(timeline.count_unknown(path, OpKind::Set, until));
-                    let matching = || {
-                        timeline.count_unknown_sets_on(path, observed_version..actual - 1, until)
-                    };
-                    if gap == 0
-                        || gap > 0 && skipped + gap <= unknown && gap <= i64::from(matching())
-                    {
+                    let usable =
+                        || timeline.count_unknown_sets_on(path, last_seen..actual - 1, until);
+                    if gap == 0 || gap > 0 && skipped + gap <= unknown && gap <= usable().into() {
                         skipped += gap;
                     } else {
                         let what = describe_bad_version((before, since), (actual, at), skipped);
@@ -75,7 +63,7 @@ pub(super) fn check_mutations(
                     }
                 }
                 if actual >= 0 {
-                    observed_version = actual;
+                    last_seen = actual;
                     Some(actual)
                 } else {
                     before.map(|before: i32| before.wrapping_add(1))
@@ -83,10 +71,8 @@ pub(super) fn check_mutations(
             }
             Change::Deleted => {
                 if is_gone && !may_be_created {
-                    report(
-                        format!("was deleted at {at} although it did not exist"),
-                        true,
-                    );
+                    let what = format!("was deleted at {at} although it did not exist");
+                    report(what, true);
                 }
                 None
             }
@@ -94,6 +80,13 @@ pub(super) fn check_mutations(
         check_expected_version(timeline, mutation, findings);
         previous = Some(mutation);
     }
+}
+
+/// Returns true if the znode may not exist just before `at`, given its `last` known change.
+fn may_be_gone_at(timeline: &Timeline<'_>, last: &Mutation, at: Zxid, until: u64) -> bool {
+    last.change == Change::Deleted
+        || timeline.may_be_deleted(last.path, last.zxid, at, until)
+        || timeline.may_be_ephemeral(last.path, last.zxid)
 }
 
 /// Checks that a conditional `setData` was applied to the version that it expected.
@@ -118,7 +111,7 @@ fn check_expected_version(
 ///
 /// A rejected multi between the two is the likely cause if `may_be_partial` is set. A partly
 /// applied multi can explain an extra change, but not a lost one.
-fn violated_rule_and_witness(
+fn rule_and_witness(
     timeline: &Timeline<'_>,
     previous: Option<&Mutation>,
     mutation: &Mutation,
