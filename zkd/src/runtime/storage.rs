@@ -544,8 +544,8 @@ fn write_snapshot(
     complete_snapshot(snapshot, server.tree(), || server.can_snapshot())
 }
 
-/// Writes all of `tree` to `snapshot`. Returns `None` if the tree is replaced or `is_wanted`
-/// returns false.
+/// Writes all of `tree` to `snapshot`. Returns `None` if the tree is replaced after the first
+/// chunk, or if `is_wanted` returns false.
 pub(super) fn complete_snapshot(
     mut snapshot: FuzzySnapshot<RealDisk>,
     tree: &RwLock<DataTree>,

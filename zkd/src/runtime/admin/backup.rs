@@ -384,8 +384,8 @@ fn prepare_download(
     open_download(&scratch_disk, &copy.name, copy.end_zxid)
 }
 
-/// Writes `tree` to `snapshot`. Frees it as soon as `has_capacity` returns false, even while the
-/// disk blocks, and returns `None` if that came too early for the snapshot.
+/// Writes `tree` to `snapshot`. Frees the tree as soon as `has_capacity` returns false, even while
+/// the disk blocks. Returns `None` if the snapshot was incomplete at that point.
 fn write_while_it_fits(
     disk: &RealDisk,
     snapshot: FuzzySnapshot<RealDisk>,
