@@ -185,12 +185,8 @@ impl Dial {
             if is_due {
                 target.is_connecting = true;
                 let address = target.address;
-                self.attempts.spawn(async move {
-                    (
-                        index,
-                        race_attempts(move || TcpStream::connect(address)).await,
-                    )
-                });
+                self.attempts
+                    .spawn(async move { (index, race_attempts(move || connect(address)).await) });
             }
         }
     }
@@ -306,6 +302,10 @@ where
             }
         }
     }
+}
+
+async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    TcpStream::connect(super::lab_proxy::connect_address(address)?).await
 }
 
 #[cfg(test)]

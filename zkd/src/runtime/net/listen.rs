@@ -360,7 +360,7 @@ fn bind_family(address: SocketAddr, v6_only: bool, backlog: Option<i32>) -> io::
     // Lets a restarted server bind its port again at once.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
+    socket.bind(&super::lab_proxy::bind_address(address)?.into())?;
     if let Some(backlog) = backlog {
         socket.listen(backlog)?;
     }

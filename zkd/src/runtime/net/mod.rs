@@ -11,6 +11,7 @@ pub(super) mod congestion;
 mod dial;
 pub(super) mod endpoints;
 mod identity;
+mod lab_proxy;
 mod listen;
 mod peer_handshake;
 mod quorum_auth;
