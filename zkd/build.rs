@@ -2,6 +2,8 @@
 //!
 //! The text is empty unless the commit is known for certain. Development builds never have one,
 //! because every commit would then rebuild both crates. `ZKD_COMMIT` overrides the detection.
+//!
+//! For zklab, it also compiles the library that a lab without namespaces preloads into processes.
 
 use std::env;
 use std::fs;
@@ -33,6 +35,28 @@ fn main() {
     };
     let text = commit.map_or_else(String::new, |commit| format!(" commit {commit}"));
     println!("cargo::rustc-env=VERSION_COMMIT={text}");
+    if env!("CARGO_PKG_NAME") == "zklab" {
+        compile_preload_library();
+    }
+}
+
+/// Builds `libpreload.so` in `OUT_DIR`. Cargo cannot make a shared library a dependency.
+fn compile_preload_library() {
+    const SOURCE: &str = "src/net/proxy/preload.rs";
+    const OPTIONS: &str = "--edition=2024 --crate-type=cdylib -Copt-level=2 -Clto -Cpanic=abort \
+        -Cstrip=symbols -Ctarget-feature=-crt-static";
+    println!("cargo::rerun-if-changed={SOURCE}");
+    let variable = |name| env::var(name).expect("Cargo sets this variable");
+    let status = Command::new(variable("RUSTC"))
+        .args(OPTIONS.split(' '))
+        .args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
+        .args(["--target", &variable("TARGET")])
+        .args(["--out-dir", &variable("OUT_DIR"), SOURCE])
+        .status();
+    assert!(
+        status.is_ok_and(|status| status.success()),
+        "failed to compile {SOURCE}"
+    );
 }
 
 /// Returns the commit that `cargo package` recorded in a packaged crate.

@@ -342,7 +342,14 @@ fn reaper_holds_no_files_and_ignores_signals() {
         let names = files.map(|file| file.display().to_string());
         names.filter(|name| name != "/dev/null").collect()
     };
-    assert!(open().is_empty(), "{:?}", open());
+    // The one socket leads to the supervisor. That of the launching command was standard input.
+    assert!(
+        matches!(&open()[..], [one] if one.starts_with("socket:")),
+        "{:?}",
+        open()
+    );
+    let stdin = std::fs::read_link(format!("/proc/{reaper}/fd/0")).unwrap();
+    assert_eq!(stdin, Path::new("/dev/null"));
     let stat = std::fs::read_to_string(format!("/proc/{reaper}/stat")).unwrap();
     let session = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(3);
     assert_eq!(session, Some(reaper.to_string().as_str()));

@@ -44,7 +44,7 @@ pub struct ChaosArgs {
     /// Server to run: zkd, apache, mixed, or a path
     #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
-    /// Network type: tun, packet, loopback or auto
+    /// Network type: tun, packet, proxy, loopback or auto
     #[arg(long, default_value = "auto")]
     pub net: NetKind,
     /// Directory for the results of rounds that did not pass
@@ -76,7 +76,7 @@ pub struct ReplayArgs {
     /// Server to run (default: the same as in the original run)
     #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
-    /// Network type: tun, packet, loopback or auto
+    /// Network type: tun, packet, proxy, loopback or auto
     #[arg(long, default_value = "auto")]
     pub net: NetKind,
     /// Directory for the results

@@ -37,20 +37,21 @@ pub struct UpArgs {
     #[arg(long, default_value = "2s", value_parser = duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
     pub tick: Duration,
-    /// Network type. With `loopback`, nodes listen on 127.0.LAB.NODE and network faults are
-    /// unavailable. With `tun` or `packet` (which does not need /dev/net/tun), each node has its
-    /// own network namespace and the address 127.77.LAB.NODE. `auto` picks the best available type
-    /// (default: auto; loopback with --relay, --env, --jvm or a setting that opens a port)
+    /// Network type. With `tun` or `packet` (which does not need /dev/net/tun), each node has its
+    /// own network namespace. With `proxy`, which needs no privilege, the lab carries the nodes'
+    /// connections. With `loopback`, nodes connect directly and network faults are unavailable.
+    /// `auto` picks the first of these that works (default: auto; proxy with --env or --jvm, so that
+    /// the servers can reach the host's network)
     #[arg(long, value_name = "NET")]
     #[arg(hide_short_help = true)]
     pub net: Option<NetKind>,
-    /// With network namespaces: forward consecutive ports on 127.0.0.1 to the nodes, starting at
-    /// this one (default: the first free ports from 2181)
+    /// Forward consecutive ports on 127.0.0.1 to the nodes, starting at this one (default: the
+    /// first free ports from 2181)
     #[arg(long, value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     #[arg(hide_short_help = true)]
     pub publish: Option<u16>,
-    /// With network namespaces: link profile, one of lan, wan3, lossy, or a TOML file
+    /// Link profile: lan, wan3, lossy, or a TOML file
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
     /// Random seed for packet loss and jitter, and for disk faults such as `disk --bitflip`
@@ -58,12 +59,13 @@ pub struct UpArgs {
     #[arg(long, value_name = "SEED")]
     #[arg(hide_short_help = true)]
     pub seed: Option<HexSeed>,
-    /// With --net tun: do not decode traffic between servers; this disables `drop` and `hold`, and
+    /// Do not decode traffic between servers; this disables `drop` and `hold`, and
     /// election timings come only from the servers
     #[arg(long)]
     #[arg(hide_short_help = true)]
     pub no_wire: bool,
-    /// Data location: `tmpfs`, `disk`, or a directory (which `down` does not delete)
+    /// Data location: `tmpfs`, `disk`, or a directory, which `down` does not delete (default:
+    /// tmpfs, or disk if /dev/shm is small)
     #[arg(long, value_name = "LOCATION")]
     pub data: Option<String>,
     /// Run your application in the lab: a shell command that gets ZK_HOSTS and its own links to the

@@ -183,9 +183,9 @@ pub enum Command {
     Pcap(PcapArgs),
     /// Remove active faults
     Heal(HealArgs),
-    /// Run a program in a node's network namespace
+    /// Run a program that uses a node's links
     Exec(ExecArgs),
-    /// Open a shell in a node's network namespace
+    /// Open a shell that uses a node's links
     Shell(ShellArgs),
     /// Run a workload and record its history
     Load(LoadArgs),

@@ -94,6 +94,7 @@ pub struct LinkSetArgs {
     minority        cut off a minority that includes the leader\
     \n  halves          split the nodes into two random halves\
     \n  isolate NODE…   cut these nodes off from the others\
+    \n  A,B C,D,E       split the nodes into these groups; any others form one more\
     \n  leader          cut the leader off from the others\
     \n  bridge          split into two halves, with one node connected to both\n  \
     ring            leave each node connected to a different majority\
@@ -110,7 +111,7 @@ pub struct PartitionArgs {
     #[arg(long, default_value = "drop", value_parser = partition::parse_style, value_name = "STYLE")]
     pub style: PartitionStyle,
     /// By default, all traffic between the separated nodes is blocked. Clients still reach every
-    /// node, unless they run in a node's network namespace (`zklab exec`).
+    /// node, unless they run as a part of a node (`zklab exec`).
     /// include: also cut the isolated nodes off from their clients. exclude:
     /// block only the quorum and election ports, so that clients started with `zklab exec` reach
     /// every node too

@@ -49,7 +49,8 @@ pub struct RunArgs {
     /// Server to run: zkd, apache, mixed, or a path; repeat the option to compare servers
     #[arg(long, value_name = "SERVER")]
     pub server: Vec<String>,
-    /// Network type: tun, packet, loopback, or auto (the scenario's setting, or the best available)
+    /// Network type: tun, packet, proxy, loopback, or auto (the scenario's setting, or the best
+    /// available)
     #[arg(long, default_value = "auto", value_name = "NET")]
     pub net: NetKind,
     /// Write the results as JUnit XML

@@ -69,7 +69,7 @@ pub struct TestArgs {
     /// Server to run: zkd, apache, mixed, or a path
     #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
-    /// Network type: tun, packet, loopback, or auto (whatever the faults need)
+    /// Network type: tun, packet, proxy, loopback, or auto (whatever the faults need)
     #[arg(long, default_value = "auto", value_name = "NET")]
     #[arg(hide_short_help = true)]
     pub net: NetKind,

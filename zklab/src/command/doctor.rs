@@ -16,7 +16,8 @@ use crate::net::{self, Loopback, NamespacedNetwork, NetKind};
 use crate::node::{ServerKind, kind};
 use crate::observe::stall::StallMeter;
 use crate::report::Printer;
-use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::client::best_network;
+use crate::supervisor::lab_dir::{DataLocation, RuntimeDir};
 
 /// How long to watch the host for stalls.
 const STALL_PROBE: Duration = Duration::from_millis(300);
@@ -41,6 +42,8 @@ struct CheckOutcome {
 
 pub(super) fn run(context: &Context) -> Exit {
     let out = &context.out;
+    // This must precede the checks that enter a user namespace.
+    let network = describe_default_network();
     let findings = [
         finding(
             "zkd",
@@ -50,6 +53,7 @@ pub(super) fn run(context: &Context) -> Exit {
                 ServerKind::Apache(path) => path,
             }),
         ),
+        finding("network", true, Ok(network)),
         finding("loopback network", true, check_loopback()),
         finding("tun network", false, check_namespaces(NetKind::Tun)),
         finding("packet network", false, check_namespaces(NetKind::Packet)),
@@ -114,6 +118,11 @@ fn check_lab_directory() -> Result<String, LabError> {
     Ok(format!("{}, {labs} labs running", root.path().display()))
 }
 
+fn describe_default_network() -> String {
+    let kind = best_network();
+    format!("{kind}: {}", kind.description())
+}
+
 fn check_loopback() -> Result<String, LabError> {
     let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
     let net = Loopback::claim(&nodes)?;
@@ -149,7 +158,7 @@ fn check_namespaces(kind: NetKind) -> Result<String, LabError> {
 
 fn check_tmpfs() -> Result<String, LabError> {
     let shm = Path::new("/dev/shm");
-    if shm.is_dir() {
+    if DataLocation::with_enough_space() == DataLocation::Tmpfs {
         let free = free_space::check_headroom(shm)?;
         return Ok(format!(
             "/dev/shm, {} MiB free; fsync is a no-op there, so use --data disk for realistic \
@@ -158,7 +167,7 @@ fn check_tmpfs() -> Result<String, LabError> {
         ));
     }
     Err(LabError::environment(
-        "/dev/shm does not exist; data is stored in /var/tmp",
+        "/dev/shm is missing or small; data is stored in /var/tmp",
     ))
 }
 

@@ -1,7 +1,7 @@
-//! `zklab exec`: runs a program in a node's network namespace.
+//! `zklab exec`: runs a program whose connections use the links of a node or an application.
 //!
-//! The program is a child of this command, so the terminal, pipes and Ctrl-C work as usual. It also
-//! belongs to the lab's PID namespace, so it and its descendants are killed when the lab stops.
+//! The program is a child of this command, so the terminal, pipes and Ctrl-C work as usual. If the
+//! lab has a PID namespace, the program and its descendants are killed when the lab stops.
 
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
@@ -13,27 +13,23 @@ use super::Context;
 use crate::cli::ExecArgs;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::net::NamespacePaths;
-use crate::supervisor::protocol::{LabInfo, Request};
+use crate::net::proxy::extend_environment;
+use crate::supervisor::protocol::{EndpointAccess, Request};
 
 /// Runs the program and exits with its exit code, or with 128 plus the signal number. Returns only
 /// if the program could not be started.
 pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> {
-    let paths: NamespacePaths = context.request_supervisor(&Request::Door {
+    let access: EndpointAccess = context.request_supervisor(&Request::Door {
         node: args.node.clone(),
     })?;
-    // An inherited `ZK_HOSTS` may be unreachable from inside the namespace.
-    let info: LabInfo = context.request_supervisor(&Request::Info)?;
-    let hosts = match info.relay {
-        Some(relay) => relay.inside,
-        None => info.nodes.into_iter().map(|node| node.inside).collect(),
-    };
-    enter_namespaces(&paths)?;
+    access.namespaces.iter().try_for_each(enter_namespaces)?;
     let (program, arguments) = args.command.split_first().expect("clap requires a command");
     let cannot = || format!("cannot run {}", program.display());
-    let status = Command::new(program)
+    let mut command = Command::new(program);
+    extend_environment(&mut command, &access.environment);
+    let status = command
         .args(arguments)
         .env("ZKLAB_NODE", &args.node)
-        .env("ZK_HOSTS", hosts.join(","))
         .status()
         .doing(cannot)?;
     let code = status
@@ -42,7 +38,7 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
     std::process::exit(code);
 }
 
-/// Runs the user's shell in a node's network namespace, like [`run`].
+/// Runs the user's shell, like [`run`].
 pub(super) fn shell(context: &Context, node: String) -> Result<Exit, LabError> {
     let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
     let command = vec![shell];

@@ -332,19 +332,15 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
         given => given,
     };
     if kind != NetKind::Loopback {
-        return Ok(kind);
+        return plan.check_link_faults(kind).map(|()| kind);
     }
     let what = match (plan.first_step_needing_links(), &plan.profile) {
         (Some(step), _) => format!("step {:?} ({})", step.id, step.text()),
         (None, Some(profile)) => format!("profile {profile:?}"),
         (None, None) => return Ok(kind),
     };
-    let cause = format!("{what} needs network namespaces, but the network type is loopback");
-    Err(if requested == NetKind::Loopback {
-        LabError::usage(cause).hint("omit --net loopback to use the best available network type")
-    } else {
-        LabError::environment(cause).hint("`zklab doctor` shows what this host lacks")
-    })
+    let cause = format!("{what} needs emulated links, but the network type is loopback");
+    Err(LabError::usage(cause).hint("omit --net loopback to use the best available network type"))
 }
 
 /// Assigns a run directory to every case. Creates and returns their parent, or the directory of a

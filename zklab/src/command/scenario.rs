@@ -114,9 +114,8 @@ fn list(context: &Context, scenarios: &[Scenario]) {
         context.out.line(line.trim_end());
     }
     if scenarios.iter().any(Scenario::needs_links) {
-        context.out.line(
-            "LINKS: needs network namespaces; `zklab doctor` shows whether this host has \
-                them",
-        );
+        context
+            .out
+            .line("LINKS: has network faults, so it cannot run with --net loopback");
     }
 }

@@ -1,6 +1,6 @@
 //! `zklab up`: starts a lab and waits until it is serving.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -77,18 +77,20 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
         env: args.env,
         jvm: args.jvm,
     };
-    let needs_links = !args.app.is_empty() || args.profile.is_some();
-    let prefers_loopback = args.relay || settings.may_need_host_network();
-    let net = args.net.unwrap_or(if prefers_loopback && !needs_links {
-        NetKind::Loopback
-    } else {
-        NetKind::Auto
-    });
+    let mut servers = version_of.iter().map(|(_, kind)| kind).chain(Some(&server));
+    let uses_host =
+        settings.may_need_host_network() && args.app.is_empty() && args.profile.is_none();
+    let net = match args.net {
+        Some(given) => given,
+        None if !uses_host => NetKind::Auto,
+        None if servers.all(|kind| kind.check_proxy_support().is_ok()) => NetKind::Proxy,
+        None => NetKind::Loopback,
+    };
     let profile = args.profile.as_deref().map(LinkProfile::open).transpose()?;
     if profile.is_some() && net == NetKind::Loopback {
         return Err(
             LabError::usage("link profiles are unavailable on a loopback network")
-                .hint("remove --net loopback to use network namespaces"),
+                .hint("remove --net loopback"),
         );
     }
     let disks = intercept_mode(args.disk_faults, args.disk_writes);
@@ -163,14 +165,13 @@ fn wait_for_ctrl_c_then_stop(context: &Context) -> Result<Exit, LabError> {
     Ok(Exit::Ok)
 }
 
-/// Parses `--data`. The default is tmpfs if `/dev/shm` exists, and the disk otherwise.
+/// Parses `--data`.
 pub(super) fn data_location(wanted: Option<&str>) -> DataLocation {
     match wanted {
         Some("disk") => DataLocation::Disk,
         Some("tmpfs") => DataLocation::Tmpfs,
         Some(dir) => DataLocation::Dir(absolute_data_dir(dir)),
-        None if Path::new("/dev/shm").is_dir() => DataLocation::Tmpfs,
-        None => DataLocation::Disk,
+        None => DataLocation::with_enough_space(),
     }
 }
 

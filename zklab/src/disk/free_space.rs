@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
+use nix::unistd::{AccessFlags, access};
 
 use crate::error::LabError;
 
@@ -23,6 +24,14 @@ pub fn free_bytes(path: &Path) -> Option<u64> {
     let existing = path.ancestors().find(|path| path.exists())?;
     let stats = statvfs(existing).ok()?;
     Some(stats.blocks_available() * stats.fragment_size())
+}
+
+/// Returns the number of bytes that this user can store in a directory.
+pub(crate) fn writable_bytes(dir: &Path) -> u64 {
+    access(dir, AccessFlags::W_OK)
+        .ok()
+        .and_then(|()| free_bytes(dir))
+        .unwrap_or(0)
 }
 
 /// Checks that `path` has enough free space to start this many servers.

@@ -1,8 +1,8 @@
-//! User applications that run inside a lab. Like a node, each has its own network namespace and a
+//! User applications that run inside a lab. Like a node, each has its own address and a
 //! link to every server, so that its behavior under network faults can be tested.
 //!
 //! Applications have no vote, no role and no data managed by the lab, and their exit is not a
-//! server failure. If the nodes have no network namespaces, applications use the host's network.
+//! server failure. In a lab without links, applications use the host's network.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -207,12 +207,8 @@ impl Ensemble {
             return Ok(());
         }
         self.check_not_closing()?;
-        let servers = self.ids().into_iter();
-        let hosts =
-            servers.map(|id| format!("{}:{}", self.net.address(id), self.net.client_port()));
-        let hosts = (self.relay_addresses(name, true)).unwrap_or_else(|| hosts.collect());
         let environment = [
-            ("ZK_HOSTS", hosts.join(",")),
+            ("ZK_HOSTS", self.connect_string(app.place, name)?),
             ("ZKLAB_LAB", self.spec.name.clone()),
         ];
         let request = &app.request;

@@ -267,8 +267,7 @@ impl Ensemble {
         Some(fault)
     }
 
-    /// Restricts an active fault to `links`, and emits its `FaultOn` event again with the remaining
-    /// links.
+    /// Replaces the links of an active fault, and emits its `FaultOn` event again.
     pub fn set_fault_links(&self, at_us: u64, id: &str, links: Vec<String>) {
         let fault = {
             let mut registry = self.registry();

@@ -306,6 +306,7 @@ impl Ensemble {
         let settings = &self.spec.settings;
         let spawned = process::spawn(&node, &*self.net, disk.as_ref(), waits.as_ref(), settings)?;
         let handle = spawned.handle;
+        self.net.set_running(id, true);
         self.with_reported_state(id, |view| {
             *view = ReportedState {
                 process: Some(handle),
@@ -530,6 +531,7 @@ impl Ensemble {
             }
         };
         self.reap_descendants(id, handle).await;
+        self.net.set_running(id, false);
         let at_us = now_us();
         for line in feed.into_iter().flat_map(FeedReader::drain) {
             self.record_feed_line(id, line);

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use nix::sys::signal::Signal;
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::watch;
 
 use super::Ensemble;
 use super::target::Target;
@@ -16,6 +17,7 @@ use crate::error::{ErrorContext, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
 use crate::net::UnconnectedSocket;
+use crate::net::port_forward::PortStatus;
 use crate::relay::{
     ClientGroup, OTHER_CLIENTS_APP_NAME, Relay, RelayHost, RelayInfo, WORKLOAD_APP_NAME,
 };
@@ -38,6 +40,14 @@ impl RelayHost for RelayHostAdapter {
             socket: TcpSocket::new_v4()?,
             to: lab.net.client(node),
         })
+    }
+
+    fn watch_status(&self, node: NodeId) -> Option<watch::Receiver<PortStatus>> {
+        self.0
+            .upgrade()?
+            .net
+            .port_forwarder()?
+            .watch_status(node.index())
     }
 
     fn app_pid(&self, app: &str) -> Option<u32> {
@@ -158,12 +168,12 @@ impl Ensemble {
         let apps = self.apps.iter().map(|app| app.request.name.as_str());
         let inside = (apps.chain([OTHER_CLIENTS_APP_NAME])).map(|app| self.client_group(app, true));
         for group in on_host.into_iter().chain(inside) {
-            // Without namespaces, a group on the host is also the group inside.
+            // Without links, a group on the host is also the group inside.
             if relay.address(&group, node).is_some() {
                 continue;
             }
             let address = match relay.published_port.get() {
-                Some(first) if group.app == OTHER_CLIENTS_APP_NAME => {
+                Some(first) if group.app == OTHER_CLIENTS_APP_NAME && !group.is_in_node_network => {
                     let port = first.saturating_add(u16::from(node.0) - 1);
                     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
                 }
@@ -186,6 +196,28 @@ impl Ensemble {
             .filter(|_| app == WORKLOAD_APP_NAME || !self.has_transparent_relay())?;
         let addresses = (self.ids().into_iter()).filter_map(|node| relay.address(&group, node));
         Some(addresses.map(|address| address.to_string()).collect())
+    }
+
+    /// Returns `ZK_HOSTS` for the programs of an endpoint, which the relay knows as `app`.
+    pub(crate) fn connect_string(
+        self: &Arc<Self>,
+        endpoint: usize,
+        app: &str,
+    ) -> Result<String, LabError> {
+        let group = self.client_group(app, true);
+        let address = |node| {
+            let relay = self
+                .relay()
+                .address(&group, node)
+                .filter(|_| !self.has_transparent_relay());
+            let server = (self.net.address(node), self.net.client_port()).into();
+            let routed = self.net.route(endpoint, relay.unwrap_or(server));
+            Ok(routed
+                .doing(|| format!("cannot open a route to {node}"))?
+                .to_string())
+        };
+        let hosts: Result<Vec<String>, LabError> = self.ids().into_iter().map(address).collect();
+        Ok(hosts?.join(","))
     }
 
     pub(crate) fn relay_info(self: &Arc<Self>) -> Option<RelayInfo> {
@@ -214,7 +246,7 @@ impl Ensemble {
     fn client_group(&self, app: &str, is_inside: bool) -> ClientGroup {
         ClientGroup {
             app: app.to_owned(),
-            is_in_node_network: is_inside && self.net.kind().has_namespaces(),
+            is_in_node_network: is_inside && self.net.links().is_some(),
         }
     }
 }

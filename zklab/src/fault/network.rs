@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::amount::Unit;
 use super::heal::{self, HealReport, HealScope};
 use super::links::active::{FaultLayer, HealOutcome, LinkEffect};
-use super::links::partition::{self, LinkEnds};
+use super::links::partition::{self, LATER_NODE, LinkEnds};
 use super::links::selector::{SelectorResolver, link_names};
 use super::links::{
     ClientScope, LinkChange, LinkFaultSet, LinkProfile, LinkSettingsTrace, PartitionStyle, change,
@@ -216,9 +216,8 @@ pub async fn inject_link_fault(
 ) -> Result<FaultReport, LabError> {
     let ensemble = &lab.ensemble;
     emulator(ensemble)?;
-    let links = SelectorResolver::new(ensemble, selectors)
-        .await
-        .all_links(selectors)?;
+    let resolver = SelectorResolver::new(ensemble, selectors).await;
+    let links = resolver.all_links(selectors)?;
     let what = match (&spec.profile, &spec.trace) {
         (None, None) => format!("link set {}", selectors.join(" ")),
         _ => format!("link set {} ({})", selectors.join(" "), spec.brief()),
@@ -235,16 +234,14 @@ pub async fn inject_link_fault(
         let mut link = *matrix.link(pair.0, pair.1);
         change.apply(&mut link);
         link.check().map_err(LabError::usage)?;
+        ensemble.net.kind().check_faults(&link)?;
         *effect = LinkEffect::Set(change);
     }
     layer.is_passing = duration.for_ms.is_some();
-    if let Some(trace) = spec.trace {
-        tokio::spawn(replay_trace(
-            Arc::clone(lab),
-            fault.id.clone(),
-            trace,
-            layer.links.clone(),
-        ));
+    layer.later_links = resolver.later_links(selectors)?;
+    layer.profile = spec.profile.clone().map(|profile| (spec.change, profile));
+    if let Some(trace) = spec.trace.clone() {
+        tokio::spawn(replay_trace(Arc::clone(lab), fault.id.clone(), trace, spec));
     }
     inject(lab, "link set", fault, layer, duration).await
 }
@@ -255,7 +252,7 @@ async fn replay_trace(
     lab: Arc<FaultContext>,
     id: String,
     trace: LinkSettingsTrace,
-    base: Vec<(LinkEnds, LinkEffect)>,
+    base: LinkSpec,
 ) {
     let mut begin = Instant::now();
     loop {
@@ -263,10 +260,7 @@ async fn replay_trace(
             sleep_until(begin + Duration::from_millis(*ms)).await;
             let altered = lab.board.modify(&*lab.ensemble.net, &id, |layer| {
                 for (pair, effect) in &mut layer.links {
-                    let known = base.iter().find(|(other, _)| other == pair);
-                    if let Some((_, LinkEffect::Set(change))) = known {
-                        *effect = LinkEffect::Set(change.with_defaults(step));
-                    }
+                    *effect = LinkEffect::Set(base.for_link(*pair).with_defaults(step));
                 }
             });
             if altered.is_none() {
@@ -452,10 +446,21 @@ pub fn new_link_fault_set(
         return Ok(LinkFaultSet::new(base, !seed));
     };
     profile.apply(&mut base, |_, _| true);
+    for (from, to) in base.pairs() {
+        lab.net.kind().check_faults(base.link(from, to))?;
+    }
     let first = base.clone();
     // No need to wait: this takes effect before the servers start.
     drop(emulator(lab)?.change_links(move |matrix| *matrix = first));
     Ok(LinkFaultSet::new(base, !seed))
+}
+
+/// Applies the active faults to the links of a node that was just added, and records that.
+pub(crate) fn extend_active_faults(lab: &FaultContext, node: NodeId) {
+    let ensemble = &lab.ensemble;
+    for (id, links) in lab.board.extend_faults_to(&*ensemble.net, node) {
+        ensemble.set_fault_links(now_us(), &id, link_names(ensemble, &links));
+    }
 }
 
 /// Blocks all links of a node, including those to clients, to simulate a host failure.
@@ -475,6 +480,7 @@ pub(super) async fn cut_links_for_host_failure(
     let links = partition::between(&[id.index()], &others);
     let effect = LinkEffect::Block(PartitionStyle::Drop, ClientScope::Include);
     let mut layer = FaultLayer::new(fault.id.clone(), &links, effect);
+    layer.later_links = partition::between(&[id.index()], &[LATER_NODE]);
     layer.clients = vec![(id, ForwardState::Gone)];
     let (_, applied_at) = lab.board.inject(&*ensemble.net, layer);
     applied_at.await?;

@@ -9,7 +9,7 @@ use zkd::prng::Prng;
 
 use super::amount::Unit;
 use super::links::active::{FaultLayer, LinkEffect};
-use super::links::partition::{self, LinkEnds};
+use super::links::partition::{self, LATER_NODE, LinkEnds};
 use super::links::selector::SelectorResolver;
 use super::links::selector::link_names;
 use super::links::{ClientScope, PartitionStyle};
@@ -143,6 +143,7 @@ pub async fn partition(
         _ => LinkEffect::Block(request.style, request.clients),
     };
     let mut layer = FaultLayer::new(fault.id.clone(), &plan.links, effect);
+    layer.later_links.clone_from(&plan.later_links);
     if request.clients == ClientScope::Include {
         layer.clients = plan
             .isolated_servers()
@@ -235,6 +236,8 @@ struct PartitionPlan {
     isolated_slots: Vec<usize>,
     /// The links to block.
     links: Vec<LinkEnds>,
+    /// The links to block for a node that is added later.
+    later_links: Vec<LinkEnds>,
 }
 
 impl PartitionPlan {
@@ -259,15 +262,21 @@ async fn resolve_partition(
         "isolate" | "one-way" | "cut" | FLAP | FIREWALL => words[1..].to_vec(),
         "majority" => vec!["minority".to_owned()],
         "minority" | "leader" => vec!["leader".to_owned()],
+        _ if is_list_of_groups(words) => return groups_plan(ensemble, words, clients).await,
         _ => Vec::new(),
     };
     let names = SelectorResolver::new(ensemble, &selectors).await;
     let what = words.join(" ");
-    let without_sides = |brief, links| PartitionPlan {
+    let without_sides = |brief, later_links, links| PartitionPlan {
         description: what.clone(),
         brief,
         isolated_slots: Vec::new(),
+        later_links,
         links,
+    };
+    let on_links = |brief, link| {
+        let links = names.links(link)?;
+        Ok(without_sides(brief, names.later_links(&selectors)?, links))
     };
     let (brief, group) = match (kind, &words[1.min(words.len())..]) {
         ("halves", []) => (
@@ -277,27 +286,25 @@ async fn resolve_partition(
                 half.into_iter().map(|n| slots[n]).collect()
             }),
         ),
-        ("bridge", []) => {
-            let links = lab
-                .board
-                .with_prng(|prng| bridge_partition_links(count, prng));
+        ("bridge" | "ring", []) => {
+            let (brief, links) = lab.board.with_prng(|prng| match kind {
+                "ring" => ("ring", ring_partition_links(count, prng)),
+                _ => ("bridge", bridge_partition_links(count, prng)),
+            });
             let links = partition::map_to_slots(&slots, links);
-            return Ok(without_sides("bridge", links));
+            // A new node must reach the leader.
+            let model = ensemble
+                .serving_leader()
+                .map_or(slots[0], |(id, _)| id.index());
+            return Ok(without_sides(
+                brief,
+                partition::later_links_like(model, &links),
+                links,
+            ));
         }
-        ("ring", []) => {
-            let links = lab
-                .board
-                .with_prng(|prng| ring_partition_links(count, prng));
-            let links = partition::map_to_slots(&slots, links);
-            return Ok(without_sides("ring", links));
-        }
-        ("one-way", [link]) if link.contains('>') => {
-            return Ok(without_sides("one-way", names.links(link)?));
-        }
-        (FLAP | "cut", [link]) if link.contains(['>', ':']) => {
-            let brief = if kind == FLAP { FLAP } else { "cut" };
-            return Ok(without_sides(brief, names.links(link)?));
-        }
+        ("one-way", [link]) if link.contains('>') => return on_links("one-way", link),
+        ("cut", [link]) if link.contains(['>', ':']) => return on_links("cut", link),
+        (FLAP, [link]) if link.contains(['>', ':']) => return on_links(FLAP, link),
         (FIREWALL, [node]) => return Ok(firewall_plan(ensemble, names.slots_matching(node)?)),
         (FLAP, [node]) => (FLAP, names.slots_matching(node)?),
         // The leader stays with the majority.
@@ -311,14 +318,70 @@ async fn resolve_partition(
         }
         _ => return Err(unknown_kind(words)),
     };
-    let links = between(&group, &other_side(ensemble, &group, clients));
-    let sides: Vec<String> = group.iter().map(|n| ensemble.slot_name(*n)).collect();
-    Ok(PartitionPlan {
-        description: format!("{what} ({})", sides.join(" ")),
+    Ok(isolation_plan(ensemble, &what, brief, &[group], clients))
+}
+
+/// Returns the plan that cuts each group off from all other nodes, including those added later.
+fn isolation_plan(
+    lab: &Ensemble,
+    what: &str,
+    brief: &'static str,
+    groups: &[Vec<usize>],
+    clients: ClientScope,
+) -> PartitionPlan {
+    let isolated_slots = groups.concat();
+    let mut links = Vec::new();
+    let mut others = other_side(lab, &isolated_slots, clients);
+    for group in groups {
+        links.extend(between(group, &others));
+        others.extend(group);
+    }
+    let names: Vec<String> = isolated_slots.iter().map(|n| lab.slot_name(*n)).collect();
+    PartitionPlan {
+        description: format!("{what} ({})", names.join(" ")),
         brief,
-        isolated_slots: group,
         links,
-    })
+        later_links: between(&isolated_slots, &[LATER_NODE]),
+        isolated_slots,
+    }
+}
+
+/// Returns true if the words are groups of nodes, such as `n1,n2 n3`, and not a kind of partition.
+fn is_list_of_groups(words: &[impl AsRef<str>]) -> bool {
+    words
+        .first()
+        .map(AsRef::as_ref)
+        .is_some_and(|first| first.contains(',') || first.parse::<NodeId>().is_ok())
+}
+
+/// Returns the plan that separates the listed groups, and the nodes that are in none. The largest
+/// group gets the nodes that are added later, and the others count as cut off.
+async fn groups_plan(
+    lab: &Ensemble,
+    words: &[String],
+    clients: ClientScope,
+) -> Result<PartitionPlan, LabError> {
+    let names = SelectorResolver::new(lab, words).await;
+    let mut groups: Vec<Vec<usize>> = Vec::new();
+    for word in words {
+        let group = names.slots_matching(word)?;
+        if let Some(slot) = groups.iter().flatten().find(|slot| group.contains(slot)) {
+            let cause = format!("{} is in two groups of the partition", lab.slot_name(*slot));
+            return Err(LabError::usage(cause).hint("list each node once: n1,n2 n3,n4,n5"));
+        }
+        groups.push(group);
+    }
+    groups.push(partition::complement(&lab.slots(), &groups.concat()));
+    groups.sort_by_key(Vec::len);
+    let largest = groups.pop().unwrap_or_default();
+    let what = format!("partition {}", words.join(" "));
+    let mut plan = isolation_plan(lab, &what, "cut off", &groups, clients);
+    // Applications and `clients` may be listed in the largest group too.
+    let mut others = between(&plan.isolated_slots, &largest);
+    others.retain(|link| !plan.links.contains(link));
+    plan.links.extend(others);
+    plan.description = what;
+    Ok(plan)
 }
 
 /// Returns the plan that blocks new connections from all other servers to `group`.
@@ -328,6 +391,7 @@ fn firewall_plan(lab: &Ensemble, group: Vec<usize>) -> PartitionPlan {
         description: format!("{FIREWALL} {}", names.join(",")),
         brief: FIREWALL,
         links: one_way(&lab.slots(), &group),
+        later_links: one_way(&[LATER_NODE], &group),
         isolated_slots: group,
     }
 }
@@ -368,7 +432,7 @@ fn unknown_kind(words: &[String]) -> LabError {
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
     LabError::usage(format!("unknown partition {:?}{guess}", words.join(" ")))
-        .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, firewall NODE, or flap NODE|A:B")
+        .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, firewall NODE, flap NODE|A:B, or groups such as n1,n2 n3,n4,n5")
 }
 
 /// Parses a partition style.
@@ -479,6 +543,11 @@ fn validate_arguments(
                 "{kind:?} does not accept {word:?}"
             )));
         }
+        _ if is_list_of_groups(&[kind]) => drop(validate_links(
+            &[&[kind], rest].concat(),
+            options,
+            node_count,
+        )?),
         _ => {
             let known = &SUGGESTED_PARTITION_KINDS;
             return Err(StepParseError::unknown_token("partition", kind, known));

@@ -20,6 +20,7 @@ use super::device::Device;
 use super::dissect::{DecoderThread, MessageRule, Observation, Tap};
 use super::forwarder::Forwarder;
 use super::matrix::LinkMatrix;
+use super::proxy::StreamCarrier;
 use crate::error::{ErrorContext, LabError};
 
 #[doc(hidden)]
@@ -86,12 +87,15 @@ pub(super) enum EndpointCommand {
     /// Adds an endpoint.
     Join {
         endpoint: usize,
-        device: Device,
+        /// `None` if the proxy carries the endpoint's connections.
+        device: Option<Device>,
         address: Ipv4Addr,
         counters: Vec<Arc<LinkCounters>>,
     },
     /// Removes the endpoint with this index.
     Leave(usize),
+    /// Discards the sockets that the proxy holds for this endpoint.
+    FailHost(usize),
 }
 
 impl LinkCounters {
@@ -147,13 +151,15 @@ impl fmt::Debug for Emulator {
 
 impl Emulator {
     /// Starts forwarding between the devices, with fault-free links. `nodes` holds their addresses
-    /// in the same order, which differ only in the last octet.
+    /// in the same order, which differ only in the last octet. A proxied lab has a `carrier` instead
+    /// of devices.
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
     pub(super) fn start(
         devices: Vec<Device>,
         nodes: &[Ipv4Addr],
+        carrier: Option<StreamCarrier>,
         seed: u64,
     ) -> Result<Self, LabError> {
         let context = || "cannot start the emulator".to_owned();
@@ -167,9 +173,10 @@ impl Emulator {
         });
         let matrix = Arc::new(LinkMatrix::fault_free(count));
         let mut forwarder = Forwarder::new(seed, Arc::clone(&matrix), Arc::clone(&shared));
+        forwarder.carrier = carrier;
         let counters = shared.counters().clone();
         for (endpoint, (device, address)) in devices.into_iter().zip(nodes).enumerate() {
-            forwarder.join(endpoint, device, *address, counters.clone());
+            forwarder.join(endpoint, Some(device), *address, counters.clone());
         }
         let thread = std::thread::Builder::new()
             .name("emulator".to_owned())
@@ -254,7 +261,7 @@ impl Emulator {
     pub(super) fn join(
         &self,
         endpoint: usize,
-        device: Device,
+        device: Option<Device>,
         address: Ipv4Addr,
     ) -> oneshot::Receiver<u64> {
         self.change_links_and_endpoint(|matrix| {
@@ -281,6 +288,11 @@ impl Emulator {
     /// Removes an endpoint and discards the packets in flight on its links.
     pub(super) fn leave(&self, endpoint: usize) -> oneshot::Receiver<u64> {
         self.change_links_and_endpoint(|_| Some(EndpointCommand::Leave(endpoint)))
+    }
+
+    /// Discards the sockets that the proxy holds for an endpoint, as a host failure would.
+    pub(super) fn discard_proxied_connections(&self, endpoint: usize) {
+        drop(self.change_links_and_endpoint(|_| Some(EndpointCommand::FailHost(endpoint))));
     }
 
     /// Returns the most recently requested link matrix.

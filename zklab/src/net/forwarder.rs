@@ -1,5 +1,6 @@
 //! The emulator thread: reads each packet from the sender's device, applies the link's faults, and
-//! writes the packet to the receiver's device, immediately or after a delay.
+//! writes the packet to the receiver's device, immediately or after a delay. In a proxied lab, a
+//! [`StreamCarrier`] takes the place of all devices.
 
 use std::cmp::{Ordering as Order, Reverse};
 use std::collections::{BinaryHeap, VecDeque};
@@ -20,6 +21,7 @@ use super::emulator::{EndpointCommand, LinkCounters, RuleCommand, SharedState};
 use super::link::{Link, LinkFaults, PacketAction};
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 use super::namespaced::{CLIENT_ADDRESS_PREFIX, NODE_PREFIX};
+use super::proxy::StreamCarrier;
 use super::tcp_state::{TcpConnections, is_between_servers, is_server_connection_attempt};
 use crate::clock::now_us;
 
@@ -80,6 +82,7 @@ pub(super) struct Forwarder {
     counters: Vec<Arc<LinkCounters>>,
     /// Indexed by endpoint. `None` for an unused index.
     devices: Vec<Option<Arc<Device>>>,
+    pub(super) carrier: Option<StreamCarrier>,
     /// The set of devices has changed, so the poll list must be rebuilt.
     devices_changed: bool,
     /// Maps the last octet of an address to its endpoint, with one table for nodes and one for
@@ -114,6 +117,7 @@ impl Forwarder {
             seed,
             counters: Vec::new(),
             devices: Vec::new(),
+            carrier: None,
             devices_changed: true,
             endpoint_by_last_octet: [[None; 256]; 2],
             subnet: 0,
@@ -137,7 +141,7 @@ impl Forwarder {
     pub(super) fn join(
         &mut self,
         endpoint: usize,
-        device: Device,
+        device: Option<Device>,
         address: Ipv4Addr,
         counters: Vec<Arc<LinkCounters>>,
     ) {
@@ -158,7 +162,7 @@ impl Forwarder {
             self.devices.resize_with(endpoint + 1, || None);
             self.addresses.resize(endpoint + 1, Ipv4Addr::UNSPECIFIED);
         }
-        self.devices[endpoint] = Some(Arc::new(device));
+        self.devices[endpoint] = device.map(Arc::new);
         self.addresses[endpoint] = address;
         self.devices_changed = true;
     }
@@ -166,6 +170,9 @@ impl Forwarder {
     /// Removes an endpoint and discards the packets in flight on its links.
     fn leave(&mut self, endpoint: usize, matrix: &LinkMatrix) {
         self.devices[endpoint] = None;
+        if let Some(carrier) = &mut self.carrier {
+            carrier.leave(endpoint);
+        }
         self.devices_changed = true;
         if let Some(host) = self.host_entry(self.addresses[endpoint].octets()) {
             *host = None;
@@ -190,6 +197,7 @@ impl Forwarder {
         let _ = nix::sys::prctl::set_timerslack(1);
         let shared = Arc::clone(&self.shared);
         let mut buffer = vec![0; FRAME_MAX];
+        let sockets = self.carrier.as_ref().map(StreamCarrier::event_source);
         while std::mem::take(&mut self.devices_changed) {
             // Clone the devices, so that they stay open while polled even if one is removed.
             let devices: Vec<(usize, Arc<Device>)> = self
@@ -200,6 +208,7 @@ impl Forwarder {
                 .collect();
             let mut polled: Vec<PollFd<'_>> = std::iter::once(shared.wake.as_fd())
                 .chain(devices.iter().map(|(_, device)| device.as_fd()))
+                .chain(sockets.iter().map(AsFd::as_fd))
                 .map(|fd| PollFd::new(fd, PollFlags::POLLIN))
                 .collect();
             loop {
@@ -213,6 +222,7 @@ impl Forwarder {
                 }
                 let now_ns = self.now_ns();
                 self.deliver_due(now_ns);
+                self.forward_streams(now_ns);
                 let timeout = self.poll_timeout(now_ns);
                 if ppoll(&mut polled, timeout, None).is_err() {
                     // Interrupted by a signal; retry.
@@ -222,6 +232,11 @@ impl Forwarder {
                     // The result does not matter, because `has_commands` shows whether there is
                     // work.
                     let _ = shared.wake.read();
+                }
+                if let Some(carrier) = &mut self.carrier
+                    && polled[1].any() == Some(true)
+                {
+                    carrier.handle_events();
                 }
                 for ((from, device), fd) in devices.iter().zip(&polled[1..]) {
                     if fd.any() == Some(true) {
@@ -236,10 +251,20 @@ impl Forwarder {
         u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the poll timeout until the next delayed packet is due, or `None` if there is none.
+    /// Forwards what the proxy has read from its sockets, if the lab has a proxy.
+    fn forward_streams(&mut self, now_ns: u64) {
+        let frames = self.carrier.as_mut().map(|it| it.take_frames(now_ns));
+        for (from, mut frame) in frames.unwrap_or_default() {
+            self.forward(from, &mut frame);
+        }
+    }
+
+    /// Returns the poll timeout until the next timed work is due, or `None` if there is none.
     fn poll_timeout(&self, now_ns: u64) -> Option<TimeSpec> {
-        let Reverse(next) = self.delayed.peek()?;
-        let wait_ns = next.at_ns.saturating_sub(now_ns);
+        let packet_ns = self.delayed.peek().map(|Reverse(next)| next.at_ns);
+        let stream_ns = self.carrier.as_ref().and_then(StreamCarrier::next_due_ns);
+        let next_ns = packet_ns.into_iter().chain(stream_ns).min()?;
+        let wait_ns = next_ns.saturating_sub(now_ns);
         let sleep_ns = wait_ns.saturating_sub(SPIN_BEFORE_DEADLINE_NS);
         Some(TimeSpec::from_duration(Duration::from_nanos(sleep_ns)))
     }
@@ -258,6 +283,11 @@ impl Forwarder {
                     address,
                     counters,
                 } => self.join(place, device, address, counters),
+                EndpointCommand::FailHost(endpoint) => {
+                    if let Some(carrier) = &mut self.carrier {
+                        carrier.on_host_failure(endpoint);
+                    }
+                }
                 // The matrix sent with an endpoint command always contains that endpoint.
                 EndpointCommand::Leave(endpoint) => {
                     let matrix = commands.matrix.as_ref().unwrap_or(&self.matrix);
@@ -313,6 +343,9 @@ impl Forwarder {
 
     fn apply_matrix(&mut self, matrix: Arc<LinkMatrix>) {
         let old = std::mem::replace(&mut self.matrix, Arc::clone(&matrix));
+        if let Some(carrier) = &mut self.carrier {
+            carrier.set_matrix(&matrix);
+        }
         for (from, device) in self.devices.iter().enumerate() {
             let Some(device) = device else {
                 continue;
@@ -360,9 +393,7 @@ impl Forwarder {
         {
             for (from, to, frame) in [(from, to, to_receiver), (to, from, to_sender)] {
                 // If the device is not writable, the RST is lost like any other packet.
-                if let Some(device) = &self.devices[to] {
-                    let _ = device.write(&frame);
-                }
+                self.write_to_endpoint(to, &frame);
                 self.capture(from, to, Disposition::Made, &frame);
             }
         }
@@ -536,13 +567,19 @@ impl Forwarder {
         self.write(number, to, frame, Disposition::Delivered);
     }
 
-    /// Writes a frame to the receiver's device.
+    /// Passes a frame to the proxy or to the receiver's device. Returns false if that fails.
+    fn write_to_endpoint(&mut self, to: usize, frame: &[u8]) -> bool {
+        if let Some(device) = &self.devices[to] {
+            return device.write(frame).is_ok();
+        }
+        let now_ns = self.now_ns();
+        let carrier = self.carrier.as_mut();
+        carrier.map(|it| it.on_delivered(frame, now_ns)).is_some()
+    }
+
+    /// Delivers, counts and captures a frame.
     fn write(&mut self, number: usize, to: usize, frame: &[u8], disposition: Disposition) {
-        let is_written = match &self.devices[to] {
-            Some(device) => device.write(frame).is_ok(),
-            None => false,
-        };
-        if !is_written {
+        if !self.write_to_endpoint(to, frame) {
             return self.record_drop(number, frame);
         }
         self.capture_on_link(number, disposition, frame);
@@ -557,7 +594,11 @@ impl Forwarder {
     }
 
     /// Counts and captures a dropped frame.
-    fn record_drop(&self, number: usize, frame: &[u8]) {
+    fn record_drop(&mut self, number: usize, frame: &[u8]) {
+        let now_ns = self.now_ns();
+        if let Some(carrier) = &mut self.carrier {
+            carrier.on_lost(frame, now_ns);
+        }
         self.counters[number]
             .dropped
             .fetch_add(1, Ordering::Relaxed);
@@ -624,13 +665,13 @@ mod tests {
             .endpoint_commands
             .push(EndpointCommand::Join {
                 endpoint: 1,
-                device: new_device,
+                device: Some(new_device),
                 address: address(2),
                 counters: counters.clone(),
             });
         let mut forwarder =
             Forwarder::new(1, Arc::new(LinkMatrix::fault_free(2)), Arc::clone(&shared));
-        forwarder.join(0, old_device, address(1), counters);
+        forwarder.join(0, Some(old_device), address(1), counters);
         let running = std::thread::spawn(move || forwarder.run());
 
         // A bare IPv4 header.

@@ -12,7 +12,7 @@ use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener};
 
 use tokio::process::{Child, Command};
 
-use super::{CLIENT_PORT, ELECTION_PORT, NetKind, Network, QUORUM_PORT};
+use super::{CLIENT_PORT, ELECTION_PORT, NetKind, Network, QUORUM_PORT, port_candidates};
 use crate::error::LabError;
 use crate::id::NodeId;
 
@@ -21,6 +21,8 @@ use crate::id::NodeId;
 pub struct Loopback {
     /// Lab number, the `N` in the addresses.
     lab_number: u8,
+    /// The client, quorum and election port.
+    ports: [u16; 3],
     /// Socket that reserves the lab number.
     _claim: UnixListener,
 }
@@ -36,10 +38,17 @@ impl Loopback {
             let Some(claim) = claim_name(&format!("zklab-net-127.0.{number}"))? else {
                 continue;
             };
-            match find_address_in_use(number, nodes) {
+            let ports = [CLIENT_PORT, QUORUM_PORT, ELECTION_PORT].map(|port| {
+                // No node has the address that ends in 0, so only a listener on 0.0.0.0 conflicts.
+                let is_free =
+                    |port: &u16| TcpListener::bind((address(number, NodeId(0)), *port)).is_ok();
+                port_candidates(port).find(is_free).unwrap_or(port)
+            });
+            match find_address_in_use(number, ports, nodes) {
                 None => {
                     return Ok(Self {
                         lab_number: number,
+                        ports,
                         _claim: claim,
                     });
                 }
@@ -47,14 +56,10 @@ impl Loopback {
             }
         }
         Err(match conflict {
-            Some((address, error)) => LabError::environment(format!(
-                "no loopback network is free: {address}: {error}"
-            ))
-            .hint(format!(
-                "a server that listens on 0.0.0.0 occupies port {} on every address; stop it, or \
-                 run the lab in its own network namespace",
-                address.port()
-            )),
+            Some((address, error)) => {
+                LabError::environment(format!("no loopback network is free: {address}: {error}"))
+                    .hint("`zklab doctor` checks the loopback interface")
+            }
             None => LabError::environment("all 254 loopback networks are in use by labs")
                 .hint("stop some with `zklab down`; `zklab ls` lists them"),
         })
@@ -80,13 +85,14 @@ pub(super) fn claim_name(name: &str) -> Result<Option<UnixListener>, LabError> {
 }
 
 /// Returns the first address of these nodes that cannot be bound, with the error.
-fn find_address_in_use(number: u8, nodes: &[NodeId]) -> Option<(SocketAddr, io::Error)> {
+fn find_address_in_use(
+    number: u8,
+    ports: [u16; 3],
+    nodes: &[NodeId],
+) -> Option<(SocketAddr, io::Error)> {
     nodes
         .iter()
-        .flat_map(|node| {
-            [CLIENT_PORT, QUORUM_PORT, ELECTION_PORT]
-                .map(|port| SocketAddr::new(address(number, *node), port))
-        })
+        .flat_map(|node| ports.map(|port| SocketAddr::new(address(number, *node), port)))
         .find_map(|address| TcpListener::bind(address).err().map(|e| (address, e)))
 }
 
@@ -103,8 +109,12 @@ impl Network for Loopback {
         Ipv4Addr::new(127, 0, self.lab_number, node.0)
     }
 
-    fn client(&self, node: NodeId) -> SocketAddr {
-        SocketAddr::new(address(self.lab_number, node), CLIENT_PORT)
+    fn client_port(&self) -> u16 {
+        self.ports[0]
+    }
+
+    fn peer_ports(&self) -> (u16, u16) {
+        (self.ports[1], self.ports[2])
     }
 
     fn spawn(&self, _endpoint: usize, mut command: Command) -> io::Result<Child> {
@@ -112,7 +122,7 @@ impl Network for Loopback {
     }
 
     fn join(&self, node: NodeId) -> Result<(), LabError> {
-        match find_address_in_use(self.lab_number, &[node]) {
+        match find_address_in_use(self.lab_number, self.ports, &[node]) {
             None => Ok(()),
             Some((address, error)) => Err(LabError::environment(format!(
                 "cannot use {address} for {node}: {error}"

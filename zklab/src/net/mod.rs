@@ -1,8 +1,8 @@
 //! Networks of a lab: node addresses, and starting processes inside a node's network.
 //!
-//! Every node has its own IP address and listens on ZooKeeper's standard ports, so ports never
-//! conflict between labs or nodes. Higher layers use only the [`Network`] trait and do not depend
-//! on the backend.
+//! Every node has its own IP address, so ports never conflict between labs or nodes. It uses
+//! ZooKeeper's standard ports, unless another process has them on all addresses. Higher layers use
+//! only the [`Network`] trait and do not depend on the backend.
 //!
 //! An *endpoint* is a node, an application, or the host's clients as a group. It is identified by
 //! an index; nodes come first (see [`matrix`]).
@@ -13,13 +13,15 @@ mod device;
 pub mod dissect;
 pub mod emulator;
 mod forwarder;
+pub(crate) mod gate;
 pub mod link;
 mod loopback;
 pub mod matrix;
 mod namespace;
 mod namespaced;
 pub mod pcapng;
-mod port_forward;
+pub(crate) mod port_forward;
+pub(crate) mod proxy;
 mod rtnetlink;
 mod socket_destroy;
 mod system;
@@ -34,10 +36,12 @@ use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 
 use self::emulator::Emulator;
+use self::link::LinkFaults;
 pub use self::loopback::Loopback;
 pub use self::namespace::{enter_user_namespace, is_in_own_user_namespace, needs_user_namespace};
 pub use self::namespaced::{NamespacePaths, NamespacedNetwork};
 pub use self::port_forward::ForwardState;
+use self::port_forward::PortForwarder;
 use crate::error::{LabError, closest_match};
 use crate::id::NodeId;
 
@@ -51,6 +55,14 @@ pub const QUORUM_PORT: u16 = 2888;
 /// Port on which servers exchange votes.
 pub const ELECTION_PORT: u16 = 3888;
 
+/// Distance between the ports that are tried in place of one that is in use.
+const PORT_STEP: usize = 100;
+
+/// Returns `preferred`, and then the ports to try in its place.
+fn port_candidates(preferred: u16) -> impl Iterator<Item = u16> {
+    (preferred..=u16::MAX).step_by(PORT_STEP)
+}
+
 /// Network backend of a lab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -61,8 +73,10 @@ pub enum NetKind {
     Tun,
     /// Like `Tun`, but with veth pairs and packet sockets, which need no device file.
     Packet,
-    /// Selects the first of tun, packet and loopback that works on this host.
+    /// Selects the first of tun, packet, proxy and loopback that works on this host.
     Auto,
+    /// Loopback addresses, with the TCP connections carried over emulated links.
+    Proxy,
 }
 
 impl NetKind {
@@ -72,13 +86,38 @@ impl NetKind {
         matches!(self, Self::Tun | Self::Packet)
     }
 
+    /// Returns what this backend means for the user, as one line.
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Self::Tun | Self::Packet => "a network namespace per node; all network faults work",
+            Self::Proxy => "no namespaces; all network faults work except corruption",
+            Self::Loopback => "direct connections; network faults are unavailable",
+            Self::Auto => "the best network that the host allows",
+        }
+    }
+
+    /// Checks that the links of this backend can imitate these faults.
+    pub(crate) fn check_faults(self, faults: &LinkFaults) -> Result<(), LabError> {
+        if self == Self::Proxy && faults.corrupt > 0.0 {
+            return Err(LabError::environment(
+                "corrupting packets needs network namespaces, because the proxy network carries \
+                 byte streams",
+            )
+            .hint(
+                "use loss, since TCP discards a corrupt packet; `zklab doctor` checks namespaces",
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the backends to try for this selection, in order of preference.
     #[must_use]
     pub fn backends_to_try(self) -> &'static [Self] {
         match self {
-            Self::Auto => &[Self::Tun, Self::Packet, Self::Loopback],
+            Self::Auto => &[Self::Tun, Self::Packet, Self::Proxy, Self::Loopback],
             Self::Tun => &[Self::Tun],
             Self::Packet => &[Self::Packet],
+            Self::Proxy => &[Self::Proxy],
             Self::Loopback => &[Self::Loopback],
         }
     }
@@ -88,13 +127,19 @@ impl FromStr for NetKind {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let all = [Self::Auto, Self::Tun, Self::Packet, Self::Loopback];
+        let all = [
+            Self::Auto,
+            Self::Tun,
+            Self::Packet,
+            Self::Proxy,
+            Self::Loopback,
+        ];
         let found = all.into_iter().find(|kind| kind.to_string() == name);
         found.ok_or_else(|| {
-            let guess = closest_match(name, ["auto", "tun", "packet", "loopback"])
+            let guess = closest_match(name, ["auto", "tun", "packet", "proxy", "loopback"])
                 .map(|near| format!("; did you mean {near}?"))
                 .unwrap_or_default();
-            format!("unknown network type {name:?} (expected auto, tun, packet or loopback){guess}")
+            format!("unknown network type {name:?} (expected auto, tun, packet, proxy or loopback){guess}")
         })
     }
 }
@@ -105,6 +150,7 @@ impl std::fmt::Display for NetKind {
             Self::Loopback => f.write_str("loopback"),
             Self::Tun => f.write_str("tun"),
             Self::Packet => f.write_str("packet"),
+            Self::Proxy => f.write_str("proxy"),
             Self::Auto => f.write_str("auto"),
         }
     }
@@ -120,11 +166,46 @@ pub trait Network: Send + Sync {
 
     /// Returns the port on which the nodes serve clients.
     fn client_port(&self) -> u16 {
-        CLIENT_PORT
+        self.port_forwarder()
+            .map_or(CLIENT_PORT, PortForwarder::client_port)
+    }
+
+    /// Returns the quorum port and the election port of the nodes.
+    fn peer_ports(&self) -> (u16, u16) {
+        (QUORUM_PORT, ELECTION_PORT)
     }
 
     /// Returns the address at which a client on this host reaches `node`.
-    fn client(&self, node: NodeId) -> SocketAddr;
+    fn client(&self, node: NodeId) -> SocketAddr {
+        let forwarder = self.port_forwarder();
+        let chosen = forwarder.and_then(|ports| ports.user_chosen_address(node.index()));
+        chosen.unwrap_or_else(|| (self.address(node), self.client_port()).into())
+    }
+
+    /// Returns an address at which any program of `endpoint` reaches `to` over its own link.
+    ///
+    /// # Errors
+    /// Fails if a port cannot be opened.
+    fn route(&self, _endpoint: usize, to: SocketAddr) -> io::Result<SocketAddr> {
+        Ok(to)
+    }
+
+    /// Returns the environment variables that make a process a part of `endpoint`.
+    fn environment(&self, _endpoint: usize) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    /// Returns the forwarder of the host's ports, if clients do not reach the servers directly.
+    fn port_forwarder(&self) -> Option<&PortForwarder> {
+        None
+    }
+
+    /// Sets whether the server of `node` is running. If it is not, the node refuses connections.
+    fn set_running(&self, node: NodeId, is_running: bool) {
+        if let Some(forwarder) = self.port_forwarder() {
+            forwarder.set_running(node.index(), is_running);
+        }
+    }
 
     /// Prepares a connection to `node` that bypasses all network faults, for the lab's own probes.
     ///
@@ -163,7 +244,7 @@ pub trait Network: Send + Sync {
     fn leave(&self, node: NodeId);
 
     /// Adds an endpoint that is not a server, with fault-free links to all nodes. Does nothing on a
-    /// backend without namespaces.
+    /// backend without links.
     ///
     /// # Errors
     /// Fails if the endpoint's namespace cannot be created.
@@ -177,17 +258,29 @@ pub trait Network: Send + Sync {
     }
 
     /// Sets how connections from the host to `node` are forwarded, on backends that forward ports.
-    fn set_gate(&self, _node: NodeId, _gate: ForwardState) {}
+    fn set_gate(&self, node: NodeId, gate: ForwardState) {
+        if let Some(forwarder) = self.port_forwarder() {
+            forwarder.set_state(node.index(), gate);
+        }
+    }
 
     /// Forwards connections from the host to another port of `node`, and resets the existing ones.
-    fn redirect_forwarded_ports(&self, _node: NodeId, _port: u16) {}
+    fn redirect_forwarded_ports(&self, node: NodeId, port: u16) {
+        if let Some(forwarder) = self.port_forwarder() {
+            forwarder.redirect(node.index(), port);
+        }
+    }
 
     /// Sets whether the link between outside clients and `node` delivers no packets, in which case
     /// connection attempts from the host get no response.
-    fn set_client_link_cut(&self, _node: NodeId, _is_cut: bool) {}
+    fn set_client_link_cut(&self, node: NodeId, is_cut: bool) {
+        if let Some(forwarder) = self.port_forwarder() {
+            forwarder.set_link_cut(node.index(), is_cut);
+        }
+    }
 
     /// Destroys the TCP connections of `node`, as a host failure would. Does nothing on a backend
-    /// without namespaces.
+    /// without links.
     ///
     /// # Errors
     /// Fails if the kernel cannot destroy the sockets.

@@ -10,6 +10,7 @@
 //! ([`NamespaceWorker`]) therefore does all work inside them and passes file descriptors to the
 //! other threads.
 
+use std::ffi::CStr;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
@@ -21,6 +22,7 @@ use std::sync::{Mutex, MutexGuard, mpsc};
 use nix::fcntl::OFlag;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, setsockopt, socket, sockopt};
+use nix::sys::stat::Mode;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{Pid, getgid, getuid, pipe2};
 
@@ -51,22 +53,32 @@ const ADMIN_CAPS: u64 = 1 << 12 | 1 << 21;
 /// and gid, so that file access and signals work as before.
 ///
 /// # Errors
-/// Fails if user namespaces are disabled, with a hint on how to enable them.
+/// Fails if user namespaces are restricted, with a hint on how to allow them. The process is then
+/// unchanged.
 pub fn enter_user_namespace() -> Result<(), LabError> {
     if !needs_user_namespace() {
         return Ok(());
     }
     let (uid, gid) = (getuid(), getgid());
-    unshare(CloneFlags::CLONE_NEWUSER)
+    let (uid_map, gid_map) = (format!("{uid} {uid} 1"), format!("{gid} {gid} 1"));
+    let write = |file: &CStr, text: &str| {
+        let file = nix::fcntl::open(file, OFlag::O_WRONLY | OFlag::O_CLOEXEC, Mode::empty())?;
+        nix::unistd::write(file, text.as_bytes()).map(drop)
+    };
+    let enter = || {
+        unshare(CloneFlags::CLONE_NEWUSER)?;
+        // Before Linux 3.19, this file does not exist and is not needed.
+        let _ = write(c"/proc/self/setgroups", "deny");
+        write(c"/proc/self/uid_map", &uid_map)?;
+        write(c"/proc/self/gid_map", &gid_map)
+    };
+    // Ubuntu 24.04 lets a process enter a user namespace, but then denies it the id maps and all
+    // capabilities. The process cannot return, and would have lost its uid, so a child tries first.
+    system::try_in_child(|| enter().and_then(|()| unshare(CloneFlags::CLONE_NEWPID)))
+        .and_then(|()| enter())
+        .map_err(io::Error::from)
         .doing(|| "user namespaces are disabled on this host".to_owned())
         .map_err(|failure| failure.hint(user_namespace_hint()))?;
-    let map =
-        |file: &str, text: String| fs::write(file, text).doing(|| format!("cannot write {file}"));
-    // Before Linux 3.19, this file does not exist and is not needed.
-    let _ = fs::write("/proc/self/setgroups", "deny");
-    map("/proc/self/uid_map", format!("{uid} {uid} 1"))
-        .map_err(|failure| failure.hint(user_namespace_hint()))?;
-    map("/proc/self/gid_map", format!("{gid} {gid} 1"))?;
     IN_OWN_USER_NAMESPACE.store(true, Ordering::Relaxed);
     Ok(())
 }
@@ -105,11 +117,11 @@ fn user_namespace_hint() -> String {
     } else if has_value("/proc/sys/user/max_user_namespaces", "0") {
         "sudo sysctl user.max_user_namespaces=10000".to_owned()
     } else if nix::unistd::geteuid().is_root() {
-        "use `--net loopback`; in a container, root needs the capabilities SYS_ADMIN and \
+        "omit --net; for namespaces in a container, root needs the capabilities SYS_ADMIN and \
          NET_ADMIN (docker run --cap-add …) and a seccomp profile that allows unshare"
             .to_owned()
     } else {
-        "use `--net loopback`, or run as root".to_owned()
+        "omit --net, or run as root".to_owned()
     }
 }
 

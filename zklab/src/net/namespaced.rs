@@ -6,7 +6,7 @@
 //! `/zookeeper/config`, which some clients follow. No packet to it can leave the host.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 
@@ -21,9 +22,9 @@ use super::emulator::Emulator;
 use super::loopback::claim_name;
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 use super::namespace::NamespaceWorker;
-use super::port_forward::{PortForwarder, tcp_socket};
+use super::port_forward::{LocalhostPorts, PortForwarder, PortRequest};
 use super::socket_destroy::destroy_connections;
-use super::{ForwardState, NetKind, Network, UnconnectedSocket};
+use super::{NetKind, Network, UnconnectedSocket};
 use crate::error::LabError;
 use crate::id::NodeId;
 
@@ -59,13 +60,13 @@ pub struct NamespacedNetwork {
 /// Reservation of a lab number, the third octet of its addresses. It is unique on the host until
 /// dropped.
 #[derive(Debug)]
-struct SubnetClaim {
+pub(super) struct SubnetClaim {
     lab_number: u8,
     _claim: UnixListener,
 }
 
 impl SubnetClaim {
-    fn claim() -> Result<Self, LabError> {
+    pub(super) fn claim() -> Result<Self, LabError> {
         for number in 1..=254 {
             if let Some(claim) = claim_name(&format!("zklab-net-127.77.{number}"))? {
                 return Ok(Self {
@@ -81,7 +82,7 @@ impl SubnetClaim {
     }
 
     /// Returns the address of an endpoint.
-    fn address(&self, endpoint: usize) -> Ipv4Addr {
+    pub(super) fn address(&self, endpoint: usize) -> Ipv4Addr {
         let ([a, b], index) = match endpoint.checked_sub(FIRST_NON_NODE_ENDPOINT) {
             None => (NODE_PREFIX, endpoint),
             Some(offset) => (CLIENT_ADDRESS_PREFIX, offset),
@@ -117,7 +118,7 @@ impl NamespacedNetwork {
             kind,
             nodes: nodes.to_vec(),
             port_forwarder: None,
-            emulator: Emulator::start(devices, &addresses, seed)?,
+            emulator: Emulator::start(devices, &addresses, None, seed)?,
             namespaces: Arc::new(namespaces),
             runtime: Handle::try_current().ok(),
             subnet,
@@ -131,17 +132,29 @@ impl NamespacedNetwork {
     /// # Errors
     /// Fails if a port is in use.
     pub fn forward_ports(&mut self, base_port: Option<u16>) -> Result<(), LabError> {
+        self.forward(&PortRequest {
+            localhost: base_port.map_or(LocalhostPorts::FirstFree, LocalhostPorts::From),
+            others: Vec::new(),
+        })
+    }
+
+    /// Like [`Self::forward_ports`], for any choice of ports.
+    pub(crate) fn forward(&mut self, ports: &PortRequest) -> Result<(), LabError> {
         let addresses: Vec<Ipv4Addr> = self
             .nodes
             .iter()
             .map(|node| self.subnet.address(node.index()))
             .collect();
         self.admit(HOST_CLIENTS_ENDPOINT)?;
-        self.port_forwarder = Some(PortForwarder::start(
-            base_port,
-            &addresses,
-            &self.namespaces,
-        )?);
+        let namespaces = Arc::clone(&self.namespaces);
+        let dial = move |to: SocketAddrV4| {
+            let socket = tcp_socket(&namespaces, HOST_CLIENTS_ENDPOINT)?;
+            Ok(UnconnectedSocket {
+                socket,
+                to: to.into(),
+            })
+        };
+        self.port_forwarder = Some(PortForwarder::start(ports, &addresses, Arc::new(dial))?);
         Ok(())
     }
 
@@ -164,19 +177,6 @@ impl Network for NamespacedNetwork {
 
     fn address(&self, node: NodeId) -> Ipv4Addr {
         self.subnet.address(node.index())
-    }
-
-    fn client_port(&self) -> u16 {
-        let forwarder = self.port_forwarder.as_ref();
-        forwarder.map_or(super::CLIENT_PORT, PortForwarder::client_port)
-    }
-
-    fn client(&self, node: NodeId) -> SocketAddr {
-        let requested = self
-            .port_forwarder
-            .as_ref()
-            .and_then(|all| all.user_chosen_address(node.index()));
-        requested.unwrap_or_else(|| (self.address(node), self.client_port()).into())
     }
 
     fn way(&self, node: NodeId) -> io::Result<UnconnectedSocket> {
@@ -204,23 +204,17 @@ impl Network for NamespacedNetwork {
         Some(&self.emulator)
     }
 
+    fn port_forwarder(&self) -> Option<&PortForwarder> {
+        self.port_forwarder.as_ref()
+    }
+
     fn join(&self, node: NodeId) -> Result<(), LabError> {
-        let (endpoint, address) = (node.index(), self.address(node));
-        // Bind the ports first, because that is the step most likely to fail.
-        let forwarder = self.port_forwarder.as_ref();
-        let listener = forwarder
-            .map(|known| known.bind_node(endpoint, address))
-            .transpose()?;
-        let device = self.namespaces.join(endpoint, address)?;
-        if let (Some(forwarder), Some(listener)) = (forwarder, listener)
-            && let Err(failure) = forwarder.join(endpoint, listener, address)
-        {
-            self.namespaces.leave(endpoint);
-            return Err(failure);
-        }
-        // No need to wait: the change takes effect before the node's server starts.
-        drop(self.emulator.join(endpoint, device, address));
-        Ok(())
+        let Some(forwarder) = &self.port_forwarder else {
+            return self.admit(node.index());
+        };
+        forwarder.join(node.index(), self.address(node))?;
+        self.admit(node.index())
+            .inspect_err(|_| forwarder.leave(node.index()))
     }
 
     fn leave(&self, node: NodeId) {
@@ -235,30 +229,12 @@ impl Network for NamespacedNetwork {
         let address = self.subnet.address(endpoint);
         let device = self.namespaces.join(endpoint, address)?;
         // No need to wait: the change takes effect before the endpoint sends anything.
-        drop(self.emulator.join(endpoint, device, address));
+        drop(self.emulator.join(endpoint, Some(device), address));
         Ok(())
     }
 
     fn guest(&self, endpoint: usize) -> Option<Ipv4Addr> {
         Some(self.subnet.address(endpoint))
-    }
-
-    fn set_gate(&self, node: NodeId, state: ForwardState) {
-        if let Some(forwarder) = &self.port_forwarder {
-            forwarder.set_state(node.index(), state);
-        }
-    }
-
-    fn redirect_forwarded_ports(&self, node: NodeId, port: u16) {
-        if let Some(forwarder) = &self.port_forwarder {
-            forwarder.redirect(node.index(), port);
-        }
-    }
-
-    fn set_client_link_cut(&self, node: NodeId, is_cut: bool) {
-        if let Some(forwarder) = &self.port_forwarder {
-            forwarder.set_link_cut(node.index(), is_cut);
-        }
     }
 
     fn forget(&self, node: NodeId) -> io::Result<()> {
@@ -277,4 +253,17 @@ impl Network for NamespacedNetwork {
             pid: format!("/proc/{init}/ns/pid").into(),
         })
     }
+}
+
+/// Creates a TCP socket in an endpoint's network namespace.
+fn tcp_socket(namespaces: &NamespaceWorker, endpoint: usize) -> io::Result<TcpSocket> {
+    let fd: OwnedFd = namespaces.run_in(endpoint, || {
+        Ok(socket(
+            AddressFamily::Inet,
+            SockType::Stream,
+            SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK,
+            None,
+        )?)
+    })?;
+    Ok(TcpSocket::from_std_stream(std::net::TcpStream::from(fd)))
 }

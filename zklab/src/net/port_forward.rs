@@ -1,37 +1,29 @@
 //! Forwards ports on the host's loopback interface to the nodes, so that applications need not
 //! enter a namespace.
 //!
-//! Each node's client port is reachable at the node's own address and port, and also at
+//! Each node's ports are reachable at the node's own address. Its client port is also at
 //! 127.0.0.1:2181 for n1, 2182 for n2, and so on.
 //!
 //! The inner connection originates from the endpoint that all host clients share
 //! ([`HOST_CLIENTS_ENDPOINT`]) and passes through the emulator, so link faults apply to it. Each
 //! node also has a [`ForwardState`], which can block both directions entirely, including the close.
-//! While the node is unreachable in either way, connection attempts get no response.
+//! While the node is unreachable in either way, connection attempts get no response. While its
+//! server is not running, they are refused.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener as StdListener};
-use std::os::fd::OwnedFd;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::{fmt, io};
 
-use nix::sys::socket::{
-    AddressFamily, Backlog, SockFlag, SockType, listen as listen_again, setsockopt, socket, sockopt,
-};
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::CLIENT_PORT;
-use super::matrix::HOST_CLIENTS_ENDPOINT;
-use super::namespace::NamespaceWorker;
+use super::gate::{GateState, GatedListener};
+use super::{CLIENT_PORT, UnconnectedSocket, port_candidates};
 use crate::error::{ErrorContext, LabError};
-
-/// Distance between the base ports that are tried.
-const BASE_PORT_STEP: u16 = 100;
-/// Number of base ports to try. The highest still leaves room for the ports of all nodes.
-const BASE_PORT_ATTEMPTS: u16 = 500;
 
 /// Size of the copy buffer for each direction of a connection.
 const BUFFER_BYTES: usize = 32 << 10;
@@ -53,8 +45,10 @@ pub enum ForwardState {
 
 /// Forwarding state of a node, with the number of host failures so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct PortStatus {
+pub(crate) struct PortStatus {
     state: ForwardState,
+    /// Whether the node's server has exited.
+    is_down: bool,
     host_failure_count: u32,
     /// Whether the emulated link between the host's clients and the node delivers no packets.
     is_link_cut: bool,
@@ -63,228 +57,285 @@ struct PortStatus {
 }
 
 impl PortStatus {
-    fn is_reachable(&self) -> bool {
-        self.state == ForwardState::Open && !self.is_link_cut
+    /// Returns how the node responds to connection attempts from the host.
+    pub(crate) fn gate_on_host(&self) -> GateState {
+        let is_reachable = self.state == ForwardState::Open && !self.is_link_cut;
+        GateState::of(is_reachable, !self.is_down)
+    }
+
+    /// Returns how the node responds to connection attempts that have already crossed a link.
+    pub(crate) fn gate_behind_links(&self) -> GateState {
+        GateState::of(true, !self.is_down)
     }
 }
 
+/// The ports to forward, besides the client port at each node's address.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PortRequest {
+    pub(crate) localhost: LocalhostPorts,
+    /// Names and numbers of further ports that every server opens.
+    pub(crate) others: Vec<(&'static str, u16)>,
+}
+
+/// Choice of the consecutive client ports on 127.0.0.1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LocalhostPorts {
+    /// No ports are opened there.
+    None,
+    /// The first free range, from 2181 on.
+    #[default]
+    FirstFree,
+    /// The range that starts at this port.
+    From(u16),
+}
+
+/// Port that every node has at its own address.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodePort {
+    /// Purpose of the port, such as `admin`.
+    pub(crate) name: &'static str,
+    /// The port in the server's configuration.
+    pub(crate) inside: u16,
+    /// The port on the host. It differs if another process has `inside` on all addresses.
+    pub(crate) host: u16,
+}
+
+/// Function that prepares a connection from the host's clients to an address inside the lab.
+type Dialer = Arc<dyn Fn(SocketAddrV4) -> io::Result<UnconnectedSocket> + Send + Sync>;
+
 /// Forwards host ports to the nodes of a lab.
-#[derive(Debug)]
-pub(super) struct PortForwarder {
+pub struct PortForwarder {
     /// Port of n1 on 127.0.0.1.
-    base_port: u16,
+    base_port: Option<u16>,
     /// True if the user chose `base_port`.
     is_base_port_user_chosen: bool,
-    /// Client port at the nodes' own addresses, both in their namespaces and on the host.
-    node_client_port: u16,
-    namespaces: Arc<NamespaceWorker>,
-    /// Indexed by node. `None` for an unused index.
-    ports: Mutex<Vec<Option<ForwardedPort>>>,
+    /// The client port comes first.
+    node_ports: Vec<NodePort>,
+    dial: Dialer,
+    /// By node index.
+    nodes: Mutex<BTreeMap<usize, ForwardedNode>>,
+}
+
+impl fmt::Debug for PortForwarder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "forwarder of {:?}", self.node_ports)
+    }
 }
 
 /// Accept tasks and forwarding state of one node.
-#[derive(Debug)]
-struct ForwardedPort {
+#[derive(Debug, Default)]
+struct ForwardedNode {
     status: watch::Sender<PortStatus>,
+    localhost: Option<SocketAddr>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// The two listeners of one node: on 127.0.0.1 and on the node's own address.
-pub(super) type NodeListeners = [StdListener; 2];
-
-impl Drop for ForwardedPort {
+impl Drop for ForwardedNode {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
 impl PortForwarder {
-    /// Starts forwarding to each address. The ports on 127.0.0.1 start at `base_port`, or at the
-    /// first free range.
+    /// Starts forwarding to each address. Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// Fails if a requested port is in use or no free range exists.
     pub(super) fn start(
-        base_port: Option<u16>,
+        request: &PortRequest,
         addresses: &[Ipv4Addr],
-        namespaces: &Arc<NamespaceWorker>,
+        dial: Dialer,
     ) -> Result<Self, LabError> {
-        let (base, listeners) = bind_localhost(base_port, addresses.len())?;
-        let (port, own) = bind_node_addresses(addresses)?;
-        let mut ports = Vec::new();
-        let nodes = listeners.into_iter().zip(own).zip(addresses);
-        for ((listener, own), address) in nodes {
-            let inside = SocketAddrV4::new(*address, port);
-            ports.push(Some(start_forwarding([listener, own], inside, namespaces)?));
-        }
-        Ok(Self {
-            base_port: base,
-            is_base_port_user_chosen: base_port.is_some(),
-            node_client_port: port,
-            namespaces: Arc::clone(namespaces),
-            ports: Mutex::new(ports),
-        })
-    }
-
-    /// Binds the ports for an additional node.
-    ///
-    /// # Errors
-    /// Fails if a port is in use.
-    pub(super) fn bind_node(
-        &self,
-        index: usize,
-        node_ip: Ipv4Addr,
-    ) -> Result<NodeListeners, LabError> {
-        if usize::from(self.base_port) + index > usize::from(u16::MAX) {
-            let text = "cannot forward a port to the new node: it would be above 65535";
-            return Err(LabError::usage(text).hint("start the lab with a lower --publish port"));
-        }
-        let bind = |address: SocketAddr| {
-            StdListener::bind(address)
-                .doing(|| format!("cannot forward {address} to the new node"))
-                .map_err(|failure| {
-                    failure.hint(
-                        "stop the process that listens there; forwarded ports must be \
-                        consecutive",
-                    )
-                })
+        let localhost = bind_localhost(request.localhost, addresses.len())?;
+        let mut forwarder = Self {
+            base_port: localhost.first().map(|first| first.address().port()),
+            is_base_port_user_chosen: matches!(request.localhost, LocalhostPorts::From(_)),
+            node_ports: Vec::new(),
+            dial,
+            nodes: Mutex::default(),
         };
-        Ok([
-            bind(self.localhost_address(index))?,
-            bind((node_ip, self.node_client_port).into())?,
-        ])
+        // The configured ports come first, so that the search for the client port avoids them.
+        let mut listeners = Vec::new();
+        for &(name, inside) in &request.others {
+            let (host, bound) = bind_node_addresses(addresses, inside)?;
+            forwarder.node_ports.push(NodePort { name, inside, host });
+            listeners.push((inside, bound));
+        }
+        let (host, bound) = bind_node_addresses(addresses, CLIENT_PORT)?;
+        let (name, inside) = ("client", host);
+        forwarder
+            .node_ports
+            .insert(0, NodePort { name, inside, host });
+        listeners.extend([(inside, bound), (inside, localhost)]);
+        for (port, bound) in listeners {
+            for (index, listener) in bound.into_iter().enumerate() {
+                forwarder.forward(index, listener, SocketAddrV4::new(addresses[index], port));
+            }
+        }
+        Ok(forwarder)
     }
 
-    /// Returns the client port at the nodes' own addresses.
-    pub(super) fn client_port(&self) -> u16 {
-        self.node_client_port
-    }
-
-    /// Returns the node's address on 127.0.0.1, if the user chose the base port.
-    pub(super) fn user_chosen_address(&self, index: usize) -> Option<SocketAddr> {
-        self.is_base_port_user_chosen
-            .then(|| self.localhost_address(index))
-    }
-
-    /// Starts forwarding to an additional node.
+    /// Starts forwarding to an additional node. Its port on 127.0.0.1 is left out if it is in use,
+    /// unless the user chose those ports.
     ///
     /// # Errors
-    /// Fails if a listener cannot be registered with the runtime.
-    pub(super) fn join(
-        &self,
-        index: usize,
-        listeners: NodeListeners,
-        address: Ipv4Addr,
-    ) -> Result<(), LabError> {
-        let inside = SocketAddrV4::new(address, self.node_client_port);
-        let port = start_forwarding(listeners, inside, &self.namespaces)?;
-        let mut ports = self.ports();
-        if ports.len() <= index {
-            ports.resize_with(index + 1, || None);
+    /// Fails, without changing anything, if a port is in use.
+    pub(super) fn join(&self, index: usize, node_ip: Ipv4Addr) -> Result<(), LabError> {
+        let mut listeners = Vec::new();
+        for port in &self.node_ports {
+            let listener = GatedListener::bind((node_ip, port.host).into())
+                .doing(|| format!("cannot forward {node_ip}:{} to the new node", port.host))
+                .map_err(|failure| failure.hint("stop the process that listens there"))?;
+            listeners.push((port.inside, listener));
         }
-        ports[index] = Some(port);
+        if let Some(base) = self.base_port {
+            let port = usize::from(base) + index;
+            match bind_localhost_port(port) {
+                Ok(listener) => listeners.push((self.client_port(), listener)),
+                Err(error) if self.is_base_port_user_chosen => {
+                    let text = format!("cannot forward 127.0.0.1:{port} to the new node: {error}");
+                    return Err(LabError::environment(text)
+                        .hint("free that port, or start the lab with another --publish port"));
+                }
+                Err(_) => {}
+            }
+        }
+        for (port, listener) in listeners {
+            self.forward(index, listener, SocketAddrV4::new(node_ip, port));
+        }
         Ok(())
+    }
+
+    /// Starts the task that forwards the connections of a listener to an address inside the lab.
+    fn forward(&self, index: usize, listener: GatedListener, target: SocketAddrV4) {
+        let mut nodes = self.nodes();
+        let node = nodes.entry(index).or_default();
+        if listener.address().ip() == Ipv4Addr::LOCALHOST {
+            node.localhost = Some(listener.address());
+        }
+        let route = ForwardRoute {
+            dial: Arc::clone(&self.dial),
+            target,
+            is_client_port: target.port() == self.client_port(),
+            status: node.status.subscribe(),
+        };
+        let forward = move |client| drop(tokio::spawn(forward_connection(client, route.clone())));
+        let serve = listener.serve(node.status.subscribe(), PortStatus::gate_on_host, forward);
+        node.tasks.push(tokio::spawn(serve));
     }
 
     /// Stops forwarding to a node.
     pub(super) fn leave(&self, index: usize) {
-        if let Some(port) = self.ports().get_mut(index) {
-            *port = None;
-        }
+        self.nodes().remove(&index);
     }
 
     /// Sets the forwarding state of a node.
     pub(super) fn set_state(&self, index: usize, state: ForwardState) {
-        if let Some(Some(port)) = self.ports().get(index) {
-            port.status.send_if_modified(|now| {
-                let changes = now.state != state;
-                now.host_failure_count += u32::from(changes && state == ForwardState::Gone);
-                now.state = state;
-                changes
-            });
-        }
+        self.change_status(index, |now| {
+            now.host_failure_count += u32::from(now.state != state && state == ForwardState::Gone);
+            now.state = state;
+        });
     }
 
     /// Sets whether the link between the host's clients and a node delivers no packets.
     pub(super) fn set_link_cut(&self, index: usize, is_cut: bool) {
-        if let Some(Some(port)) = self.ports().get(index) {
-            port.status
-                .send_if_modified(|now| std::mem::replace(&mut now.is_link_cut, is_cut) != is_cut);
-        }
+        self.change_status(index, |now| now.is_link_cut = is_cut);
     }
 
-    /// Forwards new connections to another port of a node, and resets the existing ones.
+    /// Sets whether the server of a node is running.
+    pub(super) fn set_running(&self, index: usize, is_running: bool) {
+        self.change_status(index, |now| now.is_down = !is_running);
+    }
+
+    /// Forwards new client connections to another port of a node, and resets the existing ones.
     pub(super) fn redirect(&self, index: usize, to: u16) {
-        if let Some(Some(port)) = self.ports().get(index) {
-            port.status.send_modify(|now| now.redirected_to = Some(to));
+        self.change_status(index, |now| now.redirected_to = Some(to));
+    }
+
+    fn change_status(&self, index: usize, change: impl FnOnce(&mut PortStatus)) {
+        if let Some(node) = self.nodes().get(&index) {
+            node.status.send_if_modified(|now| {
+                let before = *now;
+                change(now);
+                *now != before
+            });
         }
     }
 
-    /// Returns the node's address on 127.0.0.1.
-    fn localhost_address(&self, index: usize) -> SocketAddr {
-        let port = self.base_port + u16::try_from(index).expect("there are at most 250 nodes");
-        SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
+    /// Returns a receiver of the node's status, for other ports that stand for the node.
+    pub(crate) fn watch_status(&self, index: usize) -> Option<watch::Receiver<PortStatus>> {
+        Some(self.nodes().get(&index)?.status.subscribe())
     }
 
-    fn ports(&self) -> MutexGuard<'_, Vec<Option<ForwardedPort>>> {
-        self.ports
+    /// Returns the ports at the nodes' own addresses, the client port first.
+    pub(crate) fn node_ports(&self) -> &[NodePort] {
+        &self.node_ports
+    }
+
+    /// Returns the client port at the nodes' own addresses.
+    pub(super) fn client_port(&self) -> u16 {
+        self.node_ports[0].host
+    }
+
+    /// Returns the node's address on 127.0.0.1, if it has one.
+    pub(crate) fn localhost_address(&self, index: usize) -> Option<SocketAddr> {
+        self.nodes().get(&index)?.localhost
+    }
+
+    /// Returns the node's address on 127.0.0.1, if the user chose the base port.
+    pub(super) fn user_chosen_address(&self, index: usize) -> Option<SocketAddr> {
+        self.localhost_address(index)
+            .filter(|_| self.is_base_port_user_chosen)
+    }
+
+    fn nodes(&self) -> MutexGuard<'_, BTreeMap<usize, ForwardedNode>> {
+        self.nodes
             .lock()
             .expect("the forwarded ports lock is not poisoned")
     }
 }
 
-/// Starts the accept tasks that forward to `target`, an address inside the lab.
-fn start_forwarding(
-    listeners: NodeListeners,
-    target: SocketAddrV4,
-    namespaces: &Arc<NamespaceWorker>,
-) -> Result<ForwardedPort, LabError> {
-    let context = || "cannot listen on a forwarded port".to_owned();
-    let status = watch::Sender::new(PortStatus::default());
-    let route = ForwardRoute {
-        namespaces: Arc::clone(namespaces),
-        target: SocketAddr::V4(target),
-        status: status.subscribe(),
+/// Binds `count` consecutive ports on 127.0.0.1.
+fn bind_localhost(ports: LocalhostPorts, count: usize) -> Result<Vec<GatedListener>, LabError> {
+    let bind_range = |base: u16| -> io::Result<Vec<GatedListener>> {
+        (usize::from(base)..)
+            .take(count)
+            .map(bind_localhost_port)
+            .collect()
     };
-    let mut tasks = Vec::new();
-    for listener in listeners {
-        listener.set_nonblocking(true).doing(context)?;
-        let listener = TcpListener::from_std(listener).doing(context)?;
-        tasks.push(tokio::spawn(run_accept_loop(listener, route.clone())));
-    }
-    Ok(ForwardedPort { status, tasks })
-}
-
-/// Binds `count` consecutive ports on 127.0.0.1. Returns the first port and the listeners.
-fn bind_localhost(
-    base_port: Option<u16>,
-    count: usize,
-) -> Result<(u16, Vec<StdListener>), LabError> {
-    if let Some(base) = base_port {
-        return bind_range(base, count)
-            .map(|listeners| (base, listeners))
+    match ports {
+        LocalhostPorts::None => Ok(Vec::new()),
+        LocalhostPorts::From(base) => bind_range(base)
             .doing(|| format!("cannot forward {count} ports starting at 127.0.0.1:{base}"))
             .map_err(|failure| {
                 failure
                     .hint("choose another port with --publish; `zklab ls` lists the running labs")
-            });
+            }),
+        LocalhostPorts::FirstFree => port_candidates(CLIENT_PORT)
+            .find_map(|base| bind_range(base).ok())
+            .ok_or_else(|| {
+                LabError::environment("no free ports on 127.0.0.1 to forward to the nodes")
+            }),
     }
-    (0..BASE_PORT_ATTEMPTS)
-        .filter_map(|round| CLIENT_PORT.checked_add(round * BASE_PORT_STEP))
-        .find_map(|base| Some((base, bind_range(base, count).ok()?)))
-        .ok_or_else(|| LabError::environment("no free ports on 127.0.0.1 to forward to the nodes"))
 }
 
-/// Binds one common port at each of the nodes' own addresses. This is the standard client port,
-/// unless a process listens on it at 0.0.0.0.
-fn bind_node_addresses(addresses: &[Ipv4Addr]) -> Result<(u16, Vec<StdListener>), LabError> {
-    let listen = |port: u16| -> io::Result<Vec<StdListener>> {
+fn bind_localhost_port(port: usize) -> io::Result<GatedListener> {
+    let port = u16::try_from(port).map_err(|_| io::Error::other("the port is above 65535"))?;
+    GatedListener::bind((Ipv4Addr::LOCALHOST, port).into())
+}
+
+/// Binds one common port at each of the nodes' own addresses. This is `preferred`, unless a process
+/// listens on it at 0.0.0.0.
+fn bind_node_addresses(
+    addresses: &[Ipv4Addr],
+    preferred: u16,
+) -> Result<(u16, Vec<GatedListener>), LabError> {
+    let listen = |port: u16| -> io::Result<Vec<GatedListener>> {
         let all = addresses.iter();
-        all.map(|address| StdListener::bind((*address, port)))
+        all.map(|address| GatedListener::bind((*address, port).into()))
             .collect()
     };
-    (0..BASE_PORT_ATTEMPTS)
-        .filter_map(|round| CLIENT_PORT.checked_add(round * BASE_PORT_STEP))
+    port_candidates(preferred)
         .find_map(|port| Some((port, listen(port).ok()?)))
         .ok_or_else(|| {
             let first = addresses
@@ -296,79 +347,13 @@ fn bind_node_addresses(addresses: &[Ipv4Addr]) -> Result<(u16, Vec<StdListener>)
         })
 }
 
-fn bind_range(base: u16, count: usize) -> io::Result<Vec<StdListener>> {
-    (0..count)
-        .map(|index| {
-            let port = u16::try_from(index)
-                .ok()
-                .and_then(|index| base.checked_add(index))
-                .ok_or(io::ErrorKind::AddrNotAvailable)?;
-            StdListener::bind((Ipv4Addr::LOCALHOST, port))
-        })
-        .collect()
-}
-
-/// Everything that is needed to forward a connection to one node.
+/// Everything that is needed to forward a connection to one port of a node.
 #[derive(Clone)]
 struct ForwardRoute {
-    namespaces: Arc<NamespaceWorker>,
-    target: SocketAddr,
+    dial: Dialer,
+    target: SocketAddrV4,
+    is_client_port: bool,
     status: watch::Receiver<PortStatus>,
-}
-
-async fn run_accept_loop(listener: TcpListener, route: ForwardRoute) {
-    let mut status = route.status.clone();
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            accepted = listener.accept() => accepted,
-            closed = async { status.wait_for(|now| !now.is_reachable()).await.is_err() } => {
-                if closed {
-                    return;
-                }
-                match drop_syns_until_reachable(&listener, &mut status).await {
-                    Some(accepted) => Ok(accepted),
-                    None => continue,
-                }
-            }
-        };
-        let Ok((client, _)) = accepted else {
-            // Most likely out of file descriptors. Wait for a connection to close.
-            tokio::time::sleep(Duration::from_millis(10)).await;
-            continue;
-        };
-        tokio::spawn(forward_connection(client, route.clone()));
-    }
-}
-
-/// Makes the kernel ignore connection attempts until the node is reachable again. A listener with a
-/// full backlog drops SYNs, so this sets the backlog to 0 and fills it with one connection. Returns
-/// the connection of a client that was queued before the filler, if any.
-async fn drop_syns_until_reachable(
-    listener: &TcpListener,
-    status: &mut watch::Receiver<PortStatus>,
-) -> Option<(TcpStream, SocketAddr)> {
-    // If this fails, connections are established but nothing is forwarded.
-    let _ = Backlog::new(0).and_then(|zero| listen_again(listener, zero));
-    let mut filler = None;
-    let fill = async {
-        // This blocks if a client's connection has already filled the backlog.
-        if let Ok(address) = listener.local_addr() {
-            filler = TcpStream::connect(address).await.ok();
-        }
-        std::future::pending::<()>().await;
-    };
-    tokio::select! {
-        () = fill => {}
-        // This fails only if the network was dropped, which ends all forwarding.
-        _ = status.wait_for(PortStatus::is_reachable) => {}
-    }
-    // If this fails, the backlog just stays small.
-    let _ = listen_again(listener, Backlog::MAXCONN);
-    let filler_address = filler.as_ref()?.local_addr().ok();
-    let queued = tokio::time::timeout(Duration::ZERO, listener.accept()).await;
-    let (stream, peer) = queued.ok()?.ok()?;
-    (Some(peer) != filler_address).then_some((stream, peer))
 }
 
 /// Forwards one connection until both directions are closed.
@@ -376,10 +361,11 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
     let mut status = route.status;
     wait_until_open(&mut status).await;
     let generation = status.borrow().host_failure_count;
-    let redirected_to = status.borrow().redirected_to;
+    let redirect_of = |now: &PortStatus| now.redirected_to.filter(|_| route.is_client_port);
+    let redirected_to = redirect_of(&status.borrow());
     let port = redirected_to.unwrap_or(route.target.port());
-    let connected = match tcp_socket(&route.namespaces, HOST_CLIENTS_ENDPOINT) {
-        Ok(socket) => socket.connect((route.target.ip(), port).into()).await,
+    let connected = match (route.dial)(SocketAddrV4::new(*route.target.ip(), port)) {
+        Ok(dial) => dial.socket.connect(dial.to).await,
         Err(error) => Err(error),
     };
     let Ok(mut server) = connected else {
@@ -402,7 +388,7 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
             done = both => done.is_ok(),
             // An error means that the network was dropped, which also ends the connection.
             _ = status.wait_for(|now| {
-                let is_stale = now.host_failure_count != generation || now.redirected_to != redirected_to;
+                let is_stale = now.host_failure_count != generation || redirect_of(now) != redirected_to;
                 now.state == ForwardState::Broken || is_stale && now.state == ForwardState::Open
             }) => false,
         }
@@ -447,17 +433,4 @@ fn reset_on_close(stream: &TcpStream) {
     };
     // If this fails, the peer sees a normal close.
     let _ = setsockopt(stream, sockopt::Linger, &at_once);
-}
-
-/// Creates a TCP socket in an endpoint's network namespace.
-pub(super) fn tcp_socket(namespaces: &NamespaceWorker, endpoint: usize) -> io::Result<TcpSocket> {
-    let fd: OwnedFd = namespaces.run_in(endpoint, || {
-        Ok(socket(
-            AddressFamily::Inet,
-            SockType::Stream,
-            SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK,
-            None,
-        )?)
-    })?;
-    Ok(TcpSocket::from_std_stream(std::net::TcpStream::from(fd)))
 }

@@ -228,6 +228,59 @@ pub(super) fn bind_packet_socket(socket: &OwnedFd, index: i32) -> io::Result<()>
         .map_err(Into::into)
 }
 
+/// Makes the kernel discard, without a response, every packet for a TCP socket, or ends that.
+///
+/// It requires the highest TTL (`IP_MINTTL`), which no local sender uses. A kernel without that
+/// option keeps acknowledging packets.
+pub(super) fn set_ignores_packets(socket: impl AsFd, ignores: bool) {
+    set_ip_option(socket, libc::IP_MINTTL, if ignores { 255 } else { 0 });
+}
+
+/// Lets `connect` choose the port of a bound socket, so that ports in TIME_WAIT can be reused.
+pub(super) fn defer_port_choice(socket: impl AsFd) {
+    set_ip_option(socket, libc::IP_BIND_ADDRESS_NO_PORT, 1);
+}
+
+/// Sets an IP option of a socket, if the kernel has that option.
+fn set_ip_option(socket: impl AsFd, option: libc::c_int, value: libc::c_int) {
+    let (fd, size) = (
+        socket.as_fd().as_raw_fd(),
+        size_of_val(&value) as libc::socklen_t,
+    );
+    // SAFETY: the options take an `int`, which lives until the call returns; its size is given.
+    unsafe {
+        libc::setsockopt(
+            fd,
+            libc::IPPROTO_IP,
+            option,
+            (&raw const value).cast(),
+            size,
+        )
+    };
+}
+
+/// Runs `attempt` in a forked child, and returns its result. The attempt may only make system calls.
+pub(super) fn try_in_child(attempt: impl FnOnce() -> nix::Result<()>) -> nix::Result<()> {
+    let (reader, writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC)?;
+    // SAFETY: the child makes only system calls, and exits without running any handler.
+    let ForkResult::Parent { child } = unsafe { fork() }? else {
+        let errno = attempt().err().map_or(0, |errno| errno as u8);
+        let _ = nix::unistd::write(&writer, &[errno]);
+        // SAFETY: `_exit` has no preconditions.
+        unsafe { libc::_exit(0) }
+    };
+    drop(writer);
+    // A seccomp filter may kill the child before it writes its result.
+    let mut errno = [libc::EPERM as u8];
+    nix::unistd::read(&reader, &mut errno)?;
+    // This fails if SIGCHLD is ignored, in which case the kernel reaps the child.
+    let _ = nix::sys::wait::waitpid(child, None);
+    match errno {
+        [0] => Ok(()),
+        [errno] => Err(nix::errno::Errno::from_raw(errno.into())),
+    }
+}
+
 /// Forks a process that exits once all write ends of `pipe` are closed.
 ///
 /// If the calling thread has just unshared its PID namespace, the child is the init process of the

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::{NodeSpec, Settings, VotingRole};
 use crate::error::{ErrorContext, LabError};
-use crate::net::{ELECTION_PORT, Network, QUORUM_PORT};
+use crate::net::Network;
 
 #[doc(hidden)]
 pub use crate::compat::in_node_config::*;
@@ -97,7 +97,8 @@ pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
         VotingRole::Voter => "participant",
         VotingRole::Observer => "observer",
     };
-    format!("{address}:{QUORUM_PORT}:{ELECTION_PORT}:{role};{address}:{client_port}")
+    let (quorum_port, election_port) = net.peer_ports();
+    format!("{address}:{quorum_port}:{election_port}:{role};{address}:{client_port}")
 }
 
 /// Creates the node's data directory and `myid`, and removes saved dynamic configurations. Existing

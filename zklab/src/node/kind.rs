@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Settings;
 use crate::error::LabError;
+use crate::net::proxy::LOOKUP_PORT_VAR;
 
 /// A server program.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +58,24 @@ impl ServerKind {
         matches!(self, Self::Zkd(_))
     }
 
+    /// Checks that the proxy network can redirect this server's connections.
+    pub(crate) fn check_proxy_support(&self) -> Result<(), LabError> {
+        let Self::Zkd(path) = self else {
+            return Ok(());
+        };
+        let is_own = |me: PathBuf| me.with_file_name("zkd") == *path;
+        if std::env::current_exe().is_ok_and(is_own)
+            || can_redirect(&std::fs::read(path).unwrap_or_default())
+        {
+            return Ok(());
+        }
+        Err(LabError::environment(format!(
+            "{} is a statically linked server from before the proxy network",
+            path.display()
+        ))
+        .hint("use a dynamically linked build of it, or --net loopback"))
+    }
+
     /// Returns the server's display name.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -105,6 +124,14 @@ impl ServerKind {
             }
         }
     }
+}
+
+/// Returns true if a program is a script, names a dynamic linker in its first page, or looks up its
+/// addresses itself.
+fn can_redirect(program: &[u8]) -> bool {
+    let has = |bytes: &[u8], text: &str| bytes.windows(text.len()).any(|it| it == text.as_bytes());
+    let first_page = &program[..program.len().min(4096)];
+    !program.starts_with(b"\x7fELF") || has(first_page, "/ld-") || has(program, LOOKUP_PORT_VAR)
 }
 
 fn zkd_at(path: &Path) -> Result<ServerKind, LabError> {
@@ -197,6 +224,12 @@ mod tests {
         assert!(failure.cause.contains("/no/such/zkd"), "{failure}");
         let failure = ServerKind::find(Some("apache:/no/such/dir")).unwrap_err();
         assert!(failure.hint.unwrap().contains("zookeeper"));
+    }
+
+    #[test]
+    fn only_an_old_static_server_cannot_be_redirected() {
+        assert!(can_redirect(b"#!/bin/sh") && can_redirect(&std::fs::read("/bin/sh").unwrap()));
+        assert!(can_redirect(b"\x7fELF ZKLAB_PROXY_PORT") && !can_redirect(b"\x7fELF"));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub mod config;
 pub mod descendants;
 pub mod kind;
+pub(crate) mod open_sockets;
 pub mod process;
 pub mod settings;
 

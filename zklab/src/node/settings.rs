@@ -134,23 +134,58 @@ impl Settings {
         }
     }
 
-    /// Returns true if the servers may use ports other than the client port, or hosts other than
-    /// their peers, which network namespaces would cut off.
+    /// Returns true if the servers may use addresses that the lab does not know, such as those of a
+    /// KDC or a debugger, which network namespaces would cut off.
     pub(crate) fn may_need_host_network(&self) -> bool {
-        let opens_port = |key: &str| PORT_AND_ADDRESS_KEYS.iter().any(|(port, _)| *port == key);
+        let mut address_keys = PORT_AND_ADDRESS_KEYS.iter();
         !self.jvm.is_empty()
             || !self.env.is_empty()
-            || self.config.iter().any(|(key, _)| opens_port(key))
+            || address_keys.any(|(_, key)| self.value(key).is_some())
+    }
+
+    /// Returns the names and numbers of the ports that the settings open at each node's address.
+    pub(crate) fn opened_ports(&self) -> Vec<(&'static str, u16)> {
+        let has_admin = self
+            .value("admin.enableServer")
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        let has_metrics = self
+            .value("metricsProvider.className")
+            .is_some_and(|it| it.contains("Prometheus"));
+        let admin = self
+            .value("admin.serverPort")
+            .or(Some("8080"))
+            .filter(|_| has_admin);
+        let metrics = self
+            .value("metricsProvider.httpPort")
+            .or(has_metrics.then_some("7000"));
+        let ports = [
+            ("admin", admin, "admin.serverAddress"),
+            ("metrics", metrics, "metricsProvider.httpHost"),
+            (
+                "secure client",
+                self.value("secureClientPort"),
+                "secureClientPortAddress",
+            ),
+        ];
+        let at_node = ports
+            .into_iter()
+            .filter(|(_, _, address_key)| self.value(address_key).is_none());
+        at_node
+            .filter_map(|(name, port, _)| Some((name, port?.parse().ok()?)))
+            .filter(|(_, port)| *port != 0)
+            .collect()
+    }
+
+    /// Returns the last value of a `zoo.cfg` key.
+    fn value(&self, key: &str) -> Option<&str> {
+        let (_, value) = self.config.iter().rfind(|(other, _)| other == key)?;
+        Some(value)
     }
 
     /// Returns the value of `reconfigEnabled`, if it is set.
     #[must_use]
     pub fn reconfig_enabled(&self) -> Option<bool> {
-        let (_, value) = self
-            .config
-            .iter()
-            .rfind(|(key, _)| key == "reconfigEnabled")?;
-        Some(value.eq_ignore_ascii_case("true"))
+        Some(self.value("reconfigEnabled")?.eq_ignore_ascii_case("true"))
     }
 
     /// Returns true if no setting configures `DigestAuthenticationProvider`, so that the lab can

@@ -23,10 +23,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::net::{TcpListener, TcpSocket};
+use socket2::SockRef;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -42,6 +41,8 @@ pub use self::trace::read_trace;
 use crate::clock::now_us;
 use crate::id::NodeId;
 use crate::net::UnconnectedSocket;
+use crate::net::gate::{GatedListener, host_socket};
+use crate::net::port_forward::PortStatus;
 
 /// Name of the trace file in a lab directory and in a run directory.
 pub const TRACE_FILE: &str = "traffic.ndjson";
@@ -49,9 +50,6 @@ pub const TRACE_FILE: &str = "traffic.ndjson";
 pub const OTHER_CLIENTS_APP_NAME: &str = "clients";
 /// Application name of the lab's own workload.
 pub const WORKLOAD_APP_NAME: &str = "workload";
-
-/// Length of a listener's queue of connections that have not been accepted.
-const BACKLOG: u32 = 4096;
 
 /// Addresses of a lab's relay, with one entry per node in each list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +72,9 @@ pub(crate) trait RelayHost: Send + Sync + std::fmt::Debug {
     /// Prepares a connection to a node's client port, from inside the node's network or from the
     /// host. No network fault applies inside.
     fn dial(&self, node: NodeId, is_inside: bool) -> io::Result<UnconnectedSocket>;
+
+    /// Returns a receiver of whether a node is running and reachable, if its network tracks that.
+    fn watch_status(&self, node: NodeId) -> Option<watch::Receiver<PortStatus>>;
 
     /// Returns the process id of a running application of the lab.
     fn app_pid(&self, app: &str) -> Option<u32>;
@@ -174,17 +175,29 @@ impl Relay {
         node: NodeId,
         address: SocketAddr,
     ) -> io::Result<SocketAddr> {
-        let socket = if group.is_in_node_network {
-            self.host.dial(node, true)?.socket
-        } else {
-            TcpSocket::new_v4()?
+        let is_inside = group.is_in_node_network;
+        let new_socket = || match is_inside {
+            true => SockRef::from(&self.host.dial(node, true)?.socket).try_clone(),
+            false => host_socket(),
         };
-        // The previous lab may have left closed connections on a fixed port.
-        socket.set_reuseaddr(address.port() != 0)?;
-        socket.bind(address)?;
-        let listener = socket.listen(BACKLOG)?;
-        let address = listener.local_addr()?;
-        let task = tokio::spawn(Arc::clone(self).run_accept_loop(listener, group.clone(), node));
+        let listener = GatedListener::bind_with(new_socket, address)?;
+        let address = listener.address();
+        let always_open = || watch::channel(PortStatus::default()).1;
+        let status = self.host.watch_status(node).unwrap_or_else(always_open);
+        let gate = if is_inside {
+            PortStatus::gate_behind_links
+        } else {
+            PortStatus::gate_on_host
+        };
+        let (relay, clients) = (Arc::clone(self), group.clone());
+        let task = tokio::spawn(listener.serve(status, gate, move |client| {
+            tokio::spawn(connection::serve(
+                Arc::clone(&relay),
+                client,
+                clients.clone(),
+                node,
+            ));
+        }));
         lock(&self.ports).insert((group, node), RelayPort { address, task });
         Ok(address)
     }
@@ -203,23 +216,6 @@ impl Relay {
     /// Returns the number of TLS connections that were forwarded without decoding.
     pub(crate) fn tls_connections(&self) -> u64 {
         self.tls_connections.load(Ordering::Relaxed)
-    }
-
-    async fn run_accept_loop(
-        self: Arc<Self>,
-        listener: TcpListener,
-        group: ClientGroup,
-        node: NodeId,
-    ) {
-        loop {
-            let Ok((client, _)) = listener.accept().await else {
-                // Most likely out of file descriptors. Wait for a connection to close.
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                continue;
-            };
-            let relay = Arc::clone(&self);
-            tokio::spawn(connection::serve(relay, client, group.clone(), node));
-        }
     }
 
     /// Returns the current time on the event timeline, in microseconds.

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::record::HexSessionId;
 use super::{OTHER_CLIENTS_APP_NAME, Relay, lock};
+use crate::node::open_sockets;
 
 /// Fields of `/proc/PID/stat`, numbered as in proc_pid_stat(5).
 const PARENT_FIELD: usize = 4;
@@ -171,18 +172,12 @@ fn has_socket(pid: u32, (local, remote): (u16, u16)) -> bool {
                 [_, from, to, _, _, _, _, _, _, inode, ..]
                     if from.ends_with(&local) && to.ends_with(&remote) =>
                 {
-                    Some(format!("socket:[{inode}]"))
+                    Some(inode.to_owned())
                 }
                 _ => None,
             },
         )
         .collect();
-    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter();
-    (descriptors.flatten().flatten())
-        .filter_map(|entry| fs::read_link(entry.path()).ok())
-        .any(|target| {
-            sockets
-                .iter()
-                .any(|socket| target.as_os_str() == socket.as_str())
-        })
+    let open = open_sockets::inodes(pid);
+    sockets.iter().any(|socket| open.contains(socket))
 }

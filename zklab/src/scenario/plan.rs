@@ -18,12 +18,16 @@ use super::spec::setup::LabSetup;
 use super::spec::{FinalCondition, FinalHeal, Scenario, UnresolvedStep};
 use crate::disk::InterceptMode;
 use crate::error::LabError;
+use crate::fault::Request;
 use crate::fault::amount::Unit;
 use crate::fault::members::is_add_step;
+use crate::fault::network::NetworkRequest;
 use crate::fault::registry as words;
 use crate::fault::registry::{ParsedStep, RequiredLabFeatures, StepOptions};
 use crate::load::ClientKind;
 use crate::load::canaries::CanaryConfig;
+use crate::net::NetKind;
+use crate::net::link::LinkFaults;
 use crate::supervisor::protocol::HexSeed;
 
 #[doc(hidden)]
@@ -50,7 +54,7 @@ pub struct Plan {
     pub tick_us: u64,
     /// The kind of network, or `auto`.
     pub net: String,
-    /// Location of the data: `tmpfs` or `disk`.
+    /// Location of the data: `auto`, `tmpfs` or `disk`.
     pub data: String,
     /// Name or path of the link profile.
     pub profile: Option<String>,
@@ -245,6 +249,21 @@ impl Plan {
         cut.map(|(step, _)| step)
     }
 
+    /// Checks that this kind of network can imitate the link faults of all steps.
+    pub(crate) fn check_link_faults(&self, net: NetKind) -> Result<(), LabError> {
+        for (step, parsed) in self.parsed_steps() {
+            if let Request::Network(NetworkRequest::LinkSet { change, .. }) = parsed.request {
+                let mut link = LinkFaults::default();
+                change.apply(&mut link);
+                net.check_faults(&link).map_err(|why| LabError {
+                    cause: format!("step {:?} ({}): {}", step.id, step.text(), why.cause),
+                    ..why
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the disk interception that the steps require.
     #[must_use]
     pub fn intercept_mode(&self) -> InterceptMode {
@@ -277,8 +296,7 @@ impl Plan {
     pub fn may_leave_faults(&self) -> bool {
         let mut deeds = self.parsed_steps();
         deeds.any(|(_, ParsedStep { needs, request, .. })| {
-            needs != RequiredLabFeatures::default()
-                || matches!(request, crate::fault::Request::Client(_))
+            needs != RequiredLabFeatures::default() || matches!(request, Request::Client(_))
         }) || self.steps.iter().any(|step| step.exec_command().is_some())
     }
 

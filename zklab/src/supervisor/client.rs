@@ -40,13 +40,17 @@ pub fn best_network() -> NetKind {
                 .arg(TRY_NETWORK)
                 .arg(kind.to_string())
                 .stdin(Stdio::null())
+                .stderr(Stdio::null())
                 .status()
                 .ok()
         });
-        *kind == NetKind::Loopback || status.is_some_and(|status| status.success())
+        status.is_some_and(|status| status.success())
     };
     let choices = NetKind::Auto.backends_to_try().iter();
-    choices.copied().find(works).unwrap_or(NetKind::Loopback)
+    choices
+        .copied()
+        .find(|kind| !kind.has_namespaces() || works(kind))
+        .unwrap_or(NetKind::Loopback)
 }
 
 /// Creates and discards a one-node network of this kind.

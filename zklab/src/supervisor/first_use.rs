@@ -52,7 +52,7 @@ pub(super) async fn handle_client_request(
 /// has a relay, or has no forwarded ports.
 async fn start_relay(lab: &Lab) -> Result<bool, LabError> {
     let (ensemble, relay) = (&lab.ensemble, lab.ensemble.relay());
-    if relay.trace_path().is_some() || !ensemble.net.kind().has_namespaces() {
+    if relay.trace_path().is_some() || ensemble.net.port_forwarder().is_none() {
         return Ok(false);
     }
     // Without a quorum, there is no client to wait for.

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use nix::unistd::{Pid, Uid, User, getuid};
 use serde::{Deserialize, Serialize};
 
+use crate::disk::free_space::writable_bytes;
 use crate::error::{ErrorContext, LabError, closest_match};
 use crate::id::NodeId;
 use crate::node::descendants;
@@ -38,6 +39,8 @@ const ROOT_PREFIX: &str = "/tmp/zklab-";
 
 /// Parent directories of lab data: on tmpfs, and on disk.
 const DATA_PARENT_DIRS: [&str; 2] = ["/dev/shm", "/var/tmp"];
+/// Free space on tmpfs that lasts five servers for more than 20 minutes of `zklab load`.
+const TMPFS_BYTES_MIN: u64 = 1000 << 20;
 
 /// Maximum time to wait for the servers of a dead supervisor to exit.
 const SERVER_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -91,6 +94,18 @@ pub enum DataLocation {
     Disk,
     /// In a directory chosen by the user, which `zklab down` keeps.
     Dir(PathBuf),
+}
+
+impl DataLocation {
+    /// Returns the default location: tmpfs, unless it is small and the disk has more space.
+    pub(crate) fn with_enough_space() -> Self {
+        let [tmpfs, disk] = DATA_PARENT_DIRS.map(|dir| writable_bytes(Path::new(dir)));
+        if tmpfs >= disk.min(TMPFS_BYTES_MIN) {
+            Self::Tmpfs
+        } else {
+            Self::Disk
+        }
+    }
 }
 
 impl RuntimeDir {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
-use super::protocol::{ActionReport, NodeAction, ProgressMessage};
+use super::protocol::{ActionReport, EndpointAccess, NodeAction, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
@@ -24,6 +24,7 @@ use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
 use crate::net::NamespacePaths;
 use crate::node::ServerKind;
+use crate::relay::OTHER_CLIENTS_APP_NAME;
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_lifecycle::*;
@@ -39,11 +40,38 @@ pub struct RestartOptions {
     pub server: Option<ServerKind>,
 }
 
+/// Returns how to run a program as a part of the single node or application that the selector
+/// matches.
+pub(super) async fn endpoint_access(
+    lab: &Arc<Ensemble>,
+    selector: &str,
+) -> Result<EndpointAccess, LabError> {
+    let slot = single_slot(lab, selector).await?;
+    let mut environment = lab.net.environment(slot);
+    let namespaces = environment
+        .is_empty()
+        .then(|| namespaces_of(lab, slot))
+        .transpose()?;
+    // An inherited `ZK_HOSTS` may be unreachable from the endpoint, or bypass its links.
+    environment.push((
+        "ZK_HOSTS".to_owned(),
+        lab.connect_string(slot, OTHER_CLIENTS_APP_NAME)?,
+    ));
+    Ok(EndpointAccess {
+        namespaces,
+        environment,
+    })
+}
+
 /// Returns the namespace paths of the single node or application that the selector matches.
 ///
 /// # Errors
 /// Fails if the selector matches none or several, or the lab has no namespaces.
 pub async fn namespace_paths(lab: &Ensemble, selector: &str) -> Result<NamespacePaths, LabError> {
+    namespaces_of(lab, single_slot(lab, selector).await?)
+}
+
+async fn single_slot(lab: &Ensemble, selector: &str) -> Result<usize, LabError> {
     let selectors = [selector.to_owned()];
     let resolver = SelectorResolver::new(lab, &selectors).await;
     let [target] = resolver.targets(&selectors)?[..] else {
@@ -51,7 +79,11 @@ pub async fn namespace_paths(lab: &Ensemble, selector: &str) -> Result<Namespace
             "{selector:?} selects more than one node"
         )));
     };
-    lab.net.door(target.slot()).ok_or_else(|| {
+    Ok(target.slot())
+}
+
+fn namespaces_of(lab: &Ensemble, slot: usize) -> Result<NamespacePaths, LabError> {
+    lab.net.door(slot).ok_or_else(|| {
         LabError::usage(format!(
             "the nodes of lab {} have no network namespaces ({} network)",
             lab.spec.name,

@@ -19,7 +19,7 @@ use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
 use super::protocol::{AddRequest, MemberReport, NodeAction, ProgressMessage, SyncDetails};
-use super::{Lab, ProgressSink, lifecycle};
+use super::{Lab, ProgressSink, lifecycle, local_sockets};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::status::{self, NodeState, Status};
@@ -214,6 +214,8 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
         .board
         .add_node(net, spec.id, lab.profile.as_ref());
     ensemble.open_relay_ports(spec.id)?;
+    network::extend_active_faults(&lab.faults, spec.id);
+    local_sockets::forward(lab, spec.id);
     let kind = LabEventKind::NodeAdded {
         membership: spec.membership,
     };

@@ -15,7 +15,9 @@ pub mod import;
 pub mod kill_leader;
 pub mod lab_dir;
 pub mod lifecycle;
+mod local_sockets;
 mod members;
+mod network_setup;
 mod owner;
 pub mod packet_events;
 pub mod pcap;
@@ -53,7 +55,7 @@ use crate::fault::network::new_link_fault_set;
 use crate::fault::{FaultContext, LinkProfile};
 use crate::id::NodeId;
 use crate::net::{self, NetKind};
-use crate::node::descendants;
+use crate::node::{descendants, open_sockets};
 use crate::observe::stall::StallMeter;
 
 #[doc(hidden)]
@@ -86,7 +88,7 @@ pub struct Lab {
 }
 
 /// Entry point of the supervisor process. Standard input is the connection to the command that
-/// launched it.
+/// launched it, and standard output the one to the reaper.
 ///
 /// # Errors
 /// Fails if the process cannot be set up. Later errors are sent to the command instead.
@@ -103,6 +105,8 @@ pub fn run() -> Result<(), LabError> {
     // Entering a user namespace requires a single thread, so do it before the runtime starts. An
     // error is reported to the command later.
     let prepared = acquire_privileges();
+    let reaper = std::io::stdout().as_fd().try_clone_to_owned();
+    open_sockets::delegate_to(reaper.doing(context)?.into());
     let stdin = std::io::stdin()
         .as_fd()
         .try_clone_to_owned()
@@ -124,10 +128,10 @@ fn acquire_privileges() -> Result<(), LabError> {
     let argument = std::env::args().nth(2).unwrap_or_default();
     let kind = NetKind::from_str(&argument).unwrap_or(NetKind::Loopback);
     match kind {
-        NetKind::Loopback => Ok(()),
+        NetKind::Loopback | NetKind::Proxy => Ok(()),
         NetKind::Tun | NetKind::Packet => net::enter_user_namespace(),
         NetKind::Auto => {
-            // On failure, the lab falls back to the loopback network.
+            // On failure, the lab falls back to the proxy network.
             let _ = net::enter_user_namespace();
             Ok(())
         }
@@ -274,7 +278,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
         }
         Request::Door { node } => {
             connection
-                .send_final_response(lifecycle::namespace_paths(ensemble, &node).await)
+                .send_final_response(lifecycle::endpoint_access(ensemble, &node).await)
                 .await
         }
         Request::KillLeader(request) => {
@@ -313,8 +317,7 @@ impl Lab {
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
         ensemble.set_fault_seed(request.seed);
         if request.relay {
-            // With namespaces, the network forwards the published ports.
-            if let Some(port) = request.publish.filter(|_| ensemble.net.links().is_none()) {
+            if let Some(port) = request.publish {
                 let _ = ensemble.relay().published_port.set(port);
             }
             ensemble.enable_relay(&dir.log_file().with_file_name(crate::relay::TRACE_FILE))?;
@@ -370,6 +373,9 @@ impl Lab {
     }
 
     fn listen(&self) -> Result<UnixListener, LabError> {
+        for node in self.ensemble.ids() {
+            local_sockets::forward(self, node);
+        }
         let socket = self.dir.socket();
         let context = || format!("cannot listen on {}", socket.display());
         let listener = UnixListener::bind(&socket).doing(context)?;

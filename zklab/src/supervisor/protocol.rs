@@ -35,7 +35,7 @@ use crate::id::NodeId;
 
 use crate::load::writers::WriterStats;
 
-use crate::net::NetKind;
+use crate::net::{NamespacePaths, NetKind};
 
 use crate::node::{ServerKind, Settings, VotingRole};
 
@@ -93,7 +93,7 @@ pub enum Request {
     Watch(MessageSelection),
     /// Return the servers' messages about particular writes.
     Flow(WriteTraceRequest),
-    /// Return the paths of a node's namespaces.
+    /// Return how to run a program as a part of a node.
     Door {
         /// Selector of the node or application.
         node: String,
@@ -319,6 +319,16 @@ pub struct NodeStateAfterStart {
     pub vote: Option<String>,
 }
 
+/// What makes a program a part of a node or an application.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct EndpointAccess {
+    /// The namespaces to enter, if the lab has any.
+    #[serde(flatten)]
+    pub(crate) namespaces: Option<NamespacePaths>,
+    #[serde(default)]
+    pub(crate) environment: Vec<(String, String)>,
+}
+
 /// Report of the `up` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UpReport {
@@ -353,6 +363,9 @@ pub struct UpReport {
     pub phases: Vec<(String, f64)>,
     /// The nodes.
     pub nodes: Vec<UpNode>,
+    /// The addresses that the lab offers on the host, by purpose and in the order of the nodes.
+    #[serde(default)]
+    pub ports: Vec<(String, Vec<String>)>,
     /// The leader or the standalone server.
     pub leader: NodeId,
     /// The leader's epoch.

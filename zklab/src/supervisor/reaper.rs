@@ -12,6 +12,7 @@
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use nix::unistd::{Pid, dup2_stdin, setsid};
 
 use super::client::SUPERVISE_SUBCOMMAND;
 use super::lab_dir::RuntimeDir;
+use crate::node::open_sockets;
 
 /// Hidden subcommand that runs the reaper. Its argument is the lab's kind of network.
 pub const REAPER_SUBCOMMAND: &str = "__guard";
@@ -43,12 +45,15 @@ pub fn run(net: &str) -> io::Result<()> {
     let _ = SigSet::all().thread_block();
     super::close_inherited();
     std::env::set_current_dir("/")?;
+    let (ours, theirs) = UnixStream::pair()?;
     let mut supervisor = Command::new(std::env::current_exe()?)
         .arg0("zklab")
         .args([SUPERVISE_SUBCOMMAND, net])
         .stdin(Stdio::inherit())
+        .stdout(OwnedFd::from(theirs))
         .spawn()?;
     dup2_stdin(fs::File::open("/dev/null")?)?;
+    std::thread::Builder::new().spawn(move || open_sockets::serve(&ours))?;
     supervisor.wait()?;
     // Ignore the error: there is nowhere to report it.
     let _ = RuntimeDir::clean_up_after_supervisor(Pid::from_raw(supervisor.id().cast_signed()));

@@ -15,13 +15,12 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use zkd::ids::Zxid;
 
-use super::import;
 use super::lab_dir::{DataLocation, RuntimeDir};
 use super::protocol::{
     HexSeed, ImportedData, NodeStateAfterStart, ProgressMessage, StateAfterNodeStart, UpNode,
     UpReport, UpRequest,
 };
-use super::{Lab, ProgressSink};
+use super::{Lab, ProgressSink, import, network_setup};
 use crate::clock::{ms, now_us};
 use crate::disk::{InterceptMode, free_space as memory};
 use crate::ensemble::apps::AppRequest;
@@ -29,7 +28,7 @@ use crate::ensemble::{Ensemble, LabSpec, apps};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
-use crate::net::{self, Loopback, NamespacedNetwork, NetKind, Network};
+use crate::net::{self, Network};
 use crate::node::{NodeSpec, ServerKind, VotingRole, tail};
 use crate::probe::session::{Session, SessionError};
 use crate::syscall::seccomp;
@@ -99,7 +98,7 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
         .hint("omit --from to use the existing data, or choose another --data"));
     }
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
-    let (net, no_links) = create_network(request, &ids)?;
+    let (net, no_links) = network_setup::create(request, &ids)?;
     for index in 0..request.apps.len() {
         net.admit(apps::network_slot(index))?;
     }
@@ -165,29 +164,6 @@ fn setting_warnings(request: &UpRequest) -> Result<Vec<String>, LabError> {
     } else {
         Ok(Vec::new())
     }
-}
-
-/// Creates the best available network of the requested kind. After a fallback to loopback, also
-/// returns the reason.
-fn create_network(
-    request: &UpRequest,
-    nodes: &[NodeId],
-) -> Result<(Box<dyn Network>, Option<String>), LabError> {
-    let mut first_error = None;
-    for kind in request.net.backends_to_try() {
-        if *kind == NetKind::Loopback {
-            let why = first_error.map(|failure: LabError| failure.cause);
-            return Ok((Box::new(Loopback::claim(nodes)?), why));
-        }
-        match NamespacedNetwork::create(*kind, nodes, request.seed) {
-            Ok(mut net) => {
-                net.forward_ports(request.publish)?;
-                return Ok((Box::new(net), None));
-            }
-            Err(failure) => first_error = first_error.or(Some(failure)),
-        }
-    }
-    Err(first_error.unwrap_or_else(|| LabError::usage("no network type was specified")))
 }
 
 fn server_of(request: &UpRequest, id: NodeId) -> ServerKind {
@@ -511,6 +487,7 @@ fn report(
                 pid: view.process.map(|process| process.pid()),
             })
             .collect(),
+        ports: network_setup::offered_ports(ensemble),
         leader,
         epoch: view.epoch,
         first_write_zxid: HexZxid(zxid.0),

@@ -1,7 +1,7 @@
-//! Tests per-node network namespaces on the real kernel, with real sockets, packets and faults.
+//! Tests the networks that have links on the real kernel, with real sockets, packets and faults.
 //!
-//! These tests need root or user namespaces, and fail if neither is available. Every test runs over
-//! TUN devices (if `/dev/net/tun` can be opened) and over packet sockets.
+//! The tests run over TUN devices, over packet sockets and, unless they send raw packets or inspect
+//! namespaces, over the proxy. Those that this host cannot run are listed as skipped.
 //!
 //! The file has its own `main`, because an unprivileged user can enter a user namespace only while
 //! the process has a single thread. Arguments filter the tests by name: `cargo test -p zklab --test
@@ -21,12 +21,13 @@ mod dissect;
 mod faults;
 mod lab;
 mod members;
+mod ports;
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::process::{Command, ExitCode, Output, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -54,181 +55,146 @@ const FREQUENT_PINGS: &str =
 
 type Test = (&'static str, fn());
 
-const TESTS: [Test; 36] = [
-    ("nodes_reach_each_other", nodes_reach_each_other),
-    ("delay_matches_setting", delay_matches_setting),
-    ("loss_matches_setting", loss_matches_setting),
-    ("duplication_matches_setting", duplication_matches_setting),
-    (
-        "reordered_packets_are_overtaken",
-        reordered_packets_are_overtaken,
-    ),
-    (
-        "rate_limit_delays_and_drops_packets",
-        rate_limit_delays_and_drops_packets,
-    ),
-    (
-        "a_cut_is_one_way_until_healed",
-        a_cut_is_one_way_until_healed,
-    ),
-    (
-        "jam_releases_all_packets_when_healed",
-        jam_releases_all_packets_when_healed,
-    ),
-    (
-        "cut_also_drops_packets_in_flight",
-        cut_also_drops_packets_in_flight,
-    ),
-    (
-        "corrupt_packets_never_reach_a_reader",
-        corrupt_packets_never_reach_a_reader,
-    ),
-    (
-        "faults_can_change_during_a_stream",
-        faults_can_change_during_a_stream,
-    ),
-    (
-        "change_is_active_when_acknowledged",
-        change_is_active_when_acknowledged,
-    ),
-    (
-        "lab::ensemble_runs_in_namespaces",
-        lab::ensemble_runs_in_namespaces,
-    ),
-    (
-        "lab::links_are_set_shown_and_reset",
-        lab::links_are_set_shown_and_reset,
-    ),
-    (
-        "lab::isolated_leader_is_replaced_and_rejoins",
-        lab::isolated_leader_is_replaced_and_rejoins,
-    ),
-    (
-        "lab::invalid_faults_are_rejected",
-        lab::invalid_faults_are_rejected,
-    ),
-    (
-        "lab::exec_runs_in_the_node_namespace",
-        lab::exec_runs_in_the_node_namespace,
-    ),
-    (
-        "lab::kill_9_of_the_supervisor_leaves_nothing",
-        lab::kill_9_of_the_supervisor_leaves_nothing,
-    ),
-    (
-        "faults::reset_aborts_connections_at_both_ends",
-        faults::reset_aborts_connections_at_both_ends,
-    ),
-    (
-        "faults::cut_can_be_limited_to_server_ports",
-        faults::cut_can_be_limited_to_server_ports,
-    ),
-    (
-        "faults::failed_host_sends_no_packets",
-        faults::failed_host_sends_no_packets,
-    ),
-    (
-        "faults::every_fault_can_be_healed_by_id",
-        faults::every_fault_can_be_healed_by_id,
-    ),
-    (
-        "faults::partition_can_include_clients",
-        faults::partition_can_include_clients,
-    ),
-    (
-        "faults::firewall_blocks_only_new_inbound_connections",
-        faults::firewall_blocks_only_new_inbound_connections,
-    ),
-    (
-        "faults::flap_toggles_the_partition",
-        faults::flap_toggles_the_partition,
-    ),
-    (
-        "faults::profiles_and_traces_are_followed",
-        faults::profiles_and_traces_are_followed,
-    ),
-    (
-        "acceptance::link_faults_and_partitions_are_accurate",
-        acceptance::link_faults_and_partitions_are_accurate,
-    ),
-    (
-        "acceptance::kill_9_at_random_moments_leaves_nothing",
-        acceptance::kill_9_at_random_moments_leaves_nothing,
-    ),
-    (
-        "apps::application_has_its_own_links",
-        apps::application_has_its_own_links,
-    ),
-    (
-        "apps::outside_clients_can_be_delayed_and_partitioned",
-        apps::outside_clients_can_be_delayed_and_partitioned,
-    ),
-    (
-        "dissect::election_phases_come_from_packets_and_add_up",
-        dissect::election_phases_come_from_packets_and_add_up,
-    ),
-    (
-        "dissect::held_proposal_is_not_committed",
-        dissect::held_proposal_is_not_committed,
-    ),
-    (
-        "dissect::messages_can_be_held_and_dropped",
-        dissect::messages_can_be_held_and_dropped,
-    ),
-    (
-        "members::added_node_gets_links_and_can_be_removed",
-        members::added_node_gets_links_and_can_be_removed,
-    ),
-    (
-        "members::unprivileged_user_can_add_and_remove_nodes",
-        members::unprivileged_user_can_add_and_remove_nodes,
-    ),
-    (
-        "members::pcap_records_packets_and_drops",
-        members::pcap_records_packets_and_drops,
-    ),
+macro_rules! tests {
+    ($($test:path,)*) => { &[$((stringify!($test), $test)),*] };
+}
+
+const NAMESPACE_TESTS: &[Test] = tests![
+    nodes_reach_each_other,
+    delay_matches_setting,
+    loss_matches_setting,
+    duplication_matches_setting,
+    reordered_packets_are_overtaken,
+    rate_limit_delays_and_drops_packets,
+    a_cut_is_one_way_until_healed,
+    jam_releases_all_packets_when_healed,
+    cut_also_drops_packets_in_flight,
+    corrupt_packets_never_reach_a_reader,
+    faults_can_change_during_a_stream,
+    change_is_active_when_acknowledged,
+    lab::ensemble_runs_in_namespaces,
+    lab::exec_runs_in_the_node_namespace,
+    lab::kill_9_of_the_supervisor_leaves_nothing,
+    faults::reset_aborts_connections_at_both_ends,
+    faults::cut_can_be_limited_to_server_ports,
+    acceptance::link_faults_and_partitions_are_accurate,
+    acceptance::kill_9_at_random_moments_leaves_nothing,
+    apps::application_has_its_own_links,
 ];
+
+const COMMON_TESTS: &[Test] = tests![
+    lab::links_are_set_shown_and_reset,
+    lab::isolated_leader_is_replaced_and_rejoins,
+    lab::invalid_faults_are_rejected,
+    faults::failed_host_sends_no_packets,
+    faults::every_fault_can_be_healed_by_id,
+    faults::partition_can_include_clients,
+    faults::firewall_blocks_only_new_inbound_connections,
+    faults::flap_toggles_the_partition,
+    faults::profiles_and_traces_are_followed,
+    apps::outside_clients_can_be_delayed_and_partitioned,
+    dissect::election_phases_come_from_packets_and_add_up,
+    dissect::held_proposal_is_not_committed,
+    dissect::messages_can_be_held_and_dropped,
+    members::added_node_gets_links_and_can_be_removed,
+    members::pcap_records_packets_and_drops,
+    ports::every_port_follows_the_state_of_its_node,
+    ports::zkd_top_reaches_a_node_at_both_client_addresses,
+    ports::applications_and_exec_use_their_own_links,
+];
+
+/// Returns the tests that run on a kind of network.
+fn tests_of(kind: NetKind) -> Vec<Test> {
+    let own: &[Test] = match kind {
+        // On many hosts, only root can open /dev/net/tun.
+        NetKind::Packet => tests![members::unprivileged_user_can_add_and_remove_nodes,],
+        NetKind::Proxy => tests![
+            members::active_faults_apply_to_added_nodes,
+            ports::settings_keep_all_faults_but_corruption,
+        ],
+        _ => &[],
+    };
+    let raw = if kind.has_namespaces() {
+        NAMESPACE_TESTS
+    } else {
+        &[]
+    };
+    [raw, COMMON_TESTS, own].concat()
+}
+
+/// Returns what this host lacks for a kind of network.
+fn missing_feature(kind: NetKind, has_namespaces: bool) -> Option<&'static str> {
+    match kind {
+        NetKind::Tun | NetKind::Packet if !has_namespaces => Some("network namespaces"),
+        NetKind::Tun if File::options().write(true).open("/dev/net/tun").is_err() => {
+            Some("/dev/net/tun")
+        }
+        _ => None,
+    }
+}
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if args.iter().any(|arg| arg == "--list") {
-        for (name, _) in TESTS {
-            println!("{name}: test");
-        }
-        return ExitCode::SUCCESS;
-    }
     match args.first().map(String::as_str) {
         Some("--echo") => return acceptance::echo(),
         Some("--ping") => return acceptance::ping(&args[1], args[2].parse().unwrap()),
         Some("--expect-silence") => return apps::expect_silence(&args[1]),
         _ => {}
     }
-    if let Err(failure) = enter_user_namespace() {
-        eprintln!("{failure}; {}", failure.hint.clone().unwrap_or_default());
-        return ExitCode::FAILURE;
-    }
-    let is_measure = args.iter().any(|arg| arg == "--measure");
+    let has_flag = |flag: &str| args.iter().any(|arg| arg == flag);
     let filters: Vec<&String> = args.iter().filter(|arg| !arg.starts_with('-')).collect();
-    let mut failed = Vec::new();
-    for kind in ["tun", "packet"] {
-        if kind == "tun" && File::options().write(true).open("/dev/net/tun").is_err() {
-            println!("skipping the tun tests: failed to open /dev/net/tun");
+    let is_selected = |name: &str| {
+        let matches = |filter: &&String| {
+            if has_flag("--exact") {
+                name == *filter
+            } else {
+                name.contains(*filter)
+            }
+        };
+        filters.is_empty() || filters.iter().any(matches)
+    };
+    // The system's `unshare` decides, so that a fault in zklab cannot make its own tests skip.
+    let unshare = Command::new("sh")
+        .args(["-c", "unshare -npf true || unshare -rnpf true"])
+        .output();
+    let has_namespaces = unshare.unwrap().status.success();
+    if has_namespaces {
+        enter_user_namespace().unwrap();
+    }
+    let (mut count, mut skipped, mut failed) = (0, 0, Vec::new());
+    for kind in [NetKind::Tun, NetKind::Packet, NetKind::Proxy] {
+        *KIND.lock().unwrap() = kind;
+        let missing = missing_feature(kind, has_namespaces);
+        if has_flag("--measure") {
+            if missing.is_none() && kind.has_namespaces() {
+                println!("{kind}:");
+                measure();
+            }
             continue;
         }
-        IS_PACKET.store(kind == "packet", Ordering::Relaxed);
-        if is_measure {
-            println!("{kind}:");
-            measure();
-            continue;
-        }
-        for (name, test) in TESTS {
+        for (name, test) in tests_of(kind) {
             let name = format!("{kind}::{name}");
-            if filters.is_empty() || filters.iter().any(|filter| name.contains(*filter)) {
+            if !is_selected(&name) || has_flag("--ignored") && missing.is_none() {
+                continue;
+            }
+            if has_flag("--list") {
+                println!("{name}: test");
+            } else if let Some(missing) = missing {
+                println!("skipped: {name} needs {missing}");
+                skipped += 1;
+            } else {
                 run(name, test, &mut failed);
+                count += 1;
             }
         }
     }
-    println!("\n{} failed {failed:?}", failed.len());
+    if !has_flag("--list") {
+        println!(
+            "\n{} passed, {skipped} skipped, {} failed {failed:?}",
+            count - failed.len(),
+            failed.len()
+        );
+    }
     if failed.is_empty() {
         ExitCode::SUCCESS
     } else {
@@ -253,14 +219,10 @@ fn run(name: String, test: fn(), failed: &mut Vec<String>) {
 
 /// Returns the network kind under test. Every test runs once with each kind.
 fn kind() -> NetKind {
-    if IS_PACKET.load(Ordering::Relaxed) {
-        NetKind::Packet
-    } else {
-        NetKind::Tun
-    }
+    *KIND.lock().unwrap()
 }
 
-static IS_PACKET: AtomicBool = AtomicBool::new(false);
+static KIND: Mutex<NetKind> = Mutex::new(NetKind::Tun);
 
 fn three_nodes() -> NamespacedNetwork {
     NamespacedNetwork::create(kind(), &[N1, N2, N3], 0x8f21c0)

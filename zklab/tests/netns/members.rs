@@ -1,4 +1,4 @@
-//! Tests adding and removing nodes that have their own network namespaces, and packet capture.
+//! Tests adding and removing nodes that have their own links, and packet capture.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,17 +29,7 @@ pub(super) fn added_node_gets_links_and_can_be_removed() {
 }
 
 pub(super) fn unprivileged_user_can_add_and_remove_nodes() {
-    let lab = Lab::unprivileged();
-    if kind() == NetKind::Tun && lab.drops_privileges() && !is_open_to_all("/dev/net/tun") {
-        println!("skipped: unprivileged users cannot open /dev/net/tun");
-        return;
-    }
-    add_and_remove_nodes(&lab);
-}
-
-fn is_open_to_all(path: &str) -> bool {
-    use std::os::unix::fs::PermissionsExt;
-    std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o006 == 0o006)
+    add_and_remove_nodes(&Lab::unprivileged());
 }
 
 fn add_and_remove_nodes(lab: &Lab) {
@@ -267,4 +257,41 @@ pub(super) fn pcap_records_packets_and_drops() {
     lab.json("down other");
     lab.json("down");
     lab.assert_empty();
+}
+
+pub(super) fn active_faults_apply_to_added_nodes() {
+    let lab = Lab::new();
+    lab.up("--nodes 5");
+    lab.assert_rejected("partition n1,n2 n2,n3", "n2 is in two groups");
+    assert_eq!(
+        lab.json("partition n1,n2 n3,n4,n5")["links"]
+            .as_array()
+            .unwrap()
+            .len(),
+        12
+    );
+    lab.json("link set all --delay 1ms");
+    lab.json("link set n3>all --rate 1gbit");
+    lab.json("link set n3:n4 --jitter 1ms");
+    lab.json("link set n4 --dup 1%");
+    lab.json("heal l5");
+    lab.json("wait n3 n4 n5");
+    lab.json("add --observer");
+    lab.json("add --observer");
+    let links = json_lines(&lab.run("--json link show n6 n7"));
+    assert_eq!(links.len(), 22);
+    for link in links {
+        let name = link["link"].as_str().unwrap();
+        assert_eq!(
+            link["cut"],
+            name.contains("n1") || name.contains("n2"),
+            "{link}"
+        );
+        assert_eq!(link["rate_bps"] != 0, name.starts_with("n3>"), "{link}");
+        assert!(
+            link["delay_us"] == 1000 && link["jitter_us"] == 0 && link["duplicate"] == 0.0,
+            "{link}"
+        );
+    }
+    assert_eq!(lab.json("heal --wait")["serving"], 5);
 }

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use zkd::prng::Prng;
 
 use super::change::LinkChange;
-use super::partition::{ClientScope, LinkEnds, PartitionStyle};
+use super::partition::{ClientScope, LATER_NODE, LinkEnds, PartitionStyle};
 use super::profile::LinkProfile;
 use crate::clock::now_us;
 use crate::id::NodeId;
@@ -58,6 +58,10 @@ pub struct FaultLayer {
     /// Whether the fault heals after a set time. Such a fault neither replaces another nor is
     /// replaced.
     pub is_passing: bool,
+    /// The links that the fault also affects once a [`LATER_NODE`] is added.
+    pub(crate) later_links: Vec<LinkEnds>,
+    /// The explicit settings and the profile, if the effect differs from link to link.
+    pub(crate) profile: Option<(LinkChange, Box<LinkProfile>)>,
 }
 
 impl FaultLayer {
@@ -70,7 +74,32 @@ impl FaultLayer {
             clients: Vec::new(),
             is_on: true,
             is_passing: false,
+            later_links: Vec::new(),
+            profile: None,
         }
+    }
+
+    /// Extends the fault to the links of a new node. Returns true if it affects any of them.
+    fn extend_to(&mut self, slot: usize) -> bool {
+        let count = self.links.len();
+        for (from, to) in self.later_links.clone() {
+            if from == to {
+                self.later_links
+                    .extend([(slot, LATER_NODE), (LATER_NODE, slot)]);
+                continue;
+            }
+            // If no such link is left, the fault was healed at that end.
+            let mut links = self.links[..count].iter();
+            let Some(&(_, effect)) = links.find(|((a, b), _)| *a == from || *b == to) else {
+                continue;
+            };
+            let [from, to] = [from, to].map(|end| if end == LATER_NODE { slot } else { end });
+            let effect = self.profile.as_ref().map_or(effect, |(change, profile)| {
+                LinkEffect::Set(change.with_defaults(&profile.link_settings(from, to)))
+            });
+            self.links.push(((from, to), effect));
+        }
+        self.links.len() > count
     }
 
     /// Returns true if `other` overrides every setting of this layer.
@@ -197,6 +226,28 @@ impl LinkFaultSet {
         }
         // No need to wait: this takes effect before the node's server starts.
         drop(state.apply(net));
+    }
+
+    /// Extends the active faults to a node that was just added. Returns the id and all links of
+    /// each fault that affects it.
+    pub(crate) fn extend_faults_to(
+        &self,
+        net: &dyn Network,
+        node: NodeId,
+    ) -> Vec<(String, Vec<LinkEnds>)> {
+        let mut state = self.lock();
+        let mut extended = Vec::new();
+        for layer in &mut state.layers {
+            if layer.extend_to(node.index()) {
+                extended.push((
+                    layer.id.clone(),
+                    layer.links.iter().map(|(ends, _)| *ends).collect(),
+                ));
+            }
+        }
+        // No need to wait: this takes effect before the node's server starts.
+        drop(state.apply(net));
+        extended
     }
 
     /// Removes a node's links and outside clients from all faults. Returns the faults that were

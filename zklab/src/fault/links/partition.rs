@@ -93,6 +93,15 @@ pub fn draw_flap_delay_ms(period_ms: u64, prng: &mut Prng) -> u64 {
 /// A directed link, as the network slots of its source and destination.
 pub type LinkEnds = (usize, usize);
 
+/// Slot that stands for every node that is added while a fault is active.
+pub(crate) const LATER_NODE: usize = usize::MAX;
+
+/// Returns the links to block so that a node added later is cut off like the node `model`.
+pub(crate) fn later_links_like(model: usize, links: &[LinkEnds]) -> Vec<LinkEnds> {
+    let peers = links.iter().filter(|(from, _)| *from == model);
+    between(&[LATER_NODE], &Vec::from_iter(peers.map(|(_, to)| *to)))
+}
+
 /// Returns all links between the two groups, in both directions.
 #[must_use]
 pub fn between(one: &[usize], other: &[usize]) -> Vec<LinkEnds> {

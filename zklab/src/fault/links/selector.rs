@@ -4,7 +4,7 @@
 //! An endpoint can also be a role, an application (`web:n1`), or `clients` for all connections from
 //! the host.
 
-use super::partition::{self, LinkEnds};
+use super::partition::{self, LATER_NODE, LinkEnds};
 use crate::ensemble::Ensemble;
 use crate::ensemble::status::{self, Status};
 use crate::ensemble::target::{self, Target};
@@ -74,6 +74,30 @@ impl<'a> SelectorResolver<'a> {
                 ),
             );
         }
+        Ok(links)
+    }
+
+    /// Returns the links to and from a [`LATER_NODE`] that the selectors match: those of `all`, and
+    /// of a node that is named without a peer.
+    pub(crate) fn later_links(&self, selectors: &[String]) -> Result<Vec<LinkEnds>, LabError> {
+        let slots = |word: &str| -> Result<Vec<usize>, LabError> {
+            let mut slots = self.slots_matching(word)?;
+            slots.extend((word.trim() == "all").then_some(LATER_NODE));
+            Ok(slots)
+        };
+        let mut links = Vec::new();
+        for selector in selectors {
+            let (one, other) = selector.split_once(['>', ':']).unwrap_or((selector, "all"));
+            for from in slots(one)? {
+                for to in slots(other)? {
+                    links.push((from, to));
+                    links.extend((!selector.contains('>')).then_some((to, from)));
+                }
+            }
+        }
+        links.retain(|(from, to)| *from.max(to) == LATER_NODE);
+        links.sort_unstable();
+        links.dedup();
         Ok(links)
     }
 

@@ -8,6 +8,7 @@ use super::apps;
 use crate::ensemble::status::{DigestStatus, NodeState, NodeStatus, Status};
 use crate::error::Exit;
 use crate::event::Role;
+use crate::net::NetKind;
 use crate::node::VotingRole;
 use crate::observe::waterfall::join_names;
 use crate::report::{Printer, format_bytes, format_ms, format_uptime};
@@ -48,7 +49,7 @@ pub fn up(out: &Printer, report: &UpReport) {
     if report.rootless {
         net.push_str(" (rootless)");
     }
-    if report.net.has_namespaces() {
+    if report.net != NetKind::Loopback {
         net.push_str(&format!("  seed {}", report.seed));
     }
     out.line(&format!(
@@ -61,6 +62,8 @@ pub fn up(out: &Printer, report: &UpReport) {
         out.line(&format!(
             "  network faults are unavailable: {why}; `zklab doctor` suggests a fix"
         ));
+    } else if !report.net.has_namespaces() {
+        out.line(&format!("  {}", report.net.description()));
     }
     for warning in &report.doubts {
         out.line(&format!("  {} {warning}", paint.yellow("zoo.cfg:")));
@@ -89,6 +92,7 @@ pub fn up(out: &Printer, report: &UpReport) {
         }
         out.line(line.trim_end());
     }
+    print_other_ports(out, report);
     apps::up(out, report);
     let serving = paint.bold(&format_ms(report.serving_ms));
     if report.steps.is_empty() {
@@ -101,6 +105,19 @@ pub fn up(out: &Printer, report: &UpReport) {
         out.line(&out.wrap(&text, 2));
     } else {
         out.line(&format!("serving in {serving}, one by one"));
+    }
+}
+
+/// Prints the lab's addresses, except those that the list of nodes shows.
+fn print_other_ports(out: &Printer, report: &UpReport) {
+    for (purpose, addresses) in &report.ports {
+        if !addresses
+            .iter()
+            .eq(report.nodes.iter().map(|node| &node.addr))
+        {
+            let line = format!("  {purpose} ports: {}", addresses.join(" "));
+            out.line(&out.wrap(&line, 4));
+        }
     }
 }
 

@@ -148,11 +148,12 @@ impl ExistingLab {
             let cause = format!("{file}: lab {lab} has no application {app}; nothing was changed");
             return Err(LabError::usage(cause).hint("start the lab with --app, or omit -L"));
         }
+        plan.check_link_faults(self.net)?;
         let links = plan
             .first_step_needing_links()
             .filter(|_| self.net == NetKind::Loopback);
         let (step, what, option) = if let Some(step) = links {
-            (step, "network namespaces", "--net auto")
+            (step, "network faults", "--net auto")
         } else if let Some(step) = plan
             .first_step_skewing_clock()
             .filter(|_| !self.supports_clock_faults)

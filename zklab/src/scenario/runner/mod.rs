@@ -287,10 +287,10 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
         version_of: others.collect(),
         tick_ms: (plan.tick_us / 1000).max(1),
         net: case.net,
-        data: if plan.data == "disk" {
-            DataLocation::Disk
-        } else {
-            DataLocation::Tmpfs
+        data: match plan.data.as_str() {
+            "disk" => DataLocation::Disk,
+            "tmpfs" => DataLocation::Tmpfs,
+            _ => DataLocation::with_enough_space(),
         },
         seed: plan.seed.0,
         timeout_ms: u64::try_from(startup_timeout.as_millis()).unwrap_or(u64::MAX),

@@ -82,7 +82,7 @@ pub struct LabModel {
     pub tick: AmountDistribution,
     /// The kind of network; `auto` by default.
     pub net: String,
-    /// Candidate locations of the data: `tmpfs` or `disk`.
+    /// Candidate locations of the data: `auto`, `tmpfs` or `disk`.
     pub data: Vec<String>,
     /// Candidate link profiles; empty means no added latency.
     pub profile: Vec<String>,
@@ -251,7 +251,7 @@ pub(super) const STEP_KEYS: [&str; 21] = [
     "count",
     "zxid",
 ];
-const NETS: [&str; 4] = ["auto", "tun", "packet", "loopback"];
+const NETS: [&str; 5] = ["auto", "tun", "packet", "proxy", "loopback"];
 /// The default operation mix of the workload.
 pub const DEFAULT_MIX: &str =
     "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1";
@@ -391,7 +391,7 @@ fn parse_lab(top: &Section<'_>) -> Result<LabModel, LabError> {
         observers: AmountDistribution::fixed(0),
         tick: AmountDistribution::fixed(200_000),
         net: "auto".to_owned(),
-        data: vec!["tmpfs".to_owned()],
+        data: vec!["auto".to_owned()],
         profile: Vec::new(),
         own: LabSetup::default(),
     };
@@ -413,7 +413,7 @@ fn parse_lab(top: &Section<'_>) -> Result<LabModel, LabError> {
         model.net = net.one_of(&NETS)?;
     }
     if let Some(data) = lab.get("data") {
-        model.data = data.each_one_of(&["tmpfs", "disk"])?;
+        model.data = data.each_one_of(&["auto", "tmpfs", "disk"])?;
     }
     if let Some(profile) = lab.get("profile") {
         model.profile = profile.texts()?;

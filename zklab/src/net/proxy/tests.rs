@@ -1,0 +1,240 @@
+//! Tests the proxy with real sockets, between two nodes.
+
+use std::io::{ErrorKind, Read};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
+
+use zkd::prng::Prng;
+
+use super::*;
+use crate::net::link::LinkFaults;
+use crate::net::port_forward::LocalhostPorts;
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const SILENCE: Duration = Duration::from_millis(100);
+
+/// A network in which n2 listens on its quorum port.
+struct Fixture {
+    listener: Option<TcpListener>,
+    net: ProxyNetwork,
+    _runtime: tokio::runtime::Runtime,
+}
+
+impl Fixture {
+    fn new(seed: u64) -> Self {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        let _inside = runtime.enter();
+        let ports = PortRequest {
+            localhost: LocalhostPorts::None,
+            others: Vec::new(),
+        };
+        let net = ProxyNetwork::create(&NODES, &ports, seed).unwrap();
+        let address = SocketAddrV4::new(net.address(NODES[1]), QUORUM_PORT);
+        let listener = Some(TcpListener::bind(net.routes.server_address(address)).unwrap());
+        let fixture = Self {
+            listener,
+            net,
+            _runtime: runtime,
+        };
+        fixture.set(0, 1, LinkFaults::default());
+        fixture
+    }
+
+    fn set(&self, from: usize, to: usize, faults: LinkFaults) {
+        let changed = self
+            .net
+            .emulator
+            .change_links(|matrix| *matrix.link_mut(from, to) = faults);
+        changed.blocking_recv().unwrap();
+    }
+
+    fn dial(&self, from: usize, timeout: Duration) -> io::Result<TcpStream> {
+        let to = (self.net.address(NODES[1]), QUORUM_PORT).into();
+        TcpStream::connect_timeout(&self.net.route(from, to)?, timeout)
+    }
+
+    /// Connects n1 to n2, and returns both ends once bytes flow.
+    fn connect(&self) -> [TcpStream; 2] {
+        let mut client = self.dial(0, WAIT_TIMEOUT).unwrap();
+        let (mut server, peer) = self.listener.as_ref().unwrap().accept().unwrap();
+        assert_eq!(peer.ip(), self.net.address(NODES[0]));
+        client.write_all(b"x").unwrap();
+        assert_eq!(read(&mut server, WAIT_TIMEOUT), Ok(1));
+        [client, server]
+    }
+}
+
+fn cut() -> LinkFaults {
+    LinkFaults {
+        cut: true,
+        ..LinkFaults::default()
+    }
+}
+
+fn read(stream: &mut TcpStream, timeout: Duration) -> Result<usize, ErrorKind> {
+    stream.set_read_timeout(Some(timeout)).unwrap();
+    stream.read(&mut [0; 64]).map_err(|error| error.kind())
+}
+
+fn random_faults(prng: &mut Prng) -> LinkFaults {
+    let mut sometimes = |limit| {
+        if prng.below(3) == 0 {
+            prng.below(limit)
+        } else {
+            0
+        }
+    };
+    LinkFaults {
+        cut: sometimes(2) == 1,
+        jam: sometimes(2) == 1,
+        delay_us: sometimes(5000),
+        jitter_us: sometimes(3000),
+        loss: sometimes(30) as f64 / 100.0,
+        duplicate: sometimes(30) as f64 / 100.0,
+        reorder: sometimes(30) as f64 / 100.0,
+        rate_bps: sometimes(100) * 1_000_000,
+        queue_bytes: prng.below(100_000),
+        ..LinkFaults::default()
+    }
+}
+
+#[test]
+fn streams_stay_intact_while_random_faults_change() {
+    for seed in 0..6 {
+        let (lab, mut prng) = (Fixture::new(seed), Prng::new(seed));
+        let bytes = Vec::from_iter((0..prng.below(2_000_000)).map(|_| prng.next_u64() as u8));
+        let ends = lab.connect();
+        std::thread::scope(|scope| {
+            let bytes = &bytes;
+            let readers = ends.each_ref().map(|mut end| {
+                scope.spawn(move || {
+                    end.write_all(bytes)
+                        .and_then(|()| end.shutdown(Shutdown::Write))
+                        .unwrap()
+                });
+                scope.spawn(move || {
+                    let mut received = Vec::new();
+                    end.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+                    end.read_to_end(&mut received).unwrap();
+                    assert!(received == *bytes, "seed {seed}");
+                })
+            });
+            while !readers.iter().all(|reader| reader.is_finished()) {
+                lab.set(0, 1, random_faults(&mut prng));
+                lab.set(1, 0, random_faults(&mut prng));
+                // The duration of these faults.
+                std::thread::sleep(Duration::from_millis(2));
+            }
+        });
+    }
+}
+
+#[test]
+fn cut_is_silent_for_its_source_only_and_a_closed_port_refuses() {
+    let mut lab = Fixture::new(1);
+    for (from, to) in [(0, 1), (1, 0)] {
+        lab.set(from, to, cut());
+        assert_eq!(
+            lab.dial(0, SILENCE).unwrap_err().kind(),
+            ErrorKind::TimedOut
+        );
+        lab.dial(2, WAIT_TIMEOUT).unwrap();
+        lab.set(from, to, LinkFaults::default());
+        lab.dial(0, WAIT_TIMEOUT).unwrap();
+    }
+    // Closing is not enough: a child that another test is spawning shares the socket.
+    socket2::SockRef::from(&lab.listener.take().unwrap())
+        .shutdown(Shutdown::Read)
+        .unwrap();
+    assert_eq!(
+        lab.dial(0, WAIT_TIMEOUT).unwrap_err().kind(),
+        ErrorKind::ConnectionRefused
+    );
+    lab.set(0, 1, cut());
+    assert_eq!(
+        lab.dial(0, SILENCE).unwrap_err().kind(),
+        ErrorKind::TimedOut
+    );
+}
+
+#[test]
+fn one_way_cut_withholds_bytes_and_the_close_until_healed() {
+    let lab = Fixture::new(1);
+    let [mut client, mut server] = lab.connect();
+    lab.set(0, 1, cut());
+    server.write_all(b"ab").unwrap();
+    assert_eq!(read(&mut client, WAIT_TIMEOUT), Ok(2));
+    client.write_all(b"abc").unwrap();
+    drop(client);
+    assert_eq!(read(&mut server, SILENCE), Err(ErrorKind::WouldBlock));
+    lab.set(0, 1, LinkFaults::default());
+    assert_eq!(read(&mut server, WAIT_TIMEOUT), Ok(3));
+    assert_eq!(read(&mut server, WAIT_TIMEOUT), Ok(0));
+}
+
+#[test]
+fn tcp_user_timeout_expires_during_a_cut() {
+    let lab = Fixture::new(1);
+    let [mut client, _server] = lab.connect();
+    socket2::SockRef::from(&client)
+        .set_tcp_user_timeout(Some(SILENCE))
+        .unwrap();
+    lab.set(1, 0, cut());
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while client.write(b"x").is_ok() && read(&mut client, SILENCE) != Err(ErrorKind::TimedOut) {
+        assert!(Instant::now() < deadline, "the proxy keeps acknowledging");
+    }
+}
+
+#[test]
+fn failed_host_delivers_only_a_reset_after_the_heal() {
+    let lab = Fixture::new(1);
+    let [mut client, mut server] = lab.connect();
+    lab.set(1, 0, cut());
+    server.write_all(b"lost").unwrap();
+    assert_eq!(read(&mut client, SILENCE), Err(ErrorKind::WouldBlock));
+    lab.net.forget(NODES[1]).unwrap();
+    assert_eq!(read(&mut client, SILENCE), Err(ErrorKind::WouldBlock));
+    lab.set(1, 0, LinkFaults::default());
+    assert_eq!(
+        read(&mut client, WAIT_TIMEOUT),
+        Err(ErrorKind::ConnectionReset)
+    );
+}
+
+#[test]
+fn rate_limit_slows_a_stream_without_overflowing_the_queue() {
+    let lab = Fixture::new(1);
+    let [mut client, mut server] = lab.connect();
+    lab.set(
+        0,
+        1,
+        LinkFaults {
+            rate_bps: 16_000_000,
+            ..LinkFaults::default()
+        },
+    );
+    let begin = Instant::now();
+    std::thread::spawn(move || client.write_all(&vec![0; 400_000]));
+    assert_eq!(io::copy(&mut server, &mut io::sink()).unwrap(), 400_000);
+    assert!(begin.elapsed() >= Duration::from_millis(200));
+    assert_eq!(lab.net.emulator.traffic(0, 1).dropped, 0);
+}
+
+#[test]
+fn preloaded_library_redirects_an_unmodified_program() {
+    let lab = Fixture::new(1);
+    let mut command = std::process::Command::new("bash");
+    command.arg("-c").arg(format!(
+        "echo >/dev/tcp/{}/{QUORUM_PORT}",
+        lab.net.address(NODES[1])
+    ));
+    extend_environment(&mut command, &lab.net.environment(2));
+    assert!(command.status().unwrap().success());
+    let (_, peer) = lab.listener.as_ref().unwrap().accept().unwrap();
+    assert_eq!(peer.ip(), lab.net.address(NODES[2]));
+}

@@ -1,0 +1,110 @@
+//! Chooses and creates the network of a new lab, and lists the ports that it takes.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::protocol::UpRequest;
+use crate::ensemble::Ensemble;
+use crate::error::LabError;
+use crate::id::NodeId;
+use crate::net::port_forward::{LocalhostPorts, PortRequest};
+use crate::net::proxy::ProxyNetwork;
+use crate::net::{self, Loopback, NamespacedNetwork, NetKind, Network};
+
+/// Creates the best available network of the requested kind. If that has no links, also returns
+/// the reason.
+pub(super) fn create(
+    request: &UpRequest,
+    nodes: &[NodeId],
+) -> Result<(Box<dyn Network>, Option<String>), LabError> {
+    let ports = PortRequest {
+        localhost: match request.publish {
+            // The relay opens these ports itself.
+            Some(_) if request.relay => LocalhostPorts::None,
+            Some(port) => LocalhostPorts::From(port),
+            None => LocalhostPorts::FirstFree,
+        },
+        others: request.settings.opened_ports(),
+    };
+    let mut last_error = None;
+    for &kind in request.net.backends_to_try() {
+        last_error = Some(match kind {
+            NetKind::Loopback => {
+                let why = last_error.map(|failure: LabError| failure.cause);
+                return Ok((Box::new(Loopback::claim(nodes)?), why));
+            }
+            NetKind::Proxy => match check_proxy_support(request) {
+                Ok(()) => {
+                    return Ok((
+                        Box::new(ProxyNetwork::create(nodes, &ports, request.seed)?),
+                        None,
+                    ));
+                }
+                Err(failure) => failure,
+            },
+            // The attempt could be fatal, if a seccomp filter is what denied the privileges.
+            _ if request.net == NetKind::Auto && net::needs_user_namespace() => continue,
+            _ => match NamespacedNetwork::create(kind, nodes, request.seed) {
+                Ok(mut net) => {
+                    net.forward(&ports)?;
+                    return Ok((Box::new(net), None));
+                }
+                Err(failure) => failure,
+            },
+        });
+    }
+    Err(last_error.unwrap_or_else(|| LabError::usage("no network type was specified")))
+}
+
+fn check_proxy_support(request: &UpRequest) -> Result<(), LabError> {
+    let others = request.version_of.iter().map(|(_, server)| server);
+    others
+        .chain([&request.server])
+        .try_for_each(|server| server.check_proxy_support())
+}
+
+/// Returns the addresses that the lab offers on the host, by purpose and in the order of the nodes.
+pub(super) fn offered_ports(lab: &Arc<Ensemble>) -> Vec<(String, Vec<String>)> {
+    let on_each_node = |(name, port): (&str, u16)| {
+        let address = |node| SocketAddr::from((lab.net.address(node), port)).to_string();
+        (
+            name.to_owned(),
+            lab.ids().into_iter().map(address).collect(),
+        )
+    };
+    let mut ports: Vec<(String, Vec<String>)> = Vec::new();
+    if let Some(forwarder) = lab.net.port_forwarder() {
+        let forwarded = forwarder.node_ports().iter();
+        ports.extend(forwarded.map(|port| on_each_node((port.name, port.host))));
+        let localhost = lab
+            .slots()
+            .into_iter()
+            .filter_map(|slot| forwarder.localhost_address(slot));
+        ports.insert(
+            1,
+            (
+                "client".to_owned(),
+                localhost.map(|it| it.to_string()).collect(),
+            ),
+        );
+    } else {
+        let (quorum, election) = lab.net.peer_ports();
+        let own = [
+            ("client", lab.net.client_port()),
+            ("quorum", quorum),
+            ("election", election),
+        ];
+        let count = if lab.ids().len() == 1 { 1 } else { own.len() };
+        let all = own
+            .into_iter()
+            .take(count)
+            .chain(lab.spec.settings.opened_ports());
+        ports.extend(all.map(on_each_node));
+    }
+    ports.extend(
+        lab.relay_info()
+            .map(|relay| ("relay".to_owned(), relay.hosts)),
+    );
+    ports.retain(|(_, addresses)| !addresses.is_empty());
+    ports
+}
