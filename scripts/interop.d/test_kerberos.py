@@ -4,6 +4,7 @@ import os
 import shutil
 import socket
 import subprocess
+import textwrap
 
 from kazoo.client import KazooClient, KazooState
 from kazoo.security import make_acl
@@ -201,6 +202,33 @@ def test_zkd_cli_with_tickets(t):
         jaas = kdc.write("zkd-client.conf", section("Client", kdc.at(keytab), "bob"))
         found, output = zkd(t.run, "cli", "--jaas", jaas, "-server", f"{t.host}:2181", "whoami", CLIENT_JVMFLAGS=flags)
         assert (found, expected in output) == (status, True), f"{keytab}: status {found}: {output}"
+
+
+@test("kerberos", "standalone")
+def test_zkd_cli_tries_the_ticket_cache_before_the_keytab(t):
+    kdc = realm(t.run)
+    kdc.tool("kinit", "-k", "-t", kdc.at("users"), "-c", kdc.at("cache"), "carl")
+    flags = f"-Djava.security.krb5.conf={kdc.conf} -Dzookeeper.sasl.client.canonicalize.hostname=false"
+    for user, keytab, cache, status in (("carl", "nowhere", "cache", 0), ("bob", "users", "cache", 0),
+                                        ("bob", "users", "nowhere", 0), ("bob", "nowhere", "cache", 4)):
+        text = section("Client", kdc.at(keytab), user).replace("storeKey=true", f'useTicketCache=true ticketCache="{kdc.at(cache)}"')
+        found, output = zkd(t.run, "cli", "--jaas", kdc.write("both.conf", text), "-server", f"{t.host}:2181", "whoami",
+                            CLIENT_JVMFLAGS=flags, KRB5_CLIENT_KTNAME=kdc.at("nowhere"))
+        assert found == status and ("ticket cache: " if status else f"{user}@{REALM}") in output, (user, keytab, cache, output)
+
+
+@test("kerberos-faults")
+def test_the_realm_is_removed_with_an_indented_krb5_conf(t):
+    kdc, keys = realm(t.run), KEYS | {"kerberos.removeRealmFromPrincipal": "true"}
+    ensemble = with_tickets(Ensemble(t.run, "kerberos-indented", ["zkd"], keys=keys, standalone=True))
+    ensemble.keys["java.security.krb5.conf"] = kdc.write("indented.conf", textwrap.indent(kdc.configuration(), "  "))
+    ensemble.start()
+    try:
+        with User(ensemble[1].host, "bob") as bob:
+            bob.create(t.path, acl=[make_acl("auth", "", all=True)])
+            same("the id", bob.get_acls(t.path)[0][0].id.id, "bob")
+    finally:
+        ensemble.stop()
 
 
 @test("kerberos-faults")

@@ -51,6 +51,8 @@ pub struct KerberosLogin {
     pub principal: Option<String>,
     /// Source of the credentials.
     pub source: KerberosSource,
+    /// The ticket cache of a section that also has a keytab. A client tries it first.
+    pub(crate) preferred_cache: Option<KerberosSource>,
 }
 
 /// Source of Kerberos credentials.
@@ -81,16 +83,17 @@ impl LoginModule {
             let typed = typed.filter(|(kind, _)| kind.eq_ignore_ascii_case("file"));
             Some(PathBuf::from(typed.map_or(name, |(_, path)| path)))
         };
-        let source = if is_on("useKeyTab") {
-            KerberosSource::KeyTab(file("keyTab"))
-        } else if is_on("useTicketCache") {
-            KerberosSource::TicketCache(file("ticketCache"))
+        let cache =
+            is_on("useTicketCache").then(|| KerberosSource::TicketCache(file("ticketCache")));
+        let (source, preferred_cache) = if is_on("useKeyTab") {
+            (KerberosSource::KeyTab(file("keyTab")), cache)
         } else {
-            KerberosSource::Nowhere
+            (cache.unwrap_or(KerberosSource::Nowhere), None)
         };
         KerberosLogin {
             principal: self.option("principal").map(str::to_owned),
             source,
+            preferred_cache,
         }
     }
 }

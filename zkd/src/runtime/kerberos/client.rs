@@ -48,12 +48,24 @@ impl KerberosClient {
             format!("{}/{host}", self.settings.service_name)
         });
         let service = names::with_realm(&service, kerberos.server_realm.as_deref());
-        let mut helper = BlockingHelper::start(kerberos, &self.login, JaasRole::LogsIn)?;
-        let ticket = helper.step(FIRST_EXCHANGE_ID, service.as_bytes());
-        let ticket = Some(ticket.map_err(|reason| {
+        let start = |source: &KerberosSource| {
+            let mut login = self.login.clone();
+            login.source = source.clone();
+            let mut helper = BlockingHelper::start(kerberos, &login, JaasRole::LogsIn)?;
+            let ticket = Some(helper.step(FIRST_EXCHANGE_ID, service.as_bytes())?);
+            Ok::<_, String>(ClientExchange { helper, ticket })
+        };
+        // Like `Krb5LoginModule`, use the keytab only if the cache has no usable ticket.
+        let exchange = match &self.login.preferred_cache {
+            None => start(&self.login.source),
+            Some(cache) => start(cache).or_else(|first| {
+                start(&self.login.source)
+                    .map_err(|second| format!("ticket cache: {first}; {second}"))
+            }),
+        };
+        Ok(Box::new(exchange.map_err(|reason| {
             format!("failed to obtain a Kerberos ticket for {service}: {reason}")
-        })?);
-        Ok(Box::new(ClientExchange { helper, ticket }))
+        })?))
     }
 }
 

@@ -15,6 +15,7 @@ mod frame;
 mod gss;
 pub(super) mod helper;
 mod hints;
+mod krb5_conf;
 pub(super) mod names;
 mod process;
 mod tickets;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::frame::{self, HEADER_LEN, HelperResponse, NOTICE_ID};
-use super::hints;
+use super::{hints, krb5_conf};
 use crate::config::{JaasRole, KerberosLogin, KerberosSettings, KerberosSource};
 
 /// Variables with which an operator chooses the library's replay cache.
@@ -101,10 +101,14 @@ impl HelperCommand {
             let kdcs: String = kdcs.map(|host| format!("kdc = {host}\n")).collect();
             text += &format!("default_realm = {realm}\n[realms]\n{realm} = {{\n{kdcs}}}\n");
         }
-        let mut list = OsString::from(self.add_file(&text)? + ":");
+        let mut list = OsString::from(self.add_file(&text)?);
         let rest = settings.file.clone().map(OsString::from);
         let rest = rest.or_else(|| std::env::var_os("KRB5_CONFIG"));
-        list.push(rest.unwrap_or_else(|| "/etc/krb5.conf".into()));
+        for path in std::env::split_paths(&rest.unwrap_or_else(|| "/etc/krb5.conf".into())) {
+            let copy = krb5_conf::unindented_copy(&path, &mut |text| self.add_file(text))?;
+            list.push(":");
+            list.push(copy.map_or(path.into_os_string(), OsString::from));
+        }
         self.variables.push(("KRB5_CONFIG", list));
         Ok(())
     }
