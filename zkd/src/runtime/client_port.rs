@@ -29,6 +29,7 @@ use super::inbox::DriverSender;
 use super::kerberos::KerberosHelperHandle;
 use super::net;
 use super::os::clock;
+use super::os::memory_budget::MemoryBudget;
 use super::status_source::StatusSource;
 use super::tls::TlsMode;
 
@@ -36,9 +37,6 @@ pub(super) use self::handshake::ClientAcceptor;
 
 /// Interval between checks for connections that have timed out without a session.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The default of `clientMemoryMaxBytes` is the process's memory limit divided by this.
-const CLIENT_MEMORY_DIVISOR: u64 = 4;
 
 /// State shared by all client connections.
 pub(super) struct ClientPort {
@@ -131,8 +129,8 @@ impl ClientPort {
     pub(super) fn start_memory_limit_and_sweeper(self: &Arc<Self>) {
         let server = Arc::clone(&self.server);
         let configured = self.status.startup_config.client_memory_max_bytes;
-        let bytes = configured
-            .unwrap_or_else(|| super::os::memory_limit::process_limit() / CLIENT_MEMORY_DIVISOR);
+        let budget = MemoryBudget::from_config(&server.options().load);
+        let bytes = configured.unwrap_or(budget.default_client_memory_max());
         server.set_client_memory_max(usize::try_from(bytes).unwrap_or(usize::MAX));
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(SWEEP_INTERVAL);

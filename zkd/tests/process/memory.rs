@@ -3,7 +3,7 @@
 //! These tests set the soft limit and compare each process's peak with the memory that a container
 //! with that default would have. `scripts/memory-limits` does the same in real cgroups.
 
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::net::TcpStream;
 
 use nix::sys::signal::Signal;
@@ -191,4 +191,27 @@ fn a_restore_that_does_not_fit_beside_the_tree_is_rejected() {
     assert_eq!(response.status, 413, "{}", response.text());
     assert_within_limit(&node, "restore");
     assert!(node.connect().get("/0").is_some());
+}
+
+#[test]
+fn the_soft_limit_and_its_metric_follow_the_limit_of_a_running_process() {
+    let mut node = Node::standalone("");
+    let host = node.address.host.clone();
+    node.configure(&format!(
+        "clientPort=2181\nclientPortAddress={host}\nmetricsProvider.httpHost={host}\n\
+         metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
+    ));
+    node.start();
+    // Unlike a cgroup's limit, a resource limit can be changed without privileges.
+    for limit in [900 * MIB, 1000 * MIB] {
+        let mut prlimit = std::process::Command::new("prlimit");
+        prlimit.args([format!("--pid={}", node.pid()), format!("--data={limit}:")]);
+        assert!(prlimit.status().unwrap().success());
+        let soft_limit = limit / 10 * 9;
+        node.await_log(&format!("memorySoftLimitBytes is now {soft_limit}"));
+        let mut stream = TcpStream::connect(format!("{host}:7000")).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        let page = std::io::read_to_string(stream).unwrap();
+        assert!(page.contains(&format!("\nzkd_memory_soft_limit_bytes {soft_limit}\n")));
+    }
 }

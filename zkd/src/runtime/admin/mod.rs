@@ -32,6 +32,7 @@ use super::error::ServeError;
 use super::event_log::EventLog;
 use super::net::PortListener;
 use super::os::clock;
+use super::os::memory_budget::MemoryBudget;
 use super::status_source::StatusSource;
 use super::storage::SnapshotHandle;
 use super::tls::{ReloadableTls, ReloadableTrust, expiry_metric};
@@ -148,7 +149,10 @@ impl Handler for MetricsHandler {
         let process = process.then(super::os::process_stats::status);
         let (now, metrics) = (clock::monotonic_us() / 1000, &self.status.metrics);
         let mut scrapes = self.exporter.lock();
-        let page = scrapes.render(&status, metrics, process.as_ref(), now) + &expiry_metric();
+        let budget = MemoryBudget::from_config(&self.status.startup_config.load);
+        let page = scrapes.render(&status, metrics, process.as_ref(), now)
+            + &expiry_metric()
+            + &budget.format_metric();
         http::response(
             StatusCode::OK,
             "text/plain; version=0.0.4; charset=utf-8",

@@ -25,6 +25,9 @@ pub(crate) struct MemoryBudget {
     /// `memorySoftLimitBytes`, or its default if that is unset or 0.
     pub(crate) soft_limit: u64,
     reserve_above_soft_limit: u64,
+    /// The limit that the system sets.
+    pub(super) available: u64,
+    configured: Option<u64>,
 }
 
 impl MemoryBudget {
@@ -41,7 +44,29 @@ impl MemoryBudget {
         Self {
             soft_limit,
             reserve_above_soft_limit: reserve.max(RESERVE_MIN),
+            available,
+            configured,
         }
+    }
+
+    /// Returns the budget for the limits that the process has now, which an operator may change.
+    pub(super) fn refreshed(self) -> Self {
+        Self::new(memory_limit::process_limit(), self.configured)
+    }
+
+    /// Returns the default of `clientMemoryMaxBytes`.
+    pub(crate) fn default_client_memory_max(self) -> u64 {
+        self.available / 4
+    }
+
+    /// Returns the soft limit as a Prometheus gauge, or nothing if it is turned off.
+    pub(crate) fn format_metric(self) -> String {
+        if self.configured == Some(0) {
+            return String::new();
+        }
+        let (name, bytes) = ("zkd_memory_soft_limit_bytes", self.soft_limit);
+        let help = "Memory use above which creates are rejected";
+        format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {bytes}\n")
     }
 
     /// Configures the allocator. Call it before any thread is started.
@@ -77,7 +102,7 @@ impl MemoryBudget {
 
     /// Returns whether the process is below the soft limit.
     pub(crate) fn is_below_soft_limit(self) -> bool {
-        private_rss_bytes().is_none_or(|bytes| bytes < self.soft_limit)
+        private_rss_bytes().is_none_or(|bytes| bytes < self.refreshed().soft_limit)
     }
 
     /// Returns whether a tree that is being loaded may grow further. The margin lets an empty
@@ -93,7 +118,7 @@ impl MemoryBudget {
 
     /// Returns whether a second copy of the current tree would stay below the soft limit.
     pub(crate) fn fits_second_tree(self) -> bool {
-        private_rss_bytes().is_none_or(|bytes| bytes < self.soft_limit / 2)
+        private_rss_bytes().is_none_or(|bytes| bytes < self.refreshed().soft_limit / 2)
     }
 
     /// Returns whether work that can be abandoned may keep its memory. The margin lets it give way

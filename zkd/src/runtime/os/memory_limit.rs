@@ -68,24 +68,25 @@ fn limit_files(groups: &str, root: &Path) -> Vec<PathBuf> {
         else {
             continue;
         };
-        let (root, name) = if controllers.is_empty() {
-            (root.to_owned(), "memory.max")
+        let (root, names): (_, &[&str]) = if controllers.is_empty() {
+            // Above `memory.high`, the kernel stalls the process for seconds at a time.
+            (root.to_owned(), &["memory.max", "memory.high"])
         } else if controllers
             .split(',')
             .any(|controller| controller == "memory")
         {
-            (root.join("memory"), "memory.limit_in_bytes")
+            (root.join("memory"), &["memory.limit_in_bytes"])
         } else {
             continue;
         };
-        files.push(root.join(name));
+        files.extend(names.iter().map(|name| root.join(name)));
         let mut group = root;
         for part in path
             .split('/')
             .filter(|part| !part.is_empty() && *part != "..")
         {
             group.push(part);
-            files.push(group.join(name));
+            files.extend(names.iter().map(|name| group.join(name)));
         }
     }
     files
@@ -115,8 +116,11 @@ mod tests {
             files("0::/system.slice/zkd.service\n"),
             [
                 "/g/memory.max",
+                "/g/memory.high",
                 "/g/system.slice/memory.max",
-                "/g/system.slice/zkd.service/memory.max"
+                "/g/system.slice/memory.high",
+                "/g/system.slice/zkd.service/memory.max",
+                "/g/system.slice/zkd.service/memory.high"
             ]
         );
         assert_eq!(

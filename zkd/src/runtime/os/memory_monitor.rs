@@ -5,10 +5,11 @@
 
 use std::fs;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::unistd::{SysconfVar, sysconf};
 
+use super::memory_budget::MemoryBudget;
 use crate::pipeline::ZkServer;
 
 /// Bounds of the interval between two checks.
@@ -16,27 +17,44 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// Interval between checks while creates are rejected.
 const INTERVAL_OVER_LIMIT: Duration = Duration::from_millis(50);
+/// Interval at which the limits of the process and its cgroups are read again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Assumed maximum growth in bytes per ms. The next check comes before that could reach the limit.
 const GROWTH_PER_MS_MAX: u64 = 1 << 20;
 
-/// Spawns a task that compares the process's memory use with `limit`. With `lends_to_clients`,
-/// large responses may use free memory beyond `clientMemoryMaxBytes`.
+/// Spawns a task that compares the process's memory use with the soft limit, which starts as
+/// `limit` and follows the system's limits. With `lends_to_clients`, `clientMemoryMaxBytes` follows
+/// them too, and large responses may use free memory beyond it.
 pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, lends_to_clients: bool) {
     tokio::spawn(async move {
-        let mut limit = SoftLimit {
-            limit,
-            tree_bytes_at_limit: None,
-            is_over_limit: false,
-        };
-        let available = super::memory_limit::process_limit();
+        let mut limit = SoftLimit::new(limit);
+        let mut budget = MemoryBudget::from_config(&server.options().load);
+        let mut refreshed_at = Instant::now();
         let mut pause = INTERVAL_MIN;
         loop {
             tokio::time::sleep(pause).await;
             let Some(bytes) = private_rss_bytes() else {
-                return; // not Linux
+                // The process may be out of file descriptors for a moment.
+                pause = INTERVAL_MAX;
+                continue;
             };
+            if refreshed_at.elapsed() >= REFRESH_INTERVAL {
+                let before = budget;
+                (budget, refreshed_at) = (budget.refreshed(), Instant::now());
+                if lends_to_clients && budget != before {
+                    let bytes = usize::try_from(budget.default_client_memory_max());
+                    server.set_client_memory_max(bytes.unwrap_or(usize::MAX));
+                }
+            }
+            if limit.limit != budget.soft_limit {
+                limit = SoftLimit::new(budget.soft_limit);
+                tracing::info!(
+                    "the memory limit has changed; memorySoftLimitBytes is now {}",
+                    limit.limit
+                );
+            }
             if lends_to_clients {
-                server.lend_free_memory(bytes, limit.limit.min(available));
+                server.lend_free_memory(bytes, limit.limit.min(budget.available));
             }
             let tree = server.tree().read();
             let data = tree.memory().used + tree.acl_bytes();
@@ -95,6 +113,14 @@ struct SoftLimit {
 }
 
 impl SoftLimit {
+    fn new(limit: u64) -> Self {
+        Self {
+            limit,
+            tree_bytes_at_limit: None,
+            is_over_limit: false,
+        }
+    }
+
     /// Returns the time until the next check of a process that has `bytes`.
     fn next_check_delay(&self, bytes: u64) -> Duration {
         if self.is_over_limit {
@@ -130,11 +156,7 @@ mod tests {
 
     #[test]
     fn space_freed_by_deletes_can_be_reused() {
-        let mut limit = SoftLimit {
-            limit: 1000,
-            tree_bytes_at_limit: None,
-            is_over_limit: false,
-        };
+        let mut limit = SoftLimit::new(1000);
         for (bytes, data, is_full) in [
             (900, 300, false),
             (1000, 320, true),
@@ -155,11 +177,7 @@ mod tests {
 
     #[test]
     fn memory_is_checked_before_a_fast_client_can_reach_the_limit() {
-        let limit = SoftLimit {
-            limit: 2000 << 20,
-            tree_bytes_at_limit: None,
-            is_over_limit: false,
-        };
+        let limit = SoftLimit::new(2000 << 20);
         let intervals = [0, 1950, 2100].map(|mib| limit.next_check_delay(mib << 20).as_millis());
         assert_eq!(intervals, [1000, 50, 10]);
     }
