@@ -9,10 +9,11 @@ STOP_TIMEOUT_SECONDS=60
 # The Debian package creates this file if it finds an earlier ZooKeeper installation.
 START_BLOCKER=/etc/zookeeper/zkd-start-blocked
 
-# Sets data_dir, client_port, client_address and client_tls from the configuration.
+# Sets data_dir, client_port, client_address and client_tls from the configuration. With
+# --for-start, fails unless the server would accept the configuration and the files that it names.
 load_settings() {
     local settings name value
-    settings=$("$ZKD" script-settings "${config[@]}") || return
+    settings=$("$ZKD" script-settings "$@" "${config[@]}") || return
     data_dir='' client_port='' client_address='' client_tls=''
     while IFS='=' read -r name value; do printf -v "$name" %s "$value"; done <<<"$settings"
 }
@@ -85,6 +86,22 @@ prepare_start() {
     fi
 }
 
+# Succeeds if this user can write the file, whose directory is created if necessary.
+ensure_writable() {
+    local directory
+    directory=$(dirname "$1")
+    mkdir -p "$directory" || return
+    if [ -e "$1" ]; then [ -w "$1" ]; else [ -w "$directory" ]; fi && return
+    echo "error: cannot write $1" >&2
+    return 1
+}
+
+# Fails if `start` would fail for a reason that shows while the old server still runs.
+check_start() {
+    prepare_start && load_settings --for-start && find_pid_file &&
+        ensure_writable "$ZOOPIDFILE" && ensure_writable "$server_log"
+}
+
 start() {
     printf 'Starting zookeeper ... '
     { prepare_start && load_settings && find_pid_file; } || fail 'FAILED TO START'
@@ -112,6 +129,8 @@ stop() {
     load_settings || load_unvalidated_settings
     find_pid_file || fail 'FAILED TO STOP'
     if [ ! -f "$ZOOPIDFILE" ]; then
+        [ -z "${has_unknown_variables:-}" ] ||
+            fail "FAILED TO STOP (could not find file $ZOOPIDFILE, and the script above may name another; set ZOOPIDFILE)"
         echo "no zookeeper to stop (could not find file $ZOOPIDFILE)"
         return
     fi
@@ -170,7 +189,7 @@ case ${1:-} in
     start) start ;;
     stop) stop ;;
     restart)
-        load_settings || fail 'FAILED TO RESTART (the configuration is invalid, so the server was not stopped)'
+        (check_start) || fail 'FAILED TO RESTART (the server could not start again, so it was not stopped)'
         stop && start
         ;;
     status) status ;;

@@ -19,9 +19,11 @@ case "$(id -u) ${1##*/}" in
 esac
 
 # An invalid id is not stored, so that correcting the variable is enough. zkd reports it.
+# Nor is the default stored if the variable of another image was meant to set the id.
+foreign_id=${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-}}
 myid=${ZOO_DATA_DIR:-/data}/myid
 if [ "${1##*/}" = zkServer.sh ] && [ ! -e "$myid" ] && [ -w "${myid%/*}" ]; then
-    case ${ZOO_MY_ID:-1} in
+    case ${ZOO_MY_ID:-${foreign_id:+unknown}} in
         *[!0-9]*) ;;
         *) echo "${ZOO_MY_ID:-1}" >"$myid" ;;
     esac

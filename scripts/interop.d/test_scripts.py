@@ -154,6 +154,43 @@ def test_status_and_stop_with_an_invalid_configuration(case):
         zk.await_mode("standalone")
 
 
+@test("startup")
+def test_restart_keeps_a_server_that_could_not_start_again(case):
+    zk = Installation(case)
+    script, pid_file = zk.root / "conf/java.env", zk.root / "other.pid"
+    valid = f"ZOOPIDFILE={pid_file}\n"
+    script.write_text(valid)
+    with zk.started(), contextlib.ExitStack() as cleanup:
+        cleanup.callback(script.write_text, valid)
+        pid = pid_file.read_text()
+        for line in (
+            "JVMFLAGS=-Djava.security.auth.login.config=/missing",
+            "JVMFLAGS='-Dzookeeper.client.portUnification=true -Dzookeeper.ssl.keyStore.location=/missing.pem'",
+            "ZOO_LOG_DIR=/dev/null/logs",
+            "if true; then",
+        ):
+            script.write_text(f"{valid}{line}\n")
+            code, output = zk.run("zkServer.sh", "restart")
+            same(line, (code, output[:17], pid_file.read_text()), (1, "FAILED TO RESTART", pid))
+        same("stop without the name of the pid file", zk.run("zkServer.sh", "stop")[0], 1)
+        zk.await_mode("standalone")
+
+
+@test("startup")
+def test_entry_point_with_the_variables_of_another_image(case):
+    zk = Installation(case)
+    (zk.data / "myid").unlink()
+    # As root, the entry point would switch to the image's user.
+    (zk.root / "bin/id").write_text("#!/bin/sh\necho 1000\n")
+    (zk.root / "bin/id").chmod(0o755)
+    variables = {"PATH": f"{zk.root}/bin:/usr/bin:/bin", "ZOO_CONF_DIR": f"{zk.root}/conf", "ZOO_DATA_DIR": str(zk.data)}
+    variables |= {"ZOO_ENABLE_AUTH": "yes", "ZOO_SERVER_ID": "2"}
+    command = ["sh", OURS / "../container/docker-entrypoint.sh", "zkServer.sh", "start-foreground"]
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60, env=variables)
+    assert done.returncode == 2 and "ZOO_ENABLE_AUTH" in done.stderr, done
+    assert not (zk.data / "myid").exists(), "the default id was stored, and would override ZOO_MY_ID"
+
+
 @test("scripts")
 def test_cleanup_while_the_server_runs(case):
     zk = Installation(case, "snapCount=2", "preAllocSize=16")

@@ -22,7 +22,8 @@ pub use self::running_server::compare_with_running_apache;
 pub use self::scripts::script_assignments;
 use crate::config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, Jaas, ParsedConfig,
-    Property, SourceLocation, client_flags, jvm_flags, system_properties,
+    Property, SourceLocation, check_variables_of_other_images, client_flags, jvm_flags,
+    system_properties,
 };
 
 #[doc(hidden)]
@@ -123,6 +124,26 @@ fn load_with(
         let properties = system_properties(&flags, "");
         return load_referenced_files(load_default(flags)?, warnings, &properties, options);
     };
+    let mut parsed = load_image(image, options, variables)?;
+    if options.mode == LoadMode::Start {
+        let ignored = check_variables_of_other_images(&variable_names(), variables, &parsed.config);
+        parsed.warnings.extend(ignored?);
+    }
+    Ok(parsed)
+}
+
+/// Returns the names in this process's environment, because an [`EnvLookup`] cannot be listed.
+fn variable_names() -> Vec<String> {
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    names.collect()
+}
+
+/// Loads the container image's `zoo.cfg`, or its variables if that file is missing.
+fn load_image(
+    image: ContainerEnvConfig,
+    options: &LoadOptions<'_>,
+    variables: EnvLookup<'_>,
+) -> Result<ParsedConfig, ConfigError> {
     let options = LoadOptions {
         my_id: Some(&image.my_id),
         ..*options

@@ -19,22 +19,34 @@ pub(crate) struct ScriptSettingsArgs {
     /// Instead, print assignments of these variables, as the scripts in ZOOCFGDIR set them.
     #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "file")]
     variables: Vec<String>,
+
+    /// Fail unless `zkd serve` would accept the configuration.
+    #[arg(long, conflicts_with = "variables")]
+    for_start: bool,
 }
 
 /// Prints one `name=value` per line. The client port is empty if the server has none.
 pub(crate) fn run(args: &ScriptSettingsArgs) -> ExitStatus {
     let names: Vec<&str> = args.variables.iter().map(String::as_str).collect();
     let text = if names.is_empty() {
-        let parsed =
-            config_files::load(args.file.as_deref(), LoadMode::Look, &config_files::env_var);
-        parsed.map(|parsed| format_settings(&parsed.config))
+        load_config(args).map(|config| format_settings(&config))
     } else {
-        config_files::script_assignments(&names, &config_files::env_var)
+        config_files::script_assignments(&names, &config_files::env_var).map_err(CommandError::from)
     };
     match text {
         Ok(text) => print(&text, ExitStatus::Success),
-        Err(error) => CommandError::from(error).report(),
+        Err(error) => error.report(),
     }
+}
+
+fn load_config(args: &ScriptSettingsArgs) -> Result<Config, CommandError> {
+    let load = |mode| config_files::load(args.file.as_deref(), mode, &config_files::env_var);
+    if !args.for_start {
+        return Ok(load(LoadMode::Look)?.config);
+    }
+    let config = load(LoadMode::Start)?.config;
+    zkd::runtime::validate(&config)?;
+    Ok(config)
 }
 
 fn format_settings(config: &Config) -> String {

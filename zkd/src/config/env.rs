@@ -49,6 +49,11 @@ const CONF_DIR_VAR: &str = "ZOO_CONF_DIR";
 /// Function that looks up an environment variable.
 pub type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
+/// Returns true if the official image turns the variable `name` into one key of `zoo.cfg`.
+pub(super) fn is_image_setting(name: &str) -> bool {
+    name == WHITELIST_VAR || IMAGE_VARIABLES.iter().any(|it| it.0 == name)
+}
+
 /// Returns the `-D` flags in `SERVER_JVMFLAGS` and `JVMFLAGS`, in the order in which the JVM reads
 /// them.
 #[must_use]

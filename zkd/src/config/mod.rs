@@ -17,6 +17,7 @@ mod four_letter;
 mod jaas;
 mod launch;
 mod membership;
+mod other_images;
 mod parse;
 mod properties;
 #[cfg(test)]
@@ -49,6 +50,7 @@ pub use launch::{FlagDifference, script_flags};
 pub use membership::{
     LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
 };
+pub(crate) use other_images::check_variables_of_other_images;
 pub use parse::ParsedConfig;
 pub use properties::Property;
 pub(crate) use script::{Script, ShellVariables};

@@ -1,7 +1,7 @@
 //! The variables that `zookeeper-env.sh` and `java.env` set, and an evaluator for plain assignments.
 //!
 //! `config_files` runs these scripts with bash where that is safe. This evaluator runs no program.
-//! It serves scripts that another user can change, and hosts without bash.
+//! It serves scripts that several users can change, and hosts without bash.
 //!
 //! Invariant: a variable gets the value that bash would give it, apart from
 //! [`UNKNOWN_TEXT_PLACEHOLDER`], or the evaluation fails with the line.

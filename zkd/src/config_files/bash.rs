@@ -2,12 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use regex::Regex;
 
+use super::trust::Account;
 use crate::config::{
     ConfigError, ConfigWarning, Script, ShellVariables, SourceLocation, flags_error,
 };
@@ -32,22 +34,24 @@ pub(super) enum BashError {
     Invalid(ConfigError),
 }
 
-/// Sources `scripts` in a shell that starts with `environment`, and returns the variables `names`.
+/// Sources `scripts` in a shell of `account` that starts with `environment`, and returns the
+/// variables `names`.
 pub(super) fn source(
     scripts: &[Script],
     environment: &ShellVariables,
     names: &[&str],
+    account: Account,
 ) -> Result<(ShellVariables, Vec<ConfigWarning>), BashError> {
     let mut program = String::from("exec 9>&1 >/dev/null\n");
     for script in scripts {
         program += &match script.path.as_str() {
             "" => format!("{}\n", script.text),
-            path => format!(". {} 9>&-\nset +eux\n", quote(path)),
+            path => format!("[ -r {0} ] || exit\n. {0} 9>&-\nset +eux\n", quote(path)),
         };
     }
     let values: String = names.iter().map(|name| format!(" \"${name}\"")).collect();
     program += &format!("builtin printf '%s\\0'{values} >&9; builtin compgen -e >&9");
-    let (output, diagnostics) = run(&program, environment)
+    let (output, diagnostics) = run(&program, environment, account)
         .map_err(|error| BashError::Incomplete(format!("bash failed: {error}")))?;
     let warnings = classify_diagnostics(&diagnostics, scripts).map_err(BashError::Invalid)?;
     let mut fields: Vec<&str> = output.split('\0').collect();
@@ -58,7 +62,9 @@ pub(super) fn source(
         .map(str::to_owned)
         .collect();
     if fields.len() != names.len() {
-        return Err(BashError::Incomplete("a script makes bash exit".to_owned()));
+        let uid = account.uid;
+        let cause = format!("a script makes bash exit, or uid {uid} cannot read it");
+        return Err(BashError::Incomplete(cause));
     }
     let values = names
         .iter()
@@ -75,10 +81,18 @@ pub(super) fn quote(text: &str) -> String {
 
 /// Returns the standard output and the standard error of `program`. Both go to files, because a
 /// background process of a script would keep a pipe open.
-fn run(program: &str, environment: &ShellVariables) -> io::Result<(String, String)> {
+fn run(
+    program: &str,
+    environment: &ShellVariables,
+    account: Account,
+) -> io::Result<(String, String)> {
     let create = || memfd_create("zkd-script", MFdFlags::MFD_CLOEXEC).map(File::from);
     let (stdout, stderr) = (create()?, create()?);
-    let mut child = Command::new("bash")
+    let mut command = Command::new("bash");
+    if account != Account::current() {
+        drop_privileges(&mut command, account);
+    }
+    let mut child = command
         .args(["--norc", "-c", program, "zkServer.sh", "start"])
         .env_clear()
         .envs(&environment.values)
@@ -103,6 +117,28 @@ fn run(program: &str, environment: &ShellVariables) -> io::Result<(String, Strin
         io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
     Ok((read(stdout)?, read(stderr)?))
+}
+
+/// Makes `command` run as `account`, without root's other groups, open files and terminal. A
+/// process could type commands into its controlling terminal.
+#[expect(unsafe_code, reason = "`Command` has no safe way to start a session")]
+fn drop_privileges(command: &mut Command, account: Account) {
+    let open = std::fs::read_dir("/proc/self/fd")
+        .into_iter()
+        .flatten()
+        .flatten();
+    let open = open.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let inherited: Vec<i32> = open.filter(|fd| *fd > 2).collect();
+    command.uid(account.uid).gid(account.gid);
+    // SAFETY: the closure allocates nothing, and both calls are async-signal-safe.
+    unsafe {
+        command.pre_exec(move || {
+            for fd in &inherited {
+                nix::libc::fcntl(*fd, nix::libc::F_SETFD, nix::libc::FD_CLOEXEC);
+            }
+            Ok(nix::unistd::setsid().map(drop)?)
+        });
+    }
 }
 
 /// Turns bash's diagnostics into an error or warnings. These quote nothing, because a diagnostic

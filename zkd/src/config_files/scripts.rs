@@ -1,13 +1,13 @@
 //! Evaluates `environment`, `zookeeper-env.sh` and `java.env`, in which operators keep JVM flags.
 //!
-//! Invariant: bash runs the scripts only if all of them are trusted (`trust`). Otherwise they may
-//! contain only plain assignments. Counterpart: `zkEnv.sh`.
+//! Invariant: bash runs the scripts only as a user who can trust all of them (`trust`). Otherwise
+//! they may contain only plain assignments. Counterpart: `zkEnv.sh`.
 
 use std::fs;
 use std::path::Path;
 
 use super::bash::{self, BashError, quote};
-use super::trust::check_trusted;
+use super::trust::account_for;
 use crate::config::{
     ConfigError, ConfigWarning, DEBIAN_FLAGS_VARIABLE, EnvLookup, FLAG_VARIABLES, Property, Script,
     ShellVariables, SourceLocation, flags_error, server_flags,
@@ -121,13 +121,11 @@ fn evaluate(
     names: &[&str],
 ) -> Result<(ShellVariables, Vec<ConfigWarning>), ConfigError> {
     let mut shell = inherited_variables(scripts, variables, names);
-    let files: Vec<_> = scripts.iter().filter(|it| !it.path.is_empty()).collect();
-    let obstacle = match files
-        .iter()
-        .try_for_each(|it| check_trusted(Path::new(&it.path)))
-    {
-        Ok(()) if files.is_empty() => String::new(),
-        Ok(()) => match bash::source(scripts, &shell, names) {
+    let files = scripts.iter().filter(|it| !it.path.is_empty());
+    let files: Vec<_> = files.map(|it| Path::new(&it.path)).collect();
+    let obstacle = match account_for(&files) {
+        Ok(_) if files.is_empty() => String::new(),
+        Ok(account) => match bash::source(scripts, &shell, names, account) {
             Ok(result) => return Ok(result),
             Err(BashError::Invalid(error)) => return Err(error),
             Err(BashError::Incomplete(cause)) => cause,
@@ -152,9 +150,7 @@ fn inherited_variables(
     variables: EnvLookup<'_>,
     names: &[&str],
 ) -> ShellVariables {
-    let own: Vec<_> = std::env::vars_os()
-        .filter_map(|(name, _)| name.into_string().ok())
-        .collect();
+    let own = super::variable_names();
     let mentioned = scripts.iter().flat_map(|script| identifiers(&script.text));
     let all = mentioned
         .chain(names.iter().copied())

@@ -1,26 +1,66 @@
-//! Decides whether this process may run the code in a file.
+//! Decides as which user this process may run the code in a file.
 //!
-//! Invariant: a file is trusted only if no less privileged user can change or replace it.
+//! Invariant: code runs as a user only if no one but that user and root can change or replace it.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
-use nix::unistd::{getegid, geteuid};
+use nix::unistd::{User, getegid, geteuid};
 
 use crate::config::ConfigError;
 
 /// Maximum depth of nested symbolic links.
 const LINK_DEPTH_MAX: usize = 16;
 
+/// Group of a user who has no entry in the user database.
+const NO_GROUP: u32 = 65534;
+
+/// User and group with which a process runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Account {
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+}
+
+impl Account {
+    /// Returns the account of this process.
+    pub(super) fn current() -> Self {
+        let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());
+        Self { uid, gid }
+    }
+
+    fn of_user(uid: u32) -> Self {
+        let user = User::from_uid(uid.into()).ok().flatten();
+        let gid = user.map_or(NO_GROUP, |user| user.gid.as_raw());
+        Self { uid, gid }
+    }
+}
+
+/// Returns the account that may run all of `scripts`: that of this process or, for root, that of
+/// the one other user who can change them.
+///
+/// # Errors
+/// A clause that names a file or directory that a further user can write.
+pub(super) fn account_for(scripts: &[&Path]) -> Result<Account, String> {
+    let parts = scripts.iter().flat_map(|script| script.ancestors());
+    let mut owners = parts.filter_map(|part| Some(fs::metadata(part).ok()?.uid()));
+    let owner = owners.find(|uid| *uid != 0).filter(|_| geteuid().is_root());
+    let account = owner.map_or_else(Account::current, Account::of_user);
+    for script in scripts {
+        check_trusted(script, account)?;
+    }
+    Ok(account)
+}
+
 /// Checks the file at `path`, the directories above it and the targets of the links among them.
 ///
 /// # Errors
-/// A clause that names the first of them that another user can write.
-pub(super) fn check_trusted(path: &Path) -> Result<(), String> {
+/// A clause that names the first of them that another user than root and `account` can write.
+fn check_trusted(path: &Path, account: Account) -> Result<(), String> {
     let absolute = std::path::absolute(path).map_err(|error| error.to_string())?;
-    check_ancestors(&absolute, 0)
+    check_ancestors(&absolute, account, 0)
 }
 
 /// Keeps a command of root from using a `krb5.conf` that another user can write, because that file
@@ -37,7 +77,7 @@ pub(super) fn screen_krb5_conf(file: &mut Option<PathBuf>) -> Result<(), ConfigE
         *path = "/dev/null".into();
         return Ok(());
     }
-    check_trusted(path).map_err(|cause| {
+    check_trusted(path, Account::current()).map_err(|cause| {
         let what = format!(
             "root does not use this Kerberos configuration, because {cause}; run the command as \
              the server's user"
@@ -46,12 +86,12 @@ pub(super) fn screen_krb5_conf(file: &mut Option<PathBuf>) -> Result<(), ConfigE
     })
 }
 
-fn check_ancestors(path: &Path, depth: usize) -> Result<(), String> {
+fn check_ancestors(path: &Path, account: Account, depth: usize) -> Result<(), String> {
     for part in path.ancestors() {
         let name = part.display();
         let file = fs::symlink_metadata(part).map_err(|error| format!("{name}: {error}"))?;
-        let is_other_owner = file.uid() != 0 && file.uid() != geteuid().as_raw();
-        let writable_bits = if file.gid() == getegid().as_raw() {
+        let is_other_owner = file.uid() != 0 && file.uid() != account.uid;
+        let writable_bits = if file.gid() == account.gid {
             0o002
         } else {
             0o022
@@ -69,7 +109,7 @@ fn check_ancestors(path: &Path, depth: usize) -> Result<(), String> {
             if depth == LINK_DEPTH_MAX {
                 return Err(format!("{name} leads through too many symbolic links"));
             }
-            check_ancestors(&part.with_file_name("").join(target), depth + 1)?;
+            check_ancestors(&part.with_file_name("").join(target), account, depth + 1)?;
         }
     }
     Ok(())
@@ -103,7 +143,7 @@ mod tests {
             fs::set_permissions(&file, fs::Permissions::from_mode(file_mode)).unwrap();
             for path in [&file, &link] {
                 assert_eq!(
-                    check_trusted(path).is_ok(),
+                    account_for(&[path]).is_ok(),
                     is_trusted,
                     "{directory_mode:o} {file_mode:o}"
                 );

@@ -246,3 +246,37 @@ fn a_script_sees_the_arguments_of_a_start() {
     write_directory(directory.path(), script);
     assert_eq!(zkd_flags(directory.path()).unwrap()[".when"], "start");
 }
+
+#[test]
+fn root_runs_the_scripts_as_the_one_user_who_can_change_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, file) = (directory.path(), directory.path().join("java.env"));
+    let give = |path: &Path, uid| std::os::unix::fs::chown(path, Some(uid), None);
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    let script = "read -r pid _ _ _ _ session _ </proc/$$/stat\n\
+                  JVMFLAGS=\"@ids=$(id -u):$(id -G | tr ' ' :) @detached=$((pid == session))\"\n";
+    write_directory(path, script);
+    if give(&file, 54321).is_err() {
+        eprintln!("skipped: only root can give files to other users");
+        return;
+    }
+    for (directory_owner, file_owner) in [(0, 54321), (54321, 54321), (54321, 0)] {
+        give(path, directory_owner).unwrap();
+        give(&file, file_owner).unwrap();
+        let flags = zkd_flags(path).unwrap();
+        assert_eq!([&flags[".ids"], &flags[".detached"]], ["54321:65534", "1"]);
+    }
+    give(&file, 54322).unwrap();
+    assert!(
+        zkd_flags(path)
+            .unwrap_err()
+            .contains("belongs to another user")
+    );
+
+    // The flags of a file that only root can read are not lost.
+    give(&file, 0).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    assert!(zkd_flags(path).unwrap_err().contains("cannot read it"));
+    write_directory(path, "JVMFLAGS=@plain=1\n");
+    assert_eq!(zkd_flags(path).unwrap()[".plain"], "1");
+}
