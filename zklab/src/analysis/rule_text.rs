@@ -259,6 +259,7 @@ mod tests {
             wanted: "at most 1s".to_owned(),
             got: "1219ms".to_owned(),
             ok: false,
+            timing: crate::scenario::spec::expect::Timing::Unmeasured,
         };
         let mut run = RunJson {
             outcome: RunOutcome::Inconclusive,

@@ -71,7 +71,7 @@ pub struct RunArgs {
     /// How to count inconclusive and skipped cases
     #[arg(long, value_name = "VERDICT")]
     pub inconclusive_as: Option<InconclusiveAs>,
-    /// Treat an unmet expectation as inconclusive if the host stalled for longer than this
+    /// Host stalls up to this length excuse nothing; longer ones excuse the time that they took
     #[arg(long, default_value = "100ms", value_parser = duration, value_name = "DURATION")]
     pub stall_limit: Duration,
     /// Print the resolved schedule for each scenario and seed without running it

@@ -24,7 +24,7 @@ use crate::scenario::spec::chaos::ChaosSpec;
 use crate::scenario::{Case, Plan, RunDir, RunRecord, Scenario, ServerSelection, Verdict};
 use crate::supervisor::protocol::HexSeed;
 
-/// A longer host stall makes a missed expectation inconclusive.
+/// A longer host stall can excuse a missed expectation.
 const STALL_LIMIT_US: u64 = 100_000;
 
 fn run_options(keep: KeepPolicy) -> RunOptions {

@@ -86,7 +86,7 @@ fn print_over_budget(context: &Context, report: &KillReport, budget_ms: f64) {
     let Some(longest) = longest else { return };
     let why = match report.exit {
         Exit::Inconclusive if longest.has_verdict(BudgetVerdict::Inconclusive) => format!(
-            "; the host stalled for up to {} of that, so the result is inconclusive",
+            "; host stalls of up to {} explain the excess, so the result is inconclusive",
             format_ms(longest.host_stall_max_ms)
         ),
         _ => String::new(),

@@ -4,6 +4,7 @@
 //! meaningless without knowing that, so the meter runs for the lab's whole lifetime.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -75,6 +76,13 @@ impl StallMeter {
             .map_or(0, |(_, length_us)| length_us)
     }
 
+    /// Returns the stalls since `origin_us`, with times relative to it.
+    pub(crate) fn lost_since(&self, origin_us: u64) -> LostTime {
+        let stalls = self.stalls.lock().expect("the stalls lock is not poisoned");
+        let stalls = stalls.iter();
+        LostTime::new(stalls.map(|stall| (stall.end_us.saturating_sub(origin_us), stall.length_us)))
+    }
+
     /// Returns the end time and length of the longest stall that overlaps the interval, in
     /// microseconds.
     ///
@@ -90,6 +98,56 @@ impl StallMeter {
             .filter(|stall| stall.end_us.saturating_sub(stall.length_us) <= to_us)
             .map(|stall| (stall.end_us, stall.length_us))
             .max_by_key(|(_, length_us)| *length_us)
+    }
+}
+
+/// Periods in which a task was ready to run but did not run, in microseconds. They are sorted and
+/// do not overlap.
+#[derive(Clone, Debug)]
+pub(crate) struct LostTime(Vec<Range<u64>>);
+
+impl LostTime {
+    /// Merges stalls, each given by its end time and its length.
+    pub(crate) fn new(stalls: impl IntoIterator<Item = (u64, u64)>) -> Self {
+        let stalls = stalls.into_iter();
+        let mut periods: Vec<_> = stalls
+            .map(|(end, length)| end.saturating_sub(length)..end)
+            .collect();
+        periods.sort_by_key(|period| period.start);
+        periods.dedup_by(|next, kept| {
+            let overlaps = next.start <= kept.end;
+            if overlaps {
+                kept.end = kept.end.max(next.end);
+            }
+            overlaps
+        });
+        Self(periods)
+    }
+
+    /// Returns the time that was lost during `period`.
+    pub(crate) fn total_us(&self, period: &Range<u64>) -> u64 {
+        let first = self.0.partition_point(|lost| lost.end <= period.start);
+        let inside = self.0[first..]
+            .iter()
+            .take_while(|lost| lost.start < period.end);
+        inside
+            .map(|lost| {
+                lost.end
+                    .min(period.end)
+                    .saturating_sub(lost.start.max(period.start))
+            })
+            .sum()
+    }
+
+    /// Returns the most time that was lost in any window of `window_us` during `period`.
+    pub(crate) fn worst_window_us(&self, period: &Range<u64>, window_us: u64) -> u64 {
+        let starts = self.0.iter().filter(|lost| lost.end > period.start);
+        let starts = starts.map(|lost| lost.start.max(period.start));
+        let windows = starts.map(|start| start..period.end.min(start.saturating_add(window_us)));
+        windows
+            .map(|window| self.total_us(&window))
+            .max()
+            .unwrap_or(0)
     }
 }
 
@@ -113,5 +171,31 @@ mod tests {
         assert_eq!(meter.longest_stall_us(2_000, 4_700), 400);
         assert_eq!(meter.longest_stall_us(2_000, 4_000), 0);
         assert_eq!(meter.longest_stall_us(500, 9_000), 900);
+    }
+
+    #[test]
+    fn lost_time_equals_a_count_of_the_stalled_microseconds() {
+        for seed in 0..300 {
+            let mut random = zkd::prng::Prng::new(seed);
+            let stalls: Vec<_> = (0..seed % 9)
+                .map(|_| (random.below(100), random.below(20)))
+                .collect();
+            let (period, window) = (random.below(50)..50 + random.below(50), random.below(70));
+            let is_lost = |us: &u64| {
+                period.contains(us)
+                    && stalls
+                        .iter()
+                        .any(|(end, length)| us < end && us + length >= *end)
+            };
+            let count = |range: Range<u64>| range.filter(is_lost).count() as u64;
+            let lost = LostTime::new(stalls.clone());
+            assert_eq!(lost.total_us(&period), count(0..100), "seed {seed}");
+            let worst = (0..100).map(|start| count(start..start + window)).max();
+            assert_eq!(
+                Some(lost.worst_window_us(&period, window)),
+                worst,
+                "seed {seed}"
+            );
+        }
     }
 }

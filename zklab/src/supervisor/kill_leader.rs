@@ -206,6 +206,8 @@ async fn kill_once(
     let (ms_from, feed_ms, details) = choose_phase_timings(&kill, &events);
     let (phases, notes, rounds, votes) = details;
     let stall_us = lab.stall.longest_stall_us(killed_us, ack.at_us);
+    let pause_us = ack.at_us - killed_us;
+    let lost_us = lab.stall.lost_since(killed_us).total_us(&(0..pause_us));
     let reelection = Reelection {
         v: 1,
         cmd: "kill-leader".to_owned(),
@@ -227,7 +229,7 @@ async fn kill_once(
         host_stall_max_ms: ms(stall_us),
         notes,
         failed_attempts: waterfall::explain_failed_epochs(old_epoch, new_epoch, &events),
-        verdict: budget_verdict(request.budget_ms, ack.at_us - killed_us, stall_us).to_string(),
+        verdict: budget_verdict(request.budget_ms, pause_us, lost_us).to_string(),
     };
     if let Some(after_ms) = request.restart_after_ms {
         let left_ms = after_ms.saturating_sub((now_us() - killed_us) / 1000);

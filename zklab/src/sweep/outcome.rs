@@ -496,12 +496,11 @@ impl<'s> OutcomeWriter<'s> {
             server: run.server.clone(),
             verdict: Verdict::Failed,
             exit: Verdict::Failed.exit().code(),
-            expects: vec![ExpectationResult {
-                what: "your command".to_owned(),
-                wanted: "exit code 0".to_owned(),
-                got: finding.end.clone(),
-                ok: false,
-            }],
+            expects: vec![ExpectationResult::for_program(
+                None,
+                finding.end.clone(),
+                false,
+            )],
             programs: vec![run.result.clone()],
             faults: injections.len(),
             story: injections.iter().map(ToString::to_string).collect(),

@@ -18,7 +18,7 @@ use super::record::{CheckResult, LoadRecord, root_cause_distance};
 use crate::error::{Exit, LabError};
 use crate::event::HexZxid;
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
-use crate::scenario::spec::expect::ExpectationResult;
+use crate::scenario::spec::expect::{ExpectationResult, Timing};
 
 /// Value of `file` in the `run.json` of a sweep's case. Such a run has no scenario, workload or
 /// record of the servers.
@@ -131,7 +131,7 @@ pub struct RunJson {
     pub expects: Vec<ExpectationResult>,
     /// The longest host stall, in milliseconds.
     pub host_stall_max_ms: f64,
-    /// A host stall longer than this, in milliseconds, makes a missed expectation inconclusive.
+    /// A host stall longer than this, in milliseconds, can excuse a missed expectation.
     pub host_stall_limit_ms: f64,
     /// Statistics of the workload.
     pub load: Option<LoadRecord>,
@@ -284,6 +284,7 @@ fn parse_expectation(value: &Value) -> ExpectationResult {
         wanted: text(value, "wanted"),
         got: text(value, "got"),
         ok: value["ok"].as_bool().unwrap_or_default(),
+        timing: Timing::Unmeasured,
     }
 }
 

@@ -260,7 +260,7 @@ pub struct RunRecord {
     pub expects: Vec<ExpectationResult>,
     /// The longest host stall, in milliseconds.
     pub host_stall_max_ms: f64,
-    /// A host stall longer than this, in milliseconds, makes a missed expectation inconclusive.
+    /// A host stall longer than this, in milliseconds, can excuse a missed expectation.
     pub host_stall_limit_ms: f64,
     /// Percentage of the time in which some task waited for a CPU.
     #[serde(default)]

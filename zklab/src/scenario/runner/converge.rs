@@ -13,7 +13,7 @@ use crate::event::HexZxid;
 use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::scenario::artifacts::record::ScheduleLine;
-use crate::scenario::spec::expect::ExpectationResult;
+use crate::scenario::spec::expect::{ExpectationResult, Period, Timing};
 use crate::scenario::spec::{FinalCondition, FinalHeal};
 use crate::scenario::verdict::exits;
 use crate::scenario::verdict::tree_diff::{self, TreeComparison};
@@ -106,6 +106,11 @@ impl Executor {
                 wanted: format!("within {}", Unit::Time.render(limit)),
                 got: took.map_or_else(|| "timed out".to_owned(), |us| Unit::Time.render(us)),
                 ok: took.is_some_and(|us| us <= limit),
+                timing: Timing::Duration {
+                    during: Period::Convergence,
+                    limit_us: limit,
+                    got_us: took,
+                },
             });
         };
         let micros = |us: u64| Duration::from_micros(us);
@@ -280,7 +285,6 @@ impl Executor {
         timeout: Duration,
     ) -> Option<u64> {
         let begin = self.lab.timeline_now_us();
-        let deadline = Instant::now() + timeout;
         let mut goal: Option<(i64, HexZxid)> = None;
         loop {
             if let Ok(status) = self.lab.status().await
@@ -289,7 +293,7 @@ impl Executor {
                 self.sample(&status);
                 return Some(self.lab.timeline_now_us() - begin);
             }
-            if Instant::now() >= deadline {
+            if self.has_timed_out(begin, timeout) {
                 return None;
             }
             sleep(POLL_INTERVAL).await;
@@ -304,7 +308,7 @@ impl Executor {
         timeout: Duration,
     ) -> TreeComparison {
         self.load.stop();
-        let begin = Instant::now();
+        let (begin, begin_us) = (Instant::now(), self.lab.timeline_now_us());
         loop {
             if let Ok(mut status) = self.lab.status().await {
                 let all = status.clone();
@@ -320,7 +324,7 @@ impl Executor {
                     None => {}
                 }
             }
-            if begin.elapsed() >= timeout {
+            if self.has_timed_out(begin_us, timeout) {
                 return TreeComparison::Unknown;
             }
             sleep(POLL_INTERVAL).await;

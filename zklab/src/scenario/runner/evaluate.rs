@@ -1,6 +1,7 @@
 //! Fills in the record of a finished case: its checks, its expectations and its verdict.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::path::Path;
 
 use super::effect::{self, IneffectiveSteps, RunEvidence};
@@ -11,14 +12,22 @@ use crate::event::{LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::load::LoadSummary;
 use crate::node::Settings;
+use crate::observe::stall::LostTime;
 use crate::observe::waterfall::join_names;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::availability::Availability;
+use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::record::{
     CheckResult, CheckStatus, LoadRecord, ProgramResult, RunRecord, Verdict,
 };
-use crate::scenario::spec::expect::{self, ExpectationResult, Measurements};
+use crate::scenario::spec::expect::{self, ExpectationResult, Measurements, Period, Timing};
+use crate::scenario::verdict::slow_host::HostDelays;
 use crate::scenario::verdict::{self, VerdictInputs, exits, resource_exhaustion};
+
+/// The `syncLimit` of a lab, in ticks.
+const SYNC_LIMIT_TICKS: u64 = 5;
+/// zkd's default `leaderTimeoutMs`, in microseconds.
+const LEADER_TIMEOUT_US: u64 = 1_400_000;
 
 /// Runs the checks, evaluates the expectations, and stores them in `record` with the verdict.
 pub(super) fn evaluate(
@@ -74,7 +83,7 @@ pub(super) fn evaluate(
         is_unrecovered: execution.convergence.is_unrecovered(),
         unexpected_exit: exits::unexpected_exit(events, &server_log),
         inconclusive_reason: lost_quorum
-            .or_else(|| host.unreliable_timing_reason(case.stall_limit_us))
+            .or_else(|| blame_host(case, execution, record, events, host))
             .or_else(|| cluster?.excuse(&record.expects)),
         ineffective: &ineffective.required_step_descriptions,
         ops_ok: record.load.ok,
@@ -97,6 +106,66 @@ pub(super) fn evaluate(
         let text = format!("{why} ({})", record.message);
         (record.verdict, record.rule, record.message) = (Verdict::Environment, None, text);
     }
+}
+
+/// Returns the host's condition if it explains every missed expectation.
+fn blame_host(
+    case: &Case,
+    execution: &Execution,
+    record: &RunRecord,
+    events: &[LabEvent],
+    mut host: HostReading,
+) -> Option<String> {
+    let executor = &execution.executor;
+    let reported = LostTime::new(events.iter().filter_map(|event| match event.kind {
+        LabEventKind::HostStall { ms } => Some((event.t_us, ms * 1000)),
+        _ => None,
+    }));
+    let end_us = executor.lab.timeline_now_us();
+    let delays = HostDelays {
+        measurements: executor.lost_time().into_iter().chain([reported]).collect(),
+        is_overloaded: host.is_overloaded(),
+        workload: 0..end_us,
+        convergence: execution.convergence.begin_us.unwrap_or(0)..end_us,
+        long_write_pauses: long_write_pauses(case, record),
+        session_timeout_us: case.plan.session_timeout_us,
+        leader_timeout_us: LEADER_TIMEOUT_US.min(case.plan.tick_us * SYNC_LIMIT_TICKS),
+    };
+    // A step that failed has not caused the election that the scenario counts on.
+    let has_failed_step = !executor.records().failed_steps.is_empty();
+    let missed = record
+        .expects
+        .iter()
+        .filter(|one| !one.ok)
+        .map(|one| one.timing);
+    let missed = missed.filter(|timing| !(has_failed_step && *timing == Timing::Elections));
+    host.stall_us = host.stall_us.max(delays.explain_all(missed)?);
+    host.unreliable_timing_reason(case.stall_limit_us)
+}
+
+/// Returns the write pauses that exceed their limit. The history lacks the canaries' writes, so a
+/// run with canaries yields none.
+fn long_write_pauses(case: &Case, record: &RunRecord) -> Vec<Range<u64>> {
+    let missed = record.expects.iter().find_map(|one| match one.timing {
+        Timing::Duration {
+            during: Period::WritePause,
+            limit_us,
+            got_us,
+        } if !one.ok => Some((limit_us, got_us?)),
+        _ => None,
+    });
+    let (Some((limit_us, longest_us)), None) = (missed, &case.plan.canaries) else {
+        return Vec::new();
+    };
+    let history = case.folder.join("history.ndjson");
+    let load = LoadSeries::read(
+        &history,
+        record.lab_start_us,
+        &HashSet::new(),
+        &mut Vec::new(),
+    );
+    let pauses = load.longest_write_gaps(limit_us, usize::MAX, longest_us);
+    pauses.iter().map(|gap| gap.from_us..gap.to_us).collect()
 }
 
 /// Adds the canaries' results to the record, if the run had canaries. Returns the number of expired
@@ -271,17 +340,21 @@ fn implicit_expectations(execution: &Execution) -> Vec<ExpectationResult> {
         wanted: wanted.to_owned(),
         got,
         ok: false,
+        timing: Timing::Unmeasured,
     };
     let mut found: Vec<ExpectationResult> = Vec::new();
     for (step, why) in &execution.executor.records().failed_steps {
         found.push(missed(format!("step {step}"), "done", why.clone()));
     }
     if execution.convergence.is_unrecovered() {
-        found.push(missed(
-            "all serve".to_owned(),
-            "after the heal",
-            "never".to_owned(),
-        ));
+        found.push(ExpectationResult {
+            timing: Timing::Duration {
+                during: Period::Convergence,
+                limit_us: 0,
+                got_us: None,
+            },
+            ..missed("all serve".to_owned(), "after the heal", "never".to_owned())
+        });
     }
     match &execution.load {
         Err(failure) => found.push(missed(

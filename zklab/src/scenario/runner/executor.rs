@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::effect::{ObservedEffect, StepAttempt, StepSummary};
 use super::existing_lab::{ScopedRequest, heal_request};
+use super::host_monitor::{HostMonitor, RunQueueTimes};
 use super::lab::Lab;
 use super::message;
 use super::program::{self, ProgramRunner};
@@ -19,6 +20,7 @@ use crate::ensemble::status::Status;
 use crate::error::{Exit, LabError};
 use crate::fault::registry::ParsedStep;
 use crate::load::LoadHandle;
+use crate::observe::stall::LostTime;
 use crate::scenario::artifacts::record::{ProgramResult, Sample, ScheduleLine};
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::spec::condition::{ObservedLab, WhenCondition};
@@ -32,6 +34,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const TRIGGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between two samples of the nodes' states.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// Time after its timeout at which a wait ends even if the host never lets the servers run.
+const EXTENSION_MAX: Duration = Duration::from_secs(120);
 
 /// Executor of one plan on one lab.
 #[derive(Debug)]
@@ -69,6 +73,8 @@ pub(crate) struct ExecutionRecords {
     pub(crate) schedule: Vec<ScheduleLine>,
     /// The sampled node states.
     pub(crate) samples: Vec<Sample>,
+    /// For each sample, its time and how long a server thread waited for a CPU since the last one.
+    cpu_waits_us: Vec<(u64, u64)>,
     /// Id and reason of each required step that failed.
     pub(crate) failed_steps: Vec<(String, String)>,
     /// The effect of each step that was attempted.
@@ -158,12 +164,44 @@ impl Executor {
 
     /// Samples the nodes' states periodically, until the task is aborted.
     pub(crate) async fn sample_periodically(self: Arc<Self>) {
+        let mut previous = None;
         loop {
             if let Ok(status) = self.lab.status().await {
                 self.sample(&status);
+                let local = status.nodes.iter().filter(|_| self.lab.cluster.is_none());
+                let pids: Vec<u32> = local.filter_map(|node| node.pid).collect();
+                // The workload runs on this thread, and a JVM has many threads to read.
+                let times = tokio::task::spawn_blocking(move || RunQueueTimes::read(&pids));
+                let times = times.await.unwrap_or_default();
+                if let Some(previous) = &previous {
+                    let wait = (
+                        self.lab.timeline_now_us(),
+                        times.longest_wait_since(previous),
+                    );
+                    self.records().cpu_waits_us.push(wait);
+                }
+                previous = Some(times);
             }
             sleep(SAMPLE_INTERVAL).await;
         }
+    }
+
+    /// Returns the time that the host has taken from this process, and from the servers.
+    pub(super) fn lost_time(&self) -> [LostTime; 2] {
+        let own = HostMonitor::start().lost_since(self.lab.start_us);
+        [own, LostTime::new(self.records().cpu_waits_us.clone())]
+    }
+
+    /// Returns true if `timeout` has passed since `begin_us`, not counting lost time.
+    pub(super) fn has_timed_out(&self, begin_us: u64, timeout: Duration) -> bool {
+        let period = begin_us..self.lab.timeline_now_us();
+        let is_over = |lost_us| Duration::from_micros(period.end - begin_us - lost_us) >= timeout;
+        Duration::from_micros(period.end - begin_us) >= timeout.saturating_add(EXTENSION_MAX)
+            || is_over(0)
+                && self
+                    .lost_time()
+                    .iter()
+                    .all(|lost| is_over(lost.total_us(&period)))
     }
 
     /// Records one sample for each node in `status`.

@@ -1,17 +1,19 @@
 //! Measures host stalls and CPU pressure during a run.
 //!
 //! Stalls are measured as the wake-up delay of a sleeping thread. CPU pressure is the share of time
-//! in which some task waited for a CPU (Linux PSI, where available). A missed time limit counts
-//! only if both were low.
+//! in which some task waited for a CPU (Linux PSI, where available). The scheduler favors a thread
+//! that mostly sleeps, so the time that the servers' threads wait for a CPU is measured as well.
 
+use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::clock::now_us;
 use crate::fault::amount::Unit;
-use crate::observe::stall::StallMeter;
+use crate::observe::stall::{LostTime, StallMeter};
 
-/// CPU pressure, in percent, above which timing results are inconclusive.
+/// CPU pressure, in percent, above which the host counts as overloaded.
 const CPU_PRESSURE_MAX: u64 = 75;
 
 /// Process-wide monitor of host stalls and CPU pressure. It starts on first use.
@@ -39,6 +41,10 @@ pub struct HostReading {
 }
 
 impl HostReading {
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.busy_percent > Some(CPU_PRESSURE_MAX)
+    }
+
     /// Returns why the host makes timing results unreliable, if it does.
     pub(super) fn unreliable_timing_reason(&self, stall_limit_us: u64) -> Option<String> {
         if self.stall_us > stall_limit_us {
@@ -46,7 +52,7 @@ impl HostReading {
             return Some(format!("host stall {} ms > {limit}", self.stall_us / 1000));
         }
         self.busy_percent
-            .filter(|percent| *percent > CPU_PRESSURE_MAX)
+            .filter(|_| self.is_overloaded())
             .map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
     }
 }
@@ -80,6 +86,11 @@ impl HostMonitor {
         Self { stalls }
     }
 
+    /// Returns the stalls since `origin_us` on the system clock, with times relative to it.
+    pub(super) fn lost_since(&self, origin_us: u64) -> LostTime {
+        self.stalls.lost_since(origin_us)
+    }
+
     /// Starts a measurement interval.
     #[must_use]
     pub fn start_interval(&self) -> IntervalStart {
@@ -109,6 +120,35 @@ impl HostMonitor {
             stall_end_us,
             busy_percent,
         }
+    }
+}
+
+/// Total time in microseconds that each thread of some processes has waited for a CPU.
+#[derive(Debug, Default)]
+pub(super) struct RunQueueTimes(HashMap<PathBuf, u64>);
+
+impl RunQueueTimes {
+    /// Reads the scheduler's statistics. Omits threads for which the kernel has none.
+    pub(super) fn read(pids: &[u32]) -> Self {
+        let tasks = pids
+            .iter()
+            .flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")));
+        let times = tasks.flatten().flatten().filter_map(|task| {
+            let text = std::fs::read_to_string(task.path().join("schedstat")).ok()?;
+            let waited_ns: u64 = text.split(' ').nth(1)?.parse().ok()?;
+            Some((task.path(), waited_ns / 1000))
+        });
+        Self(times.collect())
+    }
+
+    /// Returns the longest time that one thread has waited since `earlier`.
+    pub(super) fn longest_wait_since(&self, earlier: &Self) -> u64 {
+        let before = |thread| earlier.0.get(thread).copied().unwrap_or(0);
+        let waits = self
+            .0
+            .iter()
+            .map(|(thread, us)| us.saturating_sub(before(thread)));
+        waits.max().unwrap_or(0)
     }
 }
 
@@ -146,5 +186,16 @@ mod tests {
         };
         assert_eq!(StallMessage::parse(&reason(100_000)), Some(expected));
         assert_eq!(StallMessage::parse(&reason(400_000)), None);
+    }
+
+    #[test]
+    fn waits_of_concurrent_threads_are_not_added() {
+        let times = |all: &[(&str, u64)]| {
+            RunQueueTimes(all.iter().map(|(id, us)| (id.into(), *us)).collect())
+        };
+        let earlier = times(&[("1", 900), ("2", 10)]);
+        let longest = |later| times(later).longest_wait_since(&earlier);
+        assert_eq!(longest(&[("1", 920), ("2", 40)]), 30);
+        assert_eq!(longest(&[("1", 920), ("3", 50)]), 50);
     }
 }

@@ -129,7 +129,7 @@ pub struct Case {
     pub net: NetKind,
     /// Path of the run directory.
     pub folder: PathBuf,
-    /// A host stall longer than this, in microseconds, makes a missed expectation inconclusive.
+    /// A host stall longer than this, in microseconds, can excuse a missed expectation.
     pub stall_limit_us: u64,
     /// If set, the case runs on this existing lab instead of a new one.
     pub on: Option<ExistingLab>,

@@ -177,6 +177,37 @@ pub struct ExpectationResult {
     pub got: String,
     /// Whether the expectation was met.
     pub ok: bool,
+    /// How the result depends on time. Unavailable in a saved run.
+    #[serde(skip)]
+    pub(crate) timing: Timing,
+}
+
+/// Dependence of an expectation on time, which determines what a slow host can explain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Timing {
+    /// An action failed for a reason that has no measure, such as a step that found no leader.
+    #[default]
+    Unmeasured,
+    /// A duration with its limit. `got_us` is `None` if the wait for its end timed out.
+    Duration {
+        during: Period,
+        limit_us: u64,
+        got_us: Option<u64>,
+    },
+    /// A count of session timeouts.
+    Sessions,
+    /// A count of elections, which the servers' timeouts trigger.
+    Elections,
+    /// A count of operations, with its minimum.
+    Operations { least: u64, got: u64 },
+}
+
+/// Part of a run in which a duration is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Period {
+    Workload,
+    WritePause,
+    Convergence,
 }
 
 impl ExpectationResult {
@@ -191,6 +222,7 @@ impl ExpectationResult {
             what: name.unwrap_or_else(|| Self::TEST_COMMAND.to_owned()),
             wanted: Self::PROGRAM_SUCCESS.to_owned(),
             got: end,
+            timing: Timing::Unmeasured,
             ok,
         }
     }
@@ -227,50 +259,19 @@ pub(crate) struct Measurements {
 
 /// Evaluates each expectation that is set against the measurements.
 pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<ExpectationResult> {
-    let mut results = Vec::new();
-    let mut record = |what: &str, wanted: String, got: String, ok: bool| {
+    let mut results = evaluate_durations(expect, measured);
+    let mut record = |what: &str, wanted: String, got: u64, ok: bool, timing| {
         results.push(ExpectationResult {
             what: what.to_owned(),
             wanted,
-            got,
+            got: got.to_string(),
             ok,
+            timing,
         });
     };
-    let time = |us: u64| match us {
-        ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
-        _ => Unit::Time.render(us / 1000 * 1000),
-    };
-    let mut at_most = |what: &str, limit: Option<u64>, got: Option<u64>| {
-        if let Some(limit) = limit {
-            let shown = got.map_or_else(|| "never".to_owned(), &time);
-            let wanted = format!("at most {}", Unit::Time.render(limit));
-            record(what, wanted, shown, got.is_some_and(|got| got <= limit));
-        }
-    };
-    at_most(
-        "no_writes_max",
-        expect.no_writes_max,
-        Some(measured.longest_write_gap_us),
-    );
-    at_most("p99_max", expect.p99_max, Some(measured.p99));
-    at_most(
-        "converge_within",
-        expect.converge_within,
-        measured.time_to_converge_us,
-    );
-    at_most(
-        "quorum_regained_within",
-        expect.quorum_regained_within,
-        measured.quorum_regain_time_us,
-    );
     if let Some(limit) = expect.sessions_lost {
-        let got = measured.sessions_lost;
-        record(
-            "sessions_lost",
-            format!("at most {limit}"),
-            got.to_string(),
-            got <= limit,
-        );
+        let (wanted, got) = (format!("at most {limit}"), measured.sessions_lost);
+        record("sessions_lost", wanted, got, got <= limit, Timing::Sessions);
     }
     if let Some(wanted) = &expect.epoch_bumps {
         let got = measured.epoch_bumps;
@@ -280,21 +281,60 @@ pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<Ex
         } else {
             format!("{low} to {high}")
         };
-        record(
-            "epoch_bumps",
-            text,
-            got.to_string(),
-            (low..=high).contains(&got),
-        );
+        let ok = (low..=high).contains(&got);
+        record("epoch_bumps", text, got, ok, Timing::Elections);
     }
     if let Some(least) = expect.ops_min {
-        let got = measured.ops_ok;
-        record(
-            "ops_min",
-            format!("at least {least}"),
-            got.to_string(),
-            got >= least,
-        );
+        let (wanted, got) = (format!("at least {least}"), measured.ops_ok);
+        let timing = Timing::Operations { least, got };
+        record("ops_min", wanted, got, got >= least, timing);
     }
     results
+}
+
+fn evaluate_durations(expect: &Expectations, measured: &Measurements) -> Vec<ExpectationResult> {
+    let time = |us: u64| match us {
+        ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
+        _ => Unit::Time.render(us / 1000 * 1000),
+    };
+    let at_most = |what: &str, limit_us: Option<u64>, got_us: Option<u64>, during| {
+        limit_us.map(|limit_us| ExpectationResult {
+            what: what.to_owned(),
+            wanted: format!("at most {}", Unit::Time.render(limit_us)),
+            got: got_us.map_or_else(|| "never".to_owned(), time),
+            ok: got_us.is_some_and(|got_us| got_us <= limit_us),
+            timing: Timing::Duration {
+                during,
+                limit_us,
+                got_us,
+            },
+        })
+    };
+    let results = [
+        at_most(
+            "no_writes_max",
+            expect.no_writes_max,
+            Some(measured.longest_write_gap_us),
+            Period::WritePause,
+        ),
+        at_most(
+            "p99_max",
+            expect.p99_max,
+            Some(measured.p99),
+            Period::Workload,
+        ),
+        at_most(
+            "converge_within",
+            expect.converge_within,
+            measured.time_to_converge_us,
+            Period::Convergence,
+        ),
+        at_most(
+            "quorum_regained_within",
+            expect.quorum_regained_within,
+            measured.quorum_regain_time_us,
+            Period::Workload,
+        ),
+    ];
+    results.into_iter().flatten().collect()
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod exits;
 pub(crate) mod resource_exhaustion;
+pub(crate) mod slow_host;
 pub(crate) mod tree_diff;
 
 use std::collections::BTreeMap;

@@ -191,7 +191,7 @@ pub(super) fn environment(page: &mut Markup, run_dir: &RunData) {
     entries.push(("host", run.machine.clone()));
     if run.host_stall_limit_ms > 0.0 || run.host_stall_max_ms > 0.0 {
         let text = format!(
-            "{:.1} ms while the steps ran; above {:.0} ms, timing failures are inconclusive",
+            "{:.1} ms while the steps ran; above {:.0} ms, stalls excuse the time that they took",
             run.host_stall_max_ms, run.host_stall_limit_ms
         );
         entries.push(("longest host stall", text));
