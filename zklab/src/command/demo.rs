@@ -60,9 +60,12 @@ pub(super) fn run(context: &Context) -> Result<Exit, LabError> {
 
 /// Runs one step as a separate `zklab` process.
 fn run_zklab_step(lab: &str, args: &str) -> Result<ExitStatus, LabError> {
+    // With an owner, the lab stops however the demo ends.
+    let owner = format!("--owner={}", std::process::id());
     Command::new(this_program()?)
         .args(["-L", lab])
         .args(args.split_whitespace())
+        .args(args.starts_with("up ").then_some(owner))
         .status()
         .doing(|| format!("cannot run zklab {args}"))
 }

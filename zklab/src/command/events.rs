@@ -90,6 +90,19 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
     Ok(Exit::Ok)
 }
 
+/// Returns the lab's events so far, in the order in which they were recorded.
+pub(super) fn fetch_all(context: &Context) -> Result<Vec<LabEvent>, LabError> {
+    let mut events = Vec::new();
+    let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
+    connection.call::<u64>(&Request::Events { follow: false }, |message| {
+        if let InterimMessage::Event(event) = message {
+            events.push(event);
+        }
+        true
+    })?;
+    Ok(events)
+}
+
 /// Returns true if `filter` is `all`, this event kind, or the kind's group.
 fn matches_kind(kind: &str, filter: &str) -> bool {
     filter == "all" || kind == filter || kind.split('.').next() == Some(filter)

@@ -8,16 +8,18 @@ use tokio::runtime::Runtime;
 use zkd::prng::Prng;
 
 use super::external::ExternalEnsemble;
-use super::{Context, hangup, interrupt};
+use super::{Context, events, hangup, interrupt};
 use crate::cli::LoadArgs;
 use crate::clock::now_us;
 use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::event::LabEventKind;
 use crate::load::{
     self, ClientKind, ConnectionSettings, LoadConfig, LoadHandle, OpMix, SubtreeClient,
 };
 use crate::report::Printer;
 use crate::report::terminal::history as report;
 use crate::report::terminal::progress::Progress;
+use crate::scenario::unexpected_exit;
 use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval at which the workload checks for Ctrl-C.
@@ -62,7 +64,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         })?;
         hangup::exit_when_terminal_closes()?;
     }
-    let (summary, left) = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let progress = Progress::start(&context.out, "running the workload");
         let summary = load::run_with(&plan, &target.access, args.keep, &handle).await?;
         // Without a final state no server is serving, so the znodes cannot be deleted.
@@ -74,17 +76,43 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         let is_deleted = client.delete(&summary.root).await;
         client.close().await;
         Ok::<_, LabError>((summary, !is_deleted))
-    })?;
+    });
+    let servers = if is_external {
+        Ok(())
+    } else {
+        check_no_server_exited(context)
+    };
+    // A server's exit is the likely cause of a failed workload.
+    let (summary, left) = result.map_err(|failure| servers.clone().err().unwrap_or(failure))?;
     let name = plan.history.display().to_string();
     if is_external {
         report::external_load(&context.out, seed, &name, &summary, left);
     } else {
         report::load(&context.out, seed, &name, &summary, left);
     }
-    Ok(match summary.ok + summary.refused {
-        _ if interrupt::is_requested() => Exit::Interrupted,
-        0 => Exit::Missed,
-        _ => Exit::Ok,
+    if interrupt::is_requested() {
+        return Ok(Exit::Interrupted);
+    }
+    servers?;
+    let has_failed = summary.ok + summary.refused == 0 || summary.end.is_none();
+    Ok(if has_failed { Exit::Missed } else { Exit::Ok })
+}
+
+/// Fails if a server has exited during this command, and no fault explains the exit.
+fn check_no_server_exited(context: &Context) -> Result<(), LabError> {
+    let info: LabInfo = context.request_supervisor(&Request::Info)?;
+    let begin_us = context.started_us.saturating_sub(info.start_us);
+    let mut events = events::fetch_all(context)?;
+    events.retain(|event| {
+        event.t_us >= begin_us || !matches!(event.kind, LabEventKind::NodeExited { .. })
+    });
+    let server_log = |id| {
+        let node = info.nodes.iter().find(|node| node.id == id);
+        let log = node.and_then(|node| std::fs::read(&node.log).ok());
+        String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
+    };
+    unexpected_exit(&events, &server_log).map_or(Ok(()), |cause| {
+        Err(LabError::new(Exit::NodeDied, cause).hint("see `zklab status` and `zklab logs`"))
     })
 }
 

@@ -227,7 +227,7 @@ pub async fn heal_scope(
         exit: Exit::Ok,
     };
     if wait {
-        if wait_until_serving(ensemble, scope).await {
+        if wait_until_serving(ensemble, scope, begin).await? {
             report.serving_ms = Some(ms(now_us().saturating_sub(at_us)));
         } else {
             report.exit = Exit::Missed;
@@ -258,7 +258,14 @@ async fn undo_non_link_effects(lab: &FaultContext, fault: &Fault) -> Result<u64,
 }
 
 /// Waits until there is a leader and every running voter (or core node) serves in its epoch.
-async fn wait_until_serving(lab: &Ensemble, scope: &HealScope) -> bool {
+///
+/// # Errors
+/// Fails if a node has exited unexpectedly since `begin_us`, such as one that the heal restarted.
+async fn wait_until_serving(
+    lab: &Ensemble,
+    scope: &HealScope,
+    begin_us: u64,
+) -> Result<bool, LabError> {
     let waited_for: Vec<NodeId> = match scope {
         HealScope::Core(slots) => {
             let targets = slots.iter().copied().map(Target::from_slot);
@@ -276,8 +283,23 @@ async fn wait_until_serving(lab: &Ensemble, scope: &HealScope) -> bool {
             })
         })
     };
-    lab.wait_until(Instant::now() + VOTERS_SERVING_TIMEOUT, serves)
-        .await
+    let exited = |lab: &Ensemble| {
+        lab.reported_states().into_iter().find_map(|(id, view)| {
+            let end = view
+                .end
+                .filter(|end| !end.expected && end.at_us >= begin_us)?;
+            Some((id, end.how))
+        })
+    };
+    let deadline = Instant::now() + VOTERS_SERVING_TIMEOUT;
+    let is_over = lab
+        .wait_until(deadline, |lab| serves(lab) || exited(lab).is_some())
+        .await;
+    let Some((id, how)) = exited(lab) else {
+        return Ok(is_over);
+    };
+    let cause = format!("the faults were healed, but {id} exited unexpectedly ({how})");
+    Err(LabError::new(Exit::NodeDied, cause).hint(format!("see `zklab logs {id}`")))
 }
 
 /// Returns when the first packet crossed one of these links, or `None` on timeout.

@@ -301,13 +301,11 @@ pub(super) async fn inject(
             sleep(Duration::from_millis(for_ms)).await;
             // The fault may have been healed already.
             lab.board.contains(&id).then_some(())?;
-            heal::heal_scope(&lab, &HealScope::One(id), duration.wait)
-                .await
-                .ok()
+            Some(heal::heal_scope(&lab, &HealScope::One(id), duration.wait).await)
         });
         if duration.wait {
             // The task cannot panic, and is cancelled only when the supervisor exits.
-            report.healed = healer.await.ok().flatten();
+            report.healed = healer.await.ok().flatten().transpose()?;
             report.exit = report
                 .healed
                 .as_ref()

@@ -36,6 +36,7 @@ pub use self::runner::user_command::{UserCommand, shell_join};
 pub use self::runner::{Case, ServerSelection, run};
 pub use self::spec::Scenario;
 pub use self::spec::expect::ExpectationResult;
+pub(crate) use self::verdict::exits::unexpected_exit;
 
 #[doc(hidden)]
 pub use crate::compat::in_scenario::*;

@@ -115,42 +115,47 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
         .filter(|id| !already_running.contains(id))
         .collect();
     await_startup(lab, &fresh).await;
-    let mut exit = Exit::Ok;
     let acts = nodes
         .iter()
         .map(|id| {
             if already_running.contains(id) {
                 return node_action(lab, *id, "is already running".to_owned(), None, false);
             }
-            let (act, is_serving) = start_result_and_is_serving(lab, *id, begin);
-            if !is_serving {
-                exit = Exit::Missed;
-            }
-            act
+            start_result_and_is_serving(lab, *id, begin).0
         })
         .collect();
     let mut report = build_action_report(lab, "start", acts);
     report.unaffected = already_running.iter().map(NodeId::to_string).collect();
-    report.exit = if report.quorum { exit } else { Exit::Ok };
+    report.exit = startup_status(lab, &fresh);
     Ok(report)
+}
+
+/// Returns the exit status for nodes that were just started. Each must be running, and must serve
+/// if a quorum is running.
+fn startup_status(lab: &Ensemble, nodes: &[NodeId]) -> Exit {
+    let can_serve = running_voters(lab) >= lab.quorum_size();
+    let mut views = nodes.iter().map(|id| lab.reported_state(*id));
+    if views.all(|view| view.process.is_some() && (view.serving || !can_serve)) {
+        Exit::Ok
+    } else {
+        Exit::Missed
+    }
 }
 
 /// Waits until each of these nodes serves or has exited. Without a running quorum, waits only
 /// briefly.
 pub(super) async fn await_startup(lab: &Ensemble, nodes: &[NodeId]) {
-    let timeout = if running_voters(lab) >= lab.quorum_size() {
-        SERVE_TIMEOUT
-    } else {
-        // No node can serve without a quorum, so only wait for immediate failures.
-        Duration::from_millis(200)
+    let have_settled = |lab: &Ensemble| {
+        let mut views = nodes.iter().map(|id| lab.reported_state(*id));
+        views.all(|view| view.serving || view.process.is_none())
     };
-    lab.wait_until(Instant::now() + timeout, |lab| {
-        nodes.iter().all(|id| {
-            let view = lab.reported_state(*id);
-            view.serving || view.process.is_none()
-        })
+    lab.wait_until(Instant::now() + SERVE_TIMEOUT, |lab| {
+        have_settled(lab) || running_voters(lab) < lab.quorum_size()
     })
     .await;
+    // No node can serve without a quorum, so only wait for immediate failures.
+    lab.wait_until(Instant::now() + Duration::from_millis(200), have_settled)
+        .await;
 }
 
 /// Returns the result for a node that was started at `begin`, and whether it is serving.
@@ -196,14 +201,9 @@ pub async fn restart(
         let begin = now_us();
         restart_targets(&owner.faults, target::from_nodes(&nodes), options.hard).await?;
         await_startup(lab, &nodes).await;
-        let (acts, serving): (Vec<NodeAction>, Vec<bool>) = nodes
-            .iter()
-            .map(|id| start_result_and_is_serving(lab, *id, begin))
-            .unzip();
-        let mut report = build_action_report(lab, "restart", acts);
-        if report.quorum && serving.contains(&false) {
-            report.exit = Exit::Missed;
-        }
+        let result = |id: &NodeId| start_result_and_is_serving(lab, *id, begin).0;
+        let mut report = build_action_report(lab, "restart", nodes.iter().map(result).collect());
+        report.exit = startup_status(lab, &nodes);
         return Ok(report);
     }
     nodes.sort_by_key(|id| was_leader(&status, *id));
