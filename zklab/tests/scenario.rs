@@ -3,7 +3,10 @@
 //!
 //! The labs use the loopback network, which is available on every host.
 
+mod exit_codes;
 mod fixture;
+mod reports;
+mod verdict;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -12,6 +15,7 @@ use std::process::{Output, Stdio};
 use serde_json::Value;
 
 use fixture::LabFixture;
+use verdict::assert_not_failed;
 
 /// Temporary directory for scenario files and the labs that run them.
 struct ScenarioFixture {
@@ -86,13 +90,6 @@ step = [
 expect = { epoch_bumps = "1..9" }
 "#;
 
-/// Asserts exit code 0 (passed) or 4 (inconclusive). Delays on an overloaded host are not the
-/// servers' fault.
-#[track_caller]
-fn assert_not_failed((code, text): &(i32, String)) {
-    assert!([0, 4].contains(code), "exit {code}\n{text}");
-}
-
 #[test]
 fn run_gives_verdict_saves_run_directory_and_cleans_up() {
     let lab = ScenarioFixture::new();
@@ -104,7 +101,8 @@ fn run_gives_verdict_saves_run_directory_and_cleans_up() {
     assert_not_failed(&result);
     let last = result.1.lines().last().unwrap();
     assert!(
-        last == "1 passed, 0 failed, 0 skipped" || last == "0 passed, 0 failed, 1 skipped",
+        last == "1 passed, 0 failed, 0 skipped"
+            || last == "0 passed, 0 failed, 0 skipped, 1 inconclusive",
         "{}",
         result.1
     );

@@ -3,6 +3,7 @@
 
 mod application_faults;
 mod fixture;
+mod verdict;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
@@ -150,8 +151,7 @@ fn exit_code_of_exec_step_affects_the_verdict() {
     };
     let good = "{ exec = \"test -n $ZK_HOSTS\" }";
     let unimportant = "{ exec = \"sleep 1000\", within = \"100ms\", optional = true }";
-    let (code, text) = run(&format!("{good}, {unimportant}"));
-    assert!([0, 4].contains(&code), "{text}");
+    verdict::assert_not_failed(&run(&format!("{good}, {unimportant}")));
     let (code, text) = run("{ id = \"look\", exec = \"echo it is gone; exit 9\" }");
     assert_eq!(code, 7, "{text}");
     assert!(

@@ -93,6 +93,13 @@ pub struct Election {
     pub rows: Vec<DiagramRow>,
 }
 
+impl Election {
+    /// Returns true if a new leader was established, unlike in a rejoin.
+    pub(crate) fn is_won(&self) -> bool {
+        matches!(self.end, ElectionOutcome::Won { .. })
+    }
+}
+
 /// Events of an election that may not have ended yet.
 #[derive(Debug, Default)]
 struct PendingElection<'e> {
@@ -118,7 +125,7 @@ pub(crate) fn group_into_elections(events: &[RecordedEvent]) -> Vec<Election> {
     };
     for event in events.iter().filter(is_relevant) {
         if let Some(now) = &open
-            && now.is_over(event.t_us)
+            && (now.is_over(event.t_us) || now.is_superseded_by(event))
         {
             elections.extend(
                 open.take()
@@ -154,6 +161,19 @@ pub(crate) fn group_into_elections(events: &[RecordedEvent]) -> Vec<Election> {
 }
 
 impl PendingElection<'_> {
+    /// Returns true if `event` belongs to a later election, however soon it follows.
+    fn is_superseded_by(&self, event: &RecordedEvent) -> bool {
+        let of_kind = |kind| self.events.iter().filter(move |one| one.kind == kind);
+        match event.kind.as_str() {
+            "election.started" => of_kind("node.serving")
+                .any(|served| served.node == event.node || self.nodes_not_yet_serving.is_empty()),
+            "leader.elected" => {
+                of_kind("leader.elected").any(|won| won.rest["epoch"] != event.rest["epoch"])
+            }
+            _ => false,
+        }
+    }
+
     fn is_over(&self, now_us: u64) -> bool {
         let last_us = self.events.last().map_or(now_us, |event| event.t_us);
         let settled = self.nodes_not_yet_serving.is_empty()

@@ -428,14 +428,15 @@ fn infer_fault_kind(text: &str) -> String {
 fn faults(events: &[RecordedEvent], end_us: u64) -> Vec<FaultSpan> {
     let mut faults: Vec<FaultSpan> = Vec::new();
     for event in events {
-        if event.kind == "fault.on" {
-            faults.push(FaultSpan::of(event, end_us));
-            continue;
-        }
         let mut active = faults.iter_mut().rev().filter(|fault| fault.stands);
-        if let Some(fault) = active.find(|fault| fault.is_ended_by(event)) {
+        // A fault's event is repeated whenever the fault changes.
+        let started = (event.kind == "fault.on").then(|| FaultSpan::of(event, end_us));
+        let is_changed = |id: &str| !id.is_empty() && started.iter().any(|new| new.id == id);
+        if let Some(fault) = active.find(|fault| fault.is_ended_by(event) || is_changed(&fault.id))
+        {
             (fault.to_us, fault.stands) = (event.t_us, false);
         }
+        faults.extend(started);
     }
     faults
 }

@@ -7,8 +7,9 @@ use clap::Args;
 /// Arguments of `zklab report`.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
-    /// Run directories, or directories that contain them
-    #[arg(value_name = "RUN", required_unless_present = "compare")]
+    /// Run directories, or directories that contain them (default: the running lab, whose report
+    /// is written to lab-NAME.html)
+    #[arg(value_name = "RUN")]
     pub runs: Vec<PathBuf>,
     /// Write HTML to this file or directory. A file gets the report of one run or of a comparison,
     /// or the index of several runs. Default: report.html in each run directory, and index.html in
@@ -16,7 +17,7 @@ pub struct ReportArgs {
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     pub html: Option<Option<PathBuf>>,
     /// Write JUnit XML for all runs
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "runs")]
     pub junit: Option<PathBuf>,
     /// Print Markdown, for example for a CI job summary
     #[arg(long)]

@@ -17,8 +17,8 @@ pub use crate::compat::in_cli_run::*;
 #[derive(Debug, Args)]
 #[command(
     after_help = "A case is one scenario run with one seed. The exit code is 0 if every case \
-        passed. A case that this host cannot run, or whose result is inconclusive, is skipped; \
-        the exit code is then 4 unless --inconclusive-as is given.\n\n\
+        passed. A case that this host cannot run is skipped. If a case is skipped or \
+        inconclusive, the exit code is 4 unless --inconclusive-as is given.\n\n\
         Examples:\
         \n  zklab run leader-kill-loop\
         \n  zklab run all --count 20 --jobs 2 --junit junit.xml\

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use zkd::prng::Prng;
 
-use super::run::{RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases};
+use super::run::{
+    RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases, save_summary,
+};
 use super::{Context, target_lab};
 use crate::cli::run::{FirstSeed, KeepPolicy};
 use crate::cli::{ChaosArgs, ReplayArgs, ShrinkArgs};
@@ -103,6 +105,7 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabErro
     }
     all.ms = ms(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX));
     report::summary(&context.out, &all, options.jobs);
+    save_summary(&args.runs, &all)?;
     Ok(exit_status(&all, &options))
 }
 

@@ -1,11 +1,14 @@
 //! `zklab events`: prints the lab's events, one per line.
 
+use std::collections::BTreeSet;
+
 use super::{Context, hangup};
 use crate::cli::EventsArgs;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::{
     DeliveryStatus, EventSource, KINDS, LabEvent, LabEventKind, WireMessageDetails,
 };
+use crate::id::NodeId;
 use crate::node::process::ExitReason;
 use crate::supervisor::client::{Connection, InterimMessage};
 use crate::supervisor::lab_dir::RuntimeDir;
@@ -43,17 +46,9 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
                 .saturating_sub(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
         }
     };
-    let wanted = |event: &LabEvent| {
-        let kind = event.kind_name();
-        let of_wire = |word: &String| word == "wire" && event.src == EventSource::Wire;
-        // There are many wire messages, so they are shown only on request.
-        let by_kind = if args.kind.is_empty() {
-            !matches!(event.kind, LabEventKind::WireMessage(_))
-        } else {
-            args.kind
-                .iter()
-                .any(|word| matches_kind(&kind, word) || of_wire(word))
-        };
+    let mut duplicates = DuplicateFilter::default();
+    let mut wanted = |event: &LabEvent| {
+        let by_kind = has_wanted_kind(event, &args.kind, duplicates.admit(event));
         let by_node = nodes.is_empty()
             || event
                 .node
@@ -88,6 +83,54 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
     past.sort_by_key(|event| event.t_us);
     past.iter().for_each(show);
     Ok(Exit::Ok)
+}
+
+/// Returns true if `--kind` selects the event. Only `wire` selects one that is not new.
+fn has_wanted_kind(event: &LabEvent, filters: &[String], is_new: bool) -> bool {
+    if filters.is_empty() {
+        // There are many wire messages, so they are shown only on request.
+        return is_new && !matches!(event.kind, LabEventKind::WireMessage(_));
+    }
+    let kind = event.kind_name();
+    filters.iter().any(|word| {
+        is_new && matches_kind(&kind, word) || word == "wire" && event.src == EventSource::Wire
+    })
+}
+
+/// Filter for the steps of an election, which both a server and its decoded packets report.
+#[derive(Debug, Default)]
+struct DuplicateFilter {
+    /// The nodes whose current process has an event feed.
+    nodes_with_feed: BTreeSet<NodeId>,
+    elected: BTreeSet<(NodeId, i64)>,
+}
+
+impl DuplicateFilter {
+    /// Records the event, and returns false if another source reports the same step.
+    fn admit(&mut self, event: &LabEvent) -> bool {
+        use LabEventKind as K;
+        let Some(node) = event.node else { return true };
+        if event.src == EventSource::Zkd {
+            self.nodes_with_feed.insert(node);
+        }
+        match event.kind {
+            K::NodeSpawned { .. } => {
+                self.nodes_with_feed.remove(&node);
+                true
+            }
+            // A leader can be killed before it reports its election, so the first source counts.
+            K::LeaderElected { epoch } => self.elected.insert((node, epoch)),
+            K::ElectionStarted { .. }
+            | K::ElectionVote { .. }
+            | K::ElectionEnded { .. }
+            | K::EpochProposed { .. }
+            | K::EpochAcked { .. }
+            | K::FirstCommit { .. } => {
+                event.src != EventSource::Wire || !self.nodes_with_feed.contains(&node)
+            }
+            _ => true,
+        }
+    }
 }
 
 /// Returns the lab's events so far, in the order in which they were recorded.
@@ -274,4 +317,35 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
 
 fn describe_fault_toggle(id: &str, on: bool) -> String {
     format!("{id} {}", if on { "activated" } else { "deactivated" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_step_of_an_election_is_admitted_once() {
+        let mut filter = DuplicateFilter::default();
+        let mut admit = |src, kind| {
+            filter.admit(&LabEvent {
+                v: 1,
+                seq: 1,
+                t_us: 0,
+                lab: String::new(),
+                node: Some(NodeId(1)),
+                src,
+                kind,
+            })
+        };
+        let acked = || LabEventKind::EpochAcked { epoch: 2 };
+        let elected = || LabEventKind::LeaderElected { epoch: 2 };
+        assert!(admit(EventSource::Zkd, acked()) && !admit(EventSource::Wire, acked()));
+        assert!(admit(EventSource::Wire, elected()) && !admit(EventSource::Zkd, elected()));
+        // The node restarts as Apache ZooKeeper, which has no feed.
+        assert!(admit(
+            EventSource::Proc,
+            LabEventKind::NodeSpawned { pid: 2 }
+        ));
+        assert!(admit(EventSource::Wire, acked()));
+    }
 }

@@ -1,4 +1,6 @@
-//! `zklab report`: writes HTML, JUnit and Markdown reports of finished runs.
+//! `zklab report`: writes HTML, JUnit and Markdown reports of finished runs or a running lab.
+
+mod live;
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -21,6 +23,9 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError
     if !args.compare.is_empty() {
         return compare_runs(context, args);
     }
+    if args.runs.is_empty() {
+        return report_running_lab(context, args);
+    }
     let (mut dirs, mut discarded) = (Vec::new(), DiscardedRuns::default());
     for path in &args.runs {
         let gone = discarded_runs(path);
@@ -34,19 +39,46 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError
         discarded.interrupted |= gone.interrupted;
     }
     if args.md {
-        let folders: Result<Vec<RunData>, LabError> =
-            dirs.iter().map(|dir| RunData::read(dir)).collect();
-        let text = markdown(&folders?);
-        context
-            .out
-            .json(&json!({"v": 1, "cmd": "report", "markdown": text}));
-        context.out.line(text.trim_end());
+        let kept = dirs.iter().map(|dir| RunData::read(dir));
+        let others = discarded.runs.iter().cloned();
+        let all = kept.chain(others.map(|run| {
+            Ok(RunData {
+                run,
+                ..RunData::default()
+            })
+        }));
+        print_markdown(context, &all.collect::<Result<Vec<_>, _>>()?);
     }
     if let Some(name) = &args.junit {
         write_junit(context, name, &dirs, &discarded)?;
     }
     if args.html.is_some() || (!args.md && args.junit.is_none()) {
         write_pages(context, args, &dirs, discarded)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn print_markdown(context: &Context, runs: &[RunData]) {
+    let (out, text) = (&context.out, markdown(runs));
+    out.json(&json!({"v": 1, "cmd": "report", "markdown": text}));
+    out.line(text.trim_end());
+}
+
+fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
+    let (out, lab) = (&context.out, live::collect(context)?);
+    if args.md {
+        print_markdown(context, std::slice::from_ref(&lab));
+    }
+    if args.html.is_some() || !args.md {
+        let paths = OutputPaths::of(args, true);
+        let dir = paths.dir.unwrap_or_default();
+        std::fs::create_dir_all(&dir).doing(|| format!("cannot create {}", dir.display()))?;
+        let default = dir.join(format!("lab-{}.html", context.lab));
+        let file = paths.single_report_file.unwrap_or(default);
+        run::write(&file, &page(&lab))?;
+        let (run, file) = (&lab.run, file.display().to_string());
+        out.json(&json!({"v": 1, "cmd": "report", "lab": context.lab, "html": file}));
+        out.line(&format!("{}: {}  → {file}", run.name, run.message));
     }
     Ok(Exit::Ok)
 }

@@ -160,7 +160,8 @@ fn run_and_report_cases(
     }
     let pages = options.html.as_ref().unwrap_or(&home);
     let compared = write_comparisons(context, comparable, pages)?;
-    if !is_single {
+    // The summary is the only record of a case whose run directory was not kept.
+    if !is_single || !summary.cases.is_empty() && RunDir::open(&home).is_err() {
         RunDir::create(&home)?.write_json("summary.json", &summary)?;
     }
     if !is_single || options.html.is_some() {
@@ -224,7 +225,8 @@ fn servers(names: &[String]) -> Result<Vec<ServerSelection>, LabError> {
         .collect()
 }
 
-/// Fails because no case can run. Still writes the JUnit report if the cause is the host.
+/// Fails because no case can run. Still writes the summary and the JUnit report if
+/// the cause is the host.
 fn fail_all_unsupported(
     unsupported: &[QueuedCase],
     args: &RunArgs,
@@ -243,7 +245,23 @@ fn fail_all_unsupported(
             .filter_map(|one| report_entry(one, options));
         page::write(name, &page::junit(&entries.collect::<Vec<_>>()))?;
     }
+    if why.exit != Exit::Usage {
+        let record =
+            |one: &QueuedCase| Some(one.case.skipped_record(&one.unsupported.as_ref()?.cause));
+        let summary = Summary {
+            v: 1,
+            cases: unsupported.iter().filter_map(record).collect(),
+            skipped: unsupported.len(),
+            ..Summary::default()
+        };
+        save_summary(&args.runs, &summary)?;
+    }
     Err(nothing_started_error(&case.plan.file, why))
+}
+
+/// Saves a summary in a new directory under `runs`, where `zklab report` finds its cases.
+pub(super) fn save_summary(runs: &Path, summary: &Summary) -> Result<(), LabError> {
+    RunDir::create(&create_invocation_dir(runs, None)?)?.write_json("summary.json", summary)
 }
 
 /// Builds the entry of a case for the JUnit report and the index. Returns `None` if the case ran
@@ -496,10 +514,6 @@ fn run_queue(
         lock(&work.running).remove(&case.folder);
         let has_run = queued.unsupported.is_none();
         let failed = count_verdict(&mut summary, record.verdict, has_run, options);
-        progress.advance(&format!(
-            "{} passed, {} failed, {} skipped",
-            summary.passed, summary.failed, summary.skipped
-        ));
         if has_run {
             write_page(&record, &case.folder, options);
         }
@@ -518,6 +532,7 @@ fn run_queue(
             checks: Vec::new(),
             ..record
         });
+        progress.advance(&report::totals(&summary));
     }
     if options.deadline_us.is_some() && !work.stop.load(Ordering::Relaxed) {
         summary.left_out = usize::try_from(lock(&work.queue).remaining()).unwrap_or(usize::MAX);

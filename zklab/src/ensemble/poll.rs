@@ -27,6 +27,8 @@ pub(crate) struct PollHistory {
     role: Option<Role>,
     /// The newest epoch in which the process was seen to lead, or 0.
     led_epoch: i64,
+    /// The newest epoch in which the process was seen to serve, or 0.
+    served_epoch: i64,
 }
 
 impl PollHistory {
@@ -39,8 +41,16 @@ impl PollHistory {
     ) -> Vec<LabEventKind> {
         let previous = self.role.replace(role);
         let is_elected = role == Role::Leader && epoch > self.led_epoch;
+        let is_new_epoch = epoch > self.served_epoch;
+        self.served_epoch = self.served_epoch.max(epoch);
         if previous == Some(role) && !is_elected {
-            return Vec::new();
+            // A learner's zxid shows the new epoch only after that epoch's first write.
+            let serves = is_new_epoch && role != Role::Looking;
+            return Vec::from_iter(serves.then_some(LabEventKind::NodeServing {
+                role,
+                epoch,
+                zxid,
+            }));
         }
         let mut events = Vec::new();
         // A whole election can fit between two polls.
@@ -126,5 +136,8 @@ mod tests {
         assert_eq!(poll(Role::Looking, 0), "L");
         assert_eq!(poll(Role::Leader, 2), "S", "only a poll had timed out");
         assert_eq!(poll(Role::Leader, 3), "LES");
+        assert_eq!(poll(Role::Follower, 3), "LS");
+        assert_eq!(poll(Role::Follower, 4), "S", "the first write of the epoch");
+        assert_eq!(poll(Role::Follower, 4), "");
     }
 }

@@ -218,14 +218,20 @@ pub async fn inject_link_fault(
     emulator(ensemble)?;
     let resolver = SelectorResolver::new(ensemble, selectors).await;
     let links = resolver.all_links(selectors)?;
-    let what = match (&spec.profile, &spec.trace) {
-        (None, None) => format!("link set {}", selectors.join(" ")),
-        _ => format!("link set {} ({})", selectors.join(" "), spec.brief()),
-    };
+    let nodes = endpoint_nodes(ensemble, &links);
+    let mut what = format!("link set {}", selectors.join(" "));
+    if let [node] = nodes[..]
+        && !what.contains(&node.to_string())
+    {
+        what += &format!(" ({node})");
+    }
+    if spec.profile.is_some() || spec.trace.is_some() {
+        what += &format!(" ({})", spec.brief());
+    }
     let fault = ensemble
         .new_fault(FaultKind::Link, what)
         .brief(spec.brief())
-        .on_nodes(endpoint_nodes(ensemble, &links))
+        .on_nodes(nodes)
         .on_links(link_names(ensemble, &links));
     let mut layer = FaultLayer::new(fault.id.clone(), &links, LinkEffect::Set(spec.change));
     let matrix = emulator(ensemble)?.matrix();
@@ -393,11 +399,30 @@ pub async fn link_status_report(
     })
 }
 
-/// Returns the nodes at either end of these links, sorted by id.
+/// Returns the nodes that a fault on these links is attributed to, sorted by id.
 pub(super) fn endpoint_nodes(lab: &Ensemble, links: &[LinkEnds]) -> Vec<NodeId> {
-    let is_end = |node: usize| links.iter().any(|(a, b)| *a == node || *b == node);
-    let nodes = lab.ids().into_iter();
-    nodes.filter(|id| is_end(id.index())).collect()
+    targeted_nodes(&lab.ids(), links)
+}
+
+/// Returns the nodes whose links to all other nodes are affected, if that accounts for every link.
+/// Otherwise returns the nodes at either end of a link.
+fn targeted_nodes(nodes: &[NodeId], links: &[LinkEnds]) -> Vec<NodeId> {
+    let is_end = |id: &NodeId, (from, to): &LinkEnds| [*from, *to].contains(&id.index());
+    let are_linked =
+        |a: &NodeId, b: &NodeId| links.iter().any(|link| is_end(a, link) && is_end(b, link));
+    let all = || nodes.iter().copied();
+    let targets: Vec<_> = all()
+        .filter(|id| nodes.iter().all(|other| are_linked(id, other)))
+        .collect();
+    if links
+        .iter()
+        .all(|link| targets.iter().any(|id| is_end(id, link)))
+    {
+        return targets;
+    }
+    all()
+        .filter(|id| links.iter().any(|link| is_end(id, link)))
+        .collect()
 }
 
 pub(super) fn fault_report(
@@ -598,4 +623,27 @@ fn parse_link_change(words: &[&str]) -> Result<LinkChange, StepParseError> {
     change.apply(&mut link);
     link.check().map_err(StepParseError::new)?;
     Ok(change)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fault_on_the_links_of_some_nodes_targets_only_those() {
+        let all = [0, 1, 2, 3, 4];
+        let targets = |links: Vec<LinkEnds>| -> Vec<usize> {
+            let nodes = targeted_nodes(&all.map(NodeId::from_index), &links);
+            nodes.iter().map(|id| id.index()).collect()
+        };
+        for node in all {
+            assert_eq!(targets(partition::between(&[node], &all)), [node]);
+            assert_eq!(targets(partition::one_way(&all, &[node])), [node]);
+            assert_eq!(targets(vec![(HOST_CLIENTS_ENDPOINT, node)]), [node]);
+        }
+        assert_eq!(targets(partition::between(&[1, 3], &all)), [1, 3]);
+        assert_eq!(targets(partition::between(&[0], &[2])), [0, 2]);
+        assert_eq!(targets(partition::between(&[0, 1], &[2, 3, 4])), all);
+        assert_eq!(targets(partition::between_all(&all)), all);
+    }
 }

@@ -82,6 +82,13 @@ pub struct Reelection {
     /// Durations according to the servers' event feeds, if they have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed_ms: Option<Phases>,
+    /// Time from the kill until every surviving server was synchronized with the new leader and
+    /// serving. `None` if one of them was not in time.
+    #[serde(default)]
+    pub(crate) converged_ms: Option<f64>,
+    /// The surviving servers that did not join the new leader in time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_converged: Vec<NodeId>,
     /// Number of election rounds.
     pub rounds: u64,
     /// Number of notifications that the winner received.

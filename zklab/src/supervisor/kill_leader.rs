@@ -23,12 +23,10 @@ use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelect
 
 /// Maximum time to wait for the clients' first acknowledged write, before any kill.
 const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time for all clients to recover after the first one has.
+/// Maximum time for all clients and servers to recover after the first client has.
 const ALL_CLIENTS_RECOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for a restarted server to serve.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time to wait for the last events of an election to arrive.
-const LAST_EVENTS_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Kills the leader the requested number of times.
 ///
@@ -173,6 +171,7 @@ async fn kill_once(
         .await;
     let tally = clients.stats();
     let seq = ensemble.journal.last_seq();
+    let survivors = serving_nodes_except(ensemble, victim);
     let at = format_utc_time_of_day();
     let (killed_us, fault_id) = kill_node(lab, victim, request).await?;
     let timeout = Duration::from_millis(request.timeout_ms);
@@ -181,16 +180,12 @@ async fn kill_once(
         .await
         .ok_or_else(|| no_write_error(victim, timeout))?;
     let new_epoch = Zxid(ack.zxid.0).epoch().0;
-    // The client's acknowledgement can arrive before the last lines of the event feeds.
-    ensemble
-        .wait_until(Instant::now() + LAST_EVENTS_TIMEOUT, |lab| {
-            lab.serving_leader()
-                .is_some_and(|(_, view)| view.epoch == new_epoch)
-        })
-        .await;
+    let deadline = Instant::now() + ALL_CLIENTS_RECOVER_TIMEOUT;
     clients
-        .wait_for_all_acks_after_epoch(old_epoch, Instant::now() + ALL_CLIENTS_RECOVER_TIMEOUT)
+        .wait_for_all_acks_after_epoch(old_epoch, deadline)
         .await;
+    // The clients' acknowledgements can arrive before the last lines of the event feeds.
+    let converged = await_convergence(ensemble, &survivors, new_epoch, deadline).await;
     let events = ensemble.journal.after(seq);
     let new_leader = waterfall::leader_of_epoch(new_epoch, &events)
         .or_else(|| waterfall::last_leader(&events).map(|(node, _)| node))
@@ -203,9 +198,7 @@ async fn kill_once(
         ack_t_us: ensemble.journal.since_start(ack.at_us),
         new_leader,
     };
-    let (ms_from, feed_ms, details) = choose_phase_timings(&kill, &events);
-    let (phases, notes, rounds, votes) = details;
-    let stall_us = lab.stall.longest_stall_us(killed_us, ack.at_us);
+    let (ms_from, feed_ms, (phases, notes, rounds, votes)) = choose_phase_timings(&kill, &events);
     let pause_us = ack.at_us - killed_us;
     let lost_us = lab.stall.lost_since(killed_us).total_us(&(0..pause_us));
     let reelection = Reelection {
@@ -221,12 +214,17 @@ async fn kill_once(
         ms: phases,
         ms_from,
         feed_ms,
+        converged_ms: converged
+            .as_ref()
+            .ok()
+            .map(|at_us| ms(at_us.saturating_sub(killed_us))),
+        not_converged: converged.err().unwrap_or_default(),
         rounds,
         votes,
         first_write_zxid: ack.zxid,
         clients: clients.stats().since(&tally),
         felt: clients.impact(victim),
-        host_stall_max_ms: ms(stall_us),
+        host_stall_max_ms: ms(lab.stall.longest_stall_us(killed_us, ack.at_us)),
         notes,
         failed_attempts: waterfall::explain_failed_epochs(old_epoch, new_epoch, &events),
         verdict: budget_verdict(request.budget_ms, pause_us, lost_us).to_string(),
@@ -236,6 +234,39 @@ async fn kill_once(
         heal_kill_and_await_serving(lab, victim, fault_id, left_ms).await?;
     }
     Ok(reelection)
+}
+
+/// Returns the nodes other than `victim` that serve and are not paused.
+fn serving_nodes_except(ensemble: &Ensemble, victim: NodeId) -> Vec<NodeId> {
+    let mut views = ensemble.reported_states();
+    views.retain(|(id, view)| {
+        *id != victim && view.serving && view.process.is_some_and(|process| !process.is_stopped())
+    });
+    views.into_iter().map(|(id, _)| id).collect()
+}
+
+/// Waits until the nodes serve in `epoch`, and returns when the last one started to. Fails with the
+/// nodes that do not by the deadline.
+async fn await_convergence(
+    ensemble: &Ensemble,
+    nodes: &[NodeId],
+    epoch: i64,
+    deadline: Instant,
+) -> Result<u64, Vec<NodeId>> {
+    let is_behind = |id: &NodeId| {
+        let view = ensemble.reported_state(*id);
+        !view.serving || view.epoch < epoch
+    };
+    if !ensemble
+        .wait_until(deadline, |_| !nodes.iter().any(is_behind))
+        .await
+    {
+        return Err(nodes.iter().copied().filter(is_behind).collect());
+    }
+    let times = nodes
+        .iter()
+        .map(|id| ensemble.reported_state(*id).serving_us);
+    Ok(times.max().unwrap_or(0))
 }
 
 /// Kills a node, even if the caller is cancelled meanwhile. Returns the time of the signal and the

@@ -1,15 +1,18 @@
 //! Writes verdicts as JUnit XML: one suite per scenario file, and one test case per seed and
-//! server.
+//! server. CI systems track a test by its name, so names contain neither seeds nor versions.
 //!
 //! JUnit XML has no standard. The output uses the subset that GitLab, GitHub actions and Jenkins
 //! all accept (both the junit step and the xUnit plugin, which validates against `junit-10.xsd`):
 //! counts as attributes, times in seconds, and at most one of `failure`, `error` and `skipped` per
 //! case. These are followed by `system-out`, which holds what would otherwise be properties.
 
+use std::collections::HashMap;
+
 use crate::analysis::witness;
 use crate::report::markup::Markup;
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
+use crate::scenario::spec::matrix;
 
 /// Entry of one run in the JUnit report or the HTML index.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +46,31 @@ impl CaseEntry {
             &self.run.name
         } else {
             &self.run.file
+        }
+    }
+
+    /// Returns the scenario's name with its variant and the kind of server.
+    fn stable_name(&self) -> String {
+        let run = &self.run;
+        let name = match matrix::split_selection(&run.file) {
+            Some((_, variant)) if !run.name.contains(variant) => format!("{}@{variant}", run.name),
+            _ => run.name.clone(),
+        };
+        // The path in `apache:DIR` or that of a binary can contain a version or a build number.
+        let kind = run.server_word.split(':').next();
+        let kind = kind.filter(|kind| !kind.is_empty() && !kind.contains('/'));
+        match kind.or_else(|| run.server.split_whitespace().next()) {
+            Some(kind) => format!("{name} on {kind}"),
+            None => name,
+        }
+    }
+
+    /// Returns the verdict, or `unsupported` if the host cannot run the case.
+    fn result_name(&self) -> &'static str {
+        if self.run.is_unsupported {
+            "unsupported"
+        } else {
+            self.run.outcome.as_str()
         }
     }
 
@@ -88,10 +116,11 @@ impl CaseEntry {
             RunOutcome::Interrupted => Some(("error", "interrupted", run.message.clone())),
             RunOutcome::Inconclusive => {
                 let why = or(&run.message, &host_stall_text(run));
+                let kind = self.result_name();
                 match self.doubt {
-                    InconclusiveMapping::Skipped => Some(("skipped", "", why)),
+                    InconclusiveMapping::Skipped => Some(("skipped", "", format!("{kind}: {why}"))),
                     InconclusiveMapping::Passed => None,
-                    InconclusiveMapping::Failed => Some(("failure", "inconclusive", why)),
+                    InconclusiveMapping::Failed => Some(("failure", kind, why)),
                 }
             }
             RunOutcome::Unknown => Some((
@@ -112,13 +141,17 @@ impl CaseEntry {
             ("seed", run.seed.clone()),
             ("server", run.server.clone()),
             ("net", run.net.clone()),
-            ("verdict", run.outcome.as_str().to_owned()),
+            ("verdict", self.result_name().to_owned()),
             ("repro", run.repro.clone()),
             ("report", self.report.clone().unwrap_or_default()),
             ("host_stall_max_ms", format!("{:.1}", run.host_stall_max_ms)),
         ];
         if let Some(load) = &run.load {
             properties.push(("no_writes_max_ms", format!("{:.1}", load.longest_gap_ms)));
+        }
+        if let Some(recovery) = &run.recovery {
+            properties.push(("elections", recovery.describe_elections()));
+            properties.push(("convergence", recovery.describe_convergence()));
         }
         properties.retain(|(_, value)| !value.is_empty());
         properties
@@ -162,25 +195,28 @@ fn host_stall_text(run: &RunJson) -> String {
     )
 }
 
-/// Renders the runs as JUnit XML. Suites and cases keep their input order.
+/// Renders the runs as JUnit XML. Cases are sorted by suite and seed, and those with the same name
+/// are numbered, so names do not depend on the order in which parallel cases finish.
 #[must_use]
 pub fn junit(cases: &[CaseEntry]) -> String {
-    let mut suites: Vec<(&str, Vec<&CaseEntry>)> = Vec::new();
-    for case in cases {
-        match suites.iter_mut().find(|(name, _)| *name == case.suite()) {
-            Some((_, cases)) => cases.push(case),
-            None => suites.push((case.suite(), vec![case])),
-        }
-    }
+    let mut all: Vec<&CaseEntry> = cases.iter().collect();
+    all.sort_by_key(|&case| (case.suite(), &case.run.seed, &case.run.server_word));
+    let mut counts: HashMap<String, usize> = HashMap::new();
     let mut xml = Markup::default();
     xml.raw("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
-    let all: Vec<&CaseEntry> = cases.iter().collect();
     begin(&mut xml, "testsuites", "zklab", &all, None);
-    for (name, cases) in &suites {
+    for cases in all.chunk_by(|a, b| a.suite() == b.suite()) {
+        let name = cases[0].suite();
         let started = cases[0].run.started.trim_end_matches('Z');
         begin(&mut xml, "testsuite", name, cases, Some(started));
         for case in cases {
-            write_case(&mut xml, case);
+            let mut name = case.stable_name();
+            let count = counts.entry(name.clone()).or_default();
+            *count += 1;
+            if *count > 1 {
+                name += &format!(" #{count}");
+            }
+            write_case(&mut xml, case, &name);
         }
         xml.close("testsuite");
     }
@@ -217,13 +253,8 @@ fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&CaseEntry], started:
     xml.open(tag, &attributes).raw("\n");
 }
 
-fn write_case(xml: &mut Markup, case: &CaseEntry) {
+fn write_case(xml: &mut Markup, case: &CaseEntry, name: &str) {
     let run = &case.run;
-    let name = if run.server.is_empty() {
-        format!("{}/{}", run.name, run.seed)
-    } else {
-        format!("{}/{} on {}", run.name, run.seed, run.server)
-    };
     let time = format!("{:.3}", run.ms / 1000.0);
     xml.open(
         "testcase",
@@ -313,7 +344,11 @@ mod tests {
             "<testsuites name=\"zklab\" tests=\"5\" failures=\"2\" errors=\"1\" time=\"9.050\">"
         ));
         assert_eq!((count(" skipped=\"1\""), count("<propert")), (1, 0));
-        assert!(xml.contains("<skipped message=\"host stall 349 ms &gt; margin 100 ms\"/>"));
+        assert!(
+            xml.contains(
+                "<skipped message=\"inconclusive: host stall 349 ms &gt; margin 100 ms\"/>"
+            )
+        );
         assert!(xml.contains("<failure type=\"zxid-order\" "));
         assert!(xml.contains("<error type=\"env\" message=\"no binary zkd\">"));
     }
@@ -350,5 +385,24 @@ mod tests {
             failed.details()[..2],
             ["cause: n1 forgot it", "reads: /a is old"]
         );
+    }
+
+    #[test]
+    fn names_are_unique_and_independent_of_seeds_versions_and_order() {
+        let names = |cases: &[CaseEntry]| -> Vec<String> {
+            let xml = junit(cases);
+            let tags = xml.split("<testcase name=\"").skip(1);
+            tags.map(|tag| tag.split('"').next().unwrap().to_owned())
+                .collect()
+        };
+        let mut later = cases();
+        later.reverse();
+        for case in &mut later {
+            case.run.seed.replace_range(..2, "11");
+            case.run.server = "zkd 9.9.9".to_owned();
+            case.run.server_word = "/builds/17/zkd".to_owned();
+        }
+        assert_eq!(names(&later), names(&cases()));
+        assert_eq!(names(&later)[1..3], ["swarm on zkd", "swarm on zkd #2"]);
     }
 }

@@ -2,11 +2,14 @@
 //! table.
 
 use super::html::{ComparisonRow, rows, titles};
+use super::{describe_networks, format_totals};
+use crate::analysis::elections::ElectionOutcome;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::analysis::{rule_text, time_text};
 use crate::scenario::artifacts::read::{RunData, RunOutcome};
+use crate::scenario::artifacts::recovery::Recovery;
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
 fn cell(text: &str) -> String {
@@ -27,9 +30,15 @@ fn code(text: &str) -> String {
 /// Renders a table of the runs, followed by the details of each run that did not pass.
 #[must_use]
 pub fn markdown(runs: &[RunData]) -> String {
-    let mut text = String::from(
-        "| verdict | scenario | seed | server | longest write pause | reason |\n\
-         |---|---|---|---|---|---|\n",
+    if let [lab] = runs
+        && lab.run.is_live()
+    {
+        return running_lab(lab);
+    }
+    let mut text = format!(
+        "{}\n\n| verdict | scenario | seed | server | longest write pause | elections \
+         | convergence | reason |\n|---|---|---|---|---|---|---|---|\n",
+        totals(runs)
     );
     for folder in runs {
         let run = &folder.run;
@@ -37,24 +46,82 @@ pub fn markdown(runs: &[RunData]) -> String {
         let gap = load.map_or("–".to_owned(), |load| {
             format!("{:.0} ms", load.longest_gap_ms)
         });
+        let recovery = |describe: fn(&Recovery) -> String| {
+            run.recovery.as_ref().map_or("–".to_owned(), describe)
+        };
         let mark = match run.outcome {
             RunOutcome::Pass => "✅",
+            RunOutcome::Inconclusive if run.is_unsupported => "⏭️",
             RunOutcome::Inconclusive => "⚪",
             _ => "❌",
         };
         text.push_str(&format!(
-            "| {mark} {} | {} | {} | {} | {gap} | {} |\n",
+            "| {mark} {} | {} | {} | {} | {gap} | {} | {} | {} |\n",
             run.title(),
             cell(&run.name),
             cell(&run.seed),
             cell(&run.server),
+            recovery(Recovery::describe_elections),
+            recovery(Recovery::describe_convergence),
             cell(&run.message),
         ));
     }
     for folder in runs {
-        if folder.run.outcome != RunOutcome::Pass {
+        if folder.run.outcome != RunOutcome::Pass && !folder.run.is_unsupported {
             text.push_str(&failure_details(folder));
         }
+    }
+    text
+}
+
+/// Returns the number of runs with each kind of result, and the kind of network.
+fn totals(runs: &[RunData]) -> String {
+    let runs = || runs.iter().map(|folder| &folder.run);
+    let count = |outcome| runs().filter(|run| run.outcome == outcome).count();
+    let (passed, open) = (count(RunOutcome::Pass), count(RunOutcome::Inconclusive));
+    let skipped = runs().filter(|run| run.is_unsupported).count();
+    let text = format_totals(
+        passed,
+        runs().len() - passed - open,
+        skipped,
+        open - skipped,
+    );
+    match describe_networks(runs().map(|run| run.net.as_str())) {
+        Some(network) => format!("**{text}**, {}", cell(&network)),
+        None => format!("**{text}**"),
+    }
+}
+
+/// Renders the faults and elections of a running lab in time order.
+fn running_lab(lab: &RunData) -> String {
+    let (run, timeline) = (&lab.run, RunTimeline::of(lab));
+    let mut rows = Vec::new();
+    for fault in &timeline.faults {
+        let end = if fault.stands {
+            "still active".to_owned()
+        } else {
+            format!("until {}", time_text::format_time_since_start(fault.to_us))
+        };
+        rows.push((fault.from_us, format!("{}, {end}", fault.name())));
+    }
+    for election in &timeline.elections {
+        if let ElectionOutcome::Won {
+            leader,
+            epoch,
+            at_us,
+        } = &election.end
+        {
+            rows.push((*at_us, format!("{leader} became leader of epoch {epoch}")));
+        }
+    }
+    rows.sort();
+    let mut text = format!(
+        "**{}**, {}, network {}: {}\n\n| time | event |\n|---|---|\n",
+        run.name, run.server, run.net, run.message
+    );
+    for (at_us, event) in rows {
+        let time = time_text::format_time_since_start(at_us);
+        text.push_str(&format!("| {time} | {} |\n", cell(&event)));
     }
     text
 }

@@ -12,6 +12,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
@@ -63,6 +64,26 @@ pub fn read_root_cause(dir: &Path) -> Option<String> {
 pub fn cause_of(folder: &RunData) -> Option<String> {
     let analysis = crate::analysis::root_cause::RootCause::of(folder, &RunTimeline::of(folder));
     analysis.cause_sentence().map(ToOwned::to_owned)
+}
+
+/// Names the kinds of network that some runs used, such as `network tun`.
+pub(crate) fn describe_networks<'a>(kinds: impl Iterator<Item = &'a str>) -> Option<String> {
+    let kinds: BTreeSet<&str> = kinds.filter(|kind| !kind.is_empty()).collect();
+    (!kinds.is_empty()).then(|| format!("network {}", Vec::from_iter(kinds).join(" and ")))
+}
+
+/// Formats the number of cases with each kind of result.
+pub(crate) fn format_totals(
+    passed: usize,
+    failed: usize,
+    skipped: usize,
+    inconclusive: usize,
+) -> String {
+    let text = format!("{passed} passed, {failed} failed, {skipped} skipped");
+    match inconclusive {
+        0 => text,
+        count => format!("{text}, {count} inconclusive"),
+    }
 }
 
 /// Writes `text` to a file.

@@ -163,7 +163,7 @@ fn timeline_has_lanes_faults_and_elections() {
         .iter()
         .map(|election| matches!(election.end, ElectionOutcome::Won { .. }))
         .collect();
-    assert_eq!(ends, [true, true, true, false], "the last joins a leader");
+    assert_eq!(ends, [true, true, false, true, false], "old leaders rejoin");
 }
 
 #[test]
@@ -346,4 +346,48 @@ fn markdown_names_rule_and_evidence() {
     assert!(text.contains("| ❌ Server bug | isolate and pause | 8f21d1 | zkd 0.1.0 | 1213 ms |"));
     assert!(text.contains("**session-fifo** the session had seen"));
     assert!(text.contains("- `op 4635  client 4  at n1  get /load-0000000001/e/5"));
+}
+
+#[test]
+fn each_election_is_listed_once_at_any_pace_and_a_rejoin_is_none() {
+    for step_us in [100, 5_000, 40_000, 200_000] {
+        let mut run = RunData::default();
+        for epoch in 1..=4 {
+            for (node, src, kind) in [
+                ("n1", "zkd", "election.started"),
+                ("n1", "wire", "leader.elected"),
+                ("n1", "zkd", "leader.elected"),
+                ("n1", "zkd", "node.serving"),
+                ("n2", "zkd", "election.started"),
+                ("n2", "zkd", "node.serving"),
+            ] {
+                let t_us = run.events.len() * step_us;
+                run.events.push(RecordedEvent::from_json(
+                    json!({"t_us": t_us, "node": node, "src": src, "kind": kind, "epoch": epoch}),
+                ));
+            }
+        }
+        let text = page(&run);
+        let (elections, rejoins) = text.split_once("Rejoins and votes").unwrap();
+        let counts = [
+            elections.matches("href=\"#election-").count(),
+            elections.matches("n1 entered LOOKING; n1 became").count(),
+            rejoins.matches("n2 entered LOOKING; rejoined").count(),
+        ];
+        assert_eq!(counts, [4; 3], "events {step_us} µs apart");
+    }
+}
+
+#[test]
+fn changed_fault_ends_with_its_heal() {
+    let event =
+        |(t_us, kind)| RecordedEvent::from_json(json!({"t_us": t_us, "kind": kind, "id": "l1"}));
+    let timeline = RunTimeline::of(&RunData {
+        events: [(1, "fault.on"), (2, "fault.on"), (3, "fault.off")]
+            .map(event)
+            .into(),
+        ..RunData::default()
+    });
+    let spans = timeline.faults.iter().map(|one| (one.from_us, one.to_us));
+    assert_eq!(Vec::from_iter(spans), [(1, 2), (2, 3)]);
 }

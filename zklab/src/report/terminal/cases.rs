@@ -39,6 +39,9 @@ pub fn case(out: &Printer, record: &RunRecord) {
         "cause": cause,
         "witness": witness,
         "proof": proof,
+        "unsupported": record.is_unsupported(),
+        "net": (!record.is_unsupported()).then_some(&record.net),
+        "recovery": record.recovery,
         "faults": record.faults,
         "ops": record.load.ops,
         "worst_gap_ms": record.load.longest_gap_ms,
@@ -47,6 +50,10 @@ pub fn case(out: &Printer, record: &RunRecord) {
         "folder": record.folder,
         "repro": record.repro,
     }));
+    print_verdict(out, record, cause.as_deref(), &proof);
+}
+
+fn print_verdict(out: &Printer, record: &RunRecord, cause: Option<&str>, proof: &[String]) {
     let paint = out.paint;
     let mut label = record.label();
     if record.server_word != "zkd" {
@@ -68,13 +75,24 @@ pub fn case(out: &Printer, record: &RunRecord) {
         )),
         Verdict::Inconclusive => out.line(&format!(
             "  {} {label}  {}",
-            paint.yellow("SKIP"),
+            paint.yellow(if record.is_unsupported() {
+                "SKIP"
+            } else {
+                "INCONCLUSIVE"
+            }),
             record.message
         )),
-        _ => failed(out, record, &label, cause.as_deref(), &proof),
+        _ => return failed(out, record, &label, cause, proof),
     }
+    print_recovery(out, record);
     if record.verdict == Verdict::Pass && !record.message.is_empty() {
         out.line(&format!("       {}", record.message));
+    }
+}
+
+fn print_recovery(out: &Printer, record: &RunRecord) {
+    if let Some(recovery) = &record.recovery {
+        out.line(&format!("       {recovery}"));
     }
 }
 
@@ -109,6 +127,7 @@ fn failed(out: &Printer, record: &RunRecord, label: &str, cause: Option<&str>, p
     if !faults.is_empty() {
         out.line(&format!("       faults: {}", faults.join(" · ")));
     }
+    print_recovery(out, record);
     // `replay` runs in a lab, so it does not reproduce a run on a cluster.
     let reproduce = match record.net.as_str() {
         KUBERNETES_NETWORK => record.repro.clone(),
@@ -127,6 +146,7 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         .iter()
         .map(|case| case.host_stall_max_ms)
         .fold(0.0, f64::max);
+    let (unsupported, inconclusive) = summary.unsupported_and_inconclusive();
     out.json(&json!({
         "v": 1,
         "kind": "summary",
@@ -134,13 +154,18 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         "passed": summary.passed,
         "failed": summary.failed,
         "skipped": summary.skipped,
+        "unsupported": unsupported,
+        "inconclusive": inconclusive,
         "left_out": summary.left_out,
         "host_stall_max_ms": stall,
         "ms": summary.ms,
     }));
     let count = summary.cases.len();
+    let ran = summary.cases.iter().filter(|case| !case.is_unsupported());
+    let network = run::describe_networks(ran.map(|case| case.net.as_str()));
+    let network = network.map_or_else(String::new, |text| format!(", {text}"));
     out.line(&format!(
-        "{count} {} in {}, {jobs} {}, host stall max {}",
+        "{count} {} in {}, {jobs} {}{network}, host stall max {}",
         if count == 1 { "case" } else { "cases" },
         format_ms(summary.ms),
         if jobs == 1 { "job" } else { "jobs" },
@@ -150,10 +175,13 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         0 => String::new(),
         count => format!(", {count} not started (time budget)"),
     };
-    out.line(&format!(
-        "{} passed, {} failed, {} skipped{left_out}",
-        summary.passed, summary.failed, summary.skipped
-    ));
+    out.line(&format!("{}{left_out}", totals(summary)));
+}
+
+/// Formats the number of cases with each kind of result.
+pub(crate) fn totals(summary: &Summary) -> String {
+    let (unsupported, inconclusive) = summary.unsupported_and_inconclusive();
+    run::format_totals(summary.passed, summary.failed, unsupported, inconclusive)
 }
 
 /// Prints the comparison of one plan on several servers, and the path of the HTML report.

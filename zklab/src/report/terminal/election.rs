@@ -1,6 +1,8 @@
 //! Terminal output for `kill-leader`: a waterfall chart of one failover, or a table and summary of
 //! several.
 
+use std::collections::BTreeSet;
+
 use crate::event::EventSource;
 use crate::load::writers::WriterStats;
 use crate::observe::waterfall::{Reelection, join_names};
@@ -68,6 +70,7 @@ pub fn waterfall(out: &Printer, failover: &Reelection) -> String {
         paint.green(&failover.new_leader.to_string()),
         paint.bold(&format!("{:.1} ms", failover.ms.no_writes)),
     ));
+    lines.push(recovery(std::slice::from_ref(failover)));
     lines.push(format_writer_stats(&failover.clients));
     lines.push(client_impact(std::slice::from_ref(failover)));
     lines.push(stall(failover));
@@ -93,6 +96,35 @@ fn feed_discrepancy_line(failover: &Reelection) -> Option<String> {
     });
     let differing: Vec<String> = differing.collect();
     (!differing.is_empty()).then(|| format!("server-reported: {}", differing.join(", ")))
+}
+
+/// Formats the elections and epochs of at least one kill, and how fast the servers converged.
+fn recovery(kills: &[Reelection]) -> String {
+    let text = format!(
+        "{}, epoch {} → {}",
+        count_with_noun(kills.len() as u64, "election"),
+        kills[0].old_epoch,
+        kills[kills.len() - 1].new_epoch
+    );
+    let behind: BTreeSet<_> = kills.iter().flat_map(|kill| &kill.not_converged).collect();
+    if !behind.is_empty() {
+        return format!(
+            "{text}; {} did not converge",
+            join_names(&Vec::from_iter(behind))
+        );
+    }
+    // A lab that an earlier release started does not report the time.
+    match kills
+        .iter()
+        .filter_map(|kill| kill.converged_ms)
+        .reduce(f64::max)
+    {
+        Some(ms) => format!(
+            "{text}; the surviving servers converged within {}",
+            format_ms(ms)
+        ),
+        None => text,
+    }
 }
 
 fn count_with_noun(count: u64, noun: &str) -> String {
@@ -247,6 +279,7 @@ fn summary(out: &Printer, report: &KillReport) {
         format_ms(at(99)),
         format_ms(at(100)),
     ));
+    out.line(&recovery(&report.kills));
     out.line(&format_writer_stats(&report.clients));
     out.line(&client_impact(&report.kills));
 }

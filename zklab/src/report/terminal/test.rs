@@ -237,7 +237,7 @@ fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
             format!("{} the ensemble: {}", mark(out, false), problems.join("; "))
         }
         Verdict::Inconclusive if !is_only_untested => {
-            let mark = out.stderr_colorizer().yellow("SKIP");
+            let mark = out.stderr_colorizer().yellow("INCONCLUSIVE");
             format!("{mark} the ensemble: {}", record.message)
         }
         Verdict::Pass if !record.message.is_empty() => format!("note: {}", record.message),

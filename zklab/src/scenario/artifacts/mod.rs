@@ -8,6 +8,7 @@ pub mod load_series;
 pub(crate) mod output;
 pub mod read;
 pub mod record;
+pub(crate) mod recovery;
 pub(crate) mod timestamp;
 
 use std::fs;

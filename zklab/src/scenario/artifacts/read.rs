@@ -15,6 +15,7 @@ use zkd::ids::Zxid;
 
 use super::load_series::{LoadSeries, WriteGap};
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
+use super::recovery::Recovery;
 use crate::error::{Exit, LabError};
 use crate::event::HexZxid;
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
@@ -23,6 +24,9 @@ use crate::scenario::spec::expect::{ExpectationResult, Timing};
 /// Value of `file` in the `run.json` of a sweep's case. Such a run has no scenario, workload or
 /// record of the servers.
 pub(crate) const SWEEP_FILE_PLACEHOLDER: &str = "(sweep)";
+
+/// Value of `file` in the report of a running lab, which has no scenario and no verdict.
+pub(crate) const LIVE_FILE_PLACEHOLDER: &str = "(running lab)";
 
 /// Verdict of a run, as read from `run.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -145,6 +149,12 @@ pub struct RunJson {
     pub versions: BTreeMap<String, String>,
     /// Description of the host.
     pub machine: String,
+    /// The `--server` value.
+    pub(crate) server_word: String,
+    /// The elections and the convergence.
+    pub(crate) recovery: Option<Recovery>,
+    /// Whether the case did not run because the host lacks a feature.
+    pub(crate) is_unsupported: bool,
 }
 
 /// Formats a JSON value for display: strings without quotes, and null as empty.
@@ -207,13 +217,25 @@ impl RunJson {
         if self.outcome == RunOutcome::Missed && self.expects.iter().any(is_command) {
             return "Test command failed";
         }
-        self.outcome.title()
+        match self.outcome {
+            _ if self.is_unsupported => "Skipped",
+            _ if self.is_live() => "Running",
+            outcome => outcome.title(),
+        }
+    }
+
+    /// Returns true for the report of a running lab.
+    pub(crate) fn is_live(&self) -> bool {
+        self.file == LIVE_FILE_PLACEHOLDER
     }
 
     /// Converts the object in `run.json`. Absent fields get empty values.
     #[must_use]
     pub fn from_json(value: &Value) -> Self {
-        let load = Some(&value["load"]).filter(|load| load.is_object());
+        let is_unsupported = value["verdict"] == "inconclusive" && value["folder"] == "";
+        // A case that did not run has only placeholders for its network and workload.
+        let measured = if is_unsupported { &Value::Null } else { value };
+        let load = Some(&measured["load"]).filter(|load| load.is_object());
         Self {
             name: text(value, "name"),
             file: text(value, "file"),
@@ -223,7 +245,7 @@ impl RunJson {
             lab_start_us: count(value, "lab_start_us"),
             server: text(value, "server"),
             servers: text_map(value, "servers"),
-            net: text(value, "net"),
+            net: text(measured, "net"),
             nodes: count(value, "nodes"),
             observers: count(value, "observers"),
             outcome: RunOutcome::from_name(value["verdict"].as_str().unwrap_or_default()),
@@ -242,6 +264,9 @@ impl RunJson {
             shrink: text(value, "shrink"),
             versions: text_map(value, "versions"),
             machine: text(value, "machine"),
+            server_word: text(value, "server_word"),
+            recovery: serde_json::from_value(value["recovery"].clone()).ok(),
+            is_unsupported,
         }
     }
 
@@ -628,7 +653,9 @@ pub fn discarded_runs(path: &Path) -> DiscardedRuns {
         let cases = list(&summary, "cases").iter().filter(|case| {
             let folder = text(case, "folder");
             let name = Path::new(&folder).file_name();
-            name.is_none_or(|name| !dir.join(name).is_dir())
+            // The rounds of `chaos` are next to the directory of their summary.
+            let is_round = |name| dir.with_file_name(name).join("run.json").is_file();
+            name.is_none_or(|name| !dir.join(name).is_dir() && (dir == path || !is_round(name)))
         });
         discarded.runs.extend(cases.map(RunJson::from_json));
         discarded.interrupted |= dir == path && summary["interrupted"] == true;

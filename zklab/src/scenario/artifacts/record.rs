@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::recovery::Recovery;
 use crate::check::Rule;
 use crate::error::Exit;
 use crate::event::{HexZxid, Role};
@@ -270,6 +271,9 @@ pub struct RunRecord {
     /// Results of the user's programs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub programs: Vec<ProgramResult>,
+    /// The elections and the convergence, if the run got as far as its checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) recovery: Option<Recovery>,
     /// Number of injected faults.
     pub faults: usize,
     /// Short descriptions of the executed steps.
@@ -288,6 +292,12 @@ pub struct RunRecord {
 }
 
 impl RunRecord {
+    /// Returns true if the case did not run because the host lacks a feature. Such a case has no
+    /// run directory.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        self.verdict == Verdict::Inconclusive && self.folder.is_empty()
+    }
+
     /// Describes the missed expectations and incomplete checks, apart from the user's programs.
     pub(crate) fn ensemble_problems(&self) -> Vec<String> {
         let missed = self.expects.iter();
@@ -364,7 +374,7 @@ pub struct Summary {
     pub passed: usize,
     /// Number of cases that failed.
     pub failed: usize,
-    /// Number of inconclusive cases.
+    /// Number of cases without a verdict: inconclusive ones, and those that the host cannot run.
     pub skipped: usize,
     /// Number of cases that were not run because the time budget was used up.
     #[serde(default)]
@@ -374,4 +384,14 @@ pub struct Summary {
     /// Whether the invocation was interrupted. `cases` then lists only the completed ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
+}
+
+impl Summary {
+    /// Splits `skipped` into the cases that the host cannot run and the inconclusive ones.
+    pub(crate) fn unsupported_and_inconclusive(&self) -> (usize, usize) {
+        let unsupported = self.cases.iter().filter(|case| case.is_unsupported());
+        // With `--inconclusive-as fail`, both kinds count as failed.
+        let unsupported = unsupported.count().min(self.skipped);
+        (unsupported, self.skipped - unsupported)
+    }
 }

@@ -20,8 +20,10 @@ use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::record::{
     CheckResult, CheckStatus, LoadRecord, ProgramResult, RunRecord, Verdict,
 };
+use crate::scenario::artifacts::recovery::Recovery;
 use crate::scenario::spec::expect::{self, ExpectationResult, Measurements, Period, Timing};
 use crate::scenario::verdict::slow_host::HostDelays;
+use crate::scenario::verdict::tree_diff::TreeComparison;
 use crate::scenario::verdict::{self, VerdictInputs, exits, resource_exhaustion};
 
 /// The `syncLimit` of a lab, in ticks.
@@ -63,6 +65,7 @@ pub(super) fn evaluate(
         record.checks.push(digest);
     }
     record.checks.extend(log_check);
+    record.recovery = Some(recovery(execution, events));
     record.load = execution.load.as_ref().map(load_record).unwrap_or_default();
     let sessions_lost = apply_canaries(record, run_dir, &history);
     record.expects = expectations(case, execution, &record.load, sessions_lost, events);
@@ -106,6 +109,20 @@ pub(super) fn evaluate(
         let text = format!("{why} ({})", record.message);
         (record.verdict, record.rule, record.message) = (Verdict::Environment, None, text);
     }
+}
+
+fn recovery(execution: &Execution, events: &[LabEvent]) -> Recovery {
+    let (executor, convergence) = (&execution.executor, &execution.convergence);
+    let have_caught_up = convergence
+        .is_fully_healed
+        .then_some(!convergence.is_unrecovered());
+    let (converged, equal_trees) = match convergence.trees {
+        TreeComparison::Equal(_, count) => (have_caught_up, Some(count)),
+        TreeComparison::Different(..) => (Some(false), None),
+        TreeComparison::Unknown => (have_caught_up, None),
+    };
+    let samples = &executor.records().samples;
+    Recovery::new(events, samples, executor.begin_us, converged, equal_trees)
 }
 
 /// Returns the host's condition if it explains every missed expectation.

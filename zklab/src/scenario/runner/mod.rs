@@ -349,6 +349,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         host_busy_percent: None,
         load: LoadRecord::default(),
         programs: Vec::new(),
+        recovery: None,
         faults: 0,
         story: Vec::new(),
         repro,

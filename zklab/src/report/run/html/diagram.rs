@@ -18,7 +18,7 @@ const COLUMN_WIDTH: f64 = 74.0;
 /// Approximate width of one character.
 const CHAR_WIDTH: f64 = 6.6;
 
-/// Writes the section with all elections.
+/// Writes the section with all elections, followed by the votes that produced no new leader.
 pub(super) fn elections_section(page: &mut Markup, timeline: &RunTimeline) {
     if timeline.elections.is_empty() {
         return;
@@ -31,7 +31,11 @@ pub(super) fn elections_section(page: &mut Markup, timeline: &RunTimeline) {
     page.open("section", &[("id", &"elections")]);
     page.element("h2", &[], "Elections and their messages");
     let mut drawn = 0;
-    for (index, election) in timeline.elections.iter().enumerate() {
+    let (won, others): (Vec<_>, Vec<_>) = timeline.elections.iter().partition(|one| one.is_won());
+    for (index, election) in won.iter().chain(&others).enumerate() {
+        if index == won.len() {
+            page.element("h3", &[], "Rejoins and votes without a result");
+        }
         let rows = election.rows.len().min(ROWS_MAX);
         let fits = drawn + rows <= ALL_ROWS_MAX;
         election_details(page, index + 1, election, &nodes, fits);
@@ -92,7 +96,9 @@ fn election_details(
         ],
     );
     page.open("summary", &[]);
-    page.element("b", &[], number);
+    if election.is_won() {
+        page.element("b", &[], number);
+    }
     page.element("time", &[], format_time_since_start(election.from_us));
     page.text(" ").text(summary(election)).close("summary");
     if !election.reason.is_empty() {

@@ -3,6 +3,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use super::super::describe_networks;
 use super::super::junit::CaseEntry;
 use super::format_duration;
 use crate::analysis::{rule_text, time_text};
@@ -49,11 +50,12 @@ pub fn write_index_as(name: &Path, index: &RunIndex) -> Result<(), LabError> {
     super::super::write(name, &index.page(dir))
 }
 
-/// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for passed.
+/// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for skipped, 3 for passed.
 fn section_index(run: &RunJson) -> usize {
     match run.outcome {
         RunOutcome::Bug | RunOutcome::Died | RunOutcome::Missed => 0,
-        RunOutcome::Pass => 2,
+        RunOutcome::Pass => 3,
+        _ if run.is_unsupported => 2,
         _ => 1,
     }
 }
@@ -77,7 +79,7 @@ fn severity_rank(run: &RunJson) -> usize {
 impl RunIndex {
     /// Renders the index, with links relative to `dir`.
     fn page(&self, dir: &Path) -> String {
-        let mut groups: [Vec<&CaseEntry>; 3] = Default::default();
+        let mut groups: [Vec<&CaseEntry>; 4] = Default::default();
         for case in &self.cases {
             groups[section_index(&case.run)].push(case);
         }
@@ -89,7 +91,7 @@ impl RunIndex {
         page::begin(&mut page, &title, "");
         self.header(&mut page, &title, &groups);
         self.comparisons(&mut page, dir);
-        let heads = ["Failed", "No verdict", "Passed"];
+        let heads = ["Failed", "No verdict", "Skipped on this host", "Passed"];
         for (head, cases) in heads.into_iter().zip(&groups) {
             if !cases.is_empty() {
                 self.section(&mut page, head, cases, dir);
@@ -100,10 +102,11 @@ impl RunIndex {
     }
 
     /// Returns the title, such as `2 of 20 runs failed`.
-    fn title(&self, [failed, open, _]: &[Vec<&CaseEntry>; 3]) -> String {
+    fn title(&self, [failed, open, skipped, _]: &[Vec<&CaseEntry>; 4]) -> String {
         let all = self.cases.len();
         let runs = if all == 1 { "run" } else { "runs" };
         match (failed.len(), open.len()) {
+            (0, 0) if !skipped.is_empty() => format!("{} of {all} {runs} skipped", skipped.len()),
             (0, 0) if all == 1 => "The run passed".to_owned(),
             (0, 0) => format!("All {all} runs passed"),
             (0, open) => format!("{open} of {all} {runs} without a verdict"),
@@ -111,13 +114,14 @@ impl RunIndex {
         }
     }
 
-    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 3]) {
+    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 4]) {
         let worst = groups.iter().flatten().next();
+        let label = worst.map_or(RunOutcome::Unknown.title(), |case| case.run.title());
         let worst = worst.map_or(RunOutcome::Unknown, |case| case.run.outcome);
         page.open("header", &[]);
         let class = format!("verdict {}", worst.as_str());
         page.open("p", &[("class", &class)]);
-        page.element("strong", &[], worst.title()).close("p");
+        page.element("strong", &[], label).close("p");
         page.element("h1", &[], title);
         let distinct = |of: fn(&RunJson) -> &String| {
             let mut values: Vec<&str> = self
@@ -134,6 +138,8 @@ impl RunIndex {
         let started = started.filter(|time| !time.is_empty()).min();
         let mut facts = vec![
             distinct(|run| &run.server),
+            describe_networks(self.cases.iter().map(|case| case.run.net.as_str()))
+                .unwrap_or_default(),
             distinct(|run| &run.machine),
             started.map_or(String::new(), |time| time_text::format_utc(time)),
         ];
@@ -188,7 +194,7 @@ impl RunIndex {
             let run = &case.run;
             let class = match section_index(run) {
                 0 => "mark fail",
-                1 => "mark skip",
+                1 | 2 => "mark skip",
                 _ => "mark ok",
             };
             table.row("").cell(class, run.title());

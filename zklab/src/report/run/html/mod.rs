@@ -40,11 +40,11 @@ pub fn page(run_dir: &RunData) -> String {
     let witness = witness::of_run(&run_dir.run, &run_dir.load);
     let run = &run_dir.run;
     let mut page = Markup::default();
-    page::begin(
-        &mut page,
-        &format!("{}: {} ({})", run.title(), run.name, run.seed),
-        "",
-    );
+    let mut title = format!("{}: {}", run.title(), run.name);
+    if !run.seed.is_empty() {
+        title += &format!(" ({})", run.seed);
+    }
+    page::begin(&mut page, &title, "");
     verdict::header(&mut page, run_dir);
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);

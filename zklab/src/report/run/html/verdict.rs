@@ -48,6 +48,9 @@ pub(super) fn header(page: &mut Markup, run_dir: &RunData) {
         let voters = if run.nodes == 1 { "voter" } else { "voters" };
         facts.push(format!("{} {voters}{observers}", run.nodes));
     }
+    if !run.net.is_empty() {
+        facts.push(format!("network {}", run.net));
+    }
     if run.ms > 0.0 {
         facts.push(format!("duration {:.1} s", run.ms / 1e3));
     }
@@ -72,6 +75,8 @@ pub(super) fn verdict_section(
     if run.outcome == RunOutcome::Pass {
         page.element("p", &[], pass_summary(run_dir));
         warn_incomplete(page, run_dir);
+    } else if run.is_live() {
+        page.element("p", &[], format!("{}.", capitalize(&run.message)));
     } else {
         page.element("h2", &[], heading(run.outcome));
         message(page, run_dir);
@@ -100,6 +105,9 @@ pub(super) fn verdict_section(
         if !analysis.steps.is_empty() {
             root_cause::narrative(page, &analysis.steps);
         }
+    }
+    if let Some(recovery) = &run.recovery {
+        page.element("p", &[], capitalize(&format!("{recovery}.")));
     }
     write_reproduce_commands(page, run_dir);
     page.close("section");

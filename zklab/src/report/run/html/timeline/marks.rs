@@ -7,30 +7,26 @@ use crate::analysis::elections::{Election, ElectionOutcome};
 use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::format_coordinate;
 
-/// Draws a line across all lanes for each election.
+/// Draws a line across all lanes for each election that produced a leader.
 pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (f64, f64)) {
     if elections.is_empty() {
         return;
     }
     canvas.draw_row_label("elections", y + 10.0);
     let scale = canvas.scale;
-    for (index, election) in elections.iter().enumerate() {
+    let won = elections.iter().filter_map(|election| match &election.end {
+        ElectionOutcome::Won { leader, epoch, .. } => Some((election, leader, epoch)),
+        ElectionOutcome::Joined | ElectionOutcome::Lost => None,
+    });
+    for (index, (election, leader, epoch)) in won.enumerate() {
         let number = index + 1;
-        let (outcome, class) = match &election.end {
-            ElectionOutcome::Won { leader, epoch, .. } => {
-                (format!("{leader} leads epoch {epoch}"), "won")
-            }
-            ElectionOutcome::Joined => ("a node rejoined the existing leader".to_owned(), "joined"),
-            ElectionOutcome::Lost => ("no leader was elected".to_owned(), "lost"),
-        };
         let title = format!(
-            "election {number} at {}: {outcome}; click to see its messages",
+            "election {number} at {}: {leader} leads epoch {epoch}; click to see its messages",
             format_time_since_start(election.from_us)
         );
         let target = format!("#election-{number}");
-        let class = format!("election {class}");
         let chart = &mut canvas.chart;
-        chart.open("a", &[("href", &target), ("class", &class)]);
+        chart.open("a", &[("href", &target), ("class", &"election won")]);
         let transform = format!(
             "translate({},0)",
             format_coordinate(scale.x(election.from_us))

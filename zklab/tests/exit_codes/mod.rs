@@ -1,0 +1,78 @@
+//! Tests that failed commands do not exit with 0, and that interrupted ones leave no lab.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use super::ScenarioFixture;
+use crate::fixture::{LabFixture, expect_exit};
+
+#[track_caller]
+fn wait_until(what: &str, is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn nodes(lab: &LabFixture, command: &str) -> Vec<Value> {
+    let output: Value = serde_json::from_str(&lab.expect(0, &format!("--json {command}"))).unwrap();
+    output["nodes"].as_array().unwrap().clone()
+}
+
+#[test]
+fn commands_fail_if_their_servers_do_not_start() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 3 --net loopback");
+    lab.expect(0, "kill all");
+    // Without a quorum, a node cannot do more than run.
+    lab.expect(0, "start n1");
+    lab.expect(0, "kill n1");
+    for node in nodes(&lab, "env") {
+        let config = std::path::Path::new(node["config"].as_str().unwrap());
+        let data = config.with_file_name("data").join("version-2");
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::write(data, "not a directory").unwrap();
+    }
+    assert!(lab.expect(6, "heal --wait").contains("exited unexpectedly"));
+    lab.expect(3, "restart all");
+    assert!(lab.expect(3, "start all").contains("failed to start"));
+}
+
+#[test]
+fn load_fails_if_a_server_exits_during_it() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 3 --net loopback");
+    let pid = nodes(&lab, "status")[0]["pid"].as_i64().unwrap();
+    let history = lab.dir.path().join("history.ndjson");
+    let args = format!("load --history {} --for", history.display());
+    let mut load = lab.command(&format!("{args} 3s"));
+    let load = load.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    wait_until("the workload runs", || history.exists());
+    kill(Pid::from_raw(pid.try_into().unwrap()), Signal::SIGKILL).unwrap();
+    let text = expect_exit(6, &args, &load.unwrap().wait_with_output().unwrap());
+    assert!(text.contains("n1 exited unexpectedly"), "{text}");
+    lab.expect(0, &format!("{args} 1500ms"));
+}
+
+#[test]
+fn killed_demo_leaves_no_lab() {
+    let lab = ScenarioFixture::new();
+    let mut demo = lab
+        .fixture
+        .command("demo")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines();
+    let is_up = lines.any(|line| line.unwrap().contains("cli create"));
+    demo.kill().unwrap();
+    demo.wait().unwrap();
+    assert!(is_up);
+    wait_until("the lab has stopped", || lab.labs().is_empty());
+}

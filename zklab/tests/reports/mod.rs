@@ -1,0 +1,121 @@
+//! Tests what the reports state about finished runs and about a running lab.
+
+use super::{ScenarioFixture, assert_not_failed, run_case};
+
+#[track_caller]
+fn assert_has_all(text: &str, wanted: &[&str]) {
+    for part in wanted {
+        assert!(text.contains(part), "{part:?} is missing from:\n{text}");
+    }
+}
+
+impl ScenarioFixture {
+    fn run_line(&self, line: &str) -> (i32, String) {
+        self.run(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.dir().join(name)).unwrap()
+    }
+}
+
+#[test]
+fn every_report_has_every_case_with_its_elections_and_network() {
+    let lab = ScenarioFixture::new();
+    for (name, steps) in [
+        ("kill", "{ do = 'kill leader' }"),
+        ("idle", "{ do = 'kill n1' }, { do = 'kill n1' }"),
+        ("cut", "{ do = 'ring' }"),
+    ] {
+        let text = format!("name = {name:?}\nlab = {{ nodes = 3 }}\nstep = [{steps}]\n");
+        lab.file(&format!("{name}.toml"), &text);
+    }
+    let (code, text) = lab.run_line(
+        "run kill.toml idle.toml cut.toml --net loopback --junit j.xml --html html --seed 1",
+    );
+    assert_eq!(code, 4, "{text}");
+    let summary = lab.run_line("report runs --md").1;
+    let (junit, html) = (lab.read("j.xml"), lab.read("html/kill-000001.html"));
+    for report in [&text, &summary, &junit, &html] {
+        let converged = "ms after the last heal, 3 data trees equal";
+        assert_has_all(report, &["(won by n", " → ", converged, "loopback"]);
+    }
+    let totals = "1 passed, 0 failed, 1 skipped, 1 inconclusive";
+    assert_has_all(&text, &[totals, "SKIP cut/", "INCONCLUSIVE idle/"]);
+    assert_has_all(
+        &summary,
+        &[
+            totals,
+            "Passed | kill",
+            "Skipped | cut",
+            "Inconclusive | idle",
+        ],
+    );
+    assert_has_all(
+        &junit,
+        &["\"kill on zkd\"", "\"unsupported: ", "\"inconclusive: "],
+    );
+    assert_has_all(
+        &lab.read("html/index.html"),
+        &["No verdict: 1", "Skipped on this host: 1"],
+    );
+}
+
+#[test]
+fn job_summary_has_chaos_rounds_and_single_cases_once() {
+    let lab = ScenarioFixture::new();
+    lab.file(
+        "one.toml",
+        "name = \"one\"\nlab = { nodes = 1 }\nduration = \"100ms\"\n",
+    );
+    assert_not_failed(&lab.run_line("run one.toml --net loopback --keep never"));
+    let chaos = "chaos --faults proc --net loopback --seed 1 --for 1ms --round 2s --nodes";
+    assert_not_failed(&lab.run_line(&format!("{chaos} 3")));
+    // A single server has no minority to fail. The inconclusive round keeps its directory.
+    assert_eq!(lab.run_line(&format!("{chaos} 1")).0, 4);
+    let text = lab.run_line("report runs --md").1;
+    assert_eq!(text.matches(" | zkd ").count(), 3, "{text}");
+}
+
+#[test]
+fn short_stall_does_not_excuse_a_long_outage() {
+    // The first step suspends zklab, which is the parent of its shell.
+    let lines = r#"step = [
+  { exec = "kill -STOP $PPID; sleep 0.15; kill -CONT $PPID" },
+  { at = "500ms", do = "kill majority", restart_after = "3s" },
+]
+expect = { no_writes_max = "100ms" }"#;
+    let (code, text) = run_case(&ScenarioFixture::new(), "", lines);
+    assert!(code == 3 && text.contains("no_writes_max"), "{text}");
+}
+
+#[test]
+fn stall_excuses_the_write_pause_that_it_causes() {
+    let lines = r#"step = [{ exec = "kill -STOP $PPID; sleep 1.5; kill -CONT $PPID" }]
+expect = { no_writes_max = "1s" }"#;
+    let (code, text) = run_case(&ScenarioFixture::new(), "", lines);
+    assert!(code == 4 && text.contains("  host stall "), "{text}");
+}
+
+#[test]
+fn running_lab_has_a_report() {
+    let lab = ScenarioFixture::new();
+    let (code, text) = lab.run_line("report");
+    assert!(code == 2 && text.contains("zklab report DIR"), "{text}");
+    lab.fixture.expect(0, "up -n 3 --net loopback");
+    let text = lab.fixture.expect(0, "kill-leader --times 2");
+    assert_has_all(&text, &["2 elections, epoch ", "servers converged within "]);
+    lab.fixture.expect(0, "pause any-follower");
+    assert_has_all(
+        &lab.run_line("report").1,
+        &["2 of 3 voters", "→ lab-default.html"],
+    );
+    let html = lab.read("lab-default.html");
+    assert_has_all(&html, &["<h2>Timeline", "network loopback", "#election-3"]);
+    let text = lab.run_line("report --md").1;
+    assert_has_all(
+        &text,
+        &["became leader of epoch", ", until ", ", still active"],
+    );
+    lab.fixture.expect(2, "report --junit j.xml");
+}
