@@ -1,6 +1,5 @@
-# Runs your application's tests against a ZooKeeper ensemble whose leader is killed repeatedly.
-# Copy this file to
-# .github/workflows/zookeeper.yml, and replace the commands marked "Customize".
+# Runs fault scenarios, and your application's tests against a ZooKeeper ensemble with faults. No step needs root.
+# Copy this file to .github/workflows/zookeeper.yml, and replace the commands marked "Customize".
 name: tests with faults
 
 on: [push, pull_request]
@@ -30,6 +29,11 @@ jobs:
           tar -xzf "$release.tar.gz"
           echo "$PWD/$release/bin" >> "$GITHUB_PATH"
 
+      # Customize: replace `all`, the built-in scenarios, by a directory with your own. Without --inconclusive-as, a case
+      # that is skipped or inconclusive fails the job too.
+      - name: Run the scenarios
+        run: zklab run all --inconclusive-as pass --junit junit.xml
+
       # Customize: install the dependencies of your tests.
       - name: Install what the tests need
         run: pip install -r requirements.txt pytest
@@ -39,21 +43,20 @@ jobs:
       - name: Test with faults
         run: zklab test --timeout 10m -- pytest -q
 
-      # Scenarios that cut links (`zklab scenario ls`) need user namespaces and /dev/net/tun, which Ubuntu 24.04 restricts.
-      # Omit the next two steps if you do not use such scenarios.
-      - name: Allow network namespaces
-        run: |
-          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-          sudo chmod 666 /dev/net/tun
-
       - name: Tests while the leader is cut off
         run: zklab test --timeout 10m --scenario isolated-leader -- pytest -q
 
+      - name: Publish the job summary
+        if: ${{ !cancelled() }}
+        run: zklab report runs --md >> "$GITHUB_STEP_SUMMARY"
+
       # To see why a run failed, open its report.html in a browser.
-      - name: Keep the reports of failures
-        if: ${{ failure() }}
+      - name: Keep the reports
+        if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v4
         with:
           name: zklab
-          path: runs
+          path: |
+            junit.xml
+            runs
           if-no-files-found: ignore
