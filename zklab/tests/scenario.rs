@@ -231,7 +231,7 @@ fn invalid_scenario_is_reported_with_line_and_has_no_effect() {
     lab.file("links.toml", "name = \"x\"\nstep = [{ do = \"ring\" }]\n");
     let (code, text) = lab.run(&["run", "links.toml", "--net", "loopback"]);
     assert_eq!(code, 2, "{text}");
-    assert!(text.contains("needs network namespaces"), "{text}");
+    assert!(text.contains("needs emulated links"), "{text}");
     assert!(lab.labs().is_empty());
     assert!(!lab.dir().join("runs").exists());
 }
@@ -392,7 +392,7 @@ fn unsupported_scenarios_are_skipped_and_others_run() {
     let (code, text) = lab.run(&args);
     assert_eq!(code, 0, "{text}");
     assert!(
-        text.contains("SKIP cut/000001  step \"s1\" (isolate leader) needs network namespaces"),
+        text.contains("SKIP cut/000001  step \"s1\" (isolate leader) needs emulated links"),
         "{text}"
     );
     assert!(text.ends_with("1 passed, 0 failed, 1 skipped\n"), "{text}");
