@@ -68,7 +68,8 @@ def run(executable: Executable) -> str | None:
         )
         log.seek(0)
         output = log.read().strip()
-    summary = output.rpartition("\n")[2]
+    skipped = [line for line in output.splitlines() if line.startswith("skipped: ")]
+    summary = "\n".join([output.rpartition("\n")[2], *skipped])
     print(f"{executable.name} ({time.monotonic() - started:.0f} s): {summary}", flush=True)
     return f"\n{output}\n{executable.name} failed with exit code {code}" if code else None
 
