@@ -40,8 +40,8 @@ pub struct UpArgs {
     /// Network type. With `tun` or `packet` (which does not need /dev/net/tun), each node has its
     /// own network namespace. With `proxy`, which needs no privilege, the lab carries the nodes'
     /// connections. With `loopback`, nodes connect directly and network faults are unavailable.
-    /// `auto` picks the first of these that works (default: auto; proxy with --env or --jvm, so that
-    /// the servers can reach the host's network)
+    /// `auto` picks the first of these that works (default: auto; proxy with --relay, --env or
+    /// --jvm, so that the servers stay in the host's network)
     #[arg(long, value_name = "NET")]
     #[arg(hide_short_help = true)]
     pub net: Option<NetKind>,

@@ -78,8 +78,10 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
         jvm: args.jvm,
     };
     let mut servers = version_of.iter().map(|(_, kind)| kind).chain(Some(&server));
-    let uses_host =
-        settings.may_need_host_network() && args.app.is_empty() && args.profile.is_none();
+    // Tests start their labs with --relay, and their `ip` ACLs expect clients on 127.0.0.1.
+    let uses_host = (args.relay || settings.may_need_host_network())
+        && args.app.is_empty()
+        && args.profile.is_none();
     let net = match args.net {
         Some(given) => given,
         None if !uses_host => NetKind::Auto,

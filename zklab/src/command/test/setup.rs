@@ -10,7 +10,6 @@ use crate::error::LabError;
 use crate::fault::LinkProfile;
 use crate::fault::amount::{AmountDistribution, Unit};
 use crate::fault::client::ClientRequest;
-use crate::net::NetKind;
 use crate::node::ServerKind;
 use crate::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
 use crate::scenario::runner::test_options::TestOptions;
@@ -169,9 +168,6 @@ fn apply_lab_options(scenario: &mut Scenario, args: &TestLabArgs) -> Result<(), 
     settings.config.extend_from_slice(&args.set);
     settings.env.extend_from_slice(&args.env);
     settings.jvm.extend_from_slice(&args.jvm);
-    if settings.may_need_host_network() && lab.net == "auto" && args.app.is_empty() {
-        lab.net = NetKind::Proxy.to_string();
-    }
     lab.own.apps.extend_from_slice(&args.app);
     Ok(())
 }
@@ -193,14 +189,9 @@ fn default_scenario(args: &TestArgs, has_rotation: bool) -> String {
         );
         ("leader kills", step)
     };
-    // A sweep starts a lab for each case, and injects all its faults in the relay.
-    let (nodes, net) = if args.is_per_request() {
-        (1, "loopback")
-    } else {
-        (NODES, "auto")
-    };
+    let nodes = if args.is_per_request() { 1 } else { NODES };
     format!(
-        "name = \"{name}\"\nlab = {{ nodes = {nodes}, tick = \"2s\", net = \"{net}\" }}\n\
+        "name = \"{name}\"\nlab = {{ nodes = {nodes}, tick = \"2s\", net = \"loopback\" }}\n\
          load = {{ clients = 2, rate = 50, session_timeout = \"10s\" }}\n{step}",
     )
 }

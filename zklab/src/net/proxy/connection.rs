@@ -18,7 +18,7 @@ use super::frame::{ACK, FIN, RST, SYN, StreamSegment};
 use super::routes::{RouteEnds, Token};
 use crate::net::gate::host_socket;
 use crate::net::link::LinkFaults;
-use crate::net::matrix::LinkMatrix;
+use crate::net::matrix::{HOST_CLIENTS_ENDPOINT, LinkMatrix};
 use crate::net::system;
 
 /// Linux's minimum retransmission timeout.
@@ -150,8 +150,11 @@ impl ProxiedConnection {
     /// Connects to the server from the source's address. A later read reports a refusal.
     fn connect_to_server(&mut self, epoll: &Epoll) -> io::Result<()> {
         let socket = host_socket()?;
-        system::defer_port_choice(&socket);
-        socket.bind(&SocketAddrV4::new(self.ends.source, 0).into())?;
+        // The host's clients keep the address 127.0.0.1, which their `ip` ACLs may name.
+        if self.ends.endpoints[0] != HOST_CLIENTS_ENDPOINT {
+            system::defer_port_choice(&socket);
+            socket.bind(&SocketAddrV4::new(self.ends.source, 0).into())?;
+        }
         match socket.connect(&self.ends.server.into()) {
             Err(error) if error.raw_os_error() != Some(EINPROGRESS) => Err(error),
             _ => self.attach(1, socket, epoll),

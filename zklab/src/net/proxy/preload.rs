@@ -24,8 +24,8 @@ const POLLIN: i16 = 1;
 const SOCKADDR_BYTES: [usize; 2] = [16, 28];
 /// Prefix of an IPv4 address on an IPv6 socket, which is what Java uses.
 const IPV4_MAPPED_PREFIX: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
-/// First two octets of the nodes' addresses.
-const NODE_PREFIX: [u8; 2] = [127, 77];
+/// First two octets of the addresses of nodes and of applications.
+const LAB_PREFIXES: [[u8; 2]; 2] = [[127, 77], [127, 76]];
 /// Time after which a request is repeated.
 const RETRY_MS: c_int = 1000;
 
@@ -64,7 +64,7 @@ unsafe fn call(number: c_long, kind: u8, fd: c_int, address: *const u8, length: 
         // SAFETY: both buffers have at least `copied` bytes.
         unsafe { address.copy_to_nonoverlapping(copy.as_mut_ptr(), copied) };
     }
-    let (address, length) = match node_address_offset(&copy) {
+    let (address, length) = match lab_address_offset(&copy) {
         Some(at) => {
             let mut message = [kind; 7];
             message[1..3].copy_from_slice(&copy[2..4]);
@@ -82,14 +82,16 @@ unsafe fn call(number: c_long, kind: u8, fd: c_int, address: *const u8, length: 
     unsafe { syscall(number, c_long::from(fd), address, length) as c_int }
 }
 
-/// Returns the offset of the IPv4 address in a `struct sockaddr`, if it is that of a node.
-fn node_address_offset(address: &[u8; SOCKADDR_BYTES[1]]) -> Option<usize> {
+/// Returns the offset of the IPv4 address in a `struct sockaddr`, if it belongs to a lab.
+fn lab_address_offset(address: &[u8; SOCKADDR_BYTES[1]]) -> Option<usize> {
     let at = match u16::from_ne_bytes([address[0], address[1]]) {
         AF_INET => 4,
         AF_INET6 if address[8..20] == IPV4_MAPPED_PREFIX => 20,
         _ => return None,
     };
-    (address[at..at + 2] == NODE_PREFIX).then_some(at)
+    LAB_PREFIXES
+        .contains(&[address[at], address[at + 1]])
+        .then_some(at)
 }
 
 /// Replaces a request with the lab's response. Returns false, with `errno` set, if that fails.

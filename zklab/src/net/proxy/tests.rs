@@ -238,3 +238,29 @@ fn preloaded_library_redirects_an_unmodified_program() {
     let (_, peer) = lab.listener.as_ref().unwrap().accept().unwrap();
     assert_eq!(peer.ip(), lab.net.address(NODES[2]));
 }
+
+#[test]
+fn connection_to_an_application_crosses_its_link() {
+    let (lab, app) = (Fixture::new(1), HOST_CLIENTS_ENDPOINT + 1);
+    lab.net.admit(app).unwrap();
+    lab.set(0, app, LinkFaults::default());
+    let listener = TcpListener::bind((lab.net.guest(app).unwrap(), 0)).unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut command = std::process::Command::new("bash");
+    command.arg("-c").arg(format!(
+        "echo >/dev/tcp/{}/{}",
+        address.ip(),
+        address.port()
+    ));
+    extend_environment(&mut command, &lab.net.environment(0));
+    assert!(command.status().unwrap().success());
+    assert_eq!(listener.accept().unwrap().1.ip(), lab.net.address(NODES[0]));
+}
+
+#[test]
+fn clients_on_the_host_keep_their_address() {
+    let lab = Fixture::new(1);
+    let _client = lab.dial(HOST_CLIENTS_ENDPOINT, WAIT_TIMEOUT).unwrap();
+    let (_, peer) = lab.listener.as_ref().unwrap().accept().unwrap();
+    assert_eq!(peer.ip(), Ipv4Addr::LOCALHOST);
+}

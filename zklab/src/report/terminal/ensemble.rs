@@ -118,6 +118,9 @@ fn print_other_ports(out: &Printer, report: &UpReport) {
             let line = format!("  {purpose} ports: {}", addresses.join(" "));
             out.line(&out.wrap(&line, 4));
         }
+        if purpose == "relay" {
+            out.line("  request faults reach only the clients of the relay ports; see `zklab env`");
+        }
     }
 }
 
