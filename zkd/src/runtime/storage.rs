@@ -11,6 +11,8 @@
 pub(crate) mod backlog;
 pub(crate) mod inline_sync;
 mod queue;
+mod snapshot_task;
+mod upkeep;
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -19,23 +21,21 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
+use crate::event::ServerState;
 use crate::ids::{Epoch, LinkId, Zxid};
 use crate::metrics::Metrics;
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
 use crate::storage::catch_up::CatchUpReader;
-use crate::storage::worker::{
-    self, Completion, FuzzySnapshot, Host, SnapshotStep, WrittenSnapshot,
-};
-use crate::storage::{
-    RealDisk, RecoveredData, Storage, StorageError, StorageOptions, UNSYNCED_MAX_WHILE_SERVING,
-    purge,
-};
+use crate::storage::worker::{self, Completion, Host, WrittenSnapshot};
+use crate::storage::{RealDisk, RecoveredData, Storage, StorageError, purge};
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
 
 use self::backlog::DiskBacklog;
 use self::queue::JobQueue;
+pub(super) use self::snapshot_task::complete_snapshot;
+use self::upkeep::Upkeep;
 use super::error::SnapshotError;
 use super::inbox::DriverSender;
 use super::os::malloc_trim;
@@ -44,20 +44,12 @@ use super::os::memory_budget::MemoryBudget;
 /// Number of znodes that a snapshot serializes per acquisition of the tree's read lock.
 const SNAPSHOT_CHUNK_NODES: usize = 256;
 
-/// A snapshot of more than this many znodes is delayed by this long. The next write starts a new
-/// transaction log file, with 4 consecutive fsyncs, and should not compete for disk and CPU. A
-/// smaller snapshot finishes too soon to matter.
-const LARGE_SNAPSHOT_NODES_AND_DELAY: (usize, Duration) = (10_000, Duration::from_millis(20));
-
 /// An fsync runs inline only if the last one was faster than this. Compared with a slower fsync,
 /// two context switches are negligible.
 const INLINE_FSYNC_LATENCY_MAX: Duration = Duration::from_millis(1);
 
 /// Size of the ensemble for which the chunks of the transaction log for learners are sized.
 const TYPICAL_MEMBERS: usize = 5;
-
-/// Minimum delay before a failed snapshot is retried.
-const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
 
 /// Work item for the storage thread.
 pub(super) enum Job {
@@ -79,6 +71,10 @@ pub(super) enum Job {
         Option<Epoch>,
         oneshot::Sender<Result<Zxid, SnapshotError>>,
     ),
+    /// Records that the server has begun to serve, in this role and epoch.
+    Serving(ServerState, Epoch),
+    /// Replaces the files that a restart would need, if they are missing.
+    CheckFiles,
     /// Flushes the pending writes and stops the thread.
     Stop,
 }
@@ -187,6 +183,7 @@ impl StorageThread {
         let worker = Worker::new(storage, server, metrics, driver, slow_sync, backlog);
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
         let (queue, thread) = JobQueue::spawn(worker)?;
+        tokio::spawn(upkeep::request_checks(queue.clone()));
         Ok(Self {
             queue,
             thread,
@@ -242,6 +239,7 @@ struct Worker {
     snapshot_lock: Arc<Mutex<()>>,
     /// When the last snapshot failed, if it did.
     snapshot_failed: Arc<Mutex<Option<Instant>>>,
+    upkeep: Upkeep,
 }
 
 /// The batch executor's access to the running server.
@@ -337,6 +335,7 @@ impl Worker {
             },
             snapshot_lock: Arc::default(),
             snapshot_failed: Arc::default(),
+            upkeep: Upkeep::default(),
         }
     }
 
@@ -351,7 +350,9 @@ impl Worker {
         while let Some(job) = next {
             if matches!(job, Job::Stop) {
                 self.flush_and_snapshot_if_due()?;
-                return self.batch_executor.storage_mut().close().map(|()| false);
+                self.batch_executor.storage_mut().close()?;
+                self.write_final_snapshot();
+                return Ok(false);
             }
             self.execute(job)?;
             next = jobs.try_recv().ok();
@@ -391,8 +392,11 @@ impl Worker {
             }
             Job::Snapshot(reply) => {
                 self.flush_and_snapshot_if_due()?;
-                self.take_snapshot(Some(reply));
+                self.batch_executor.storage_mut().on_snapshot_started();
+                self.snapshot_task().spawn(Some(reply));
             }
+            Job::Serving(state, epoch) => self.on_serving(state, epoch),
+            Job::CheckFiles => self.check_files(),
             Job::DurableSideWrite(work) => work()?,
             Job::Stop => {}
         }
@@ -426,12 +430,8 @@ impl Worker {
 
     /// Flushes the submitted batches, then starts a snapshot if one is due.
     fn flush_and_snapshot_if_due(&mut self) -> Result<(), StorageError> {
-        if self.batch_executor.flush(&mut self.host)?
-            && (self.batch_executor.storage_mut()).poll_snapshot_due(self.host.server.tree())
-            && self.host.server.can_snapshot()
-            && !self.is_snapshot_backing_off()
-        {
-            self.take_snapshot(None);
+        if self.batch_executor.flush(&mut self.host)? {
+            self.follow_schedule();
         }
         Ok(())
     }
@@ -449,126 +449,15 @@ impl Worker {
             tracing::warn!(%error, "failed to start the {name} thread; skipping this task");
         }
     }
-
-    /// Returns true if the last snapshot failed so recently that a retry would probably fail too.
-    fn is_snapshot_backing_off(&self) -> bool {
-        let failed = *self.snapshot_failed.lock();
-        failed.is_some_and(|at| at.elapsed() < SNAPSHOT_RETRY)
-    }
-
-    /// Rolls the transaction log and writes a snapshot on a separate thread while clients are
-    /// served. A failed snapshot loses no data, because the log has every write; it only makes
-    /// startup slower and keeps old logs from being purged.
-    ///
-    /// While another snapshot is being written, a periodic snapshot is skipped and a requested one
-    /// waits, as in Apache ZooKeeper (`FileSnap.serialize` is synchronized).
-    fn take_snapshot(&mut self, reply: Option<SnapshotReply>) {
-        self.batch_executor.storage_mut().on_snapshot_started();
-        if reply.is_none() && self.is_snapshotting() {
-            tracing::warn!(
-                "Too busy to snap, skipping: the previous snapshot is still being written"
-            );
-            return;
-        }
-        let storage = self.batch_executor.storage();
-        let (server, disk) = (Arc::clone(&self.host.server), storage.disk().clone());
-        let options = storage.options().clone();
-        let (metrics, lock, failed) = (
-            Arc::clone(&self.host.metrics),
-            Arc::clone(&self.snapshot_lock),
-            Arc::clone(&self.snapshot_failed),
-        );
-        let spawned = std::thread::Builder::new()
-            .name("snapshot".to_owned())
-            .spawn(move || {
-                let guard = lock.lock();
-                if server.tree().read().node_count() > LARGE_SNAPSHOT_NODES_AND_DELAY.0 {
-                    std::thread::sleep(LARGE_SNAPSHOT_NODES_AND_DELAY.1);
-                }
-                let begin = Instant::now();
-                let zxid = server.tree().read().last_processed_zxid();
-                let result = write_snapshot(&server, &disk, &options, zxid);
-                match &result {
-                    Ok(None) => tracing::info!(%zxid, "abandoned the snapshot"),
-                    Ok(Some(_)) => {
-                        let took_ms =
-                            u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
-                        metrics.snapshottime.record_us(took_ms * 1000);
-                        tracing::info!(%zxid, took_ms, "Snapshot taken");
-                        *failed.lock() = None;
-                    }
-                    Err(error) => {
-                        metrics.snapshot_error_count.increment();
-                        tracing::error!(
-                            %error,
-                            "failed to take a snapshot; still serving, because the transaction \
-                             log has every write. Retrying with the first write after {} s",
-                            SNAPSHOT_RETRY.as_secs()
-                        );
-                        *failed.lock() = Some(Instant::now());
-                    }
-                }
-                drop(guard);
-                if let Some(reply) = reply {
-                    let _ = reply.send(match result {
-                        Ok(Some(written)) => Ok((
-                            written,
-                            SnapshotPause {
-                                _snapshot_lock: lock,
-                            },
-                        )),
-                        Ok(None) => Err(SnapshotError::TreeUnconfirmed),
-                        Err(error) => Err(error.into()),
-                    });
-                }
-            });
-        if let Err(error) = spawned {
-            tracing::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
-        }
-    }
 }
 
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Writes a snapshot named after `zxid` while clients are served. Returns `None` if the tree was
-/// replaced meanwhile, or may contain transactions that are not committed.
-fn write_snapshot(
-    server: &ZkServer,
-    disk: &RealDisk,
-    options: &StorageOptions,
-    zxid: Zxid,
-) -> Result<Option<WrittenSnapshot>, StorageError> {
-    let snapshot = FuzzySnapshot::in_background(disk.clone(), zxid, options)?;
-    complete_snapshot(snapshot, server.tree(), || server.can_snapshot())
-}
-
-/// Writes all of `tree` to `snapshot`. Returns `None` if the tree is replaced after the first
-/// chunk, or if `is_wanted` returns false.
-pub(super) fn complete_snapshot(
-    mut snapshot: FuzzySnapshot<RealDisk>,
-    tree: &RwLock<DataTree>,
-    is_wanted: impl Fn() -> bool,
-) -> Result<Option<WrittenSnapshot>, StorageError> {
-    loop {
-        match snapshot.step(tree, SNAPSHOT_CHUNK_NODES, &is_wanted)? {
-            SnapshotStep::InProgress => {}
-            SnapshotStep::Written(written) => return Ok(Some(written)),
-            SnapshotStep::Abandoned => return Ok(None),
-        }
-        let begin = Instant::now();
-        if snapshot.fsync_if_unsynced_reaches(UNSYNCED_MAX_WHILE_SERVING)? {
-            // The transaction log gets the disk for as long as this fsync may have blocked it.
-            std::thread::sleep(begin.elapsed());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::ServerState;
     use crate::ids::{SessionId, Xid};
     use crate::pipeline::ServerOptions;
     use crate::record::opcode::OpCode;
@@ -659,9 +548,8 @@ mod tests {
         let (executor, host) = (&mut worker.batch_executor, &mut worker.host);
         let snap = vec![Write::Snapshot(Zxid::ZERO)];
         executor.submit(snap, BatchId(1), host).unwrap();
-        let storage = executor.storage();
-        let written = write_snapshot(&host.server, storage.disk(), storage.options(), Zxid::ZERO);
-        assert_eq!(written.unwrap(), None);
+        assert_eq!(worker.snapshot_task().run().unwrap(), None);
+        let (executor, host) = (&mut worker.batch_executor, &mut worker.host);
         while executor.is_suspended() {
             executor.resume_suspended_batch(1, host).unwrap();
         }

@@ -209,11 +209,7 @@ impl RealDisk {
         if autocreate {
             create_dir(&log_path)?;
         }
-        let same = match (snap.path.canonicalize(), log_path.canonicalize()) {
-            (Ok(a), Ok(b)) => a == b,
-            _ => snap.path == log_path,
-        };
-        let log = if same {
+        let log = if is_same_directory(&snap.path, &log_path) {
             None
         } else {
             Some(OpenDir::open(&log_path, autocreate)?)
@@ -238,7 +234,7 @@ impl RealDisk {
         let [snap, log] = [data_dir, data_log_dir].map(|dir| dir.join(VERSION_DIR));
         validate_dir(&snap, autocreate)?;
         validate_dir(&log, autocreate)?;
-        if snap.canonicalize().ok() == log.canonicalize().ok() {
+        if is_same_directory(&snap, &log) {
             return Ok(());
         }
         Self::reject_misplaced_files(&snap, &log)
@@ -303,6 +299,12 @@ impl RealDisk {
             _ => &self.dirs.snap,
         }
     }
+}
+
+/// Returns true if both paths lead to one directory, also through a link or a bind mount.
+pub(crate) fn is_same_directory(a: &Path, b: &Path) -> bool {
+    let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    a == b || id(a).is_some_and(|a| Some(a) == id(b))
 }
 
 /// Checks that this process can use the directory `path`, or create it if `autocreate` is set. A

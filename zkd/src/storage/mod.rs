@@ -26,6 +26,7 @@ mod error;
 pub(crate) mod faulty_disk;
 mod inspect;
 mod integrity;
+mod log_chain;
 pub mod offline;
 mod purge;
 mod recover;
@@ -50,12 +51,13 @@ pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use recovery_note::RecoveryNote;
 pub use restore::rebuild_tree_at;
 pub(crate) use restore::rebuild_tree_if_it_fits;
+pub(crate) use schedule::{DueAction, snapshot_bytes};
 pub use snapshot::{Compression, SalvagedSnapshot, SnapshotWriter, read_snapshot};
 pub(crate) use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
 pub use txn_log::{LogReader, LogRecord};
 
 use self::integrity::HistoryTrust;
-use self::schedule::{DueAction, SnapshotSchedule};
+use self::schedule::SnapshotSchedule;
 use self::txn_log::LogWriter;
 
 #[doc(hidden)]
@@ -165,6 +167,8 @@ pub struct Storage<D: Disk> {
     /// Zxid of the last snapshot installed as the new base of the history, or [`Zxid::NONE`].
     /// Transactions up to it are not logged again.
     installed_snapshot_zxid: Zxid,
+    /// Number of logs that startup replayed, unless an installed snapshot has replaced them.
+    replayed_log_count: usize,
     failed: bool,
     schedule: SnapshotSchedule,
 }
@@ -258,6 +262,7 @@ impl<D: Disk> Storage<D> {
             current_epoch: current,
             accepts_damaged_history: trust_damaged,
             installed_snapshot_zxid: Zxid::NONE,
+            replayed_log_count: history.replayed_log_count(),
             failed: false,
         };
         let recovered = storage.finish_recovery(history, last, notes);
@@ -377,7 +382,7 @@ impl<D: Disk> Storage<D> {
             storage.log.sync()?;
             let mut notes = Vec::new();
             let history = storage.load(None, &mut notes)?;
-            storage.log.roll();
+            storage.start_log_chain();
             // A server that started without a database must not vote as if it had an empty one.
             let is_missing = history.snapshot_zxid.is_none()
                 && history.replayed == 0
@@ -491,6 +496,7 @@ impl<D: Disk> Storage<D> {
         let point = recover::truncate_point_after(&self.disk, zxid)?;
         self.discard_after(zxid, zxid, point.as_ref())?;
         self.installed_snapshot_zxid = zxid;
+        self.replayed_log_count = 0;
         Ok(())
     }
 
@@ -500,25 +506,19 @@ impl<D: Disk> Storage<D> {
         self.schedule.is_limit_exceeded()
     }
 
-    /// Returns true if enough has been logged for a new snapshot of `tree`. Until then, starts a
-    /// new log file from time to time.
-    pub(crate) fn poll_snapshot_due(&mut self, tree: &RwLock<DataTree>) -> bool {
+    /// Returns what the amount that has been logged calls for, given the size of `tree`.
+    pub(crate) fn poll_schedule(&mut self, tree: &RwLock<DataTree>) -> Option<DueAction> {
         if !self.options.scales_snapshots {
-            return self.snapshot_due();
+            return self.snapshot_due().then_some(DueAction::TakeSnapshot);
         }
-        let snapshot_bytes = || schedule::snapshot_bytes(&tree.read());
-        let due = self.schedule.poll_scaled(snapshot_bytes);
-        if due == Some(DueAction::RollLog) {
-            self.log.roll();
-        }
-        due == Some(DueAction::TakeSnapshot)
+        self.schedule.poll_scaled(|| snapshot_bytes(&tree.read()))
     }
 
     /// Records that a snapshot has been started with [`SnapshotWriter::begin`]. Resets the snapshot
     /// counters, and starts a new log file with the next transaction.
     pub fn on_snapshot_started(&mut self) {
-        self.log.roll();
-        self.schedule.restart(&self.options);
+        self.start_log_chain();
+        self.restart_schedule();
     }
 
     /// Returns the stored `acceptedEpoch`.

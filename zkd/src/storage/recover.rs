@@ -71,6 +71,18 @@ pub(super) struct ReplayedHistory {
     pub truncate_at: Option<TruncatePoint>,
 }
 
+impl ReplayedHistory {
+    /// Returns the number of logs that have transactions after the snapshot.
+    pub(super) fn replayed_log_count(&self) -> usize {
+        let ends = self
+            .scanned_logs
+            .iter()
+            .flat_map(|log| log.last_zxid_and_offset);
+        ends.filter(|(last, _)| Some(*last) > self.snapshot_zxid)
+            .count()
+    }
+}
+
 /// File and offset at which the transaction log is truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TruncatePoint {

@@ -4,6 +4,9 @@
 //! again and again, and a small tree with large writes gets a log that takes long to replay. With
 //! [`StorageOptions::scales_snapshots`], a snapshot is due once the log is half as large as the
 //! snapshot would be. Apache's rule is then only the minimum interval.
+//!
+//! Where Apache would not take a snapshot yet, the bytes by which the tree has grown do not count.
+//! A snapshot would store them a second time, and would load no faster than the log.
 
 use super::StorageOptions;
 use crate::prng::Prng;
@@ -12,10 +15,6 @@ use crate::tree::DataTree;
 /// Replaces `snapSizeLimitInKb` if snapshots scale with the tree. A log of this many bytes is
 /// replayed in about 0.1 s if its transactions are large.
 const SCALED_SIZE_LIMIT_BYTES: u64 = 128 << 20;
-/// Size at which a log file is rolled between snapshots, so that a DIFF never scans a long file for
-/// its first transaction. It nearly fills the default `preAllocSize`, because recovery also reads
-/// the padding.
-const FILE_BYTES_MAX: u64 = 60 << 20;
 /// Range of the log's size at which a snapshot is due, in percent of the snapshot's size. The value
 /// is random, so that the servers of an ensemble do not take their snapshots at the same time.
 const LOG_PERCENT: (u64, u64) = (50, 60);
@@ -28,8 +27,10 @@ const SNAPSHOT_SESSION_BYTES: u64 = 8 + 4;
 
 /// What the storage must do before it logs more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DueAction {
-    RollLog,
+pub(crate) enum DueAction {
+    /// Apache would have taken a snapshot by now. The newest one gets the current time instead, so
+    /// that scripts that select files by age still find it.
+    TouchSnapshot,
     TakeSnapshot,
 }
 
@@ -48,8 +49,12 @@ pub(super) struct SnapshotSchedule {
     logged: LogAmount,
     /// Apache's rule applies above either of these.
     limit: LogAmount,
-    /// Value of `logged.bytes` when the current log file was started.
-    file_start_bytes: u64,
+    /// Value of `logged.txns` at the last [`DueAction::TouchSnapshot`].
+    touched_at_txns: u64,
+    /// Size in bytes of the last snapshot, from the first poll after it started.
+    base_bytes: Option<u64>,
+    /// The earliest point at which Apache's default rule takes a snapshot.
+    apache_limit: LogAmount,
     log_percent: u64,
     /// Value of `logged.bytes` at which the log is next compared with the tree.
     next_comparison_bytes: u64,
@@ -61,7 +66,12 @@ impl SnapshotSchedule {
             prng: Prng::new(options.seed),
             logged: LogAmount::default(),
             limit: LogAmount::default(),
-            file_start_bytes: 0,
+            touched_at_txns: 0,
+            base_bytes: None,
+            apache_limit: LogAmount {
+                txns: u64::from(options.snap_count / 2),
+                bytes: options.snap_size_limit_bytes / 2,
+            },
             log_percent: LOG_PERCENT.0,
             next_comparison_bytes: 0,
         };
@@ -81,7 +91,8 @@ impl SnapshotSchedule {
         if options.scales_snapshots {
             self.log_percent = self.prng.between(LOG_PERCENT.0, LOG_PERCENT.1);
         }
-        self.file_start_bytes = 0;
+        self.touched_at_txns = 0;
+        self.base_bytes = None;
         self.logged = LogAmount::default();
         self.next_comparison_bytes = 0;
     }
@@ -97,26 +108,32 @@ impl SnapshotSchedule {
     }
 
     /// Applies the rule that scales with the tree. `snapshot_bytes` is called only now and then.
-    pub(super) fn poll_scaled(
-        &mut self,
-        snapshot_bytes: impl FnOnce() -> u64,
-    ) -> Option<DueAction> {
+    pub(super) fn poll_scaled(&mut self, snapshot_bytes: impl Fn() -> u64) -> Option<DueAction> {
+        let base_bytes = *self.base_bytes.get_or_insert_with(&snapshot_bytes);
         if self.is_limit_exceeded() && self.logged.bytes >= self.next_comparison_bytes {
-            if self.logged.bytes >= snapshot_bytes() / 100 * self.log_percent {
+            let bytes = snapshot_bytes();
+            let is_early =
+                self.logged.txns <= self.limit.txns && self.logged.bytes <= self.apache_limit.bytes;
+            let growth = if is_early {
+                bytes.saturating_sub(base_bytes)
+            } else {
+                0
+            };
+            if self.logged.bytes >= growth + bytes / 100 * self.log_percent {
                 return Some(DueAction::TakeSnapshot);
             }
             self.next_comparison_bytes = self.logged.bytes + COMPARISON_INTERVAL_BYTES;
         }
-        if self.logged.bytes < self.file_start_bytes + FILE_BYTES_MAX {
+        if self.logged.txns <= self.touched_at_txns + self.apache_limit.txns {
             return None;
         }
-        self.file_start_bytes = self.logged.bytes;
-        Some(DueAction::RollLog)
+        self.touched_at_txns = self.logged.txns;
+        Some(DueAction::TouchSnapshot)
     }
 }
 
 /// Returns the size in bytes of an uncompressed snapshot of `tree`.
-pub(super) fn snapshot_bytes(tree: &DataTree) -> u64 {
+pub(crate) fn snapshot_bytes(tree: &DataTree) -> u64 {
     tree.approximate_data_size().unsigned_abs()
         + tree.node_count() as u64 * SNAPSHOT_NODE_BYTES
         + tree.sessions().len() as u64 * SNAPSHOT_SESSION_BYTES
@@ -130,20 +147,20 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     /// Logs transactions of `txn_bytes` until a snapshot is due. Returns their number and the
-    /// number of log files.
+    /// number of times that the snapshot was touched.
     fn log_until_due(seed: u64, txn_bytes: u64, tree_bytes: impl Fn(u64) -> u64) -> (u64, u64) {
         let mut schedule = SnapshotSchedule::new(&StorageOptions {
             scales_snapshots: true,
             seed,
             ..StorageOptions::default()
         });
-        let (mut txns, mut files) = (0, 1);
+        let (mut txns, mut touches) = (0, 0);
         loop {
             schedule.record_logged(10, 10 * txn_bytes);
             txns += 10;
             match schedule.poll_scaled(|| tree_bytes(txns)) {
-                Some(DueAction::TakeSnapshot) => return (txns, files),
-                Some(DueAction::RollLog) => files += 1,
+                Some(DueAction::TakeSnapshot) => return (txns, touches),
+                Some(DueAction::TouchSnapshot) => touches += 1,
                 None => {}
             }
         }
@@ -152,23 +169,27 @@ mod tests {
     #[test]
     fn a_snapshot_is_due_when_the_log_is_half_as_large() {
         for seed in 0..5 {
-            let (txns, files) = log_until_due(seed, 100, |_| 1000 * MIB);
+            let (txns, touches) = log_until_due(seed, 100, |_| 1000 * MIB);
             assert!((499 * MIB..602 * MIB).contains(&(txns * 100)), "{txns}");
-            assert!((9..=11).contains(&files), "{files}");
-            let (txns, files) = log_until_due(seed, MIB / 10, |_| 1000 * MIB);
-            assert!(
-                (4990..=6020).contains(&txns) && files >= 9,
-                "{txns} {files}"
-            );
+            assert_eq!(touches, txns / 50_010);
+            let (txns, _) = log_until_due(seed, MIB / 10, |_| 1000 * MIB);
+            assert!((4990..=6020).contains(&txns), "{txns}");
         }
     }
 
     #[test]
     fn a_small_tree_is_not_written_all_the_time() {
-        let (txns, files) = log_until_due(1, 100, |_| 1000);
-        assert!((50_000..=100_010).contains(&txns) && files == 1, "{txns}");
-        let (txns, files) = log_until_due(1, MIB, |_| MIB);
-        assert!((64..=140).contains(&txns) && files <= 3, "{txns}");
+        assert!((50_000..=100_010).contains(&log_until_due(1, 100, |_| 1000).0));
+        assert!((64..=140).contains(&log_until_due(1, MIB, |_| MIB).0));
+    }
+
+    #[test]
+    fn a_tree_that_only_grows_is_written_no_sooner_than_by_apache() {
+        for size in [100, 2_000, 50_000, MIB] {
+            let (txns, _) = log_until_due(size, size, |txns| txns * size);
+            assert!(txns >= 50_000 || txns * size >= 2048 * MIB, "{size} {txns}");
+            assert!(txns <= 100_010 && txns * size < 2100 * MIB, "{size} {txns}");
+        }
     }
 
     #[test]

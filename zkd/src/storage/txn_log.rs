@@ -50,6 +50,7 @@ use bytes::Bytes;
 use super::StorageError;
 use super::corruption::{self, TailKind};
 use super::disk::{Dir, Disk, DiskFile, read_full};
+use super::log_chain::LogChain;
 use super::sync_marker::{self, SyncMarker};
 use crate::ids::{Epoch, Zxid};
 use crate::jute::Record;
@@ -126,7 +127,9 @@ pub(super) struct LogWriter<D: Disk> {
     /// Offset in `batch` of its last record.
     last_record_offset: usize,
     /// Zxid of the last transaction of the history, whether written or still in `batch`.
-    last: Zxid,
+    pub(super) last: Zxid,
+    /// The files that were started since the last snapshot did.
+    pub(super) chain: LogChain,
     /// Whether zkd computed the digest of the next transaction. True unless the worker changes it.
     pub(super) is_digest_from_zkd: bool,
     /// Newest epoch in `batch` whose digests zkd computed.
@@ -161,6 +164,7 @@ impl<D: Disk> LogWriter<D> {
             batch: Vec::new(),
             last_record_offset: 0,
             last,
+            chain: LogChain::after(last),
             is_digest_from_zkd: true,
             batch_zkd_epoch: None,
         }
@@ -174,6 +178,7 @@ impl<D: Disk> LogWriter<D> {
             self.file = None;
             self.rolls_on_next_append = false;
             self.file = Some(self.create_file(zxid)?);
+            self.chain.names.push(file_name(zxid));
         }
         let length = i32::try_from(txn.len())
             .expect("a transaction has passed a jute length limit far below 2 GiB");

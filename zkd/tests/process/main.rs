@@ -12,6 +12,7 @@ mod client;
 mod crash;
 mod diagnostics;
 mod ensemble;
+mod file_pattern;
 mod four_letter;
 mod harness;
 mod identity;

@@ -27,6 +27,7 @@ use crate::peer::conflict::has_no_client_changes;
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::runtime::net::{Identity, SharedIdentity};
+use crate::runtime::storage::Job;
 use crate::zab::{Outgoing, ZabPhase, wire};
 
 /// The driver's part of this server's identity.
@@ -144,6 +145,8 @@ impl RuntimeDriver {
     /// Records that the data directories hold this server's copy of its leader's history.
     pub(super) fn record_identity_on_serving(&mut self) {
         self.identity.began_unused = has_no_client_changes(&self.server.tree().read());
+        self.storage
+            .push(Job::Serving(self.peer.state(), self.peer.epoch()));
         // A read-only server has copied nothing.
         if self.peer.zab_phase() == ZabPhase::Broadcast && self.identity.files.take_is_outdated() {
             self.store_identity();

@@ -60,7 +60,8 @@ fn a_large_tree_postpones_a_snapshot_only_if_snapshots_scale() {
         for zxid in 1..=i64::from(storage.options().snap_count) {
             storage.append(Zxid(zxid), &txn(zxid)).unwrap();
         }
-        assert_eq!(storage.poll_snapshot_due(&tree), !scales_snapshots);
+        let is_due = storage.poll_schedule(&tree) == Some(crate::storage::DueAction::TakeSnapshot);
+        assert_eq!(is_due, !scales_snapshots);
     }
 }
 

@@ -18,6 +18,8 @@ pub struct FuzzySnapshot<D: Disk> {
     writer: Option<SnapshotWriter<D>>,
     cursor: SnapshotCursor,
     start_zxid: Zxid,
+    /// Another zxid of the tree at `start_zxid`: the start of an epoch that has no transaction yet.
+    pub(crate) start_alias: Zxid,
     chunk: Vec<u8>,
     has_digest: bool,
 }
@@ -85,6 +87,7 @@ impl<D: Disk> FuzzySnapshot<D> {
             writer: Some(writer),
             cursor: SnapshotCursor::new(),
             start_zxid,
+            start_alias: start_zxid,
             chunk: Vec::new(),
             has_digest,
         }
@@ -121,6 +124,11 @@ impl<D: Disk> FuzzySnapshot<D> {
         self.abandon_on_error(written)?;
         let Some((last, digest)) = end else {
             return Ok(SnapshotStep::InProgress);
+        };
+        let last = if last == self.start_alias {
+            self.start_zxid
+        } else {
+            last
         };
         let writer = self.writer.take().expect("the chunk was just written");
         let digest = self.has_digest.then_some((last, digest));

@@ -80,7 +80,7 @@ impl IdentityFiles {
         reject_database_elsewhere(config)?;
         let snap_dir = config.data_dir.join(VERSION_DIR);
         let log_dir = Some(config.data_log_dir.join(VERSION_DIR))
-            .filter(|dir| dir.canonicalize().ok() != snap_dir.canonicalize().ok());
+            .filter(|dir| !crate::storage::disk::is_same_directory(dir, &snap_dir));
         // Files that have outlived their database describe nothing.
         let has_data = has_file(&snap_dir, "snapshot.");
         let read = |dir: &Path| has_data.then(|| IdentityRecord::read(dir)).flatten();

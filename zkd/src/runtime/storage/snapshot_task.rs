@@ -1,0 +1,189 @@
+//! Writes one snapshot while clients are served.
+//!
+//! A failed snapshot loses no data while the transaction logs exist. It only makes startup slower
+//! and keeps old logs from being purged.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nix::sys::statvfs::statvfs;
+use parking_lot::{Mutex, RwLock};
+
+use super::{SNAPSHOT_CHUNK_NODES, SnapshotPause, SnapshotReply, micros};
+use crate::ids::Zxid;
+use crate::pipeline::ZkServer;
+use crate::runtime::error::SnapshotError;
+use crate::storage::worker::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
+use crate::storage::{
+    Compression, Dir, Disk, RealDisk, StorageError, StorageOptions, UNSYNCED_MAX_WHILE_SERVING,
+    snapshot_bytes,
+};
+use crate::tree::DataTree;
+
+/// A snapshot of more than this many znodes is delayed by this long. The next write starts a new
+/// transaction log file, with 4 consecutive fsyncs, and should not compete for disk and CPU. A
+/// smaller snapshot finishes too soon to matter.
+const LARGE_SNAPSHOT_NODES_AND_DELAY: (usize, Duration) = (10_000, Duration::from_millis(20));
+
+/// Minimum delay before a failed snapshot is retried.
+pub(super) const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
+
+/// Maximum time that a snapshot waits for the commits of the previous transaction log.
+const COMMIT_WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// The zxid with which an epoch starts, and the last transaction before it.
+///
+/// A snapshot between the two is named after the transaction. A name between two epochs looks like
+/// that of a SNAP, across which no DIFF can be read from the logs.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EpochStart {
+    pub(super) zxid: Zxid,
+    pub(super) previous_txn: Zxid,
+}
+
+impl EpochStart {
+    /// Returns the last transaction in a tree whose zxid is `zxid`.
+    pub(super) fn last_txn_at(self, zxid: Zxid) -> Zxid {
+        if zxid == self.zxid {
+            self.previous_txn
+        } else {
+            zxid
+        }
+    }
+}
+
+/// Everything that is needed to write one snapshot on any thread.
+pub(super) struct SnapshotTask {
+    pub(super) server: Arc<ZkServer>,
+    pub(super) disk: RealDisk,
+    pub(super) options: StorageOptions,
+    /// Held while the snapshot is written, so that a requested one waits as in Apache ZooKeeper
+    /// (`FileSnap.serialize` is synchronized).
+    pub(super) lock: Arc<Mutex<()>>,
+    pub(super) failed_at: Arc<Mutex<Option<Instant>>>,
+    /// The zxid that the snapshot has to reach to replace all logs but the newest.
+    pub(super) base: Zxid,
+    pub(super) epoch_start: EpochStart,
+    /// True if the server has stopped serving, and its tree is known to match its log.
+    pub(super) is_final: bool,
+}
+
+impl SnapshotTask {
+    /// Writes the snapshot on a new thread, and sends the result to `reply`.
+    pub(super) fn spawn(mut self, reply: Option<SnapshotReply>) {
+        if reply.is_some() {
+            // The response has the zxid that clients see.
+            self.epoch_start = EpochStart::default();
+        }
+        let thread = std::thread::Builder::new().name("snapshot".to_owned());
+        let spawned = thread.spawn(move || {
+            self.wait_for_start();
+            let result = self.run();
+            let pause = SnapshotPause {
+                _snapshot_lock: self.lock,
+            };
+            if let Some(reply) = reply {
+                let _ = reply.send(match result {
+                    Ok(Some(written)) => Ok((written, pause)),
+                    Ok(None) => Err(SnapshotError::TreeUnconfirmed),
+                    Err(error) => Err(error.into()),
+                });
+            }
+        });
+        if let Err(error) = spawned {
+            tracing::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
+        }
+    }
+
+    fn wait_for_start(&self) {
+        let tree = self.server.tree();
+        if tree.read().node_count() > LARGE_SNAPSHOT_NODES_AND_DELAY.0 {
+            std::thread::sleep(LARGE_SNAPSHOT_NODES_AND_DELAY.1);
+        }
+        let deadline = Instant::now() + COMMIT_WAIT_MAX;
+        while tree.read().last_processed_zxid() < self.base && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Writes the snapshot and logs the result. Returns `None` if the tree was replaced meanwhile,
+    /// or may contain transactions that are not committed.
+    pub(super) fn run(&self) -> Result<Option<WrittenSnapshot>, StorageError> {
+        let _guard = self.lock.lock();
+        let (begin, metrics) = (Instant::now(), self.server.metrics());
+        let result = self.write();
+        match &result {
+            Ok(None) => tracing::info!("abandoned the snapshot"),
+            Ok(Some(written)) => {
+                let took_ms = micros(begin.elapsed()) / 1000;
+                metrics.snapshottime.record_us(took_ms * 1000);
+                tracing::info!(zxid = %written.start_zxid, took_ms, "Snapshot taken");
+                *self.failed_at.lock() = None;
+            }
+            Err(error) => {
+                metrics.snapshot_error_count.increment();
+                tracing::error!(
+                    %error,
+                    "failed to take a snapshot; still serving, and a restart needs the older \
+                     files. Retrying after {} s",
+                    SNAPSHOT_RETRY.as_secs()
+                );
+                *self.failed_at.lock() = Some(Instant::now());
+            }
+        }
+        result
+    }
+
+    fn write(&self) -> Result<Option<WrittenSnapshot>, StorageError> {
+        self.check_free_space()?;
+        let zxid = self.server.tree().read().last_processed_zxid();
+        let last_txn = self.epoch_start.last_txn_at(zxid);
+        let mut snapshot =
+            FuzzySnapshot::in_background(self.disk.clone(), last_txn, &self.options)?;
+        snapshot.start_alias = zxid;
+        let is_wanted = || self.is_final || self.server.can_snapshot();
+        complete_snapshot(snapshot, self.server.tree(), is_wanted)
+    }
+
+    /// Fails if the snapshot would fill the volume, which could make a write to the log fail.
+    fn check_free_space(&self) -> Result<(), StorageError> {
+        let path = self.disk.path(Dir::Snap, "");
+        let needed = snapshot_bytes(&self.server.tree().read());
+        // Some FUSE file systems report no sizes.
+        let is_full = statvfs(&path).is_ok_and(|volume| {
+            let free = u128::from(volume.blocks_available()) * u128::from(volume.fragment_size());
+            volume.blocks() > 0 && free < needed.into()
+        });
+        if is_full && self.options.compression == Compression::None {
+            let source = io::Error::from(nix::errno::Errno::ENOSPC);
+            return Err(StorageError::Io {
+                action: "fit a snapshot into",
+                path,
+                source,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Writes all of `tree` to `snapshot`. Returns `None` if the tree is replaced after the first
+/// chunk, or if `is_wanted` returns false.
+pub(in crate::runtime) fn complete_snapshot(
+    mut snapshot: FuzzySnapshot<RealDisk>,
+    tree: &RwLock<DataTree>,
+    is_wanted: impl Fn() -> bool,
+) -> Result<Option<WrittenSnapshot>, StorageError> {
+    loop {
+        match snapshot.step(tree, SNAPSHOT_CHUNK_NODES, &is_wanted)? {
+            SnapshotStep::InProgress => {}
+            SnapshotStep::Written(written) => return Ok(Some(written)),
+            SnapshotStep::Abandoned => return Ok(None),
+        }
+        let begin = Instant::now();
+        if snapshot.fsync_if_unsynced_reaches(UNSYNCED_MAX_WHILE_SERVING)? {
+            // The transaction log gets the disk for as long as this fsync may have blocked it.
+            std::thread::sleep(begin.elapsed());
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Tracks which files a restart of the running server would need.
+//!
+//! Scripts for Apache ZooKeeper assume that the newest snapshot and the newest transaction log hold
+//! all data. Every start, truncation and roll begins a new log, and so calls for a snapshot.
+
+use super::{Dir, Disk, Storage, StorageError, epoch};
+use crate::ids::Zxid;
+
+/// Consecutive transaction logs that end with the current one. There are several only with
+/// `txnLogSizeLimitInKb`.
+#[derive(Debug)]
+pub(crate) struct LogChain {
+    /// Zxid of the last transaction before these logs, which a snapshot has to reach.
+    pub(crate) base: Zxid,
+    pub(crate) names: Vec<String>,
+}
+
+impl LogChain {
+    pub(super) fn after(base: Zxid) -> Self {
+        Self {
+            base,
+            names: Vec::new(),
+        }
+    }
+}
+
+impl<D: Disk> Storage<D> {
+    /// Starts a new chain, and a new log file with the next transaction.
+    pub(crate) fn start_log_chain(&mut self) {
+        self.log.roll();
+        self.log.chain = LogChain::after(self.log.last);
+    }
+
+    pub(crate) fn log_chain(&self) -> &LogChain {
+        &self.log.chain
+    }
+
+    pub(crate) fn last_logged_zxid(&self) -> Zxid {
+        self.log.last
+    }
+
+    /// Returns the number of logs that were replayed at startup, and 0 from then on.
+    pub(crate) fn take_replayed_log_count(&mut self) -> usize {
+        std::mem::take(&mut self.replayed_log_count)
+    }
+
+    /// Resets the counters that make a snapshot due.
+    pub(crate) fn restart_schedule(&mut self) {
+        self.schedule.restart(&self.options);
+    }
+
+    /// Writes the epoch files again that `is_missing` selects.
+    pub(crate) fn replace_epoch_files(
+        &self,
+        is_missing: impl Fn(Dir, &str) -> bool,
+    ) -> Result<(), StorageError> {
+        for (name, epoch) in [
+            (epoch::ACCEPTED, self.accepted_epoch),
+            (epoch::CURRENT, self.current_epoch),
+        ] {
+            if self.options.distributed && is_missing(Dir::Snap, name) {
+                epoch::store(&self.disk, name, epoch)?;
+            }
+        }
+        Ok(())
+    }
+}
