@@ -296,7 +296,7 @@ def test_lost_log_directory(t):
     server.extra_lines = [f"dataLogDir={logs}"]
     assert starts(server)
     connect(server).made("/acknowledged")
-    server.stop()
+    server.kill()
     shutil.rmtree(logs)
     t.expect("znodes", starts(server) and znodes(server), zkd=False, apache=[])
 

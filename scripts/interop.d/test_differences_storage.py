@@ -248,7 +248,7 @@ def test_database_lost_but_epochs_left(t):
     ensemble[1].start()
     ensemble[2].start()
     if t.kind == "zkd":
-        wait_for_log(ensemble[1], "create a file `initialize`")
+        wait_for_log(ensemble[1], "data state: incomplete (no-database)")
     else:
         ensemble[1].wait_mode("leader")
 

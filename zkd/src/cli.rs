@@ -6,8 +6,8 @@ use zkd::error::ExitStatus;
 
 use crate::command::kerberos;
 use crate::command::{
-    backup, check, du, end_session, history, init, manual, purge, script_settings, serve, shell,
-    snapshot, status, step_down, top, tree, txnlog,
+    backup, check, data, du, end_session, history, init, manual, purge, script_settings, serve,
+    shell, snapshot, status, step_down, top, tree, txnlog,
 };
 
 /// The version of zkd, the Apache ZooKeeper version that it is compatible with, and the commit.
@@ -76,6 +76,8 @@ pub(crate) enum Command {
     Cli(shell::ShellArgs),
     /// Create the data directories and the myid file of a new server.
     Init(init::InitArgs),
+    /// Keep or discard the data of a stopped server, if it is incomplete or in conflict.
+    Data(data::DataArgs),
     /// Show, verify or compare snapshots.
     Snapshot(snapshot::SnapshotArgs),
     /// Show or verify transaction logs, or copy one up to a zxid.
@@ -143,6 +145,7 @@ impl Command {
             Self::EndSession(args) => end_session::run(args),
             Self::StepDown(args) => step_down::run(args),
             Self::Cli(args) => shell::run(args),
+            Self::Data(args) => data::run(args),
             Self::Init(args) => init::run(args),
             Self::Snapshot(args) => snapshot::run(args),
             Self::Txnlog(args) => txnlog::run(args),

@@ -46,6 +46,7 @@ pub mod record;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod auth;
 pub mod client;
+mod data_state;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod metrics;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]

@@ -113,7 +113,7 @@ impl DataDirs {
         }
     }
 
-    fn ensure_no_process_writing(&self) -> Result<(), CommandError> {
+    pub(super) fn ensure_no_process_writing(&self) -> Result<(), CommandError> {
         ensure_no_writer(&self.data.join(VERSION_DIR))?;
         ensure_no_writer(&self.logs.join(VERSION_DIR))
     }
@@ -123,7 +123,7 @@ impl DataDirs {
 pub(super) fn not_empty_error(directory: &Path, name: &str) -> CommandError {
     CommandError::invalid(format!(
         "{}: the directory already contains data ({name}), which zkd never overwrites; move the \
-         directory away first",
+         directory away first, or run `zkd data discard`",
         directory.display()
     ))
 }

@@ -9,6 +9,7 @@ pub(crate) mod backup;
 mod changes;
 pub(crate) mod check;
 mod connection;
+pub(crate) mod data;
 mod data_dirs;
 pub(crate) mod du;
 pub(crate) mod end_session;

@@ -37,6 +37,8 @@ words! {
     Crst = "crst",
     /// Prints the sizes of the data directories.
     Dirs = "dirs",
+    /// Prints the state of the server's data. Only zkd has this word.
+    Dsta = "dsta",
     /// Lists the sessions and their ephemeral znodes.
     Dump = "dump",
     /// Prints details of the server's environment.

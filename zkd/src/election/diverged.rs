@@ -93,8 +93,8 @@ impl Election {
         };
         Some(format!(
             "no leader can be elected: server {diverged} has the newest transactions, but its data \
-             tree failed the digest check. {advice}, start server {diverged} once with \
-             history.trust.damaged=true"
+             tree failed the digest check. {advice}, stop server {diverged} and run `zkd data keep` \
+             there"
         ))
     }
 }

@@ -280,7 +280,7 @@ fn diverged_server_leads_only_after_all_voters_respond() {
         warnings = ready.warnings;
     }
     assert!(
-        warnings[0].contains("intact copy (3)") && warnings[0].contains("start server 1 once with")
+        warnings[0].contains("intact copy (3)") && warnings[0].contains("stop server 1 and run")
     );
     // A server that votes for the diverged candidate does not decide either.
     let mut empty = looking_election(2, 3);

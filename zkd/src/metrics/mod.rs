@@ -206,6 +206,7 @@ macro_rules! metrics {
             ack_latencies: ByFollower,
             pub(crate) activity: activity::Activity,
             pub(crate) namespaces: namespaces::Namespaces,
+            pub(crate) data: Arc<crate::data_state::DataStatus>,
             pub(crate) problems: problems::Problems,
         }
 

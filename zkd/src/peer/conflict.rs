@@ -3,20 +3,25 @@
 //! Zab guarantees that no quorum serves in an older epoch than a voter's `currentEpoch`. If one
 //! does, an operator has restored or wiped servers, or attached a foreign volume, and only the
 //! operator knows which history to keep. Both are preserved: the quorum keeps serving, and the
-//! single server is quarantined until it restarts. It neither votes nor follows. The exception is a
-//! quorum whose data tree was never written to; it yields, so that one surviving server can recover
-//! an ensemble.
+//! single server is quarantined. It neither votes nor follows; after a restart, it compares its
+//! data with the leader's again. A side whose data tree was never written to yields instead.
+//! [`crate::data_state`] has these rules, and this module carries them out.
 //!
 //! Apache's leader keeps such a server out too, but that server wins the next election.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{PeerCore, QuorumPeer};
+use super::{HistoryDefect, PeerCore, QuorumPeer, WriteBatch};
+pub(super) use crate::data_state::Participation;
+use crate::data_state::{
+    DataReason, DataState, LeaderVerdict, ProtectedData, assess_leader_epoch, has_no_client_changes,
+};
 use crate::election::{Election, Vote};
 use crate::ids::{Epoch, ServerId, Zxid};
+use crate::record::quorum::{QuorumPacket, packet};
 use crate::tree::DataTree;
 use crate::zab::leader::Leader;
-use crate::zab::{Conflict, History};
+use crate::zab::{Conflict, History, Write, ZabPhase};
 
 /// Number of consecutive rejections by a leader after which a server pauses between attempts.
 const REJECTIONS_BEFORE_PAUSE: u32 = 8;
@@ -26,21 +31,18 @@ const REJECTION_PAUSE_MS: u64 = 500;
 /// corrupt, and exceeding it could use up the ensemble's 31-bit epochs.
 const EPOCH_TO_EXCEED_MAX: Epoch = Epoch(1 << 30);
 
-/// The extent to which a server takes part in the ensemble.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Participation {
-    Full,
-    /// The server does not vote, but follows an established leader.
-    FollowOnly,
-    /// The server neither votes nor follows.
-    Excluded,
-}
-
 /// The conflicts that keep this server, or another one, out of the ensemble.
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
-    /// True if this server's history is from a later epoch than that of a serving quorum.
-    is_quarantined: bool,
+    /// This server's last zxid, if its history is in conflict with a leader's.
+    quarantined_at: Option<Zxid>,
+    /// The state in which the server started, until it is synchronized with a quorum.
+    start_reason: DataReason,
+    protected: ProtectedData,
+    /// Why the tree of the current leader was rejected, if it was.
+    tree_verdict: Option<LeaderVerdict>,
+    /// The last published state, and whether the server was synchronized then.
+    published: Option<(DataReason, bool)>,
     /// While this server is empty: the members that run with a different list, and the
     /// participation that each conflict permits.
     pub(super) member_list_conflicts: BTreeMap<ServerId, Participation>,
@@ -64,9 +66,38 @@ struct KeptOutVoters {
 }
 
 impl Conflicts {
+    /// Returns true if only the leader's tree can show whether it has this server's writes.
+    pub(super) fn requires_snap(&self) -> bool {
+        matches!(self.protected, ProtectedData::Writes(_))
+    }
+
+    /// Returns true if the leader's tree may replace this server's. Otherwise the role must end.
+    pub(super) fn admit_tree(&mut self, theirs: &DataTree) -> bool {
+        let verdict = self.protected.assess_leader_tree(theirs);
+        self.tree_verdict = Some(verdict).filter(|it| *it != LeaderVerdict::Compatible);
+        self.tree_verdict.is_none()
+    }
+
+    /// Applies [`Self::admit_tree`] to a TRUNC that would leave an empty tree.
+    #[inline]
+    pub(super) fn admit_packet(&mut self, packet: &QuorumPacket) -> bool {
+        packet.kind != packet::TRUNC
+            || packet.zxid != Zxid::ZERO
+            || self.admit_tree(&DataTree::new())
+    }
+
+    fn end_quarantine(&mut self) {
+        self.quarantined_at = None;
+        if self.start_reason.state() == DataState::Conflict {
+            self.start_reason = DataReason::Intact;
+        }
+    }
+
     pub(super) fn participation(&self) -> Participation {
-        if self.is_quarantined {
+        if self.quarantined_at.is_some() {
             Participation::Excluded
+        } else if self.start_reason.state() == DataState::Conflict {
+            Participation::FollowOnly
         } else {
             let allowed = self.member_list_conflicts.values().copied();
             allowed.max().unwrap_or(Participation::Full)
@@ -187,8 +218,11 @@ impl PeerCore {
         &mut self,
         leader: ServerId,
         offered: Option<Epoch>,
-        history: &History,
+        history: &mut History,
     ) {
+        if let Some(verdict) = self.conflicts.tree_verdict.take() {
+            return self.on_tree_rejected(leader, verdict, history);
+        }
         let me = self.server.options().server_id;
         let conflicts = &mut self.conflicts;
         let is_observer = self.config.view.is_observer(me);
@@ -203,15 +237,30 @@ impl PeerCore {
             election.pause_joining(self.now.instant + REJECTION_PAUSE_MS);
         }
         let Some(epoch) = offered else { return };
-        if epoch < history.current_epoch
-            && history.last_zxid != Zxid::NONE
-            && self.config.view.is_participant(me)
+        let tree = self.server.tree().read();
+        let is_unused =
+            has_no_client_changes(&tree) && tree.last_processed_zxid() >= history.last_zxid;
+        drop(tree);
+        let verdict = match history.last_zxid != Zxid::NONE && self.config.view.is_participant(me) {
+            true => assess_leader_epoch(epoch, history.current_epoch, is_unused),
+            false => LeaderVerdict::Compatible,
+        };
+        // One rejection may come from an Apache leader that has just been deposed.
+        if verdict == LeaderVerdict::YieldToLeader
+            && conflicts.rejections >= REJECTIONS_BEFORE_PAUSE
         {
-            conflicts.is_quarantined = true;
+            tracing::warn!(
+                "this server has no client writes; going back to epoch {epoch} of server {leader}"
+            );
+            self.defect = HistoryDefect::Loss;
+            (history.accepted_epoch, history.current_epoch) = (epoch, Epoch(0));
+            self.store_epochs([Write::CurrentEpoch(Epoch(0)), Write::AcceptedEpoch(epoch)]);
+        } else if verdict == LeaderVerdict::Conflict {
+            conflicts.quarantined_at = Some(history.last_zxid);
             tracing::warn!(
                 "staying out of the ensemble: server {leader} leads a quorum in epoch {epoch}, but this server's \
                  data is from epoch {} (last zxid {}). It probably missed a restore or has the data of another \
-                 ensemble. It neither votes nor follows until it is restarted. {}",
+                 ensemble. It neither votes nor follows. {}",
                 history.current_epoch,
                 history.last_zxid,
                 remedy(me)
@@ -225,16 +274,99 @@ impl PeerCore {
             );
         }
     }
+
+    fn on_tree_rejected(
+        &mut self,
+        leader: ServerId,
+        verdict: LeaderVerdict,
+        history: &mut History,
+    ) {
+        let me = self.server.options().server_id;
+        let may_lead = self.defect == HistoryDefect::None && self.config.view.may_lead(me);
+        if verdict == LeaderVerdict::ReplaceLeader && may_lead {
+            // The leader resigns when it sees the later epoch, unless a client has written by then.
+            tracing::warn!(
+                "this server has client writes, and the leader, server {leader}, has none; replacing that leader"
+            );
+            let epoch = history.accepted_epoch.next();
+            (history.accepted_epoch, history.current_epoch) = (epoch, epoch);
+            self.store_epochs([Write::AcceptedEpoch(epoch), Write::CurrentEpoch(epoch)]);
+            return self.conflicts.end_quarantine();
+        }
+        self.conflicts.quarantined_at = Some(history.last_zxid);
+        tracing::warn!(
+            "staying out of the ensemble: the leader, server {leader}, lacks writes that this server \
+             has acknowledged, for example as znodes from standalone operation. {}",
+            remedy(me)
+        );
+    }
+
+    fn store_epochs(&mut self, writes: [Write; 2]) {
+        let mark = self.allocate_batch_id();
+        self.out.batches.push(WriteBatch {
+            write: writes.into(),
+            mark,
+            send_after_write: Vec::new(),
+        });
+    }
+
+    fn data_reason(&self) -> DataReason {
+        let conflicts = &self.conflicts;
+        match self.defect {
+            _ if conflicts.quarantined_at.is_some() => DataReason::OtherHistory,
+            _ if conflicts.start_reason != DataReason::Intact => conflicts.start_reason,
+            HistoryDefect::Loss => DataReason::MissingTxns,
+            HistoryDefect::Content => DataReason::DigestMismatch,
+            HistoryDefect::None if conflicts.member_list_conflicts.is_empty() => DataReason::Intact,
+            HistoryDefect::None => DataReason::OtherMemberList,
+        }
+    }
 }
 
 impl QuorumPeer {
+    /// Sets what startup has found out about the data. Call this before [`Self::start`].
+    pub(crate) fn with_data_state(mut self, reason: DataReason, protected: ProtectedData) -> Self {
+        if matches!(reason, DataReason::LostLogDir | DataReason::OtherServer) {
+            self.core.defect = HistoryDefect::Loss;
+        }
+        self.core.conflicts.start_reason = reason;
+        self.core.conflicts.protected = protected;
+        self
+    }
+
+    /// Publishes the data state if it has changed.
+    pub(super) fn track_data_state(&mut self) {
+        let is_synchronized = self.zab_phase() == ZabPhase::Broadcast;
+        let core = &mut self.core;
+        if core.conflicts.published == Some((core.data_reason(), is_synchronized)) {
+            return;
+        }
+        if is_synchronized {
+            core.conflicts.start_reason = DataReason::Intact;
+            core.conflicts.protected = ProtectedData::None;
+            core.conflicts.member_list_conflicts.clear();
+        }
+        let reason = core.data_reason();
+        core.conflicts.published = Some((reason, is_synchronized));
+        core.server.metrics().data.update(|facts| {
+            facts.reason = reason;
+            facts.conflict_zxid = core.conflicts.quarantined_at;
+            facts.is_synchronized = is_synchronized;
+            facts.was_synchronized |= is_synchronized;
+            facts.has_met_other_ensemble &= !is_synchronized;
+        });
+    }
+
     /// Ends the quarantine once the operator has emptied the other servers.
     pub(super) fn end_quarantine_if_peers_empty(&mut self) {
         let core = &mut self.core;
-        if core.conflicts.is_quarantined
-            && (core.election.iter()).any(Election::has_quorum_of_empty_peers)
+        if core.data_reason() == DataReason::OtherHistory
+            && core
+                .election
+                .iter()
+                .any(Election::has_quorum_of_empty_peers)
         {
-            core.conflicts.is_quarantined = false;
+            core.conflicts.end_quarantine();
             self.restart_election("the other servers are empty now");
         }
     }
@@ -243,15 +375,7 @@ impl QuorumPeer {
 /// Returns the operator's two options for resolving a conflict with server `sid`.
 fn remedy(sid: ServerId) -> String {
     format!(
-        "To keep the quorum's data: stop server {sid}, move its version-2 directories away and start it. To keep \
-         the data of server {sid}: stop all servers, move the version-2 directories of the others away, and start \
-         server {sid} first"
+        "To keep the quorum's data, stop server {sid} and run `zkd data discard` there. To keep the \
+         data of server {sid}, do that on all other servers"
     )
-}
-
-/// Returns true if no client has ever changed the tree. Sessions do not count.
-pub(crate) fn has_no_client_changes(tree: &DataTree) -> bool {
-    let root = tree.node("/").map(|node| node.stat());
-    tree.node_count() <= DataTree::new().node_count()
-        && root.is_some_and(|stat| stat.mzxid.max(stat.pzxid) == Zxid::ZERO && stat.aversion == 0)
 }

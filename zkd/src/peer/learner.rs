@@ -114,7 +114,9 @@ impl LearnerRole {
         if let Some(epoch) = core.epoch_requiring_snap {
             zab.force_snap_in_epoch(epoch);
         }
-        if core.defect == HistoryDefect::Content && !planted::is(Planted::DivergedVotes) {
+        if core.defect == HistoryDefect::Content && !planted::is(Planted::DivergedVotes)
+            || core.conflicts.requires_snap()
+        {
             zab.accept_only_snap();
         }
         core.health.attempt_began_at = core.now.instant;
@@ -169,6 +171,9 @@ impl LearnerRole {
                 self.zab.step(now, LearnerInput::Connected);
             }
             Input::LeaderPacket(link, packet) if link == self.link => {
+                if !core.conflicts.admit_packet(&packet) {
+                    return self.zab.reject_unrelated_leader();
+                }
                 self.zab.step(now, LearnerInput::Packet(packet));
             }
             Input::SnapshotNeedsMemory(link) if link == self.link => self.discard_tree(core),
@@ -182,9 +187,7 @@ impl LearnerRole {
                 self.zab.step(now, LearnerInput::Closed(reason));
             }
             Input::LeaderSnapshot(link, _, tree)
-                if link == self.link
-                    && self.zab.has_standalone_history()
-                    && !shares_history(&core.server.tree().read(), &tree) =>
+                if link == self.link && !core.conflicts.admit_tree(&tree) =>
             {
                 self.zab.reject_unrelated_leader();
             }
@@ -450,9 +453,6 @@ impl LearnerRole {
         }
         let resumable = self.leader_records_session_moves.then(|| zab.epoch());
         core.leave_role(state, self.serving, resumable, reason);
-        if zab.has_standalone_conflict() {
-            protect_standalone_data(core, leader);
-        }
         let must_reload = zab.must_reload();
         core.epoch_requiring_snap = zab.epoch_requiring_snap();
         if !self.connected && core.record_failed_attempt() {
@@ -467,10 +467,10 @@ impl LearnerRole {
             NextRole::Election(reason.to_owned())
         };
         let offered_epoch = zab.offered_epoch();
-        let (history, uncommitted, next_batch) = zab.into_history();
+        let (mut history, uncommitted, next_batch) = zab.into_history();
         core.next_batch = next_batch;
         if self.connected {
-            core.on_leader_connection_ended(leader, offered_epoch, &history);
+            core.on_leader_connection_ended(leader, offered_epoch, &mut history);
         }
         match unsettled {
             // Replay only if the disk matches memory. Transactions applied after a TRUNC or SNAP
@@ -491,38 +491,4 @@ impl LearnerRole {
             }
         }
     }
-}
-
-/// Stays out of an ensemble whose leader lacks the data that this server wrote while it was
-/// standalone. Following that leader would discard the only copy.
-fn protect_standalone_data(core: &mut PeerCore, leader: ServerId) {
-    let znodes = core.server.tree().read().node_count();
-    tracing::warn!(
-        "staying out of the ensemble: this server has {znodes} znodes from standalone operation, \
-         and the leader, server {leader}, lacks those writes; following it would discard them. To \
-         keep them: stop the other servers, remove the version-2 directories in their dataDir and \
-         dataLogDir, and start them again while this server runs; it will lead and they will copy \
-         its data. To discard them: remove the version-2 directories of this server"
-    );
-    if let Some(election) = &mut core.election {
-        election.refuse_established_leader();
-    }
-}
-
-/// Returns true if `theirs` may descend from `ours`: both have a top-level znode with the same
-/// czxid. Also true if `ours` has no user znodes, and thus nothing to lose.
-fn shares_history(ours: &DataTree, theirs: &DataTree) -> bool {
-    let Some(root) = ours.node("/") else {
-        return true;
-    };
-    let mut has_user_znodes = false;
-    for name in root.children().filter(|name| *name != "zookeeper") {
-        has_user_znodes = true;
-        let path = format!("/{name}");
-        let created = |tree: &DataTree| tree.node(&path).map(|node| node.stat().czxid);
-        if created(ours) == created(theirs) {
-            return true;
-        }
-    }
-    !has_user_znodes
 }

@@ -618,6 +618,7 @@ impl QuorumPeer {
         // because each role change consumes a stored result.
         while self.collect_output() {}
         self.track_restore();
+        self.track_data_state();
         let core = &mut self.core;
         (core.health).on_submitted(&core.out.batches, core.now.instant);
         std::mem::take(&mut self.core.out)

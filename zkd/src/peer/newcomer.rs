@@ -7,8 +7,8 @@
 //!
 //! Apache has no such check. Waiting only withholds the vote of a server that has nothing to lose.
 
-use super::conflict::Participation;
 use super::{PeerCore, QuorumPeer, Role};
+use crate::data_state::{Participation, assess_member_list};
 use crate::election::{FINALIZE_WAIT_MS, Notification};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
@@ -84,11 +84,10 @@ impl PeerCore {
     /// Restricts this empty server until `member` uses the same list. If the added servers are a
     /// quorum by themselves, this server does not follow either.
     fn restrict_until_lists_match(&mut self, member: ServerId, theirs: &QuorumVerifier) {
-        let own = self.config.view.verifier();
-        let (allowed, effect) = if own.is_quorum(|sid| !theirs.is_voter(sid)) {
-            (Participation::Excluded, "neither votes nor follows")
-        } else {
-            (Participation::FollowOnly, "does not vote")
+        let allowed = assess_member_list(self.config.view.verifier(), theirs);
+        let effect = match allowed {
+            Participation::Excluded => "neither votes nor follows",
+            _ => "does not vote",
         };
         if self.conflicts.member_list_conflicts.insert(member, allowed) != Some(allowed) {
             let voters: Vec<_> = theirs.voters().iter().map(ServerId::to_string).collect();

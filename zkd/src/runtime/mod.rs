@@ -21,6 +21,7 @@ mod storage;
 mod tls;
 
 pub use admin::local_socket_name;
+pub use bootstrap::resolve::StoppedData;
 pub use bootstrap::validate::{ValidationReport, credential_errors, validate};
 pub use bootstrap::{ServeOptions, serve, serve_in_kubernetes};
 pub use error::ServeError;

@@ -11,6 +11,7 @@
 pub(crate) mod backlog;
 pub(crate) mod inline_sync;
 mod queue;
+pub(super) mod set_aside;
 mod snapshot_task;
 mod upkeep;
 
@@ -75,6 +76,8 @@ pub(super) enum Job {
     Serving(ServerState, Epoch),
     /// Replaces the files that a restart would need, if they are missing.
     CheckFiles,
+    /// Makes a SNAP before the server first serves move the old files aside.
+    PreserveFiles,
     /// Flushes the pending writes and stops the thread.
     Stop,
 }
@@ -396,6 +399,7 @@ impl Worker {
                 self.snapshot_task().spawn(Some(reply));
             }
             Job::Serving(state, epoch) => self.on_serving(state, epoch),
+            Job::PreserveFiles => self.upkeep.preserves_files = true,
             Job::CheckFiles => self.check_files(),
             Job::DurableSideWrite(work) => work()?,
             Job::Stop => {}
@@ -414,6 +418,9 @@ impl Worker {
         let txns = writes.iter().filter(is_txn).count() as u64;
         let queued = &self.host.metrics.sync_processor_queue_time_ms;
         queued.record_us_repeated(micros(begin - queued_at), txns);
+        if self.upkeep.preserves_files && writes.iter().any(|it| matches!(it, Write::Snapshot(_))) {
+            self.set_files_aside()?;
+        }
         let weight = self.backlog.accounted_bytes(&writes);
         self.batch_executor
             .submit(writes, batch_id, &mut self.host)?;
@@ -462,6 +469,7 @@ mod tests {
     use crate::pipeline::ServerOptions;
     use crate::record::opcode::OpCode;
     use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
+    use crate::storage::StorageOptions;
     use crate::zab::Proposal;
 
     fn batch(first: i64) -> Job {

@@ -28,6 +28,7 @@ pub(super) fn render_response(
         W::Ruok => return ("imok".to_owned(), SideEffect::None),
         // The driver has already applied the mask that follows `stmk`.
         W::Gtmk | W::Stmk => return (status.trace_mask.to_string(), SideEffect::None),
+        W::Dsta => return (data_state(metrics), SideEffect::None),
         W::Envi => return (environment(status), SideEffect::None),
         _ => {}
     }
@@ -65,7 +66,7 @@ pub(super) fn render_response(
             );
         }
         W::Srst => return ("Server stats reset.\n".into(), SideEffect::ResetServer),
-        W::Ruok | W::Gtmk | W::Stmk | W::Envi => unreachable!("handled above"),
+        W::Ruok | W::Gtmk | W::Stmk | W::Envi | W::Dsta => unreachable!("handled above"),
     };
     (text, SideEffect::None)
 }
@@ -77,6 +78,18 @@ macro_rules! line {
     };
 }
 pub(super) use line;
+
+/// Formats the data state as one JSON object, for `zkd status`.
+fn data_state(metrics: &Metrics) -> String {
+    let report = metrics.data.report();
+    let object = serde_json::json!({
+        "data_message": report.to_string(),
+        "data_reason": report.reason.name_and_description().0,
+        "data_state": report.reason.state().name(),
+        "ensemble_id": report.ensemble_id,
+    });
+    format!("{object}\n")
+}
 
 fn version_line() -> String {
     format!("Zookeeper version: {VERSION}, built on {BUILT_ON}\n")

@@ -111,10 +111,11 @@ pub fn respond(
 }
 
 /// Returns true if `word` is enabled. As in Apache, `srvr` always is, because `zkServer.sh status`,
-/// `zkd status` and many probes rely on it. `isro` is also enabled if read-only mode is.
+/// `zkd status` and many probes rely on it. So is `dsta`, which `zkd status` sends too.
+/// `isro` is also enabled if read-only mode is.
 #[must_use]
 pub fn is_enabled(word: FourLetterWord, config: &Config) -> bool {
-    word == FourLetterWord::Srvr
+    matches!(word, FourLetterWord::Srvr | FourLetterWord::Dsta)
         || word == FourLetterWord::Isro && config.modes.read_only
         || config.four_letter_whitelist.allows(word)
 }

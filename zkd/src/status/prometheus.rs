@@ -76,6 +76,7 @@ impl PrometheusExporter {
         }
         page.namespaces(metrics);
         page.problems(metrics);
+        page.data_state(metrics);
         for name in PROMETHEUS_STUB_SUMMARIES
             .iter()
             .filter(|name| !name.ends_with("_per_namespace"))
@@ -157,6 +158,20 @@ impl ResponseWriter {
                 line!(self.text, "{name}{{key=\"{namespace}\"}} {number}");
             }
         }
+    }
+
+    fn data_state(&mut self, metrics: &Metrics) {
+        let report = metrics.data.report();
+        let (state, reason) = (
+            report.reason.state().name(),
+            report.reason.name_and_description().0,
+        );
+        let id = report.ensemble_id.unwrap_or_default();
+        self.header("zkd_data_state", "gauge");
+        line!(
+            self.text,
+            "zkd_data_state{{state=\"{state}\",reason=\"{reason}\",ensemble_id=\"{id}\"}} 1"
+        );
     }
 
     /// Writes a gauge for each server with a partial failure.

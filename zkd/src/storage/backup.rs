@@ -68,6 +68,7 @@ pub fn find_blocking_file<D: Disk>(disk: &D) -> Result<Option<(Dir, String)>, St
         ]
         .contains(&name.as_str())
             || snapshot::is_tmp(name)
+            || name.starts_with(super::SET_ASIDE_PREFIX)
             || is_incomplete && (name.starts_with("snapshot.") || name.starts_with(epoch::ACCEPTED))
     };
     for dir in [Dir::Snap, Dir::Log] {
@@ -159,8 +160,7 @@ pub(super) fn reject_incomplete<D: Disk>(disk: &D) -> Result<(), StorageError> {
         None => Ok(()),
         Some(name) => Err(StorageError::Layout {
             path: disk.path(Dir::Snap, name),
-            what: "a restore or backup into this directory did not finish; repeat the command, or \
-                   remove this file to use the directory as it is"
+            what: "a restore or backup into this directory did not finish; repeat that command"
                 .to_owned(),
         }),
     }

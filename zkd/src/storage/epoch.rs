@@ -82,8 +82,7 @@ pub(super) fn load<D: Disk>(disk: &D, name: &str) -> Result<Option<Epoch>, Stora
     match line.parse::<i64>() {
         Ok(epoch) if epoch >= 0 => Ok(Some(Epoch(epoch))),
         _ => Err(invalid(format!(
-            "contains {line:?} instead of a decimal epoch; restore the value that the other \
-             servers know for this server, or wipe this server's data and let it copy its leader's"
+            "contains {line:?} instead of a decimal epoch"
         ))),
     }
 }

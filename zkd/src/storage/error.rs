@@ -5,7 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::integrity::{self, IntegrityError};
+use super::integrity::IntegrityError;
 use crate::ids::Zxid;
 
 /// Error in the data directory or the disk.
@@ -69,6 +69,14 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// Returns true if the contents of the snapshots and logs keep the history from being read.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Corrupt { .. } | Self::Gap { .. } | Self::NoSnapshot { .. }
+        )
+    }
+
     pub(super) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io {
             action,
@@ -86,10 +94,6 @@ impl StorageError {
     }
 }
 
-/// Advice to the operator for corruption that the server must not repair on its own.
-const RECOVERY_ADVICE: &str = "in an ensemble, move this server's version-2 directories away and let it copy its leader's \
-     data; on a standalone server, restore a backup";
-
 impl fmt::Display for StorageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -99,11 +103,7 @@ impl fmt::Display for StorageError {
                 source,
             } => write!(f, "cannot {action} {}: {source}", path.display()),
             Self::Corrupt { path, offset, what } => {
-                write!(
-                    f,
-                    "{} at offset {offset}: {what}; {RECOVERY_ADVICE}",
-                    path.display()
-                )
+                write!(f, "{} at offset {offset}: {what}", path.display())
             }
             Self::Gap {
                 path,
@@ -113,21 +113,13 @@ impl fmt::Display for StorageError {
             } => write!(
                 f,
                 "{} at offset {offset}: gap in the transaction log: {found} does not follow \
-                 {last}, so the transactions between them are lost; {RECOVERY_ADVICE}",
+                 {last}, so the transactions between them are lost",
                 path.display()
             ),
-            Self::Untrusted(why) => write!(
-                f,
-                "{why}; restore a backup, or start once with {} to serve the remaining data",
-                integrity::OVERRIDE_SETTING
-            ),
-            Self::NoSnapshot { path, what } => write!(
-                f,
-                "{}: {what}; {RECOVERY_ADVICE}. If the logs are known to start with the very first \
-                 transaction, start once with snapshot.trust.empty=true",
-                path.display()
-            ),
-            Self::Epoch { path, what } | Self::Layout { path, what } => {
+            Self::Untrusted(why) => why.fmt(f),
+            Self::NoSnapshot { path, what }
+            | Self::Epoch { path, what }
+            | Self::Layout { path, what } => {
                 write!(f, "{}: {what}", path.display())
             }
             Self::Failed => f.write_str("an earlier write to the transaction log failed"),

@@ -15,6 +15,7 @@ use super::disk::{Dir, Disk};
 use super::recover::ReplayedHistory;
 use super::txn_log::{LogEnding, ScannedLog};
 use super::{RecoveryNote, StorageError, sync_marker};
+use crate::data_state::{DataReason, StartFacts};
 use crate::ids::Zxid;
 
 /// The setting that makes a server accept an untrusted history.
@@ -54,6 +55,16 @@ pub enum IntegrityError {
         /// The digest that the leader stored in the transaction.
         expected: i64,
     },
+}
+
+impl IntegrityError {
+    pub(crate) fn finding(&self) -> (DataReason, String) {
+        let reason = match self {
+            Self::Digest { .. } => DataReason::DigestMismatch,
+            Self::Hole { .. } | Self::LostEnd { .. } => DataReason::MissingTxns,
+        };
+        (reason, self.to_string())
+    }
 }
 
 impl fmt::Display for IntegrityError {
@@ -113,9 +124,8 @@ pub(super) enum HistoryTrust {
     Distrusted,
 }
 
-/// Decides whether to trust a recovered history, and adds a note for any problem. On a standalone
-/// server, which has no leader to copy from, an untrusted history is an error unless
-/// `trust_damaged` is set.
+/// Applies the verdict of [`crate::data_state`] to a recovered history, and adds a note for any
+/// problem. Fails if the server may not start.
 pub(super) fn check_integrity(
     history: &mut ReplayedHistory,
     distributed: bool,
@@ -125,14 +135,21 @@ pub(super) fn check_integrity(
     let Some(why) = history.integrity_error.clone() else {
         return Ok(HistoryTrust::Intact);
     };
-    if !trust_damaged && !distributed {
+    let facts = StartFacts {
+        findings: vec![why.finding()],
+        is_member: distributed,
+        trusts_damaged: trust_damaged,
+        ..StartFacts::default()
+    };
+    let verdict = facts.assess();
+    if !verdict.may_start {
         return Err(StorageError::Untrusted(why));
     }
     notes.push(RecoveryNote::Untrusted {
         why,
         told: trust_damaged,
     });
-    if trust_damaged {
+    if verdict.reason == DataReason::Intact {
         history.integrity_error = None;
         return Ok(HistoryTrust::TrustedByOverride);
     }

@@ -32,6 +32,7 @@ mod purge;
 mod recover;
 mod recovery_note;
 mod restore;
+pub(crate) mod salvage;
 mod schedule;
 mod snapshot;
 mod sync_marker;
@@ -65,6 +66,9 @@ pub use crate::compat::in_storage::*;
 
 /// Name of the file in which the runtime records who wrote a directory.
 pub(crate) const IDENTITY_FILE: &str = "identity";
+
+/// Start of the name of a directory with files that the server no longer uses.
+pub(crate) const SET_ASIDE_PREFIX: &str = "discarded.";
 
 /// Storage configuration. The defaults are those of Apache ZooKeeper.
 #[derive(Clone, Debug)]
@@ -169,6 +173,8 @@ pub struct Storage<D: Disk> {
     installed_snapshot_zxid: Zxid,
     /// Number of logs that startup replayed, unless an installed snapshot has replaced them.
     replayed_log_count: usize,
+    /// True while the files are unreadable, and count as no database.
+    ignores_files: bool,
     failed: bool,
     schedule: SnapshotSchedule,
 }
@@ -253,20 +259,32 @@ impl<D: Disk> Storage<D> {
         };
         remove_tmp(&disk, &mut notes)?;
         backup::mark_in_use(&disk)?;
-        let mut storage = Self {
+        let mut storage = Self::new(disk, options, last, (accepted, current));
+        storage.accepts_damaged_history = trust_damaged;
+        storage.replayed_log_count = history.replayed_log_count();
+        let recovered = storage.finish_recovery(history, last, notes);
+        Ok((storage, recovered))
+    }
+
+    fn new(
+        disk: D,
+        options: StorageOptions,
+        last: Zxid,
+        (accepted_epoch, current_epoch): (Epoch, Epoch),
+    ) -> Self {
+        Self {
             log: log_writer(&disk, &options, last),
             schedule: SnapshotSchedule::new(&options),
             disk,
             options,
-            accepted_epoch: accepted,
-            current_epoch: current,
-            accepts_damaged_history: trust_damaged,
+            accepted_epoch,
+            current_epoch,
+            accepts_damaged_history: false,
             installed_snapshot_zxid: Zxid::NONE,
-            replayed_log_count: history.replayed_log_count(),
+            replayed_log_count: 0,
+            ignores_files: false,
             failed: false,
-        };
-        let recovered = storage.finish_recovery(history, last, notes);
-        Ok((storage, recovered))
+        }
     }
 
     /// Counts the replayed transactions toward the next snapshot, and builds the result of
@@ -398,6 +416,9 @@ impl<D: Disk> Storage<D> {
         until: Option<Zxid>,
         notes: &mut Vec<RecoveryNote>,
     ) -> Result<recover::ReplayedHistory, StorageError> {
+        if self.ignores_files {
+            return Ok(recover::ReplayedHistory::empty());
+        }
         let mut history = recover::load(&self.disk, &self.options, until, notes)?;
         integrity::check_integrity(
             &mut history,
@@ -497,6 +518,7 @@ impl<D: Disk> Storage<D> {
         self.discard_after(zxid, zxid, point.as_ref())?;
         self.installed_snapshot_zxid = zxid;
         self.replayed_log_count = 0;
+        self.ignores_files = false;
         Ok(())
     }
 

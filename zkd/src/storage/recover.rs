@@ -69,9 +69,40 @@ pub(super) struct ReplayedHistory {
     pub integrity_error: Option<IntegrityError>,
     /// Position of the first transaction after `until`, if there is one.
     pub truncate_at: Option<TruncatePoint>,
+    /// The error that [`ReadMode::Salvage`] met.
+    pub damage: Option<StorageError>,
+}
+
+/// How thoroughly the history is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadMode {
+    /// As a server reads it.
+    Strict,
+    /// Up to the first corruption or gap, and without a snapshot if none is readable.
+    Salvage,
+    /// Like `Salvage`, but without building a tree. Corruption inside a snapshot and digest
+    /// mismatches go unnoticed.
+    LogsOnly,
 }
 
 impl ReplayedHistory {
+    /// Returns the history of a server without a database.
+    pub(super) fn empty() -> Self {
+        Self {
+            tree: DataTree::new(),
+            last: Zxid::ZERO,
+            snapshot_zxid: None,
+            recent: Vec::new(),
+            fuzzy_until: Zxid::ZERO,
+            replayed: 0,
+            replayed_bytes: 0,
+            scanned_logs: Vec::new(),
+            integrity_error: None,
+            truncate_at: None,
+            damage: None,
+        }
+    }
+
     /// Returns the number of logs that have transactions after the snapshot.
     pub(super) fn replayed_log_count(&self) -> usize {
         let ends = self
@@ -97,17 +128,30 @@ pub(super) fn load<D: Disk>(
     until: Option<Zxid>,
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<ReplayedHistory, StorageError> {
-    let loaded = match load_snapshot(disk, until, notes)? {
-        Some(loaded) => Some(loaded),
-        None => {
-            reject_logs_without_snapshot(disk, options)?;
-            None
-        }
+    load_in_mode(disk, options, until, ReadMode::Strict, notes)
+}
+
+/// Reads the history like [`load`], as thoroughly as `mode` specifies.
+pub(super) fn load_in_mode<D: Disk>(
+    disk: &D,
+    options: &StorageOptions,
+    until: Option<Zxid>,
+    mode: ReadMode,
+    notes: &mut Vec<RecoveryNote>,
+) -> Result<ReplayedHistory, StorageError> {
+    let loaded = load_snapshot(disk, until, mode, notes).and_then(|loaded| match loaded {
+        None => reject_logs_without_snapshot(disk, options).map(|()| None),
+        loaded => Ok(loaded),
+    });
+    let (loaded, damage) = match loaded {
+        Err(error) if mode != ReadMode::Strict && error.is_damage() => (None, Some(error)),
+        loaded => (loaded?, None),
     };
-    let base = loaded.as_ref().map(|l| l.tree.last_processed_zxid());
-    let fuzzy_until = loaded.as_ref().and_then(|l| l.trailers.fuzzy_until);
-    let tree = loaded.map_or_else(DataTree::new, |l| l.tree);
+    let base = loaded.as_ref().map(|(tree, _)| tree.last_processed_zxid());
+    let (tree, fuzzy_until) = loaded.unwrap_or_else(|| (DataTree::new(), None));
     let replay = Replay {
+        mode,
+        damage,
         last: base.unwrap_or(Zxid::ZERO),
         fuzzy_until: fuzzy_until.unwrap_or(Zxid::ZERO),
         integrity_error: None,
@@ -125,12 +169,14 @@ pub(super) fn load<D: Disk>(
 }
 
 /// Loads the newest readable snapshot that does not extend beyond `until`. Returns `None` if there
-/// is no snapshot, or only an unreadable one at zxid 0.
+/// is no snapshot, or only an unreadable one at zxid 0. The zxid is the last that the tree may
+/// reflect.
 fn load_snapshot<D: Disk>(
     disk: &D,
     until: Option<Zxid>,
+    mode: ReadMode,
     notes: &mut Vec<RecoveryNote>,
-) -> Result<Option<LoadedSnapshot>, StorageError> {
+) -> Result<Option<(DataTree, Option<Zxid>)>, StorageError> {
     let mut last_error = None;
     let mut only_empty = true;
     let files = snapshot::list(disk)?;
@@ -140,11 +186,20 @@ fn load_snapshot<D: Disk>(
     for file in files.take(SNAPSHOT_ATTEMPTS_MAX) {
         let path = disk.path(Dir::Snap, &file.name);
         let why = match snapshot::find_defect(disk, &file.name) {
+            // A tool may only lack the server's permissions.
+            Err(e) if mode != ReadMode::Strict && e.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(StorageError::io("read", &path, e));
+            }
             Err(e) => e.to_string(),
             Ok(Some(why)) => why,
+            Ok(None) if mode == ReadMode::LogsOnly => {
+                let mut tree = DataTree::new();
+                tree.set_last_processed_zxid(file.zxid);
+                return Ok(Some((tree, None)));
+            }
             Ok(None) => match snapshot::load(disk, file) {
                 Ok(loaded) => match why_snapshot_exceeds_until(&loaded, until) {
-                    None => return Ok(Some(loaded)),
+                    None => return Ok(Some((loaded.tree, loaded.trailers.fuzzy_until))),
                     Some(why) => why,
                 },
                 Err(e) => e.to_string(),
@@ -198,6 +253,8 @@ fn reject_logs_without_snapshot<D: Disk>(
 
 /// State of a replay of the transaction logs.
 struct Replay {
+    mode: ReadMode,
+    damage: Option<StorageError>,
     tree: DataTree,
     last: Zxid,
     /// The snapshot's last zxid. Before it, the fuzzy tree matches no single point in the
@@ -230,49 +287,14 @@ impl Replay {
         base: Option<Zxid>,
         notes: &mut Vec<RecoveryNote>,
     ) -> Result<ReplayedHistory, StorageError> {
-        let mut truncate_at = None;
         let mut logs = LogReader::new(disk, Zxid(self.last.0 + 1))?;
-        while let Some(record) = logs.next_record()? {
-            if until.is_some_and(|until| record.zxid > until) {
-                truncate_at = Some(TruncatePoint {
-                    name: logs.file().to_owned(),
-                    offset: record.offset,
-                });
-                break;
+        let truncate_at = match self.apply_records(disk, &mut logs, options, until) {
+            Err(error) if self.mode != ReadMode::Strict && error.is_damage() => {
+                self.damage.get_or_insert(error);
+                None
             }
-            if record.zxid <= self.last {
-                self.first_duplicate_and_count
-                    .get_or_insert((record.zxid, 0))
-                    .1 += 1;
-                continue;
-            }
-            if !continues_history(record.zxid, self.last) {
-                return Err(StorageError::Gap {
-                    path: disk.path(Dir::Log, logs.file()),
-                    offset: record.offset,
-                    found: record.zxid,
-                    last: self.last,
-                });
-            }
-            self.check_skipped_snapshots(disk, logs.file(), record.zxid)?;
-            let marker = logs.current_marker();
-            let preceding = marker.map(|marker| marker.prev_zxid);
-            if let Some(missing) = preceding.filter(|zxid| *zxid > self.last) {
-                self.integrity_error.get_or_insert(IntegrityError::Hole {
-                    path: disk.path(Dir::Log, logs.file()),
-                    last: self.last,
-                    missing,
-                });
-            }
-            let zkd_epoch = marker.and_then(|marker| marker.zkd_epoch);
-            let digest = self.apply(&record, logs.peek_txns()).map_err(|e| {
-                let what = format!("failed to decode transaction {}: {e}", record.zxid);
-                StorageError::corrupt(&disk.path(Dir::Log, logs.file()), record.offset, what)
-            })?;
-            if options.digest_enabled {
-                self.compare_digest(record.zxid, digest, zkd_epoch);
-            }
-        }
+            point => point?,
+        };
         let scanned_logs = logs.into_scanned();
         self.report_findings(notes);
         if self.integrity_error.is_none() && truncate_at.is_none() {
@@ -300,7 +322,63 @@ impl Replay {
                 .integrity_error
                 .filter(|_| !planted::is(Planted::HoleBehindEpoch)),
             truncate_at,
+            damage: self.damage,
         })
+    }
+
+    /// Applies the records up to `until`, and returns the position of the next one.
+    fn apply_records<D: Disk>(
+        &mut self,
+        disk: &D,
+        logs: &mut LogReader<D>,
+        options: &StorageOptions,
+        until: Option<Zxid>,
+    ) -> Result<Option<TruncatePoint>, StorageError> {
+        while let Some(record) = logs.next_record()? {
+            if until.is_some_and(|until| record.zxid > until) {
+                return Ok(Some(TruncatePoint {
+                    name: logs.file().to_owned(),
+                    offset: record.offset,
+                }));
+            }
+            if record.zxid <= self.last {
+                self.first_duplicate_and_count
+                    .get_or_insert((record.zxid, 0))
+                    .1 += 1;
+                continue;
+            }
+            if !continues_history(record.zxid, self.last) {
+                return Err(StorageError::Gap {
+                    path: disk.path(Dir::Log, logs.file()),
+                    offset: record.offset,
+                    found: record.zxid,
+                    last: self.last,
+                });
+            }
+            let marker = logs.current_marker();
+            let preceding = marker.map(|marker| marker.prev_zxid);
+            if let Some(missing) = preceding.filter(|zxid| *zxid > self.last) {
+                self.integrity_error.get_or_insert(IntegrityError::Hole {
+                    path: disk.path(Dir::Log, logs.file()),
+                    last: self.last,
+                    missing,
+                });
+            }
+            if self.mode == ReadMode::LogsOnly {
+                (self.last, self.replayed) = (record.zxid, self.replayed + 1);
+                continue;
+            }
+            self.check_skipped_snapshots(disk, logs.file(), record.zxid)?;
+            let zkd_epoch = marker.and_then(|marker| marker.zkd_epoch);
+            let digest = self.apply(&record, logs.peek_txns()).map_err(|e| {
+                let what = format!("failed to decode transaction {}: {e}", record.zxid);
+                StorageError::corrupt(&disk.path(Dir::Log, logs.file()), record.offset, what)
+            })?;
+            if options.digest_enabled {
+                self.compare_digest(record.zxid, digest, zkd_epoch);
+            }
+        }
+        Ok(None)
     }
 
     /// Assumes a gap before `next` if it starts an epoch, and a snapshot that could not be loaded

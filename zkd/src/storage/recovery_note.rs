@@ -106,12 +106,7 @@ impl fmt::Display for RecoveryNote {
                 "{why}; accepting this history because of {}; remove that setting again",
                 integrity::OVERRIDE_SETTING
             ),
-            Self::Untrusted { why, told: false } => write!(
-                f,
-                "{why}; this server will not lead until it has copied its leader's data (if all \
-                 servers report this and no leader is elected, start them once with {})",
-                integrity::OVERRIDE_SETTING
-            ),
+            Self::Untrusted { why, told: false } => why.fmt(f),
             Self::DigestMismatchAccepted(why) => write!(
                 f,
                 "First digest mismatch on txn: {why}. Continuing, because Apache ZooKeeper may \
@@ -140,12 +135,7 @@ impl fmt::Display for RecoveryNote {
                 } else {
                     "there is no database and db.autocreate is off"
                 };
-                write!(
-                    f,
-                    "{}: {why}; this server will not vote until it has copied its leader's data \
-                     (if the ensemble is meant to be empty, create a file `initialize` in dataDir)",
-                    path.display()
-                )
+                write!(f, "{}: {why}", path.display())
             }
         }
     }

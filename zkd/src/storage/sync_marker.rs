@@ -258,7 +258,7 @@ pub(super) fn marker_name(log: &str) -> String {
 
 /// Returns the names of the logs that have a marker, in ascending order, whether or not the logs
 /// exist.
-fn logs_with_marker<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
+pub(super) fn logs_with_marker<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     let names = disk
         .list(Dir::Log)
         .map_err(|e| StorageError::io("list", &disk.path(Dir::Log, ""), e))?;

@@ -396,14 +396,12 @@ impl Learner {
             && history.last_zxid.counter() > 0
     }
 
-    /// Ends the role because the leader lacks this server's standalone data
-    /// ([`Self::has_standalone_history`]).
+    /// Ends the role because the leader lacks writes that this server has acknowledged.
     pub fn reject_unrelated_leader(&mut self) {
         let last = self.writes.history().last_zxid;
         self.has_standalone_conflict = true;
         self.end_role(format!(
-            "the leader lacks the transactions up to {last} that this server wrote while it was \
-             standalone"
+            "the leader lacks the transactions up to {last} that this server has acknowledged"
         ));
     }
 

@@ -39,7 +39,7 @@ impl Learner {
                 ),
             packet::DIFF | packet::TRUNC if self.requires_snap => {
                 self.leave_for_snapshot(
-                    "this server's data tree has diverged from the leader's; requesting a snapshot"
+                    "this server's data tree may differ from the leader's; requesting a snapshot"
                         .to_owned(),
                 );
             }
@@ -50,7 +50,6 @@ impl Learner {
                 self.record_sync_mode(SyncMode::Diff, packet.zxid);
                 self.state = LearnerState::Syncing;
             }
-            packet::TRUNC if self.has_standalone_history() => self.reject_unrelated_leader(),
             packet::TRUNC => {
                 self.warn_of_discarded_txns(packet.zxid);
                 let too_many = i64::from(planted::is(Planted::TruncOffByOne));
@@ -103,10 +102,9 @@ impl Learner {
     }
 
     /// Returns whether the caller may drop its tree for the SNAP that is arriving. If so, the
-    /// database has to be reloaded should the role end early ([`Self::must_reload`]). A tree from
-    /// standalone operation is kept, because the leader's has to be compared with it.
+    /// database has to be reloaded should the role end early ([`Self::must_reload`]).
     pub(crate) fn try_allow_tree_discard(&mut self) -> bool {
-        let may_discard = self.expects_snapshot() && !self.has_standalone_history();
+        let may_discard = self.expects_snapshot();
         self.needs_reload |= may_discard;
         may_discard
     }

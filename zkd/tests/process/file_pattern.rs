@@ -79,3 +79,29 @@ fn a_new_leader_takes_a_snapshot() {
     restored.start();
     assert!(has(&restored, "/kept"));
 }
+
+/// Removing each new snapshot has the effect of a kill before it is complete.
+#[test]
+fn repeated_kills_leave_at_most_three_logs_after_the_snapshot() {
+    let mut node = Node::standalone("");
+    for run in 0..3 {
+        node.start();
+        let mut client = node.connect();
+        for n in 0..10 {
+            assert_eq!(
+                client.create(&format!("/n{run}{n}"), &vec![1; 500_000]).err,
+                0
+            );
+        }
+        node.kill();
+        for snapshot in &node.files("snapshot.")[1..] {
+            fs::remove_file(snapshot).unwrap();
+        }
+    }
+    node.start();
+    create(&node, "/last");
+    node.kill();
+    keep_newest(&node, "log.", 3);
+    node.start();
+    assert!(has(&node, "/n00") && has(&node, "/last"));
+}

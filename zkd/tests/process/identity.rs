@@ -6,6 +6,7 @@ use std::process::Command;
 
 use zkd::prng::Prng;
 
+use crate::data_state::{status, zkd};
 use crate::harness::{ENSEMBLE_TIMEOUTS, Ensemble, Node};
 use crate::membership_safety::{create, has, kill, start, wipe};
 
@@ -20,14 +21,14 @@ fn await_id(nodes: &mut [Node]) -> String {
     first
 }
 
-fn stop(nodes: &mut [Node]) {
+pub(crate) fn stop(nodes: &mut [Node]) {
     for node in nodes {
         assert_eq!(node.stop(), Some(0));
     }
 }
 
 /// Returns a stopped ensemble with the znode `path`, and its id.
-fn used_ensemble(path: &str) -> (Ensemble, String) {
+pub(crate) fn used_ensemble(path: &str) -> (Ensemble, String) {
     let mut ensemble = Ensemble::start(3, "");
     create(&ensemble.nodes[0], path);
     let id = await_id(&mut ensemble.nodes);
@@ -36,7 +37,7 @@ fn used_ensemble(path: &str) -> (Ensemble, String) {
     (ensemble, id)
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     let status = Command::new("cp").arg("-r").args([from, to]).status();
     assert!(status.unwrap().success());
@@ -69,8 +70,10 @@ fn a_server_of_another_ensemble_is_rejected_by_both_sides() {
     prod.nodes[1].start();
     assert!(has(&prod.nodes[1], "/prod") && !has(&prod.nodes[1], "/staging"));
 
+    assert_eq!(status(&prod.nodes[2])["data_reason"], "other-ensemble");
+    assert_eq!(status(&prod.nodes[1])["data_state"], "ok");
     prod.nodes[2].kill();
-    wipe(&prod.nodes[2]);
+    zkd(&prod.nodes[2], "data discard", 0);
     prod.nodes[2].start();
     assert!(has(&prod.nodes[2], "/prod"));
 }
@@ -156,22 +159,32 @@ fn copies_and_restores_keep_the_id_of_their_ensemble() {
     }
     // Server 2, which wins the election, has a new disk.
     fs::remove_file(nodes[1].data_dir().join("identity")).unwrap();
-    // Until it has an id again, the ensemble would accept a server of another one.
     start(&mut nodes[..2]);
-    assert_eq!(await_id(&mut nodes[..2]), id);
+    assert_eq!(await_id(&mut nodes[1..2]), id);
     nodes[2].start();
-    assert_eq!(await_id(&mut nodes[2..]), id);
+    assert_eq!(status(&nodes[2])["ensemble_id"], id);
     assert!(has(&nodes[2], "/kept"));
 }
 
 #[test]
-fn an_ensemble_that_is_seeded_from_another_gets_its_own_id() {
+fn the_id_travels_with_the_data_until_the_operator_gives_it_up() {
     let (prod, id) = used_ensemble("/prod");
     let mut staging = Ensemble::new(3, "");
     for node in &staging.nodes {
         copy(&prod.nodes[0].version_dir(), &node.version_dir());
     }
     staging.start_all();
+    assert_eq!(status(&staging.nodes[0])["ensemble_id"], id);
+    stop(&mut staging.nodes);
+    for node in &staging.nodes[..2] {
+        zkd(node, "data keep --new-ensemble", 0);
+    }
+    start(&mut staging.nodes[..2]);
+    staging.nodes[2].spawn();
+    staging.nodes[2].await_log("belongs to another ensemble");
+    staging.nodes[2].stop();
+    zkd(&staging.nodes[2], "data keep --new-ensemble", 0);
+    staging.nodes[2].start();
     assert_ne!(await_id(&mut staging.nodes), id);
     assert!(has(&staging.nodes[0], "/prod"));
 }
@@ -182,6 +195,7 @@ fn a_quorum_without_an_id_adopts_that_of_the_last_server() {
     let (mut ensemble, id) = used_ensemble("/kept");
     for node in &ensemble.nodes[..2] {
         fs::remove_file(node.data_dir().join("identity")).unwrap();
+        fs::remove_file(node.version_dir().join("identity")).unwrap();
     }
     start(&mut ensemble.nodes[..2]);
     create(&ensemble.nodes[0], "/later");
@@ -190,20 +204,70 @@ fn a_quorum_without_an_id_adopts_that_of_the_last_server() {
 }
 
 #[test]
-fn a_server_copies_the_leaders_data_instead_of_voting_with_another_servers() {
+fn myid_assigns_a_volume_to_another_server() {
     let (mut ensemble, _) = used_ensemble("/kept");
-    let nodes = &mut ensemble.nodes;
-    fs::remove_dir_all(nodes[2].data_dir()).unwrap();
-    fs::rename(nodes[1].data_dir(), nodes[2].data_dir()).unwrap();
-    copy(&nodes[0].data_dir(), &nodes[1].data_dir());
-    (2..=3).for_each(|id| set_myid(&nodes[id - 1], id));
-    nodes[2].spawn();
-    nodes[2].await_log("server 2 wrote these data, but this is server 3");
-    start(&mut nodes[..2]);
-    assert_eq!(nodes[2].await_serving(), zkd::event::ServerState::Following);
-    assert!(has(&nodes[2], "/kept"));
-    stop(nodes);
-    start(&mut nodes[1..]);
+    let nodes = &mut ensemble.nodes[..2];
+    swap(&nodes[0].data_dir(), &nodes[1].data_dir());
+    // Without the file, only the volume's history shows whose data it is.
+    fs::remove_file(nodes[0].data_dir().join("myid")).unwrap();
+    let mut check = Command::new(env!("CARGO_BIN_EXE_zkd"));
+    check.arg("check").env("ZOO_MY_ID", "1");
+    check.env(
+        "ZOO_SERVERS",
+        "server.1=127.0.0.1:1:2;3 server.2=127.0.0.1:4:5;6",
+    );
+    for name in ["ZOO_CONF_DIR", "ZOO_DATA_DIR", "ZOO_DATA_LOG_DIR"] {
+        check.env(name, nodes[0].data_dir());
+    }
+    let warning = String::from_utf8(check.output().unwrap().stderr).unwrap();
+    assert!(
+        warning.contains("server 2 wrote these data, but this is server 1"),
+        "{warning}"
+    );
+    (1..=2).for_each(|id| set_myid(&nodes[id - 1], id));
+    start(nodes);
+    assert!(has(&nodes[0], "/kept"));
+}
+
+#[test]
+fn the_id_survives_a_purge_and_copies_that_disagree_are_a_conflict() {
+    let (mut prod, id) = used_ensemble("/prod");
+    let (staging, staging_id) = used_ensemble("/staging");
+    let node = &mut prod.nodes[0];
+    fs::remove_file(node.version_dir().join("identity")).unwrap();
+    node.spawn();
+    node.await_log(&format!("data state: ok (intact), ensemble id {id}"));
+    node.await_event(|event| matches!(event, zkd::event::PeerEvent::State { .. }).then_some(()));
+    for dir in [node.data_dir(), node.version_dir()] {
+        fs::remove_file(dir.join("identity")).unwrap();
+    }
+    node.stop();
+    assert!(zkd(node, "check", 0).contains(&id));
+
+    copy(&staging.nodes[0].version_dir(), &node.version_dir());
+    assert_eq!(node.run_to_exit().0, Some(3));
+    assert!(zkd(node, "check", 3).contains("conflict (mixed-ids)"));
+    zkd(node, "data keep", 0);
+    assert!(zkd(node, "check", 0).contains(&staging_id));
+}
+
+#[test]
+fn a_clean_stop_makes_the_log_volume_dispensable() {
+    let logs = tempfile::tempdir().unwrap();
+    let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+    for path in ["/first", "/second"] {
+        node.start();
+        create(&node, path);
+        node.stop();
+        fs::remove_dir_all(logs.path().join("version-2")).unwrap();
+    }
+    node.start();
+    assert!(has(&node, "/first") && has(&node, "/second"));
+    node.kill();
+    fs::remove_dir_all(logs.path().join("version-2")).unwrap();
+    assert_eq!(node.run_to_exit().0, Some(3));
+    zkd(&node, "data keep", 0);
+    node.start();
 }
 
 #[test]
@@ -212,7 +276,7 @@ fn a_standalone_server_does_not_start_without_its_log_volume() {
     let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
     node.start();
     create(&node, "/kept");
-    node.stop();
+    node.kill();
     let (mounted, unmounted) = (logs.path().join("version-2"), logs.path().join("away"));
     fs::rename(&mounted, &unmounted).unwrap();
     for _ in 0..2 {
@@ -233,7 +297,7 @@ fn a_log_volume_that_missed_a_run_is_not_trusted() {
     let mut node = Node::standalone(&setting);
     node.start();
     create(&node, "/first");
-    node.stop();
+    node.kill();
     let (mounted, unmounted) = (logs.path().join("version-2"), logs.path().join("away"));
     fs::rename(&mounted, &unmounted).unwrap();
     let config = fs::read_to_string(node.config_file()).unwrap();

@@ -10,6 +10,7 @@ mod admin_https;
 mod bad_input;
 mod client;
 mod crash;
+mod data_state;
 mod diagnostics;
 mod ensemble;
 mod file_pattern;

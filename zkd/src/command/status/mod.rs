@@ -181,13 +181,19 @@ fn query_host(
             let answer = match query_address(address, tls, "srvr", deadline) {
                 Ok(text) => {
                     let answer = SrvrResult::parse(address, &text);
-                    let serves = answer.is_serving();
-                    // `mntr` only adds detail and may not be whitelisted, so give it at most half
-                    // the remaining time.
-                    let rest = deadline.saturating_duration_since(Instant::now());
-                    let mntr_deadline = Instant::now() + rest / 2;
-                    let mntr = serves.then(|| query_address(address, tls, "mntr", mntr_deadline));
-                    answer.with_mntr_session_count(&mntr.and_then(Result::ok).unwrap_or_default())
+                    // The other words only add detail, so each gets at most half the remaining time.
+                    let detail = |word, is_wanted: bool| {
+                        let now = Instant::now();
+                        let deadline = now + deadline.saturating_duration_since(now) / 2;
+                        let text = is_wanted.then(|| query_address(address, tls, word, deadline));
+                        text.and_then(Result::ok).unwrap_or_default()
+                    };
+                    let mntr = detail("mntr", answer.is_serving());
+                    // Apache ZooKeeper logs a warning for a word that it does not know.
+                    let may_be_zkd = text.contains("zkd") || text.contains("not currently serving");
+                    answer
+                        .with_mntr_session_count(&mntr)
+                        .with_data_state(&detail("dsta", may_be_zkd))
                 }
                 Err(error) => SrvrResult::no_response(address.to_string(), describe_error(&error)),
             };

@@ -19,6 +19,8 @@ pub(super) struct SrvrResult {
     responded: bool,
     /// Number of sessions in the ensemble, if `mntr` reported it.
     sessions: Option<String>,
+    /// The response to `dsta`, or null.
+    data: Value,
 }
 
 impl SrvrResult {
@@ -29,6 +31,7 @@ impl SrvrResult {
             outcome: Err(reason),
             responded: false,
             sessions: None,
+            data: Value::Null,
         }
     }
 
@@ -64,6 +67,7 @@ impl SrvrResult {
             outcome,
             responded: true,
             sessions: None,
+            data: Value::Null,
         }
     }
 
@@ -72,6 +76,12 @@ impl SrvrResult {
         let session_count =
             |line: &str| Some(line.strip_prefix("zk_global_sessions")?.trim().to_owned());
         self.sessions = mntr.lines().find_map(session_count);
+        self
+    }
+
+    /// Adds the data state from a `dsta` response, if it is one.
+    pub(super) fn with_data_state(mut self, dsta: &str) -> Self {
+        self.data = serde_json::from_str(dsta).unwrap_or_default();
         self
     }
 
@@ -100,14 +110,21 @@ impl SrvrResult {
 
     /// Formats the status as text, or returns the reason why the server is not serving.
     pub(super) fn text(&self) -> Result<String, String> {
+        let data = self.data["data_message"]
+            .as_str()
+            .map(|it| it.replace(char::is_control, ""));
         match &self.outcome {
-            Err(reason) => Err(format!("{}: {reason}", self.address)),
+            Err(reason) => {
+                let data = data.map(|line| format!("\n{line}")).unwrap_or_default();
+                Err(format!("{}: {reason}{data}", self.address))
+            }
             Ok(lines) => {
                 let mut text = format!("{} serves clients{}\n", self.address, self.summary(lines));
                 for (key, value) in lines {
                     let shown = value.chars().filter(|c| !c.is_control());
                     text.extend(key.chars().chain(": ".chars()).chain(shown).chain(['\n']));
                 }
+                text.extend(data.map(|line| line + "\n"));
                 Ok(text)
             }
         }
@@ -148,6 +165,16 @@ impl SrvrResult {
 
     /// Formats the status as one JSON object.
     pub(super) fn json(&self) -> Value {
+        let mut object = self.srvr_json();
+        for key in ["data_state", "data_reason", "ensemble_id"] {
+            if let Some(value) = self.data.get(key) {
+                object[key] = value.clone();
+            }
+        }
+        object
+    }
+
+    fn srvr_json(&self) -> Value {
         let lines = match &self.outcome {
             Err(reason) => {
                 return json!({"address": self.address, "serves": false, "reason": reason});

@@ -1,7 +1,9 @@
 //! Server startup: opens the data directories, loads the database, binds the ports and runs the
 //! driver.
 
+mod database;
 pub(crate) mod listeners;
+pub(crate) mod resolve;
 pub(crate) mod validate;
 
 use std::sync::Arc;
@@ -12,18 +14,19 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
-use crate::config::{Config, FeatureConfig, ServerAddress, SnapshotCompression};
+use crate::config::{Config, FeatureConfig, ServerAddress};
 use crate::error::ExitStatus;
 use crate::event::{FeedTarget, PeerEvent};
 use crate::ids::ServerId;
 use crate::metrics::Metrics;
-use crate::peer::{HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState};
+use crate::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::audit::{self, Outcome};
 use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
 use crate::quorum::{ReconfigRules, View};
-use crate::storage::{Compression, RealDisk, RecoveredData, RecoveryNote, Storage, StorageOptions};
+use crate::storage::{RealDisk, RecoveredData, RecoveryNote};
 use crate::time::Instant;
 
+use self::database::Database;
 use self::listeners::{open_client_port, open_ensemble_ports};
 use self::validate::ValidatedConfig;
 use super::admin;
@@ -38,7 +41,7 @@ use super::event_log::EventLog;
 use super::inbox::{DriverInput, DriverSender};
 use super::kubernetes::{KubernetesOptions, Pod};
 use super::net::endpoints::reserve_master_port;
-use super::net::{Identity, PeerHandshake, SharedIdentity};
+use super::net::{PeerHandshake, SharedIdentity};
 use super::os::clock;
 use super::os::fd_budget::FdBudget;
 use super::os::memory_budget::MemoryBudget;
@@ -48,7 +51,7 @@ use super::quorum_port::{LinkLimits, QuorumLinks};
 use super::status_source::StatusSource;
 use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::inline_sync::watchdog;
-use super::storage::{PurgeHandle, StorageThread};
+use super::storage::{Job, PurgeHandle, StorageThread};
 
 /// Command-line options of `zkd serve` that are not part of the configuration.
 #[derive(Clone, Debug, Default)]
@@ -129,23 +132,11 @@ fn serve_on(
         &config.data_log_dir,
         config.datadir_autocreate,
     )?;
-    let files = IdentityFiles::open(config, pod.as_ref().map(Pod::stateful_set))?;
+    let database = Database::open(config, &disk, pod.as_ref().map(Pod::stateful_set))?;
     members.log_and_persist()?;
-    let open = if config.history_trust_damaged {
-        Storage::open_trusting_damaged
-    } else {
-        Storage::open
-    };
-    let (storage, mut recovered) = open(disk.clone(), storage_options(config, &disk))?;
     disk.remove_initialize_marker()?;
-    metrics.startup_txns_loaded.record(recovered.replayed);
-    if pod.is_some() {
-        // A joining pod has no database, and must not be advised to create an empty one.
-        let is_expected = |note: &_| matches!(note, RecoveryNote::NoDatabase { .. });
-        recovered.notes.retain(|note| !is_expected(note));
-    }
-    emit_recovered(&mut event_log, &metrics, &recovered, begin);
-    let database = (storage, recovered, files);
+    database.publish_state(&metrics.data);
+    emit_recovered(&mut event_log, &metrics, &database.recovered, begin);
     let started = runtime.block_on(start_services(
         config, peer, disk, database, event_log, metrics, pod,
     ));
@@ -183,6 +174,7 @@ fn emit_recovered(
     recovered: &RecoveredData,
     begin: StdInstant,
 ) {
+    metrics.startup_txns_loaded.record(recovered.replayed);
     for note in &recovered.notes {
         tracing::warn!("{note}");
         if matches!(note, RecoveryNote::DigestMismatchAccepted(_)) {
@@ -200,7 +192,7 @@ async fn start_services(
     config: &Config,
     peer_config: PeerConfig,
     disk: RealDisk,
-    (storage, recovered, files): (Storage<RealDisk>, RecoveredData, IdentityFiles),
+    database: Database,
     mut event_log: EventLog,
     metrics: Arc<Metrics>,
     pod: Option<Pod>,
@@ -209,9 +201,9 @@ async fn start_services(
     let fd_budget = FdBudget::raise_limit_and_divide(my_id.is_some());
     let (sender, inputs) = DriverSender::new();
     let server = new_zk_server(config, my_id, &metrics)?;
-    let state = install_tree(&server, recovered, &files, my_id.map(|_| &peer_config));
+    let state = install_tree(&server, database.recovered, my_id.map(|_| &peer_config));
     let limits = link_limits(config, fd_budget);
-    let (tls, identity) = peer_handshake(config, pod.as_ref(), files)?;
+    let (tls, identity) = peer_handshake(config, pod.as_ref(), database.files, &metrics)?;
     let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone());
     let links = Arc::new(links);
     let (election, quorum_port) = open_ensemble_ports(
@@ -225,7 +217,7 @@ async fn start_services(
     )
     .await?;
     let storage = StorageThread::start(
-        storage,
+        database.storage,
         Arc::clone(&server),
         Arc::clone(&metrics),
         sender.clone(),
@@ -234,7 +226,11 @@ async fn start_services(
     )
     .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
     let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
+    if database.preserves_files {
+        storage.push(Job::PreserveFiles);
+    }
     let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
+    let peer = peer.with_data_state(database.report.reason, database.protected);
     let status = Arc::new(StatusSource::new(&server, config, &metrics, &sender, &disk));
     let limiter = Arc::default();
     let slots = fd_budget.client_connections_max;
@@ -276,13 +272,9 @@ async fn start_services(
 fn install_tree(
     server: &ZkServer,
     recovered: RecoveredData,
-    files: &IdentityFiles,
     member: Option<&PeerConfig>,
 ) -> RecoveredState {
-    let (tree, mut state) = RecoveredState::split(recovered);
-    if files.is_outdated() {
-        state.doubt = HistoryDefect::Loss;
-    }
+    let (tree, state) = RecoveredState::split(recovered);
     server.replace_tree(tree);
     if let Some(PeerConfig { view, .. }) = member {
         server.set_config_node(view.text().to_string(), view.version(), clock::wall_ms());
@@ -299,15 +291,17 @@ fn peer_handshake(
     config: &Config,
     pod: Option<&Pod>,
     files: IdentityFiles,
+    metrics: &Metrics,
 ) -> Result<(PeerHandshake, IdentityState), ServeError> {
     let mut handshake = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
     handshake.recent = pod.map(Pod::addresses).unwrap_or_default();
-    handshake.identity = SharedIdentity::new(Identity {
-        ensemble: files.ensemble_id().map(str::to_owned),
+    handshake.identity = SharedIdentity {
+        status: Arc::clone(&metrics.data),
         stateful_set: pod.map(Pod::stateful_set),
-        former: None,
-    });
-    let identity = IdentityState::new(handshake.identity.clone(), files);
+        left: files.record.left_ensemble.clone(),
+    };
+    let identity = IdentityState::new(handshake.identity.clone(), files)
+        .map_err(|error| ServeError::unexpected("failed to start the identity thread", &error))?;
     Ok((handshake, identity))
 }
 
@@ -394,31 +388,6 @@ fn spawn_signal_handler(
         driver.shutdown();
     });
     Ok(())
-}
-
-fn storage_options(config: &Config, disk: &RealDisk) -> StorageOptions {
-    StorageOptions {
-        prealloc_bytes: config.pre_alloc_size_bytes,
-        force_sync: config.force_sync,
-        compression: match config.snapshot_compression {
-            SnapshotCompression::None => Compression::None,
-            SnapshotCompression::Gz => Compression::Gzip,
-            SnapshotCompression::Snappy => Compression::Snappy,
-        },
-        digest_enabled: config.digest_enabled,
-        commit_log_count: config.commit_log_count,
-        snap_count: config.snap_count,
-        snap_size_limit_bytes: config.snap_size_limit_bytes,
-        scales_snapshots: !config.has_snapshot_limits,
-        log_size_max: config.load.txn_log_size_limit_bytes,
-        distributed: config.is_distributed(),
-        db_autocreate: config.db_autocreate,
-        initialize: disk.has_initialize_marker(),
-        trust_empty_snapshot: config.snapshot_trust_empty,
-        // Servers should not snapshot at the same time. The id varies the seed between servers, and
-        // the clock between restarts.
-        seed: clock::monotonic_us() ^ config.my_id.map_or(0, |id| id.0.cast_unsigned() << 48),
-    }
 }
 
 /// Creates the state that all client connections share, with a random key for SASL nonces.

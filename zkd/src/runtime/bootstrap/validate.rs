@@ -1,7 +1,7 @@
 //! The validation that `zkd serve` runs before it starts, and that `zkd check` runs alone.
 //!
 //! Invariant: nothing here writes a file, takes a lock or listens on a port, so it is safe beside a
-//! running server. It does not replay the data and cannot know whether a port is in use.
+//! running server. It builds no data tree and cannot know whether a port is in use.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -9,15 +9,15 @@ use std::fmt::Write as _;
 use nix::unistd::{AccessFlags, access};
 
 use crate::config::{Config, MetricsProvider, canonical_host};
+use crate::data_state::DataReason;
 use crate::error::ExitStatus;
-use crate::ids::Zxid;
 use crate::quorum::View;
 use crate::runtime::driver::dynamic_config::StartupMemberList;
 use crate::runtime::error::ServeError;
 use crate::runtime::kerberos;
 use crate::runtime::net::endpoints::own_address_warning;
 use crate::runtime::tls::{TlsReport, check_tls, own_certificate_errors};
-use crate::storage::{Dir, Disk, LogReader, ReadOnlyDisk, RealDisk, StorageError, snapshot_names};
+use crate::storage::{RealDisk, StorageError};
 
 /// Result of validating a configuration that a server can start with.
 #[derive(Clone, Debug)]
@@ -67,13 +67,27 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
                 .expect("writing to a String cannot fail");
         }
     }
-    let warnings = [
+    let mut warnings = [
         members.warnings,
         tls.warnings,
         unwritable_dir_warnings(&config),
         own_address_warning(&config).into_iter().collect(),
     ]
     .concat();
+    match super::database::inspect(&config) {
+        Ok(data) if data.is_fatal => {
+            return Err(ServeError::new(ExitStatus::UnusableData, data.to_string()));
+        }
+        Ok(data) => {
+            summary += &format!("\n# {}\n", data.finding().replace(['\n', '\r'], " "));
+            warnings.extend((data.reason != DataReason::Intact).then(|| data.to_string()));
+        }
+        // The server may have other permissions, or may have just purged the file.
+        Err(error @ StorageError::Io { .. }) => {
+            warnings.push(format!("failed to determine the data state: {error}"))
+        }
+        Err(error) => return Err(error.into()),
+    }
     Ok(ValidationReport { warnings, summary })
 }
 
@@ -117,7 +131,11 @@ impl ValidatedConfig {
         kerberos::check::require_library(&config).map_err(ServeError::invalid_config)?;
         let tls = check_tls(&config).map_err(ServeError::invalid_config)?;
         validate_ports(&config)?;
-        validate_data(&config)?;
+        RealDisk::validate(
+            &config.data_dir,
+            &config.data_log_dir,
+            config.datadir_autocreate,
+        )?;
         Ok(Self {
             config,
             members,
@@ -202,24 +220,4 @@ fn unwritable_dir_warnings(config: &Config) -> Vec<String> {
     let advice = "not writable by this user; the server would stop when it creates a file there";
     let warnings = read_only.map(|dir| format!("{}: {advice}", dir.display()));
     warnings.collect()
-}
-
-/// Rejects unusable data directories, and transaction logs that have no snapshot.
-fn validate_data(config: &Config) -> Result<(), StorageError> {
-    let (data, logs) = (&config.data_dir, &config.data_log_dir);
-    RealDisk::validate(data, logs, config.datadir_autocreate)?;
-    let disk = ReadOnlyDisk::new(&data.join("version-2"), &logs.join("version-2"));
-    // A directory that does not exist yet has no files.
-    let has_snapshot = snapshot_names(&disk).is_ok_and(|names| !names.is_empty());
-    if has_snapshot || config.snapshot_trust_empty {
-        return Ok(());
-    }
-    match LogReader::new(&disk, Zxid::ZERO).and_then(|mut logs| logs.next_record()) {
-        Ok(Some(_)) => Err(StorageError::NoSnapshot {
-            path: disk.path(Dir::Snap, ""),
-            what: "No snapshot found, but there are log entries".to_owned(),
-        }),
-        // Recovery reports a corrupt log.
-        _ => Ok(()),
-    }
 }

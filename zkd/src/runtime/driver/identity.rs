@@ -8,22 +8,22 @@
 //! So that one history does not get two ids, a leader chooses an id only once clients have changed
 //! the data tree and all its learners have reported that they have none, and only if
 //! - every voter is connected, or
-//! - the first change was made under this leader, or
-//! - it continues with the id that it or a learner had before a restore.
+//! - the first change was made under this leader.
 //!
 //! An ensemble with an Apache ZooKeeper server therefore gets no new id. A server that is removed
 //! before any other has stored its id may later conflict with theirs, and must then be wiped.
 
 pub(in crate::runtime) mod files;
+mod writer;
 
 use std::collections::BTreeSet;
-use std::thread::JoinHandle;
 
 use self::files::IdentityFiles;
+use self::writer::IdentityWriter;
 use super::RuntimeDriver;
+use crate::data_state::has_no_client_changes;
 use crate::ids::{LinkId, Zxid};
 use crate::peer::Input;
-use crate::peer::conflict::has_no_client_changes;
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::runtime::net::{Identity, SharedIdentity};
@@ -33,30 +33,26 @@ use crate::zab::{Outgoing, ZabPhase, wire};
 /// The driver's part of this server's identity.
 pub(in crate::runtime) struct IdentityState {
     own: SharedIdentity,
-    files: IdentityFiles,
+    has_ensemble_id: bool,
     /// The links of the learners that have sent an identity packet.
     reporters: BTreeSet<LinkId>,
     /// True from the start of a role with an unchanged data tree until a client changes the tree.
     began_unused: bool,
-    /// The thread that stores the files, so that their fsyncs do not delay the transaction log.
-    writer: Option<JoinHandle<()>>,
-}
-
-impl Drop for IdentityState {
-    fn drop(&mut self) {
-        self.writer.take().map(JoinHandle::join);
-    }
+    writer: IdentityWriter,
 }
 
 impl IdentityState {
-    pub(in crate::runtime) fn new(own: SharedIdentity, files: IdentityFiles) -> Self {
-        Self {
+    pub(in crate::runtime) fn new(
+        own: SharedIdentity,
+        files: IdentityFiles,
+    ) -> std::io::Result<Self> {
+        Ok(Self {
+            has_ensemble_id: files.record.ensemble.is_some(),
+            writer: IdentityWriter::start(files, own.status.clone())?,
             own,
-            files,
             reporters: BTreeSet::new(),
             began_unused: false,
-            writer: None,
-        }
+        })
     }
 
     /// Adds the trailer to a learner's first packet and to the response to a lease probe.
@@ -79,11 +75,7 @@ impl IdentityState {
     }
 
     fn identity_packet(&self) -> Outgoing {
-        let mut own = self.own.get();
-        if own.ensemble.is_none() {
-            own.former = self.files.former_id().map(str::to_owned);
-        }
-        let data = own.append_to(&[]);
+        let data = self.own.get().append_to(&[]);
         Outgoing::Packet(QuorumPacket::with_payload(
             packet::REVALIDATE,
             Zxid::NONE,
@@ -121,6 +113,7 @@ impl RuntimeDriver {
                 "closed a quorum connection: the other server belongs to another ensemble \
                  ({theirs}) than this server ({own}); check the addresses of both"
             );
+            self.identity.own.status.record_other_ensemble();
             self.links.close(link);
             return false;
         }
@@ -128,7 +121,6 @@ impl RuntimeDriver {
         if packet.kind == packet::REVALIDATE {
             if !is_from_leader {
                 self.identity.reporters.insert(link);
-                self.identity.files.offer_former_id(theirs.former);
             }
             match (own.ensemble, theirs.ensemble) {
                 (None, Some(id)) => self.adopt_ensemble_id(id),
@@ -147,18 +139,15 @@ impl RuntimeDriver {
         self.identity.began_unused = has_no_client_changes(&self.server.tree().read());
         self.storage
             .push(Job::Serving(self.peer.state(), self.peer.epoch()));
-        // A read-only server has copied nothing.
-        if self.peer.zab_phase() == ZabPhase::Broadcast && self.identity.files.take_is_outdated() {
-            self.store_identity();
-        }
+        self.identity.writer.wake();
     }
 
     /// Chooses the ensemble id if this server leads and no other id can exist for its history.
     pub(super) fn choose_ensemble_id_if_safe(&mut self) {
         let state = &mut self.identity;
         let voters = self.peer.view().verifier().voters();
-        let may_lack_voters = state.began_unused || state.files.former_id().is_some();
-        if state.files.ensemble_id().is_some()
+        let may_lack_voters = state.began_unused;
+        if state.has_ensemble_id
             || !may_lack_voters && state.reporters.len() + 1 < voters.len()
             || self.peer.zab_phase() != ZabPhase::Broadcast
         {
@@ -175,11 +164,7 @@ impl RuntimeDriver {
         let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
         if learners.iter().all(|it| state.reporters.contains(&it.link))
             && (may_lack_voters || voters.iter().all(|sid| is_connected(*sid)))
-            && let Some(id) = state
-                .files
-                .former_id()
-                .map(str::to_owned)
-                .or_else(random_id)
+            && let Some(id) = random_id()
         {
             self.adopt_ensemble_id(id);
         }
@@ -187,24 +172,13 @@ impl RuntimeDriver {
 
     fn adopt_ensemble_id(&mut self, id: String) {
         tracing::info!("this server belongs to the ensemble with the id {id}");
-        self.identity.files.set_ensemble_id(id.clone());
+        self.identity.has_ensemble_id = true;
         self.identity.own.set_ensemble(id);
-        self.store_identity();
+        self.identity.writer.wake();
         let state = &self.identity;
         let links = state.reporters.iter();
         self.links
             .send(links.map(|link| (*link, state.identity_packet())));
-    }
-
-    fn store_identity(&mut self) {
-        let (files, previous) = (self.identity.files.clone(), self.identity.writer.take());
-        let writer = std::thread::Builder::new().spawn(move || {
-            previous.map(JoinHandle::join);
-            files.store_or_warn();
-        });
-        self.identity.writer = writer
-            .inspect_err(|error| tracing::warn!(%error, "failed to store the ensemble id"))
-            .ok();
     }
 }
 

@@ -3,15 +3,16 @@
 //! The announcement is a trailer after the last field of a message, where Apache ZooKeeper and
 //! earlier releases of zkd do not read: the identity as text, its length (2 bytes) and [`MAGIC`].
 //!
-//! Invariant: two servers are rejected only if both announce a value and the values differ.
+//! Invariant: two servers are rejected only if both announce a value and the values differ, or
+//! if one has left the other's ensemble.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::data_state::{DataStatus, are_different_ids};
 use crate::ids::ServerId;
 
 /// The last bytes of a message with a trailer. Invalid as UTF-8, so no member list ends with them.
@@ -26,10 +27,9 @@ pub(in crate::runtime) struct Identity {
     /// `NAMESPACE/NAME` of a pod's StatefulSet. A pod has it even before it has data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::runtime) stateful_set: Option<String>,
-    /// The id that a server without one had before a restore. It proves nothing; a leader that has
-    /// to choose an id prefers it.
+    /// The id that `zkd data keep --new-ensemble` has given up.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(in crate::runtime) former: Option<String>,
+    pub(in crate::runtime) left: Option<String>,
 }
 
 impl Identity {
@@ -40,8 +40,11 @@ impl Identity {
 
     /// Returns true if `other` is certainly of another ensemble.
     pub(in crate::runtime) fn conflicts_with(&self, other: &Self) -> bool {
-        let differ = |a: &Option<String>, b: &Option<String>| a.is_some() && b.is_some() && a != b;
-        differ(&self.ensemble, &other.ensemble) || differ(&self.stateful_set, &other.stateful_set)
+        let has_left = |a: &Self, b: &Self| a.left.is_some() && a.left == b.ensemble;
+        are_different_ids(self.ensemble.as_ref(), other.ensemble.as_ref())
+            || are_different_ids(self.stateful_set.as_ref(), other.stateful_set.as_ref())
+            || has_left(self, other)
+            || has_left(other, self)
     }
 
     /// Returns `message` followed by this identity as a trailer.
@@ -56,7 +59,7 @@ impl Identity {
         let (rest, length) = bytes.strip_suffix(MAGIC)?.split_last_chunk()?;
         let start = rest.len().checked_sub(u16::from_be_bytes(*length).into())?;
         let identity: Self = serde_json::from_slice(&rest[start..]).ok()?;
-        let mut ids = identity.ensemble.iter().chain(&identity.former);
+        let mut ids = identity.ensemble.iter().chain(&identity.left);
         let is_valid = ids.all(|id| is_ensemble_id(id));
         is_valid.then_some((&rest[..start], identity))
     }
@@ -79,19 +82,24 @@ impl fmt::Display for Identity {
 
 /// This server's identity, shared by the driver and the ports. The default announces nothing.
 #[derive(Clone, Debug, Default)]
-pub(in crate::runtime) struct SharedIdentity(Arc<Mutex<Identity>>);
+pub(in crate::runtime) struct SharedIdentity {
+    /// Has the ensemble id.
+    pub(in crate::runtime) status: Arc<DataStatus>,
+    pub(in crate::runtime) stateful_set: Option<String>,
+    pub(in crate::runtime) left: Option<String>,
+}
 
 impl SharedIdentity {
-    pub(in crate::runtime) fn new(identity: Identity) -> Self {
-        Self(Arc::new(Mutex::new(identity)))
-    }
-
     pub(in crate::runtime) fn get(&self) -> Identity {
-        self.0.lock().clone()
+        Identity {
+            ensemble: self.status.facts().ensemble_id.clone(),
+            stateful_set: self.stateful_set.clone(),
+            left: self.left.clone(),
+        }
     }
 
     pub(in crate::runtime) fn set_ensemble(&self, id: String) {
-        self.0.lock().ensemble = Some(id);
+        self.status.facts().ensemble_id = Some(id);
     }
 
     /// Returns an election frame with this server's identity added, if there is one.
@@ -126,8 +134,9 @@ impl SharedIdentity {
             %peer,
             "{outcome}: it belongs to another ensemble ({theirs}) than this server ({own}). Check \
              the addresses and the volumes of both. To discard a server's data and let it join, \
-             stop it and move its version-2 directories away"
+             stop it and run `zkd data discard`"
         );
+        self.status.record_other_ensemble();
         true
     }
 }
@@ -140,7 +149,7 @@ mod tests {
         Identity {
             ensemble: ensemble.map(str::to_owned),
             stateful_set: stateful_set.map(str::to_owned),
-            former: None,
+            left: None,
         }
     }
 

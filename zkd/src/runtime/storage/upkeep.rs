@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::queue::JobQueue;
+use super::set_aside::{SetAside, outlasts_database};
 use super::snapshot_task::{EpochStart, SNAPSHOT_RETRY, SnapshotTask};
 use super::{Job, Worker};
+use crate::data_state::DataReason;
 use crate::event::ServerState;
 use crate::ids::{Epoch, Zxid};
 use crate::storage::offline::list_snapshots;
-use crate::storage::{Dir, Disk, DueAction, RETAIN_MIN, RealDisk, snapshot_bytes};
+use crate::storage::{Dir, Disk, DueAction, RETAIN_MIN, RealDisk, StorageError, snapshot_bytes};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Size up to which a stopping server writes a snapshot that only guards against the loss of a
@@ -30,6 +32,8 @@ pub(super) struct Upkeep {
     epoch_start: Option<EpochStart>,
     /// The last transaction before this server began to lead, or 0 in any other role.
     leader_base: Zxid,
+    /// See [`Job::PreserveFiles`].
+    pub(super) preserves_files: bool,
 }
 
 pub(super) async fn request_checks(queue: JobQueue) {
@@ -50,7 +54,8 @@ impl Worker {
         let storage = self.batch_executor.storage_mut();
         let (last, zxid) = (storage.last_logged_zxid(), Zxid::new(epoch, 0));
         let replayed_logs = storage.take_replayed_log_count();
-        let previous_txn = last.min(zxid);
+        let previous_txn = last.min(zxid).max(Zxid::ZERO);
+        self.upkeep.preserves_files = false;
         self.upkeep.epoch_start = Some(EpochStart { zxid, previous_txn });
         self.upkeep.leader_base = if state == ServerState::Leading {
             last
@@ -115,7 +120,8 @@ impl Worker {
         let (zxid, bytes) = (tree.last_processed_zxid(), snapshot_bytes(&tree));
         drop(tree);
         let last_applied = self.upkeep.epoch_start.map(|start| start.last_txn_at(zxid));
-        if last_applied != Some(last) || self.host.server.is_diverged() {
+        let is_intact = self.host.metrics.data.facts().reason == DataReason::Intact;
+        if last_applied != Some(last) || !is_intact || self.host.server.is_diverged() {
             return;
         }
         self.replace_deleted_files();
@@ -135,6 +141,20 @@ impl Worker {
             }
             .run();
         }
+        if has_log_dir && self.has_snapshot_reaching(last) {
+            self.host.metrics.data.facts().final_snapshot_zxid = Some(last);
+        }
+    }
+
+    pub(super) fn set_files_aside(&mut self) -> Result<(), StorageError> {
+        self.upkeep.preserves_files = false;
+        let _old_files = self.host.old_files_lock.lock();
+        let mut aside = SetAside::default();
+        aside.move_database(self.batch_executor.storage().disk(), outlasts_database)?;
+        if let Some(place) = aside.describe() {
+            tracing::warn!("copying the leader's data; {place}");
+        }
+        Ok(())
     }
 
     /// Stops appending to a deleted transaction log, and rewrites deleted epoch files.

@@ -44,7 +44,7 @@ fn the_estimated_snapshot_size_is_within_1_percent() {
     let (disk, tree) = (FaultyDisk::default(), populated_tree(100));
     let name = write_database(&disk, &tree).unwrap();
     let size = disk.get(Dir::Snap, &name).len() as u64;
-    let estimate = schedule::snapshot_bytes(&tree);
+    let estimate = snapshot_bytes(&tree);
     assert!(estimate.abs_diff(size) < size / 100, "{estimate} {size}");
 }
 
@@ -60,7 +60,7 @@ fn a_large_tree_postpones_a_snapshot_only_if_snapshots_scale() {
         for zxid in 1..=i64::from(storage.options().snap_count) {
             storage.append(Zxid(zxid), &txn(zxid)).unwrap();
         }
-        let is_due = storage.poll_schedule(&tree) == Some(crate::storage::DueAction::TakeSnapshot);
+        let is_due = storage.poll_schedule(&tree) == Some(DueAction::TakeSnapshot);
         assert_eq!(is_due, !scales_snapshots);
     }
 }

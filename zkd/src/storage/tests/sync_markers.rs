@@ -140,9 +140,9 @@ fn lost_tail_is_detected() {
         let StorageError::Untrusted(IntegrityError::LostEnd { .. }) = &error else {
             panic!("case {case}: {error}");
         };
-        assert!(
-            error.to_string().contains(integrity::OVERRIDE_SETTING),
-            "{error}"
+        assert_eq!(
+            error.into_finding().unwrap().0,
+            crate::data_state::DataReason::MissingTxns
         );
         // An ensemble member distrusts the history on every start until it has copied its leader's
         // data.

@@ -453,32 +453,6 @@ fn failed_truncation_requests_a_snapshot() {
     }
 }
 
-/// Transactions written in standalone mode have epoch 0. They were never replicated, so they must
-/// not be truncated as an uncommitted tail.
-#[test]
-fn standalone_history_is_not_truncated() {
-    let config = learner_config(2, LearnerKind::Participant);
-    let own = history(0, 0, &[z(0, 1), z(0, 2)]);
-    let mut learner = Learner::new(config, own, BatchId(1), NOW);
-    learner.step(NOW, LearnerInput::Connected);
-    let _ = learner.ready();
-    let accepted_epoch = send_to_learner(&mut learner, wire::leader_info(Epoch(1)));
-    learner.step(NOW, LearnerInput::Wrote(accepted_epoch.mark.unwrap()));
-    let ready = send_to_learner(&mut learner, bare(packet::TRUNC, z(0, 0)));
-    assert!(ready.write.is_empty() && ready.failed.is_some() && learner.has_standalone_conflict());
-    let (history, ..) = learner.into_history();
-    assert_eq!(history.last_zxid, z(0, 2));
-
-    let mut usual = accepted_learner();
-    let ready = send_to_learner(&mut usual, bare(packet::TRUNC, z(1, 0)));
-    assert!(ready.failed.is_none() && !usual.has_standalone_conflict());
-    let warning = &ready.warnings[0];
-    assert!(
-        warning.contains("0x100000001") && warning.contains("1 in total"),
-        "{warning}"
-    );
-}
-
 #[test]
 fn a_learner_that_does_not_serve_forwards_nothing() {
     let mut learner = syncing_learner();

@@ -1,6 +1,7 @@
 //! Tests of when a SNAP may replace a follower's data tree.
 
 use super::*;
+use crate::data_state::{ClientWrites, DataReason, ProtectedData};
 use crate::record::txn::CreateTxn;
 
 /// Returns a tree with the znode `/a`, which was created at `czxid`.
@@ -45,7 +46,11 @@ fn standalone_data_is_not_replaced_by_an_unrelated_snapshot() {
         (0, DataTree::new(), 2, (ServerState::Following, Some(2))),
         (4, tree(1), 2, (ServerState::Following, Some(2))),
     ] {
+        let writes = ClientWrites::collect(&ours, Zxid::new(Epoch(epoch), 0), None);
         let mut follower = Follower::awaiting_snapshot(Epoch(epoch), ours);
+        follower.peer = follower
+            .peer
+            .with_data_state(DataReason::Intact, ProtectedData::Writes(writes));
         follower.step(snapshot(follower.link, theirs));
         // A server that has rejected the leader does not try again.
         follower.elect();

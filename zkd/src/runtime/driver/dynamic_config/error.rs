@@ -58,8 +58,8 @@ pub(crate) enum MemberListError {
     },
     #[error(
         "{data_dir}: the data belong to another ensemble, with servers at {addresses}; {config} \
-         names none of them. If the data or the servers were moved on purpose, remove the files \
-         zoo.cfg.dynamic.* from that directory"
+         names none of them; data state: conflict (other-ensemble). Run `zkd data keep` if the \
+         servers were moved, add `--new-ensemble` for a copy, or run `zkd data discard`"
     )]
     DataFromOtherEnsemble {
         data_dir: PathBuf,

@@ -291,6 +291,31 @@ impl StartupMemberList {
     }
 }
 
+/// Returns the member list files in `dataDir`, if they are those of another ensemble.
+pub(crate) fn files_of_other_ensemble(config: &Config) -> Vec<PathBuf> {
+    let Err(MemberListError::DataFromOtherEnsemble { .. }) = StartupMemberList::resolve(config)
+    else {
+        return Vec::new();
+    };
+    let configured = config
+        .dynamic_config_file
+        .as_ref()
+        .and_then(|it| it.canonicalize().ok());
+    let entries = std::fs::read_dir(&config.data_dir)
+        .into_iter()
+        .flatten()
+        .flatten();
+    let lists = entries.filter(|it| {
+        it.file_name()
+            .to_string_lossy()
+            .starts_with("zoo.cfg.dynamic.")
+    });
+    lists
+        .map(|it| it.path())
+        .filter(|it| it.canonicalize().ok() != configured)
+        .collect()
+}
+
 /// Makes the state file in `dataDir` the only source of the member list.
 pub(crate) fn keep_list_in_data_dir(config: &mut Config) {
     config.dynamic_config_file = Some(StateFile::path(config));

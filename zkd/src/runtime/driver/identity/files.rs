@@ -1,27 +1,27 @@
-//! The `identity` files, which record who wrote a data directory, and the checks at startup that
-//! keep a server from using the wrong or an incomplete one.
+//! The `identity` files, which record who wrote a data directory.
 //!
-//! | copy | read for |
+//! | copy | purpose |
 //! |---|---|
-//! | in `dataDir` | the server, and the ensemble. It stays behind when `version-2` is copied. |
-//! | in `dataDir/version-2` | the ensemble again, and where the transaction logs were |
-//! | in a separate `dataLogDir/version-2` | its presence and generation: the directory is the one that was used last |
+//! | in `dataDir/version-2` | travels with the data |
+//! | in `dataDir` | names the server, and stands in after a purge or a restore |
+//! | in a separate `dataLogDir/version-2` | shows that the directory is the one that was used last |
 //!
-//! The ensemble id applies only while the first two agree. After a restore, or with a `version-2`
-//! from elsewhere, the server has no id until it serves again.
-//!
-//! Invariant: a file that is missing, unreadable or unwritable never stops a server.
+//! Invariant: a file that is unreadable or unwritable never stops a server.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::config::Config;
+use crate::data_state::{DataReason, DataReport, are_different_ids};
+use crate::ids::Zxid;
 use crate::runtime::driver::dynamic_config::write_atomically;
 use crate::runtime::net::is_ensemble_id;
-use crate::storage::{DiskFile, IDENTITY_FILE, StorageError};
+use crate::storage::disk::is_same_directory;
+use crate::storage::{IDENTITY_FILE, StorageError};
 
 const VERSION_DIR: &str = "version-2";
 /// Maximum number of entries of one directory that are examined in the search for a database.
@@ -29,19 +29,25 @@ const SEARCHED_ENTRIES_MAX: usize = 64;
 
 /// Contents of an `identity` file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct IdentityRecord {
+pub(in crate::runtime) struct IdentityRecord {
     /// The server's id; `None` for a standalone server.
-    server: Option<i64>,
-    ensemble: Option<String>,
+    pub server: Option<i64>,
+    pub ensemble: Option<String>,
+    /// The id that the operator has given up, until the new ensemble has its own.
+    pub left_ensemble: Option<String>,
     /// `NAMESPACE/NAME`, if the server ran as a pod.
-    stateful_set: Option<String>,
+    pub stateful_set: Option<String>,
     /// `dataLogDir`, if it is not `dataDir`.
     log_dir: Option<String>,
     /// How often the server has replaced a lost `dataLogDir`.
     #[serde(default)]
     log_generation: u64,
-    /// The file system's id of `dataDir/version-2`, which differs for a copy.
-    directory: Option<u64>,
+    /// Zxid and digest of the tree when the server began to run standalone.
+    pub standalone_since: Option<(i64, i64)>,
+    /// The last zxid of a history that was in conflict with a leader's.
+    pub conflict_at: Option<i64>,
+    /// The last zxid of a stopped server, if a snapshot reaches it.
+    pub stopped_at: Option<i64>,
 }
 
 impl IdentityRecord {
@@ -54,76 +60,137 @@ impl IdentityRecord {
         }
         record
     }
+
+    fn store(&self, path: PathBuf) -> Result<(), StorageError> {
+        let text = serde_json::to_string(self).expect("strings can be serialized") + "\n";
+        if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
+            let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+            return Ok(());
+        }
+        write_atomically(&path, &text, None).map_err(|source| StorageError::Io {
+            action: "write",
+            path,
+            source,
+        })
+    }
 }
 
-/// The identity that a server's data directories are to record.
-#[derive(Clone, Debug)]
+/// The identity files as a server found them, and what they are to record.
+#[derive(Debug)]
 pub(in crate::runtime) struct IdentityFiles {
+    pub record: IdentityRecord,
     data_dir: PathBuf,
     separate_log_dir: Option<PathBuf>,
-    record: IdentityRecord,
-    /// The id that the server had before its `version-2` directory was replaced.
-    former_id: Option<String>,
-    /// True while the files must keep showing that the data are not this server's whole history.
-    is_outdated: bool,
+    inner: IdentityRecord,
+    outer: IdentityRecord,
+    log_copy: IdentityRecord,
+    /// True if there are snapshots, but the log directory has never been used.
+    lacks_logs: bool,
 }
 
 impl IdentityFiles {
-    /// Reads and updates the files. Call this with the directories locked, before recovery.
-    ///
-    /// # Errors
-    /// If a standalone server has lost its transaction logs or would start empty beside a database.
-    pub(in crate::runtime) fn open(
-        config: &Config,
-        stateful_set: Option<String>,
-    ) -> Result<Self, StorageError> {
-        reject_database_elsewhere(config)?;
+    /// Reads the files. Call this before recovery, which may create a database.
+    pub(in crate::runtime) fn read(config: &Config) -> Self {
         let snap_dir = config.data_dir.join(VERSION_DIR);
-        let log_dir = Some(config.data_log_dir.join(VERSION_DIR))
-            .filter(|dir| !crate::storage::disk::is_same_directory(dir, &snap_dir));
+        let log_dir = config.data_log_dir.join(VERSION_DIR);
+        let is_separate = !is_same_directory(&snap_dir, &log_dir);
         // Files that have outlived their database describe nothing.
-        let has_data = has_file(&snap_dir, "snapshot.");
+        let has_logs = has_file(&log_dir, "log.");
+        let has_data = has_logs || has_file(&snap_dir, "snapshot.");
         let read = |dir: &Path| has_data.then(|| IdentityRecord::read(dir)).flatten();
-        let outer = read(&config.data_dir).unwrap_or_default();
-        let inner = read(&snap_dir).unwrap_or_default();
-        let log_copy = log_dir.as_deref().and_then(read).unwrap_or_default();
-        let directory = File::open(&snap_dir).and_then(|dir| dir.identity()).ok();
-        let mut files = Self {
-            record: IdentityRecord {
-                server: config.my_id.map(|id| id.0),
-                ensemble: (inner.ensemble.clone()).filter(|_| inner.ensemble == outer.ensemble),
-                stateful_set,
-                log_dir: (log_dir.is_some()).then(|| config.data_log_dir.display().to_string()),
-                log_generation: inner.log_generation.max(log_copy.log_generation),
-                directory,
-            },
-            data_dir: config.data_dir.clone(),
-            separate_log_dir: log_dir,
-            former_id: outer.ensemble.clone(),
-            is_outdated: false,
+        let (inner, outer) = (read(&snap_dir), read(&config.data_dir).unwrap_or_default());
+        let log_copy = is_separate
+            .then(|| read(&log_dir))
+            .flatten()
+            .unwrap_or_default();
+        let lacks_logs =
+            has_data && !has_logs && !(is_separate && has_file(&log_dir, IDENTITY_FILE));
+        let stored = inner.clone().unwrap_or_else(|| outer.clone());
+        let inner = inner.unwrap_or_default();
+        let is_new_log_dir = lacks_logs && inner.log_dir.is_some()
+            || find_replaced_logs(&log_copy, [&inner, &outer]).is_some();
+        let server = config.my_id.map(|id| id.0);
+        let copies = [&inner, &outer, &log_copy];
+        let mut ids = copies.iter().flat_map(|it| &it.ensemble);
+        let record = IdentityRecord {
+            server,
+            ensemble: ids
+                .find(|id| Some(*id) != stored.left_ensemble.as_ref())
+                .cloned(),
+            log_dir: is_separate.then(|| config.data_log_dir.display().to_string()),
+            log_generation: inner.log_generation.max(log_copy.log_generation)
+                + u64::from(is_new_log_dir),
+            // An operator who copies the data to other servers has chosen it.
+            conflict_at: stored.conflict_at.filter(|_| stored.server == server),
+            stopped_at: None,
+            ..stored
         };
-        let lost_logs = has_data.then(|| files.find_lost_logs(&inner)).flatten();
-        let lost_logs = lost_logs.or_else(|| find_replaced_logs(&log_copy, [&inner, &outer]));
-        files.record.log_generation += u64::from(lost_logs.is_some());
-        if let Some(what) = lost_logs.or_else(|| files.find_other_owner(&outer)) {
-            files.distrust(config, what)?;
+        Self {
+            record,
+            data_dir: config.data_dir.clone(),
+            separate_log_dir: is_separate.then_some(log_dir),
+            inner,
+            outer,
+            log_copy,
+            lacks_logs,
         }
-        let is_needed = config.my_id.is_some() || files.record.log_dir != inner.log_dir;
-        if !files.is_outdated && (is_needed || files.separate_log_dir.is_some()) {
-            files.store_or_warn();
-        }
-        Ok(files)
+    }
+
+    /// Returns what the files show to be wrong with a database that ends at `last`.
+    pub(in crate::runtime) fn findings(
+        &self,
+        last: Zxid,
+        has_joined: bool,
+    ) -> Vec<(DataReason, String)> {
+        let replaced_logs = find_replaced_logs(&self.log_copy, [&self.inner, &self.outer]);
+        let has_history = has_joined || last > Zxid::ZERO;
+        let conflict = "the last leader had different client writes than this server";
+        let findings = [
+            (DataReason::MixedIds, self.find_mixed_ids()),
+            (
+                DataReason::LostLogDir,
+                self.find_lost_logs(last).or(replaced_logs),
+            ),
+            (
+                DataReason::OtherServer,
+                self.find_other_owner().filter(|_| has_history),
+            ),
+            (
+                DataReason::OtherHistory,
+                (self.record.conflict_at == Some(last.0)).then(|| conflict.to_owned()),
+            ),
+        ];
+        let located = |(reason, what): (_, Option<String>)| {
+            Some((reason, format!("{}: {}", self.data_dir.display(), what?)))
+        };
+        findings.into_iter().filter_map(located).collect()
+    }
+
+    fn find_mixed_ids(&self) -> Option<String> {
+        let own = self.record.ensemble.as_ref();
+        // A standalone server's `dataDir` stands for no second history.
+        let outer = self.record.server.and(self.outer.ensemble.as_ref());
+        let mut copies = [
+            ("dataDir", outer),
+            ("dataLogDir", self.log_copy.ensemble.as_ref()),
+        ]
+        .into_iter();
+        let (key, other) = copies.find(|(_, other)| are_different_ids(own, *other))?;
+        Some(format!(
+            "the snapshots belong to the ensemble {}, but {key} was last used by the ensemble {}",
+            own?, other?
+        ))
     }
 
     /// Describes the loss if the database had its transaction logs in a directory that is gone.
-    fn find_lost_logs(&self, inner: &IdentityRecord) -> Option<String> {
+    fn find_lost_logs(&self, last: Zxid) -> Option<String> {
+        if !self.lacks_logs || self.inner.stopped_at.is_some_and(|zxid| zxid <= last.0) {
+            return None;
+        }
         let snap_dir = self.data_dir.join(VERSION_DIR);
         let separate = self.separate_log_dir.as_deref();
         let log_dir = separate.unwrap_or(&snap_dir);
-        if has_file(log_dir, "log.") || separate.is_some_and(|dir| has_file(dir, IDENTITY_FILE)) {
-            return None;
-        }
-        let Some(earlier) = &inner.log_dir else {
+        let Some(earlier) = &self.inner.log_dir else {
             if !has_file(&snap_dir, "backup.")
                 && !has_file(&snap_dir, IDENTITY_FILE)
                 && separate.is_some()
@@ -144,88 +211,48 @@ impl IdentityFiles {
         ))
     }
 
-    /// Describes the other server that wrote the data. A copy that the operator has given a `myid`
-    /// seeds a new server, and counts as this server's.
-    fn find_other_owner(&self, outer: &IdentityRecord) -> Option<String> {
-        let (owner, me) = outer.server.zip(self.record.server)?;
-        let is_seed =
-            outer.directory != self.record.directory && self.data_dir.join("myid").exists();
-        (owner != me && !is_seed).then(|| {
-            format!(
-                "server {owner} wrote these data, but this is server {me}; check the volume and \
-                 myid"
-            )
+    /// Describes the other server that wrote the data, unless a `myid` file assigns it to this one.
+    fn find_other_owner(&self) -> Option<String> {
+        let (owner, me) = self.outer.server.zip(self.record.server)?;
+        let myid = fs::read_to_string(self.data_dir.join("myid")).unwrap_or_default();
+        (owner != me && myid.trim().parse() != Ok(me)).then(|| {
+            format!("server {owner} wrote these data, but this is server {me}; check the volume")
         })
     }
 
-    fn distrust(&mut self, config: &Config, what: String) -> Result<(), StorageError> {
-        const OVERRIDE: &str = "start once with history.trust.damaged=true";
-        let path = self.data_dir.clone();
-        if config.history_trust_damaged {
-            warn!(
-                "{}: {what}. Using the data because of history.trust.damaged=true; remove that \
-                 setting again",
-                path.display()
-            );
-        } else if config.my_id.is_some() {
-            self.is_outdated = true;
-            warn!(
-                "{}: {what}. This server will not vote until it has copied its leader's data (to \
-                 use the data as they are, {OVERRIDE})",
-                path.display()
-            );
-        } else {
-            let what = format!("{what}, or {OVERRIDE} to serve the remaining data");
-            return Err(StorageError::Layout { path, what });
-        }
-        Ok(())
+    /// Returns false for a standalone server with one directory that was never part of an ensemble.
+    pub(in crate::runtime) fn has_anything_to_record(&self) -> bool {
+        [&self.record, &self.inner, &self.outer]
+            .iter()
+            .any(|it| **it != IdentityRecord::default())
     }
 
-    /// Returns true if the server must copy its leader's data before it votes.
-    pub(in crate::runtime) fn is_outdated(&self) -> bool {
-        self.is_outdated
+    /// Returns the paths of the copies, in an order that leaves no false alarm after a crash.
+    fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        let others = [self.data_dir.clone(), self.data_dir.join(VERSION_DIR)];
+        self.separate_log_dir
+            .clone()
+            .into_iter()
+            .chain(others)
+            .map(|dir| dir.join(IDENTITY_FILE))
     }
 
-    pub(super) fn take_is_outdated(&mut self) -> bool {
-        std::mem::take(&mut self.is_outdated)
+    pub(super) fn is_any_missing(&self) -> bool {
+        self.paths().any(|path| !path.exists())
     }
 
-    pub(in crate::runtime) fn ensemble_id(&self) -> Option<&str> {
-        self.record.ensemble.as_deref()
+    /// Writes the copies that have changed, and renews the time of the others for purges by age.
+    pub(in crate::runtime) fn store(&self) -> Result<(), StorageError> {
+        self.paths().try_for_each(|path| self.record.store(path))
     }
 
-    /// Returns the id to continue with, so that a restore does not lock out the other servers.
-    pub(super) fn former_id(&self) -> Option<&str> {
-        self.former_id.as_deref()
-    }
-
-    /// Takes a learner's former id, if this server has none of its own.
-    pub(super) fn offer_former_id(&mut self, id: Option<String>) {
-        self.former_id = self.former_id.take().or(id);
-    }
-
-    pub(super) fn set_ensemble_id(&mut self, id: String) {
-        self.record.ensemble = Some(id);
-    }
-
-    /// Writes the copies that have changed. The order leaves no false alarm after a crash.
-    pub(super) fn store_or_warn(&self) {
-        let outer = IdentityRecord {
-            ensemble: self.ensemble_id().or(self.former_id()).map(str::to_owned),
-            ..self.record.clone()
+    /// Records that the server is empty on purpose, and belongs to no ensemble.
+    pub(in crate::runtime) fn store_as_empty(self) -> Result<(), StorageError> {
+        let record = IdentityRecord {
+            stateful_set: self.record.stateful_set,
+            ..IdentityRecord::default()
         };
-        let snap_dir = self.data_dir.join(VERSION_DIR);
-        let log_copy = self.separate_log_dir.iter().map(|dir| (dir, &self.record));
-        for (dir, record) in log_copy.chain([(&self.data_dir, &outer), (&snap_dir, &self.record)]) {
-            let path = dir.join(IDENTITY_FILE);
-            let text = serde_json::to_string(record).expect("strings can be serialized") + "\n";
-            if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
-                continue;
-            }
-            if let Err(error) = write_atomically(&path, &text, None) {
-                return warn!(%error, "failed to write {}; continuing without it", path.display());
-            }
-        }
+        record.store(self.data_dir.join(IDENTITY_FILE))
     }
 }
 
@@ -249,33 +276,49 @@ pub(in crate::runtime) fn is_volume_of_a_pod(data_dir: &Path) -> bool {
     IdentityRecord::read(data_dir).is_some_and(|record| record.stateful_set.is_some())
 }
 
-/// Fails if the server has no database, but there is one in the wrong place on its volume.
+/// Returns the directory of a database in the wrong place on the volume, if the server has none.
 ///
 /// A server that has run here before was wiped on purpose, and only logs what it found.
-pub(in crate::runtime) fn reject_database_elsewhere(config: &Config) -> Result<(), StorageError> {
+pub(in crate::runtime) fn find_database_elsewhere(config: &Config) -> Option<PathBuf> {
     let (data, logs) = (&config.data_dir, &config.data_log_dir);
     let expected = data.join(VERSION_DIR);
     if has_file(&expected, "snapshot.") || has_file(&logs.join(VERSION_DIR), "log.") {
-        return Ok(());
+        return None;
     }
     let children = subdirectories(data);
     let grandchildren = children.iter().flat_map(|dir| subdirectories(dir));
     let nested = children.iter().cloned().chain(grandchildren);
     let mut candidates = std::iter::once(data.clone()).chain(nested.map(|it| it.join(VERSION_DIR)));
-    let Some(path) = candidates.find(|dir| has_file(dir, "snapshot.")) else {
+    let path = candidates.find(|dir| has_file(dir, "snapshot."))?;
+    if [IDENTITY_FILE, "initialize"]
+        .iter()
+        .any(|name| data.join(name).exists())
+    {
+        warn!(
+            "{}: found a database here, but none in {}; ignoring it",
+            path.display(),
+            expected.display()
+        );
+        return None;
+    }
+    Some(path)
+}
+
+/// Fails if the server would start empty beside a database.
+pub(in crate::runtime) fn reject_database_elsewhere(config: &Config) -> Result<(), StorageError> {
+    let Some(path) = find_database_elsewhere(config) else {
         return Ok(());
     };
+    let expected = config.data_dir.join(VERSION_DIR);
+    let report = DataReport {
+        reason: DataReason::NoDatabase,
+        is_fatal: true,
+        ..DataReport::default()
+    };
     let what = format!(
-        "found a database here, but none in {}. Move the files there or correct dataDir",
+        "found a database here, but none in {}; check dataDir. {report}",
         expected.display()
     );
-    let markers = [IDENTITY_FILE, "initialize"];
-    if markers.iter().any(|name| data.join(name).exists()) {
-        warn!("{}: {what}, unless it is obsolete", path.display());
-        return Ok(());
-    }
-    let what =
-        format!("{what}; to start without these data, create a file `initialize` in dataDir");
     Err(StorageError::Layout { path, what })
 }
 

@@ -1,0 +1,112 @@
+//! Finds out whether another data tree has descended from this server's, without relying on zxids.
+//!
+//! A standalone server issues zxids that an ensemble, or another standalone server, may issue too.
+//! The times and versions in the Stats distinguish such histories.
+
+use crate::ids::Zxid;
+use crate::record::data::Stat;
+use crate::tree::DataTree;
+
+/// Number of oldest and of newest changed znodes that are compared. The oldest are the likeliest to
+/// prove a common history, and the newest to show where it ends.
+const SAMPLE_ZNODES: usize = 2048;
+
+/// Returns true if no client has ever changed the tree. Sessions do not count.
+pub(crate) fn has_no_client_changes(tree: &DataTree) -> bool {
+    let is_unchanged = |path| {
+        let stat = tree.node(path).map(|node| node.stat());
+        stat.is_none_or(|stat| last_change(&stat) <= Zxid::ZERO && stat.aversion <= 0)
+    };
+    ["/", "/zookeeper", "/zookeeper/quota"]
+        .into_iter()
+        .all(is_unchanged)
+        && tree.node_count() <= DataTree::new().node_count()
+}
+
+fn last_change(stat: &Stat) -> Zxid {
+    stat.mzxid.max(stat.pzxid)
+}
+
+/// Sample of the znodes that clients have changed after some zxid.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientWrites {
+    since: Zxid,
+    last: Zxid,
+    digest: i64,
+    znodes: Vec<(String, Stat)>,
+}
+
+impl ClientWrites {
+    /// Collects the changes after `since`, when the tree had the digest `digest_then`, if known.
+    pub(crate) fn collect(tree: &DataTree, since: Zxid, digest_then: Option<i64>) -> Self {
+        // A change of an ACL leaves no zxid.
+        let may_have_new_acls = digest_then != Some(tree.digest());
+        let mut znodes = Vec::new();
+        for (path, node) in tree.znodes() {
+            let stat = node.stat();
+            let is_servers = path == "/zookeeper/config"
+                || path.starts_with("/zookeeper/quota/") && path.ends_with("/zookeeper_stats");
+            if !is_servers && (last_change(&stat) > since || may_have_new_acls && stat.aversion > 0)
+            {
+                znodes.push((path, stat));
+            }
+            if znodes.len() == 4 * SAMPLE_ZNODES {
+                znodes.sort_by_key(|(_, stat)| last_change(stat));
+                znodes.drain(SAMPLE_ZNODES..3 * SAMPLE_ZNODES);
+            }
+        }
+        Self {
+            since,
+            last: tree.last_processed_zxid(),
+            digest: tree.digest(),
+            znodes,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.znodes.is_empty()
+    }
+
+    /// Returns true if `theirs` shows one of the writes, and has kept or overwritten all others. If
+    /// every write is overwritten, nothing proves that it ever had them.
+    pub(super) fn are_in(&self, theirs: &DataTree) -> bool {
+        let is_shown = |(path, ours): &(String, Stat)| {
+            theirs
+                .node(path)
+                .map(|node| node.stat())
+                .is_some_and(|stat| {
+                    ours.czxid > self.since && (stat.czxid, stat.ctime) == (ours.czxid, ours.ctime)
+                        || ours.mzxid > self.since
+                            && (stat.mzxid, stat.mtime) == (ours.mzxid, ours.mtime)
+                })
+        };
+        let is_related = self.digest == theirs.digest() || self.znodes.iter().any(is_shown);
+        self.znodes
+            .iter()
+            .all(|(path, ours)| is_related && self.may_descend(theirs, path, ours))
+    }
+
+    /// Returns true if transactions after this history could have turned `ours` into their znode.
+    fn may_descend(&self, theirs: &DataTree, path: &str, ours: &Stat) -> bool {
+        let Some(node) = theirs.node(path) else {
+            let mut ancestors = path.rmatch_indices('/').map(|(at, _)| &path[..at.max(1)]);
+            let nearest = ancestors.find_map(|ancestor| theirs.node(ancestor));
+            return nearest.is_some_and(|node| node.stat().pzxid > self.last);
+        };
+        let stat = node.stat();
+        if (stat.czxid, stat.ctime) != (ours.czxid, ours.ctime) {
+            return stat.czxid > self.last;
+        }
+        let has_data = (stat.mzxid, stat.mtime) == (ours.mzxid, ours.mtime)
+            || stat.mzxid > self.last && stat.version > ours.version;
+        let is_later_child = |name: &&str| {
+            let child = theirs.node(&format!("{}/{name}", path.trim_end_matches('/')));
+            child.is_some_and(|child| child.stat().czxid > self.last)
+        };
+        let child_changes = usize::try_from(stat.cversion.wrapping_sub(ours.cversion)).unwrap_or(0);
+        let has_children = (stat.pzxid, stat.cversion) == (ours.pzxid, ours.cversion)
+            || stat.pzxid > self.last
+                && child_changes >= node.children().filter(is_later_child).count().max(1);
+        has_data && has_children && stat.aversion >= ours.aversion
+    }
+}

@@ -1,0 +1,199 @@
+//! Decides whether a server may use its data. This module does no I/O: storage, the runtime and the
+//! peer collect the facts, and act on the result.
+//!
+//! | state | meaning |
+//! |---|---|
+//! | ok | The server votes and serves. |
+//! | incomplete | The server copies a leader's data. Without an ensemble, it does not start. |
+//! | conflict | Two histories have client writes. Both stay as they are until the operator chooses. |
+//!
+//! Invariant: a tree that no client has changed is never a party to a conflict. Apache ZooKeeper has
+//! no counterpart: there, the highest epoch and zxid replace everything else.
+
+mod client_writes;
+mod report;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use client_writes::{ClientWrites, has_no_client_changes};
+pub(crate) use report::{DataReport, DataStatus};
+
+use crate::ids::Epoch;
+use crate::quorum::QuorumVerifier;
+use crate::tree::DataTree;
+
+/// Whether a server may use its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DataState {
+    Ok,
+    Incomplete,
+    Conflict,
+}
+
+/// Why a server's data is in its state. [`DataReport`] has a description of each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DataReason {
+    #[default]
+    Intact,
+    NoDatabase,
+    Unreadable,
+    MissingTxns,
+    DigestMismatch,
+    LostLogDir,
+    OtherServer,
+    InvalidFiles,
+    OtherMemberList,
+    MixedIds,
+    OtherEnsemble,
+    OtherHistory,
+}
+
+impl DataReason {
+    pub(crate) fn state(self) -> DataState {
+        match self {
+            Self::Intact => DataState::Ok,
+            Self::MixedIds | Self::OtherEnsemble | Self::OtherHistory => DataState::Conflict,
+            _ => DataState::Incomplete,
+        }
+    }
+}
+
+/// What a starting server knows about its data.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StartFacts {
+    /// Everything that is wrong with the files, each with its details.
+    pub(crate) findings: Vec<(DataReason, String)>,
+    pub(crate) is_member: bool,
+    /// True if the tree was read completely, and no client has changed it.
+    pub(crate) is_unused: bool,
+    /// True if the files may have writes that no other server has.
+    pub(crate) may_be_only_copy: bool,
+    /// `history.trust.damaged`.
+    pub(crate) trusts_damaged: bool,
+}
+
+/// The state in which a server starts, or because of which it does not.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StartVerdict {
+    pub(crate) reason: DataReason,
+    pub(crate) details: String,
+    pub(crate) may_start: bool,
+}
+
+impl StartFacts {
+    /// Returns the verdict of the finding with the most severe consequence.
+    pub(crate) fn assess(&self) -> StartVerdict {
+        let relevant = self
+            .findings
+            .iter()
+            .rev()
+            .filter(|it| self.is_relevant(it.0));
+        let worst = relevant.max_by_key(|(reason, _)| {
+            let is_conflict = reason.state() == DataState::Conflict;
+            (
+                !self.may_start(*reason),
+                is_conflict,
+                *reason != DataReason::DigestMismatch,
+            )
+        });
+        let (reason, details) = worst.cloned().unwrap_or_default();
+        StartVerdict {
+            reason,
+            details,
+            may_start: self.may_start(reason),
+        }
+    }
+
+    fn is_relevant(&self, reason: DataReason) -> bool {
+        match reason {
+            DataReason::Unreadable | DataReason::InvalidFiles => true,
+            DataReason::NoDatabase => self.is_member,
+            _ if self.trusts_damaged => false,
+            _ => !self.is_unused || reason.state() != DataState::Conflict,
+        }
+    }
+
+    fn may_start(&self, reason: DataReason) -> bool {
+        match reason {
+            DataReason::Intact => true,
+            DataReason::InvalidFiles | DataReason::MixedIds => false,
+            DataReason::Unreadable => self.is_member && !self.may_be_only_copy,
+            _ => self.is_member,
+        }
+    }
+}
+
+/// What a server does about a leader whose history may be another one than its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaderVerdict {
+    /// Zab's own rules apply.
+    Compatible,
+    /// This server has nothing to lose, and starts over with the leader's epoch and data.
+    YieldToLeader,
+    /// The leader has nothing to lose, so this server takes a later epoch and is elected.
+    ReplaceLeader,
+    Conflict,
+}
+
+/// Assesses a leader whose quorum serves in the epoch `offered`. Zab guarantees that this is not
+/// before a voter's `currentEpoch`, unless an operator has restored, wiped or mixed up servers.
+pub(crate) fn assess_leader_epoch(
+    offered: Epoch,
+    current: Epoch,
+    is_unused: bool,
+) -> LeaderVerdict {
+    match (offered < current, is_unused) {
+        (false, _) => LeaderVerdict::Compatible,
+        (true, true) => LeaderVerdict::YieldToLeader,
+        (true, false) => LeaderVerdict::Conflict,
+    }
+}
+
+/// What a starting server knows to be acknowledged, and must not lose to its first leader.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum ProtectedData {
+    /// Nothing: any write may be an uncommitted proposal.
+    #[default]
+    None,
+    /// Some write: the data has an ensemble id, which is chosen after the first one.
+    AnyWrite,
+    /// These writes, whose zxids may denote other transactions in the leader's history.
+    Writes(ClientWrites),
+}
+
+impl ProtectedData {
+    /// Assesses a leader that is about to replace this server's tree with `theirs`.
+    pub(crate) fn assess_leader_tree(&self, theirs: &DataTree) -> LeaderVerdict {
+        match self {
+            Self::None => LeaderVerdict::Compatible,
+            _ if has_no_client_changes(theirs) => LeaderVerdict::ReplaceLeader,
+            Self::Writes(writes) if !writes.are_in(theirs) => LeaderVerdict::Conflict,
+            _ => LeaderVerdict::Compatible,
+        }
+    }
+}
+
+/// Returns true if both ids are known and differ. A server without an id can join any ensemble.
+pub(crate) fn are_different_ids(a: Option<&String>, b: Option<&String>) -> bool {
+    a.zip(b).is_some_and(|(a, b)| a != b)
+}
+
+/// The extent to which a server takes part in the ensemble.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Participation {
+    Full,
+    /// The server does not vote, but follows an established leader.
+    FollowOnly,
+    /// The server neither votes nor follows.
+    Excluded,
+}
+
+/// Assesses an empty server that has met a member with another quorum rule. If the added servers
+/// are a quorum by themselves, a copy of the data would let them form a second ensemble.
+pub(crate) fn assess_member_list(own: &QuorumVerifier, theirs: &QuorumVerifier) -> Participation {
+    if own.is_quorum(|sid| !theirs.is_voter(sid)) {
+        Participation::Excluded
+    } else {
+        Participation::FollowOnly
+    }
+}

@@ -1,0 +1,161 @@
+//! The data state of a running server, and its text in the server log, the commands and the metrics.
+
+use std::fmt;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{DataReason, DataState};
+use crate::ids::Zxid;
+
+impl DataState {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Incomplete => "incomplete",
+            Self::Conflict => "conflict",
+        }
+    }
+}
+
+impl DataReason {
+    /// Returns the stable name, and a description that reveals no path.
+    pub(crate) fn name_and_description(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Intact => ("intact", ""),
+            Self::NoDatabase => ("no-database", "there is no database"),
+            Self::Unreadable => (
+                "unreadable",
+                "a snapshot or transaction log is corrupt or missing",
+            ),
+            Self::MissingTxns => ("missing-transactions", "transactions are missing"),
+            Self::DigestMismatch => (
+                "digest-mismatch",
+                "the data tree has failed its digest check",
+            ),
+            Self::LostLogDir => (
+                "lost-log-dir",
+                "dataLogDir is not the one that was used last",
+            ),
+            Self::OtherServer => ("other-server", "another server wrote these data"),
+            Self::InvalidFiles => ("invalid-files", "the files do not form a database"),
+            Self::OtherMemberList => (
+                "other-member-list",
+                "this server is empty, and a member runs with another list",
+            ),
+            Self::MixedIds => ("mixed-ids", "the directories belong to different ensembles"),
+            Self::OtherEnsemble => (
+                "other-ensemble",
+                "a server in the member list belongs to another ensemble",
+            ),
+            Self::OtherHistory => (
+                "other-history",
+                "this server and the leader have different client writes",
+            ),
+        }
+    }
+}
+
+/// One line with the state, its reason, the ensemble id and what to do.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DataReport {
+    pub(crate) reason: DataReason,
+    pub(crate) ensemble_id: Option<String>,
+    /// Replaces the reason's description, unless it is empty.
+    pub(crate) details: String,
+    /// True if the server does not start.
+    pub(crate) is_fatal: bool,
+}
+
+impl DataReport {
+    /// Returns the text without the advice.
+    pub(crate) fn finding(&self) -> String {
+        let (state, (name, description)) =
+            (self.reason.state(), self.reason.name_and_description());
+        let id = self.ensemble_id.as_deref().unwrap_or("none");
+        let head = format!("data state: {} ({name}), ensemble id {id}", state.name());
+        match state {
+            DataState::Ok => head,
+            _ if self.details.is_empty() => format!("{head}: {description}"),
+            _ => format!("{head}: {}", self.details),
+        }
+    }
+}
+
+impl fmt::Display for DataReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let advice = match self.reason {
+            DataReason::Intact => return f.write_str(&self.finding()),
+            _ if self.is_fatal => {
+                "If other servers have the wanted data, run `zkd data discard`. Otherwise put the \
+                 right files back, restore a backup, or run `zkd data keep` to use what is readable"
+            }
+            DataReason::OtherMemberList => "Give all servers the same list",
+            DataReason::OtherEnsemble | DataReason::OtherHistory => {
+                "Check the addresses and volumes. Then stop the servers whose data is not wanted, \
+                 and run `zkd data discard` on them"
+            }
+            _ => {
+                "This server will not lead until it has copied its leader's data. If no leader is \
+                 elected, stop it and run `zkd data keep`"
+            }
+        };
+        write!(f, "{}. {advice}", self.finding())
+    }
+}
+
+/// What the parts of a running server know about its data.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DataFacts {
+    pub(crate) reason: DataReason,
+    pub(crate) ensemble_id: Option<String>,
+    /// True while the server is part of a serving quorum.
+    pub(crate) is_synchronized: bool,
+    /// True once it has been.
+    pub(crate) was_synchronized: bool,
+    /// True if a server with another id was rejected since this one was last synchronized.
+    pub(crate) has_met_other_ensemble: bool,
+    /// The last zxid of a history that is in conflict with a leader's.
+    pub(crate) conflict_zxid: Option<Zxid>,
+    /// The last zxid of a stopped server, if a snapshot reaches it.
+    pub(crate) final_snapshot_zxid: Option<Zxid>,
+}
+
+/// Shared [`DataFacts`], behind a leaf lock.
+#[derive(Debug, Default)]
+pub(crate) struct DataStatus(Mutex<DataFacts>);
+
+impl DataStatus {
+    pub(crate) fn facts(&self) -> MutexGuard<'_, DataFacts> {
+        self.0.lock()
+    }
+
+    pub(crate) fn report(&self) -> DataReport {
+        let facts = self.facts();
+        let reason = if facts.has_met_other_ensemble {
+            DataReason::OtherEnsemble
+        } else {
+            facts.reason
+        };
+        DataReport {
+            reason,
+            ensemble_id: facts.ensemble_id.clone(),
+            ..DataReport::default()
+        }
+    }
+
+    /// Records a rejected server of another ensemble. That is no conflict for a serving quorum.
+    pub(crate) fn record_other_ensemble(&self) {
+        self.update(|facts| facts.has_met_other_ensemble = !facts.is_synchronized);
+    }
+
+    /// Changes the facts, and logs the state if that changes it.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut DataFacts)) {
+        let before = self.report().reason;
+        change(&mut self.facts());
+        match self.report() {
+            report if report.reason == before => {}
+            report if report.reason == DataReason::Intact => tracing::info!("{report}"),
+            report => tracing::warn!("{report}"),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Carries out the operator's decision about the data of a stopped server (`zkd data`).
+//!
+//! Invariant: what would be lost is reported before anything changes, and no file is deleted.
+
+use std::path::PathBuf;
+
+use super::database::{assess, read_only_disk, replace_database, storage_options};
+use crate::config::Config;
+use crate::data_state::{DataReason, has_no_client_changes};
+use crate::ids::Epoch;
+use crate::runtime::driver::dynamic_config::files_of_other_ensemble;
+use crate::runtime::driver::identity::files::{IdentityFiles, find_database_elsewhere};
+use crate::runtime::storage::set_aside::SetAside;
+use crate::storage::salvage::{self, ReadMode, ReadableData};
+use crate::storage::{ReadOnlyDisk, RealDisk, StorageError};
+
+/// The data of a stopped server, read completely.
+pub struct StoppedData {
+    config: Config,
+    source: ReadOnlyDisk,
+    data: ReadableData,
+    files: IdentityFiles,
+    /// Stored member lists that share no address with the configured one.
+    foreign_lists: Vec<PathBuf>,
+    reason: DataReason,
+    state_text: String,
+}
+
+impl StoppedData {
+    /// Reads the data. The directories must exist and stay locked.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn read(config: &Config) -> Result<Self, StorageError> {
+        let mut config = config.clone();
+        config.history_trust_damaged = false;
+        config.my_id = config.my_id.filter(|_| config.is_distributed());
+        let elsewhere = find_database_elsewhere(&config);
+        let source = elsewhere.as_ref().map_or_else(
+            || read_only_disk(&config),
+            |dir| ReadOnlyDisk::new(dir, dir),
+        );
+        let mut data = salvage::read(&source, &storage_options(&config), ReadMode::Salvage)?;
+        let misplaced = elsewhere.map(|dir| format!("the database is in {}", dir.display()));
+        data.findings
+            .extend(misplaced.map(|what| (DataReason::InvalidFiles, what)));
+        let (files, foreign_lists) = (
+            IdentityFiles::read(&config),
+            files_of_other_ensemble(&config),
+        );
+        let mut findings = data.findings.clone();
+        let is_unused = findings.is_empty() && has_no_client_changes(&data.tree);
+        if !foreign_lists.is_empty() {
+            findings.push((
+                DataReason::OtherEnsemble,
+                "the stored member list has other addresses".to_owned(),
+            ));
+        }
+        let report = assess(&config, &files, data.last_zxid, findings, is_unused);
+        Ok(Self {
+            config,
+            source,
+            data,
+            files,
+            foreign_lists,
+            reason: report.reason,
+            state_text: report.finding(),
+        })
+    }
+
+    /// Describes the state, and what is lost if the data is kept or else discarded.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn describe_loss(&self, is_kept: bool) -> Result<String, StorageError> {
+        let (tree, last) = (&self.data.tree, self.data.last_zxid);
+        let readable = match has_no_client_changes(tree) {
+            true => "no client writes".to_owned(),
+            false => format!("{} znodes, up to transaction {last}", tree.node_count()),
+        };
+        let (newest, count) = salvage::find_txns_after(&self.source, last)?;
+        let lost = match self.reason {
+            _ if !is_kept && self.config.is_distributed() => "all data of this server. It will vote as an empty server, so first make sure that the \
+                 servers with the wanted data are running".to_owned(),
+            _ if !is_kept => "all data of this server".to_owned(),
+            _ if self.data.may_lack_earlier_txns && !self.data.findings.is_empty() => format!(
+                "possibly writes of any age, because this tree may differ from the one that was served \
+                 at {last}. If another server's data is ok, run `zkd data discard` here instead"
+            ),
+            _ if newest > last => format!("the transactions after {last}, up to at least {newest}; {count} of them are still in the logs"),
+            DataReason::Intact | DataReason::MixedIds | DataReason::OtherEnsemble => "nothing".to_owned(),
+            DataReason::OtherHistory => "the different writes of the other servers, if this server is elected; run `zkd data \
+                 discard` on them".to_owned(),
+            _ => "any write that these files lack, unless a server that has it is elected".to_owned(),
+        };
+        Ok(format!(
+            "{}\nreadable: {readable}\nlost: {lost}\n",
+            self.state_text
+        ))
+    }
+
+    /// Declares the readable data to be valid. Returns where the old files are, if any were moved.
+    ///
+    /// # Errors
+    /// If the disk fails. The call can then be repeated.
+    pub fn keep(
+        mut self,
+        disk: &RealDisk,
+        as_new_ensemble: bool,
+    ) -> Result<Option<String>, StorageError> {
+        let mut aside = SetAside::default();
+        let is_incomplete = matches!(
+            self.reason,
+            DataReason::LostLogDir | DataReason::OtherServer
+        );
+        if is_incomplete || !self.data.findings.is_empty() || !self.data.has_database {
+            replace_database(disk, &self.data, &storage_options(&self.config), &mut aside)?;
+        }
+        self.foreign_lists
+            .iter()
+            .try_for_each(|file| aside.move_file(file))?;
+        // The zxids of a restored database must pass the version of the member list.
+        let version = crate::ids::Zxid(self.config.latest_list_version());
+        if self.config.reconfig_enabled
+            && version.epoch() > salvage::stored_epochs(disk).0.max(Epoch(1))
+        {
+            crate::storage::backup::raise_epoch_above_config(disk, &self.data.tree, version.0)?;
+        }
+        let record = &mut self.files.record;
+        record.conflict_at = None;
+        if let Some(id) = record.ensemble.take_if(|_| as_new_ensemble) {
+            record.left_ensemble = Some(id);
+        }
+        self.files.store()?;
+        Ok(aside.describe())
+    }
+
+    /// Moves the data aside, readable or not. Returns where the files are, if there were any.
+    ///
+    /// # Errors
+    /// If the disk fails. The call can then be repeated.
+    pub fn discard(config: &Config, disk: &RealDisk) -> Result<Option<String>, StorageError> {
+        let (files, mut aside) = (IdentityFiles::read(config), SetAside::default());
+        files_of_other_ensemble(config)
+            .iter()
+            .try_for_each(|file| aside.move_file(file))?;
+        aside.move_database(disk, |_| false)?;
+        files.store_as_empty()?;
+        Ok(aside.describe())
+    }
+}
