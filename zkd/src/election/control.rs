@@ -6,14 +6,12 @@
 
 use std::sync::Arc;
 
+use super::timing::ATTEMPT_LIMIT_MS;
 use super::{Election, Reachability, Vote};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId};
 use crate::quorum::View;
 use crate::time::Instant;
-
-/// Time in ms for which a leader that has transferred its leadership stands back.
-const TRANSFER_STAND_BACK_MS: u64 = 1_000;
 
 impl Election {
     /// Sets the established epoch in the advertised vote (Apache's `updateElectionVote`). All
@@ -71,7 +69,7 @@ impl Election {
     /// leadership that it transfers. `successor` must have this server's history.
     pub fn yield_to(&mut self, successor: ServerId) {
         if self.peers.contains_key(&successor) {
-            self.stand_back(TRANSFER_STAND_BACK_MS);
+            self.stand_back(ATTEMPT_LIMIT_MS);
         }
     }
 

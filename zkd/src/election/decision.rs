@@ -5,7 +5,7 @@ use super::{
     Election, ElectionPhase, ElectionTimer, LastNotification, Reachability, Vote, VoterState,
 };
 use crate::event::{PeerEvent, ServerState};
-use crate::ids::{ServerId, Zxid};
+use crate::ids::ServerId;
 use crate::time::Instant;
 
 impl Election {
@@ -62,7 +62,7 @@ impl Election {
         };
         let vote = last.notification.vote;
         match last.notification.state {
-            ServerState::Looking => vote != self.proposal && vote.zxid != Zxid::NONE,
+            ServerState::Looking => vote != self.proposal && vote.has_candidate(),
             // A voter stays in its role while its leader is alive. Otherwise it is about to enter
             // LOOKING, and deciding now would leave it out.
             ServerState::Following | ServerState::Leading => {
@@ -87,6 +87,7 @@ impl Election {
         assert_eq!(self.phase, ElectionPhase::Looking, "one decision a round");
         self.phase = ElectionPhase::Decided;
         self.restrictions.refuses_established_leader = false;
+        self.restrictions.avoided_leader = None;
         self.decided_at = self.now;
         self.winning_vote = vote;
         self.state = self.state_under(vote.leader);

@@ -13,17 +13,8 @@
 
 use super::ballot::beats;
 use super::{Election, Vote};
-use crate::ids::{ServerId, Zxid};
+use crate::ids::ServerId;
 use crate::planted::{self, Planted};
-
-impl Vote {
-    /// Returns true if the candidate's data tree has diverged, which shows as a peer epoch below
-    /// the epoch of its zxid.
-    pub(super) fn is_diverged(&self) -> bool {
-        let epoch = self.zxid.epoch();
-        epoch.0 > 0 && self.peer_epoch < epoch
-    }
-}
 
 impl Election {
     /// Returns true if this server should replace the vote `current` with `vote`.
@@ -66,8 +57,7 @@ impl Election {
         let others = others.filter(|(_, peer)| {
             !peer.last.as_ref().is_some_and(|heard| {
                 let vote = heard.notification.vote;
-                let has_lost_data = vote.zxid == Zxid::NONE && !vote.is_standing_back();
-                vote == self.proposal || heard.is_looking() && has_lost_data
+                vote == self.proposal || heard.is_looking() && vote.is_abstention()
             })
         });
         others.map(|(&sid, _)| sid)

@@ -9,8 +9,10 @@
 //!   Votes therefore converge instead of oscillating.
 //! - No leader is decided without a quorum of matching votes.
 //!
-//! Safety does not depend on the election, because Zab's discovery phase compares epochs and
-//! histories again. A premature decision only costs another round.
+//! While every server keeps its data, a premature decision only costs another round, because Zab's
+//! discovery phase compares epochs and histories again. Discovery cannot recognize a wiped disk or a
+//! diverged tree, so data does depend on `diverged`, `restrictions`, [`Election::may_stand_back`]
+//! and [`Election::is_leader_confirmed`]. `docs/internals/elections.md` lists all rules.
 //!
 //! These differences from Apache make elections faster and do not change the wire format:
 //! - **The wait for better votes can end early.** Apache always waits 200 ms after the first
@@ -43,42 +45,31 @@ mod suspicion;
 mod test_network;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timing;
 mod viability;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::ballot::{Ballot, Ballots};
+use self::notification::VoteKind;
 pub use self::notification::{Notification, Vote};
 use self::restrictions::Restrictions;
+pub(crate) use self::suspicion::LeaderSilence;
+use self::timing::{
+    BACKOFF_WARN_THRESHOLD_MS, NON_VOTER_REPLY_GAP_MIN_MS, PRE_LOOKING_VOTE_AGE_MAX_MS,
+};
+pub use self::timing::{
+    FINALIZE_WAIT_MS, NOTIFICATION_INTERVAL_MAX_MS, NOTIFICATION_INTERVAL_MIN_MS,
+};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::QuorumVerifier;
 use crate::time::{Instant, TimerTable};
 
-/// Maximum time in ms that a quorum waits for better votes. Apache's `finalizeWait`, which is not
-/// configurable.
-pub const FINALIZE_WAIT_MS: u64 = 200;
-/// Default of `fastleader.minNotificationInterval`.
-pub const NOTIFICATION_INTERVAL_MIN_MS: u64 = 200;
-/// Default of `fastleader.maxNotificationInterval`.
-pub const NOTIFICATION_INTERVAL_MAX_MS: u64 = 60_000;
-/// Maximum age in ms of a LOOKING notification that arrived before this server entered LOOKING and
-/// is still counted.
-const PRE_LOOKING_VOTE_AGE_MAX_MS: u64 = 1_000;
 /// Maximum number of non-voters that are remembered and sent the election's result. Further
 /// non-voters get only direct replies.
 const TRACKED_NON_VOTERS_MAX: usize = 64;
-/// Minimum time in ms between identical replies to one non-voter. Without it, two servers whose
-/// configurations exclude each other would exchange replies forever.
-const NON_VOTER_REPLY_GAP_MIN_MS: u64 = 20;
-
-/// Once the notification interval has grown to this many ms, each resend also logs why the election
-/// is blocked.
-const BACKOFF_WARN_THRESHOLD_MS: u64 = 1_000;
-/// Minimum time in ms between two attempts to join a leader by
-/// [`Election::would_complete_leader_quorum`].
-const REJOIN_DELAY_MS: u64 = 500;
 
 /// The vote of a server that is not a voter. Every other vote beats it.
 const NO_VOTE: Vote = Vote {
@@ -133,7 +124,8 @@ pub enum Input {
         /// The decoded notification.
         notification: Notification,
     },
-    /// A connection to or from the given server was established.
+    /// A connection to or from the given server was established. The driver sends the last
+    /// notification again on it.
     Reachable(ServerId),
     /// A connection attempt to the given server was refused, or its last connection closed.
     ///
@@ -214,17 +206,12 @@ impl LastNotification {
 #[derive(Clone, Debug, Default)]
 struct VoterState {
     reach: Reachability,
-    /// True if nothing was sent to the voter since it was found unreachable, so it may lack this
-    /// server's vote.
-    needs_resend: bool,
     /// True if a new connection to the voter was opened since this server's last decision. The
     /// voter may have restarted.
     reconnected_since_decision: bool,
     last: Option<LastNotification>,
-    /// True if the voter last voted with an empty history.
-    is_empty: bool,
-    /// The voter's last opening vote, if it stood back or abstained because it has lost data.
-    abstention: Option<Vote>,
+    /// What the voter's last opening vote showed about itself.
+    fitness: Option<VoteKind>,
 }
 
 /// Leader election state machine of one server. It persists across rounds and roles.
@@ -259,8 +246,6 @@ pub struct Election {
     restrictions: Restrictions,
     /// See [`Self::stand_back`].
     next_stand_back_ms: Option<u64>,
-    /// The leader that this server has suspected or failed to reach, and until when it avoids that leader.
-    avoided: (ServerId, Instant),
     /// The voters of the pending configuration. They receive this server's votes too.
     next_voters: BTreeSet<ServerId>,
     /// The time of the last step.
@@ -300,7 +285,6 @@ impl Election {
             interval_ms: 0,
             restrictions: Restrictions::default(),
             next_stand_back_ms: None,
-            avoided: (ServerId::NONE, Instant::default()),
             next_voters: BTreeSet::new(),
             now: Instant::default(),
             decided_at: Instant::default(),
@@ -352,7 +336,7 @@ impl Election {
         self.timers
             .set(ElectionTimer::Resend, now + self.interval_ms);
         self.received_count = 0;
-        let is_candidate = self.initial.zxid >= Zxid::ZERO;
+        let is_candidate = self.initial.has_candidate();
         if let Some(duration_ms) = self.next_stand_back_ms.take().filter(|_| is_candidate) {
             self.timers.set(ElectionTimer::StandBack, now + duration_ms);
         }
@@ -551,7 +535,7 @@ impl Election {
         self.out_of_election.remove(from);
         // A server that has lost data neither votes nor is elected: it may lack transactions that
         // it acknowledged, so its vote could elect a leader without them.
-        if self.initial.zxid == Zxid::NONE || vote.zxid == Zxid::NONE && !vote.is_standing_back() {
+        if self.initial.is_abstention() || vote.is_abstention() {
             return;
         }
         if vote.election_epoch < self.round {
@@ -577,7 +561,7 @@ impl Election {
     /// Such votes count in any round and are not compared with this server's own. A restarted
     /// server thus joins the established leader instead of forcing an election.
     fn on_decided_vote(&mut self, from: ServerId, notification: &Notification) {
-        if !self.may_join() || self.is_avoided(notification.vote.leader) {
+        if !self.may_join(notification.vote.leader) {
             return;
         }
         let vote = notification.vote;
@@ -629,21 +613,16 @@ impl Election {
     fn is_leader_confirmed(&self, ballots: &Ballots, vote: &Vote) -> bool {
         if vote.leader == self.config.my_id {
             vote.election_epoch == self.round
-                && self.initial.zxid != Zxid::NONE
+                && !self.initial.is_abstention()
                 && !self.initial.is_diverged()
         } else {
             ballots.is_leading(vote.leader)
         }
     }
 
-    /// Marks a voter as reachable, and sends it the vote that it missed while it was unreachable.
     fn on_reachable(&mut self, sid: ServerId) {
-        let Some(peer) = self.peers.get_mut(&sid) else {
-            return;
-        };
-        peer.reach = Reachability::Reachable;
-        if peer.needs_resend && self.phase == ElectionPhase::Looking {
-            self.notify(sid);
+        if let Some(peer) = self.peers.get_mut(&sid) {
+            peer.reach = Reachability::Reachable;
         }
     }
 
@@ -655,7 +634,6 @@ impl Election {
             return;
         };
         peer.reach = Reachability::Unreachable;
-        peer.needs_resend = true;
         // The next notification may come from a restarted process, or carry a different vote.
         peer.last = None;
         self.out_of_election.remove(sid);
@@ -698,7 +676,7 @@ impl Election {
         };
         self.timers.stop(ElectionTimer::Finalize);
         let my_id = self.config.my_id;
-        if self.config.verifier.is_voter(my_id) && self.initial.zxid != Zxid::NONE {
+        if self.config.verifier.is_voter(my_id) && !self.initial.is_abstention() {
             self.received.insert(my_id, Ballot::looking(self.proposal));
         }
         self.notify_all();
@@ -723,11 +701,10 @@ impl Election {
     fn notify(&mut self, to: ServerId) {
         let notification = self.notification(self.vote());
         self.outbox.insert(to, notification);
-        if let Some(peer) = self.peers.get_mut(&to) {
-            peer.needs_resend = false;
-            if peer.reach == Reachability::Unreachable {
-                peer.reach = Reachability::Unknown;
-            }
+        if let Some(peer) = self.peers.get_mut(&to)
+            && peer.reach == Reachability::Unreachable
+        {
+            peer.reach = Reachability::Unknown;
         }
     }
 

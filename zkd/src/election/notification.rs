@@ -23,6 +23,73 @@ pub struct Vote {
     pub peer_epoch: Epoch,
 }
 
+/// What a vote states about its candidate. The wire format has no field for this, and encodes it in
+/// special ids, zxids and epochs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum VoteKind {
+    /// The candidate has transactions and an intact tree.
+    Intact,
+    /// The candidate's tree failed the digest check. Its peer epoch is below the epoch of its zxid.
+    Diverged,
+    /// The candidate has joined an ensemble that had no transactions.
+    Unused,
+    /// The candidate has neither transactions nor an epoch. It is new, or its disk was wiped.
+    Empty,
+    /// The sender may lack transactions that it acknowledged, or is kept out of the ensemble.
+    Abstaining,
+    /// The sender does not want to lead, and supports no candidate yet.
+    StandingBack,
+    /// The sender is an observer, or not a member.
+    NonVoter,
+}
+
+impl Vote {
+    pub(super) fn kind(&self) -> VoteKind {
+        match self.zxid {
+            Zxid::NONE if self.leader == ServerId::NONE => VoteKind::StandingBack,
+            Zxid::NONE => VoteKind::Abstaining,
+            Zxid::ZERO if self.peer_epoch == Epoch(0) => VoteKind::Empty,
+            Zxid::ZERO => VoteKind::Unused,
+            zxid if zxid < Zxid::ZERO => VoteKind::NonVoter,
+            zxid if zxid.epoch().0 > 0 && self.peer_epoch < zxid.epoch() => VoteKind::Diverged,
+            _ => VoteKind::Intact,
+        }
+    }
+
+    /// Returns the vote of the same round with which a server stands back.
+    pub(super) fn standing_back(self) -> Self {
+        Self {
+            leader: ServerId::NONE,
+            zxid: Zxid::NONE,
+            ..self
+        }
+    }
+
+    pub(super) fn has_candidate(&self) -> bool {
+        self.has_candidate_with_data() || self.has_candidate_without_data()
+    }
+
+    pub(super) fn has_candidate_with_data(&self) -> bool {
+        matches!(self.kind(), VoteKind::Intact | VoteKind::Diverged)
+    }
+
+    pub(super) fn has_candidate_without_data(&self) -> bool {
+        matches!(self.kind(), VoteKind::Unused | VoteKind::Empty)
+    }
+
+    pub(super) fn is_diverged(&self) -> bool {
+        self.kind() == VoteKind::Diverged
+    }
+
+    pub(super) fn is_abstention(&self) -> bool {
+        self.kind() == VoteKind::Abstaining
+    }
+
+    pub(super) fn is_standing_back(&self) -> bool {
+        self.kind() == VoteKind::StandingBack
+    }
+}
+
 /// Election message that carries the sender's state and vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {

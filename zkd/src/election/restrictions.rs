@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use super::notification::VoteKind;
+use super::timing::AVOID_LEADER_MS;
 use super::{Election, Notification, Vote};
 use crate::event::ServerState;
-use crate::ids::{ServerId, Zxid};
+use crate::ids::ServerId;
 use crate::time::Instant;
 
 /// The conditions that currently keep this server from joining or electing a leader.
@@ -16,6 +18,9 @@ pub(super) struct Restrictions {
     is_excluded_from_election: bool,
     /// See [`Election::pause_joining`].
     join_paused_until: Instant,
+    /// See [`Election::avoid_leader`].
+    pub(super) avoided_leader: Option<ServerId>,
+    avoided_until: Instant,
     /// The other voters that are known to have txns, even if they are unreachable now.
     voters_with_data: BTreeSet<ServerId>,
 }
@@ -51,6 +56,16 @@ impl Election {
         self.restrictions.join_paused_until = until;
     }
 
+    /// Neither waits for the current leader nor joins it at the start of the next election.
+    pub(crate) fn avoid_leader(&mut self, now: Instant) {
+        self.restrictions.avoided_leader = Some(self.winning_vote.leader);
+        self.restrictions.avoided_until = now + AVOID_LEADER_MS;
+    }
+
+    pub(super) fn is_avoided(&self, sid: ServerId) -> bool {
+        self.restrictions.avoided_leader == Some(sid) && self.now < self.restrictions.avoided_until
+    }
+
     /// Sets how long a quorum waits for voters that have not replied, in ms.
     pub(crate) fn set_finalize_wait(&mut self, wait_ms: u64) {
         self.config.finalize_wait_ms = wait_ms;
@@ -60,9 +75,9 @@ impl Election {
     /// zxid has data; a LOOKING voter that votes for zxid 0 has none.
     pub(super) fn track_voters_with_data(&mut self, from: ServerId, notification: &Notification) {
         let (vote, voters) = (notification.vote, &mut self.restrictions.voters_with_data);
-        if vote.zxid > Zxid::ZERO && self.peers.contains_key(&vote.leader) {
+        if vote.has_candidate_with_data() && self.peers.contains_key(&vote.leader) {
             voters.insert(vote.leader);
-        } else if vote.zxid == Zxid::ZERO && notification.state == ServerState::Looking {
+        } else if vote.has_candidate_without_data() && notification.state == ServerState::Looking {
             voters.remove(&from);
         }
     }
@@ -70,7 +85,7 @@ impl Election {
     /// Returns a voter with data if the current proposal would start an empty history without it.
     /// The election waits for that voter, because an empty leader would make it discard its data.
     pub(super) fn missing_voter_with_data(&self) -> Option<ServerId> {
-        let is_empty = self.proposal.is_empty();
+        let is_empty = self.proposal.kind() == VoteKind::Empty;
         let mut voters = self.restrictions.voters_with_data.iter().copied();
         voters.find(|sid| is_empty && self.peers.contains_key(sid))
     }
@@ -84,12 +99,13 @@ impl Election {
         ))
     }
 
-    /// Returns true if no restriction keeps this server from joining an established leader.
-    pub(super) fn may_join(&self) -> bool {
+    /// Returns true if no restriction keeps this server from joining the established `leader`.
+    pub(super) fn may_join(&self, leader: ServerId) -> bool {
         let restrictions = &self.restrictions;
         !restrictions.refuses_established_leader
             && !restrictions.is_excluded_from_election
             && self.now >= restrictions.join_paused_until
+            && !self.is_avoided(leader)
     }
 
     /// Returns the vote of `sid` if it was LOOKING in its last notification. Unless the server
@@ -102,7 +118,10 @@ impl Election {
     /// Returns true if every connected voter is LOOKING without any txn, and those voters form a
     /// quorum with this server.
     pub(crate) fn has_quorum_of_empty_peers(&self) -> bool {
-        let is_empty = |sid| self.looking_vote_of(sid).map(|it| it.zxid) == Some(Zxid::ZERO);
+        let is_empty = |sid| {
+            self.looking_vote_of(sid)
+                .is_some_and(|it| it.has_candidate_without_data())
+        };
         let mut connected = self.peers.iter().filter(|(_, peer)| peer.last.is_some());
         let verifier = &self.config.verifier;
         connected.all(|(&sid, _)| is_empty(sid))

@@ -5,23 +5,11 @@
 //! themselves; Zab's discovery ensures that they have every committed transaction. The server
 //! becomes a candidate again if the others cannot form a quorum, or have not decided in time.
 
+use super::notification::VoteKind;
+use super::timing::FAILED_ATTEMPT_MS;
 use super::{Election, ElectionTimer, LastNotification, Notification, Reachability, Vote};
 use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
-
-/// Time in ms after which a voter that starts a new round has tried in vain to follow its candidate.
-const FAILED_DIAL_MS: u64 = 750;
-
-impl Vote {
-    /// Returns true if the sender stands back and supports no candidate yet.
-    pub(super) fn is_standing_back(&self) -> bool {
-        self.leader == ServerId::NONE && self.zxid == Zxid::NONE
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        (self.peer_epoch, self.zxid) == (Epoch(0), Zxid::ZERO)
-    }
-}
+use crate::ids::ServerId;
 
 impl Election {
     /// Makes this server stand back for the first `duration_ms` of the next election.
@@ -32,23 +20,32 @@ impl Election {
     /// Returns false if a voter is known to be empty while this server has data. That voter may have
     /// lost writes, so a quorum with it cannot replace this server.
     pub(crate) fn may_stand_back(&self) -> bool {
-        self.initial.zxid == Zxid::ZERO || !self.peers.values().any(|peer| peer.is_empty)
+        self.initial.has_candidate_without_data()
+            || !self
+                .peers
+                .values()
+                .any(|peer| peer.fitness == Some(VoteKind::Empty))
     }
 
     /// Returns true if the other voters, as far as is known, can elect a leader without this server.
     pub(crate) fn can_be_replaced(&self) -> bool {
         self.config.verifier.is_quorum(|sid| {
             let peer = self.peers.get(&sid).filter(|_| !self.is_avoided(sid));
-            peer.is_some_and(|it| it.reach != Reachability::Unreachable && it.abstention.is_none())
+            peer.is_some_and(|it| {
+                it.reach != Reachability::Unreachable
+                    && !matches!(
+                        it.fitness,
+                        Some(VoteKind::Abstaining | VoteKind::StandingBack)
+                    )
+            })
         })
     }
 
     /// Forgets that voters were empty or abstained, if they have a leader's history by now.
     /// Votes to stand back must stay, or servers with equally slow disks would resign in turn.
     pub(crate) fn forget_unfit_voters(&mut self, has_history: impl Fn(ServerId) -> bool) {
-        self.avoided.0 = ServerId::NONE;
         for (_, peer) in self.peers.iter_mut().filter(|(sid, _)| has_history(**sid)) {
-            (peer.is_empty, peer.abstention) = (false, None);
+            peer.fitness = None;
         }
     }
 
@@ -58,32 +55,29 @@ impl Election {
         let vote = notification.vote;
         if let Some(peer) = self.peers.get_mut(&from)
             && notification.state == ServerState::Looking
-            && (vote.leader == from || vote.zxid <= Zxid::ZERO)
+            && (vote.leader == from || !vote.has_candidate_with_data())
         {
-            peer.is_empty = vote.is_empty();
-            peer.abstention = (vote.zxid == Zxid::NONE).then_some(vote);
+            peer.fitness = Some(vote.kind());
         }
     }
 
     /// Stands back in the round of `vote` if its sender has given up on this server, which it
     /// supported `before`. Behind a firewall, a server can win without ever hearing that it has.
     pub(super) fn stand_back_if_abandoned(&mut self, before: &LastNotification, vote: Vote) {
-        let is_after_dial = !before.is_looking() || self.now - before.received_at >= FAILED_DIAL_MS;
+        let is_after_dial =
+            !before.is_looking() || self.now - before.received_at >= FAILED_ATTEMPT_MS;
         let was_candidate = before.notification.vote.leader == self.config.my_id;
-        let may_vote = self.initial.zxid >= Zxid::ZERO;
+        let may_vote = self.initial.has_candidate();
         if is_after_dial && was_candidate && vote.election_epoch > self.round && may_vote {
-            (self.timers).set(ElectionTimer::StandBack, self.now + FAILED_DIAL_MS);
+            self.timers
+                .set(ElectionTimer::StandBack, self.now + FAILED_ATTEMPT_MS);
         }
     }
 
     /// Returns the vote with which this server opens a round.
     pub(super) fn opening_vote(&self) -> Vote {
         match self.timers.deadline(ElectionTimer::StandBack) {
-            Some(_) => Vote {
-                leader: ServerId::NONE,
-                zxid: Zxid::NONE,
-                ..self.initial
-            },
+            Some(_) => self.initial.standing_back(),
             None => self.initial,
         }
     }
@@ -93,7 +87,7 @@ impl Election {
     pub(super) fn run_if_needed(&mut self) {
         let has_voted = |(&sid, peer): (&ServerId, &super::VoterState)| {
             peer.reach == Reachability::Unreachable
-                || peer.abstention.is_some_and(|vote| !vote.is_standing_back())
+                || peer.fitness == Some(VoteKind::Abstaining)
                 || self.is_avoided(sid)
                 || self.received.get(sid).is_some()
         };

@@ -3,19 +3,65 @@
 //! A learner that suspects its leader keeps following, and marks its notifications to the other
 //! voters. A server that cannot win an election therefore never starts one (compare Raft's
 //! PreVote). The mark is a bit in the format version, which other implementations ignore.
+//!
+//! After an outage of the whole network, each TCP connection resumes at its own time. Two followers
+//! can then exchange suspicions before a healthy leader's packets arrive. A suspicion therefore
+//! counts only if the leader has stayed silent while its sender could be reached.
 
+use std::collections::BTreeMap;
+
+use super::timing::SUSPICION_VALID_MS;
 use super::{Election, Notification};
 use crate::event::ServerState;
-use crate::ids::{ServerId, Zxid};
+use crate::ids::ServerId;
 use crate::quorum::QuorumVerifier;
 use crate::time::Instant;
 
 /// Bit of [`Notification::version`] that marks a suspicion.
 const SUSPICION_BIT: i32 = 1 << 16;
-/// Time in ms for which a notification counts against the leader. The sender repeats it sooner.
-const SUSPICION_VALID_MS: u64 = 300;
-/// Time in ms for which a server that avoids a leader neither waits for it nor joins it.
-const AVOID_LEADER_MS: u64 = 400;
+
+/// The time for which a learner has received nothing from its leader.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderSilence {
+    /// Counted in intervals, so that a pause of this process or of the whole host does not count.
+    pub(crate) duration_ms: u64,
+    /// The duration at which the learner suspects the leader.
+    pub(crate) limit_ms: u64,
+    /// The duration at which each voter's first notification arrived.
+    first_contact_ms: BTreeMap<ServerId, u64>,
+    is_announced: bool,
+}
+
+impl LeaderSilence {
+    /// Records that the leader is alive.
+    #[inline]
+    pub(crate) fn end(&mut self) {
+        if self.duration_ms > 0 {
+            *self = Self {
+                limit_ms: self.limit_ms,
+                ..Self::default()
+            };
+        }
+    }
+
+    /// Records a notification of the voter `from`.
+    pub(crate) fn record_contact(&mut self, from: ServerId) {
+        self.first_contact_ms
+            .entry(from)
+            .or_insert(self.duration_ms);
+    }
+
+    fn is_suspicious(&self) -> bool {
+        self.duration_ms >= self.limit_ms
+    }
+
+    /// Returns true if the leader's packets have had time to arrive since those of `sid` did. TCP
+    /// doubles its retransmission interval, so it resumes within the length of an outage.
+    fn outlasts_outage_of(&self, sid: ServerId) -> bool {
+        let outage_ms = self.first_contact_ms.get(&sid);
+        outage_ms.is_some_and(|&ms| self.duration_ms >= ms + ms.min(self.limit_ms))
+    }
+}
 
 impl Notification {
     pub(super) fn is_suspicion(&self) -> bool {
@@ -24,9 +70,27 @@ impl Notification {
 }
 
 impl Election {
+    /// Sends the notifications that `silence` calls for. A single unmarked one precedes the
+    /// suspicions, and shows the other voters that the network works.
+    pub(crate) fn announce_silence(&mut self, silence: &mut LeaderSilence) {
+        if silence.is_suspicious() {
+            self.announce_suspicion();
+        } else if silence.duration_ms >= silence.limit_ms / 3 && !silence.is_announced {
+            silence.is_announced = true;
+            let notification = self.notification(self.winning_vote);
+            for &sid in self
+                .peers
+                .keys()
+                .filter(|&&sid| sid != notification.vote.leader)
+            {
+                self.outbox.insert(sid, notification.clone());
+            }
+        }
+    }
+
     /// Notifies the other voters that this server suspects its leader. Those that neither are nor
     /// follow that leader reply.
-    pub(crate) fn announce_suspicion(&mut self) {
+    pub(super) fn announce_suspicion(&mut self) {
         let mut notification = self.notification(self.winning_vote);
         notification.version |= SUSPICION_BIT;
         for &sid in self.peers.keys() {
@@ -34,31 +98,29 @@ impl Election {
         }
     }
 
-    /// Returns true if a quorum could elect another leader: this server, and the voters that
-    /// suspect its leader or have left it. A leader that has restarted is one of them.
-    pub(crate) fn is_leader_opposed(&self, now: Instant, rule: &QuorumVerifier) -> bool {
+    /// Returns true if this server suspects its leader, and forms a quorum with the voters that do
+    /// so too or have left it. A leader that has restarted is one of them.
+    pub(crate) fn is_leader_opposed(
+        &self,
+        now: Instant,
+        rule: &QuorumVerifier,
+        silence: &LeaderSilence,
+    ) -> bool {
         let leader = self.winning_vote.leader;
-        rule.is_quorum(|sid| {
-            let fresh = self
-                .last_of(sid)
-                .filter(|it| now - it.received_at <= SUSPICION_VALID_MS);
-            let opposes = fresh.is_some_and(|last| {
-                let Notification { state, vote, .. } = last.notification;
-                match state {
-                    ServerState::Looking => vote.zxid != Zxid::NONE || vote.is_standing_back(),
-                    _ => vote.leader != leader || last.notification.is_suspicion(),
-                }
-            });
-            sid == self.config.my_id || opposes
-        })
-    }
-
-    /// Leaves the current leader out of the start of the next election.
-    pub(crate) fn avoid_leader(&mut self, now: Instant) {
-        self.avoided = (self.winning_vote.leader, now + AVOID_LEADER_MS);
-    }
-
-    pub(super) fn is_avoided(&self, sid: ServerId) -> bool {
-        self.avoided.0 == sid && self.now < self.avoided.1
+        silence.is_suspicious()
+            && rule.is_quorum(|sid| {
+                let fresh = self
+                    .last_of(sid)
+                    .filter(|it| now - it.received_at <= SUSPICION_VALID_MS);
+                let opposes = fresh.is_some_and(|last| {
+                    let Notification { state, vote, .. } = last.notification;
+                    match state {
+                        ServerState::Looking => !vote.is_abstention(),
+                        _ if vote.leader != leader => true,
+                        _ => last.notification.is_suspicion() && silence.outlasts_outage_of(sid),
+                    }
+                });
+                sid == self.config.my_id || opposes
+            })
     }
 }

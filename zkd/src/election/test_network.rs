@@ -81,6 +81,9 @@ pub(super) struct TestNetwork {
     partitions: BTreeSet<(ServerId, ServerId)>,
     /// Pairs (from, to) for which `from` has been notified of a connection to `to`.
     notified_connections: BTreeSet<(ServerId, ServerId)>,
+    /// The last notification for each server that was down. The election port sends it once that
+    /// server connects.
+    unsent: BTreeMap<(ServerId, ServerId), Notification>,
     pub(super) log: Vec<String>,
     pub(super) log_messages: bool,
     pub(super) messages: u64,
@@ -99,6 +102,7 @@ impl TestNetwork {
             last_arrival: BTreeMap::new(),
             partitions: BTreeSet::new(),
             notified_connections: BTreeSet::new(),
+            unsent: BTreeMap::new(),
             log: Vec::new(),
             log_messages: false,
             messages: 0,
@@ -137,6 +141,7 @@ impl TestNetwork {
     pub(super) fn kill(&mut self, sid: ServerId) {
         self.servers.get_mut(&sid).expect("a known server").alive = false;
         self.log_line(format!("{sid} dies"));
+        self.unsent.retain(|&(from, _), _| from != sid);
         self.notified_connections
             .retain(|&(from, to)| from != sid && to != sid);
         let others: Vec<ServerId> = self.alive().filter(|&other| other != sid).collect();
@@ -275,6 +280,7 @@ impl TestNetwork {
 
     fn send(&mut self, from: ServerId, to: ServerId, notification: &Notification) {
         self.messages += 1;
+        self.unsent.remove(&(from, to));
         if self.log_messages {
             let vote = notification.vote;
             let state = notification.state;
@@ -288,6 +294,7 @@ impl TestNetwork {
         }
         if !self.servers.get(&to).is_some_and(|server| server.alive) {
             self.schedule(1, from, NetworkEvent::Unreachable(to));
+            self.unsent.insert((from, to), notification.clone());
             return;
         }
         if self.notified_connections.insert((from, to)) {
@@ -339,7 +346,19 @@ impl TestNetwork {
         };
         match self.servers.get_mut(&to) {
             Some(server) if server.alive && server.paused => server.queued_inputs.push(input),
-            Some(server) if server.alive => self.step(to, input),
+            Some(server) if server.alive => {
+                let connected = match input {
+                    Input::Notification { from, .. } | Input::Reachable(from) => Some(from),
+                    _ => None,
+                };
+                self.step(to, input);
+                if let Some(peer) = connected
+                    && self.servers.get(&peer).is_some_and(|it| it.alive)
+                    && let Some(notification) = self.unsent.remove(&(to, peer))
+                {
+                    self.send(to, peer, &notification);
+                }
+            }
             _ => {}
         }
     }

@@ -7,13 +7,10 @@
 use std::collections::BTreeSet;
 
 use super::ballot::{Ballot, beats};
-use super::{Election, ElectionPhase, REJOIN_DELAY_MS, Reachability};
+use super::timing::{LEADER_AWAITS_VOTERS_MS, REJOIN_DELAY_MS};
+use super::{Election, ElectionPhase, Reachability};
 use crate::event::ServerState;
 use crate::ids::ServerId;
-
-/// Time in ms that an elected leader without a quorum waits for its voters while other servers are
-/// LOOKING. Live voters connect within a few ms.
-const LEADER_AWAITS_VOTERS_MS: u64 = 500;
 
 impl Election {
     /// Returns true if a quorum has voted in this round and this server is the best candidate so
@@ -132,7 +129,9 @@ impl Election {
     /// Returns true if a voter has given up on this elected leader and started a later round.
     pub(crate) fn has_voter_given_up(&self) -> bool {
         let round_of = |sid| self.looking_vote_of(sid).map(|vote| vote.election_epoch);
-        (self.peers.keys()).any(|&sid| round_of(sid) > Some(self.winning_vote.election_epoch))
+        self.peers
+            .keys()
+            .any(|&sid| round_of(sid) > Some(self.winning_vote.election_epoch))
     }
 
     /// Returns true if the voter has sent a LOOKING notification since the decision, for another
@@ -151,7 +150,10 @@ impl Election {
     /// will follow this leader.
     fn may_still_join(&self, sid: ServerId) -> bool {
         let Some(last) = self.last_of(sid) else {
-            return (self.peers.get(&sid)).is_some_and(|it| it.reach != Reachability::Unreachable);
+            return self
+                .peers
+                .get(&sid)
+                .is_some_and(|it| it.reach != Reachability::Unreachable);
         };
         let vote = last.notification.vote;
         let mine = self.winning_vote;

@@ -9,16 +9,18 @@
 //! Connections are therefore closed unless all of these are true:
 //! - The lost leader recorded session moves.
 //! - The lost leader granted leases, which keep running during the election.
-//! - The lost leader was not silent for `syncLimit`, which suggests that this server is
+//! - The role did not end after `syncLimit` of silence, which suggests that this server is
 //!   partitioned.
 //! - This server receives no SNAP, which would hide individual transactions.
 //! - No epoch lies between the old leader's and the new leader's.
 
 use super::{HistoryDefect, PeerCore};
 use crate::event::ServerState;
-use crate::ids::{Epoch, SessionId};
+use crate::ids::{Epoch, SessionId, Zxid};
 use crate::pipeline::Delivery;
+use crate::record::txn::TxnRecord;
 use crate::time::Instant;
+use crate::zab::{Proposal, UnappliedTail};
 
 /// Reserved session id that a learner revalidates to find out whether its leader records session
 /// moves. Such a leader responds "valid"; Apache leaders respond "invalid".
@@ -59,6 +61,22 @@ impl PeerCore {
         } else {
             self.server.stop_serving(ServerState::Looking);
         }
+    }
+
+    /// Keeps the uncommitted transactions of a role that has ended for the next role. A server with
+    /// a defect applies them at once, because it will not continue its history.
+    pub(super) fn keep_tail(&mut self, applied: Zxid, txns: Vec<Proposal>) {
+        self.tail = (!txns.is_empty()).then_some(UnappliedTail { applied, txns });
+        if self.defect != HistoryDefect::None {
+            self.apply_tail();
+        }
+    }
+
+    /// Applies the kept transactions, so that the tree matches the transaction log.
+    pub(super) fn apply_tail(&mut self) {
+        let txns = self.tail.take().into_iter().flat_map(|tail| tail.txns);
+        let records = txns.filter_map(|proposal| TxnRecord::from_bytes(&proposal.txn).ok());
+        self.out.replay.extend(records.map(Delivery::Txn));
     }
 
     /// Resumes the held connections, or closes them if this server has missed an epoch.

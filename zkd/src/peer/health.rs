@@ -6,20 +6,15 @@ use std::collections::VecDeque;
 use tracing::{info, warn};
 
 use super::{DriverCommand, HistoryDefect, PeerCore, WriteBatch};
+use crate::election::timing::{
+    ATTEMPT_LIMIT_MS, CHECK_INTERVAL_MS, DISK_SLOW_MS, DISK_STALL_MS, FAILED_ATTEMPT_MS,
+    PORT_PROBE_INTERVAL_MS,
+};
 use crate::ids::ServerId;
 use crate::metrics::Problem;
 use crate::time::Instant;
 use crate::zab::leader::Leader;
 use crate::zab::{BatchId, Write};
-
-/// Interval between checks, in ms.
-const CHECK_INTERVAL_MS: u64 = 100;
-/// Time in ms after which an unfinished write is reported as a stalled disk.
-const DISK_STALL_MS: u64 = 2_000;
-/// Interval at which the leader tries the ports of its followers, in ms.
-const PORT_PROBE_INTERVAL_MS: u64 = 5_000;
-/// The initial value of [`Health::attempt_limit_ms`].
-const ATTEMPT_LIMIT_MS: u64 = 1_000;
 
 /// State of the health checks.
 #[derive(Default)]
@@ -34,6 +29,8 @@ pub(super) struct Health {
     /// How long the fastest follower took to log a batch, in ms, when that was last seen.
     follower_wait_ms: u64,
     probe_at: Instant,
+    /// The current problems of this server and, on the leader, of its learners.
+    problems: Vec<(Problem, ServerId)>,
     /// Attempts to lead or to reach a leader that have failed since this server last served.
     pub(super) failed_attempts: u32,
     /// When this server took its current role.
@@ -47,7 +44,12 @@ impl Health {
     #[inline]
     pub(super) fn on_submitted(&mut self, batches: &[WriteBatch], now: Instant) {
         for batch in batches {
-            let is_bulk = |write: &Write| matches!(write, Write::Snapshot(_) | Write::Truncate(_));
+            let is_bulk = |write: &Write| {
+                matches!(
+                    write,
+                    Write::Snapshot(_) | Write::Truncate(_) | Write::TruncateLog(_)
+                )
+            };
             if !batch.write.first().is_some_and(is_bulk) {
                 self.batches.push_back((batch.mark, now));
                 self.schedule_check(now);
@@ -78,8 +80,7 @@ impl PeerCore {
     /// Ends an attempt to lead or to reach a leader that did not succeed. Returns true if it counts as
     /// a failure: one that ends sooner was only a premature decision.
     pub(super) fn record_failed_attempt(&mut self) -> bool {
-        let has_failed =
-            self.now.instant - self.health.attempt_began_at >= ATTEMPT_LIMIT_MS * 3 / 4;
+        let has_failed = self.now.instant - self.health.attempt_began_at >= FAILED_ATTEMPT_MS;
         self.health.failed_attempts += u32::from(has_failed);
         has_failed
     }
@@ -88,7 +89,7 @@ impl PeerCore {
     /// A server that has restored a database first tries to win, or the others would discard it.
     /// What the last leader found out about this server's ports counts only for the first attempt.
     pub(super) fn stand_back_if_unfit(&mut self) {
-        let is_unfit = self.health.disk_wait_ms >= ATTEMPT_LIMIT_MS
+        let is_unfit = self.health.disk_wait_ms >= DISK_SLOW_MS
             || self.health.failed_attempts == 0 && self.has_problem(Problem::Unreachable);
         let duration_ms = self.attempt_limit_ms();
         let has_failed = std::mem::take(&mut self.health.has_failed_to_lead);
@@ -118,7 +119,7 @@ impl PeerCore {
             if age_ms == 0 || leader.are_all_disks_busy() {
                 self.health.follower_wait_ms = age_ms;
             }
-            if wait_ms >= ATTEMPT_LIMIT_MS && !leader.is_in_discovery() {
+            if wait_ms >= DISK_SLOW_MS && !leader.is_in_discovery() {
                 leader.sync_waiting_learners_from_memory();
             }
             match leader.is_established() {
@@ -135,18 +136,23 @@ impl PeerCore {
         if is_probe_due {
             self.health.probe_at = now + PORT_PROBE_INTERVAL_MS;
         }
-        for &(sid, heartbeat, is_lagging) in &learners {
+        for learner in &learners {
+            let (sid, heartbeat) = (learner.sid, learner.heartbeat);
             let is_disk_stalled = heartbeat.is_some_and(|it| it.is_disk_stalled);
             self.report(Problem::DiskStalled, sid, is_disk_stalled, None);
-            self.report(Problem::Lagging, sid, is_lagging, None);
+            self.report(Problem::Lagging, sid, learner.is_lagging, None);
             if is_probe_due && heartbeat.is_some() && self.config.view.may_lead(sid) {
                 self.out.control.push(DriverCommand::ProbePorts(sid));
             }
         }
-        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.0 != sid));
-        (self.server.leases()).set_grace_ms(leader.common_grace_ms().into());
-        let problems = &self.server.metrics().problems;
-        leader.unreachable_learners = problems.servers_with(Problem::Unreachable);
+        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.sid != sid));
+        self.server
+            .leases()
+            .set_grace_ms(leader.common_grace().ms().into());
+        let problems = self.health.problems.iter();
+        leader.unreachable_learners = problems
+            .filter_map(|&(problem, sid)| (problem == Problem::Unreachable).then_some(sid))
+            .collect();
     }
 
     /// Ends a leadership that is not established in time, if another election may do better. Apache
@@ -176,12 +182,12 @@ impl PeerCore {
     /// follower's disk is clearly faster. Apache learners disconnect their clients at every
     /// election, so with them it waits for `syncLimit`.
     fn transfer_if_disk_is_stalled(&self, leader: &mut Leader) {
-        let limit_ms = match leader.learner_health().all(|it| it.1.is_some()) {
-            true => ATTEMPT_LIMIT_MS,
+        let limit_ms = match leader.learner_health().all(|it| it.heartbeat.is_some()) {
+            true => DISK_SLOW_MS,
             false => self.config.tick_time_ms * u64::from(self.config.sync_limit),
         };
         let is_congested = leader.is_congested() && leader.is_disk_behind_quorum();
-        if self.health.disk_wait_ms >= limit_ms.max(self.health.follower_wait_ms + ATTEMPT_LIMIT_MS)
+        if self.health.disk_wait_ms >= limit_ms.max(self.health.follower_wait_ms + DISK_SLOW_MS)
             && (is_congested || leader.is_quorum_waiting_for_log())
             && leader.step_down_reason().is_none()
             && leader.start_transfer(self.now.instant)
@@ -191,27 +197,31 @@ impl PeerCore {
     }
 
     pub(super) fn has_problem(&self, problem: Problem) -> bool {
-        let servers = self.server.metrics().problems.servers_with(problem);
-        servers.contains(&self.server.options().server_id)
+        let me = self.server.options().server_id;
+        self.health.problems.contains(&(problem, me))
     }
 
     /// Records whether this server has `problem`, and logs a change.
-    pub(super) fn report_own(&self, problem: Problem, is_present: bool) {
+    pub(super) fn report_own(&mut self, problem: Problem, is_present: bool) {
         self.report(problem, self.server.options().server_id, is_present, None);
     }
 
     /// Records whether the server `sid` has `problem`, and logs a change. `error` says why it cannot
     /// be connected to; without it, the message names its address.
     pub(super) fn report(
-        &self,
+        &mut self,
         problem: Problem,
         sid: ServerId,
         is_present: bool,
         error: Option<String>,
     ) {
-        if !self.server.metrics().problems.set(problem, sid, is_present) {
+        let problems = &mut self.health.problems;
+        if problems.contains(&(problem, sid)) == is_present {
             return;
         }
+        problems.retain(|known| *known != (problem, sid));
+        problems.extend(is_present.then_some((problem, sid)));
+        self.server.metrics().problems.set(problem, sid, is_present);
         let subject = match sid == self.server.options().server_id {
             true => "this server".to_owned(),
             false => format!("server {sid}"),
@@ -241,12 +251,10 @@ impl PeerCore {
     }
 
     /// Drops the problems of the servers that this server can no longer observe.
-    pub(super) fn forget_problems(&self, is_out_of_sight: impl Fn(ServerId) -> bool) {
-        let problems = &self.server.metrics().problems;
-        for problem in Problem::ALL {
-            for sid in problems.servers_with(problem) {
-                problems.set(problem, sid, !is_out_of_sight(sid));
-            }
+    pub(super) fn forget_problems(&mut self, is_out_of_sight: impl Fn(ServerId) -> bool) {
+        let problems = &mut self.health.problems;
+        for (problem, sid) in problems.extract_if(.., |(_, sid)| is_out_of_sight(*sid)) {
+            self.server.metrics().problems.set(problem, sid, false);
         }
     }
 }

@@ -18,7 +18,7 @@ use super::txn_source::TxnSource;
 
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
 use crate::event::ServerState;
-use crate::ids::{ServerId, Zxid};
+use crate::ids::{LinkId, ServerId, Zxid};
 use crate::metrics::Problem;
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
@@ -43,6 +43,8 @@ pub(super) struct Leading {
     last_session_timeout_txn: Zxid,
     /// True once the epoch is established and clients are served.
     serving: bool,
+    /// True if the leadership has ended because its followers were silent for `syncLimit`.
+    has_timed_out: bool,
 }
 
 impl Leading {
@@ -50,6 +52,7 @@ impl Leading {
     /// first packets.
     pub(super) fn new(core: &mut PeerCore, history: History, waiting: EarlyLearners) -> Self {
         core.drop_unlogged_view(&history);
+        core.apply_tail();
         let config = &core.config;
         let leader = LeaderConfig {
             my_id: config.my_id.expect("a leader is a member of an ensemble"),
@@ -57,7 +60,9 @@ impl Leading {
             init_limit: config.init_limit,
             sync_limit: config.sync_limit,
             view: config.view.clone(),
-            next_view: (config.next_view.clone())
+            next_view: config
+                .next_view
+                .clone()
                 .filter(|_| !planted::is(Planted::NextViewForgotten)),
             is_dynamic: config.prep.reconfig.is_some(),
             epoch_txns_max: config.epoch_txns_max,
@@ -66,7 +71,7 @@ impl Leading {
         let now = core.now.instant;
         let mut zab = Leader::new(leader, history, core.next_batch, now);
         zab.limits = core.limits;
-        zab.grace_ms = core.grace_ms();
+        zab.grace = core.grace();
         core.health.schedule_check(now);
         core.health.attempt_began_at = now;
         zab.admit_learners_up_to_version(core.static_list_peer_version());
@@ -80,12 +85,13 @@ impl Leading {
         zab.step(now, LeaderInput::Oracle(core.has_oracle_grant));
         Self {
             zab,
-            source: TxnSource::new(core, core.grace_ms()),
+            source: TxnSource::new(core, core.grace().ms()),
             uncommitted_txns: VecDeque::new(),
             backlog: VecDeque::new(),
             responses: PendingResponses::default(),
             last_session_timeout_txn: Zxid::ZERO,
             serving: false,
+            has_timed_out: false,
         }
     }
 
@@ -117,7 +123,8 @@ impl Leading {
             }
             Input::LearnerClosed(link) => self.zab.step(now, LeaderInput::Closed(link)),
             Input::TxnsRead(link, txns) => {
-                (self.zab).step(now, LeaderInput::TxnsRead(link, txns.map(into_proposals)));
+                self.zab
+                    .step(now, LeaderInput::TxnsRead(link, txns.map(into_proposals)));
             }
             Input::Flushed(link) => self.zab.step(now, LeaderInput::Flushed(link)),
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
@@ -151,6 +158,7 @@ impl Leading {
         let now = core.now.instant;
         if self.zab.poll_timeout().is_some_and(|at| at <= now) {
             self.zab.step(now, LeaderInput::Timeout);
+            self.has_timed_out = self.zab.is_over() && self.zab.step_down_reason().is_none();
         }
         if self.serving {
             for request in self.source.take_due_requests(core, sessions::apply_touches) {
@@ -164,7 +172,10 @@ impl Leading {
     pub(super) fn collect_output(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
         self.source.on_applied(core.now.instant);
         self.abandon_if_unviable(core);
-        core.resolve_conflicts(&mut self.zab);
+        // The outcome depends on the tree, which must have the whole history.
+        if core.out.replay.is_empty() {
+            core.resolve_conflicts(&mut self.zab);
+        }
         loop {
             self.drain_backlog(core);
             self.send_responses(core);
@@ -175,9 +186,11 @@ impl Leading {
                 return (self.end_leadership(core, &reason), true);
             }
             for read in ready.read {
-                core.read_txns(read, self.zab.is_feeding(read.link));
+                core.read_txns(read, self.diff_bytes_max(core, read.link));
             }
-            let batch = (ready.mark).map(|id| (id, ready.write, ready.send_after_write));
+            let batch = ready
+                .mark
+                .map(|id| (id, ready.write, ready.send_after_write));
             core.send_and_write(ready.send, batch, |(link, out)| {
                 Envelope::Learner(link, out)
             });
@@ -201,11 +214,28 @@ impl Leading {
                 self.start_serving(core);
             }
             for (session, timeout_ms) in ready.touched {
-                (self.source.sessions).touch(session, timeout_ms, core.now.instant);
+                self.source
+                    .sessions
+                    .touch(session, timeout_ms, core.now.instant);
             }
             if !can_propose {
                 return (Role::Leading(self), false);
             }
+        }
+    }
+
+    /// Returns the size of the missing transactions above which a learner gets a SNAP instead.
+    fn diff_bytes_max(&self, core: &PeerCore, link: LinkId) -> u64 {
+        if self.zab.is_feeding(link) {
+            return u64::MAX;
+        }
+        let size = core.server.tree().read().approximate_data_size();
+        match diff_bytes_max(size.unsigned_abs(), core.config.load.diff_size_factor) {
+            // A SNAP would disconnect the learner's clients, however small the tree is.
+            max @ 1.. if self.zab.has_unapplied_tail(link) => {
+                max.max(core.limits.link_window as u64)
+            }
+            max => max,
         }
     }
 
@@ -271,25 +301,21 @@ impl Leading {
         core.next_batch = next_batch;
     }
 
-    /// Ends the leadership and returns the next role. Logged but uncommitted transactions enter the
-    /// tree, as they would at a restart; the next leader commits or truncates them.
+    /// Ends the leadership and returns the next role. The next leader commits or truncates the
+    /// uncommitted proposals.
     fn end_leadership(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
-        let (zab, serving, prepared) = (self.zab, self.serving, self.uncommitted_txns);
+        let (zab, serving) = (self.zab, self.serving);
         if core.server.is_diverged() {
             core.defect = core.defect.max(HistoryDefect::Content);
         }
         let planned = zab.step_down_reason();
         core.health.has_failed_to_lead = !serving && core.record_failed_attempt();
-        // Connections are held only in a planned step-down. A leader that has lost its quorum is
-        // probably partitioned, and its clients should try another server.
-        let resumable = planned.map(|_| zab.epoch());
+        let resumable = (!self.has_timed_out).then(|| zab.epoch());
         core.leave_role(ServerState::Leading, serving, resumable, reason);
+        let applied = zab.last_applied();
         let (history, uncommitted, next_batch) = zab.into_history();
         core.next_batch = next_batch;
-        for (proposal, record) in uncommitted.iter().zip(prepared) {
-            assert_eq!(record.header.zxid, proposal.zxid, "it was prepared here");
-            core.out.replay.push(Delivery::Txn(record));
-        }
+        core.keep_tail(applied, uncommitted);
         match (planned, &mut core.election) {
             (Some(StepDownReason::Deposed(Some(successor))), _)
                 if core.config.next_view.is_none() =>
@@ -308,16 +334,13 @@ impl Leading {
 }
 
 impl PeerCore {
-    /// Requests a range of the transaction log for a learner. Unless that learner `is_fed` already,
-    /// the range is limited to the size at which a snapshot is cheaper.
-    pub(super) fn read_txns(&mut self, ReadTxns { link, after, until }: ReadTxns, is_fed: bool) {
-        let size = self.server.tree().read().approximate_data_size();
-        let diff_max = diff_bytes_max(size.unsigned_abs(), self.config.load.diff_size_factor);
+    /// Requests a range of the transaction log for a learner, unless it exceeds `bytes_max`.
+    pub(super) fn read_txns(&mut self, ReadTxns { link, after, until }: ReadTxns, bytes_max: u64) {
         self.out.control.push(DriverCommand::ReadTxns {
             link,
             after,
             until,
-            bytes_max: if is_fed { u64::MAX } else { diff_max },
+            bytes_max,
         });
     }
 }

@@ -45,14 +45,10 @@ pub(super) struct LearnerRole {
     /// Senders of the REVALIDATE requests in flight, oldest first; `None` is a client of this
     /// server.
     revalidations: VecDeque<Option<Requester>>,
-    /// True if the leader records session moves and grants leases, so connections may be held when
-    /// it fails.
-    leader_records_session_moves: bool,
-    /// Whether the leader grants session leases; `None` until it has responded to the probe.
-    leader_grants_leases: Option<bool>,
-    /// True if clients may send ClickHouse Keeper's writes, but the leader has not confirmed that
-    /// it supports them.
-    blocks_keeper_writes: bool,
+    features: LeaderFeatures,
+    /// True if the leader was silent for `syncLimit`, so that this server is probably partitioned.
+    /// It then disconnects its clients, as Apache ZooKeeper does.
+    has_timed_out: bool,
     /// Senders of the LEASE packets in flight, oldest first: an observer, or `None` for this
     /// server.
     pending_lease_senders: VecDeque<Option<LinkId>>,
@@ -74,12 +70,26 @@ pub(super) struct LearnerRole {
     designated: Option<ServerId>,
 }
 
+/// The leader's responses to this server's probes. Apache ZooKeeper has none of these features.
+#[derive(Default)]
+struct LeaderFeatures {
+    /// Whether the leader grants session leases; `None` until it has responded.
+    grants_leases: Option<bool>,
+    /// True if the leader also records session moves, so connections may be held when it fails.
+    records_session_moves: bool,
+    /// True if clients may send ClickHouse Keeper's writes, but the leader has not confirmed that it
+    /// supports them.
+    may_lack_keeper_writes: bool,
+}
+
 /// Why the tree in memory is not what a restart would load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DiskMismatch {
     /// The transaction log is being truncated. The reload that completes this has the given batch
     /// id.
     Truncating(BatchId),
+    /// This batch is truncating only the transaction log. It ends with a reload if that fails.
+    TruncatingLog(BatchId),
     /// The leader's snapshot is only in memory. Holds the id of the batch that writes it, once that
     /// is known.
     SnapshotUnwritten(Option<BatchId>),
@@ -108,6 +118,9 @@ impl LearnerRole {
             config_version: config.view.version(),
         };
         let mut zab = Learner::new(learner, history, core.next_batch, core.now.instant);
+        if let Some(tail) = core.tail.take() {
+            zab.resume(tail);
+        }
         zab.diff_bytes_left = core.limits.held_diff_max;
         let mut observers = ObserverMaster::default();
         observers.limits = core.limits;
@@ -135,9 +148,8 @@ impl LearnerRole {
             serving: false,
             syncs: VecDeque::new(),
             revalidations: VecDeque::new(),
-            leader_records_session_moves: false,
-            leader_grants_leases: None,
-            blocks_keeper_writes: false,
+            features: LeaderFeatures::default(),
+            has_timed_out: false,
             pending_lease_senders: VecDeque::new(),
             leases_on_main_link: 0,
             heartbeat: None,
@@ -208,7 +220,9 @@ impl LearnerRole {
                 self.zab.step(now, LearnerInput::Closed(reason));
             }
             Input::Wrote(batch_id) => {
-                if self.disk_mismatch == Some(DiskMismatch::SnapshotUnwritten(Some(batch_id))) {
+                if self.disk_mismatch == Some(DiskMismatch::SnapshotUnwritten(Some(batch_id)))
+                    || self.disk_mismatch == Some(DiskMismatch::TruncatingLog(batch_id))
+                {
                     self.disk_mismatch = None;
                 }
                 self.zab.step(now, LearnerInput::Wrote(batch_id));
@@ -253,9 +267,7 @@ impl LearnerRole {
         self.on_heartbeat_timeout(core);
         if self.zab.poll_timeout().is_some_and(|at| at <= now) {
             self.zab.step(now, LearnerInput::Timeout);
-            // The leader has been silent for `syncLimit`, so this server is probably partitioned.
-            // It disconnects its clients now, as Apache ZooKeeper does.
-            self.leader_records_session_moves = false;
+            self.has_timed_out = true;
         }
     }
 
@@ -266,7 +278,9 @@ impl LearnerRole {
         mark: BatchId,
         recovered: RecoveredData,
     ) {
-        if self.disk_mismatch != Some(DiskMismatch::Truncating(mark)) {
+        if self.disk_mismatch == Some(DiskMismatch::TruncatingLog(mark)) {
+            core.abort_failover("this server had to reload its database");
+        } else if self.disk_mismatch != Some(DiskMismatch::Truncating(mark)) {
             return;
         }
         self.disk_mismatch = None;
@@ -334,9 +348,16 @@ impl LearnerRole {
         if let Some(batch_id) = ready.mark {
             self.track_disk_mismatch_batch(&ready.write, batch_id);
         }
+        if let Some(heartbeat) = &mut self.heartbeat
+            && !ready.committed.is_empty()
+        {
+            heartbeat.silence.end();
+        }
         let link = self.link;
         let address = |packet| Envelope::Leader(link, packet);
-        let batch = (ready.mark).map(|id| (id, ready.write, ready.send_after_write));
+        let batch = ready
+            .mark
+            .map(|id| (id, ready.write, ready.send_after_write));
         core.send_and_write(ready.send, batch, address);
         // Interleave `sync` completions with commits, so that a session's `sync` gets its response
         // before the session's next write.
@@ -362,7 +383,7 @@ impl LearnerRole {
             self.observers.expire_and_ping_observers(&self.zab);
             let mut touched = std::mem::take(&mut self.observers.touched);
             // With leases, this server's own touches travel in LEASE packets.
-            if self.leader_grants_leases == Some(false) {
+            if self.features.grants_leases == Some(false) {
                 let touches = core.server.touches();
                 touches.drain(|session, timeout_ms, _| touched.push((session, timeout_ms)));
             }
@@ -384,6 +405,9 @@ impl LearnerRole {
         for entry in write {
             match entry {
                 Write::Truncate(_) => self.disk_mismatch = Some(DiskMismatch::Truncating(batch_id)),
+                Write::TruncateLog(_) => {
+                    self.disk_mismatch = Some(DiskMismatch::TruncatingLog(batch_id))
+                }
                 Write::Snapshot(_) if self.disk_mismatch.is_some() => {
                     self.disk_mismatch = Some(DiskMismatch::SnapshotUnwritten(Some(batch_id)));
                 }
@@ -420,7 +444,7 @@ impl LearnerRole {
         let epoch = self.zab.epoch();
 
         core.epoch_requiring_snap = None;
-        core.master_choices_and_failures.1 = 0;
+        core.master_failures = 0;
         if self.zab.received_snapshot() {
             core.defect = HistoryDefect::None;
         }
@@ -430,15 +454,17 @@ impl LearnerRole {
 
     /// Leaves the leader and returns the next role.
     ///
-    /// Logged but uncommitted transactions enter the tree. If memory and disk differ, the database
-    /// is reloaded first, so that this server never votes with a history that a restart would lose.
+    /// If memory and disk differ, the database is reloaded first, so that this server never votes
+    /// with a history that a restart would lose.
     fn leave_leader(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
         let (state, leader, zab, unsettled) =
             (self.state, self.leader, self.zab, self.disk_mismatch);
         let links = [self.link]
             .into_iter()
             .chain(self.heartbeat.map(|it| it.link));
-        (core.out.control).extend(links.map(DriverCommand::CloseLeader));
+        core.out
+            .control
+            .extend(links.map(DriverCommand::CloseLeader));
         core.close_learners(self.observers.links());
         // The leader's snapshot and epoch are durable or queued, and replace the diverged tree. If
         // the server stayed marked as diverged, its newer epoch could leave it without any
@@ -451,7 +477,8 @@ impl LearnerRole {
         if core.server.is_diverged() && core.digest_repair_epoch != Some(zab.epoch()) {
             core.defect = core.defect.max(HistoryDefect::Content);
         }
-        let resumable = self.leader_records_session_moves.then(|| zab.epoch());
+        let can_hold = self.features.records_session_moves && !self.has_timed_out;
+        let resumable = can_hold.then(|| zab.epoch());
         core.leave_role(state, self.serving, resumable, reason);
         let must_reload = zab.must_reload();
         core.epoch_requiring_snap = zab.epoch_requiring_snap();
@@ -466,25 +493,21 @@ impl LearnerRole {
         } else {
             NextRole::Election(reason.to_owned())
         };
-        let offered_epoch = zab.offered_epoch();
+        let (offered_epoch, applied) = (zab.offered_epoch(), zab.last_applied());
         let (mut history, uncommitted, next_batch) = zab.into_history();
         core.next_batch = next_batch;
         if self.connected {
             core.on_leader_connection_ended(leader, offered_epoch, &mut history);
         }
         match unsettled {
-            // Replay only if the disk matches memory. Transactions applied after a TRUNC or SNAP
+            // Go on only if the disk matches memory. Transactions applied after a TRUNC or SNAP
             // are not durable until NEWLEADER is acknowledged.
             None if !must_reload => {
-                for proposal in uncommitted {
-                    if let Ok(record) = TxnRecord::from_bytes(&proposal.txn) {
-                        core.out.replay.push(Delivery::Txn(record));
-                    }
-                }
+                core.keep_tail(applied, uncommitted);
                 core.start_next_role(history, next_role)
             }
             Some(DiskMismatch::Truncating(mark)) => Role::Reloading(mark, next_role),
-            None | Some(DiskMismatch::SnapshotUnwritten(_)) => {
+            None | Some(DiskMismatch::SnapshotUnwritten(_) | DiskMismatch::TruncatingLog(_)) => {
                 let batch_id = core.allocate_batch_id();
                 core.out.control.push(DriverCommand::Reload(batch_id));
                 Role::Reloading(batch_id, next_role)

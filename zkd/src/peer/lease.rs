@@ -16,6 +16,7 @@ use crate::pipeline::Request;
 use crate::record::opcode::OpCode;
 use crate::session::TouchCell;
 use crate::time::Instant;
+use crate::zab::LeaseGrace;
 
 /// A learner asks whether this session exists, with [`lease_probe_timeout_field`] as its timeout,
 /// to find out whether it gets leases. No server allocates this id, so other implementations
@@ -81,12 +82,15 @@ impl LeaseSchedule {
 }
 
 impl PeerCore {
-    /// Returns the time in ms that this server, as the leader, adds to every session timeout. It is
-    /// 0 if this server does not agree to elections before `syncLimit`.
-    pub(super) fn grace_ms(&self) -> u32 {
+    /// Returns the time that this server, as the leader, adds to every session timeout.
+    pub(super) fn grace(&self) -> LeaseGrace {
         let (modes, tick_ms) = (&self.server.options().modes, self.config.tick_time_ms);
-        let grace_ms = u32::try_from(tick_ms - tick_ms / 8).unwrap_or(0);
-        grace_ms * u32::from(modes.leader_timeout_ms > 0 && modes.session_leases)
+        match u32::try_from(tick_ms - tick_ms / 8) {
+            Ok(ms) if modes.leader_timeout_ms > 0 && modes.session_leases => {
+                LeaseGrace::Granted(ms)
+            }
+            _ => LeaseGrace::NoEarlyElection,
+        }
     }
 
     /// Starts to enforce leases under a new leader. Renewals that the previous one did not confirm

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use super::{Envelope, HistoryDefect, Input, PeerCore, Role};
 use crate::election::Vote;
+use crate::election::timing::EARLY_LEARNER_HOLD_MS;
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::metrics::Problem;
@@ -23,10 +24,6 @@ use super::conflict::Participation;
 use super::leading::Leading;
 use super::learner::LearnerRole;
 use super::newcomer::extra_wait_ms;
-
-/// Time in ms for which an early learner is held. If this server has not won by then, the learner's
-/// decision was probably wrong.
-const EARLY_LEARNER_HOLD_MS: u64 = 500;
 
 /// Time in ms without a leader after which read-only mode starts, or one tick if that is longer.
 const READ_ONLY_DELAY_MS: u64 = 2000;
@@ -72,6 +69,7 @@ impl Looking {
                 "no quorum: starting read-only mode; clients that allow it may read stale data"
             );
             core.abort_failover("no new leader was elected in time");
+            core.apply_tail();
             core.server.start_serving_read_only();
         }
         if self.close_at.take_if(|at| *at <= now).is_some() {
@@ -88,7 +86,9 @@ impl Looking {
                 self.waiting.insert(link, None);
             }
             Input::LearnerPacket(link, packet) => {
-                (self.waiting.entry(link)).and_modify(|first| _ = first.get_or_insert(packet));
+                self.waiting
+                    .entry(link)
+                    .and_modify(|first| _ = first.get_or_insert(packet));
             }
             Input::LearnerClosed(link) => _ = self.waiting.remove(&link),
             // Ignores write completions of an earlier role, and requests of clients that are being
@@ -133,7 +133,9 @@ impl PeerCore {
     pub(super) fn collect_election(&mut self) -> Option<(ServerState, Vote)> {
         let ready = self.election.as_mut()?.ready();
         let send = ready.send.into_iter();
-        (self.out.send).extend(send.map(|(to, n)| Envelope::Election(to, n)));
+        self.out
+            .send
+            .extend(send.map(|(to, n)| Envelope::Election(to, n)));
         self.log_zab_output(&[], &ready.warnings, ready.events);
         ready.decided
     }
@@ -227,7 +229,7 @@ impl PeerCore {
     }
 
     /// Leaves a role. Serving stops first, so that no client sees the uncommitted transactions that
-    /// are replayed next. See [`Self::stop_serving`] for `resumable_epoch`.
+    /// are applied later. See [`Self::stop_serving`] for `resumable_epoch`.
     pub(super) fn leave_role(
         &mut self,
         state: ServerState,
@@ -245,7 +247,9 @@ impl PeerCore {
         self.report_own(Problem::Lagging, false);
         if was_serving {
             self.health.failed_attempts = 0;
-            (self.election.iter_mut()).for_each(|it| it.forget_unfit_voters(|_| true));
+            self.election
+                .iter_mut()
+                .for_each(|it| it.forget_unfit_voters(|_| true));
             self.stop_serving(resumable_epoch);
             self.out.events.push(PeerEvent::NotServing {
                 reason: reason.to_owned(),

@@ -17,6 +17,7 @@ mod end_session;
 mod expiry;
 mod failover;
 mod health;
+mod keep_alive;
 mod leading;
 mod learner;
 pub(crate) mod lease;
@@ -52,7 +53,7 @@ use crate::storage::RecoveredData;
 use crate::time::{Instant, Now};
 use crate::tree::DataTree;
 use crate::zab::learner::LearnerKind;
-use crate::zab::{BatchId, FlowLimits, Outgoing, Write, ZabPhase};
+use crate::zab::{BatchId, FlowLimits, Outgoing, UnappliedTail, Write, ZabPhase};
 
 use self::configuration::PeerMemberLists;
 use self::conflict::Conflicts;
@@ -303,9 +304,8 @@ pub struct Ready {
     /// Transactions that were logged but not committed when the role ended, to pass to
     /// [`ZkServer::apply`].
     ///
-    /// They enter the tree as they would at a restart, so that the tree matches the zxid that this
-    /// server votes with. No client sees them: every connection is closed, or held until the next
-    /// leader has committed or discarded them.
+    /// They enter the tree as they would at a restart, at the latest when this server is elected. No
+    /// client sees them: every connection is closed, or held until a quorum has committed them.
     pub replay: Vec<Delivery>,
     /// Set if the server must start serving, after `deliver`. There is no counterpart for stopping:
     /// the peer stops the server directly, so that no replayed, uncommitted transaction can produce
@@ -374,14 +374,17 @@ struct PeerCore {
     restore: Option<RestoreState>,
     /// Set while client connections are held for the next leader.
     failover: Option<Failover>,
+    /// The transactions that the tree lacks, between two roles.
+    tail: Option<UnappliedTail>,
     leases: lease::LeaseSchedule,
     /// True if the oracle currently allows this server to continue alone.
     has_oracle_grant: bool,
     /// True from the start of serving until the first commit.
     awaits_first_commit: bool,
-    /// How many times this observer has chosen an observer master, and how many consecutive
-    /// attempts have failed.
-    master_choices_and_failures: (usize, usize),
+    /// How many times this observer has chosen an observer master.
+    master_choices: usize,
+    /// How many consecutive attempts to join an observer master have failed.
+    master_failures: usize,
     now: Now,
     /// The actions collected for the next [`QuorumPeer::ready`].
     out: Ready,
@@ -406,10 +409,12 @@ impl PeerCore {
             digest_repair_epoch: None,
             restore: None,
             failover: None,
+            tail: None,
             leases: lease::LeaseSchedule::default(),
             has_oracle_grant: false,
             awaits_first_commit: false,
-            master_choices_and_failures: (0, 0),
+            master_choices: 0,
+            master_failures: 0,
             now: Now::default(),
             out: Ready::default(),
         }
@@ -433,7 +438,9 @@ impl QuorumPeer {
     pub fn new(config: PeerConfig, server: Arc<ZkServer>, recovered: RecoveredState) -> Self {
         let defect = recovered.doubt;
         let history = recovered.into_history(config.commit_log_count);
-        let election = (config.my_id).map(|id| Election::new(election_config(id, &config)));
+        let election = config
+            .my_id
+            .map(|id| Election::new(election_config(id, &config)));
         let mut core = PeerCore::new(config, server, election);
         core.defect = defect;
         Self {
@@ -528,6 +535,17 @@ impl QuorumPeer {
         matches!(&self.role, Role::Learner(role) if role.detects_silence_early())
     }
 
+    /// Returns the zxid at which the tree will be once the logged transactions of the last role are
+    /// applied.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn zxid_with_tail(&self) -> Zxid {
+        let last = self.core.tail.as_ref().and_then(|tail| tail.txns.last());
+        last.map_or_else(
+            || self.core.server.tree().read().last_processed_zxid(),
+            |txn| txn.zxid,
+        )
+    }
+
     /// Returns true if observers may connect to this follower (`observerMasterPort`).
     #[must_use]
     pub fn accepts_observers(&self) -> bool {
@@ -620,7 +638,8 @@ impl QuorumPeer {
         self.track_restore();
         self.track_data_state();
         let core = &mut self.core;
-        (core.health).on_submitted(&core.out.batches, core.now.instant);
+        core.health
+            .on_submitted(&core.out.batches, core.now.instant);
         std::mem::take(&mut self.core.out)
     }
 
@@ -654,6 +673,9 @@ impl QuorumPeer {
                 self.on_peer_config(*from, text);
             }
             self.compare_member_list_if_empty(*from, notification);
+            if let Role::Learner(role) = &mut self.role {
+                role.record_contact(&self.core, *from);
+            }
             if notification.state == ServerState::Standalone {
                 return;
             }
@@ -692,7 +714,8 @@ impl QuorumPeer {
         let is_looking = matches!(self.role, Role::Looking(_));
         let has_changed = self.core.on_notified_list(from, text, is_looking);
         if let Role::Leading(role) = &mut self.role {
-            (role.zab).admit_learners_up_to_version(self.core.static_list_peer_version());
+            role.zab
+                .admit_learners_up_to_version(self.core.static_list_peer_version());
         }
         if has_changed {
             self.restart_election("the ensemble was reconfigured");
@@ -715,13 +738,7 @@ impl QuorumPeer {
             Role::Leading(role) => Some(&mut role.zab),
             _ => None,
         });
-        if self.core.on_lease_timeout() {
-            match &mut self.role {
-                Role::Learner(role) => role.renew_leases(&mut self.core),
-                Role::Leading(role) => role.renew_leases(&mut self.core),
-                _ => {}
-            }
-        }
+        self.check_leases();
         let now = self.core.now.instant;
         if let Some(election) = &mut self.core.election
             && election.poll_timeout().is_some_and(|at| at <= now)

@@ -32,7 +32,9 @@ impl PeerCore {
 
     #[inline]
     pub(super) fn close_learners(&mut self, links: impl IntoIterator<Item = LinkId>) {
-        (self.out.control).extend(links.into_iter().map(DriverCommand::CloseLearner));
+        self.out
+            .control
+            .extend(links.into_iter().map(DriverCommand::CloseLearner));
     }
 
     /// Queues the messages in `send`, and a write batch with the messages that wait for it.
@@ -56,11 +58,15 @@ impl PeerCore {
     /// Opens the server to clients, and sets the established epoch in its election notifications
     /// (Apache's `updateElectionVote`).
     pub(super) fn start_serving(&mut self, state: ServerState, epoch: Epoch, zxid: Zxid) {
-        (self.election.iter_mut()).for_each(|it| it.set_peer_epoch(epoch));
+        self.election
+            .iter_mut()
+            .for_each(|it| it.set_peer_epoch(epoch));
         self.awaits_first_commit = true;
         self.out.serve = Some(StartServing { state, zxid });
         let (epoch, zxid) = (epoch.0, zxid.0);
-        (self.out.events).push(PeerEvent::Serving { state, epoch, zxid });
+        self.out
+            .events
+            .push(PeerEvent::Serving { state, epoch, zxid });
     }
 
     #[inline]

@@ -168,8 +168,10 @@ mod tests {
             let random = QuorumPacket {
                 kind: *prng.pick(&[packet::REQUEST, packet::PROPOSAL, packet::ACK]),
                 zxid,
-                data: (prng.one_in(2)).then(|| vec![15; prng.below(40) as usize].into()),
-                authinfo: (prng.one_in(3)).then(|| vec![Id::new("ip", "::1"); 2]),
+                data: prng
+                    .one_in(2)
+                    .then(|| vec![15; prng.below(40) as usize].into()),
+                authinfo: prng.one_in(3).then(|| vec![Id::new("ip", "::1"); 2]),
             };
             bytes.extend(random.to_vec());
             if prng.one_in(20) {

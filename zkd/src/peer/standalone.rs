@@ -53,7 +53,9 @@ impl Standalone {
             } => {
                 let sessions = &mut self.source.sessions;
                 let valid = sessions.reattach(session, timeout_ms, Owner::Local, core.now.instant);
-                (core.out.deliver).push(Delivery::Revalidated { session, valid });
+                core.out
+                    .deliver
+                    .push(Delivery::Revalidated { session, valid });
             }
             Input::Wrote(mark) => self.on_batch_durable(core, mark),
             _ => {}

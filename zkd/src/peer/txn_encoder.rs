@@ -61,7 +61,12 @@ mod tests {
             },
             txn: Txn::SetData(SetDataTxn {
                 path: "/a".to_owned(),
-                data: Some((number.to_be_bytes().repeat(usize::from(number) * 37 % 1500)).into()),
+                data: Some(
+                    number
+                        .to_be_bytes()
+                        .repeat(usize::from(number) * 37 % 1500)
+                        .into(),
+                ),
                 version: 1,
             }),
             digest: None,

@@ -41,16 +41,19 @@ impl TxnSource {
     /// heartbeats until now.
     pub(super) fn start(&mut self, core: &PeerCore) {
         let (tree, now) = (core.server.tree().read(), core.now.instant);
-        (self.prep).init_session_tracker(&tree, &mut self.sessions, now);
+        self.prep
+            .init_session_tracker(&tree, &mut self.sessions, now);
         self.reaper = ContainerReaper::new(&core.config, now);
     }
 
     /// Turns `request` into the transaction `zxid`.
     #[inline]
     pub(super) fn prepare(&mut self, core: &PeerCore, request: &Request, zxid: Zxid) -> TxnRecord {
-        (self.prep).set_over_memory_limit(core.server.is_over_memory_limit());
+        self.prep
+            .set_over_memory_limit(core.server.is_over_memory_limit());
         let tree = core.server.tree().read();
-        (self.prep).prepare(&tree, &mut self.sessions, request, zxid, core.now)
+        self.prep
+            .prepare(&tree, &mut self.sessions, request, zxid, core.now)
     }
 
     /// Passes a committed transaction to the tree.
@@ -73,7 +76,9 @@ impl TxnSource {
             return self.applied_at;
         }
         let check_at = self.reaper.check_at;
-        (self.sessions.poll_timeout()).map_or(check_at, |at| at.min(check_at))
+        self.sessions
+            .poll_timeout()
+            .map_or(check_at, |at| at.min(check_at))
     }
 
     /// Returns the server's own requests that are due. `apply_touches` runs before any session

@@ -11,6 +11,7 @@ pub(crate) mod metrics;
 pub(crate) mod oracle;
 mod reconfig;
 pub(crate) mod slow_log;
+mod turn;
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -23,13 +24,10 @@ use crate::config::{Config, ServerAddress};
 use crate::error::ExitStatus;
 use crate::event::{PeerEvent, ServerState};
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
-use crate::peer::{
-    DriverCommand, Envelope, Input, PacketBatch, PeerConfig, QuorumPeer, StartServing,
-};
-use crate::pipeline::{Delivery, DriverSubmission, ZkServer};
+use crate::peer::{DriverCommand, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
+use crate::pipeline::{Delivery, ZkServer};
 use crate::prng::Prng;
 use crate::quorum::CommittedAndNextViews;
-use crate::record::quorum::QuorumPacket;
 use crate::status::LeaderStatus;
 use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
@@ -38,6 +36,7 @@ use crate::zab::{BatchId, Outgoing, Write};
 use self::identity::IdentityState;
 use self::metrics::DriverMetrics;
 use self::slow_log::SlowLog;
+use self::turn::InputQueue;
 use super::client_port::wakeup_limiter::WakeupLimiter;
 use super::election_port::ElectionPort;
 use super::event_log::EventLog;
@@ -48,11 +47,6 @@ use super::quorum_port::{LinkRole, QuorumLinks};
 use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::{Job, StorageThread};
 
-/// Maximum number of inputs processed in one loop iteration.
-const INPUT_BATCH_MAX: usize = 512;
-/// Number of packets and requests after which the `Ready` is executed, although more are waiting.
-/// The disk then starts sooner, and a learner locks its tree for a bounded time.
-const STEPS_PER_READY_MAX: usize = 512;
 /// A timer that fires this late means that the process was stalled (stopped, swapped out or starved
 /// of CPU). The sockets are then read before the timeout is processed.
 const STALL_THRESHOLD: Duration = Duration::from_millis(40);
@@ -124,9 +118,9 @@ impl RuntimeDriver {
     pub(super) async fn run(
         mut self,
         mut shutdown: Option<ShutdownCause>,
-        mut inputs: mpsc::UnboundedReceiver<DriverInput>,
+        inputs: mpsc::UnboundedReceiver<DriverInput>,
     ) -> ShutdownCause {
-        let mut batch = Vec::with_capacity(INPUT_BATCH_MAX);
+        let mut queue = InputQueue::new(inputs);
         let mut stop_deadline = None;
         // Resetting a timer wakes the runtime with a system call, so it is reset only when the
         // deadline changes.
@@ -154,19 +148,20 @@ impl RuntimeDriver {
             }
             tokio::select! {
                 biased;
-                received = inputs.recv_many(&mut batch, INPUT_BATCH_MAX) => {
-                    if received == 0 {
+                is_open = queue.wait() => {
+                    if !is_open {
                         break;
                     }
                 }
-                () = &mut timer, if deadline.is_some() => self.catch_up_after_stall(deadline, &mut inputs, &mut batch).await,
+                () = &mut timer, if deadline.is_some() => self.catch_up_after_stall(deadline).await,
             }
-            for input in batch.drain(..) {
+            for _ in 0..queue.begin_batch() {
+                let Some(input) = queue.pop() else { break };
                 // A stopping server accepts no new requests; otherwise a busy one would never stop.
                 if stop_deadline.is_some() && matches!(input, DriverInput::Submits(..)) {
                     continue;
                 }
-                match self.handle_input(input) {
+                match self.handle_input(input, &mut queue).await {
                     InputOutcome::Continue => {}
                     InputOutcome::BeginStop => {
                         stop_deadline = Some(StdInstant::now() + SHUTDOWN_DISK_WAIT_MAX)
@@ -214,14 +209,9 @@ impl RuntimeDriver {
         });
     }
 
-    /// After a process stall, collects the inputs that arrived meanwhile, so that they are
+    /// After a process stall, waits for the inputs that arrived meanwhile, so that they are
     /// processed before the timeout.
-    async fn catch_up_after_stall(
-        &mut self,
-        deadline: Option<Instant>,
-        inputs: &mut mpsc::UnboundedReceiver<DriverInput>,
-        batch: &mut Vec<DriverInput>,
-    ) {
+    async fn catch_up_after_stall(&mut self, deadline: Option<Instant>) {
         let Some(deadline) = deadline else { return };
         let late = clock::now().instant.ms_since(deadline);
         if u128::from(late) >= STALL_THRESHOLD.as_millis() {
@@ -233,11 +223,6 @@ impl RuntimeDriver {
             tokio::time::sleep(POST_STALL_READ_TIME).await;
             // The pings of many idle clients may be queued in the wake-up limiter.
             self.wakeup_limiter.wait_until_may_resume().await;
-            while batch.len() < INPUT_BATCH_MAX
-                && let Ok(input) = inputs.try_recv()
-            {
-                batch.push(input);
-            }
         }
     }
 
@@ -248,7 +233,7 @@ impl RuntimeDriver {
         }
     }
 
-    fn handle_input(&mut self, input: DriverInput) -> InputOutcome {
+    async fn handle_input(&mut self, input: DriverInput, queue: &mut InputQueue) -> InputOutcome {
         match input {
             DriverInput::Peer(input) => self.step(input),
             DriverInput::PeerWithPermit(input, permit) => {
@@ -257,14 +242,18 @@ impl RuntimeDriver {
             }
             DriverInput::LeaderPackets(link, packets, permit) => {
                 drop(permit);
-                return self.step_packets(&packets, |packet| Input::LeaderPacket(link, packet));
+                return self
+                    .step_packets(link, &packets, Input::LeaderPacket, queue)
+                    .await;
             }
             DriverInput::LearnerPackets(link, packets, permit) => {
                 drop(permit);
-                return self.step_packets(&packets, |packet| Input::LearnerPacket(link, packet));
+                return self
+                    .step_packets(link, &packets, Input::LearnerPacket, queue)
+                    .await;
             }
             DriverInput::Submits(submits, submitted_us) => {
-                return self.step_submits(submits, submitted_us);
+                return self.step_submits(submits, submitted_us, queue).await;
             }
             DriverInput::StatusRequest(with_deadlines, reply) => {
                 let _ = reply.send(self.status(with_deadlines));
@@ -297,6 +286,11 @@ impl RuntimeDriver {
                 return InputOutcome::BeginStop;
             }
         }
+        if self.count_step(0, queue)
+            && let Some(cause) = self.execute_ready_and_yield(queue).await
+        {
+            return InputOutcome::Exit(cause);
+        }
         InputOutcome::Continue
     }
 
@@ -309,49 +303,6 @@ impl RuntimeDriver {
         self.metrics.record_input(&input, now);
         self.slow_log.record_input(&input, now.instant);
         self.peer.step(now, input);
-    }
-
-    /// Steps the peer with the requests of one client connection.
-    fn step_submits(&mut self, submits: Vec<DriverSubmission>, submitted_us: u64) -> InputOutcome {
-        if self.steps_since_ready >= STEPS_PER_READY_MAX
-            && let Some(cause) = self.execute_ready()
-        {
-            return InputOutcome::Exit(cause);
-        }
-        self.steps_since_ready += submits.len();
-        self.inline_sync.record_submits(submits.len());
-        let dequeued = self.metrics.record_queue_wait(submitted_us, &submits);
-        let now = clock::now();
-        for submit in submits {
-            self.peer.step(now, submit.into());
-        }
-        self.metrics.record_prepared(&dequeued, self.peer.state());
-        InputOutcome::Continue
-    }
-
-    /// Steps the peer with the packets of one read.
-    fn step_packets(
-        &mut self,
-        batch: &PacketBatch,
-        to_input: impl Fn(QuorumPacket) -> Input,
-    ) -> InputOutcome {
-        let mut now = clock::now();
-        for packet in batch.packets() {
-            if self.steps_since_ready >= STEPS_PER_READY_MAX {
-                if let Some(cause) = self.execute_ready() {
-                    return InputOutcome::Exit(cause);
-                }
-                now = clock::now();
-            }
-            self.steps_since_ready += 1;
-            let input = to_input(packet);
-            if !self.screen_identity(&input) {
-                continue;
-            }
-            self.metrics.record_input(&input, now);
-            self.peer.step(now, input);
-        }
-        InputOutcome::Continue
     }
 
     /// Executes the peer's pending `Ready`.

@@ -48,12 +48,23 @@ pub(super) enum Fault {
     SlowDisk(ServerId),
     /// The server is half broken, for a while or until the end of the faults.
     Degrade(ServerId, Degradation),
+    /// A fault that heals by itself after this many µs.
+    Transient(TransientFault, u64),
     /// All client connections of these servers break.
     CutClients(Vec<ServerId>),
     /// A leader is requested to transfer its leadership.
     HandOver(ServerId),
     /// All partitions are healed.
     Heal,
+}
+
+/// Fault that is too short to break a TCP connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum TransientFault {
+    /// The processes of these servers do not run.
+    Pause(Vec<ServerId>),
+    /// These servers reach no other server.
+    Cut(Vec<ServerId>),
 }
 
 /// Partial failure of one server.

@@ -79,7 +79,7 @@ impl Liveness {
 /// Returns whether a server has no transactions, if it runs.
 fn is_empty(server: &SimServer) -> Option<bool> {
     let process = server.process.as_ref()?;
-    Some(process.zk.tree().read().last_processed_zxid() <= Zxid::ZERO)
+    Some(process.peer.zxid_with_tail() <= Zxid::ZERO)
 }
 
 impl World {
@@ -222,8 +222,8 @@ impl World {
         let members = self.servers.iter().filter(|s| group.contains(&s.id));
         let known: Vec<_> = members
             .filter_map(|server| {
-                let tree = server.process.as_ref()?.zk.tree().read();
-                Some((tree.last_processed_zxid(), !server.has_diverged))
+                let peer = &server.process.as_ref()?.peer;
+                Some((peer.zxid_with_tail(), !server.has_diverged))
             })
             .collect();
         let newest = known.iter().map(|(zxid, _)| *zxid).max();

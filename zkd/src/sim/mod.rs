@@ -30,6 +30,7 @@ mod scripted;
 mod server;
 mod sessions;
 mod storage;
+mod transient;
 mod world;
 
 pub use check::{CheckerState, Violation};

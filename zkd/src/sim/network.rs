@@ -131,6 +131,12 @@ impl Network {
         self.blocked.insert((from, to));
     }
 
+    /// Heals one direction, and returns the election message that it has held.
+    pub(super) fn unblock(&mut self, from: ServerId, to: ServerId) -> Option<Vec<u8>> {
+        self.blocked.remove(&(from, to));
+        self.held.remove(&(from, to))
+    }
+
     /// Heals all partitions, and returns the links that did not survive them.
     pub(super) fn heal(&mut self) -> Vec<LinkEnd> {
         let cut = std::mem::take(&mut self.blocked);

@@ -335,6 +335,9 @@ impl World {
     pub(super) fn close_link(&mut self, end: LinkEnd) {
         self.forget_link(end);
         if let Some(at) = self.network.disconnect(end) {
+            if !self.network.reaches(end.server, at.server) {
+                return self.close_when_healed(at, end.server);
+            }
             let incarnation = self.server(at.server).incarnation;
             let delay = self.network.draw_delay_us();
             self.schedule(delay, Event::LinkEnded { at, incarnation });

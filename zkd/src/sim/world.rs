@@ -171,6 +171,8 @@ pub(super) enum Event {
     LoseLeader(ServerId),
     Resume(ServerId, u64),
     EndDegradation,
+    /// The connections between two servers resume after a transient fault.
+    ResumeLinks(ServerId, ServerId),
     /// The first server has tried the ports of the second.
     PortsProbed(ServerId, ServerId),
 }
@@ -482,6 +484,7 @@ impl World {
             }
             Event::PortsProbed(id, sid) => self.on_ports_probed(id, sid),
             Event::EndDegradation => self.end_degradation(),
+            Event::ResumeLinks(a, b) => self.resume_links(a, b),
             Event::LoseLeader(id) => self.lose_leader_of(id),
             Event::PowerCutAll(times) => self.cut_all_power_repeatedly(times),
             Event::ToServer { at, input: said } => self.on_client_input(at, said),
@@ -512,6 +515,9 @@ impl World {
                 let highest = ids[self.profile.voters() - 1];
                 let targets = [leader.unwrap_or(highest), highest, *self.prng.pick(&ids)];
                 Fault::Degrade(*self.prng.pick(&targets), Degradation::draw(&mut self.prng))
+            }
+            None if self.plan.seed % 3 == 2 && self.prng.one_in(3) => {
+                self.draw_transient_fault(&ids)
             }
             None => faults::draw(&mut self.prng, &ids, &self.profile, leader),
         };
@@ -575,6 +581,7 @@ impl World {
                 self.server(id).slow_until_us = end;
             }
             Fault::Degrade(id, degradation) => self.degrade(id, degradation),
+            Fault::Transient(fault, duration_us) => self.inject_transient(&fault, duration_us),
             Fault::CutClients(group) => {
                 for id in group {
                     self.disconnect_clients_of(id, 2_000);

@@ -24,8 +24,8 @@ use parking_lot::RwLock;
 pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
 
 use super::snapshot::UNSYNCED_MAX_NOT_SERVING;
-use super::{Disk, RecoveredData, Storage, StorageError};
-use crate::ids::Epoch;
+use super::{Disk, LogReader, RecoveredData, Storage, StorageError, recover};
+use crate::ids::{Epoch, Zxid};
 use crate::planted::{self, Planted};
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
@@ -116,8 +116,12 @@ impl<D: Disk> Worker<D> {
         host: &mut impl Host<D>,
     ) -> Result<(), StorageError> {
         assert!(!self.is_suspended(), "batches are executed in order");
-        if let [Write::Truncate(to)] = writes[..] {
+        if let [Write::Truncate(to) | Write::TruncateLog(to)] = writes[..] {
             self.flush(host)?;
+            if writes == [Write::TruncateLog(to)] && self.try_truncate_log(to)? {
+                host.deliver_completion(Completion::BatchDurable(batch_id));
+                return Ok(());
+            }
             let recovered = host.run_database_load(|| self.storage.truncate(to))?;
             host.deliver_completion(Completion::Reloaded(batch_id, Box::new(recovered)));
             return Ok(());
@@ -211,6 +215,23 @@ impl<D: Disk> Worker<D> {
         self.suspended.is_some()
     }
 
+    /// Durably removes the logged transactions after `to`. Returns false, and changes nothing, if the
+    /// first of them cannot be found: a cut at a corrupt record could remove earlier ones too.
+    fn try_truncate_log(&mut self, to: Zxid) -> Result<bool, StorageError> {
+        self.storage.unless_failed(|storage| {
+            storage.log.sync()?;
+            let first = LogReader::new(&storage.disk, Zxid(to.0 + 1))
+                .and_then(|mut logs| logs.next_record());
+            if !matches!(first, Ok(Some(record)) if record.zxid.is_valid_successor_of(to)) {
+                return Ok(false);
+            }
+            let point = recover::truncate_point_after(&storage.disk, to)?;
+            // Every snapshot stays. One after `to` is named after the start of an epoch.
+            storage.discard_after(Zxid(i64::MAX), to, point.as_ref())?;
+            Ok(true)
+        })
+    }
+
     fn execute(
         &mut self,
         mut writes: vec::IntoIter<Write>,
@@ -243,7 +264,9 @@ impl<D: Disk> Worker<D> {
                     }));
                     return Ok(());
                 }
-                Write::Truncate(_) => unreachable!("a truncation is alone in its batch"),
+                Write::Truncate(_) | Write::TruncateLog(_) => {
+                    unreachable!("a truncation is alone in its batch")
+                }
             }
         }
         self.unreported.push(batch_id);

@@ -41,7 +41,7 @@ pub(super) enum AckEpochVerdict {
 #[derive(Debug)]
 pub(super) struct Discovery {
     /// The leader's own summary when it was elected.
-    leader_summary: StateSummary,
+    pub(super) leader_summary: StateSummary,
     /// The epoch to propose. It is greater than every `acceptedEpoch` received so far.
     proposed: Epoch,
     acks: AckSet,

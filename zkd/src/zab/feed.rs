@@ -208,7 +208,9 @@ impl Feed {
     }
 
     fn send_outstanding(&mut self, source: &FeedSource<'_>, send: &mut Vec<(LinkId, Outgoing)>) {
-        let sent = (source.outstanding).partition_point(|txn| txn.zxid <= self.proposed);
+        let sent = source
+            .outstanding
+            .partition_point(|txn| txn.zxid <= self.proposed);
         for txn in source.outstanding.range(sent..) {
             // While a proposal is being committed, it is in neither the queue nor the log.
             if self.marks >= MARKS_PER_WINDOW || self.proposed.next() != Some(txn.zxid) {
@@ -241,7 +243,9 @@ impl Feed {
         // Before NEWLEADER, which carries the member list, every learner gets plain COMMITs.
         let packet = match self.stage {
             FeedStage::History => QuorumPacket::without_payload(packet::COMMIT, txn.zxid),
-            _ => (self.kind).commit_packet(txn, designated.map(|(_, leader)| leader)),
+            _ => self
+                .kind
+                .commit_packet(txn, designated.map(|(_, leader)| leader)),
         };
         send.push((self.link, Outgoing::Packet(packet)));
     }

@@ -21,10 +21,12 @@ use super::{Outgoing, StepDownReason};
 
 /// Number of low bits of a [`PingId`] that distinguish PINGs sent in the same millisecond.
 const SEQUENCE_BITS: u32 = 16;
+/// Number of unanswered PINGs that are remembered for one observer. Later ones are not timed.
+const UNANSWERED_PINGS_MAX: usize = 64;
 
 /// Identifier of a PING: its send time in ms, and a sequence number. Later PINGs have greater ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct PingId(i64);
+pub(super) struct PingId(pub(super) i64);
 
 impl PingId {
     /// Returns the first id of the millisecond `now`, or the id after `self` if that is greater.
@@ -61,6 +63,11 @@ impl Leader {
                      acknowledged within syncLimit",
                 );
             } else if link.phase == LinkPhase::Serving {
+                if link.kind == LearnerKind::Observer
+                    && link.unanswered_pings.len() < UNANSWERED_PINGS_MAX
+                {
+                    link.unanswered_pings.push_back(ping);
+                }
                 let both = [id].into_iter().chain(link.heartbeat_link());
                 self.out.send.extend(both.map(|id| (id, ping.packet())));
             } else {
@@ -80,7 +87,9 @@ impl Leader {
         let ping = self.next_ping_id();
         for (&id, link) in &self.links {
             if link.phase == LinkPhase::Serving && link.kind == LearnerKind::Participant {
-                (self.out.send).push((link.heartbeat_link().unwrap_or(id), ping.packet()));
+                self.out
+                    .send
+                    .push((link.heartbeat_link().unwrap_or(id), ping.packet()));
             }
         }
         ping

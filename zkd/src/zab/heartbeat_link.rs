@@ -17,15 +17,61 @@ use crate::time::Instant;
 /// Age in ms of an unacknowledged proposal at which its follower counts as falling behind.
 const LAG_WARNING_MS: u64 = 2_000;
 
+/// The time that servers add to every session timeout ([`crate::session::Leases`]). The least value
+/// applies to the whole ensemble.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum LeaseGrace {
+    /// A server would keep serving sessions that an early successor expires, so a silent leader is
+    /// replaced only after `syncLimit`.
+    NoEarlyElection,
+    /// A voter is away. It may return without a grace and be elected, so leases get none.
+    VoterAway,
+    /// The time in ms.
+    Granted(u32),
+}
+
+impl LeaseGrace {
+    /// Returns the time by which leases are extended, in ms.
+    pub(crate) fn ms(self) -> u32 {
+        match self {
+            Self::NoEarlyElection | Self::VoterAway => 0,
+            Self::Granted(ms) => ms,
+        }
+    }
+
+    pub(crate) fn from_wire(value: u32) -> Self {
+        match value {
+            0 => Self::NoEarlyElection,
+            1 => Self::VoterAway,
+            ms => Self::Granted(ms),
+        }
+    }
+
+    fn to_wire(self) -> u32 {
+        match self {
+            Self::NoEarlyElection => 0,
+            Self::VoterAway => 1,
+            Self::Granted(ms) => ms,
+        }
+    }
+}
+
+/// The leader's view of a learner that serves clients.
+pub(crate) struct LearnerHealth {
+    pub(crate) sid: ServerId,
+    /// The last heartbeat, if the learner has a heartbeat link.
+    pub(crate) heartbeat: Option<Heartbeat>,
+    pub(crate) is_lagging: bool,
+}
+
 /// Content of a HEARTBEAT packet and of its echo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     /// The learner's clock when it sent the packet.
     pub(crate) sent_at: Instant,
     pub(crate) learner: ServerId,
-    /// The sender's lease grace in ms ([`crate::session::Leases`]), or 0 if an early election must
-    /// not leave it behind. In the echo: the least grace of the leader and of all its learners.
-    pub(crate) grace_ms: u32,
+    /// The sender's lease grace. In the echo: the least grace of the leader and all its learners.
+    pub(crate) grace: LeaseGrace,
     /// Set by the learner.
     pub(crate) is_disk_stalled: bool,
     /// Set by the leader: the learner is falling behind.
@@ -39,7 +85,7 @@ impl Heartbeat {
         let mut data = Vec::new();
         let mut out = Writer::new(&mut data);
         out.long(self.learner.0);
-        out.int(self.grace_ms.cast_signed());
+        out.int(self.grace.to_wire().cast_signed());
         out.bool(self.is_disk_stalled);
         out.bool(self.is_lagging);
         out.bool(self.is_unreachable);
@@ -53,7 +99,7 @@ impl Heartbeat {
         Ok(Self {
             sent_at: Instant(packet.zxid.0.cast_unsigned()),
             learner: ServerId(reader.long("heartbeat sender")?),
-            grace_ms: reader.int("lease grace")?.cast_unsigned(),
+            grace: LeaseGrace::from_wire(reader.int("lease grace")?.cast_unsigned()),
             is_disk_stalled: reader.bool("heartbeat flag")?,
             is_lagging: reader.bool("heartbeat flag")?,
             is_unreachable: reader.bool("heartbeat flag")?,
@@ -66,34 +112,50 @@ impl LearnerLink {
         self.heartbeat.map(|(id, _)| id)
     }
 
+    /// Returns true if the learner is falling behind. An observer acknowledges no proposals, so it is
+    /// timed by the PINGs, which wait behind its transactions.
     fn is_lagging(&self, now: Instant) -> bool {
-        (self.oldest_unacked_proposal).is_some_and(|(_, since)| now - since >= LAG_WARNING_MS)
+        let proposed_at = self.oldest_unacked_proposal.map(|(_, at)| at);
+        let pinged_at = self.unanswered_pings.front().map(|ping| ping.sent_at());
+        proposed_at
+            .or(pinged_at)
+            .is_some_and(|since| now - since >= LAG_WARNING_MS)
     }
 }
 
 impl Leader {
-    /// Returns the last heartbeat of each learner that serves clients, if it has a heartbeat link,
-    /// with its id and whether it is falling behind.
-    pub(crate) fn learner_health(
-        &self,
-    ) -> impl Iterator<Item = (ServerId, Option<Heartbeat>, bool)> {
-        let links = (self.links.values()).filter(|link| link.was_sent(FeedStage::UpToDate));
-        let last_heartbeat = |link: &LearnerLink| link.heartbeat.map(|(_, last)| last);
-        links.map(move |link| (link.sid, last_heartbeat(link), link.is_lagging(self.now)))
+    /// Returns the health of each learner that serves clients.
+    pub(crate) fn learner_health(&self) -> impl Iterator<Item = LearnerHealth> {
+        self.links
+            .values()
+            .filter(|link| link.was_sent(FeedStage::UpToDate))
+            .map(|link| LearnerHealth {
+                sid: link.sid,
+                heartbeat: link.heartbeat.map(|(_, last)| last),
+                is_lagging: link.is_lagging(self.now),
+            })
     }
 
-    /// Returns the lease grace that every server grants. A learner without leases would keep serving
-    /// a session that an early successor expires, so it keeps the whole ensemble at Apache's timing.
-    pub(crate) fn common_grace_ms(&self) -> u32 {
-        let graces = (self.learner_health()).map(|(_, last, _)| last.map_or(0, |it| it.grace_ms));
-        // A voter that is away may return without a grace and be elected, so leases get almost
-        // none. The result is 1 ms, because 0 would also turn early elections off.
-        let is_here = |sid: &ServerId| {
-            *sid == self.config.my_id || self.learner_health().any(|it| it.0 == *sid)
+    /// Returns the lease grace that every server grants.
+    pub(crate) fn common_grace(&self) -> LeaseGrace {
+        let is_away = |sid: &ServerId| {
+            *sid != self.config.my_id && self.learner_health().all(|it| it.sid != *sid)
         };
-        let is_complete = self.rule.voters().iter().all(is_here);
-        let least_ms = graces.fold(self.grace_ms, u32::min);
-        least_ms.min(if is_complete { u32::MAX } else { 1 })
+        let is_voter_away = self.rule.voters().iter().any(is_away);
+        self.learner_health()
+            .map(|it| {
+                it.heartbeat
+                    .map_or(LeaseGrace::NoEarlyElection, |last| last.grace)
+            })
+            .chain(is_voter_away.then_some(LeaseGrace::VoterAway))
+            .fold(self.grace, LeaseGrace::min)
+    }
+
+    /// Returns true if `id` is the heartbeat link of a learner.
+    pub(crate) fn is_heartbeat_link(&self, id: LinkId) -> bool {
+        self.links
+            .values()
+            .any(|link| link.heartbeat_link() == Some(id))
     }
 
     /// Returns the learner whose heartbeat link is `id`, with its main connection.
@@ -144,8 +206,10 @@ impl Leader {
             link.heartbeat = Some((id, heartbeat));
             heartbeat.is_lagging = link.is_lagging(now);
         }
-        heartbeat.grace_ms = self.common_grace_ms();
+        heartbeat.grace = self.common_grace();
         heartbeat.is_unreachable = self.unreachable_learners.contains(&heartbeat.learner);
-        (self.out.send).push((id, Outgoing::Packet(heartbeat.encode())));
+        self.out
+            .send
+            .push((id, Outgoing::Packet(heartbeat.encode())));
     }
 }

@@ -33,7 +33,8 @@ use super::proposals::Proposals;
 use super::quorum_check::PendingSync;
 use super::transition::StepDownReason;
 use super::{
-    BatchId, History, LeaderReady, LearnerMessage, Outgoing, Proposal, Revalidation, Write, wire,
+    BatchId, History, LeaderReady, LearnerMessage, LeaseGrace, Outgoing, Proposal, Revalidation,
+    Write, wire,
 };
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
@@ -165,6 +166,7 @@ struct SubmittedBatch {
 struct ProposalBytes {
     proposed: usize,
     committed: usize,
+    delivered: usize,
     durable: usize,
 }
 
@@ -199,8 +201,8 @@ pub struct Leader {
     batches_awaiting_fsync: VecDeque<SubmittedBatch>,
     pub(crate) limits: FlowLimits,
     bytes: ProposalBytes,
-    /// This server's lease grace in ms, or 0 if it must not be replaced before `syncLimit`.
-    pub(crate) grace_ms: u32,
+    /// This server's lease grace.
+    pub(crate) grace: LeaseGrace,
     /// The learners whose ports this server cannot connect to.
     pub(crate) unreachable_learners: Vec<ServerId>,
     /// When the next half tick is due. A timer that fires much later shows that this process was
@@ -246,7 +248,7 @@ impl Leader {
             batches_awaiting_fsync: VecDeque::new(),
             limits: FlowLimits::default(),
             bytes: ProposalBytes::default(),
-            grace_ms: 0,
+            grace: LeaseGrace::NoEarlyElection,
             unreachable_learners: Vec::new(),
             half_tick_at: now,
             next_half_tick_checks_quorum: false,
@@ -333,8 +335,19 @@ impl Leader {
                 }),
             });
         }
+        self.bytes.delivered = self.bytes.committed;
         self.writes.on_delivered(&ready.committed);
         ready
+    }
+
+    /// Returns the size of the transactions that the next [`Self::ready`] delivers.
+    pub(crate) fn undelivered_bytes(&self) -> usize {
+        self.bytes.committed - self.bytes.delivered
+    }
+
+    /// Returns the newest zxid delivered to the tree.
+    pub(crate) fn last_applied(&self) -> Zxid {
+        self.writes.last_delivered_zxid()
     }
 
     /// Returns the zxid for the next proposal. Returns `None` before the epoch is established, and
@@ -384,13 +397,19 @@ impl Leader {
     /// logged it.
     pub(crate) fn is_disk_behind_quorum(&self) -> bool {
         let oldest = self.batches_awaiting_fsync.front();
-        (oldest.and_then(|batch| batch.last_txn)).is_some_and(|zxid| zxid <= self.last_committed())
+        oldest
+            .and_then(|batch| batch.last_txn)
+            .is_some_and(|zxid| zxid <= self.last_committed())
     }
 
     /// Returns true if no follower has logged the oldest batch that waits for this server's disk.
     pub(crate) fn are_all_disks_busy(&self) -> bool {
         let oldest = self.batches_awaiting_fsync.front();
-        let lacks = |zxid| (self.links.values()).all(|it| !self.proposals.has_acked(it.sid, zxid));
+        let lacks = |zxid| {
+            self.links
+                .values()
+                .all(|it| !self.proposals.has_acked(it.sid, zxid))
+        };
         oldest.and_then(|batch| batch.last_txn).is_some_and(lacks)
     }
 
@@ -566,7 +585,9 @@ impl Leader {
     /// in the next epoch.
     pub(super) fn update_no_epoch_quorum_timer(&mut self) {
         let (timer, tick_ms) = (LeaderTimer::NoEpochQuorum, self.config.tick_time_ms);
-        let is_possible = (self.discovery).can_reach_quorum(&self.rule, |sid| self.is_present(sid));
+        let is_possible = self
+            .discovery
+            .can_reach_quorum(&self.rule, |sid| self.is_present(sid));
         let until = match self.discovery.is_epoch_reused {
             _ if self.phase != LeaderPhase::AwaitingAckEpoch => return self.timers.stop(timer),
             true => self.now + 200 + 2 * self.discovery.own_write_ms,
@@ -599,7 +620,9 @@ impl Leader {
         );
         self.enter(LeaderPhase::AwaitingAckEpoch);
         self.assign_initial_version(epoch);
-        (self.out.events).push(PeerEvent::EpochProposed { epoch: epoch.0 });
+        self.out
+            .events
+            .push(PeerEvent::EpochProposed { epoch: epoch.0 });
         // `acceptedEpoch` must be durable before any learner sees the epoch (ZOOKEEPER-335).
         self.writes.write(Write::AcceptedEpoch(epoch));
         for (&id, link) in &mut self.links {
@@ -619,7 +642,10 @@ impl Leader {
     /// Processes all batches up to `batch_id`, which are now durable. The leader's own
     /// acknowledgements count only from here, like those of any follower.
     fn on_batch_durable(&mut self, batch_id: BatchId) {
-        while let Some(done) = (self.batches_awaiting_fsync).pop_front_if(|it| it.id <= batch_id) {
+        while let Some(done) = self
+            .batches_awaiting_fsync
+            .pop_front_if(|it| it.id <= batch_id)
+        {
             if done.has_accepted_epoch {
                 self.on_accepted_epoch_written();
             }
@@ -664,7 +690,9 @@ impl Leader {
         );
         self.enter(LeaderPhase::Synchronizing);
         self.update_no_epoch_quorum_timer();
-        (self.out.events).push(PeerEvent::EpochEstablished { epoch: epoch.0 });
+        self.out
+            .events
+            .push(PeerEvent::EpochEstablished { epoch: epoch.0 });
         // This server's own ACK of NEWLEADER is the completion of this write.
         self.writes.write(Write::CurrentEpoch(epoch));
         self.proposals.start_epoch(Zxid::new(epoch, 0));
@@ -690,7 +718,9 @@ impl Leader {
         self.timers.stop(LeaderTimer::InitLimit);
         self.set_half_tick();
         let epoch = self.epoch();
-        (self.out.events).push(PeerEvent::Established { epoch: epoch.0 });
+        self.out
+            .events
+            .push(PeerEvent::Established { epoch: epoch.0 });
         assert_eq!(
             self.last_committed(),
             Zxid::new(epoch, 0),

@@ -25,16 +25,36 @@ impl Leader {
     /// Starts the synchronization of a learner (TLA+ `LeaderSyncFollower`), or first checks in the
     /// background whether the transaction log can save a SNAP.
     pub(super) fn start_learner_sync(&mut self, link: LinkId) {
-        let Some(after) = self.links.get(&link).map(|link| link.last_zxid) else {
+        let Some(after) = self.links.get(&link).map(|link| self.sync_start(link)) else {
             return;
         };
         let until = self.writes.last_txn();
         let is_txn = |zxid: Zxid| zxid > Zxid::ZERO && zxid.counter() != 0;
         let oldest = self.writes.history().committed.oldest_zxid();
         if self.plan(after) == SyncPlan::Snap && is_txn(after) && Some(after) < oldest {
+            // The files cannot always prove that this epoch directly follows the inherited history.
+            let after = match after == self.discovery.leader_summary.last_zxid {
+                true => Zxid::new(self.epoch(), 0),
+                false => after,
+            };
             self.out.read.push(ReadTxns { link, after, until });
         } else {
             self.sync_or_throttle_learner(link, None);
+        }
+    }
+
+    /// Returns the zxid from which a learner is synchronized: its last one, unless it can discard
+    /// the proposals of an earlier leader without changing its tree.
+    ///
+    /// Apache sends a SNAP for those once the new epoch has a transaction, because its learners exit
+    /// if they lack the zxid of a TRUNC. A zkd learner then requests a SNAP.
+    fn sync_start(&self, link: &LearnerLink) -> Zxid {
+        // This leader's history has nothing between these two zxids.
+        let inherited = self.discovery.leader_summary.last_zxid;
+        let is_discarded = (inherited..Zxid::new(self.epoch(), 0)).contains(&link.last_zxid);
+        match link.applied_zxid {
+            Some(applied) if is_discarded && applied <= inherited => inherited,
+            _ => link.last_zxid,
         }
     }
 
@@ -53,10 +73,21 @@ impl Leader {
     /// Returns true if the followers are a quorum only with one that waits for this server's
     /// transaction log.
     pub(crate) fn is_quorum_waiting_for_log(&self) -> bool {
-        let feed =
-            |sid| (self.links.values()).find_map(|it| it.feed.as_ref().filter(|_| it.sid == sid));
+        let feed = |sid| {
+            self.links
+                .values()
+                .find_map(|it| it.feed.as_ref().filter(|_| it.sid == sid))
+        };
         self.rule.is_quorum(|sid| feed(sid).is_some())
             && !(self.rule).is_quorum(|sid| feed(sid).is_some_and(|it| !it.is_reading))
+    }
+
+    /// Returns true if the learner comes straight from an earlier role, and so may hold client
+    /// connections.
+    pub(crate) fn has_unapplied_tail(&self, id: LinkId) -> bool {
+        self.links
+            .get(&id)
+            .is_some_and(|link| link.applied_zxid.is_some())
     }
 
     /// Returns true if the learner has been sent its DIFF, TRUNC or SNAP.
@@ -78,7 +109,8 @@ impl Leader {
                 self.close(id, "the transactions that it lacks were purged");
             }
         } else if link.phase == LinkPhase::AwaitingSync {
-            let mut feed = Feed::new(id, link.kind, link.last_zxid);
+            let link = &self.links[&id];
+            let mut feed = Feed::new(id, link.kind, self.sync_start(link));
             let can_diff = feed.on_read(txns);
             self.sync_or_throttle_learner(id, can_diff.then_some(feed));
         }
@@ -111,7 +143,9 @@ impl Leader {
         };
         let mut oldest = None::<Zxid>;
         for feed in self.links.values_mut().flat_map(|link| &mut link.feed) {
-            (self.out.read).extend(feed.advance(&source, &mut self.out.send));
+            self.out
+                .read
+                .extend(feed.advance(&source, &mut self.out.send));
             oldest = Some(oldest.map_or(feed.position(), |zxid| zxid.min(feed.position())));
         }
         self.writes.retain_committed_from(oldest);
@@ -142,7 +176,7 @@ impl Leader {
         let Some(link) = self.links.get(&id) else {
             return;
         };
-        let uses_snap = from_log.is_none() && self.plan(link.last_zxid) == SyncPlan::Snap;
+        let uses_snap = from_log.is_none() && self.plan(self.sync_start(link)) == SyncPlan::Snap;
         let is_same_kind = |link: &&LearnerLink| {
             (link.phase == LinkPhase::Syncing || link.is_receiving_snapshot())
                 && link.uses_snap == uses_snap
@@ -164,7 +198,7 @@ impl Leader {
     }
 
     /// Sends the DIFF, TRUNC or SNAP and starts the learner's feed at the same position, so that no
-    /// transaction can fall between them (ZOOKEEPER-962, 3104). With `from_log`, the mode is DIFF.
+    /// transaction can fall between them (ZOOKEEPER-962, 3104). `from_log` replaces a SNAP.
     fn send_history(&mut self, id: LinkId, from_log: Option<Feed>) {
         debug_assert!(
             self.phase >= LeaderPhase::Synchronizing,
@@ -178,15 +212,26 @@ impl Leader {
         if is_outside_leader_history(peer_last, committed) {
             self.out.warnings.push(discard_warning(sid, peer_last));
         }
-        let (mode, to, mut cursor) = match self.plan(peer_last) {
-            _ if from_log.is_some() => (SyncMode::Diff, self.writes.last_txn(), peer_last),
+        let start = self.sync_start(link);
+        let plan = match from_log {
+            Some(_) => SyncPlan::Diff {
+                to: self.writes.last_txn(),
+                cursor: start,
+            },
+            None => self.plan(start),
+        };
+        let (mode, to, mut cursor) = match plan {
+            SyncPlan::Diff { cursor, .. } if start < peer_last => (SyncMode::Trunc, start, cursor),
             SyncPlan::Diff { to, cursor } => (SyncMode::Diff, to, cursor),
             SyncPlan::Trunc { to, cursor } => (SyncMode::Trunc, to, cursor),
             // Transactions that are committed but not yet applied follow the snapshot.
             SyncPlan::Snap => (SyncMode::Snap, self.last_processed(), self.last_processed()),
         };
         if planted::is(Planted::DiffHole) && committed.after(cursor).nth(1).is_some() {
-            cursor = (committed.after(cursor).next()).map_or(cursor, |txn| txn.zxid);
+            cursor = committed
+                .after(cursor)
+                .next()
+                .map_or(cursor, |txn| txn.zxid);
         }
         let first = |kind| Outgoing::Packet(QuorumPacket::without_payload(kind, to));
         self.out.send.push(match mode {
@@ -213,7 +258,11 @@ impl Leader {
     /// snapshot may contain effects of any transaction committed until now, so all of those precede
     /// NEWLEADER: an Apache learner compares digests for what it applies after NEWLEADER.
     pub(super) fn on_snapshot_sent(&mut self, id: LinkId) {
-        if (self.links.get(&id)).is_some_and(LearnerLink::is_receiving_snapshot) {
+        if self
+            .links
+            .get(&id)
+            .is_some_and(LearnerLink::is_receiving_snapshot)
+        {
             self.send_new_leader(id);
         }
     }

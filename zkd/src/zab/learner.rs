@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::pending_writes::PendingWrites;
-use super::{BatchId, History, LearnerReady, Proposal, Write, wire};
+use super::{BatchId, History, LearnerReady, Proposal, UnappliedTail, Write, wire};
 use crate::error::ExitStatus;
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
@@ -114,8 +114,8 @@ pub(super) enum LearnerState {
     AwaitingLeaderInfo,
     /// ACKEPOCH was sent; waiting for DIFF, TRUNC or SNAP.
     AwaitingDiffTruncOrSnap,
-    /// The transaction log is being truncated.
-    Truncating,
+    /// This batch is truncating the transaction log.
+    Truncating(BatchId),
     /// Receiving the leader's history; waiting for NEWLEADER.
     Syncing,
     /// NEWLEADER has arrived; this batch is writing the history and `currentEpoch`.
@@ -165,6 +165,8 @@ pub struct Learner {
     /// durable as a snapshot.
     pub(super) needs_reload: bool,
     pub(super) out: LearnerReady,
+    /// Size of the transactions that the next [`Self::ready`] delivers.
+    pub(crate) undelivered_bytes: usize,
     pub(super) now: Instant,
     /// The role ends if nothing arrives from the leader by this time.
     leader_silence_deadline: Instant,
@@ -204,12 +206,25 @@ impl Learner {
             offered_epoch: None,
             needs_reload: false,
             out: LearnerReady::default(),
+            undelivered_bytes: 0,
             now,
             leader_silence_deadline: now + timeout_ms,
             packets_awaiting_disk: VecDeque::new(),
             ping_zxid: Zxid::ZERO,
             writes: PendingWrites::new(history, first_batch),
         }
+    }
+
+    /// Takes over the end of the history that the tree lacks. The transactions that the leader keeps
+    /// are delivered with its DIFF or TRUNC. Call this before the first step.
+    pub(crate) fn resume(&mut self, tail: UnappliedTail) {
+        self.last_committed = tail.applied;
+        self.writes.resume(tail);
+    }
+
+    /// Returns the newest zxid delivered to the tree.
+    pub(crate) fn last_applied(&self) -> Zxid {
+        self.writes.last_delivered_zxid()
     }
 
     /// Processes one input. Call [`Self::ready`] afterwards.
@@ -262,11 +277,12 @@ impl Learner {
     /// Returns false while packets wait for a disk write, and after the role has ended.
     fn reads_packets(&self) -> bool {
         use LearnerState::{Ended, StoringEpoch, Truncating};
-        !matches!(self.state, Truncating | StoringEpoch(_) | Ended)
+        !matches!(self.state, Truncating(_) | StoringEpoch(_) | Ended)
     }
 
     /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> LearnerReady {
+        self.undelivered_bytes = 0;
         let mut ready = std::mem::take(&mut self.out);
         if self.state == LearnerState::Ended {
             return ready;
@@ -511,7 +527,9 @@ impl Learner {
         };
         let accepted = self.writes.history().accepted_epoch;
         let (sid, version) = (self.config.my_id, self.config.config_version);
-        (self.out.send).push(wire::learner_info(kind, accepted, sid, version));
+        self.out
+            .send
+            .push(wire::learner_info(kind, accepted, sid, version));
         self.state = LearnerState::AwaitingLeaderInfo;
         self.reset_deadline();
     }
@@ -535,20 +553,22 @@ impl Learner {
                 "unexpected {} before the connection was established",
                 packet::name(packet.kind)
             )),
-            LearnerState::Truncating | LearnerState::StoringEpoch(_) | LearnerState::Ended => {}
+            LearnerState::Truncating(_) | LearnerState::StoringEpoch(_) | LearnerState::Ended => {}
         }
     }
 
-    /// Resumes packet processing once the history and `currentEpoch` are durable.
+    /// Resumes packet processing once the batch that it waits for is durable.
     fn on_batch_durable(&mut self, batch_id: BatchId) {
-        if let LearnerState::StoringEpoch(wanted) = self.state
-            && batch_id >= wanted
-        {
-            self.state = LearnerState::AwaitingUpToDate;
-            self.needs_reload = false;
-            self.reset_deadline();
-            self.process_packets_awaiting_disk();
+        match self.state {
+            LearnerState::Truncating(wanted) if batch_id >= wanted => self.begin_diff(),
+            LearnerState::StoringEpoch(wanted) if batch_id >= wanted => {
+                self.state = LearnerState::AwaitingUpToDate;
+            }
+            _ => return,
         }
+        self.needs_reload = false;
+        self.reset_deadline();
+        self.process_packets_awaiting_disk();
     }
 
     /// Handles LEADERINFO (TLA+ `FollowerProcessLEADERINFO`).
@@ -584,8 +604,10 @@ impl Learner {
             return;
         }
         self.epoch = epoch;
+        let applied = self.writes.unapplied().front().map(|_| self.last_applied());
         if epoch > accepted {
-            let ack = wire::ack_epoch(history.last_zxid, history.current_epoch);
+            let ack =
+                wire::ack_epoch_with_applied(history.last_zxid, history.current_epoch, applied);
             self.writes.write(Write::AcceptedEpoch(epoch));
             self.out.send_after_write.push(ack);
             self.out
@@ -599,7 +621,8 @@ impl Learner {
             } else {
                 history.last_zxid
             };
-            self.out.send.push(wire::ack_epoch(last_zxid, Epoch::NONE));
+            let ack = wire::ack_epoch_with_applied(last_zxid, Epoch::NONE, applied);
+            self.out.send.push(ack);
         }
         if self.force_snap_epoch != Some(epoch) {
             self.force_snap_epoch = None;

@@ -104,7 +104,9 @@ impl Learner {
     /// of applying transactions out of order.
     fn on_commit(&mut self, zxid: Zxid) {
         if zxid <= self.last_committed {
-            (self.out.notes).push(format!("ignoring a duplicate commit of {zxid}"));
+            self.out
+                .notes
+                .push(format!("ignoring a duplicate commit of {zxid}"));
         } else if let Some(proposal) = self.logged_uncommitted.pop_front_if(|it| it.zxid == zxid) {
             self.commit(proposal);
         } else if let Some(next) = self.logged_uncommitted.front().map(|it| it.zxid) {
@@ -127,7 +129,9 @@ impl Learner {
         };
         let (zxid, last) = (proposal.zxid, self.last_received);
         if zxid <= self.last_committed {
-            (self.out.notes).push(format!("ignoring a duplicate commit of {zxid}"));
+            self.out
+                .notes
+                .push(format!("ignoring a duplicate commit of {zxid}"));
         } else if zxid.is_valid_successor_of(last) {
             self.last_received = zxid;
             self.writes.write(Write::Txn(proposal.clone()));
@@ -159,6 +163,7 @@ impl Learner {
         if !(planted::is(Planted::CommittedLogHole) && self.state == LearnerState::Syncing) {
             self.writes.add_to_committed_log(proposal.clone());
         }
+        self.undelivered_bytes += proposal.txn.len();
         self.out.committed.push(proposal);
     }
 }

@@ -4,6 +4,8 @@
 //! in the current phase closes only that connection, so a faulty learner cannot stop the leader.
 //! [`Leader`] owns the connections and counts the quorums. Apache counterpart: `LearnerHandler`.
 
+use std::collections::VecDeque;
+
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use crate::time::Instant;
@@ -52,6 +54,10 @@ pub(super) struct LearnerLink {
     pub(super) acked_ping: PingId,
     /// The last zxid that the learner reported, in its ACKEPOCH or a later ACK.
     pub(super) last_zxid: Zxid,
+    /// Where the learner's tree ended at ACKEPOCH, if its log went further. Only zkd reports this.
+    pub(super) applied_zxid: Option<Zxid>,
+    /// The oldest PINGs on this connection that an observer has not replied to.
+    pub(super) unanswered_pings: VecDeque<PingId>,
     /// The oldest unacknowledged proposal and its send time, as in Apache's `SyncLimitCheck`.
     /// Tracked only after UPTODATE.
     pub(super) oldest_unacked_proposal: Option<(Zxid, Instant)>,
@@ -109,8 +115,10 @@ impl LearnerLink {
             return false;
         };
         let lacks = |(zxid, _): &(Zxid, Instant)| self.last_zxid < *zxid;
-        self.behind_quorum =
-            (self.behind_quorum.filter(lacks)).or(Some((committed, now)).filter(lacks));
+        self.behind_quorum = self
+            .behind_quorum
+            .filter(lacks)
+            .or(Some((committed, now)).filter(lacks));
         let is_late = |since| now - since >= limit_ms;
         is_late(sent_at.max(self.acked_at)) || self.behind_quorum.is_some_and(|(_, at)| is_late(at))
     }
@@ -175,6 +183,8 @@ impl Leader {
             silence_deadline: Some(self.now + self.init_limit_ms()),
             assumed_alive_until: self.now + self.init_limit_ms() + self.sync_limit_ms(),
             last_zxid: Zxid::NONE,
+            applied_zxid: None,
+            unanswered_pings: VecDeque::new(),
             oldest_unacked_proposal: None,
             newest_sent: None,
             ack_before_newleader_ack: None,
@@ -394,7 +404,9 @@ impl Leader {
     /// Returns true if this connection waits for another one with the same id to show that it is
     /// alive.
     pub(super) fn has_claim(&self, id: LinkId) -> bool {
-        (self.links.get(&id)).is_some_and(|link| link.contested_id_claim.is_some())
+        self.links
+            .get(&id)
+            .is_some_and(|link| link.contested_id_claim.is_some())
     }
 
     pub(super) fn send_leader_info(&mut self, id: LinkId) {
@@ -421,6 +433,7 @@ impl Leader {
             return Ok(());
         };
         link.last_zxid = packet.zxid;
+        link.applied_zxid = wire::read_applied(packet);
         link.silence_deadline = None;
         link.phase = LinkPhase::AwaitingSync;
         let (sid, kind) = (link.sid, link.kind);
@@ -541,6 +554,8 @@ impl Leader {
         match packet.kind {
             packet::ACK => self.on_ack(id, packet.zxid),
             packet::PING => {
+                link.unanswered_pings
+                    .retain(|ping| *ping > PingId(packet.zxid.0));
                 let touched = wire::read_ping_reply(&packet).map_err(describe)?;
                 self.out.touched.extend(touched);
                 self.on_ping_reply(id, packet.zxid);

@@ -11,7 +11,8 @@
 //!
 //! As in Apache 3.9.5, the committed transactions of a DIFF are logged and applied at NEWLEADER.
 //! After a SNAP or TRUNC they are applied as they arrive, and a snapshot is written at NEWLEADER.
-//! A DIFF that is too large to hold in memory is treated in the same way.
+//! A DIFF that is too large to hold in memory is treated in the same way. A TRUNC that removes
+//! nothing from the tree only shortens the transaction log, and continues as a DIFF.
 //! Observers do the same, whereas Apache observers log a DIFF only at UPTODATE, after the epoch.
 //! Apache counterpart: `Learner.syncWithLeader`.
 
@@ -48,17 +49,20 @@ impl Learner {
                 // the connection broke, it would claim transactions that it never received
                 // (ZOOKEEPER-2355).
                 self.record_sync_mode(SyncMode::Diff, packet.zxid);
-                self.state = LearnerState::Syncing;
+                self.begin_diff();
             }
             packet::TRUNC => {
                 self.warn_of_discarded_txns(packet.zxid);
                 let too_many = i64::from(planted::is(Planted::TruncOffByOne));
                 let to = Zxid(packet.zxid.0 + too_many);
                 self.record_sync_mode(SyncMode::Trunc, to);
-                self.writes.write(Write::Truncate(to));
+                self.writes.write(match self.is_unapplied_after(to) {
+                    true => Write::TruncateLog(to),
+                    false => Write::Truncate(to),
+                });
                 self.needs_reload = true;
                 self.last_received = to;
-                self.state = LearnerState::Truncating;
+                self.state = LearnerState::Truncating(self.writes.next_batch());
             }
             kind => self.end_role_and_stop_server(
                 ExitStatus::InvalidQuorumPacket,
@@ -68,6 +72,25 @@ impl Learner {
                 ),
             ),
         }
+    }
+
+    /// Returns true if `zxid` is in this server's history, and the tree lacks the transaction that
+    /// follows it.
+    fn is_unapplied_after(&self, zxid: Zxid) -> bool {
+        let tail = self.writes.unapplied();
+        let zxids = [self.last_applied()]
+            .into_iter()
+            .chain(tail.iter().map(|txn| txn.zxid));
+        zxids.take(tail.len()).any(|known| known == zxid)
+    }
+
+    /// Delivers the rest of the transaction log, which is now known to be a prefix of the leader's
+    /// history, and waits for the transactions after it.
+    pub(super) fn begin_diff(&mut self) {
+        for proposal in self.writes.unapplied().clone() {
+            self.commit(proposal);
+        }
+        self.state = LearnerState::Syncing;
     }
 
     /// Logs a warning if following the leader discards local transactions after `to`.
@@ -130,7 +153,7 @@ impl Learner {
     /// Continues after the transaction log was truncated and the database reloaded, provided that
     /// it now ends at the requested zxid.
     pub(super) fn on_truncated(&mut self, last_zxid: Zxid) {
-        if self.state != LearnerState::Truncating {
+        if !matches!(self.state, LearnerState::Truncating(_)) {
             return;
         }
         if last_zxid != self.last_received {
@@ -186,7 +209,9 @@ impl Learner {
             return;
         }
         self.last_received = zxid;
-        self.diff_bytes_left = (self.diff_bytes_left).saturating_sub(txn.len() + TXN_OVERHEAD);
+        self.diff_bytes_left = self
+            .diff_bytes_left
+            .saturating_sub(txn.len() + TXN_OVERHEAD);
         self.proposals_during_sync.push_back(Proposal { zxid, txn });
     }
 
@@ -194,7 +219,9 @@ impl Learner {
     /// the oldest uncommitted proposal, so that transactions are applied in zxid order. A duplicate
     /// is ignored.
     fn on_commit_in_sync(&mut self, zxid: Zxid) {
-        let next = (self.proposals_during_sync).get(self.committed_during_sync_count);
+        let next = self
+            .proposals_during_sync
+            .get(self.committed_during_sync_count);
         let next = next.map(|txn| txn.zxid);
         if next != Some(zxid) {
             if zxid <= self.last_committed {
@@ -213,7 +240,8 @@ impl Learner {
             return self.log_and_commit_oldest();
         }
         self.committed_during_sync_count += 1;
-        self.needs_reload |= self.diff_bytes_left == 0;
+        // The snapshot at NEWLEADER removes the logged transactions that the tree still lacks.
+        self.needs_reload |= self.diff_bytes_left == 0 && self.writes.unapplied().is_empty();
         if self.needs_reload {
             self.deliver_committed_in_sync();
         }

@@ -50,7 +50,7 @@ use bytes::Bytes;
 
 pub(crate) use admission::Conflict;
 pub(crate) use feed::FlowLimits;
-pub(crate) use heartbeat_link::Heartbeat;
+pub(crate) use heartbeat_link::{Heartbeat, LeaseGrace};
 pub use phase::ZabPhase;
 pub(crate) use quorum_check::QuorumCheck;
 pub use transition::StepDownReason;
@@ -85,6 +85,10 @@ pub enum Write {
     /// If the log does not contain that zxid and no snapshot ends with it, nothing is removed: the
     /// remainder would not be the leader's history, and the data may still be needed.
     Truncate(Zxid),
+    /// Remove all transactions after this zxid from the transaction log. None of them was applied to
+    /// the tree, so the tree and the snapshots stay. If the log cannot be read up to there, this
+    /// write is performed and reported as a [`Write::Truncate`].
+    TruncateLog(Zxid),
     /// Write and fsync a snapshot of the current tree, named after this zxid. This completes a SNAP
     /// or TRUNC synchronization. An earlier `ready` has delivered all transactions up to the zxid.
     ///
@@ -184,10 +188,20 @@ pub struct History {
     /// `current_epoch <= accepted_epoch`.
     pub current_epoch: Epoch,
     /// The last zxid submitted to the transaction log, committed or not. Between roles, the tree
-    /// contains everything up to it.
+    /// contains everything up to it, except for an [`UnappliedTail`].
     pub last_zxid: Zxid,
     /// The most recent committed transactions, for DIFF synchronization.
     pub committed: committed_log::CommittedLog,
+}
+
+/// The end of a [`History`] that was logged but not committed when its role ended. It stays out of
+/// the tree until the next leader keeps it, so that discarding it affects no client.
+#[derive(Debug)]
+pub(crate) struct UnappliedTail {
+    /// The newest transaction in the tree.
+    pub(crate) applied: Zxid,
+    /// The transactions after `applied`, oldest first.
+    pub(crate) txns: Vec<Proposal>,
 }
 
 /// Actions that the driver of a leader must perform, in field order.

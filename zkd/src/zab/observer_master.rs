@@ -263,12 +263,17 @@ impl ObserverMaster {
                 _ => config.init_limit,
             };
             let limit_ms = config.tick_time_ms * u64::from(ticks);
-            (link.active_at).is_some_and(|at| follower.now.ms_since(at) > limit_ms)
+            link.active_at
+                .is_some_and(|at| follower.now.ms_since(at) > limit_ms)
         });
         self.close
             .extend(silent.map(|(id, _)| (id, "timed out waiting for a packet".to_owned())));
         for (&id, link) in &self.links {
-            if (link.feed.as_ref()).is_some_and(|feed| feed.stage == FeedStage::UpToDate) {
+            if link
+                .feed
+                .as_ref()
+                .is_some_and(|feed| feed.stage == FeedStage::UpToDate)
+            {
                 let ping = QuorumPacket::without_payload(packet::PING, follower.last_committed);
                 self.send.push((id, Outgoing::Packet(ping)));
             }

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::{BatchId, History, Proposal, Write};
+use super::{BatchId, History, Proposal, UnappliedTail, Write};
 use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 
@@ -35,6 +35,18 @@ impl PendingWrites {
         }
     }
 
+    /// Records that the tree lacks the end of the history. This reverses [`Self::into_parts`].
+    pub(super) fn resume(&mut self, tail: UnappliedTail) {
+        self.history.committed.truncate_after(tail.applied);
+        self.last_delivered_zxid = tail.applied;
+        self.logged_uncommitted = tail.txns.into();
+    }
+
+    /// Returns the logged transactions that have not been delivered to the tree, oldest first.
+    pub(super) fn unapplied(&self) -> &VecDeque<Proposal> {
+        &self.logged_uncommitted
+    }
+
     pub(super) fn history(&self) -> &History {
         &self.history
     }
@@ -46,7 +58,10 @@ impl PendingWrites {
 
     /// Returns the zxid of the newest committed transaction, delivered or not.
     pub(super) fn last_txn(&self) -> Zxid {
-        (self.history.committed.newest_zxid()).unwrap_or(self.last_delivered_zxid)
+        self.history
+            .committed
+            .newest_zxid()
+            .unwrap_or(self.last_delivered_zxid)
     }
 
     /// Returns the id that the next batch will have.
@@ -73,6 +88,7 @@ impl PendingWrites {
         self.history.last_zxid = zxid;
         self.history.committed.clear();
         self.last_delivered_zxid = zxid;
+        self.logged_uncommitted.clear();
     }
 
     /// Records that the transaction log was truncated after `zxid` and the database reloaded.
@@ -80,15 +96,17 @@ impl PendingWrites {
         self.history.last_zxid = zxid;
         self.history.committed.truncate_after(zxid);
         self.last_delivered_zxid = zxid;
+        self.logged_uncommitted.clear();
     }
 
     /// Returns the queued writes as one batch and records them in the history. A truncation is a
-    /// batch of its own, because it ends with a reload; later writes stay queued.
+    /// batch of its own, because it may end with a reload; later writes stay queued.
     pub(super) fn take_batch(&mut self) -> (Vec<Write>, Option<BatchId>) {
         if self.queued.is_empty() {
             return (Vec::new(), None);
         }
-        let is_truncation = |write: &Write| matches!(write, Write::Truncate(_));
+        let is_truncation =
+            |write: &Write| matches!(write, Write::Truncate(_) | Write::TruncateLog(_));
         let batch = match self.queued.iter().position(is_truncation) {
             None => std::mem::take(&mut self.queued),
             Some(index) => self.queued.drain(..index.max(1)).collect(),
@@ -99,7 +117,8 @@ impl PendingWrites {
                     self.history.last_zxid = proposal.zxid;
                     self.logged_uncommitted.push_back(proposal.clone());
                 }
-                Write::Truncate(zxid) => {
+                Write::Truncate(zxid) | Write::TruncateLog(zxid) => {
+                    self.logged_uncommitted.retain(|txn| txn.zxid <= *zxid);
                     self.history.last_zxid = *zxid;
                     self.history.committed.truncate_after(*zxid);
                 }

@@ -126,7 +126,9 @@ impl Proposals {
 
     /// Returns true if the voter `sid` has acknowledged `zxid`.
     pub(super) fn has_acked(&self, sid: ServerId, zxid: Zxid) -> bool {
-        (self.highest_ack_by_voter.iter()).any(|&(known, acked)| known == sid && acked >= zxid)
+        self.highest_ack_by_voter
+            .iter()
+            .any(|&(known, acked)| known == sid && acked >= zxid)
     }
 }
 

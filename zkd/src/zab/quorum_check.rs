@@ -106,7 +106,9 @@ impl Leader {
     /// Responds to a learner's oldest LEASE packet.
     pub(crate) fn send_lease_response(&mut self, link: LinkId, rejected: &[(SessionId, i32)]) {
         if !self.is_over() && (self.links.contains_key(&link) || self.owner_of(link).is_some()) {
-            (self.out.send).push((link, Outgoing::Packet(wire::lease(rejected))));
+            self.out
+                .send
+                .push((link, Outgoing::Packet(wire::lease(rejected))));
         }
     }
 }

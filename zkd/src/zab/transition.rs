@@ -143,7 +143,10 @@ impl Leader {
 
     /// Returns the pending configuration that will be committed when the epoch is established.
     fn inherited_pending_view(&self) -> Option<&View> {
-        (self.config.next_view.as_ref()).filter(|_| !self.is_established())
+        self.config
+            .next_view
+            .as_ref()
+            .filter(|_| !self.is_established())
     }
 
     /// Returns true if a learner with this version would receive the pending configuration without

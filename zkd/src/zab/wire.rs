@@ -100,7 +100,10 @@ impl FieldScanner<'_> {
 
 /// Returns a reader over a packet's payload. A null payload is treated as empty.
 fn payload(packet: &QuorumPacket) -> Reader<'_> {
-    (packet.data.as_ref()).map_or_else(|| Reader::new(&[]), Reader::shared)
+    packet
+        .data
+        .as_ref()
+        .map_or_else(|| Reader::new(&[]), Reader::shared)
 }
 
 fn build_packet(kind: i32, zxid: Zxid, fill: impl FnOnce(&mut Writer<'_>)) -> QuorumPacket {
@@ -189,13 +192,33 @@ pub fn read_leader_info(packet: &QuorumPacket) -> Result<i32, DecodeError> {
 /// accepted the proposed epoch.
 #[must_use]
 pub fn ack_epoch(last_zxid: Zxid, current_epoch: Epoch) -> QuorumPacket {
+    ack_epoch_with_applied(last_zxid, current_epoch, None)
+}
+
+/// Builds the ACKEPOCH packet of a learner whose tree may end at `applied`, before its log does.
+/// Apache ZooKeeper ignores the additional field.
+pub(super) fn ack_epoch_with_applied(
+    last_zxid: Zxid,
+    current_epoch: Epoch,
+    applied: Option<Zxid>,
+) -> QuorumPacket {
     build_packet(packet::ACKEPOCH, last_zxid, |out| {
         #[expect(
             clippy::cast_possible_truncation,
             reason = "an epoch is the high half of a zxid: 32 bits"
         )]
         out.int(current_epoch.0 as i32);
+        if let Some(zxid) = applied {
+            out.long(zxid.0);
+        }
     })
+}
+
+/// Returns the additional field of [`ack_epoch_with_applied`], if the packet has it.
+pub(super) fn read_applied(packet: &QuorumPacket) -> Option<Zxid> {
+    let mut reader = payload(packet);
+    reader.int("current epoch").ok()?;
+    reader.long("applied zxid").ok().map(Zxid)
 }
 
 /// Returns the learner's `currentEpoch` from an ACKEPOCH packet.

@@ -79,6 +79,15 @@ fn a_server_with_data_does_not_stand_back_for_an_empty_one() {
     assert!(!election.may_stand_back());
 }
 
+/// Returns a silence of `duration_ms`, in which server 1 was first heard after `contact_ms`.
+fn silence(contact_ms: u64, duration_ms: u64) -> LeaderSilence {
+    let mut silence = LeaderSilence::default();
+    (silence.limit_ms, silence.duration_ms) = (1_400, contact_ms);
+    silence.record_contact(ServerId(1));
+    silence.duration_ms = duration_ms;
+    silence
+}
+
 #[test]
 fn a_leader_is_opposed_only_by_a_quorum_of_fresh_suspicions() {
     let following = |my_id| {
@@ -90,7 +99,7 @@ fn a_leader_is_opposed_only_by_a_quorum_of_fresh_suspicions() {
     let (mut first, mut second) = (following(1), following(2));
     let rule = QuorumVerifier::majority((1..=3).map(ServerId));
     let _ = receive(&mut second, T0, 1, Following, vote(3, 1, 0));
-    assert!(!second.is_leader_opposed(T0, &rule));
+    assert!(!second.is_leader_opposed(T0, &rule, &silence(0, 1_400)));
 
     first.announce_suspicion();
     let [(ServerId(2), sent), (ServerId(3), _)] = &first.ready().send[..] else {
@@ -99,8 +108,12 @@ fn a_leader_is_opposed_only_by_a_quorum_of_fresh_suspicions() {
     let notification = Notification::decode(&sent.encode()).unwrap();
     let from = ServerId(1);
     second.step(T0, Input::Notification { from, notification });
-    assert!(second.is_leader_opposed(T0, &rule));
-    assert!(!second.is_leader_opposed(T0 + 1_000, &rule));
+    assert!(second.is_leader_opposed(T0, &rule, &silence(0, 1_400)));
+    assert!(!second.is_leader_opposed(T0 + 1_000, &rule, &silence(0, 1_400)));
+    for (contact_ms, counts_at_ms) in [(500, 1_400), (1_000, 2_000), (3_000, 4_400)] {
+        let is_opposed = |ms| second.is_leader_opposed(T0, &rule, &silence(contact_ms, ms));
+        assert!(is_opposed(counts_at_ms) && !is_opposed(counts_at_ms - 1));
+    }
 }
 
 #[test]
@@ -108,9 +121,9 @@ fn a_leader_that_has_restarted_counts_against_itself() {
     let mut election = looking_election(1, 3);
     let rule = QuorumVerifier::majority((1..=3).map(ServerId));
     let _ = receive(&mut election, T0, 3, Leading, vote(3, 1, 0));
-    assert!(!election.is_leader_opposed(T0, &rule));
+    assert!(!election.is_leader_opposed(T0, &rule, &silence(0, 1_400)));
     let _ = receive(&mut election, T0, 3, Looking, vote(3, 1, 0));
-    assert!(election.is_leader_opposed(T0, &rule));
+    assert!(election.is_leader_opposed(T0, &rule, &silence(0, 1_400)));
 }
 
 /// Returns the election of one of three servers, which has joined `leader` in round 1.
@@ -140,6 +153,7 @@ fn a_follower_replies_only_to_a_suspicion_of_another_leader() {
 fn an_avoided_leader_is_joined_only_after_a_delay() {
     let mut election = follower_of(1, 3);
     election.avoid_leader(T0);
+    election.forget_unfit_voters(|_| true);
     election.look_for_leader(T0, Zxid::ZERO, Epoch(0));
     for (now, state) in [(T0 + 10, Looking), (T0 + 5_000, Following)] {
         let _ = receive(&mut election, now, 2, Following, vote(3, 1, 0));

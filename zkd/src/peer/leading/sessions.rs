@@ -44,7 +44,9 @@ impl PendingResponses {
             next.after <= zab.last_committed()
                 && next.check.is_none_or(|check| zab.poll_quorum_check(check))
         };
-        let ready = (self.reconnects.pop_front_if(&mut is_ready))
+        let ready = self
+            .reconnects
+            .pop_front_if(&mut is_ready)
             .or_else(|| self.renewals.pop_front_if(&mut is_ready))?;
         Some(ready.response)
     }
@@ -257,7 +259,10 @@ impl Leading {
         };
         if has_failed
             && request.origin != Origin::Server
-            && (self.source.sessions.owner(request.session))
+            && self
+                .source
+                .sessions
+                .owner(request.session)
                 .is_some_and(|now| now != request.owner())
         {
             record.header.kind = OpCode::Error.code();

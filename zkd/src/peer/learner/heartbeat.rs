@@ -5,26 +5,23 @@
 //! voters does ([`crate::election::Election::is_leader_opposed`]).
 
 use super::LearnerRole;
-use crate::ids::{LinkId, SessionId};
+use crate::election::LeaderSilence;
+use crate::election::timing::{
+    HEARTBEAT_CLOSE_GRACE_MS, HEARTBEAT_INTERVAL_MS, HEARTBEAT_SLOW_INTERVAL_MS,
+};
+use crate::ids::{LinkId, ServerId, SessionId};
 use crate::metrics::Problem;
 use crate::peer::{DriverCommand, Envelope, Input, PeerCore};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 use crate::zab::learner::LearnerInput;
-use crate::zab::{Heartbeat, wire};
+use crate::zab::{Heartbeat, LeaseGrace, wire};
 
-/// Interval between heartbeats, in ms.
-const INTERVAL_MS: u64 = 100;
 /// Number of heartbeats without an echo from which they are sent less often. More would crowd a
 /// narrow link, and make TCP back off exponentially after a loss instead of retrying every 200 ms.
 const UNANSWERED_MAX: u32 = 2;
-/// That longer interval, in ms. A host that has restarted responds with a reset.
-const SLOW_INTERVAL_MS: u64 = 500;
 /// Round trips that are added to `leaderTimeoutMs`. TCP needs several to repair a loss.
 const ROUND_TRIPS_TOLERATED: u64 = 4;
-/// Time in ms that the main connection may outlast a closed heartbeat link. Its last packets may
-/// designate the next leader.
-const CLOSE_GRACE_MS: u64 = 500;
 
 /// State of a learner's heartbeat link.
 pub(super) struct HeartbeatLink {
@@ -35,7 +32,9 @@ pub(super) struct HeartbeatLink {
     echo: Option<Heartbeat>,
     /// Time since that echo. It is counted in intervals, so that a pause of this process or of the
     /// whole host is not taken for the leader's silence.
-    silence_ms: u64,
+    echo_age_ms: u64,
+    /// Ends with an echo, and with a commit, which shows that a quorum still reaches the leader.
+    pub(super) silence: LeaderSilence,
     /// The round-trip time. It rises by at most one interval for each burst of echoes, so that a
     /// stall does not count as distance.
     round_trip_ms: u64,
@@ -49,12 +48,15 @@ pub(super) struct HeartbeatLink {
 impl LearnerRole {
     pub(super) fn open_heartbeat_link(&mut self, core: &mut PeerCore) {
         let link = core.allocate_link_id();
-        (core.out.control).push(DriverCommand::ConnectHeartbeat(link, self.leader));
+        core.out
+            .control
+            .push(DriverCommand::ConnectHeartbeat(link, self.leader));
         self.heartbeat = Some(HeartbeatLink {
             link,
             due_at: None,
             echo: None,
-            silence_ms: 0,
+            echo_age_ms: 0,
+            silence: LeaderSilence::default(),
             round_trip_ms: 0,
             unanswered: 0,
             sent_at: core.now.instant,
@@ -75,7 +77,7 @@ impl LearnerRole {
                 Some(_) => heartbeat.closed_at = Some(now),
                 // A dial that timed out is repeated. An older zkd accepts the link, and closes it.
                 None if heartbeat.due_at.is_none()
-                    && now - heartbeat.sent_at >= SLOW_INTERVAL_MS =>
+                    && now - heartbeat.sent_at >= HEARTBEAT_SLOW_INTERVAL_MS =>
                 {
                     self.open_heartbeat_link(core)
                 }
@@ -106,12 +108,16 @@ impl LearnerRole {
             packet::HEARTBEAT => {
                 let echo = Heartbeat::decode(packet)?;
                 let sample_ms = core.now.instant - echo.sent_at;
-                let rise_ms = heartbeat.silence_ms.min(INTERVAL_MS);
+                let rise_ms = heartbeat.echo_age_ms.min(HEARTBEAT_INTERVAL_MS);
                 heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + rise_ms);
-                heartbeat.silence_ms = 0;
+                heartbeat.echo_age_ms = 0;
+                heartbeat.silence.end();
+                heartbeat.silence.limit_ms =
+                    u64::from(core.server.options().modes.leader_timeout_ms)
+                        + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
                 heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
                 heartbeat.echo = Some(echo);
-                core.server.leases().set_grace_ms(echo.grace_ms.into());
+                core.server.leases().set_grace_ms(echo.grace.ms().into());
                 core.report_own(Problem::Lagging, echo.is_lagging);
                 core.report_own(Problem::Unreachable, echo.is_unreachable);
             }
@@ -120,7 +126,9 @@ impl LearnerRole {
                 core.out.send.push(Envelope::Leader(link, reply));
             }
             packet::LEASE => {
-                (heartbeat.early_responses).push(wire::read_ping_reply(packet)?);
+                heartbeat
+                    .early_responses
+                    .push(wire::read_ping_reply(packet)?);
                 self.release_early_lease_responses(core);
             }
             _ => {}
@@ -131,7 +139,9 @@ impl LearnerRole {
     /// Sends a LEASE packet, on the heartbeat link once that works.
     pub(super) fn send_lease(&mut self, core: &mut PeerCore, entries: &[(SessionId, i32)]) {
         if let Some(heartbeat) = self.heartbeat.as_ref().filter(|it| it.echo.is_some()) {
-            (core.out.send).push(Envelope::Leader(heartbeat.link, wire::lease(entries)));
+            core.out
+                .send
+                .push(Envelope::Leader(heartbeat.link, wire::lease(entries)));
         } else {
             self.leases_on_main_link += 1;
             self.zab.renew_leases(entries);
@@ -140,7 +150,10 @@ impl LearnerRole {
 
     /// Processes the responses from the heartbeat link once all earlier ones have arrived.
     pub(super) fn release_early_lease_responses(&mut self, core: &mut PeerCore) {
-        let heartbeat = (self.heartbeat.as_mut()).filter(|_| self.leases_on_main_link == 0);
+        let heartbeat = self
+            .heartbeat
+            .as_mut()
+            .filter(|_| self.leases_on_main_link == 0);
         let responses = heartbeat.map(|heartbeat| std::mem::take(&mut heartbeat.early_responses));
         for rejected in responses.unwrap_or_default() {
             self.on_lease_response(core, &rejected);
@@ -148,38 +161,52 @@ impl LearnerRole {
     }
 
     /// Sends the next heartbeat if it is due, and acts on the leader's silence.
-    pub(super) fn on_heartbeat_timeout(&mut self, core: &mut PeerCore) {
+    pub(in crate::peer) fn on_heartbeat_timeout(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
         let is_due = |heartbeat: &&mut HeartbeatLink| heartbeat.due_at.is_some_and(|at| at <= now);
         let Some(heartbeat) = self.heartbeat.as_mut().filter(is_due) else {
             return;
         };
         let late_ms = heartbeat.due_at.map_or(0, |at| now - at);
-        heartbeat.silence_ms += INTERVAL_MS + late_ms.min(INTERVAL_MS);
-        heartbeat.due_at = Some(now + INTERVAL_MS);
+        let elapsed_ms = HEARTBEAT_INTERVAL_MS + late_ms.min(HEARTBEAT_INTERVAL_MS);
+        heartbeat.echo_age_ms += elapsed_ms;
+        heartbeat.silence.duration_ms += elapsed_ms;
+        heartbeat.due_at = Some(now + HEARTBEAT_INTERVAL_MS);
         let packet = Heartbeat {
             sent_at: now,
             learner: core.server.options().server_id,
-            grace_ms: core.grace_ms() * u32::from(self.observers.has_only_zkd_observers()),
+            grace: match self.observers.has_only_zkd_observers() {
+                true => core.grace(),
+                false => LeaseGrace::NoEarlyElection,
+            },
             is_disk_stalled: core.has_problem(Problem::DiskStalled),
             is_lagging: false,
             is_unreachable: false,
         };
-        if heartbeat.unanswered < UNANSWERED_MAX || now - heartbeat.sent_at >= SLOW_INTERVAL_MS {
+        if heartbeat.unanswered < UNANSWERED_MAX
+            || now - heartbeat.sent_at >= HEARTBEAT_SLOW_INTERVAL_MS
+        {
             heartbeat.unanswered += 1;
             heartbeat.sent_at = now;
-            (core.out.send).push(Envelope::Leader(heartbeat.link, packet.encode()));
+            core.out
+                .send
+                .push(Envelope::Leader(heartbeat.link, packet.encode()));
         }
         let limit_ms = core.config.tick_time_ms * u64::from(core.config.sync_limit);
-        let is_closed = (heartbeat.closed_at).is_some_and(|at| now - at >= CLOSE_GRACE_MS);
-        if is_closed || heartbeat.echo.is_some() && heartbeat.silence_ms > limit_ms + INTERVAL_MS {
+        let is_closed = heartbeat
+            .closed_at
+            .is_some_and(|at| now - at >= HEARTBEAT_CLOSE_GRACE_MS);
+        if is_closed
+            || heartbeat.echo.is_some() && heartbeat.echo_age_ms > limit_ms + HEARTBEAT_INTERVAL_MS
+        {
             // After `syncLimit`, clients are disconnected, as on the main connection.
-            self.leader_records_session_moves &= is_closed;
+            self.has_timed_out |= !is_closed;
             self.close_reason = Some("the heartbeat link to the leader failed".to_owned());
-        } else if self.suspects_leader(core)
+        } else if self.detects_silence_early()
+            && let Some(heartbeat) = &mut self.heartbeat
             && let Some(election) = &mut core.election
         {
-            election.announce_suspicion();
+            election.announce_silence(&mut heartbeat.silence);
             self.leave_if_leader_is_opposed(core);
         }
     }
@@ -187,23 +214,29 @@ impl LearnerRole {
     /// Returns true if this server would notice a silent leader before `syncLimit`.
     pub(in crate::peer) fn detects_silence_early(&self) -> bool {
         let echo = self.heartbeat.as_ref().and_then(|heartbeat| heartbeat.echo);
-        echo.is_some_and(|echo| echo.grace_ms > 0)
+        echo.is_some_and(|echo| echo.grace != LeaseGrace::NoEarlyElection)
     }
 
-    fn suspects_leader(&self, core: &PeerCore) -> bool {
-        let timeout_ms = u64::from(core.server.options().modes.leader_timeout_ms);
-        self.detects_silence_early()
-            && self.heartbeat.as_ref().is_some_and(|heartbeat| {
-                heartbeat.silence_ms >= timeout_ms + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms
-            })
+    pub(in crate::peer) fn is_heartbeat_link(&self, link: LinkId) -> bool {
+        self.heartbeat.as_ref().is_some_and(|it| it.link == link)
+    }
+
+    /// Records that a notification of the server `from` has arrived.
+    pub(in crate::peer) fn record_contact(&mut self, core: &PeerCore, from: ServerId) {
+        if let Some(heartbeat) = &mut self.heartbeat
+            && core.config.view.verifier().is_voter(from)
+        {
+            heartbeat.silence.record_contact(from);
+        }
     }
 
     /// Ends the role if this server suspects the leader, and so does a quorum.
     pub(in crate::peer) fn leave_if_leader_is_opposed(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
-        if self.suspects_leader(core)
+        if self.detects_silence_early()
+            && let Some(heartbeat) = &self.heartbeat
             && let Some(election) = &mut core.election
-            && election.is_leader_opposed(now, core.config.view.verifier())
+            && election.is_leader_opposed(now, core.config.view.verifier(), &heartbeat.silence)
         {
             election.avoid_leader(now);
             let reason = format!(

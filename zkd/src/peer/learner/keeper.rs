@@ -14,7 +14,7 @@ impl LearnerRole {
     /// those that a failover resends, wait for the response.
     pub(super) fn begin_keeper_probe(&mut self, core: &PeerCore) {
         if core.server.options().modes.keeper_extensions {
-            self.blocks_keeper_writes = true;
+            self.features.may_lack_keeper_writes = true;
             core.server.set_keeper_support(KeeperSupport::Unknown);
             self.probe_keeper(core, Requester::KeeperProbe);
         }
@@ -27,13 +27,13 @@ impl LearnerRole {
     }
 
     pub(super) fn on_keeper_probe_response(&mut self, core: &PeerCore, is_supported: bool) {
-        self.blocks_keeper_writes = !is_supported;
+        self.features.may_lack_keeper_writes = !is_supported;
         if is_supported {
             return core
                 .server
                 .set_keeper_support(KeeperSupport::ReadsAndWrites);
         }
-        let or_master = (self.observer_master_id).map_or(String::new(), |master| {
+        let or_master = self.observer_master_id.map_or(String::new(), |master| {
             format!(" or the observer master (server {master})")
         });
         tracing::warn!(

@@ -24,15 +24,16 @@ impl PeerCore {
     pub(super) fn next_master(&mut self, state: ServerState, leader: ServerId) -> Option<ServerId> {
         let voters = self.config.view.verifier().voters().iter().copied();
         let followers: Vec<_> = voters.filter(|sid| *sid != leader).collect();
-        let (attempt, failures) = self.master_choices_and_failures;
+        let (attempt, failures) = (self.master_choices, self.master_failures);
         if state != ServerState::Observing
             || !self.uses_observer_masters()
             || failures >= followers.len()
         {
-            self.master_choices_and_failures.1 = 0;
+            self.master_failures = 0;
             return None;
         }
-        self.master_choices_and_failures = (attempt + 1, failures + 1);
+        self.master_choices += 1;
+        self.master_failures += 1;
         let offset = usize::from(self.config.my_id?.0.to_le_bytes()[0]);
         Some(followers[(offset + attempt) % followers.len()])
     }
@@ -104,10 +105,13 @@ impl LearnerRole {
         if op == OpCode::Sync.code() {
             self.syncs.push_back(Requester::Observer(link));
         } else if self.has_moved_from(session, Some(link)) {
-            let are_moves_recorded = self.leader_records_session_moves;
-            return (self.observers).on_write_dropped(link, session, are_moves_recorded);
+            let are_moves_recorded = self.features.records_session_moves;
+            return self
+                .observers
+                .on_write_dropped(link, session, are_moves_recorded);
         }
-        (self.zab).request(session, request.cxid, op, request.payload, &request.ids);
+        self.zab
+            .request(session, request.cxid, op, request.payload, &request.ids);
     }
 
     /// Returns true if the session last reconnected somewhere other than through `observer`, where
@@ -125,7 +129,7 @@ impl LearnerRole {
             .send
             .extend(send.map(|(link, out)| Envelope::Learner(link, out)));
         for read in self.observers.read.drain(..) {
-            core.read_txns(read, true);
+            core.read_txns(read, u64::MAX);
         }
         for (link, reason) in self.observers.close.drain(..) {
             tracing::info!("closing an observer's connection: {reason}");

@@ -27,7 +27,7 @@ impl LearnerRole {
     /// Forwards a local write or `sync` request to the leader. A write is dropped if its session
     /// has moved to one of this server's observers.
     pub(super) fn on_request(&mut self, request: Request) {
-        if self.blocks_keeper_writes && request.has_keeper_write() {
+        if self.features.may_lack_keeper_writes && request.has_keeper_write() {
             // The write was submitted under an earlier leader. Its connection has been closed, or
             // resends it once this leader has confirmed its support.
             return;
@@ -40,7 +40,7 @@ impl LearnerRole {
         } else if self.has_moved_from(session, None) {
             return;
         }
-        (self.zab).request(
+        self.zab.request(
             session,
             request.cxid,
             op.code(),
@@ -73,7 +73,7 @@ impl LearnerRole {
 
     /// Renews the leases of this server's clients.
     pub(in crate::peer) fn renew_leases(&mut self, core: &mut PeerCore) {
-        if self.leader_grants_leases == Some(true) {
+        if self.features.grants_leases == Some(true) {
             for entries in core.begin_renewal() {
                 self.send_renewal(core, None, &entries);
             }
@@ -86,7 +86,7 @@ impl LearnerRole {
         core: &mut PeerCore,
         session: SessionId,
     ) -> Result<(), UnsupportedByLeader> {
-        if self.leader_grants_leases.is_some() {
+        if self.features.grants_leases.is_some() {
             let entry = core.begin_end_request(session).ok_or(UnsupportedByLeader)?;
             self.send_renewal(core, None, &[entry]);
             // The response to this renewal proves that the leader has received the request.
@@ -168,7 +168,7 @@ impl LearnerRole {
                 .send_to(link, wire::revalidated(session, valid)),
             Some(Requester::KeeperProbe) => self.on_keeper_probe_response(core, valid),
             Some(Requester::Server) if session == LEASE_PROBE_SESSION_ID => {
-                self.leader_grants_leases = Some(valid);
+                self.features.grants_leases = Some(valid);
                 if valid {
                     core.server.set_zkd_epoch(self.zab.epoch());
                 }
@@ -182,8 +182,8 @@ impl LearnerRole {
                 }
             }
             Some(Requester::Server) => {
-                self.leader_records_session_moves =
-                    valid && self.leader_grants_leases == Some(true);
+                self.features.records_session_moves =
+                    valid && self.features.grants_leases == Some(true);
                 if self.syncs.front() != Some(&Requester::Server) {
                     core.finish_failover(self.zab.epoch(), valid);
                 }

@@ -22,7 +22,11 @@ impl LearnerRole {
         if !self.serving && !ready.up_to_date {
             // Transactions received during learner synchronization are committed only once a quorum
             // has them. Until then, only the configuration in NEWLEADER counts, as pending.
-            if (ready.write.iter()).any(|write| matches!(write, Write::CurrentEpoch(_))) {
+            if ready
+                .write
+                .iter()
+                .any(|write| matches!(write, Write::CurrentEpoch(_)))
+            {
                 let text = self.newleader_config_text();
                 core.set_next_view(text.and_then(|text| core.parse_view_if_newer(&text)));
             }

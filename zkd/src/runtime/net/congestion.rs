@@ -53,7 +53,9 @@ impl CongestionCheck {
 
 /// Returns how long after a write the next one should wait.
 fn hold_time(info: &libc::tcp_info) -> Duration {
-    let queue_delay = Duration::from_micros(info.tcpi_rtt.saturating_sub(info.tcpi_min_rtt).into());
+    // A longer route raises the round-trip time too, but only a queue makes it vary.
+    let rise_us = info.tcpi_rtt.saturating_sub(info.tcpi_min_rtt);
+    let queue_delay = Duration::from_micros(rise_us.min(info.tcpi_rttvar.saturating_mul(4)).into());
     // The round-trip time stays high for a while after the congestion has ended.
     if queue_delay < QUEUE_DELAY_MIN || info.tcpi_unacked == 0 {
         return Duration::ZERO;
@@ -85,13 +87,15 @@ mod tests {
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let mut info = tcp_info(socket.as_raw_fd()).unwrap();
         assert_eq!(hold_time(&info), Duration::ZERO);
-        for (shortest_ms, current_ms, unacked, hold_ms) in [
-            (1, 41, 1, 0),
-            (600, 640, 9, 0),
-            (1, 301, 0, 0),
-            (1, 301, 1, 150),
-            (1, 5000, 1, 200),
+        for (shortest_ms, current_ms, deviation_ms, unacked, hold_ms) in [
+            (1, 41, 80, 1, 0),
+            (600, 640, 80, 9, 0),
+            (1, 301, 80, 0, 0),
+            (1, 301, 80, 1, 150),
+            (1, 301, 20, 9, 0),
+            (1, 5000, 500, 1, 200),
         ] {
+            info.tcpi_rttvar = deviation_ms * 1000;
             (info.tcpi_min_rtt, info.tcpi_rtt) = (shortest_ms * 1000, current_ms * 1000);
             info.tcpi_unacked = unacked;
             assert_eq!(hold_time(&info), Duration::from_millis(hold_ms));

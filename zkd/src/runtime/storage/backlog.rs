@@ -31,7 +31,10 @@ impl DiskBacklog {
     pub(crate) fn accounted_bytes(&self, writes: &[Write]) -> usize {
         let weight = |write: &Write| match write {
             Write::Txn(proposal) => proposal.txn.len(),
-            Write::Snapshot(_) | Write::Truncate(_) | Write::CurrentEpoch(_) => self.bytes_max,
+            Write::Snapshot(_)
+            | Write::Truncate(_)
+            | Write::TruncateLog(_)
+            | Write::CurrentEpoch(_) => self.bytes_max,
             Write::AcceptedEpoch(_) => 0,
         };
         writes.iter().map(weight).sum()

@@ -92,7 +92,7 @@ pub(super) struct Client {
     pipeline_depth: usize,
     /// Before each request, the client ends its turn with probability 1 in this many.
     end_turn_one_in: u64,
-    timeout_ms: i32,
+    pub(super) timeout_ms: i32,
     session_state: SessionState,
     attached: bool,
     /// When the client last received data from its server, or started to connect.

@@ -211,3 +211,24 @@ fn a_fuzzy_snapshot_without_digests_records_only_its_last_zxid() {
         (None, Some(zxid(6)))
     );
 }
+
+#[test]
+fn a_log_truncation_survives_a_power_cut_and_reloads_only_if_the_log_lacks_the_tail() {
+    for (to, completion) in [(1, "wrote 2"), (2, "wrote 2"), (3, "reloaded 2 at 3")] {
+        let disk = FaultyDisk::with_unique_device_id();
+        let (mut worker, mut host) = (open(&disk).0, Recorder::default());
+        let epochs = [
+            Write::AcceptedEpoch(Epoch(1)),
+            Write::CurrentEpoch(Epoch(1)),
+        ];
+        let history = epochs.into_iter().chain((1..=3).map(txn)).collect();
+        for (id, writes) in [(1, history), (2, vec![Write::TruncateLog(zxid(to))])] {
+            worker.submit(writes, BatchId(id), &mut host).unwrap();
+        }
+        assert_eq!(host.calls.last().unwrap(), completion);
+        disk.simulate_power_loss(&mut crate::prng::Prng::new(to.into()));
+        let recovered = open(&disk).1;
+        assert_eq!(recovered.last_zxid, zxid(to));
+        assert!(recovered.untrusted.is_none());
+    }
+}

@@ -133,23 +133,28 @@ fn a_follower_that_does_not_read_is_fed_from_the_log_in_order() {
 
 #[test]
 fn leases_get_the_grace_only_while_every_voter_is_known_to_grant_it() {
-    for (voters, expected_ms) in [(3, 1_750), (4, 1)] {
+    use crate::zab::LeaseGrace::{Granted, NoEarlyElection, VoterAway};
+    for (voters, expected) in [(3, Granted(1_750)), (4, VoterAway)] {
         let mut leader = leader(voters);
-        leader.grace_ms = 1_750;
+        leader.grace = Granted(1_750);
         establish(&mut leader, &[2, 3]);
-        assert_eq!(leader.common_grace_ms(), 0, "no learner has leases yet");
+        assert_eq!(
+            leader.common_grace(),
+            NoEarlyElection,
+            "no learner has leases yet"
+        );
         for sid in [2_u8, 3] {
             let heartbeat = crate::zab::Heartbeat {
                 sent_at: NOW,
                 learner: ServerId(sid.into()),
-                grace_ms: 2_000,
+                grace: Granted(2_000),
                 is_disk_stalled: false,
                 is_lagging: false,
                 is_unreachable: false,
             };
             let _ = connect(&mut leader, u64::from(sid) + 10, heartbeat.encode());
         }
-        assert_eq!(leader.common_grace_ms(), expected_ms);
+        assert_eq!(leader.common_grace(), expected);
     }
 }
 

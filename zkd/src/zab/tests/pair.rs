@@ -46,8 +46,16 @@ impl Ensemble {
     }
 
     pub(super) fn join(&mut self, sid: i64, kind: LearnerKind, history: History) {
-        let link = LinkId(sid.unsigned_abs());
-        let learner = Learner::new(learner_config(sid, kind), history, BatchId(1), NOW);
+        self.connect(Learner::new(
+            learner_config(sid, kind),
+            history,
+            BatchId(1),
+            NOW,
+        ));
+    }
+
+    fn connect(&mut self, learner: Learner) {
+        let link = LinkId(learner.config.my_id.0.unsigned_abs());
         self.learners.insert(link, learner);
         self.leader.step(NOW, LeaderInput::Connected(link));
         self.learner(link, LearnerInput::Connected);
@@ -101,7 +109,8 @@ impl Ensemble {
             for wanted in ready.read {
                 let txns = self.txn_log.iter().filter(|txn| txn.zxid > wanted.after);
                 let txns = txns.filter(|txn| txn.zxid <= wanted.until).cloned();
-                let has_it = self.txn_log.iter().any(|txn| txn.zxid == wanted.after);
+                let has_it = wanted.after.counter() == 0
+                    || self.txn_log.iter().any(|txn| txn.zxid == wanted.after);
                 let read = has_it.then(|| txns.collect());
                 self.leader
                     .step(NOW, LeaderInput::TxnsRead(wanted.link, read));
@@ -507,4 +516,57 @@ fn sync_completes_between_the_surrounding_commits() {
         })
         .collect();
     assert_eq!(sent, [packet::COMMIT, packet::SYNC, packet::COMMIT]);
+}
+
+/// The old leader has applied 2 of its 5 transactions. A long absence needs the transaction log.
+#[test]
+fn an_unapplied_tail_is_truncated_across_epochs_and_an_applied_one_gets_a_snap() {
+    let old: Vec<Zxid> = (1..=5).map(|counter| z(1, counter)).collect();
+    for (kept, missed) in (2..=5).flat_map(|kept| [(kept, 0), (kept, 1), (kept, 600)]) {
+        let mut ensemble = Ensemble::new(history(1, 1, &old[..kept]));
+        ensemble.join(2, LearnerKind::Participant, history(1, 1, &old[..kept]));
+        let mut all = old[..kept].to_vec();
+        all.extend((0..missed).map(|_| ensemble.write()));
+        ensemble.txn_log = all.iter().copied().map(txn).collect();
+
+        let config = learner_config(3, LearnerKind::Participant);
+        let mut deposed = Learner::new(config, history(1, 1, &old), BatchId(1), NOW);
+        deposed.resume(crate::zab::UnappliedTail {
+            applied: old[1],
+            txns: old[2..].iter().copied().map(txn).collect(),
+        });
+        ensemble.connect(deposed);
+        assert_eq!(ensemble.committed[&LinkId(3)], all[2..], "{kept} {missed}");
+        let (after, tail, _) = ensemble.learners.remove(&LinkId(3)).unwrap().into_history();
+        assert_eq!((Some(&after.last_zxid), tail.len()), (all.last(), 0));
+
+        ensemble.join(4, LearnerKind::Observer, history(1, 1, &old));
+        assert_eq!(
+            ensemble.learners[&LinkId(4)].received_snapshot(),
+            kept < 5 && missed > 0
+        );
+    }
+}
+
+#[test]
+fn an_observer_lags_while_its_pings_are_unanswered() {
+    let mut ensemble = Ensemble::new(history(1, 1, &[]));
+    ensemble.leader.config.sync_limit = 1_000;
+    ensemble.join(2, LearnerKind::Participant, history(1, 1, &[]));
+    ensemble.join(4, LearnerKind::Observer, history(1, 1, &[]));
+    let mut leader = ensemble.leader;
+    let lagging = |leader: &Leader| {
+        leader
+            .learner_health()
+            .map(|it| it.is_lagging)
+            .collect::<Vec<_>>()
+    };
+    let pinged_at = leader.poll_timeout().unwrap();
+    for (delay_ms, is_lagging) in [(0, false), (1_999, false), (2_000, true)] {
+        leader.step(pinged_at + delay_ms, LeaderInput::Timeout);
+        assert_eq!(lagging(&leader), [false, is_lagging]);
+    }
+    let reply = wire::ping_reply(Zxid(leader.newest_ping.0), &[]);
+    leader.step(leader.now, LeaderInput::Packet(LinkId(4), reply));
+    assert_eq!(lagging(&leader), [false, false]);
 }

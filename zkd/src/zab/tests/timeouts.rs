@@ -260,7 +260,7 @@ fn a_follower_lags_once_a_proposal_stays_unacknowledged() {
         assert_eq!(first_closed(&mut leader, &[2, 3], ticks), None);
         let lagging: Vec<_> = leader
             .learner_health()
-            .map(|(.., is_lagging)| is_lagging)
+            .map(|learner| learner.is_lagging)
             .collect();
         assert_eq!(lagging, expected);
     }

@@ -88,7 +88,7 @@ fn show_packet(packet: &QuorumPacket) -> String {
 fn show_write(write: &Write) -> String {
     match write {
         Write::Txn(txn) => show(txn.zxid),
-        Write::Truncate(zxid) => format!("truncate to {}", show(*zxid)),
+        Write::Truncate(zxid) | Write::TruncateLog(zxid) => format!("truncate to {}", show(*zxid)),
         Write::Snapshot(zxid) => format!("snapshot {}", show(*zxid)),
         Write::AcceptedEpoch(epoch) => format!("acceptedEpoch {epoch}"),
         Write::CurrentEpoch(epoch) => format!("currentEpoch {epoch}"),

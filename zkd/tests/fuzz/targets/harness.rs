@@ -255,7 +255,7 @@ impl FuzzServer {
                 Write::AcceptedEpoch(epoch) => storage.set_accepted_epoch(epoch)?,
                 Write::CurrentEpoch(epoch) => storage.set_current_epoch(epoch)?,
                 Write::Snapshot(_) => drop(storage.write_snapshot(&self.zk.tree().read())?),
-                Write::Truncate(to) => {
+                Write::Truncate(to) | Write::TruncateLog(to) => {
                     return Ok(Input::Reloaded(batch_id, storage.truncate(to)?.into()));
                 }
             }

@@ -1,7 +1,7 @@
 //! Tests of the follower's heartbeat link: detection of a silent leader, and lease renewals.
 
 use super::*;
-use crate::zab::Heartbeat;
+use crate::zab::{Heartbeat, LeaseGrace};
 
 const LEADER_TIMEOUT_MS: u64 = 1000;
 const GRACE_MS: u32 = 1500;
@@ -28,7 +28,7 @@ impl Follower {
         let echo = Heartbeat {
             sent_at: Instant(self.now.instant.0.saturating_sub(round_trip_ms)),
             learner: ServerId(1),
-            grace_ms,
+            grace: LeaseGrace::from_wire(grace_ms),
             is_disk_stalled: false,
             is_lagging: false,
             is_unreachable: false,
@@ -53,7 +53,8 @@ fn leader_is_suspected_after_its_timeout_and_several_round_trips() {
             follower.wait(100);
             follower.echo(round_trip_ms, GRACE_MS);
         }
-        let ms = follower.wait_for(|done| !done.notifications.is_empty());
+        // The leader receives only the suspicions.
+        let ms = follower.wait_for(|done| done.notifications.iter().any(|(to, _)| to.0 == 3));
         assert!(extra_ms.contains(&(ms - LEADER_TIMEOUT_MS)), "{ms}");
     }
 }
@@ -145,4 +146,34 @@ fn lease_responses_apply_in_request_order_across_both_links() {
     assert!(!server.leases().is_leader_confirmed_since(Instant(0)));
     follower.receive(wire::lease(&[]));
     assert!(server.leases().is_leader_confirmed_since(first_sent));
+}
+
+/// A leader that receives nothing still sends PINGs, but cannot commit.
+#[test]
+fn commits_show_that_the_leader_is_alive_and_pings_do_not() {
+    for commits in [true, false] {
+        let (mut follower, _) = Follower::dialing();
+        follower.establish_heartbeats(GRACE_MS);
+        for counter in 1..=4 {
+            follower.wait(LEADER_TIMEOUT_MS / 2);
+            follower.receive(bare(packet::PING));
+            if commits {
+                let zxid = Zxid::new(EPOCH, counter);
+                let txn = crate::pipeline::session_move::session_move_txn(
+                    SessionId(9),
+                    ServerId(2),
+                    zxid,
+                    0,
+                );
+                follower.receive(QuorumPacket::with_payload(
+                    packet::PROPOSAL,
+                    zxid,
+                    txn.to_vec(),
+                ));
+                follower.receive(QuorumPacket::without_payload(packet::COMMIT, zxid));
+            }
+        }
+        follower.notify(2, ServerState::Looking, &text("0"));
+        assert_eq!(follower.server.is_serving(), commits);
+    }
 }

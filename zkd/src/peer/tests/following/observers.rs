@@ -130,7 +130,7 @@ fn master_reports_no_lease_grace_while_it_serves_an_apache_observer() {
         master.step(input);
         master.step(Input::LeaderConnected(master.heartbeat_link.unwrap()));
         let heartbeat = Heartbeat::decode(&master.wait(0).sent_on_heartbeat_link[0]).unwrap();
-        assert_eq!(heartbeat.grace_ms > 0, has_grace);
+        assert_eq!(heartbeat.grace.ms() > 0, has_grace);
     }
 }
 

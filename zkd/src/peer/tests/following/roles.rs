@@ -91,7 +91,8 @@ fn role_change_clears_only_the_problems_of_other_servers() {
     let server = Arc::clone(&follower.server);
     let problems = &server.metrics().problems;
     for sid in [1, 2] {
-        problems.set(Problem::DiskStalled, ServerId(sid), true);
+        let core = &mut follower.peer.core;
+        core.report(Problem::DiskStalled, ServerId(sid), true, None);
     }
     follower.close(follower.link);
     assert_eq!(problems.servers_with(Problem::DiskStalled), [ServerId(1)]);
