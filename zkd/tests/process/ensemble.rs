@@ -2,10 +2,14 @@
 
 use std::fs;
 
+use nix::sys::signal::Signal;
 use zkd::event::{PeerEvent, ServerState};
+use zkd::record::opcode::OpCode;
 
-use crate::client::Client;
-use crate::harness::{Address, CLIENT_PORT, ELECTION_PORT, Ensemble, Node, QUORUM_PORT};
+use crate::client::{Client, create_body};
+use crate::harness::{
+    Address, CLIENT_PORT, ELECTION_PORT, Ensemble, Node, QUORUM_PORT, until_uninterrupted,
+};
 
 #[test]
 fn every_member_accepts_writes_after_the_leader_is_killed() {
@@ -35,6 +39,29 @@ fn every_member_accepts_writes_after_the_leader_is_killed() {
     }
     for node in &mut ensemble.nodes {
         assert_eq!(node.stop(), Some(0));
+    }
+}
+
+#[test]
+fn a_paused_leader_is_replaced_and_its_client_writes_once_on_the_same_connection() {
+    for threads in [0, 3] {
+        until_uninterrupted(|| {
+            let mut ensemble = Ensemble::start(3, &format!("nio.numSelectorThreads={threads}"));
+            let leader = ensemble.leader();
+            let address = ensemble.nodes[leader].address.client();
+            let mut client = Client::connect_with(&address, 40_000).ok()?;
+            ensemble.nodes[leader].signal(Signal::SIGSTOP);
+            client
+                .send(OpCode::Create, &create_body("/once", b"", 0))
+                .ok()?;
+            let other = &mut ensemble.nodes[(leader + 1) % 3];
+            other.await_serving();
+            assert_eq!(other.connect().create("/meanwhile", b"").err, 0);
+            ensemble.nodes[leader].signal(Signal::SIGCONT);
+            assert_eq!(client.receive().ok()?.err, 0);
+            assert!(client.get("/meanwhile").is_some());
+            Some(())
+        });
     }
 }
 

@@ -23,9 +23,10 @@ use crate::client::Client;
 
 /// Timeout of every wait in these tests. Only a failing test reaches it.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeouts of an ensemble. The tests assume that a running leader stays the leader, and the
-/// default `leaderTimeoutMs` would replace one that the host stalls for 1.4 s.
-pub(crate) const ENSEMBLE_TIMEOUTS: &str = "initLimit=10\nsyncLimit=5\nleaderTimeoutMs=10000\n";
+/// Timeouts of an ensemble, as in ZooKeeper's sample configuration.
+pub(crate) const ENSEMBLE_TIMEOUTS: &str = "initLimit=10\nsyncLimit=5\n";
+/// Shortest stall of the host that explains an interrupted step.
+const STALL_MIN: Duration = Duration::from_millis(100);
 /// Client port of every server.
 pub(crate) const CLIENT_PORT: u16 = 2181;
 /// Quorum port of every server.
@@ -39,9 +40,43 @@ const FIRST_EXCLUSIVE_PORT: u16 = 23_000;
 /// Line that the harness writes to an event feed to stop the thread that reads it.
 const STOP_READING: &str = "stop reading";
 
-/// Repeats a step until it returns `Some`, for steps that a stall of the host can spoil, such as
-/// one with a short session. The simulator checks in virtual time that no session ends early.
+/// Runs a step that a stall of the host can spoil, such as one with a short session. If the step
+/// returns `None`, it is repeated after a measured stall, and otherwise the test fails.
 pub(crate) fn until_uninterrupted<T>(mut step: impl FnMut() -> Option<T>) -> T {
+    retry(|| {
+        let (stop, stopped) = channel();
+        let monitor = std::thread::spawn(move || longest_stall(&stopped));
+        let result = step();
+        drop(stop);
+        if result.is_none() {
+            let stall = monitor.join().unwrap();
+            assert!(
+                stall >= STALL_MIN,
+                "the step was interrupted, but the host stalled for only {stall:?}"
+            );
+            eprintln!("repeating a step after a host stall of {stall:?}");
+        }
+        result
+    })
+}
+
+/// Returns the longest time that a short sleep and an fsync take until the channel closes.
+fn longest_stall(stopped: &Receiver<()>) -> Duration {
+    let (mut longest, mut last) = (Duration::ZERO, Instant::now());
+    let mut file = tempfile::tempfile().unwrap();
+    loop {
+        let waited = stopped.recv_timeout(Duration::from_millis(10));
+        file.write_all(b"x").unwrap();
+        file.sync_data().unwrap();
+        longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed());
+        if waited != Err(RecvTimeoutError::Timeout) {
+            return longest;
+        }
+    }
+}
+
+/// Repeats a step until it returns `Some`, for steps that a correct server may reject for a while.
+pub(crate) fn retry<T>(mut step: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(result) = step() {

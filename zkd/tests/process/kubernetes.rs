@@ -12,7 +12,7 @@ use zkd::config::Membership;
 
 use self::api::Objects;
 use crate::client::Client;
-use crate::harness::{Ensemble, Node, WAIT_TIMEOUT, until_uninterrupted};
+use crate::harness::{Ensemble, Node, WAIT_TIMEOUT, retry};
 
 struct StatefulSet {
     nodes: Vec<Node>,
@@ -85,7 +85,7 @@ impl StatefulSet {
     /// Opens a session while an election may be about to start, which a readiness probe cannot
     /// show. A server without a leader rejects new connections.
     fn connect_during_failover(&mut self, id: usize) -> Client {
-        until_uninterrupted(|| {
+        retry(|| {
             self.await_ready(id..=id);
             Client::connect(&self.pod(id).address.client()).ok()
         })

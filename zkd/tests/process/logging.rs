@@ -10,11 +10,11 @@ use zkd::event::PeerEvent;
 use zkd::record::opcode::OpCode;
 
 use crate::client::create_body;
-use crate::harness::{Ensemble, Node, until_uninterrupted};
+use crate::harness::{Ensemble, Node, retry};
 
 #[test]
 fn normal_run_logs_few_lines_and_no_warnings() {
-    let log = until_uninterrupted(|| {
+    let log = retry(|| {
         // A busy disk must not add a warning about a slow fsync.
         let mut node =
             Node::standalone("autopurge.purgeInterval=24\nfsync.warningthresholdms=60000");
