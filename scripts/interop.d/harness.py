@@ -9,8 +9,9 @@ import shutil
 import sys
 import time
 import traceback
+import zlib
 
-from servers import end_all
+from servers import ZKD_KEYS, end_all, is_apache_38
 from wire import Raw
 
 # Where Apache 3.8.0 (Debian's) and 3.9.5 (which zkd follows) answer differently. A test names the
@@ -82,7 +83,7 @@ class Case:
         """The value this server must show for a behaviour that changed between versions."""
         explanation = DRIFT[name]
         server = decided_by or self.server
-        if server.kind == "zkd":
+        if server.kind == "zkd" or not (is_apache_38() or name == "client deleteContainer"):
             return new
         if explanation not in self.drifts:
             self.drifts.append(explanation)
@@ -90,7 +91,7 @@ class Case:
 
     def old_apache_follows(self):
         """Is there an Apache 3.8.0 that has to apply what a zkd leader proposes?"""
-        return self.leader().kind == "zkd" and any(s.kind == "apache" for s in self.ensemble.servers)
+        return is_apache_38() and self.leader().kind == "zkd" and any(s.kind == "apache" for s in self.ensemble.servers)
 
     def leader(self):
         return self.server if self.ensemble.standalone else self.ensemble.leader()
@@ -107,6 +108,10 @@ class Run:
     def run(self):
         tests = self.selected()
         for group in dict.fromkeys(t[0] for t in tests):
+            # With more than two CPUs, clients get their own threads. Half of the groups run that way on any host.
+            ZKD_KEYS.clear()
+            if zlib.crc32(group.encode()) % 2:
+                ZKD_KEYS["nio.numSelectorThreads"] = 3
             self.run_group(group, [t for t in tests if t[0] == group])
         kept = ""
         if self.failed or not tests:

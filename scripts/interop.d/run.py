@@ -117,7 +117,10 @@ def main():
             makers["quorum-auth"] = lambda run: None
             makers["kerberos-faults"] = lambda run: None
             makers["monitors"] = lambda run: None
+            makers |= {name: MIXED[name] for name in ("mixed-members", "mixed-modes", "mixed-keeper", "mixed-leadership")}
         if args.server == "all":
+            if not servers.is_apache_38():
+                test_tls_matrix.KINDS.append("apache")
             makers |= MIXED
     if args.group:
         if args.group not in makers:
@@ -132,6 +135,8 @@ def main():
             print(f"{group}/{name}")
         os.rmdir(directory)
         return 0
+    if not args.group:
+        print(f"Apache ZooKeeper {servers.apache_version()}; the TLS matrix runs against {' and '.join(test_tls_matrix.KINDS)}", flush=True)
     if args.jobs > 1 and not args.group:
         os.rmdir(directory)
         return run_groups(list(dict.fromkeys(test[0] for test in run.selected())), args.jobs, sys.argv[1:])

@@ -46,10 +46,24 @@ BASE = {
     "znode.container.checkIntervalMs": 500,
 }
 
+# Further defaults of the zkd servers in the group of tests that is running.
+ZKD_KEYS: dict[str, int] = {}
+
 # Apache never answers an `srvr` that arrives while it loads its database, so ask again soon.
 STARTUP_PROBE_S = 1
 
 _running = set()
+
+
+def apache_version() -> str:
+    """Returns the release of the Apache ZooKeeper servers, such as `3.9.6`."""
+    directory = os.path.dirname(SERVER_CLASSPATH.split(":")[0])
+    (jar,) = glob.glob(f"{directory}/zookeeper-[0-9]*.jar")
+    return os.path.basename(jar).removeprefix("zookeeper-").removesuffix(".jar")
+
+
+def is_apache_38() -> bool:
+    return apache_version().startswith("3.8.")
 
 
 def end_all():
@@ -131,6 +145,8 @@ class Server:
 
     def configure(self):
         keys = {k: v for k, v in {**BASE, **self.ensemble.keys}.items() if v is not None}
+        if self.kind == "zkd":
+            keys = ZKD_KEYS | keys
         self.properties = []
         if self.kind == "apache":
             self.properties = [f"-D{k}={keys.pop(k)}" for k in BARE_PROPERTIES & keys.keys()]

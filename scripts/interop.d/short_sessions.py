@@ -1,33 +1,56 @@
 """Sessions that are short enough for a test to wait for their end.
 
 A stall of the host can end such a session at any time, and the server is right to end it. A test
-therefore never relies on one short session staying alive: it repeats the step that needs it. The
-simulator checks in virtual time that no session ends early.
+therefore never relies on one short session staying alive: it repeats the step after a measured
+stall. The simulator checks in virtual time that no session ends early.
 """
 
-import contextlib
+import os
+import tempfile
+import threading
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from wire import NO_NODE, NODE_EXISTS, Closed, Raw, eventually
 
 SHORT_MS = 2000
+STALL_MIN_S = 0.2
 EPHEMERAL = 1
 SESSION_EXPIRED = -112
 Result = TypeVar("Result")
 
 
+def longest_stall_s(stop: threading.Event) -> float:
+    """Returns the longest time that a short sleep and an fsync have taken until `stop` is set."""
+    longest, last = 0.0, time.monotonic()
+    with tempfile.TemporaryFile(buffering=0) as file:
+        while not stop.is_set():
+            stop.wait(0.02)
+            file.write(b"x")
+            os.fdatasync(file)
+            now = time.monotonic()
+            longest, last = max(longest, now - last), now
+    return longest
+
+
 def until_uninterrupted(what: str, step: Callable[[], Result]) -> Result:
-    """Repeats `step` while it loses a connection. Any other failure ends the test."""
-    results: list[Result] = []
-
-    def attempt() -> bool:
-        with contextlib.suppress(Closed):
-            results.append(step())
-        return bool(results)
-
-    eventually(what, attempt, 90)
-    return results[0]
+    """Repeats `step` if it loses a connection while the host stalls. Any other failure ends the test."""
+    deadline = time.monotonic() + 90
+    with ThreadPoolExecutor(1) as pool:
+        while True:
+            stop = threading.Event()
+            stall_s = pool.submit(longest_stall_s, stop)
+            try:
+                return step()
+            except Closed:
+                stop.set()
+                if stall_s.result() < STALL_MIN_S or time.monotonic() > deadline:
+                    raise
+                print(f"  {what}: repeated after a host stall of {stall_s.result():.1f} s", flush=True)
+            finally:
+                stop.set()
 
 
 def ephemeral_owner(host: str, path: str, timeout_ms: int = SHORT_MS) -> Raw:
@@ -37,7 +60,10 @@ def ephemeral_owner(host: str, path: str, timeout_ms: int = SHORT_MS) -> Raw:
         client = Raw(host, timeout_ms=timeout_ms)
         error, _ = client.create(path, flags=EPHEMERAL)
         # The znode exists while the session of an interrupted attempt has not expired.
-        if error in (SESSION_EXPIRED, NODE_EXISTS):
+        if error == NODE_EXISTS:
+            eventually(f"{path} is deleted", lambda: client.exists(path) == NO_NODE)
+            error, _ = client.create(path, flags=EPHEMERAL)
+        if error == SESSION_EXPIRED:
             client.close()
             raise Closed(f"error {error}")
         assert error == 0, f"create {path} gave error {error}"

@@ -7,8 +7,6 @@ the page names its test in an HTML comment.
 
 import contextlib
 import functools
-import glob
-import os
 import pathlib
 import re
 import select
@@ -57,13 +55,6 @@ def groups(kinds):
     return makers
 
 
-@functools.cache
-def apache_is_38():
-    directory = os.path.dirname(servers.SERVER_CLASSPATH.split(":")[0])
-    (jar,) = glob.glob(f"{directory}/zookeeper-[0-9]*.jar")
-    return os.path.basename(jar).startswith("zookeeper-3.8.")
-
-
 class Side(Case):
     """One of the two runs of a test. `kind` is "zkd" or "apache"."""
 
@@ -73,7 +64,7 @@ class Side(Case):
 
     def expected(self, **by_server):
         """Selects `zkd`, `apache`, or `apache_38` where Apache 3.8 differs from 3.9."""
-        if self.kind == "apache" and "apache_38" in by_server and apache_is_38():
+        if self.kind == "apache" and "apache_38" in by_server and servers.is_apache_38():
             self.drifts[:] = ["Apache 3.8 differs from 3.9 here"]
             return by_server["apache_38"]
         return by_server[self.kind]

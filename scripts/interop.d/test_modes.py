@@ -123,7 +123,7 @@ def test_one_of_two_goes_on_with_leave(t):
 
 
 def masters(t, kinds):
-    with running(t, kinds, {"observerMasterPort": 2191}, observers=(4, 5)) as e:
+    with running(t, kinds, {"observerMasterPort": 2191, "maxSessionTimeout": 120000}, observers=(4, 5)) as e:
         load = Load(e, t.path, rest_s=0.002)
         try:
             for round in range(2):
@@ -132,7 +132,7 @@ def masters(t, kinds):
                 e[4].start().wait_mode("observer")
                 master = e[figure(e[4], "observer_master_id")]
                 same("its master", master.mode(), "follower")
-                c = Raw(e[4].host)
+                c = Raw(e[4].host, timeout_ms=120000)
                 c.made(f"/mine{round}", flags=1)
                 master.kill()
                 load.progress()

@@ -1,7 +1,7 @@
 """The certificate and key store matrix: which chains and stores a server accepts, in every role.
 
-The tests run against zkd. If APACHE names an unpacked Apache ZooKeeper release (3.9.6 or newer),
-they run against that as well. TLS_MATRIX_VERBOSE=1 prints every result.
+The tests run against zkd. With `--server all`, they also run against Apache ZooKeeper, which must
+be 3.9.6 or newer. TLS_MATRIX_VERBOSE=1 prints every result.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ from tls_cases import ACCEPT, REJECT, STRICTER, WEAK, ChainCase, Chains
 from tls_pki import CA, PASSWORD, Pki
 from wire import eventually
 
-KINDS = ["zkd"] + (["apache"] if os.environ.get("APACHE") else [])
+KINDS = ["zkd"]
 SECURE_PORT, ELECTION_PORT = 2281, 3888
 TLS12, TLS13 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 CONNECT_REQUEST = struct.pack(">iiqiqi16s?", 45, 0, 0, 10000, 0, 16, bytes(16), False)
