@@ -12,7 +12,8 @@ pub(crate) const FILE: &str = "availability.json";
 /// Titles of the figures, in the order of [`Availability::figure`].
 pub(crate) const FIGURE_TITLES: [&str; 4] = ["no writes", "expired", "disconnected", "lost writes"];
 
-/// Availability of an ensemble during one run. A server is healthy until a fault targets it.
+/// Availability of an ensemble during one run. A server is healthy until a fault targets it,
+/// other than a pause or partition that ends before the final heal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Availability {

@@ -6,7 +6,7 @@ use super::converge::Convergence;
 use super::executor::Executor;
 use crate::clock::ms;
 use crate::error::{Exit, LabError};
-use crate::event::{FaultDetails, LabEventKind};
+use crate::event::{FaultDetails, FaultKind, LabEventKind};
 use crate::id::NodeId;
 use crate::load::LoadHandle;
 use crate::load::canaries::{Canaries, CanaryResults, Disconnect};
@@ -49,11 +49,16 @@ pub(super) async fn measure(
     let start_us = executor.lab.start_us;
     let mut faulty_since_us = BTreeMap::new();
     executor.lab.events.with(|events| {
+// A server should keep its clients through a pause or partition that ends by itself.
+let is_transient = |fault: &FaultDetails| {
+let mut early = events.iter().filter(|event| convergence.begin_us.is_none_or(|heal_us| event.t_us < heal_us));
+matches!(fault.what, FaultKind::Pause | FaultKind::Partition) && early.any(|event| matches!(&event.kind, LabEventKind::FaultOff(off) if off.id == fault.id))
+};
         for event in events
             .iter()
             .filter(|event| event.t_us >= executor.begin_us)
         {
-            if let LabEventKind::FaultOn(fault) = &event.kind {
+            if let LabEventKind::FaultOn(fault) = &event.kind && !is_transient(fault) {
                 for node in targets(fault) {
                     faulty_since_us.entry(node).or_insert(start_us + event.t_us);
                 }
@@ -142,7 +147,6 @@ fn summarize(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::FaultKind;
     use crate::load::canaries::CanaryLog;
 
     const SECOND_US: u64 = 1_000_000;

@@ -21,9 +21,10 @@ macro_rules! shipped {
 }
 
 shipped! {
-    "all-disks-full" "bridge" "clean" "flapping-link" "full-disk" "half-proposed" "isolated-leader"
-    "leader-kill-loop" "members" "minority-pause" "one-way-leader" "partial-failure" "power-cut"
-    "ring" "rolling-restart" "swarm" "wan3" "whole-ensemble" "write-burst" "wrong-clocks"
+    "all-disks-full" "bridge" "clean" "deposed-leader" "flapping-link" "full-disk" "half-proposed"
+    "isolated-leader" "leader-kill-loop" "members" "minority-pause" "one-way-leader"
+    "partial-failure" "power-cut" "ring" "rolling-restart" "swarm" "transient-failure" "wan3"
+    "whole-ensemble" "write-burst" "wrong-clocks"
 }
 
 /// Returns the built-in scenario with this name.
