@@ -30,6 +30,8 @@ pub(super) struct BytesInFlight {
 pub(super) struct Network {
     prng: Prng,
     blocked: BTreeSet<(ServerId, ServerId)>,
+    /// The directions that transient cuts block, once for each cut. Cuts and partitions may overlap.
+    cut: Vec<(ServerId, ServerId)>,
     /// Maps each end of an open link to the other end.
     opposite_ends: BTreeMap<LinkEnd, LinkEnd>,
     pipes: BTreeMap<LinkEnd, BytesInFlight>,
@@ -52,6 +54,7 @@ impl Network {
         Self {
             prng,
             blocked: BTreeSet::new(),
+            cut: Vec::new(),
             opposite_ends: BTreeMap::new(),
             pipes: BTreeMap::new(),
             delay_us,
@@ -119,7 +122,7 @@ impl Network {
     }
 
     pub(super) fn reaches(&self, from: ServerId, to: ServerId) -> bool {
-        !self.blocked.contains(&(from, to))
+        !self.blocked.contains(&(from, to)) && !self.cut.contains(&(from, to))
     }
 
     /// Returns true if both servers reach each other, as a TCP connection requires.
@@ -131,14 +134,21 @@ impl Network {
         self.blocked.insert((from, to));
     }
 
-    /// Heals one direction, and returns the election message that it has held.
-    pub(super) fn unblock(&mut self, from: ServerId, to: ServerId) -> Option<Vec<u8>> {
-        self.blocked.remove(&(from, to));
-        self.held.remove(&(from, to))
+    pub(super) fn begin_cut(&mut self, a: ServerId, b: ServerId) {
+        self.cut.extend([(a, b), (b, a)]);
+    }
+
+    /// Ends one cut in one direction. Returns the held election message if that direction now works.
+    pub(super) fn end_cut(&mut self, from: ServerId, to: ServerId) -> Option<Vec<u8>> {
+        let index = self.cut.iter().position(|it| *it == (from, to))?;
+        self.cut.swap_remove(index);
+        self.reaches(from, to)
+            .then(|| self.held.remove(&(from, to)))?
     }
 
     /// Heals all partitions, and returns the links that did not survive them.
     pub(super) fn heal(&mut self) -> Vec<LinkEnd> {
+        self.cut.clear();
         let cut = std::mem::take(&mut self.blocked);
         let mut dead = Vec::new();
         for (from, to) in cut {

@@ -32,8 +32,8 @@ impl World {
         };
         let ids: Vec<_> = self.servers.iter().map(|server| server.id).collect();
         for &a in targets {
-            self.partition(&[a], true, true);
             for &b in ids.iter().filter(|&b| a < *b || !targets.contains(b)) {
+                self.network.begin_cut(a, b);
                 let delay_us = self.prng.below(duration_us.min(RETRANSMIT_MAX_US));
                 self.schedule(duration_us + delay_us, Event::ResumeLinks(a, b));
             }
@@ -42,9 +42,9 @@ impl World {
 
     /// Delivers what a cut has held back between two servers.
     pub(super) fn resume_links(&mut self, a: ServerId, b: ServerId) {
-        self.trace(format_args!("n{a} and n{b} reach each other again"));
+        self.trace(format_args!("a cut between n{a} and n{b} ends"));
         for (from, to) in [(a, b), (b, a)] {
-            if let Some(bytes) = self.network.unblock(from, to) {
+            if let Some(bytes) = self.network.end_cut(from, to) {
                 self.schedule_election_message(from, to, bytes);
             }
             for end in self.network.ends_of(from) {
