@@ -29,6 +29,7 @@ import test_sync  # noqa: E402,F401
 import test_twins  # noqa: E402,F401
 import test_startup  # noqa: E402,F401
 import test_directories  # noqa: E402,F401
+import test_operators  # noqa: E402,F401
 import test_history  # noqa: E402,F401
 import test_lab  # noqa: E402,F401
 import test_tls  # noqa: E402,F401
@@ -108,6 +109,7 @@ def main():
         if kind == "zkd":
             makers |= test_leases.GROUPS
             makers["startup"] = lambda run: None
+            makers["operators"] = lambda run: None
             makers["history"] = lambda run: None
             makers["lab"] = lambda run: None
             makers["wire"] = lambda run: None
