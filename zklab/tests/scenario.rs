@@ -262,7 +262,7 @@ fn plans_are_deterministic_and_builtin_scenarios_are_valid() {
 /// Both followers are down for 2 s, so the healthy leader must close its clients' connections.
 const LOST_QUORUM: &str = r#"
 name = "lost quorum"
-lab = { nodes = 3, leader = "n2", tick = "100ms", set = { maxSessionTimeout = 60000 } }
+lab = { nodes = 3, leader = "n2", tick = "100ms", set = { maxSessionTimeout = 60000, leaderGapMaxMs = 200 } }
 load = { clients = 1, rate = 50, via = "own", canaries = ["60s"], burst = { at = "0", node = "n2", count = 5, size = "10k" } }
 step = [{ at = "500ms", do = "kill {down}", restart_after = "2s" }]
 matrix.down = { one = "n1", both = "n1 n3" }

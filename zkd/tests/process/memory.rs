@@ -14,7 +14,7 @@ use zkd::record::proto::SetDataRequest;
 
 use crate::admin::{enable_admin, exchange};
 use crate::client::Client;
-use crate::harness::{Ensemble, Node, WAIT_TIMEOUT, until_uninterrupted};
+use crate::harness::{Ensemble, Node, WAIT_TIMEOUT, retry};
 
 const MIB: usize = 1 << 20;
 const SOFT_LIMIT: usize = 72 * MIB;
@@ -114,7 +114,7 @@ fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
     overwrite(leader, count);
     lagging.signal(Signal::SIGCONT);
     // A handshake waits behind the follower's backlog, and can time out there.
-    until_uninterrupted(|| Client::connect(&lagging.address.client()).ok());
+    retry(|| Client::connect(&lagging.address.client()).ok());
     assert_caught_up(lagging, leader, "stalled follower");
 
     log_without_quorum(leader, [lagging, other]);
