@@ -37,10 +37,20 @@ pub(crate) struct ClientWrites {
 }
 
 impl ClientWrites {
-    /// Collects the changes after `since`, when the tree had the digest `digest_then`, if known.
-    pub(crate) fn collect(tree: &DataTree, since: Zxid, digest_then: Option<i64>) -> Self {
+    /// Returns the tree's digest, combined with the ACL versions of the znodes that it leaves out.
+    pub(crate) fn fingerprint(tree: &DataTree) -> i64 {
+        let nodes = ["/zookeeper/config", "/zookeeper/quota"].map(|path| tree.node(path));
+        let versions = nodes
+            .into_iter()
+            .flatten()
+            .map(|node| node.stat().aversion.into());
+        versions.fold(tree.digest(), i64::wrapping_add)
+    }
+
+    /// Collects the changes after `since`, when the tree had the [`Self::fingerprint`] `then`.
+    pub(crate) fn collect(tree: &DataTree, since: Zxid, then: Option<i64>) -> Self {
         // A change of an ACL leaves no zxid.
-        let may_have_new_acls = digest_then != Some(tree.digest());
+        let may_have_new_acls = then != Some(Self::fingerprint(tree));
         let mut znodes = Vec::new();
         for (path, node) in tree.znodes() {
             let stat = node.stat();

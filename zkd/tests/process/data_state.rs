@@ -152,6 +152,22 @@ fn standalone_sessions_do_not_outvote_client_writes() {
 }
 
 #[test]
+fn a_standalone_acl_change_outside_the_digest_is_kept() {
+    let cli = |node: &Node, line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_zkd"));
+        command.args(["cli", "-server", &format!("{}:2181", node.address.host)]);
+        String::from_utf8(command.args(line.split(' ')).output().unwrap().stdout).unwrap()
+    };
+    let mut nodes = used_ensemble("/before").0.nodes;
+    run_standalone(&mut nodes[0], |node| {
+        drop(cli(node, "setAcl /zookeeper/quota ip:127.0.0.0/8:cdrwa"))
+    });
+    zkd(&nodes[1], "data discard", 0);
+    start(&mut nodes[..2]);
+    assert!(cli(&nodes[0], "getAcl /zookeeper/quota").contains("127.0.0.0/8"));
+}
+
+#[test]
 fn an_unused_quorum_yields_to_standalone_data() {
     let mut nodes = Ensemble::new(3, "").nodes;
     run_standalone(&mut nodes[0], |node| create(node, "/alone"));

@@ -94,13 +94,13 @@ impl Database {
             last.0 < *zxid || Zxid(*zxid).epoch() < last.epoch() && last.epoch() <= stored_epoch
         });
         if !config.is_distributed() && (last.epoch() > Epoch(0) || stored_epoch > Epoch(0)) {
-            since.get_or_insert((last.0, self.recovered.tree.digest()));
+            since.get_or_insert((last.0, ClientWrites::fingerprint(&self.recovered.tree)));
         } else if config.is_distributed()
             && last > Zxid::ZERO
             && self.recovered.current_epoch == Epoch(0)
             && last.epoch() == Epoch(0)
         {
-            *since = Some((0, DataTree::new().digest()));
+            *since = Some((0, ClientWrites::fingerprint(&DataTree::new())));
         }
     }
 
@@ -120,7 +120,8 @@ impl Database {
         }
         let since = Zxid(standalone.map_or(0, |it| it.0));
         let writes = ClientWrites::collect(tree, since, standalone.map(|it| it.1));
-        if is_intact && writes.is_empty() {
+        let is_unchanged = standalone.is_some_and(|it| it.1 == ClientWrites::fingerprint(tree));
+        if is_intact && writes.is_empty() && (is_unused || is_unchanged) {
             let notes = std::mem::take(&mut self.recovered.notes);
             self.recovered.tree = DataTree::new();
             self.recovered = if is_unused {
