@@ -230,13 +230,7 @@ impl Leading {
             return u64::MAX;
         }
         let size = core.server.tree().read().approximate_data_size();
-        match diff_bytes_max(size.unsigned_abs(), core.config.load.diff_size_factor) {
-            // A SNAP would disconnect the learner's clients, however small the tree is.
-            max @ 1.. if self.zab.has_unapplied_tail(link) => {
-                max.max(core.limits.link_window as u64)
-            }
-            max => max,
-        }
+        diff_bytes_max(size.unsigned_abs(), core.config.load.diff_size_factor)
     }
 
     /// Delivers the oldest prepared transaction, which Zab has just committed.
@@ -310,7 +304,9 @@ impl Leading {
         }
         let planned = zab.step_down_reason();
         core.health.has_failed_to_lead = !serving && core.record_failed_attempt();
-        let resumable = (!self.has_timed_out).then(|| zab.epoch());
+        // Without leases, nothing would disconnect a client before its session expires elsewhere.
+        let can_hold = planned.is_some() || core.server.options().modes.session_leases;
+        let resumable = (can_hold && !self.has_timed_out).then(|| zab.epoch());
         core.leave_role(ServerState::Leading, serving, resumable, reason);
         let applied = zab.last_applied();
         let (history, uncommitted, next_batch) = zab.into_history();

@@ -82,14 +82,6 @@ impl Leader {
             && !(self.rule).is_quorum(|sid| feed(sid).is_some_and(|it| !it.is_reading))
     }
 
-    /// Returns true if the learner comes straight from an earlier role, and so may hold client
-    /// connections.
-    pub(crate) fn has_unapplied_tail(&self, id: LinkId) -> bool {
-        self.links
-            .get(&id)
-            .is_some_and(|link| link.applied_zxid.is_some())
-    }
-
     /// Returns true if the learner has been sent its DIFF, TRUNC or SNAP.
     pub(crate) fn is_feeding(&self, id: LinkId) -> bool {
         self.links.get(&id).is_some_and(|link| link.feed.is_some())
