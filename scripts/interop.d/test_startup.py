@@ -105,6 +105,8 @@ def test_damaged_log(t):
         with open(log, "rb") as f:
             whole = f.read()
         end = len(whole.rstrip(b"\0"))
+        folder = os.path.dirname(log)
+        earlier = os.listdir(folder)
 
         # half a record at the end: cut off, said, served on
         with open(log, "wb") as f:
@@ -112,6 +114,11 @@ def test_damaged_log(t):
         ensemble.start()
         compare("after a torn tail", dump(server.host), tree)
         server.kill()
+
+        # The snapshot that the restart took would make the log unnecessary.
+        for name in os.listdir(folder):
+            if name.startswith("snapshot.") and name not in earlier:
+                os.remove(os.path.join(folder, name))
 
         # a flipped bit in the middle: nothing is lost in silence
         at = whole.index(b"data of node 20")
