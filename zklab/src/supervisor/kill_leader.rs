@@ -186,6 +186,7 @@ async fn kill_once(
         .await;
     // The clients' acknowledgements can arrive before the last lines of the event feeds.
     let converged = await_convergence(ensemble, &survivors, new_epoch, deadline).await;
+    let converged_us = converged.as_ref().ok().copied();
     let events = ensemble.journal.after(seq);
     let new_leader = waterfall::leader_of_epoch(new_epoch, &events)
         .or_else(|| waterfall::last_leader(&events).map(|(node, _)| node))
@@ -214,10 +215,7 @@ async fn kill_once(
         ms: phases,
         ms_from,
         feed_ms,
-        converged_ms: converged
-            .as_ref()
-            .ok()
-            .map(|at_us| ms(at_us.saturating_sub(killed_us))),
+        converged_ms: converged_us.map(|at_us| ms(at_us.saturating_sub(killed_us))),
         not_converged: converged.err().unwrap_or_default(),
         rounds,
         votes,
