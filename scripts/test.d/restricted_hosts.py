@@ -24,6 +24,8 @@ ROOT = Path(__file__).resolve().parents[2]
 # Not 65534, which is also the uid of a process whose uid map is missing.
 USER = 4242
 PRIVATE_HOST = ["unshare", "--net", "--mount"]
+# The lab has measured a stall of the host that explains a missed limit.
+EXIT_INCONCLUSIVE = 4
 
 SYS_UNSHARE = {"x86_64": 272, "aarch64": 97}[os.uname().machine]
 CLONE_NEWUSER = 0x10000000
@@ -69,11 +71,12 @@ def readme_commands(home: Path) -> list[str]:
     commands: list[str] = re.findall(r"^\$ (zklab .*)", text, re.MULTILINE)
     (name,) = set(re.findall(r"\S+\.toml", " ".join(commands)))
     (scenario,) = re.findall(r"```toml\n(.*?)```", text, re.DOTALL)
+    (home / name).parent.mkdir(exist_ok=True)
     (home / name).write_text(scenario)
     return commands
 
 
-def run(command: str, home: Path, lab: str | None) -> str:
+def run(command: str, home: Path, lab: str | None, retries: int = 2) -> str:
     """Runs a command as an ordinary user, and returns its output. Exits if it fails."""
     user = USER if os.geteuid() == 0 else None
     done = subprocess.run(
@@ -89,6 +92,8 @@ def run(command: str, home: Path, lab: str | None) -> str:
         stderr=subprocess.STDOUT,
     )
     print(f"$ {command}\n{done.stdout}", flush=True)
+    if done.returncode == EXIT_INCONCLUSIVE and retries:
+        return run(command, home, lab, retries - 1)
     if done.returncode != 0:
         sys.exit(f"`{command}` failed with exit code {done.returncode}")
     return done.stdout
