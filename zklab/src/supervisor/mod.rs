@@ -33,6 +33,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::SigSet;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -96,6 +97,7 @@ pub fn run() -> Result<(), LabError> {
     // This process outlives the shell, so it must not keep the shell's lock files and pipes open.
     close_inherited();
     crate::rlimit::raise_open_files();
+    grow_descriptor_table();
     let context = || "cannot start the supervisor".to_owned();
     // The launcher may have blocked signals. The servers would inherit that mask and never receive
     // SIGTERM.
@@ -136,6 +138,13 @@ fn acquire_privileges() -> Result<(), LabError> {
             Ok(())
         }
     }
+}
+
+/// Grows the file descriptor table while the process has one thread. With several, the kernel
+/// blocks for an RCU grace period, about 10 ms, each time that the table doubles.
+fn grow_descriptor_table() {
+    // If this fails, the table grows on demand.
+    let _ = fcntl(std::io::stdin(), FcntlArg::F_DUPFD_CLOEXEC(1023)).and_then(nix::unistd::close);
 }
 
 fn close_inherited() {
