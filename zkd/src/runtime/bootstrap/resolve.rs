@@ -1,4 +1,4 @@
-//! Carries out the operator's decision about the data of a stopped server (`zkd data`).
+//! Applies the operator's decision about the data of a stopped server (`zkd data`).
 //!
 //! Invariant: what would be lost is reported before anything changes, and no file is deleted.
 

@@ -1,7 +1,7 @@
 //! Chooses the addresses that the processes of a proxied lab really bind and connect to.
 //!
 //! Each endpoint has a UDP port on 127.0.0.1, which its processes find in `ZKLAB_PROXY_PORT`.
-//! Before a process binds or connects to a node's address, it sends 7 bytes there: `b` or `c`, the
+//! Before a process binds or connects to a lab address, it sends 7 bytes there: `b` or `c`, the
 //! port and the IPv4 address, in network byte order. The response has the same form. Translating a
 //! response again does not change it, because zkd and the preloaded library may both do so.
 //!
