@@ -40,6 +40,7 @@ const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no_relay
     \n  zklab test -- pytest -q\
     \n  zklab test --sweep -- pytest -q tests/test_lock.py\
     \n  zklab test --scenario isolated-leader -- ./gradlew test\
+    \n  zklab test --app web=./serve --ready ./ping --verify ./check -- ./workload\
     \n  zklab test --calm -- sh -c 'echo $ZK_HOSTS'"
 )]
 pub struct TestArgs {
@@ -63,7 +64,8 @@ pub struct TestArgs {
     #[arg(conflicts_with_all = ["scenario", "chaos", "calm"])]
     #[arg(hide_short_help = true)]
     pub every: Duration,
-    /// Stop the command after this time and count it as failed
+    /// Stop the command after this time and count it as failed. Also limits --ready and --verify
+    /// (default for those: 5m)
     #[arg(long, value_parser = zkd::time::parse_wait, value_name = "DURATION")]
     pub timeout: Option<Duration>,
     /// Server to run: zkd, apache, mixed, or a path
@@ -90,6 +92,8 @@ pub struct TestArgs {
     #[arg(long, conflicts_with = "no_relay")]
     pub(crate) strict: bool,
     #[command(flatten)]
+    pub(crate) service: ServiceArgs,
+    #[command(flatten)]
     pub(crate) sweep: SweepArgs,
     #[command(flatten)]
     pub(crate) lab: TestLabArgs,
@@ -97,6 +101,29 @@ pub struct TestArgs {
     #[arg(required = true, trailing_var_arg = true)]
     #[arg(value_name = "COMMAND", help_heading = None)]
     pub command: Vec<OsString>,
+}
+
+/// The options of `zklab test` for a long-running service.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Service options")]
+pub(crate) struct ServiceArgs {
+    /// Repeat this shell command until it succeeds, before and after the faults
+    #[arg(long, value_name = "COMMAND", conflicts_with = "per_request")]
+    pub(crate) ready: Option<String>,
+    /// Run this shell command once, after the faults have been healed
+    #[arg(long, value_name = "COMMAND", conflicts_with = "per_request")]
+    pub(crate) verify: Option<String>,
+    /// Run the scenario's steps once, and then stop the command with SIGTERM
+    #[arg(long, requires = "scenario")]
+    #[arg(conflicts_with_all = ["per_request", "chaos", "calm", "faults", "every"])]
+    pub(crate) once: bool,
+}
+
+impl ServiceArgs {
+    /// Returns true if a service is under test, and the command is only its workload.
+    pub(crate) fn has_checks(&self) -> bool {
+        self.ready.is_some() || self.verify.is_some()
+    }
 }
 
 /// The options of `zklab test` for faults at single requests.
@@ -170,7 +197,6 @@ pub(crate) struct TestLabArgs {
     pub(crate) jvm: Vec<String>,
     /// Also run this application in the lab (repeatable)
     #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
-    #[arg(hide_short_help = true)]
     pub(crate) app: Vec<AppRequest>,
     /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
     #[arg(long, value_name = "DIR")]

@@ -109,11 +109,12 @@ fn run_once(
     case: &Case,
     options: &TestOptions,
 ) -> Result<Verdict, LabError> {
-    report::print_start_with(&context.out, case, options.rotation.as_ref());
+    report::print_start_with(&context.out, case, options);
     let record = run_with(case, Some(options));
     target_lab::delete_workload_znodes(case);
     let mut record = record?;
-    let summary = ApplicationSummary::read(&case.folder, !args.calm);
+    let mut summary = ApplicationSummary::read(&case.folder, !args.calm);
+    summary.is_service = args.service.has_checks();
     if args.strict {
         apply_strict(&mut record, &summary);
         RunDir::create(&case.folder)?.write_json("run.json", &record)?;

@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -116,5 +117,64 @@ impl TraceReader {
             self.line.clear();
         }
         Ok(())
+    }
+}
+
+/// Reader of a trace that continues across its rotations.
+#[derive(Debug)]
+pub(crate) struct TraceFollower {
+    path: PathBuf,
+    reader: TraceReader,
+}
+
+impl TraceFollower {
+    /// Starts at the first record of the current file.
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self {
+            path: path.to_owned(),
+            reader: TraceReader::new(File::open(path)?),
+        })
+    }
+
+    /// Calls `each` for every complete record that has not been read yet.
+    pub(crate) fn read_available(&mut self, mut each: impl FnMut(TraceRecord)) -> io::Result<()> {
+        let inode = |file: &File| file.metadata().map(|file| file.ino()).ok();
+        // Open the files first: once a file has a successor, it no longer grows.
+        let current = File::open(&self.path).ok();
+        let previous = File::open(rotated_file_path(&self.path)).ok();
+        self.reader.read_available(&mut each)?;
+        let Some(current) = current.filter(|file| inode(file) != inode(self.reader.file())) else {
+            return Ok(());
+        };
+        for file in previous.into_iter().chain([current]) {
+            if inode(&file) != inode(self.reader.file()) {
+                self.reader = TraceReader::new(file);
+                self.reader.read_available(&mut each)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::NodeId;
+    use crate::relay::TraceKind;
+
+    #[test]
+    fn follower_reads_each_record_once_across_rotations() {
+        let dir = tempfile::tempdir().unwrap();
+        let writer = TraceWriter::start(&dir.path().join("trace.ndjson")).unwrap();
+        let (mut follower, mut seen) = (TraceFollower::open(&writer.path).unwrap(), Vec::new());
+        for batch in [0..1, 1..2, 2..4, 4..4] {
+            for conn in batch {
+                writer.push(TraceRecord::new(TraceKind::Open, conn, "a", NodeId(1)));
+                writer.flush();
+                lock(&writer.file).1 = ROTATE_BYTES;
+            }
+            follower.read_available(|one| seen.push(one.conn)).unwrap();
+        }
+        assert_eq!(seen, [0, 1, 2, 3]);
     }
 }

@@ -137,11 +137,12 @@ async fn run_on_lab(
     let info: LabInfo = lab.call(Request::Info).await?;
     let faults = ArmedFaults::arm(lab, &info, &request.injections).await?;
     let scratch = ScratchDir::create(&request.scratch)?;
-    let programs = ProgramRunner::new(&info, &request.scratch);
+    let mut programs = ProgramRunner::new(&info, &request.scratch);
+    scratch.pass_to_programs(&mut programs);
     let _watchdog = programs.start_watchdog()?;
     let mut recorder = OutputRecorder::new(lab.start_us);
     let start_us = now_us();
-    let mut child = spawn(&template.command, &programs, &scratch, &mut recorder)?;
+    let mut child = spawn(&template.command, &programs, &mut recorder)?;
     let ended = tokio::select! {
         ended = wait_or_stop_command(&mut child, &mut request, &faults.extra_time) => Ok(ended),
         error = faults.run() => Err(error),
@@ -185,10 +186,9 @@ async fn run_on_lab(
 fn spawn(
     command: &UserCommand,
     programs: &ProgramRunner,
-    scratch: &ScratchDir,
     recorder: &mut OutputRecorder,
 ) -> Result<Child, LabError> {
-    let mut process: Command = command.build_command(programs, scratch);
+    let mut process: Command = command.build_command(programs);
     let pipes = recorder
         .new_recorded_pipe(None)
         .and_then(|pipe| Ok((pipe.try_clone()?, pipe)));

@@ -1,18 +1,18 @@
 //! Counts what the applications experienced: disconnections, lost messages and expired sessions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::sessions::{completes_handshake, histories, is_expiry};
+use super::sessions::{completes_handshake, is_expiry};
 use super::{count_noun, is_application_request, op};
 use crate::event::{FaultKind, LabEvent, LabEventKind};
-use crate::relay::{TraceKind, TraceRecord};
+use crate::relay::{HexSessionId, TraceKind, TraceRecord};
 
 /// Time after the end of a fault in which a server may still close connections because of it, in
 /// microseconds.
@@ -56,7 +56,7 @@ impl FaultPeriods {
 }
 
 /// What the applications experienced in one or more runs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExperiencedFaultCounts {
     pub(crate) sessions: usize,
     pub(crate) requests: usize,
@@ -72,54 +72,9 @@ pub(crate) struct ExperiencedFaultCounts {
 impl ExperiencedFaultCounts {
     /// Counts the events of a trace.
     pub(crate) fn of(trace: &[TraceRecord], faults: &FaultPeriods) -> Self {
-        let sessions = histories(trace);
-        // A session that expires without a connection may belong to a process that has exited,
-        // unless a fault has kept its client away.
-        let expired = sessions.iter().filter(|one| {
-            let last_close = one
-                .records
-                .iter()
-                .rfind(|record| record.kind == TraceKind::Close);
-            let is_kept_away = last_close.is_some_and(|record| record.rule.is_some());
-            (one.records.iter())
-                .any(|record| is_expiry(record) && (record.conn != 0 || is_kept_away))
-        });
-        let mut total = Self {
-            sessions: sessions.len(),
-            expired_sessions: expired.count(),
-            ..Self::default()
-        };
-        // The xids of the requests in flight on each established connection.
-        let mut pending: HashMap<u64, Vec<Option<i32>>> = HashMap::new();
-        let mut tagged = HashSet::new();
-        for record in trace {
-            tagged.extend(record.rule.as_ref().map(|_| record.conn));
-            if completes_handshake(record) {
-                pending.insert(record.conn, Vec::new());
-            } else if op(record) == "closeSession" && !record.dropped {
-                pending.remove(&record.conn);
-            } else if is_application_request(record) {
-                total.requests += 1;
-                total.lost_requests += usize::from(record.dropped);
-                if let Some(xids) = pending.get_mut(&record.conn).filter(|_| !record.dropped) {
-                    xids.push(record.xid);
-                }
-            } else if record.kind == TraceKind::Response && !record.dropped {
-                if let Some(xids) = pending.get_mut(&record.conn)
-                    && let Some(at) = xids.iter().position(|xid| *xid == record.xid)
-                {
-                    xids.remove(at);
-                }
-            } else if record.kind == TraceKind::Close
-                && let Some(xids) = pending.remove(&record.conn)
-                && record.by.as_deref() != Some("client")
-                && (tagged.contains(&record.conn) || faults.contains(record.t_us))
-            {
-                total.disconnections += 1;
-                total.lost_responses += xids.len();
-            }
-        }
-        total
+        let mut counter = ExperienceCounter::default();
+        trace.iter().for_each(|record| counter.observe(record));
+        counter.finish(faults)
     }
 
     /// Adds the counts of another run.
@@ -135,6 +90,89 @@ impl ExperiencedFaultCounts {
     /// Returns true if any fault reached an application.
     pub(crate) fn has_fault(&self) -> bool {
         self.disconnections + self.lost_requests + self.lost_responses + self.expired_sessions > 0
+    }
+}
+
+/// Builder of [`ExperiencedFaultCounts`] from a stream of records.
+#[derive(Debug, Default)]
+pub(super) struct ExperienceCounter {
+    counts: ExperiencedFaultCounts,
+    sessions: HashMap<HexSessionId, SessionState>,
+    connections: HashMap<u64, ConnectionState>,
+    /// Time and number of pending requests of each close that counts only during a fault.
+    server_closes: Vec<(u64, usize)>,
+}
+
+#[derive(Debug, Default)]
+struct SessionState {
+    is_kept_away: bool,
+    has_expired: bool,
+}
+
+/// State of a connection. The default is that of one that is older than the trace.
+#[derive(Debug, Default)]
+struct ConnectionState {
+    lacks_session: bool,
+    is_hit: bool,
+    pending_xids: Vec<Option<i32>>,
+}
+
+impl ExperienceCounter {
+    pub(super) fn observe(&mut self, record: &TraceRecord) {
+        if let Some(id) = record.session.filter(|id| id.0 != 0) {
+            let session = self.sessions.entry(id).or_default();
+            if record.kind == TraceKind::Close {
+                session.is_kept_away = record.rule.is_some();
+            }
+            // A session that expires without a connection may belong to a process that has exited,
+            // unless a fault has kept its client away.
+            session.has_expired |= is_expiry(record) && (record.conn != 0 || session.is_kept_away);
+        }
+        let connection = self.connections.entry(record.conn).or_default();
+        let xids = &mut connection.pending_xids;
+        connection.is_hit |= record.rule.is_some();
+        if record.kind == TraceKind::Open || completes_handshake(record) {
+            connection.lacks_session = !completes_handshake(record);
+        } else if op(record) == "closeSession" && !record.dropped {
+            connection.lacks_session = true;
+        } else if is_application_request(record) {
+            self.counts.requests += 1;
+            self.counts.lost_requests += usize::from(record.dropped);
+            xids.extend((!record.dropped).then_some(record.xid));
+        } else if record.kind == TraceKind::Response && !record.dropped {
+            if let Some(at) = xids.iter().position(|xid| *xid == record.xid) {
+                xids.remove(at);
+            }
+        } else if record.kind == TraceKind::Close
+            && let Some(closed) = self.connections.remove(&record.conn)
+            && !closed.lacks_session
+            && record.session.is_some()
+            && record.by.as_deref() != Some("client")
+        {
+            if closed.is_hit {
+                self.counts.disconnections += 1;
+                self.counts.lost_responses += closed.pending_xids.len();
+            } else {
+                self.server_closes
+                    .push((record.t_us, closed.pending_xids.len()));
+            }
+        }
+    }
+
+    pub(super) fn finish(mut self, faults: &FaultPeriods) -> ExperiencedFaultCounts {
+        for (_, pending) in self
+            .server_closes
+            .iter()
+            .filter(|one| faults.contains(one.0))
+        {
+            self.counts.disconnections += 1;
+            self.counts.lost_responses += pending;
+        }
+        ExperiencedFaultCounts {
+            sessions: self.sessions.len(),
+            expired_sessions: self.sessions.values().filter(|one| one.has_expired).count(),
+            ..self.counts
+        }
     }
 }
 

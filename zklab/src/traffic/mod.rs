@@ -8,6 +8,7 @@ pub(crate) mod experience;
 pub(crate) mod incidents;
 pub(crate) mod pattern;
 pub(crate) mod sessions;
+pub(crate) mod summary;
 #[cfg(test)]
 pub(crate) mod test_trace;
 pub(crate) mod warnings;

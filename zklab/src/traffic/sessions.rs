@@ -80,7 +80,11 @@ impl Ephemerals {
             return;
         };
         if is_expiry(record) || op(record) == "closeSession" {
-            self.owned.remove(&session);
+            for path in self.owned.remove(&session).unwrap_or_default().keys() {
+                if self.owners.get(path) == Some(&session) {
+                    self.owners.remove(path);
+                }
+            }
         }
         for write in applied_writes(record) {
             if is_ephemeral(write.mode) {
@@ -95,6 +99,12 @@ impl Ephemerals {
                 owned.remove(write.path);
             }
         }
+    }
+
+    /// Returns true if the znode exists, and this record created it.
+    pub(crate) fn is_from(&self, record: &TraceRecord, path: &str) -> bool {
+        let znode = record.session.and_then(|id| self.owned.get(&id)?.get(path));
+        znode.is_some_and(|(created_us, _)| *created_us == record.t_us)
     }
 
     /// Returns the creation time of a session's oldest ephemeral znode.

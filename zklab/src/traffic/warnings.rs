@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::sessions::{Ephemerals, SessionHistory, completes_handshake, histories, is_expiry};
 use super::{
@@ -21,7 +21,7 @@ const LOOP_ATTEMPTS: usize = 50;
 const LOOP_WINDOW_US: u64 = 500_000;
 
 /// The pattern that a warning reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum WarningKind {
     DuplicateWrite,
@@ -31,7 +31,7 @@ pub(crate) enum WarningKind {
 }
 
 /// A suspicious pattern in the traffic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TrafficWarning {
     pub(crate) kind: WarningKind,
     /// Pattern of the affected path, or the application's name for a reconnect loop.

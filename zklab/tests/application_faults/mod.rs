@@ -1,6 +1,8 @@
 //! Tests the faults that `zklab test` aims at an application, by default and in a sweep. The
 //! applications are shell scripts that call `zkd cli`.
 
+mod services;
+
 use std::path::Path;
 
 use serde_json::Value;

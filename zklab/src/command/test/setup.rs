@@ -12,6 +12,7 @@ use crate::fault::amount::{AmountDistribution, Unit};
 use crate::fault::client::ClientRequest;
 use crate::node::ServerKind;
 use crate::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
+use crate::scenario::runner::service::ServiceChecks;
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::spec::chaos::ChaosSpec;
 use crate::scenario::spec::discover;
@@ -43,6 +44,12 @@ pub(super) fn options(
     let versions = versions.map(|(node, server)| Ok((*node, ServerKind::find(Some(server))?)));
     Ok(TestOptions {
         rotation: rotation(context, args, existing)?,
+        service: ServiceChecks {
+            ready: args.service.ready.clone(),
+            verify: args.service.verify.clone(),
+            timeout: args.timeout,
+        },
+        is_single_round: args.service.once,
         server_by_node: versions.collect::<Result<_, LabError>>()?,
         data,
         host_base_port: lab.publish,
@@ -118,7 +125,8 @@ fn start_relay(context: &Context, lab: &ExistingLab) -> bool {
 /// Returns the scenario that defines the lab and, unless there is a rotation, the faults.
 pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, LabError> {
     let mut scenario = if let Some(file) = &args.scenario {
-        discover::scenario(file)?
+        let apps = Vec::from_iter(args.lab.app.iter().map(|app| app.name.clone()));
+        discover::scenario_with_apps(file, &apps)?
     } else if let Some(kinds) = &args.chaos {
         let chaos = ChaosSpec {
             nodes: NODES,
@@ -139,7 +147,12 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
         scenario.lab.nodes = AmountDistribution::fixed(u64::from(nodes));
     }
     apply_lab_options(&mut scenario, &args.lab)?;
-    let mut expect = Some(&mut scenario.expect);
+    let lab = &mut scenario.lab;
+    // In a namespace, the service's ports would be out of the test's reach.
+    if args.service.has_checks() && !lab.own.apps.is_empty() && lab.net == "auto" {
+        "proxy".clone_into(&mut lab.net);
+    }
+    let mut expect = Some(&mut scenario.expect).filter(|_| !args.service.once);
     while let Some(one) = expect {
         // These expectations count events in one round, and the number of rounds is unknown.
         (one.epoch_bumps, one.sessions_lost, one.ops_min) = (None, None, None);

@@ -154,7 +154,7 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
     ));
 }
 
-fn printable(line: &str) -> String {
+pub(super) fn printable(line: &str) -> String {
     let printable = line.chars().map(|c| if c.is_control() { ' ' } else { c });
     printable.take(LINE_MAX).collect()
 }

@@ -6,14 +6,17 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::relay::{OTHER_CLIENTS_APP_NAME, TraceRecord};
+use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
 use crate::report::{Printer, format_ms};
-use crate::scenario::runner::application_faults::{FaultRotation, count_lost_responses};
+use crate::scenario::runner::application_faults::count_lost_responses;
+use crate::scenario::runner::service::VERIFICATION;
+use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::{Case, RunRecord, Verdict};
-use crate::traffic::experience::{ExperiencedFaultCounts, FaultPeriods, run_limitation_notices};
-use crate::traffic::warnings::{self, TrafficWarning};
-use crate::traffic::{self, count_noun, incidents};
+use crate::traffic::count_noun;
+use crate::traffic::experience::ExperiencedFaultCounts;
+use crate::traffic::summary::TrafficSummary;
+use crate::traffic::warnings::TrafficWarning;
 
 /// An election that produced a leader.
 struct WonElection {
@@ -35,31 +38,23 @@ pub(crate) struct ApplicationSummary {
     last_fault: Option<String>,
     /// Whether the run was meant to have faults.
     expects_faults: bool,
+    /// Whether the command is only the workload of a service.
+    pub(crate) is_service: bool,
 }
 
 impl ApplicationSummary {
     /// Analyzes the trace in a run directory.
     pub(crate) fn read(dir: &Path, expects_faults: bool) -> Self {
-        let recorded = traffic::read_run_dir(dir);
-        let trace = recorded.as_deref().unwrap_or_default();
-        let faults = FaultPeriods::read(dir);
-        let mut by_app = BTreeMap::from([(OTHER_CLIENTS_APP_NAME, Vec::<TraceRecord>::new())]);
-        for record in trace {
-            by_app.entry(&record.app).or_default().push(record.clone());
-        }
-        let by_app = by_app
-            .into_iter()
-            .map(|(app, own)| (app.to_owned(), ExperiencedFaultCounts::of(&own, &faults)));
+        let traffic = TrafficSummary::read(dir);
+        let experience = traffic.as_ref().map(TrafficSummary::total);
+        let traffic = traffic.unwrap_or_default();
         Self {
-            experience: recorded
-                .as_ref()
-                .map(|_| ExperiencedFaultCounts::of(trace, &faults)),
-            by_app: by_app.collect(),
-            warnings: warnings::detect(trace),
-            notices: run_limitation_notices(trace),
-            last_fault: incidents::incidents_of(trace)
-                .pop()
-                .map(|incident| incident.text),
+            experience,
+            by_app: traffic.by_app,
+            warnings: traffic.warnings,
+            notices: traffic.notices,
+            last_fault: traffic.last_fault,
+            is_service: false,
             expects_faults,
         }
     }
@@ -75,14 +70,20 @@ impl ApplicationSummary {
                 "unknown whether a fault reached the application: {reason}"
             ));
         };
-        let (app, own) = self.by_app.iter().find(|(_, own)| !own.has_fault())?;
-        let (subject, sessions) = match app.as_str() {
+        let missed = self.by_app.iter().find(|(app, own)| {
+            let is_workload =
+                *app == OTHER_CLIENTS_APP_NAME && (self.is_service || own.sessions == 0);
+            !own.has_fault() && !is_workload
+        });
+        let (subject, sessions) = match missed.map(|(app, own)| (app.as_str(), own.sessions)) {
             _ if !total.has_fault() => ("the application".to_owned(), total.sessions),
-            OTHER_CLIENTS_APP_NAME => ("the command".to_owned(), own.sessions),
-            app => (format!("the application {app}"), own.sessions),
+            Some((OTHER_CLIENTS_APP_NAME, sessions)) => ("the command".to_owned(), sessions),
+            Some((app, sessions)) => (format!("the application {app}"), sessions),
+            None => return None,
         };
         let advice = match sessions {
             0 => "it opened no session on the servers in ZK_HOSTS",
+            _ if self.is_service => "let the workload run longer",
             _ => "let it run longer, or use --sweep",
         };
         Some(format!(
@@ -98,26 +99,30 @@ pub(super) fn experience_line(experience: &ExperiencedFaultCounts) -> String {
 
 /// Prints the lab, seed and faults before the user's command starts.
 pub fn print_start(out: &Printer, case: &Case) {
-    print_start_with(out, case, None);
+    print_start_with(out, case, &TestOptions::default());
 }
 
 /// Like [`print_start`], for a case whose faults may come from a rotation.
-pub(crate) fn print_start_with(out: &Printer, case: &Case, rotation: Option<&FaultRotation>) {
+pub(crate) fn print_start_with(out: &Printer, case: &Case, options: &TestOptions) {
     let plan = &case.plan;
     let lab = match &case.on {
         Some(existing) => format!("lab {}", existing.name),
         None => count_noun(plan.total_nodes().into(), "server"),
     };
-    let faults = match (rotation, plan.steps.as_slice()) {
+    let faults = match (&options.rotation, plan.steps.as_slice()) {
         (Some(rotation), _) => {
             let names: Vec<&str> = rotation.faults.iter().map(|fault| fault.name()).collect();
             format!("repeating: {}", names.join(", "))
         }
         (None, []) => "no faults".to_owned(),
+        (None, _) if options.is_single_round => format!("once: the faults of {:?}", plan.name),
         (None, [one]) => format!("repeating: {}", one.text()),
         (None, _) => format!("repeating: the faults of {:?}", plan.name),
     };
     out.stderr_line(&format!("{lab}, seed {}; {faults}", plan.seed));
+    if let Some(ready) = &options.service.ready {
+        out.stderr_line(&format!("the faults start when `{ready}` succeeds"));
+    }
 }
 
 /// Prints the result after the user's command has exited and the lab has stopped.
@@ -146,6 +151,7 @@ pub(crate) fn print_result_with(
         "exit": record.exit,
         "message": record.message,
         "command": command,
+        "programs": record.programs,
         "faults": record.faults,
         "elections": won.iter().map(|won| json!({"leader": won.leader, "epoch": won.epoch, "ms": won.ms})).collect::<Vec<_>>(),
         "experience": summary.experience,
@@ -202,8 +208,12 @@ fn mark(out: &Printer, is_good: bool) -> String {
 
 /// Prints the result of the user's command, and of the other programs that failed.
 fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummary) {
-    let shown = record.programs.iter();
-    for ran in shown.filter(|ran| ran.step.is_empty() || !ran.ok) {
+    let (command, others): (Vec<_>, Vec<_>) =
+        record.programs.iter().partition(|ran| ran.step.is_empty());
+    let others = others
+        .into_iter()
+        .filter(|ran| ran.step == VERIFICATION || !ran.ok);
+    for ran in command.into_iter().chain(others) {
         let name = if ran.step.is_empty() {
             "your command"
         } else {
@@ -211,6 +221,9 @@ fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
         };
         let text = format!("{} after {}", ran.end, format_ms(ran.ms));
         out.stderr_line(&format!("{} {name}: {text}", mark(out, ran.ok)));
+        for line in &ran.tail {
+            out.stderr_line(&format!("     | {}", super::sweep::printable(line)));
+        }
     }
     if record.verdict != Verdict::Failed {
         return;
@@ -221,7 +234,7 @@ fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
             "{} the traffic: {warnings} with --strict",
             mark(out, false)
         ));
-    } else if let Some(fault) = &summary.last_fault {
+    } else if let Some(fault) = summary.last_fault.as_ref().filter(|_| !summary.is_service) {
         out.stderr_line(&format!(
             "     last fault: {fault}; --sweep tries one fault at a time"
         ));
@@ -303,19 +316,43 @@ mod tests {
 
     #[test]
     fn command_is_judged_separately_from_applications() {
-        let mut trace = traffic::test_trace::TestTrace::default();
-        trace.connect(1).push_lost_response(1, "delete /a");
+        let mut trace = crate::traffic::test_trace::TestTrace::default();
+        trace
+            .connect(1)
+            .push_lost_response(1, "delete /a")
+            .connect(2);
         let dir = tempfile::tempdir().unwrap();
-        let mut reason = |app: &str| {
+        let mut reason = |hit: &str, missed: &str, is_service| {
             let mut text = String::new();
             for record in &mut trace.records {
+                let app = if record.session.is_some_and(|id| id.0 == 2) {
+                    missed
+                } else {
+                    hit
+                };
                 app.clone_into(&mut record.app);
                 text += &(serde_json::to_string(record).unwrap() + "\n");
             }
             std::fs::write(dir.path().join(crate::relay::TRACE_FILE), text).unwrap();
-            ApplicationSummary::read(dir.path(), true).untested_reason()
+            ApplicationSummary {
+                is_service,
+                ..ApplicationSummary::read(dir.path(), true)
+            }
+            .untested_reason()
         };
-        assert_eq!(reason(OTHER_CLIENTS_APP_NAME), None);
-        assert!(reason("web").unwrap().contains("reached the command"));
+        let command = OTHER_CLIENTS_APP_NAME;
+        assert_eq!(reason(command, command, false), None);
+        assert_eq!(reason("web", "web", false), None);
+        assert_eq!(reason("web", command, true), None);
+        assert!(
+            reason("web", command, false)
+                .unwrap()
+                .contains("reached the command")
+        );
+        assert!(
+            reason(command, "web", true)
+                .unwrap()
+                .contains("application web")
+        );
     }
 }

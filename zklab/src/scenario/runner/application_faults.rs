@@ -5,9 +5,7 @@
 //! the first session, so that a short test meets them too.
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +16,12 @@ use zkd::prng::Prng;
 
 use super::executor::Executor;
 use super::lab::Lab;
+use super::placement;
 use crate::error::LabError;
 use crate::event::{LabEvent, LabEventKind};
 use crate::fault::client::ClientRequest;
 use crate::fault::registry::{self, StepOptions};
-use crate::relay::trace::TraceReader;
+use crate::relay::trace::TraceFollower;
 use crate::relay::{
     ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, TraceKind, TraceRecord,
 };
@@ -244,8 +243,7 @@ pub(super) struct FaultInjector {
     /// Names of the applications, including the command's.
     apps: Vec<String>,
     prng: Prng,
-    trace_path: PathBuf,
-    trace: Option<TraceReader>,
+    trace: Option<TraceFollower>,
     /// Whether an application has opened a session.
     has_connected: bool,
     is_first_expiry_due: bool,
@@ -259,27 +257,20 @@ pub(super) struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// Creates an injector that follows the trace file from its current end, and arms its rules.
+    /// Creates an injector that follows the trace file, and arms its rules.
     pub(super) async fn start(
         executor: &Arc<Executor>,
         rotation: &FaultRotation,
         mut apps: Vec<String>,
         trace: &Path,
     ) -> Self {
-        let trace_path = trace.to_owned();
-        let mut trace = File::open(trace).ok().map(TraceReader::new);
-        if let Some(trace) = &mut trace {
-            // Skip the traffic of an existing lab from before this run.
-            let _ = trace.read_available(drop);
-        }
         apps.push(OTHER_CLIENTS_APP_NAME.to_owned());
         let mut injector = Self {
             prng: Prng::new(executor.plan.seed.0),
             executor: Arc::clone(executor),
             rotation: rotation.clone(),
             apps,
-            trace_path,
-            trace,
+            trace: TraceFollower::open(trace).ok(),
             has_connected: false,
             is_first_expiry_due: rotation.faults.contains(&ApplicationFault::Expire),
             pending_expiries: Vec::new(),
@@ -288,8 +279,30 @@ impl FaultInjector {
             ephemerals: Ephemerals::default(),
             armed_rule_ids: HashMap::new(),
         };
+        injector.find_existing_sessions().await;
         injector.arm_drop_response_rules().await;
         injector
+    }
+
+    /// Finds the sessions from before this run. The trace shows their state, but may no longer have
+    /// their handshakes.
+    async fn find_existing_sessions(&mut self) {
+        self.read_trace();
+        if let Some(listed) = placement::application_sessions(&self.executor.lab).await {
+            self.sessions
+                .retain(|id, _| listed.iter().any(|one| one.id == *id));
+            for session in listed.iter().filter(|one| one.server.is_some()) {
+                let has_state = !session.ephemerals.is_empty();
+                self.sessions.entry(session.id).or_insert(LiveSession {
+                    since_us: 0,
+                    timeout: Duration::from_millis(session.timeout_ms.unwrap_or(0)),
+                    has_watched: has_state,
+                    stateful_since_us: has_state.then_some(0),
+                    orphan: None,
+                });
+            }
+        }
+        self.has_connected = !self.sessions.is_empty();
     }
 
     /// Injects faults until the executor is stopped, and then removes the rules that did not fire.
@@ -365,16 +378,12 @@ impl FaultInjector {
     }
 
     fn read_trace(&mut self) {
-        let inode = |file: &File| file.metadata().map(|file| file.ino()).ok();
-        let current = File::open(&self.trace_path).ok();
         let Some(mut reader) = self.trace.take() else {
             return;
         };
         // An unreadable trace shows no sessions, and the result then reports that.
         let _ = reader.read_available(|record| self.observe(&record));
-        // The relay starts a new file when the old one is full.
-        let rotated = current.filter(|file| inode(file) != inode(reader.file()));
-        self.trace = Some(rotated.map_or(reader, TraceReader::new));
+        self.trace = Some(reader);
     }
 
     /// Returns the time on the system clock to which the times in the trace are relative.
@@ -447,6 +456,7 @@ impl FaultInjector {
                     .await
             }
             ApplicationFault::KillLeader => {
+                placement::move_clients_to_leader(&self.executor).await;
                 self.kill_and_await_recovery(fault, "kill leader", LEADER_RESTART_MS)
                     .await
             }

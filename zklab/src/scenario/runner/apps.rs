@@ -52,7 +52,7 @@ pub(super) fn save_logs_and_record_crashes(
 }
 
 /// Returns how an application first crashed, and for how many microseconds it had run.
-fn first_crash(name: &str, events: &[LabEvent]) -> Option<(ExitReason, u64)> {
+pub(super) fn first_crash(name: &str, events: &[LabEvent]) -> Option<(ExitReason, u64)> {
     let mut started_us = 0;
     events.iter().find_map(|event| match &event.kind {
         LabEventKind::AppStarted { app, .. } if app == name => {

@@ -15,6 +15,7 @@ use super::existing_lab::{ScopedRequest, heal_request};
 use super::host_monitor::{HostMonitor, RunQueueTimes};
 use super::lab::Lab;
 use super::message;
+use super::placement::{is_aimed_at_leader, move_clients_to_leader};
 use super::program::{self, ProgramRunner};
 use crate::ensemble::status::Status;
 use crate::error::{Exit, LabError};
@@ -47,6 +48,8 @@ pub(crate) struct Executor {
     pub(crate) programs: ProgramRunner,
     /// When the steps started, in microseconds on the event timeline.
     pub(crate) begin_us: u64,
+    /// Whether clients are moved to the leader before its faults.
+    pub(super) moves_clients: bool,
     /// Set to true to stop execution. No step starts after that.
     stop: watch::Sender<bool>,
     /// The highest node id that a step may name.
@@ -95,6 +98,7 @@ impl Executor {
             plan,
             load,
             programs,
+            moves_clients: false,
             stop: watch::Sender::default(),
             records: Mutex::default(),
         }
@@ -141,6 +145,9 @@ impl Executor {
     }
 
     async fn run_round(self: &Arc<Self>, steps: Vec<PlannedStep>) {
+        if self.moves_clients && steps.iter().any(is_aimed_at_leader) {
+            move_clients_to_leader(self).await;
+        }
         let last_start = steps.iter().filter_map(|step| step.at_us).max();
         let channel = |step: &PlannedStep| (step.id.clone(), watch::Sender::default());
         let round = Arc::new(Round {
@@ -264,6 +271,10 @@ impl Executor {
                 let at = done.wait_for(Option::is_some).await.ok().and_then(|at| *at);
                 let at = at.ok_or_else(unknown)?;
                 self.sleep_until(at + later).await;
+                let may_be_delayed = step.at_us.is_none() && step.when.is_none();
+                if self.moves_clients && may_be_delayed && is_aimed_at_leader(step) {
+                    move_clients_to_leader(self).await;
+                }
             }
             Some(StepTrigger::Event(kind, later)) => {
                 let at = self.first_event(round, kind).await?;

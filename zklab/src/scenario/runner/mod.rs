@@ -14,8 +14,10 @@ mod initial_leader;
 pub(crate) mod kubernetes;
 pub(crate) mod lab;
 pub(crate) mod message;
+mod placement;
 pub mod program;
 mod relay;
+pub(crate) mod service;
 pub(crate) mod test_options;
 pub(crate) mod user_command;
 mod violation_trace;
@@ -30,7 +32,6 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::application_faults::FaultRotation;
 use self::converge::Convergence;
 use self::executor::Executor;
 use self::existing_lab::ExistingLab;
@@ -38,7 +39,7 @@ use self::host_monitor::{HostMonitor, HostReading, describe_host};
 use self::lab::Lab;
 use self::program::ProgramRunner;
 use self::test_options::TestOptions;
-use self::user_command::{UserCommand, shell_join};
+use self::user_command::{ScratchDir, UserCommand, shell_join};
 use super::artifacts::record::{
     CheckResult, EXISTING_LAB_SKIP_REASON, LoadRecord, RunRecord, Verdict,
 };
@@ -58,6 +59,8 @@ use crate::net::NetKind;
 use crate::node::ServerKind;
 use crate::supervisor::lab_dir::DataLocation;
 use crate::supervisor::protocol::{FailureMode, Fault, LabInfo, Request, UpRequest};
+use crate::traffic::experience::FaultPeriods;
+use crate::traffic::summary::SUMMARY_FILE;
 
 /// Startup timeout for zkd servers, generous enough for a busy host.
 const ZKD_STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -227,12 +230,14 @@ pub(crate) fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<Run
     let mark = meter.start_interval();
     let start_us = now_us();
     let mut record = initial_record(case, start_us);
+    let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
+    let mut request = up_request(case, start_us);
+    scratch.pass_to_apps(&mut request);
     let lab = match (&case.on, options) {
         (Some(guest), _) => Lab::attach(guest),
-        (None, Some(options)) => Lab::up(options.apply(up_request(case, start_us))),
-        (None, None) => Lab::up(up_request(case, start_us)),
+        (None, Some(options)) => Lab::up(options.apply(request)),
+        (None, None) => Lab::up(request),
     };
-    let rotation = options.and_then(|options| options.rotation.as_ref());
     match lab {
         Ok(lab) => {
             record.lab_start_us = lab.start_us;
@@ -240,7 +245,8 @@ pub(crate) fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<Run
             record.net = lab.net.to_string();
             runtime.block_on(run_on_lab(
                 case,
-                rotation,
+                &options.cloned().unwrap_or_default(),
+                &scratch,
                 lab,
                 &run_dir,
                 &mut record,
@@ -368,7 +374,8 @@ fn record_host_load(record: &mut RunRecord, host: HostReading) {
 /// Executes the plan on a started lab, checks and saves the results, and stops the lab.
 async fn run_on_lab(
     case: &Case,
-    rotation: Option<&FaultRotation>,
+    options: &TestOptions,
+    scratch: &ScratchDir,
     lab: Lab,
     run_dir: &RunDir,
     record: &mut RunRecord,
@@ -380,7 +387,8 @@ async fn run_on_lab(
     let oom_kills = resource_exhaustion::oom_kill_count();
     let info: LabInfo = lab.call(Request::Info).await?;
     relay::allow_pausing_programs(&lab, &info).await?;
-    let execution = match execute(case, rotation, lab, &info, run_dir).await {
+    let monitor = relay::TrafficMonitor::start(&lab, &info);
+    let execution = match execute(case, options, scratch, lab, &info, run_dir).await {
         Ok(played) => played,
         Err((stage, failure)) => {
             tear_down(stage).await?;
@@ -390,6 +398,7 @@ async fn run_on_lab(
     let mut reading = host();
     let stage = &execution.executor;
     relay::collect_relay_results(stage, &info, run_dir).await?;
+    let traffic = monitor.and_then(relay::TrafficMonitor::finish);
     // Steps may have added or removed nodes.
     let current = server_versions(&stage.lab).await;
     let nodes = if current.is_empty() {
@@ -403,7 +412,7 @@ async fn run_on_lab(
     // Copy the events now, because the teardown that follows is not part of the run.
     let mut events: Vec<LabEvent> = stage.lab.events.with(<[LabEvent]>::to_vec);
     merge_host_stalls(&stage.lab, &mut reading, &mut events);
-    if rotation.is_some() {
+    if options.rotation.is_some() {
         application_faults::remove_rule_events(&mut events);
     }
     let log_check = if case.plan.check.logs && !execution.is_interrupted {
@@ -416,11 +425,15 @@ async fn run_on_lab(
     evaluate::evaluate(
         case, run_dir, record, &execution, log_check, &events, machine,
     );
-    if rotation.is_some() {
+    if options.rotation.is_some() {
         record.faults += application_faults::count_lost_responses(&record.story);
     }
     record_host_load(record, reading);
     save_records(stage, run_dir, &events)?;
+    if let Some(traffic) = traffic {
+        let summary = traffic.finish(&FaultPeriods::read(run_dir.path()));
+        run_dir.write_json(SUMMARY_FILE, &summary)?;
+    }
     if owns_lab {
         violation_trace::save_txn_trace(stage, run_dir, &record.checks, &events).await?;
     }
@@ -536,7 +549,8 @@ async fn server_versions(lab: &Lab) -> BTreeMap<NodeId, String> {
 /// Fails if the user's command cannot be started.
 async fn execute(
     case: &Case,
-    rotation: Option<&FaultRotation>,
+    options: &TestOptions,
+    scratch: &ScratchDir,
     lab: Lab,
     info: &LabInfo,
     run_dir: &RunDir,
@@ -547,8 +561,11 @@ async fn execute(
     wait_for_setup(&handle, load.as_ref()).await;
     wait_for_first_writes(&handle, load.as_ref()).await;
     let canaries = availability::start_canaries(&case.plan, info, &handle).await;
-    let programs = ProgramRunner::new(info, run_dir.path());
-    let stage = Arc::new(Executor::new(lab, case.plan.clone(), handle, programs));
+    let mut programs = ProgramRunner::new(info, run_dir.path());
+    scratch.pass_to_programs(&mut programs);
+    let mut stage = Executor::new(lab, case.plan.clone(), handle, programs);
+    stage.moves_clients = case.subject.is_some() && info.relay.is_some();
+    let stage = Arc::new(stage);
     stage.record_failed_key("lab.leader", elected);
     let sampler = tokio::spawn(Arc::clone(&stage).sample_periodically());
     let outcome = match &case.subject {
@@ -556,7 +573,7 @@ async fn execute(
             stage.run_plan().await;
             Ok(None)
         }
-        Some(subject) => user_command::run_with_faults(&stage, subject, rotation, info, run_dir)
+        Some(subject) => user_command::run_with_faults(&stage, subject, options, info, run_dir)
             .await
             .map(Some),
     };
@@ -579,6 +596,10 @@ async fn execute(
         stage.load.stop();
         let measured = availability::measure(&stage, canaries, &convergence, run_dir).await;
         stage.record_failed_key("load.canaries", measured);
+        // Otherwise the service never became ready.
+        if matches!(&outcome, Ok(Some(ran)) if ran.result.step.is_empty()) {
+            options.service.verify(&stage).await;
+        }
         stop_load_and_compare_trees(case, &stage, load, convergence).await
     };
     sampler.abort();

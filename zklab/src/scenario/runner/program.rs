@@ -98,6 +98,11 @@ impl ProgramRunner {
         }
     }
 
+    /// Sets a further variable for all programs.
+    pub(super) fn set_variable(&mut self, name: &'static str, value: String) {
+        self.variables.push((name, value));
+    }
+
     /// Runs the command of an `exec` step in a shell. Its output goes to a file in the run
     /// directory.
     pub(crate) async fn run_step(&self, id: &str, text: &str, within: Duration) -> ProgramResult {

@@ -1,6 +1,9 @@
 //! Connects a case to the client relay: enables it, routes the workload and saves the traffic.
 
 use std::net::SocketAddr;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -9,10 +12,16 @@ use super::executor::Executor;
 use super::lab::Lab;
 use crate::error::{ErrorContext, LabError};
 use crate::fault::client::{ClientRequest, RulesReport};
+use crate::relay::trace::TraceFollower;
 use crate::relay::{ClientFault, TRACE_FILE, WORKLOAD_APP_NAME, read_trace};
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::plan::Plan;
 use crate::supervisor::protocol::{Fault, LabInfo, Request};
+use crate::traffic::is_from_application;
+use crate::traffic::summary::TrafficAnalyzer;
+
+/// Interval at which the [`TrafficMonitor`] reads the trace.
+const MONITOR_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the client faults of the plan's steps.
 fn client_faults(plan: &Plan) -> impl Iterator<Item = ClientFault> {
@@ -91,4 +100,42 @@ pub(super) async fn collect_relay_results(
         record.t_us -= offset_us;
     }
     run_dir.write_ndjson(TRACE_FILE, &records)
+}
+
+/// Thread that analyzes the applications' traffic before the relay discards it.
+pub(super) struct TrafficMonitor {
+    /// Dropping this sender stops the thread.
+    stop: mpsc::Sender<()>,
+    thread: JoinHandle<Option<TrafficAnalyzer>>,
+}
+
+impl TrafficMonitor {
+    /// Starts the thread, unless the lab has no trace.
+    pub(super) fn start(lab: &Lab, info: &LabInfo) -> Option<Self> {
+        let mut trace = TraceFollower::open(&info.relay.as_ref()?.trace).ok()?;
+        let offset_us = lab.start_us.saturating_sub(info.start_us);
+        let (stop, stopped) = mpsc::channel();
+        let thread = std::thread::spawn(move || {
+            let (mut analyzer, mut is_running) = (TrafficAnalyzer::default(), true);
+            while is_running {
+                is_running =
+                    stopped.recv_timeout(MONITOR_INTERVAL) == Err(RecvTimeoutError::Timeout);
+                let read = trace.read_available(|mut record| {
+                    if record.t_us >= offset_us && is_from_application(&record) {
+                        record.t_us -= offset_us;
+                        analyzer.observe(record);
+                    }
+                });
+                read.ok()?;
+            }
+            Some(analyzer)
+        });
+        Some(Self { stop, thread })
+    }
+
+    /// Reads the rest of the trace. Returns `None` if the trace was unreadable.
+    pub(super) fn finish(self) -> Option<TrafficAnalyzer> {
+        drop(self.stop);
+        self.thread.join().expect("the analysis does not panic")
+    }
 }

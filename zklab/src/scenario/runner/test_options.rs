@@ -1,6 +1,7 @@
 //! The options of `zklab test` that a scenario cannot express.
 
 use super::application_faults::FaultRotation;
+use super::service::ServiceChecks;
 use crate::disk::InterceptMode;
 use crate::id::NodeId;
 use crate::node::ServerKind;
@@ -17,6 +18,9 @@ const SESSION_TIMEOUT_MAX_MS: u64 = 3_600_000;
 pub(crate) struct TestOptions {
     /// If set, these faults replace the steps of the plan.
     pub(crate) rotation: Option<FaultRotation>,
+    pub(crate) service: ServiceChecks,
+    /// Whether the command is stopped after one round of the plan's steps.
+    pub(crate) is_single_round: bool,
     pub(crate) server_by_node: Vec<(NodeId, ServerKind)>,
     pub(crate) data: Option<DataLocation>,
     pub(crate) host_base_port: Option<u16>,

@@ -6,19 +6,22 @@ use std::fs::{self, File};
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::application_faults::{FaultInjector, FaultRotation};
+use super::application_faults::FaultInjector;
 use super::executor::Executor;
 use super::program::{ProgramRunner, signal_group};
+use super::test_options::TestOptions;
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::node::process::ExitReason;
@@ -27,11 +30,15 @@ use crate::scenario::artifacts::output::{self, OutputRecorder};
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::plan::{Plan, PlannedStep};
 use crate::scenario::spec::Scenario;
-use crate::supervisor::protocol::{HexSeed, LabInfo};
+use crate::supervisor::protocol::{HexSeed, LabInfo, UpRequest};
 
 /// Time between the termination signal and SIGKILL. It is short, because the sender may kill zklab
 /// soon after.
 const SIGTERM_GRACE: Duration = Duration::from_secs(5);
+/// Time that a workload gets to exit after the last fault.
+const WORKLOAD_STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Variable that names the [`ScratchDir`].
+const SCRATCH_VARIABLE: &str = "ZKLAB_CASE_DIR";
 /// Timeout of a command that has none; effectively infinite.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -69,6 +76,19 @@ impl ScratchDir {
         path.map(Self)
             .doing(|| "cannot create a directory for the command".to_owned())
     }
+
+    /// Passes the directory to the programs that zklab runs.
+    pub(crate) fn pass_to_programs(&self, programs: &mut ProgramRunner) {
+        programs.set_variable(SCRATCH_VARIABLE, self.0.display().to_string());
+    }
+
+    /// Passes the directory to the applications that a lab runs.
+    pub(super) fn pass_to_apps(&self, request: &mut UpRequest) {
+        let dir = shell_join(&[self.0.clone().into()]);
+        for app in &mut request.apps {
+            app.command = format!("export {SCRATCH_VARIABLE}={dir}; {}", app.command);
+        }
+    }
 }
 
 impl Drop for ScratchDir {
@@ -78,35 +98,50 @@ impl Drop for ScratchDir {
     }
 }
 
-/// Runs the command, and injects faults until it exits: those of `rotation` if it is set, and
-/// otherwise rounds of the plan's steps.
+/// Waits until the service is ready, runs the command, and injects faults until it exits: those of
+/// the rotation if there is one, and otherwise rounds of the plan's steps. If the service does not
+/// become ready, the outcome is that of the readiness command.
 ///
 /// # Errors
 /// Fails if the command cannot be started.
 pub(crate) async fn run_with_faults(
     executor: &Arc<Executor>,
     command: &UserCommand,
-    rotation: Option<&FaultRotation>,
+    options: &TestOptions,
     info: &LabInfo,
     run_dir: &RunDir,
 ) -> Result<CommandOutcome, LabError> {
-    let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
+    if let Err(result) = options.service.await_ready(executor, "readiness").await {
+        return Ok(CommandOutcome {
+            result,
+            is_interrupted: false,
+        });
+    }
     let _watchdog = executor.programs.start_watchdog()?;
     let mut recorder = OutputRecorder::new(executor.lab.start_us);
-    let mut process = command.build_command(&executor.programs, &scratch);
+    let mut process = command.build_command(&executor.programs);
     let is_recorded = (command.record_output(&mut process, &mut recorder))
         .doing(|| "cannot record the command's output".to_owned())?;
-    let faults = match rotation.zip(info.relay.as_ref()) {
+    let faults = match options.rotation.as_ref().zip(info.relay.as_ref()) {
         Some((rotation, relay)) => {
             let apps = info.apps.iter().map(|app| app.name.clone()).collect();
             let injector = FaultInjector::start(executor, rotation, apps, &relay.trace);
             tokio::spawn(injector.await.run())
         }
+        None if options.is_single_round => {
+            let executor = Arc::clone(executor);
+            tokio::spawn(async move {
+                executor.run_plan().await;
+                executor.request_stop();
+            })
+        }
         None => tokio::spawn(
             Arc::clone(executor).run_rounds(command.round_step_generator(&executor.plan)),
         ),
     };
-    let outcome = command.run(process, &executor.programs).await;
+    let outcome = command
+        .run(process, executor, options.is_single_round)
+        .await;
     executor.request_stop();
     let _ = faults.await;
     let lines = recorder.finish();
@@ -131,16 +166,22 @@ impl UserCommand {
         }
     }
 
-    /// Runs the command until it exits, times out or is interrupted.
+    /// Runs the command until it exits, times out or is interrupted. If `is_endless`, the command
+    /// gets SIGTERM when the executor stops.
     async fn run(
         &self,
         mut process: Command,
-        programs: &ProgramRunner,
+        executor: &Executor,
+        is_endless: bool,
     ) -> Result<CommandOutcome, LabError> {
+        let programs = &executor.programs;
         let mut signals = Signals::listen()?;
         // With a terminal, the command stays in the foreground process group, because only that
         // group receives keyboard signals and may read input.
-        let has_terminal = io::stdin().is_terminal();
+        let has_terminal = io::stdin().is_terminal() && !is_endless;
+        if is_endless {
+            process.stdin(Stdio::null());
+        }
         if !has_terminal {
             process.process_group(0);
         }
@@ -148,10 +189,14 @@ impl UserCommand {
         let start_us = now_us();
         let deadline = sleep(self.within.unwrap_or(FOREVER));
         tokio::pin!(deadline);
-        let mut is_interrupted = false;
+        let (mut is_interrupted, mut is_stopped) = (false, false);
         let status = loop {
             tokio::select! {
                 status = child.wait() => break status.ok(),
+                () = executor.stopped(), if is_endless => {
+                    is_stopped = true;
+                    break stop_workload(&mut child, &mut signals).await;
+                }
                 () = &mut deadline => {
                     terminate(&mut child, Signal::SIGTERM, !has_terminal, &mut signals).await;
                     programs.kill_leftovers();
@@ -170,9 +215,12 @@ impl UserCommand {
                 }
             }
         };
-        let succeeded = status.is_some_and(|status| status.success());
+        let is_terminated = is_stopped && status.is_some_and(is_from_sigterm);
+        let succeeded = is_terminated || status.is_some_and(|status| status.success());
         is_interrupted &= !succeeded;
         let end = match (status, is_interrupted, self.within) {
+            _ if is_terminated => "stopped".to_owned(),
+            (None, ..) if is_stopped => "did not exit on SIGTERM".to_owned(),
             (Some(status), ..) => ExitReason::from(status).to_string(),
             (None, false, Some(within)) => format!("timed out after {within:?}"),
             _ => "interrupted".to_owned(),
@@ -196,10 +244,9 @@ impl UserCommand {
     }
 
     /// Returns the process to start, with the lab's variables in its environment.
-    pub(crate) fn build_command(&self, programs: &ProgramRunner, scratch: &ScratchDir) -> Command {
+    pub(crate) fn build_command(&self, programs: &ProgramRunner) -> Command {
         let mut process = Command::new(&self.words[0]);
         process.args(&self.words[1..]);
-        process.env("ZKLAB_CASE_DIR", &scratch.0);
         // Python would otherwise hold its output back in a pipe, and lose it at a timeout.
         if std::env::var_os("PYTHONUNBUFFERED").is_none() {
             process.env("PYTHONUNBUFFERED", "1");
@@ -271,6 +318,30 @@ pub fn shell_join(words: &[OsString]) -> String {
         }
     });
     words.collect::<Vec<_>>().join(" ")
+}
+
+/// Returns true if SIGTERM ended a process, or a shell or JVM reports that it did.
+fn is_from_sigterm(status: ExitStatus) -> bool {
+    let number = Signal::SIGTERM as i32;
+    status.signal() == Some(number) || status.code() == Some(128 + number)
+}
+
+/// Sends SIGTERM to a workload's process group. Returns `None` if the workload had to be killed.
+async fn stop_workload(child: &mut Child, signals: &mut Signals) -> Option<ExitStatus> {
+    let group = Pid::from_raw(i32::try_from(child.id()?).ok()?);
+    signal_group(child, Signal::SIGTERM);
+    let status = tokio::select! {
+        status = child.wait() => status.ok(),
+        () = sleep(WORKLOAD_STOP_TIMEOUT) => None,
+        _ = signals.next() => None,
+    };
+    // A shell exits at once, while its children may still be writing their results.
+    let deadline = Instant::now() + SIGTERM_GRACE;
+    while status.is_some() && killpg(group, None).is_ok() && Instant::now() < deadline {
+        sleep(Duration::from_millis(20)).await;
+    }
+    let _ = killpg(group, Signal::SIGKILL);
+    status
 }
 
 /// Sends `signal` to the command, and kills it after the grace period or on a second signal.

@@ -62,6 +62,19 @@ impl ScenarioOrigin {
 /// # Errors
 /// Fails if no scenario matches or one is invalid.
 pub fn scenarios(paths: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario>, LabError> {
+    load(paths, filter, &[])
+}
+
+/// Like [`scenario`], for a lab with further applications that the steps may name.
+pub(crate) fn scenario_with_apps(path: &Path, apps: &[String]) -> Result<Scenario, LabError> {
+    only_one(path, load(&[path.to_owned()], None, apps)?)
+}
+
+fn load(
+    paths: &[PathBuf],
+    filter: Option<&str>,
+    apps: &[String],
+) -> Result<Vec<Scenario>, LabError> {
     let (paths, selections): (Vec<_>, Vec<_>) =
         paths.iter().map(|path| split_selection(path)).unzip();
     let mut origins: Vec<_> = (resolve(&paths)?.into_iter())
@@ -81,8 +94,10 @@ pub fn scenarios(paths: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario
     for (place, selection) in origins {
         let (name, text) = (place.name(), place.read()?);
         match selection {
-            Some(selection) => found.extend(Scenario::parse_variants(&name, &text, selection)?),
-            None => found.push(Scenario::parse(&name, &text)?),
+            Some(selection) => {
+                found.extend(Scenario::parse_variants(&name, &text, selection, apps)?)
+            }
+            None => found.push(Scenario::parse_with_apps(&name, &text, apps)?),
         }
     }
     Ok(found)
@@ -102,7 +117,7 @@ fn split_selection(path: &Path) -> (PathBuf, Option<&str>) {
 /// # Errors
 /// Fails if the argument names no scenario or several, or the scenario is invalid.
 pub fn scenario(path: &Path) -> Result<Scenario, LabError> {
-    only_one(path, scenarios(&[path.to_owned()], None)?)
+    scenario_with_apps(path, &[])
 }
 
 /// Returns the source text of a single scenario.

@@ -192,7 +192,8 @@ then.kill = { lab = { observers = 1 }, step = [{ do = "kill {target}" }] }
 "#;
 
     fn select(text: &str, selection: &str) -> Result<Vec<Scenario>, String> {
-        Scenario::parse_variants("x.toml", text.as_bytes(), selection).map_err(|error| error.cause)
+        Scenario::parse_variants("x.toml", text.as_bytes(), selection, &[])
+            .map_err(|error| error.cause)
     }
 
     #[test]

@@ -274,16 +274,25 @@ impl Scenario {
     /// # Errors
     /// Fails if the scenario is invalid.
     pub fn parse(name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Self, LabError> {
-        let source = &SourceFile::decode(name, text.as_ref())?;
-        Self::from_table(source, &matrix::first_variant(source)?)
+        Self::parse_with_apps(name, text.as_ref(), &[])
+    }
+
+    fn parse_with_apps(name: &str, text: &[u8], apps: &[String]) -> Result<Self, LabError> {
+        let source = &SourceFile::decode(name, text)?;
+        Self::from_table(source, &matrix::first_variant(source)?, apps)
     }
 
     /// Parses the variants of a scenario's matrix that `selection` names, such as `frozen,leader`.
-    fn parse_variants(name: &str, text: &[u8], selection: &str) -> Result<Vec<Self>, LabError> {
+    fn parse_variants(
+        name: &str,
+        text: &[u8],
+        selection: &str,
+        apps: &[String],
+    ) -> Result<Vec<Self>, LabError> {
         let source = &SourceFile::decode(name, text)?;
         let variants = matrix::select_variants(source, selection)?.into_iter();
         let parse = |(label, table): (String, Table)| {
-            let scenario = Self::from_table(source, &table)?;
+            let scenario = Self::from_table(source, &table, apps)?;
             Ok(Self {
                 name: format!("{} ({label})", scenario.name),
                 stem: format!("{}@{label}", scenario.stem),
@@ -294,11 +303,11 @@ impl Scenario {
         variants.map(parse).collect()
     }
 
-    fn from_table(source: &SourceFile, table: &Table) -> Result<Self, LabError> {
+    fn from_table(source: &SourceFile, table: &Table, apps: &[String]) -> Result<Self, LabError> {
         let top = Section::new(source, table, 0, "a scenario", &KEYS)?;
         let lab = parse_lab(&top)?;
         let count = u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
-        let steps = parse_steps(source, &top, count, &lab.own.app_names())?;
+        let steps = parse_steps(source, &top, count, &[&lab.own.app_names(), apps].concat())?;
         let faults = faults::parse_faults(&top, count)?;
         let duration = match top.get("duration") {
             Some(value) => value.choice(Unit::Time)?,

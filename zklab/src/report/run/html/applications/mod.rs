@@ -14,10 +14,10 @@ use crate::report::capitalize;
 use crate::report::markup::Markup;
 use crate::scenario::artifacts::output::{self, OutputLine};
 use crate::scenario::artifacts::read::RunData;
-use crate::traffic::experience::{ExperiencedFaultCounts, FaultPeriods, run_limitation_notices};
+use crate::traffic;
 use crate::traffic::incidents::{self, Incident};
 use crate::traffic::sessions::{SessionHistory, histories};
-use crate::traffic::{self, warnings};
+use crate::traffic::summary::TrafficSummary;
 
 /// Number of output lines shown for each application.
 const OUTPUT_LINES_MAX: usize = 200;
@@ -92,8 +92,8 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
     }
     page.open("section", &[("id", &"applications")]);
     page.element("h2", &[], "What the application experienced");
-    match &recorded {
-        Some(trace) => summary(page, trace, &FaultPeriods::read(&run_dir.dir)),
+    match TrafficSummary::read(&run_dir.dir) {
+        Some(traffic) => summary(page, traffic),
         None => {
             let text = "The lab had no client relay, so the requests were not recorded.";
             page.element("p", &[("class", &"note")], text);
@@ -110,14 +110,14 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
 }
 
 /// Writes the counts of the faults that reached the applications, and the warnings.
-fn summary(page: &mut Markup, trace: &[TraceRecord], faults: &FaultPeriods) {
-    let experience = ExperiencedFaultCounts::of(trace, faults);
+fn summary(page: &mut Markup, traffic: TrafficSummary) {
+    let experience = traffic.total();
     page.element("p", &[("class", &"meaning")], format!("{experience}."));
-    let mut alerts = run_limitation_notices(trace);
+    let mut alerts = traffic.notices;
     if !experience.has_fault() {
         alerts.insert(0, "no fault reached the application".to_owned());
     }
-    let warnings = warnings::detect(trace).into_iter();
+    let warnings = traffic.warnings.into_iter();
     alerts.extend(
         warnings.map(|one| format!("at {}, {}", format_time_since_start(one.t_us), one.message)),
     );

@@ -1,0 +1,89 @@
+//! The checks of a long-running service, before and after the faults of `zklab test`.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::application_faults::call_step;
+use super::apps::first_crash;
+use super::executor::Executor;
+use crate::fault::registry::StepOptions;
+use crate::scenario::artifacts::record::ProgramResult;
+
+/// Name of the verification in [`ProgramResult::step`].
+pub(crate) const VERIFICATION: &str = "verification";
+/// Default time limit of each check.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Pause between two attempts of the readiness command.
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The shell commands that check a service.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServiceChecks {
+    pub(crate) ready: Option<String>,
+    pub(crate) verify: Option<String>,
+    pub(crate) timeout: Option<Duration>,
+}
+
+impl ServiceChecks {
+    /// Repeats the readiness command until it succeeds. `name` names its result and its log.
+    ///
+    /// # Errors
+    /// Returns the last attempt if the time is up or the service has exited.
+    pub(super) async fn await_ready(
+        &self,
+        executor: &Executor,
+        name: &str,
+    ) -> Result<(), ProgramResult> {
+        let Some(command) = &self.ready else {
+            return Ok(());
+        };
+        let (begin, limit) = (Instant::now(), self.timeout.unwrap_or(DEFAULT_TIMEOUT));
+        loop {
+            let left = limit.saturating_sub(begin.elapsed()).max(RETRY_INTERVAL);
+            let attempt = executor.programs.run_step(name, command, left).await;
+            let end = if attempt.ok {
+                return Ok(());
+            } else if let Some(app) = exited_app(executor).await {
+                format!("the application {app} had exited")
+            } else if begin.elapsed() >= limit {
+                format!("still not ready ({})", attempt.end)
+            } else {
+                sleep(RETRY_INTERVAL).await;
+                continue;
+            };
+            let ms = begin.elapsed().as_secs_f64() * 1e3;
+            return Err(ProgramResult { end, ms, ..attempt });
+        }
+    }
+
+    /// Waits until the service is ready again, verifies it once, and records the result.
+    pub(super) async fn verify(&self, executor: &Executor) {
+        if self.ready.is_none() && self.verify.is_none() {
+            return;
+        }
+        // A final step that compares the data trees may have paused the applications.
+        for app in &executor.plan.own.apps {
+            let action = format!("resume {}", app.name);
+            let _ = call_step(&executor.lab, &action, &StepOptions::default()).await;
+        }
+        let result = match (self.await_ready(executor, "recovery").await, &self.verify) {
+            (Err(attempt), _) => attempt,
+            (Ok(()), Some(command)) => {
+                let limit = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
+                (executor.programs.run_step(VERIFICATION, command, limit)).await
+            }
+            (Ok(()), None) => return,
+        };
+        executor.records().programs.push((result, true));
+    }
+}
+
+/// Returns an application that has crashed, or the first one if none of them runs.
+async fn exited_app(executor: &Executor) -> Option<String> {
+    let lab = &executor.lab;
+    let apps = lab.status().await.ok()?.apps;
+    let is_none_left = lab.existing.is_none() && apps.iter().all(|app| app.pid.is_none());
+    let mut names = apps.into_iter().map(|app| app.name);
+    names.find(|name| is_none_left || lab.events.with(|all| first_crash(name, all).is_some()))
+}

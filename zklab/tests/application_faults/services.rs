@@ -1,0 +1,105 @@
+//! Tests `zklab test` with a long-running service.
+
+use std::path::Path;
+
+use super::{LabFixture, first_line_as_json, test_script};
+
+const ZKLAB: &str = env!("CARGO_BIN_EXE_zklab");
+
+/// Returns the options for a service that registers itself and then keeps reading.
+fn service_options() -> [String; 2] {
+    let zkd = Path::new(ZKLAB).with_file_name("zkd");
+    [
+        format!(
+            "--app=web=readlink /proc/self/ns/net >$ZKLAB_CASE_DIR/net; while :; do \
+             {{ echo create -e /web; while sleep 0.05; do echo ls /; done; }} | \
+             {} cli --server $ZK_HOSTS --waitforconnection; done",
+            zkd.display()
+        ),
+        format!("--ready=[ -e ready ] || {{ {ZKLAB} sessions | grep /web && touch ready; }}"),
+    ]
+}
+
+#[test]
+fn session_from_before_the_faults_expires_and_the_command_needs_none() {
+    let [app, ready] = service_options();
+    let options = [
+        &app,
+        &ready,
+        "--verify=readlink /proc/self/ns/net | cmp - $ZKLAB_CASE_DIR/net",
+        "--nodes=1",
+        "--strict",
+        "--json",
+        "--timeout=60s",
+        "--faults=expire",
+        "--set=minSessionTimeout=2000",
+        "--set=maxSessionTimeout=2000",
+    ];
+    let script = format!("until {ZKLAB} trace --no-follow | grep -qi expire; do sleep 0.2; done");
+    let text = test_script(&LabFixture::new(), 0, &options, &script);
+    assert_eq!(
+        first_line_as_json(&text)["experience"]["expired_sessions"],
+        1,
+        "{text}"
+    );
+    assert!(text.contains(r#""step":"verification""#), "{text}");
+}
+
+#[test]
+fn leader_faults_reach_a_client_that_has_settled_on_a_follower() {
+    let lab = LabFixture::new();
+    let wait = format!("until {ZKLAB} sessions | grep 'n1 .*/web'; do sleep 0.1; done");
+    let scenario = format!(
+        r#"name = "settled"
+        lab = {{ nodes = 3, leader = "n3", tick = "2s" }}
+        load = {{ rate = 50 }}
+        step = [
+          {{ do = "route n1 app web" }},
+          {{ do = "disconnect app web" }},
+          {{ exec = "{wait}" }},
+          {{ do = "pause leader", for = "1ms" }},
+        ]"#
+    );
+    std::fs::write(lab.dir.path().join("s.toml"), scenario).unwrap();
+    let [app, ready] = service_options();
+    let verify = format!("--verify=[ -e stopped ] && {ZKLAB} sessions | grep 'n3 .*/web'");
+    let options = [&app, &ready, &verify, "--scenario=s.toml", "--once"];
+    test_script(
+        &lab,
+        0,
+        &options,
+        "trap 'touch stopped; exit 143' TERM; sleep 1000",
+    );
+}
+
+#[test]
+fn each_failed_phase_fails_the_test() {
+    for (options, problem, has_run) in [
+        (
+            ["--app=web=exit 3", "--ready=false"],
+            "web had exited",
+            false,
+        ),
+        (
+            ["--timeout=1ms", "--ready=false"],
+            "FAIL readiness: still not ready",
+            false,
+        ),
+        (
+            ["--app=web=true", "--ready=[ ! -e ran ]"],
+            "FAIL recovery",
+            true,
+        ),
+        (
+            ["--ready=true", "--verify=echo lost; false"],
+            "| lost",
+            true,
+        ),
+    ] {
+        let lab = LabFixture::new();
+        let options = [&options[..], &["--calm", "--nodes=1"]].concat();
+        let text = test_script(&lab, 7, &options, "touch ran");
+        assert!(text.contains(problem), "{text}");
+        assert_eq!(lab.dir.path().join("ran").exists(), has_run);
+    }
+}
