@@ -24,7 +24,7 @@ import org.apache.zookeeper.KeeperException;
  */
 public final class CuratorRecipes {
     /** Time after which a contender counts as stuck. */
-    private static final int DEADLINE_SECONDS = 15;
+    private static final int DEADLINE_SECONDS = 45;
 
     /** Start and end of each turn during which the holder kept its connection. */
     private static final List<long[]> TURNS = new CopyOnWriteArrayList<>();

@@ -18,7 +18,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
 # Time in seconds after which a recipe counts as stuck.
-DEADLINE = 8.0
+DEADLINE = 18.0
 
 
 def connect() -> Any:

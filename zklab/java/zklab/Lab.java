@@ -20,10 +20,9 @@ import java.util.stream.Stream;
  * <p>Each method runs the zklab command of the same name, and throws {@link IllegalStateException}
  * if the command fails. The arguments of a fault are those of its command, as in {@code
  * dropResponse("create", "/orders/*", "--nth=2")}. The program is the one that the variable {@code
- * ZKLAB} names, or else the one on the {@code PATH}.
+ * ZKLAB} names, or the one in this jar, or else the one on the {@code PATH}.
  */
 public final class Lab implements AutoCloseable {
-    static final String PROGRAM = System.getenv().getOrDefault("ZKLAB", "zklab");
     private static final long PID = ProcessHandle.current().pid();
     private static final AtomicInteger NEXT_NUMBER = new AtomicInteger(1);
 
@@ -141,7 +140,8 @@ public final class Lab implements AutoCloseable {
 
     private String run(List<String> command, String[] args) {
         List<String> words = concat(command, args);
-        List<String> line = new ArrayList<>(List.of(PROGRAM, "--json", "--lab", name));
+        String program = Programs.zklab();
+        List<String> line = new ArrayList<>(List.of(program, "--json", "--lab", name));
         line.addAll(words);
         try {
             Process process =
@@ -158,7 +158,7 @@ public final class Lab implements AutoCloseable {
             return output;
         } catch (IOException e) {
             throw new IllegalStateException(
-                    "failed to run " + PROGRAM + "; put zklab on the PATH, or set ZKLAB", e);
+                    "failed to run " + program + "; put zklab on the PATH, or set ZKLAB", e);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             throw new IllegalStateException("interrupted while waiting for zklab", e);

@@ -12,7 +12,7 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 /**
  * Replaces {@code @Test}: runs the test without faults, and then once for each combination of a
  * kind of request and a fault. Each run gets a new {@link Lab}, and the faults hit only the test
- * method. A run fails if the test misbehaves twice.
+ * method. Each cause of misbehavior is reported as a failed invocation.
  */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
@@ -23,9 +23,15 @@ public @interface ZkLabSweep {
     /** The faults to try, such as {@code "drop-response"}. The default is all. */
     String[] faults() default {};
 
+    /** The faults that the test was not written for. The summary lists them. */
+    String[] waive() default {};
+
+    /** Further exceptions that mean that the test gave up. */
+    Class<? extends Throwable>[] connectionErrors() default {};
+
     /** The faults of one case, as a failure prints them. Only this case then runs. */
     String[] inject() default {};
 
-    /** Whether a case passes if the test only gave up with the injected error. */
+    /** Whether a case passes if the test only gave up with a connection error. */
     boolean allowErrors() default true;
 }

@@ -5,7 +5,7 @@ import threading
 import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss
-from pytest_zklab import Lab, LabError
+from pytest_zklab import Lab, LabError, errors, time_limit
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.zklab(nodes=1)
@@ -83,7 +83,6 @@ def test_leader_kill_disconnects_every_client():
 
 
 SWEPT_TESTS = """
-    import threading
     import unittest
     import pytest
     from kazoo.client import KazooClient
@@ -113,26 +112,21 @@ SWEPT_TESTS = """
         def test_delete(self):
             self.zk.delete("/a")
 
-    def test_thread_wraps_the_error(zk):
-        created = []
+    def test_wraps_the_error(zk, request):
+        request.addfinalizer(lambda: zk.delete("/a" if is_done else "/missing"))
+        is_done = False
+        try:
+            is_done = zk.create("/a")
+        except Exception as error:
+            raise RuntimeError("assertion violated") from error
 
-        def create():
-            try:
-                created.append(zk.create("/a"))
-            except Exception as error:
-                raise RuntimeError("failed to create") from error
-
-        thread = threading.Thread(target=create)
-        thread.start()
-        thread.join()
-        assert created
-
-    def test_handler_raises_its_own_error(zk):
+    @pytest.mark.zklab_waive("outage", reason="short deadline")
+    @pytest.mark.zklab_connection_errors("builtins.LookupError")
+    def test_raises_its_own_error(zk):
         try:
             zk.create("/a")
         except Exception:
-            zk.retry(zk.exists, "/")
-            raise RuntimeError("failed to create")
+            raise KeyError("failed to create")
 
     def test_without_requests(zklab):
         pass
@@ -153,7 +147,8 @@ def test_sweep_reports_misbehavior_as_a_failure_of_its_test(pytester):
     assert "assert 2 == 1" in text
     # The writes of the fixture and of setUp are no cases.
     assert "test_buggy: 0 of 1 case passed" in text
-    assert "test_delete: 1 of 1 case passed (1 by giving up); no case of expire, " in text
+    assert "test_delete: 1 of 1 case passed (0 recovered, 1 gave up); no case of expire, " in text
+    result.stdout.fnmatch_lines(["*own_error: *waived: outage*short deadline"])
     assert "test_without_requests: no fault was tried" in text
     assert "fails when the response to" in (pytester.path / "out.xml").read_text()
     pytester.runpytest_subprocess("-k", "buggy", inject).assert_outcomes(failed=1)
@@ -198,6 +193,20 @@ HIDDEN_CHECKS = """
         thread.join()
         assert created, "nothing created"
 
+    def test_teardown_after_giving_up(zk, request):
+        created = []
+        request.addfinalizer(lambda: created or pytest.fail("data loss"))
+        created.append(zk.create("/a"))
+
+    def test_thread_checks(zk):
+        def check():
+            assert zk.retry(zk.create, "/queue-", sequence=True) == "/" + min(
+                name for name in zk.get_children("/") if "-" in name)
+
+        thread = threading.Thread(target=check)
+        thread.start()
+        thread.join()
+
     class TestAsync(unittest.IsolatedAsyncioTestCase):
         @pytest.fixture(autouse=True)
         def connect(self, zk):
@@ -208,11 +217,13 @@ HIDDEN_CHECKS = """
 """
 
 
-def test_sweep_hides_no_failed_check(pytester):
-    pytester.makepyfile(HIDDEN_CHECKS)
+def test_sweep_hides_no_failed_check(pytester, monkeypatch):
+    pytester.makeini("[pytest]")
+    pytester.makepyfile(**{"tests/test_hidden": HIDDEN_CHECKS})
+    monkeypatch.chdir("tests")
     result = pytester.runpytest_subprocess("--zklab-sweep", "--zklab-faults=drop-response")
-    assert result.parseoutcomes() == {"failed": 3, "passed": 1}
-    for text in ("duplicate job", "wrong result", "body ran", 'such as "AssertionError: nothing created"'):
+    assert result.parseoutcomes() == {"failed": 6}
+    for text in ("duplicate job", "wrong result", "body ran", "nothing created", "pytest test_hidden.py::"):
         assert text in result.stdout.str()
 
 
@@ -257,4 +268,44 @@ def test_sweep_classifies_failed_subtests(pytester):
     result.assert_outcomes(failed=1, passed=2)
     text = result.stdout.str()
     assert "test_buggy: 0 of 1 case passed" in text
-    assert text.count("test_gives_up: 1 of 1 case passed (1 by giving up)") == 2
+    assert text.count("test_gives_up: 1 of 1 case passed (0 recovered, 1 gave up)") == 2
+
+
+def test_only_explicit_causes_count_but_any_failed_check_does():
+    error = RuntimeError("ConnectionLoss")
+    error.__context__ = loss = ConnectionLoss()
+    assert not errors.is_caused_by(error, errors.CONNECTION_ERRORS)
+    error.__cause__ = loss
+    assert errors.is_caused_by(error, errors.CONNECTION_ERRORS)
+    assert errors.failed_check(error) is None
+    loss.__context__ = check = AssertionError()
+    assert errors.failed_check(error) is check
+
+
+def test_time_limit_also_interrupts_the_clean_up(request, monkeypatch):
+    monkeypatch.setattr(time_limit, "REPEAT_INTERVAL", 0.5)
+    with pytest.raises(pytest.fail.Exception), time_limit.time_limit(request.node, 0.5, lambda _: None):
+        try:
+            threading.Event().wait()
+        finally:
+            threading.Event().wait()
+
+
+def test_shared_labs_are_healed_between_tests(pytester):
+    pytester.makeini("[pytest]\nzklab_options = --nodes=1")
+    module = """
+        import os
+        import pytest
+        pytestmark = pytest.mark.zklab(nodes=1)
+
+        @pytest.mark.parametrize("turn", range(2))
+        def test_shared(zklab_module, zklab_session, turn):
+            assert os.environ["ZK_HOSTS"] == zklab_module.hosts
+            zklab_session.run("status", check=True)
+            zklab_session.kill("n1")
+            for lab in zklab_module, zklab_session:
+                open(lab.name, "w").close()
+    """
+    pytester.makepyfile(test_a=module, test_b=module)
+    pytester.runpytest().assert_outcomes(passed=4)
+    assert len(list(pytester.path.glob("py-*"))) == 3

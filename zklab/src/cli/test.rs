@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use regex::Regex;
 
 use super::run::FirstSeed;
 use super::value::{duration, parse_node_server};
@@ -78,7 +79,7 @@ pub struct TestArgs {
     /// Seed for the fault schedule, such as 8f21c0, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
     pub seed: FirstSeed,
-    /// Directory for the results of a run that did not pass
+    /// Directory for the results of a sweep, or of a run that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
     #[arg(hide_short_help = true)]
     pub runs: PathBuf,
@@ -134,10 +135,21 @@ pub(crate) struct SweepArgs {
     /// combinations that make it fail
     #[arg(long, group = "per_request", conflicts_with_all = NOT_IN_SWEEP)]
     pub(crate) sweep: bool,
-    /// Count a case as passed if the command only gave up with the injected error
-    #[arg(long, requires = "per_request")]
-    pub(crate) allow_errors: bool,
-    /// Stop the sweep after this time (default: 2m plus twice the session timeout)
+    /// Count a case as passed if the command gave up: it exited with 75, or ended with a client's
+    /// connection error. With a REGEX, a matching line of output counts instead of such an error
+    #[arg(
+        long,
+        requires = "per_request",
+        value_name = "REGEX",
+        require_equals = true
+    )]
+    #[arg(value_parser = parse_declaration)]
+    pub(crate) allow_errors: Option<Option<Regex>>,
+    /// Skip these faults, which the command was not written for
+    #[arg(long, value_name = "LIST", value_delimiter = ',', requires = "sweep")]
+    pub(crate) waive: Vec<String>,
+    /// Stop the sweep after this time (default: 2m plus twice the session timeout, and longer on a
+    /// busy host)
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     #[arg(requires = "sweep")]
     pub(crate) budget: Option<Duration>,
@@ -165,6 +177,14 @@ pub(crate) struct SweepArgs {
     #[arg(long, value_name = "FAULT:REQUEST", conflicts_with = "sweep")]
     #[arg(group = "per_request", conflicts_with_all = NOT_IN_SWEEP)]
     pub(crate) inject: Vec<Injection>,
+}
+
+fn parse_declaration(text: &str) -> Result<Regex, String> {
+    let pattern = Regex::new(text).map_err(|error| error.to_string())?;
+    if pattern.is_match("") {
+        return Err("the pattern matches an empty line, so it would excuse any failure".to_owned());
+    }
+    Ok(pattern)
 }
 
 /// The options of `zklab up` that `zklab test` also accepts.

@@ -44,7 +44,7 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
         .is_ok_and(|mut files| files.next().is_none());
     if verdict
         .as_ref()
-        .is_ok_and(|verdict| *verdict != Verdict::Pass)
+        .is_ok_and(|verdict| *verdict != Verdict::Pass || args.sweep.sweep)
         && !is_empty
     {
         update_last_symlink(&args.runs, &home);
@@ -151,6 +151,7 @@ fn run_sweep(
     let sweep = SweepConfig {
         filter: CaseFilter {
             faults: setup::parse_faults(&args.faults)?,
+            waived: setup::parse_faults(&wanted.waive)?,
             only: wanted.only.clone(),
             ignore: wanted.ignore.clone(),
             targets_per_kind: wanted.depth.into(),
@@ -161,7 +162,8 @@ fn run_sweep(
         is_fail_fast: wanted.fail_fast,
         policy: FailurePolicy {
             fails_on_traffic_warning: args.strict,
-            allows_errors: wanted.allow_errors,
+            allows_errors: wanted.allow_errors.is_some(),
+            declaration: wanted.allow_errors.clone().flatten(),
         },
         failures_dir: std::mem::take(&mut case.folder),
         repro_prefix_and_suffix: repro::around_injections(
@@ -186,11 +188,12 @@ fn run_sweep(
     for failure in &failures {
         let _ = page::write_html(Path::new(&failure.folder));
     }
-    if !failures.is_empty() {
+    if wanted.sweep || !failures.is_empty() {
         let _ = RunDir::create(&sweep.failures_dir)
             .and_then(|dir| dir.write_json("sweep.json", &outcome));
     }
-    let index = (wanted.sweep && !failures.is_empty())
+    let index = wanted
+        .sweep
         .then(|| page::write_sweep_html(&sweep.failures_dir, &outcome));
     sweep_report::print_outcome(out, &outcome, index.and_then(Result::ok).as_deref());
     Ok(outcome.verdict)

@@ -13,6 +13,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
 use super::cause::FailureCause;
+use super::error_output::has_failed_thread;
 use super::faults::{ArmedFaults, FaultEffects};
 use super::injection::{Injection, RequestFault};
 use crate::clock::{ms, now_us};
@@ -64,6 +65,8 @@ pub(super) struct CaseRun {
     pub(super) effects: FaultEffects,
     /// Why the run failed. It is set when the run's result is recorded.
     pub(super) cause: FailureCause,
+    /// Why the run failed, if a test framework has classified its exceptions.
+    pub(super) cause_from_framework: Option<FailureCause>,
     pub(super) trace: Vec<TraceRecord>,
     pub(super) warnings: Vec<TrafficWarning>,
     pub(super) output: Vec<OutputLine>,
@@ -92,6 +95,7 @@ impl CaseRun {
             },
             effects: FaultEffects::default(),
             cause: FailureCause::default(),
+            cause_from_framework: None,
             trace: Vec::new(),
             warnings: Vec::new(),
             output: output.lines().map(line).collect(),
@@ -151,7 +155,13 @@ async fn run_on_lab(
     let effects = faults.effects().await;
     programs.kill_leftovers();
     let output = recorder.finish();
-    let ((end, reason, is_ok), effects, trace) = (ended?, effects?, faults.trace()?);
+    let ((end, mut reason, mut is_ok), effects, trace) = (ended?, effects?, faults.trace()?);
+    if is_ok && has_failed_thread(&Vec::from_iter(output.iter().map(|line| &*line.text))) {
+        (is_ok, reason) = (
+            false,
+            "exit code 0, but a thread's assertion failed".to_owned(),
+        );
+    }
     let had_outage = (effects.period).is_some_and(|period| period.fault == RequestFault::Outage);
     if !is_ok && end != CommandEnd::Cancelled && !had_outage {
         check_no_server_exited(lab).await?;
@@ -176,6 +186,7 @@ async fn run_on_lab(
         },
         effects,
         cause: FailureCause::default(),
+        cause_from_framework: None,
         warnings: warnings::detect(&trace),
         trace,
         output,

@@ -45,6 +45,18 @@ pub(super) struct FaultEffects {
 }
 
 impl FaultEffects {
+    /// Returns advice if the run ended during an expiry or an outage. It never changes a verdict.
+    pub(super) fn deadline_hint(&self) -> Option<String> {
+        let name = self
+            .period
+            .filter(|one| one.until_us.is_none())?
+            .fault
+            .name();
+        Some(format!(
+            "the client was still cut off; if only a deadline passed, raise it or waive `{name}`"
+        ))
+    }
+
     /// Returns for how long a client had been kept away if the command ended before its expiry.
     pub(super) fn unfinished_expiry(&self) -> Option<Duration> {
         let period = self.period?;

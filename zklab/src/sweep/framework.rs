@@ -4,19 +4,21 @@
 //! whose fields are separated by tabs. `>` is a line from the framework, and `<` a line to it:
 //!
 //! ```text
-//! > sweep ALLOW_ERRORS FAULTS INJECTION…    ALLOW_ERRORS is true or false; FAULTS may be empty
+//! > sweep ALLOW_ERRORS FAULTS INJECTION…    ALLOW_ERRORS is true or false; -FAULT is a waiver
 //! < run DESCRIPTION                         the framework sets up the test on a new lab
 //! > begin LAB
 //! < armed LIMIT_MS                          it runs the test's body; 0 means no limit
 //! > end passed|failed|timed-out
 //! < healed                                  it tears the test down
-//! > teardown-failed                         only if a check of the teardown has failed
-//! > output LINE…                            the test's errors; then the next `run` follows
+//! > result STATUS CAUSE                     of the whole run; STATUS may also be gave-up
 //! < finding RUN TEXT INJECTION…             RUN counts from 0
 //! < done complete|incomplete SUMMARY
 //! ```
 //!
 //! Instead of any line, zklab may send `error MESSAGE`. It exits when its input ends.
+//!
+//! Users may have copied an earlier plugin, which sends `output LINE…` instead of `result`, after
+//! an optional `teardown-failed`. Those lines are classified like the output of a command.
 
 use std::collections::HashSet;
 use std::io::{BufRead, Write};
@@ -25,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::case::{CaseRun, CommandEnd};
-use super::cause::FailureCause;
+use super::cause::{FailureCause, FailureKind};
 use super::faults::ArmedFaults;
 use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
@@ -99,10 +101,12 @@ impl Framework {
         };
         let policy = FailurePolicy {
             allows_errors: allows_errors == "true",
-            fails_on_traffic_warning: false,
+            ..FailurePolicy::default()
         };
+        let faults = faults.split(',').map(str::trim);
         let filter = CaseFilter {
-            faults: parse_all(faults.split(',').map(str::trim))?,
+            faults: parse_all(faults.clone().filter(|name| !name.starts_with('-')))?,
+            waived: parse_all(faults.filter_map(|name| name.strip_prefix('-')))?,
             only: Vec::new(),
             ignore: Vec::new(),
             targets_per_kind: 1,
@@ -138,19 +142,48 @@ impl Framework {
         policy: FailurePolicy,
     ) -> Result<(), LabError> {
         let mut run = Box::new(self.run(&injections, SINGLE_CASE_LIMIT).await?);
-        run.cause = FailureCause::of(&run, &HashSet::new());
+        run.cause = FailureCause::of(&run, &HashSet::new(), None);
         let mut tally = CaseResults::default();
         if run.effects.fired.contains(&false) && run.result.ok {
             tally.not_fired.push(injections);
         } else if run.result.ok {
-            tally.passed = 1;
+            tally.recovered.push(injections);
         } else if policy.is_allowed(&run) && run.effects.fired.contains(&true) {
-            tally.passed = 1;
             tally.gave_up.push(FailedCase { injections, run });
         } else {
             tally.confirmed.push(FailedCase { injections, run });
         }
         report(&tally)
+    }
+
+    /// Updates the status of a run after its teardown. Returns its cause, or else its output.
+    async fn receive_result(
+        &mut self,
+        end: &mut String,
+    ) -> Result<(Option<FailureCause>, Vec<String>), LabError> {
+        let line = self.lines.recv().await.unwrap_or_default();
+        match Vec::from_iter(line.split('\t'))[..] {
+            ["result", status, cause] => {
+                status.clone_into(end);
+                let kind = if status == "gave-up" {
+                    FailureKind::GaveUp
+                } else {
+                    FailureKind::Misbehaved
+                };
+                Ok((
+                    Some(FailureCause {
+                        kind,
+                        cause: cause.to_owned(),
+                    }),
+                    Vec::new(),
+                ))
+            }
+            ["teardown-failed"] => {
+                "failed".clone_into(end);
+                Ok((None, self.receive("output").await?))
+            }
+            _ => Ok((None, fields_after("output", &line)?)),
+        }
     }
 
     /// Has the framework run the test once.
@@ -175,12 +208,7 @@ impl Framework {
         trace.retain(|record| record.t_us >= begin_us || record.kind != TraceKind::Request);
         faults.heal().await;
         send(&["healed"])?;
-        let mut line = self.lines.recv().await.unwrap_or_default();
-        if line == "teardown-failed" {
-            end = "failed".to_owned();
-            line = self.lines.recv().await.unwrap_or_default();
-        }
-        let lines = fields_after("output", &line)?.into_iter();
+        let (cause_from_framework, lines) = self.receive_result(&mut end).await?;
         self.runs += 1;
         let t_us = effects.end_us;
         Ok(CaseRun {
@@ -200,9 +228,13 @@ impl Framework {
             },
             effects,
             cause: FailureCause::default(),
+            cause_from_framework,
             trace,
             warnings: Vec::new(),
-            output: lines.map(|text| OutputLine { t_us, text }).collect(),
+            output: lines
+                .into_iter()
+                .map(|text| OutputLine { t_us, text })
+                .collect(),
             server: String::new(),
         })
     }
@@ -220,12 +252,28 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
     }
     let mut rest = Vec::from_iter(&tally.confirmed);
     rest.sort_by_key(|case| (case.run.cause.kind, case.injections.len()));
+    // A build would ignore an incomplete sweep, and so excuse the failed check.
+    rest.extend(&tally.unconfirmed);
     while let Some(first) = rest.first().copied() {
         let similar = rest.extract_if(.., |case| case.run.cause.is_like(&first.run.cause));
         let mut text = format!("fails when {}", describe(&first.injections));
         if let others @ 1.. = similar.count() - 1 {
             text += &format!(", and in {}", count_noun(others, "other case"));
         }
+        if tally
+            .unconfirmed
+            .iter()
+            .any(|case| case.run.number == first.run.number)
+        {
+            text += " (only once, so the bug may be a race)";
+        }
+        text.extend(
+            first
+                .run
+                .effects
+                .deadline_hint()
+                .map(|hint| format!(" ({hint})")),
+        );
         let fields = ["finding".to_owned(), first.run.number.to_string(), text].into_iter();
         let fields = Vec::from_iter(fields.chain(first.injections.iter().map(ToString::to_string)));
         send(&Vec::from_iter(fields.iter().map(String::as_str)))?;
@@ -235,9 +283,13 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
             0 => "no fault was tried: the test's body sent no request to the lab",
             _ => "no fault was tried: the selected faults apply to none of the test's requests",
         };
-        return send(&["done", "incomplete", summary]);
+        return send(&[
+            "done",
+            "incomplete",
+            &(summary.to_owned() + &tally.coverage.qualification()),
+        ]);
     }
-    let is_complete = tally.passed + tally.confirmed.len() == tally.finished();
+    let is_complete = tally.passed() + tally.confirmed.len() == tally.finished();
     let state = if is_complete {
         "complete"
     } else {
@@ -248,24 +300,26 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
 
 /// Describes the results of a test's cases, and what was not tried.
 fn summarize(tally: &CaseResults) -> String {
-    let mut summary = format!(
-        "{} of {} passed",
-        tally.passed,
-        count_noun(tally.finished(), "case")
+    let mut summary = tally.describe_passed();
+    for (kind, verb) in [
+        (FailureKind::Misbehaved, "misbehaved"),
+        (FailureKind::GaveUp, "gave up"),
+    ] {
+        if let count @ 1.. = tally
+            .confirmed
+            .iter()
+            .filter(|one| one.run.cause.kind == kind)
+            .count()
+        {
+            summary += &format!(", {count} {verb}");
+        }
+    }
+    summary.extend(
+        tally
+            .early_expiry_notices
+            .iter()
+            .map(|one| format!("; {one}")),
     );
-    if !tally.gave_up.is_empty() {
-        summary += &format!(" ({} by giving up)", tally.gave_up.len());
-    }
-    let excused = tally.gave_up.iter();
-    let mut excused =
-        excused.filter_map(|case| Some((case, case.run.cause.excused_check.as_ref()?)));
-    if let Some((case, check)) = excused.next() {
-        summary += &format!(
-            "; the fault may explain {}, such as {check:?} when {}",
-            count_noun(excused.count() + 1, "failed check"),
-            describe(&case.injections)
-        );
-    }
     let unconfirmed = tally
         .unconfirmed
         .iter()

@@ -10,9 +10,9 @@
 
 mod case;
 mod cause;
+mod error_output;
 mod faults;
 pub(crate) mod framework;
-mod giving_up;
 mod injection;
 mod kind;
 mod outcome;
@@ -54,6 +54,8 @@ const TYPICAL_FAULT_DELAY_S: f64 = 1.0;
 /// Largest default number of parallel cases per CPU, and in total.
 const JOBS_PER_CPU_MAX: usize = 4;
 const JOBS_MAX: usize = 16;
+/// Largest factor by which a busy host lowers the number of parallel cases, which mostly wait.
+const BUSY_HOST_DIVISOR_MAX: f64 = 3.0;
 
 /// Settings of a sweep.
 #[derive(Debug)]
@@ -125,11 +127,15 @@ impl SweepConfig {
             let baseline = runner.run_alone(Vec::new()).await?;
             let mut tally = CaseResults::default();
             if baseline.result.ok && !self.policy.has_failed(&baseline) {
+                let idle_jobs = self.default_jobs(&baseline, children_cpu_s() - cpu_before);
+                let jobs =
+                    (self.jobs).unwrap_or_else(|| jobs_under_load(idle_jobs, load_per_cpu()));
                 if self.budget.is_none() {
                     runner.deadline += 2 * longest_timeout(&baseline.trace).min(DEFAULT_BUDGET);
                 }
-                let default = || self.default_jobs(&baseline, children_cpu_s() - cpu_before);
-                let jobs = self.jobs.unwrap_or_else(default);
+                if self.budget.is_none() && self.jobs.is_none() {
+                    runner.deadline += DEFAULT_BUDGET.mul_f64(idle_jobs as f64 / jobs as f64 - 1.0);
+                }
                 tally = runner.run_cases(&baseline, jobs, report).await?;
                 if tally.failure_without_fault.is_some()
                     && jobs > 1
@@ -228,7 +234,7 @@ impl<'s> SweepRunner<'s> {
         report: &mut dyn FnMut(SweepProgress<'_>),
     ) -> Result<CaseResults, LabError> {
         let sweep = self.sweep;
-        let mut queue = CaseQueue::new(baseline, sweep.filter.clone(), sweep.policy);
+        let mut queue = CaseQueue::new(baseline, sweep.filter.clone(), sweep.policy.clone());
         report(SweepProgress::Planned {
             baseline_ms: baseline.result.ms,
             kinds: plan::kinds(&baseline.trace).len(),
@@ -278,6 +284,29 @@ impl<'s> SweepRunner<'s> {
     }
 }
 
+/// Returns the number of other runnable threads for each of the host's CPUs.
+fn load_per_cpu() -> f64 {
+    let sample = |_| {
+        std::thread::sleep(Duration::from_millis(5));
+        parse_load_per_cpu(&std::fs::read_to_string("/proc/stat").ok()?)
+    };
+    // The minimum ignores short bursts, such as the teardown of the first lab.
+    (0..5).filter_map(sample).reduce(f64::min).unwrap_or(0.0)
+}
+
+fn parse_load_per_cpu(stat: &str) -> Option<f64> {
+    let cpus = stat.lines().skip(1).filter(|line| line.starts_with("cpu"));
+    let running = stat
+        .lines()
+        .find_map(|line| line.strip_prefix("procs_running "))?;
+    Some((running.parse::<f64>().ok()? - 1.0) / cpus.count().max(1) as f64)
+}
+
+/// Scales the number of jobs by the share of the CPUs that the sweep can expect.
+fn jobs_under_load(idle_jobs: usize, load_per_cpu: f64) -> usize {
+    (idle_jobs as f64 / (1.0 + load_per_cpu).clamp(1.0, BUSY_HOST_DIVISOR_MAX)).ceil() as usize
+}
+
 /// Returns the default time limit of a case's first run, without the time that its faults take.
 fn case_time_limit(baseline: &CaseRun) -> Duration {
     Duration::from_secs_f64(baseline.result.ms / 1e3) * CASE_TIME_LIMIT_FACTOR
@@ -296,4 +325,18 @@ fn children_cpu_s() -> f64 {
     getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0.0, |usage| {
         (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn busy_host_lowers_the_number_of_jobs() {
+        let jobs = |running| {
+            let stat = format!("cpu  1\ncpu0 1\ncpu1 1\nprocs_running {running}\n");
+            jobs_under_load(8, parse_load_per_cpu(&stat).unwrap())
+        };
+        assert_eq!([0, 1, 3, 50].map(jobs), [8, 8, 4, 3]);
+    }
 }

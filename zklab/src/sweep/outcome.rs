@@ -18,7 +18,6 @@ use crate::scenario::artifacts::output;
 use crate::scenario::artifacts::read::SWEEP_FILE_PLACEHOLDER;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
-use crate::traffic::count_noun;
 use crate::traffic::experience::{ExperiencedFaultCounts, FaultPeriods, run_limitation_notices};
 use crate::traffic::warnings::TrafficWarning;
 
@@ -77,6 +76,8 @@ pub(crate) struct FailedRun {
     pub(crate) cause: FailureCause,
     /// The known bug that such a failure usually is, and its fix.
     pub(crate) usual_fix: Option<&'static str>,
+    /// Advice for a test whose deadline may be shorter than the fault.
+    pub(crate) hint: Option<String>,
     /// How the command ended.
     pub(crate) end: String,
     pub(crate) ms: f64,
@@ -113,6 +114,8 @@ pub(crate) struct CasesByResult {
     pub(crate) runs: usize,
     planned: usize,
     passed: usize,
+    /// The passed cases in which the command succeeded.
+    pub(crate) recovered: Vec<String>,
     pub(crate) findings: Vec<FailedRun>,
     pub(crate) unconfirmed: Vec<FailedRun>,
     /// The passed cases in which the command gave up.
@@ -215,7 +218,8 @@ impl<'s> OutcomeWriter<'s> {
             baseline: Some(baseline.result.clone()),
             kinds: kinds.iter().map(ToString::to_string).collect(),
             planned: tally.finished(),
-            passed: tally.passed,
+            passed: tally.passed(),
+            recovered: texts(&tally.recovered),
             coverage: tally.coverage.clone(),
             not_fired: texts(&tally.not_fired),
             not_run: texts(&tally.not_run),
@@ -231,13 +235,14 @@ impl<'s> OutcomeWriter<'s> {
             // The faults may not be the cause of these failures.
             tally.unconfirmed.append(&mut tally.confirmed);
         }
-        cases.findings = self.save_all(tally.confirmed, true)?;
-        cases.unconfirmed = self.save_all(tally.unconfirmed, true)?;
-        // A sweep that passes leaves no files.
-        let is_kept = cases.failed_runs().next().is_some();
-        cases.gave_up = self.save_all(tally.gave_up, is_kept)?;
-        let (verdict, message) = self.verdict(&cases, baseline);
-        Ok(self.finish(verdict, message, cases, baseline))
+        let passed = tally.describe_passed();
+        cases.findings = self.save_all(tally.confirmed)?;
+        cases.unconfirmed = self.save_all(tally.unconfirmed)?;
+        cases.gave_up = self.save_all(tally.gave_up)?;
+        let (verdict, message) = self.verdict(&cases, baseline, passed);
+        let mut outcome = self.finish(verdict, message, cases, baseline);
+        outcome.notices.extend(tally.early_expiry_notices);
+        Ok(outcome)
     }
 
     /// Returns the outcome of one run with `--inject`.
@@ -246,8 +251,12 @@ impl<'s> OutcomeWriter<'s> {
         injections: &[Injection],
         mut run: CaseRun,
     ) -> Result<SweepOutcome, LabError> {
-        run.cause = FailureCause::of(&run, &HashSet::new());
-        let (run, policy) = (&run, self.sweep.policy);
+        run.cause = FailureCause::of(
+            &run,
+            &HashSet::new(),
+            self.sweep.policy.declaration.as_ref(),
+        );
+        let (run, policy) = (&run, &self.sweep.policy);
         let (mut fired, mut cases) = (Vec::new(), CasesByResult::default());
         for (injection, has_fired) in injections.iter().zip(&run.effects.fired) {
             if *has_fired {
@@ -285,6 +294,7 @@ impl<'s> OutcomeWriter<'s> {
             (Verdict::Inconclusive, message)
         } else if cases.not_fired.is_empty() && run.result.ok {
             cases.passed = 1;
+            cases.recovered.push(format_injections(injections));
             let message = format!("the command passes when {}", describe(injections));
             (Verdict::Pass, message)
         } else {
@@ -300,7 +310,12 @@ impl<'s> OutcomeWriter<'s> {
         Ok(self.finish(verdict, message, cases, run))
     }
 
-    fn verdict(&self, cases: &CasesByResult, baseline: &CaseRun) -> (Verdict, String) {
+    fn verdict(
+        &self,
+        cases: &CasesByResult,
+        baseline: &CaseRun,
+        mut message: String,
+    ) -> (Verdict, String) {
         let inconclusive = |message: &str| (Verdict::Inconclusive, message.to_owned());
         if baseline.end == CommandEnd::Cancelled {
             return inconclusive("the run without faults did not finish in time; raise --budget");
@@ -313,7 +328,7 @@ impl<'s> OutcomeWriter<'s> {
         if cases.planned == 0 {
             let kinds = cases.kinds.join("; ");
             return inconclusive(&format!(
-                "--faults, --only and --ignore leave no case; the command sent: {kinds}"
+                "--faults, --waive, --only and --ignore leave no case; the command sent: {kinds}"
             ));
         }
         let not_run = match (self.seen.is_out_of_time, self.seen.is_interrupted) {
@@ -331,11 +346,6 @@ impl<'s> OutcomeWriter<'s> {
             (cases.not_fired.len(), "never reached by their fault"),
             (cases.not_run.len(), not_run),
         ];
-        let mut message = format!(
-            "{} of {} passed",
-            cases.passed,
-            count_noun(cases.planned, "case")
-        );
         for (count, what) in others.into_iter().filter(|(count, _)| *count > 0) {
             message.push_str(&format!(", {count} {what}"));
         }
@@ -410,13 +420,8 @@ impl<'s> OutcomeWriter<'s> {
         format!("{before} {} {after}", shell_join(&options))
     }
 
-    /// Describes the failures, those with the fewest and earliest faults first, and saves them if
-    /// `is_kept`.
-    fn save_all(
-        &mut self,
-        mut cases: Vec<FailedCase>,
-        is_kept: bool,
-    ) -> Result<Vec<FailedRun>, LabError> {
+    /// Saves the failures, those with the fewest and earliest faults first.
+    fn save_all(&mut self, mut cases: Vec<FailedCase>) -> Result<Vec<FailedRun>, LabError> {
         cases.sort_by_cached_key(|case| {
             let last = case.injections.last().map(|one| (one.nth > 1, one.fault));
             (
@@ -425,13 +430,9 @@ impl<'s> OutcomeWriter<'s> {
                 format_injections(&case.injections),
             )
         });
-        let saved = cases.iter().map(|case| {
-            if is_kept {
-                self.save(&case.injections, &case.run)
-            } else {
-                Ok(self.describe(&case.injections, &case.run))
-            }
-        });
+        let saved = cases
+            .iter()
+            .map(|case| self.save(&case.injections, &case.run));
         saved.collect()
     }
 
@@ -441,7 +442,7 @@ impl<'s> OutcomeWriter<'s> {
         let kind = injections.last().map(|one| &one.kind);
         let mut cause = run.cause.clone();
         let message = if injections.is_empty() {
-            cause = FailureCause::of(run, &HashSet::new());
+            cause = FailureCause::of(run, &HashSet::new(), None);
             cause.kind = FailureKind::Misbehaved;
             "fails without any fault".to_owned()
         } else {
@@ -458,6 +459,7 @@ impl<'s> OutcomeWriter<'s> {
                 .filter(|_| cause.kind == FailureKind::Misbehaved))
             .and_then(Injection::usual_fix),
             cause,
+            hint: run.effects.deadline_hint(),
             end: match run.warnings.first().filter(|_| run.result.ok) {
                 Some(_) => "a traffic warning".to_owned(),
                 None => run.result.end.clone(),

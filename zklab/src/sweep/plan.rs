@@ -19,6 +19,8 @@ use crate::traffic::{self, pattern};
 pub(crate) struct CaseFilter {
     /// The faults that the user chose. Empty means all.
     pub(crate) faults: Vec<RequestFault>,
+    /// The faults that the test was not written for.
+    pub(crate) waived: Vec<RequestFault>,
     /// If not empty, only kinds that match one of these patterns are targets.
     pub(crate) only: Vec<String>,
     /// Kinds that match one of these patterns are not targets.
@@ -37,6 +39,7 @@ impl CaseFilter {
         ];
         let is_match = |wanted: &String| texts.iter().any(|text| pattern::is_match(wanted, text));
         (self.faults.is_empty() || self.faults.contains(&fault))
+            && !self.waived.contains(&fault)
             && (self.only.is_empty() || self.only.iter().any(is_match))
             && !self.ignore.iter().any(is_match)
     }
@@ -168,17 +171,23 @@ pub(crate) struct Coverage {
     pub(crate) targeted_sessions: usize,
     /// Largest number of requests of one kind.
     pub(crate) depth: usize,
-    /// Names of the faults that have no case.
+    /// Names of the faults that the user waived.
+    pub(crate) waived_faults: Vec<&'static str>,
+    /// Names of the other faults that have no case.
     pub(crate) untried_faults: Vec<&'static str>,
 }
 
 impl Coverage {
-    /// Returns the clause that a verdict needs if the sweep reached only a part of the requests.
+    /// Returns the clause that a verdict needs if the sweep left out faults or requests.
     pub(super) fn qualification(&self) -> String {
-        if self.targeted_requests == self.requests {
-            return String::new();
+        let mut text = String::new();
+        if !self.waived_faults.is_empty() {
+            text = format!("; waived: {}", self.waived_faults.join(", "));
         }
-        let mut text = format!(
+        if self.targeted_requests == self.requests {
+            return text;
+        }
+        text += &format!(
             "; faults targeted only {} of {} requests",
             self.targeted_requests, self.requests
         );
@@ -243,6 +252,33 @@ fn targets<'o>(
     chosen
 }
 
+/// Returns where to expire an application that has no watch or ephemeral znode, but must still
+/// replace its session: at the first request of the first two sessions that send another one, or
+/// else at the first request of all.
+fn stateless_expiry_targets<'k>(
+    kinds: &'k [(RequestKind, Vec<Occurrence>)],
+    filter: &CaseFilter,
+) -> Vec<(&'k RequestKind, &'k Occurrence)> {
+    let all = kinds
+        .iter()
+        .flat_map(|(kind, all)| all.iter().map(move |one| (kind, one)));
+    let mut all = Vec::from_iter(all);
+    all.sort_by_key(|(_, one)| one.index);
+    let mut lasts: HashMap<_, _> = all
+        .iter()
+        .map(|(_, one)| (one.session, one.index))
+        .collect();
+    all.retain(|(kind, _)| filter.allows(RequestFault::Expire, kind));
+    let first = all.first().copied();
+    all.retain(|(_, one)| lasts.remove(&one.session) > Some(one.index));
+    all.truncate(2);
+    if all.is_empty() {
+        Vec::from_iter(first)
+    } else {
+        all
+    }
+}
+
 /// Returns the cases for the run without faults, the most promising ones first, and their coverage.
 pub(super) fn cases_from_baseline(
     baseline: &[TraceRecord],
@@ -258,6 +294,10 @@ pub(super) fn cases_from_baseline(
     }
     let has_case =
         |chosen: &[(_, RequestFault, _, _)], fault| chosen.iter().any(|one| one.1 == fault);
+    if !has_case(&chosen, RequestFault::Expire) {
+        let targets = stateless_expiry_targets(&kinds, filter).into_iter();
+        chosen.extend(targets.map(|(kind, one)| (0, RequestFault::Expire, kind, one)));
+    }
     // An application without ephemeral znodes meets one outage, when it has set its watches.
     if !has_case(&chosen, RequestFault::Outage) {
         let firsts = kinds.iter().map(|(kind, all)| (kind, &all[0]));
@@ -275,13 +315,14 @@ pub(super) fn cases_from_baseline(
     );
     let untried = RequestFault::ALL
         .into_iter()
-        .filter(|fault| !has_case(&chosen, *fault));
+        .filter(|fault| !has_case(&chosen, *fault) && !filter.waived.contains(fault));
     let coverage = Coverage {
         requests: all.clone().count(),
         targeted_requests: HashSet::<_>::from_iter(targeted.clone().map(|one| one.index)).len(),
         sessions: HashSet::<_>::from_iter(all.map(|one| one.session)).len(),
         targeted_sessions: HashSet::<_>::from_iter(targeted.map(|one| one.session)).len(),
         depth: kinds.iter().map(|(_, all)| all.len()).max().unwrap_or(0),
+        waived_faults: filter.waived.iter().map(|fault| fault.name()).collect(),
         untried_faults: untried.map(RequestFault::name).collect(),
     };
     let cases = chosen
@@ -347,6 +388,7 @@ mod tests {
     fn filter(only: &[&str]) -> CaseFilter {
         CaseFilter {
             faults: Vec::new(),
+            waived: Vec::new(),
             only: only.iter().map(ToString::to_string).collect(),
             ignore: Vec::new(),
             targets_per_kind: 1,
@@ -410,7 +452,13 @@ mod tests {
         }
         let (cases, coverage) = cases_from_baseline(&trace.records, &filter(&[]));
         assert_eq!((coverage.targeted_requests, coverage.requests), (1, 5));
-        assert_eq!(texts(&cases), ["drop-request:getData /users/*"]);
+        assert_eq!(
+            texts(&cases),
+            [
+                "expire@500ms:getData /users/*",
+                "drop-request:getData /users/*"
+            ]
+        );
     }
 
     #[test]

@@ -6,12 +6,15 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
+use regex::Regex;
+
 use super::case::{CaseRun, CommandEnd};
-use super::cause::{FailureCause, FailureKind, line_patterns};
-use super::injection::{Injection, RequestFault, SHORT_ABSENCE};
+use super::cause::{FailureCause, FailureKind};
+use super::injection::{Injection, RequestFault, SHORT_ABSENCE, describe};
 use super::kind::RequestKind;
 use super::plan::{self, CaseFilter, Coverage};
 use crate::relay::TraceRecord;
+use crate::traffic::count_noun;
 use crate::traffic::sessions::longest_timeout;
 
 /// Number of runs after which a fault that never took effect is given up.
@@ -24,22 +27,24 @@ const CONTROL_RUNS: usize = 2;
 const CASE_OVERHEAD: Duration = Duration::from_millis(500);
 
 /// Which results of a run count as failures.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct FailurePolicy {
     pub(crate) fails_on_traffic_warning: bool,
     /// Whether a case passes if the command only gave up.
     pub(crate) allows_errors: bool,
+    /// Pattern of the line with which the command declares that it gave up.
+    pub(crate) declaration: Option<Regex>,
 }
 
 impl FailurePolicy {
     /// Returns true if the run did not succeed, even if the command only gave up.
-    pub(super) fn has_failed(self, run: &CaseRun) -> bool {
+    pub(super) fn has_failed(&self, run: &CaseRun) -> bool {
         let has_warning = self.fails_on_traffic_warning && !run.warnings.is_empty();
         run.end != CommandEnd::Cancelled && (!run.result.ok || has_warning)
     }
 
     /// Returns true if a failed run counts as passed.
-    pub(super) fn is_allowed(self, run: &CaseRun) -> bool {
+    pub(super) fn is_allowed(&self, run: &CaseRun) -> bool {
         self.allows_errors
             && run.cause.kind == FailureKind::GaveUp
             && (!self.fails_on_traffic_warning || run.warnings.is_empty())
@@ -67,7 +72,10 @@ pub(super) struct FailedCase {
 /// The results of a sweep's cases.
 #[derive(Debug, Default)]
 pub(super) struct CaseResults {
-    pub(super) passed: usize,
+    /// Cases in which the command succeeded.
+    pub(super) recovered: Vec<Vec<Injection>>,
+    /// Descriptions of the failures that occurred only with an expiry that no server would decide.
+    pub(super) early_expiry_notices: Vec<String>,
     /// The passed cases in which the command gave up.
     pub(super) gave_up: Vec<FailedCase>,
     pub(super) coverage: Coverage,
@@ -86,10 +94,30 @@ pub(super) struct CaseResults {
 }
 
 impl CaseResults {
+    pub(super) fn passed(&self) -> usize {
+        self.recovered.len() + self.gave_up.len()
+    }
+
+    /// Describes the passed cases, as in `3 of 4 cases passed (2 recovered, 1 gave up)`.
+    pub(super) fn describe_passed(&self) -> String {
+        let mut text = format!(
+            "{} of {} passed",
+            self.passed(),
+            count_noun(self.finished(), "case")
+        );
+        if self.passed() > 0 {
+            text += &match (self.recovered.len(), self.gave_up.len()) {
+                (_, 0) => " (all recovered)".to_owned(),
+                (recovered, gave_up) => format!(" ({recovered} recovered, {gave_up} gave up)"),
+            };
+        }
+        text
+    }
+
     /// Returns the number of cases that have a result.
     pub(super) fn finished(&self) -> usize {
         let failed = self.confirmed.len() + self.unconfirmed.len();
-        self.passed + failed + self.not_fired.len() + self.not_run.len()
+        self.passed() + failed + self.not_fired.len() + self.not_run.len()
     }
 }
 
@@ -102,7 +130,7 @@ pub(super) struct CaseQueue {
     baseline_request_kinds: Vec<RequestKind>,
     /// The faults that already have a case during recovery from an expired session.
     planned_recovery_faults: HashSet<(RequestFault, RequestKind)>,
-    /// Patterns of the lines that the run without faults printed.
+    /// The lines that the run without faults printed.
     usual_output: HashSet<String>,
     policy: FailurePolicy,
     has_queued_control_runs: bool,
@@ -122,7 +150,11 @@ impl CaseQueue {
             filter,
             baseline_request_kinds: plan::kinds(&baseline.trace),
             planned_recovery_faults: HashSet::new(),
-            usual_output: line_patterns(&baseline.output),
+            usual_output: baseline
+                .output
+                .iter()
+                .map(|line| line.text.clone())
+                .collect(),
             policy,
             has_queued_control_runs: false,
             tally: CaseResults {
@@ -165,7 +197,8 @@ impl CaseQueue {
         }
         let has_failed = self.policy.has_failed(&run);
         if has_failed {
-            run.cause = FailureCause::of(&run, &self.usual_output);
+            run.cause =
+                FailureCause::of(&run, &self.usual_output, self.policy.declaration.as_ref());
         }
         if has_failed && !run.effects.fired.contains(&true) {
             self.tally.failure_without_fault.get_or_insert(run);
@@ -182,9 +215,8 @@ impl CaseQueue {
         }
         // A client may only have needed more time to stop before its session expired.
         let was_hurried = job.expiries().any(|one| one.absence != Some(SHORT_ABSENCE));
-        // Otherwise, giving up neither confirms nor refutes misbehavior.
+        // Giving up neither confirms nor refutes misbehavior.
         let is_undecided = self.policy.is_allowed(&run)
-            && !was_hurried
             && (job.failure_to_reproduce.as_ref())
                 .is_some_and(|first| first.cause.kind == FailureKind::Misbehaved);
         if has_failed && !is_undecided {
@@ -195,8 +227,18 @@ impl CaseQueue {
         let was_slow = job.failure_to_reproduce.as_ref().is_some_and(|first| {
             first.end == CommandEnd::TimedOut && run.result.ms >= first.result.ms
         });
-        if has_fired && (job.failure_to_reproduce.is_none() || was_slow || was_hurried) {
-            self.tally.passed += 1;
+        if has_fired
+            && !has_failed
+            && (job.failure_to_reproduce.is_none() || was_slow || was_hurried)
+        {
+            if let Some(first) = job.failure_to_reproduce.as_ref().filter(|_| !was_slow) {
+                self.tally.early_expiry_notices.push(format!(
+                    "passes when {}, but not if that takes only {SHORT_ABSENCE:?} ({})",
+                    describe(&job.injections),
+                    first.cause.cause
+                ));
+            }
+            self.tally.recovered.push(job.injections.clone());
             self.add_recovery_cases(&job.injections, &run.trace);
         } else if job.failure_to_reproduce.is_some() && job.attempts < FAILURE_REPEATS_MAX {
             self.jobs.push_front(job);
@@ -222,7 +264,6 @@ impl CaseQueue {
         let mut fired = run.effects.fired.iter();
         job.injections.retain(|_| fired.next() == Some(&true));
         if self.policy.is_allowed(&run) {
-            self.tally.passed += 1;
             let injections = job.injections;
             return self.tally.gave_up.push(FailedCase { injections, run });
         }
@@ -358,6 +399,7 @@ mod tests {
         trace.push_successful_request(1, "getData /a watch");
         let filter = CaseFilter {
             faults: vec![fault],
+            waived: Vec::new(),
             only: Vec::new(),
             ignore: Vec::new(),
             targets_per_kind: 1,
@@ -399,8 +441,8 @@ mod tests {
 
     #[test]
     fn case_passes_only_if_its_fault_took_effect() {
-        assert_eq!(sweep("+").passed, 1);
-        assert_eq!(sweep("??+").passed, 1);
+        assert_eq!(sweep("+").passed(), 1);
+        assert_eq!(sweep("??+").passed(), 1);
         assert_eq!(sweep("????").not_fired.len(), 1);
         assert_eq!(sweep("").not_run.len(), 1);
     }
@@ -420,15 +462,16 @@ mod tests {
             allows_errors: true,
             ..FailurePolicy::default()
         };
-        let tally = sweep_with(RequestFault::DropRequest, policy, "G");
-        assert_eq!((tally.passed, tally.gave_up.len()), (1, 1));
+        let tally = sweep_with(RequestFault::DropRequest, policy.clone(), "G");
+        assert_eq!((tally.passed(), tally.gave_up.len()), (1, 1));
         assert_eq!(
-            sweep_with(RequestFault::DropRequest, policy, "FF").passed,
+            sweep_with(RequestFault::DropRequest, policy.clone(), "FF").passed(),
             0
         );
-        let sweep = |outcomes| sweep_with(RequestFault::DropRequest, policy, outcomes);
+        let sweep = |outcomes| sweep_with(RequestFault::DropRequest, policy.clone(), outcomes);
         assert_eq!(sweep("FGF").confirmed.len(), 1);
         assert_eq!(sweep("FGGG").unconfirmed.len(), 1);
+        assert_eq!(sweep_with(RequestFault::Expire, policy, "FGGG").passed(), 0);
     }
 
     #[test]
@@ -439,7 +482,7 @@ mod tests {
         assert_eq!(absence("F<F"), Some(Duration::from_secs(2)));
         assert_eq!(absence("FGF"), Some(Duration::from_secs(3)));
         for outcomes in ["+", "F+", "F<+", "FG+"] {
-            assert_eq!(sweep(outcomes).passed, 1, "{outcomes}");
+            assert_eq!(sweep(outcomes).passed(), 1, "{outcomes}");
         }
     }
 

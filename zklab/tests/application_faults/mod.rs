@@ -38,7 +38,7 @@ fn sweep_names_the_request_and_its_command_reproduces_the_failure() {
     let sweep = &first_line_as_json(&text)["sweep"];
     assert_eq!(
         (&sweep["planned"], &sweep["passed"]),
-        (&3.into(), &2.into())
+        (&4.into(), &3.into())
     );
     let finding = &sweep["findings"][0];
     let message = "fails when the response to `create /job-*` is lost";
@@ -65,9 +65,13 @@ fn sweep_passes_only_if_every_fault_took_effect() {
     let lab = LabFixture::new();
     let script = "zk create /a || zk stat /a || zk create /a";
     let text = test_script(&lab, 0, &["--sweep"], script);
-    assert!(text.contains("PASS 2 of 2 cases passed"), "{text}");
+    assert!(
+        text.contains("PASS 3 of 3 cases passed (all recovered)"),
+        "{text}"
+    );
     assert!(text.contains("1 lost request, 1 lost response"), "{text}");
-    assert!(!lab.dir.path().join("runs").exists());
+    let html = std::fs::read_to_string(lab.dir.path().join("runs/last/report.html")).unwrap();
+    assert!(html.contains("recovered in 3 cases"), "{html}");
     for (options, script, reason) in [
         (&["--sweep"][..], "true", "no fault reached the application"),
         (&["--sweep", "--only", "/b"], script, "leave no case"),
@@ -123,6 +127,32 @@ fn giving_up_is_separate_from_misbehavior() {
 }
 
 #[test]
+fn command_declares_that_it_gave_up() {
+    let lab = LabFixture::new();
+    let thread = r#"echo 'Exception in thread "T" java.lang.AssertionError'"#;
+    for (code, option, handler, summary) in [
+        (
+            0,
+            "--allow-errors",
+            "exit 75",
+            "(0 recovered, 1 gave up); waived: expire",
+        ),
+        (0, "--allow-errors=^no luck", "exit 1", "1 gave up"),
+        (7, "--allow-errors", "exit 1", "1 misbehaved"),
+        (7, "--allow-errors", thread, "1 misbehaved"),
+    ] {
+        let script = format!("zk create /a || {{ echo no luck; {handler}; }}");
+        let text = test_script(
+            &lab,
+            code,
+            &["--sweep", "--waive=expire,drop-request", option],
+            &script,
+        );
+        assert!(text.contains(summary), "{text}");
+    }
+}
+
+#[test]
 fn sweep_states_what_it_did_not_try() {
     let script = "zk stat /a-1; zk stat /a-2; true";
     let text = test_script(&LabFixture::new(), 0, &["--sweep"], script);
@@ -144,7 +174,7 @@ fn application_with_a_fixed_address_is_swept() {
         &["--sweep", "--publish", &port],
         &script,
     );
-    assert!(text.contains("PASS 1 of 1 case passed"), "{text}");
+    assert!(text.contains("PASS 2 of 2 cases passed"), "{text}");
 }
 
 #[test]
@@ -226,6 +256,8 @@ fn invalid_options_are_usage_errors() {
         ("--sweep --faults election", "unknown request fault"),
         ("--sweep --chaos", "cannot be used with"),
         ("--jvm -Xmx1g", "no server in this lab runs on a JVM"),
+        ("--sweep --allow-errors=", "would excuse any failure"),
+        ("--sweep --ready true", "cannot be used with"),
         ("--budget 1m", "--sweep"),
         ("--no-relay --faults expire", "need the client relay"),
     ] {

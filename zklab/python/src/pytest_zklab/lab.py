@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import importlib.metadata
 import itertools
 import json
 import os
@@ -11,11 +13,25 @@ from dataclasses import dataclass
 from typing import Any
 
 _lab_numbers = itertools.count(1)
+# Tests may change the working directory.
+_START_DIR = os.getcwd()
 
 
 def program() -> str:
     """Returns the zklab program to run."""
-    return os.environ.get("ZKLAB") or "zklab"
+    name = os.environ.get("ZKLAB") or _bundled_program() or "zklab"
+    return os.path.join(_START_DIR, name) if os.sep in name else name
+
+
+@functools.cache
+def _bundled_program() -> str | None:
+    """Returns the program that the wheel installed, whose directory need not be on the PATH."""
+    try:
+        files = importlib.metadata.files("pytest-zklab") or []
+    except importlib.metadata.PackageNotFoundError:
+        return None
+    paths = (str(file.locate()) for file in files if file.name == "zklab")
+    return next(filter(os.path.isfile, paths), None)
 
 
 class LabError(Exception):

@@ -1,19 +1,14 @@
-"""Runs each test once for each case of its sweep.
-
-`zklab __sweep` chooses the cases, injects their faults and classifies the failures. Its source
-file, sweep/framework.rs, describes the protocol.
-"""
+"""Runs each test once for each case of its sweep."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import gc
 import inspect
+import os
 import shlex
-import signal
 import subprocess
-import threading
-import traceback
 import unittest
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
@@ -21,124 +16,16 @@ from typing import Any
 import pytest
 from _pytest.runner import runtestprotocol
 
+from .errors import is_skip
 from .lab import Lab, LabError, program
+from .run import FIXTURE_LIMIT, Driver, Run
+from .time_limit import time_limit
 
 LAB = pytest.StashKey[Lab]()
-RUN = pytest.StashKey["Run"]()
+RUN = pytest.StashKey[Run]()
+SHARED_FIXTURES = ("zklab_module", "zklab_session")
 # Names of the report property that holds the summary of a complete or an incomplete sweep.
 _COMPLETE, _INCOMPLETE = "zklab_sweep", "zklab_sweep_incomplete"
-
-
-class Driver:
-    """The zklab process that sweeps one test."""
-
-    def __init__(self, process: subprocess.Popen[str]) -> None:
-        assert process.stdin and process.stdout
-        self._input, self._output = process.stdin, process.stdout
-
-    def send(self, *fields: str) -> None:
-        print(*(" ".join(f.replace("\t", " ").splitlines()) for f in fields), sep="\t", file=self._input)
-        self._input.flush()
-
-    def receive(self) -> list[str]:
-        fields = self._output.readline().rstrip("\n").split("\t")
-        if fields[0] in ("", "error"):
-            raise LabError("the sweep failed: " + ("".join(fields[1:]) or "zklab has exited"), 5)
-        return fields
-
-
-class Run:
-    """One run of a test, with the faults that `description` names."""
-
-    def __init__(self, driver: Driver, description: str) -> None:
-        self.description = description
-        self.reports: list[pytest.TestReport] = []
-        self.errors: list[str] = []
-        self.is_in_body = False
-        self.has_ended = False
-        self.has_failed_in_teardown = False
-        self._driver = driver
-        self._status = "passed"
-
-    @contextlib.contextmanager
-    def faults(self, lab: Lab) -> Iterator[None]:
-        """Injects the faults while the test's body runs."""
-        self._driver.send("begin", lab.name)
-        limit = int(self._driver.receive()[1]) / 1000
-        previous_hook = threading.excepthook
-        if self.description:
-            threading.excepthook = self._on_thread_error
-        self.is_in_body = True
-        try:
-            with self._time_limit(limit):
-                yield
-        except BaseException as error:
-            if self._status == "passed" and not _is_skip(error):
-                self._status = "failed"
-            self.errors += _describe(error)
-            raise
-        finally:
-            self.is_in_body = False
-            threading.excepthook = previous_hook
-            self._driver.send("end", self._status)
-            self._driver.receive()
-            self.has_ended = True
-
-    def on_teardown_error(self, error: BaseException) -> None:
-        """Counts a failed check of a fixture. Other clean-up may fail after a fault."""
-        if self._status == "passed" and _is_failed_check(error):
-            self.has_failed_in_teardown = True
-            self.errors += _describe(error)
-
-    def _on_thread_error(self, args: threading.ExceptHookArgs) -> None:
-        traceback.print_exception(args.exc_type, args.exc_value, args.exc_traceback)
-        if args.exc_value:
-            *causes, error = _describe(args.exc_value)[::2]
-            self.errors += [f'Exception in thread "" {error}', *(f"Caused by: {one}" for one in causes)]
-
-    @contextlib.contextmanager
-    def _time_limit(self, seconds: float) -> Iterator[None]:
-        """Fails the test where it hangs. SIGALRM is left to other plugins."""
-        if not seconds or threading.current_thread() is not threading.main_thread():
-            yield
-            return
-
-        def fail(*_: object) -> None:
-            self._status = "timed-out"
-            pytest.fail(f"the test still runs after {seconds:.0f} s")
-
-        previous = signal.signal(signal.SIGUSR2, fail)
-        timer = threading.Timer(seconds, signal.pthread_kill, [threading.get_ident(), signal.SIGUSR2])
-        timer.start()
-        try:
-            yield
-        finally:
-            timer.cancel()
-            timer.join()
-            signal.signal(signal.SIGUSR2, previous)
-
-
-def _is_skip(error: BaseException) -> bool:
-    return isinstance(error, (pytest.skip.Exception, pytest.xfail.Exception, unittest.SkipTest))
-
-
-def _is_failed_check(error: BaseException) -> bool:
-    # testtools reports an exception other than the expected one as a mismatch of classes.
-    return isinstance(error, (AssertionError, pytest.fail.Exception)) and " is not a <class " not in str(error)
-
-
-def _describe(error: BaseException) -> list[str]:
-    """Returns one line for the error, after those for the errors that it wraps."""
-    lines: list[str] = []
-    chain = [error]
-    while True:
-        name = "AssertionError" if _is_failed_check(error) else type(error).__name__
-        lines.insert(0, ": ".join([name, *str(error).splitlines()[:1]]))
-        earlier = error.__cause__ or error.__context__
-        if earlier is None or any(earlier is one for one in chain):
-            return lines
-        lines.insert(0, "was the direct cause of" if error.__cause__ else "During handling of the above exception")
-        chain.append(error := earlier)
 
 
 class SweepPlugin:
@@ -150,7 +37,7 @@ class SweepPlugin:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
-        if "zklab" not in getattr(item, "fixturenames", ()):
+        if {"zklab", *SHARED_FIXTURES}.isdisjoint(getattr(item, "fixturenames", ())):
             return None
         item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
         try:
@@ -166,7 +53,8 @@ class SweepPlugin:
             pytest.exit(f"{program()}: {error}", pytest.ExitCode.USAGE_ERROR)
         # The runs have kept the fixtures of wider scopes.
         finish = functools.partial(item.session._setupstate.teardown_exact, nextitem)
-        call = pytest.CallInfo.from_call(finish, "teardown")
+        limit = functools.partial(time_limit, item, 4 * FIXTURE_LIMIT, lambda _: None)
+        call = pytest.CallInfo.from_call(_within(limit, finish), "teardown")
         if call.excinfo:
             teardown = pytest.TestReport.from_item_and_call(item, call)
         for report in [*reports, teardown]:
@@ -178,40 +66,45 @@ class SweepPlugin:
         """Returns the reports of the first run, with those of the findings for its call."""
         option = self._config.getoption
         allows_errors = "false" if option("--zklab-fail-on-errors") else "true"
-        driver.send("sweep", allows_errors, option("--zklab-faults"), *option("--zklab-inject"))
+        waivers = list(item.iter_markers("zklab_waive"))
+        waived = sorted({f"-{name.strip()}" for one in waivers for names in one.args for name in names.split(",")})
+        driver.send("sweep", allows_errors, ",".join([option("--zklab-faults"), *waived]), *option("--zklab-inject"))
         runs: list[Run] = []
         while (message := driver.receive())[0] == "run":
-            run = _run_once(item, Run(driver, message[1]))
+            run = _run_once(item, Run(item, driver, message[1], runs[0] if runs else None))
             runs.append(run)
             is_ordinary = all(report.passed for report in run.reports)
             if not run.has_ended or not (is_ordinary or run.description):
                 return run.reports
-            if run.has_failed_in_teardown:
-                driver.send("teardown-failed")
-                run.reports[1].longrepr = run.reports[-1].longrepr
-            driver.send("output", *run.errors)
+            run.send_result()
+        # Python 3.11 fails to parse a source file if a finalizer logs a traceback meanwhile.
+        gc.collect()
         findings = []
         while message[0] == "finding":
             _, number, text, *injections = message
-            findings.append(self._explain(item, runs[int(number)].reports[1], text, injections))
+            findings.append(self._explain(item, runs[int(number)], text, injections))
             message = driver.receive()
         setup, call, teardown = runs[0].reports
         if not findings:
             # A single case may have given up.
             call.outcome, call.longrepr = "passed", None
-        if runs[0].has_failed_in_teardown:
-            teardown.outcome, teardown.longrepr = "passed", None
-        summary = (_COMPLETE if message[1] == "complete" else _INCOMPLETE, message[2])
+        teardown.outcome, teardown.longrepr = "passed", None
+        reasons = "".join(f"; reason for the waiver: {one.kwargs['reason']}" for one in waivers if "reason" in one.kwargs)
+        summary = (_COMPLETE if message[1] == "complete" else _INCOMPLETE, message[2] + reasons)
         call.user_properties.append(summary)
         # JUnit XML takes the properties from this report.
         teardown.user_properties.append(summary)
         return [setup, *(findings or [call]), teardown]
 
-    def _explain(
-        self, item: pytest.Item, report: pytest.TestReport, text: str, injections: list[str]
-    ) -> pytest.TestReport:
-        """Adds the faults and the command that repeats them to the report of a failed run."""
-        words = ["pytest", self._config.cwd_relative_nodeid(item.nodeid)]
+    def _explain(self, item: pytest.Item, run: Run, text: str, injections: list[str]) -> pytest.TestReport:
+        """Returns the report of a failed run, with its faults and the command that repeats them."""
+        report = run.reports[1]
+        if (error := run.error) is not None and error.__traceback__:
+            # The error may be that of the teardown or of another thread.
+            info = pytest.ExceptionInfo.from_exc_info((type(error), error, error.__traceback__))
+            report.longrepr = item.repr_failure(info)
+        path = os.path.relpath(item.path, self._config.invocation_params.dir)
+        words = ["pytest", f"{path}::{item.nodeid.partition('::')[2]}"]
         words += [f"--zklab-inject={injection}" for injection in injections]
         if self._config.getoption("--zklab-fail-on-errors"):
             words.append("--zklab-fail-on-errors")
@@ -226,25 +119,50 @@ class SweepPlugin:
         return report
 
     @pytest.hookimpl(wrapper=True, trylast=True)
+    def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, object, object]:
+        with item.stash[RUN].fixture_limit() if RUN in item.stash else contextlib.nullcontext():
+            return (yield)
+
+    pytest_runtest_teardown = pytest_runtest_setup
+
+    @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, object]:
         if RUN not in item.stash or LAB not in item.stash:
             return (yield)
-        faults = functools.partial(item.stash[RUN].faults, item.stash[LAB])
-        if isinstance(item, pytest.Function) and isinstance(item.instance, unittest.TestCase):
-            # unittest runs setUp and tearDown in this phase too.
-            item.obj = _within(faults, item.obj)
-            return (yield)
-        with faults():
+        run, lab = item.stash[RUN], item.stash[LAB]
+        if not (isinstance(item, pytest.Function) and isinstance(item.instance, unittest.TestCase)):
+            with run.faults(lab):
+                return (yield)
+
+        # unittest runs setUp and tearDown in this phase too.
+        @contextlib.contextmanager
+        def body() -> Iterator[None]:
+            limit.close()
+            try:
+                with run.faults(lab):
+                    yield
+            finally:
+                limit.enter_context(run.fixture_limit())
+
+        item.obj = _within(body, item.obj)
+        if add_handler := getattr(item.instance, "addOnException", None):
+            add_handler(lambda info: run.on_error(info[1]))
+        with contextlib.ExitStack() as limit:
+            limit.enter_context(run.fixture_limit())
             return (yield)
 
     def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
         if not call.excinfo or RUN not in item.stash:
             return
-        if item.stash[RUN].is_in_body and not _is_skip(call.excinfo.value):
+        if item.stash[RUN].is_in_body:
+            if is_skip(call.excinfo.value):
+                return
             # A subtest has failed. End the run, or pytest would report the failure unclassified.
             raise call.excinfo.value
-        if call.when == "teardown":
-            item.stash[RUN].on_teardown_error(call.excinfo.value)
+        # unittest may have several errors. testtools turns them into text, after `addOnException`.
+        for info in [call.excinfo, *(vars(item).pop("_excinfo", None) or [])]:
+            if "_StringException" not in info.exconly():
+                item.stash[RUN].on_error(info.value)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         for name, summary in report.user_properties:
@@ -300,5 +218,11 @@ def _run_once(item: Any, run: Run) -> Run:
         # A test method needs a new instance of its class.
         vars(item).pop("_instance", None)
         item._obj = None
-    run.reports = runtestprotocol(item, log=False, nextitem=item.parent)
+    # asyncio logs the errors of earlier runs' tasks when they are collected.
+    gc.collect()
+    with run.watching_threads(), pytest.MonkeyPatch.context() as patch:
+        if run.description:
+            # Only findings need pytest's own style, which parses the source of every frame.
+            patch.setattr(item.config.option, "tbstyle", "native")
+        run.reports = runtestprotocol(item, log=False, nextitem=item.parent)
     return run

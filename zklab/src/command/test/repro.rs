@@ -6,7 +6,7 @@ use crate::scenario::shell_join;
 use crate::supervisor::protocol::HexSeed;
 
 /// The options that choose the cases of a sweep, and whether each takes a value.
-const SWEEP_OPTIONS: [(&str, bool); 11] = [
+const SWEEP_OPTIONS: [(&str, bool); 12] = [
     ("--sweep", false),
     ("--fail-fast", false),
     ("--json", false),
@@ -14,6 +14,7 @@ const SWEEP_OPTIONS: [(&str, bool); 11] = [
     ("--jobs", true),
     ("-j", true),
     ("--faults", true),
+    ("--waive", true),
     ("--only", true),
     ("--ignore", true),
     ("--depth", true),

@@ -103,17 +103,6 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
             count_noun(all.len(), "case"),
             distinct_causes(all),
         ));
-        let mut checks = cases
-            .gave_up
-            .iter()
-            .filter_map(|run| Some((run, run.cause.excused_check.as_ref()?)));
-        if let Some((run, check)) = checks.next() {
-            let count = count_noun(checks.count() + 1, "failed check");
-            out.stderr_line(&format!(
-                "     the fault may explain {count}, such as {check:?}"
-            ));
-            out.stderr_line(&format!("     reproduce: {}", run.repro));
-        }
         // The one case of `--inject` has no index that would lead to its report.
         if index.is_none() && !first.folder.is_empty() {
             out.stderr_line(&format!("     {}", first.message));
@@ -169,6 +158,9 @@ fn print_group(out: &Printer, group: &FailureGroup<'_>) {
     out.stderr_line(&format!("     {} after {}", first.end, format_ms(first.ms)));
     for line in first.decisive_lines() {
         out.stderr_line(&format!("     | {}", printable(line)));
+    }
+    if let Some(hint) = &first.hint {
+        out.stderr_line(&format!("     {hint}"));
     }
     for other in others.iter().take(SIMILAR_CASES_MAX) {
         out.stderr_line(&format!("     also {}", other.message));

@@ -55,6 +55,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
         list_cases(&mut page, &gave_up);
         page.close("section");
     }
+    list_recovered(&mut page, &outcome.sweep.recovered);
     page::end(&mut page);
     page.finish()
 }
@@ -78,6 +79,19 @@ fn describe_fix(page: &mut Markup, fix: &str, manual: Option<&Path>) {
         None => page.text(MANUAL_PAGE),
     };
     page.text(".").close("p");
+}
+
+fn list_recovered(page: &mut Markup, cases: &[String]) {
+    page.open("section", &[("class", &"card")]);
+    let title = format!(
+        "The command recovered in {}",
+        count_noun(cases.len(), "case")
+    );
+    page.element("h2", &[], title).open("ul", &[]);
+    for case in cases {
+        page.open("li", &[]).element("code", &[], case).close("li");
+    }
+    page.close("ul").close("section");
 }
 
 fn list_cases(page: &mut Markup, runs: &[&FailedRun]) {

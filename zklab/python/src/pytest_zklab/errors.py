@@ -1,0 +1,78 @@
+"""Classifies exceptions by their types and causes.
+
+Types are compared by their qualified names, so that no client library has to be installed.
+"""
+
+from __future__ import annotations
+
+import traceback
+import unittest
+from collections.abc import Collection
+
+import pytest
+
+CONNECTION_ERRORS = frozenset(
+    {
+        "kazoo.exceptions.ConnectionDropped",
+        "kazoo.exceptions.ConnectionLoss",
+        "kazoo.exceptions.OperationTimeoutError",
+        "kazoo.exceptions.SessionExpiredError",
+        "kazoo.exceptions.SessionMovedError",
+        "kazoo.handlers.threading.KazooTimeoutError",
+        "kazoo.retry.RetryFailedError",
+        "aiozk.exc.ConnectError",
+        "aiozk.exc.ConnectionLoss",
+        "aiozk.exc.FailedRetry",
+        "aiozk.exc.NoServersError",
+        "aiozk.exc.OperationTimeout",
+        "aiozk.exc.SessionExpired",
+        "aiozk.exc.SessionLost",
+        "aiozk.exc.SessionMoved",
+        "aiozk.exc.TimeoutError",
+    }
+)
+# Base types of all errors of the client libraries.
+CLIENT_ERRORS = frozenset({"kazoo.exceptions.KazooException", "aiozk.exc.ZKError"})
+
+
+def type_name(kind: type | str) -> str:
+    return kind if isinstance(kind, str) else f"{kind.__module__}.{kind.__qualname__}"
+
+
+def is_skip(error: BaseException) -> bool:
+    return isinstance(error, (pytest.skip.Exception, pytest.xfail.Exception, unittest.SkipTest))
+
+
+def failed_check(error: BaseException) -> BaseException | None:
+    """Returns the failed check that an error is, wraps, or has replaced in a `finally` block."""
+    related = [error]
+    for one in related:
+        if isinstance(one, (AssertionError, pytest.fail.Exception)) and not is_skip(one):
+            return one
+        others = [one.__cause__, one.__context__, *_members(one)]
+        related += [other for other in others if other is not None and other not in related]
+    return None
+
+
+def is_caused_by(error: BaseException, types: Collection[str]) -> bool:
+    """Returns whether an error or one of its explicit causes has one of these types."""
+    chain = [error]
+    for one in chain:
+        if members := _members(one):
+            return all(is_caused_by(member, types) for member in members)
+        if any(type_name(base) in types for base in type(one).__mro__):
+            return not _is_recipe_timeout(one)
+        if one.__cause__ is not None and one.__cause__ not in chain:
+            chain.append(one.__cause__)
+    return False
+
+
+def _members(error: BaseException) -> tuple[BaseException, ...]:
+    is_group = any(base.__name__ == "BaseExceptionGroup" for base in type(error).__mro__)
+    return getattr(error, "exceptions", ()) if is_group else ()
+
+
+def _is_recipe_timeout(error: BaseException) -> bool:
+    """Returns whether a wait for a lock timed out, for which aiozk uses a connection error's type."""
+    modules = ["", *(frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__))]
+    return type_name(type(error)) == "aiozk.exc.TimeoutError" and modules[-1].startswith("aiozk.recipes")
