@@ -1,0 +1,62 @@
+"""Builds the wheel with the pytest plugin and both programs: wheel.py RELEASE OUT.
+
+RELEASE has the layout of the release archive. zklab/python's build backend cannot tag a wheel for a
+platform, so this script writes the format of PEP 427 itself.
+"""
+
+import base64
+import hashlib
+import platform
+import stat
+import sys
+import tomllib
+import zipfile
+from pathlib import Path
+
+PROJECT = Path(__file__).resolve().parents[2] / "zklab/python"
+
+
+def text(lines: list[str]) -> bytes:
+    return "".join(line + "\n" for line in lines).encode()
+
+
+def record(path: str, content: bytes) -> str:
+    digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
+    return f"{path},sha256={digest},{len(content)}"
+
+
+def main() -> None:
+    release, out = map(Path, sys.argv[1:])
+    project = tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"]
+    name, tag = f"pytest_zklab-{project['version']}", f"py3-none-linux_{platform.machine()}"
+    info, scripts = f"{name}.dist-info", f"{name}.data/scripts"
+    files = {}
+    for directory, paths in {
+        "pytest_zklab": filter(Path.is_file, (PROJECT / "src/pytest_zklab").iterdir()),
+        scripts: [release / "bin/zkd", release / "bin/zklab"],
+        f"{info}/licenses": [PROJECT / "../../LICENSE", *release.glob("licenses/*")],
+    }.items():
+        files.update({f"{directory}/{path.name}": path.read_bytes() for path in sorted(paths)})
+    files[f"{info}/METADATA"] = text(
+        [
+            "Metadata-Version: 2.1",
+            f"Name: {project['name']}",
+            f"Version: {project['version']}",
+            f"Summary: {project['description']}",
+            f"License: {project['license']['text']}",
+            f"Requires-Python: {project['requires-python']}",
+            *(f"Requires-Dist: {one}" for one in project["dependencies"]),
+        ]
+    )
+    files[f"{info}/WHEEL"] = text(["Wheel-Version: 1.0", "Generator: zkd", "Root-Is-Purelib: false", f"Tag: {tag}"])
+    plugins = project["entry-points"]["pytest11"].items()
+    files[f"{info}/entry_points.txt"] = text(["[pytest11]", *map(" = ".join, plugins)])
+    files[f"{info}/RECORD"] = text([*(record(*one) for one in files.items()), f"{info}/RECORD,,"])
+    with zipfile.ZipFile(out / f"{name}-{tag}.whl", "w") as wheel:
+        for path, content in files.items():
+            entry = zipfile.ZipInfo(path)
+            entry.external_attr = (stat.S_IFREG | (0o755 if path.startswith(scripts) else 0o644)) << 16
+            wheel.writestr(entry, content, zipfile.ZIP_DEFLATED)
+
+
+main()
