@@ -245,13 +245,14 @@ impl World {
         if !self.is_current_incarnation(id, incarnation) || self.is_paused(id) {
             return;
         }
-        let now = self.now_at(id);
+        let (now, now_us) = (self.now_at(id), self.now_us);
         let process = self
             .server(id)
             .process
             .as_mut()
             .expect("the process is current");
-        process.next_timer_at_us = None;
+        // An event that an earlier deadline has replaced must not arm a second timer.
+        process.next_timer_at_us.take_if(|at_us| *at_us <= now_us);
         if process
             .peer
             .poll_timeout()
