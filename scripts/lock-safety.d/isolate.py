@@ -4,6 +4,7 @@ In each isolation, twelve holders are connected to one server: kazoo's Lock and 
 LeaderLatch, busy and idle, with sessions of 4, 10 and 30 s. Each has a rival on the other servers.
 The server is cut off from its peers, but not from its clients, until every rival has the lock. The
 margin is the time from the holder learning that it is disconnected to the rival acquiring the lock.
+A deposed leader is first replaced during a short cut, and isolated while or just after it rejoins.
 Exits with 1 if a margin is negative.
 """
 
@@ -30,7 +31,7 @@ JARS = (
     "curator-client curator-framework curator-recipes guava zookeeper slf4j-simple netty-codec "
     "netty-resolver netty-transport-native-unix-common"
 )
-FAULTS = ("follower", "to leader", "follower", "from leader", "leader")
+FAULTS = ("follower", "to leader", "deposed leader", "from leader", "leader")
 
 
 @dataclass(frozen=True, order=True)
@@ -143,7 +144,7 @@ def isolate(lab: str, number: int, curator: Curator) -> dict[Variant, float]:
     status, fault = zklab(lab, "status"), FAULTS[number % len(FAULTS)]
     addresses = {node["id"]: node["addr"] for node in status["nodes"]}
     leader = status["leader"]
-    victim = leader if fault == "leader" else next(node for node in addresses if node != leader)
+    victim = leader if fault in ("leader", "deposed leader") else min(addresses.keys() - {leader})
 
     def contenders(hosts: str) -> list[Contender]:
         starters = {"kazoo": start_kazoo, "curator": curator.start}
@@ -157,6 +158,9 @@ def isolate(lab: str, number: int, curator: Curator) -> dict[Variant, float]:
     if early := [variant for variant, holder in zip(VARIANTS, holders) if "lost" in holder.times]:
         log = server_log(lab, victim)
         raise RuntimeError(f"{early} lost the connection to the healthy ensemble {lab}:\n{log}")
+    if fault == "deposed leader":
+        zklab(lab, "partition", "isolate", victim, "--clients", "exclude", "--for", "2s", "--wait")
+        time.sleep(number * 0.13 % 1)
     one_way = {"to leader": f"{victim}>{leader}", "from leader": f"{leader}>{victim}"}
     kind = ["one-way", one_way[fault]] if fault in one_way else ["isolate", victim]
     zklab(lab, "partition", *kind, "--clients", "exclude")
