@@ -101,9 +101,11 @@ impl Proposals {
     pub(super) fn quorum_zxid(&self, verifier: &QuorumVerifier) -> Zxid {
         let mut highest = self.last_committed;
         for &(_, candidate) in &self.highest_ack_by_voter {
-            let has_quorum = planted::is(Planted::CommitWithoutQuorum)
-                || verifier.is_quorum(|sid| self.has_acked(sid, candidate));
-            if candidate > highest && has_quorum {
+            let has_quorum = || {
+                planted::is(Planted::CommitWithoutQuorum)
+                    || verifier.is_quorum(|sid| self.has_acked(sid, candidate))
+            };
+            if candidate > highest && has_quorum() {
                 highest = candidate;
             }
         }
