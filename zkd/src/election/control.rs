@@ -77,7 +77,6 @@ impl Election {
     /// Returns this server's role. Apache counterpart: `QuorumPeer.updateVote`.
     pub fn enter_role_without_election(&mut self, now: Instant, leader: ServerId) -> ServerState {
         self.now = now;
-        self.decided_at = now;
         self.winning_vote.leader = leader;
         // Earlier notifications describe the previous leadership, and could make the new leader
         // appear lost.

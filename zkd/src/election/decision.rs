@@ -88,7 +88,6 @@ impl Election {
         self.phase = ElectionPhase::Decided;
         self.restrictions.refuses_established_leader = false;
         self.restrictions.avoided_leader = None;
-        self.decided_at = self.now;
         self.winning_vote = vote;
         self.state = self.state_under(vote.leader);
         self.timers.clear();

@@ -25,8 +25,6 @@
 //!   resends its vote to a voter that has evidently dropped it.
 //! - A server that decides notifies the servers that are still LOOKING, so that they need not wait
 //!   for their next retry.
-//! - A FOLLOWING or LEADING notification is discarded when its sender returns to LOOKING or becomes
-//!   unreachable, so that stale notifications cannot add up to a quorum.
 //! - A server that would complete a leader's quorum joins that leader without confirmation from
 //!   another server. See [`Election::would_complete_leader_quorum`].
 //!
@@ -252,8 +250,8 @@ pub struct Election {
     now: Instant,
     /// When this server last joined a leader by [`Self::would_complete_leader_quorum`].
     joined_to_complete_quorum_at: Option<Instant>,
-    /// When the last election ended.
-    decided_at: Instant,
+    /// When this server last entered LOOKING.
+    looking_since: Instant,
     /// Number of notifications received from voters in this election.
     received_count: u64,
     outbox: BTreeMap<ServerId, Notification>,
@@ -287,7 +285,7 @@ impl Election {
             next_stand_back_ms: None,
             next_voters: BTreeSet::new(),
             now: Instant::default(),
-            decided_at: Instant::default(),
+            looking_since: Instant::default(),
             joined_to_complete_quorum_at: None,
             received_count: 0,
             outbox: BTreeMap::new(),
@@ -314,6 +312,7 @@ impl Election {
     /// recent votes that arrived before the round began.
     fn start_round(&mut self, now: Instant, history: (Epoch, Zxid), vote_epoch: Epoch) {
         self.now = now;
+        self.looking_since = now;
         self.phase = ElectionPhase::Looking;
         self.state = ServerState::Looking;
         self.round = self.round.wrapping_add(1);
@@ -532,7 +531,6 @@ impl Election {
     /// and is compared with this server's initial vote, because the candidate adopted in the
     /// earlier round may have failed since.
     fn on_looking_vote(&mut self, from: ServerId, vote: Vote, missed_own_vote: bool) {
-        self.out_of_election.remove(from);
         // A server that has lost data neither votes nor is elected: it may lack transactions that
         // it acknowledged, so its vote could elect a leader without them.
         if self.initial.is_abstention() || vote.is_abstention() {
@@ -626,8 +624,7 @@ impl Election {
         }
     }
 
-    /// Marks a server as unreachable and discards its FOLLOWING or LEADING vote, so that no server
-    /// joins a dead leader. Its LOOKING vote of this round still counts.
+    /// Marks a server as unreachable. Its vote of this round still counts.
     fn on_unreachable(&mut self, sid: ServerId) {
         let Some(peer) = self.peers.get_mut(&sid) else {
             self.last_replies_to_non_voters.remove(&sid);
@@ -636,11 +633,6 @@ impl Election {
         peer.reach = Reachability::Unreachable;
         // The next notification may come from a restarted process, or carry a different vote.
         peer.last = None;
-        self.out_of_election.remove(sid);
-        let in_role = |ballot: &Ballot| ballot.state != ServerState::Looking;
-        if self.received.get(sid).is_some_and(in_role) {
-            self.received.remove(sid);
-        }
     }
 
     /// Resends this server's vote in case it was lost, with exponential back-off.

@@ -16,8 +16,6 @@ pub(super) struct Restrictions {
     pub(super) refuses_established_leader: bool,
     /// See [`Election::set_excluded`].
     is_excluded_from_election: bool,
-    /// See [`Election::pause_joining`].
-    join_paused_until: Instant,
     /// See [`Election::avoid_leader`].
     pub(super) avoided_leader: Option<ServerId>,
     avoided_until: Instant,
@@ -49,11 +47,6 @@ impl Election {
     /// Elects no leader and joins none while `is_excluded` is true.
     pub(crate) fn set_excluded(&mut self, is_excluded: bool) {
         self.restrictions.is_excluded_from_election = is_excluded;
-    }
-
-    /// Joins no established leader before `until`. Voting is not affected.
-    pub(crate) fn pause_joining(&mut self, until: Instant) {
-        self.restrictions.join_paused_until = until;
     }
 
     /// Neither waits for the current leader nor joins it at the start of the next election.
@@ -104,7 +97,6 @@ impl Election {
         let restrictions = &self.restrictions;
         !restrictions.refuses_established_leader
             && !restrictions.is_excluded_from_election
-            && self.now >= restrictions.join_paused_until
             && !self.is_avoided(leader)
     }
 

@@ -64,8 +64,11 @@ impl Election {
     /// Stands back in the round of `vote` if its sender has given up on this server, which it
     /// supported `before`. Behind a firewall, a server can win without ever hearing that it has.
     pub(super) fn stand_back_if_abandoned(&mut self, before: &LastNotification, vote: Vote) {
-        let is_after_dial =
-            !before.is_looking() || self.now - before.received_at >= FAILED_ATTEMPT_MS;
+        let supported_since = match before.is_looking() {
+            true => before.received_at,
+            false => self.looking_since,
+        };
+        let is_after_dial = self.now - supported_since >= FAILED_ATTEMPT_MS;
         let was_candidate = before.notification.vote.leader == self.config.my_id;
         let may_vote = self.initial.has_candidate();
         if is_after_dial && was_candidate && vote.election_epoch > self.round && may_vote {

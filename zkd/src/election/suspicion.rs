@@ -20,7 +20,7 @@ use crate::time::Instant;
 /// Bit of [`Notification::version`] that marks a suspicion.
 const SUSPICION_BIT: i32 = 1 << 16;
 
-/// The time for which a learner has received nothing from its leader.
+/// The time for which a learner has had no evidence that its leader reaches a quorum.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderSilence {
     /// Counted in intervals, so that a pause of this process or of the whole host does not count.
@@ -33,14 +33,17 @@ pub(crate) struct LeaderSilence {
 }
 
 impl LeaderSilence {
-    /// Records that the leader is alive.
+    /// Records that the leader reached a quorum `age_ms` ago. The silence starts at that time.
     #[inline]
-    pub(crate) fn end(&mut self) {
-        if self.duration_ms > 0 {
-            *self = Self {
-                limit_ms: self.limit_ms,
-                ..Self::default()
-            };
+    pub(crate) fn shorten_to(&mut self, age_ms: u64) {
+        let excess_ms = self.duration_ms.saturating_sub(age_ms);
+        if excess_ms > 0 {
+            self.duration_ms = age_ms;
+            self.is_announced &= self.is_notable();
+            self.first_contact_ms.retain(|_, ms| {
+                *ms = ms.saturating_sub(excess_ms);
+                *ms > 0
+            });
         }
     }
 
@@ -49,6 +52,10 @@ impl LeaderSilence {
         self.first_contact_ms
             .entry(from)
             .or_insert(self.duration_ms);
+    }
+
+    fn is_notable(&self) -> bool {
+        self.duration_ms >= self.limit_ms / 3
     }
 
     fn is_suspicious(&self) -> bool {
@@ -75,7 +82,7 @@ impl Election {
     pub(crate) fn announce_silence(&mut self, silence: &mut LeaderSilence) {
         if silence.is_suspicious() {
             self.announce_suspicion();
-        } else if silence.duration_ms >= silence.limit_ms / 3 && !silence.is_announced {
+        } else if silence.is_notable() && !silence.is_announced {
             silence.is_announced = true;
             let notification = self.notification(self.winning_vote);
             for &sid in self

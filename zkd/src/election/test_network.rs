@@ -453,7 +453,12 @@ impl TestNetwork {
                     self.establish(sid);
                     return true;
                 }
-                let hopeless = server.election.cannot_gather_quorum(&learners) || late;
+                let is_spare =
+                    |sid| with_me.contains(&sid) || server.election.is_still_looking(sid);
+                let is_slow = self.now - server.decided_at >= super::timing::ATTEMPT_LIMIT_MS / 2;
+                let hopeless = server.election.cannot_gather_quorum(&learners)
+                    || is_slow && self.verifier.is_quorum(is_spare)
+                    || late;
                 if !quorum && (server.joined || hopeless) {
                     self.start_election(sid, "has no quorum to lead");
                     return true;

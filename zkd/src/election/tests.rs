@@ -325,34 +325,6 @@ fn diverged_server_votes_for_a_candidate_with_all_its_txns() {
 }
 
 #[test]
-fn leading_vote_is_dropped_when_its_sender_looks_or_dies() {
-    for dies in [false, true] {
-        let mut election = looking_election(1, 7);
-        let leader_vote = vote(3, 7, 2);
-        let _ = receive(&mut election, T0, 3, Leading, leader_vote);
-        let _ = receive(&mut election, T0, 2, Following, leader_vote);
-        if dies {
-            let _ = unreachable(&mut election, 3);
-        } else {
-            let _ = receive(&mut election, T0, 3, Looking, vote(3, 1, 0));
-        }
-        for from in [4, 5] {
-            assert_eq!(
-                receive(&mut election, T0, from, Following, leader_vote).decided,
-                None,
-                "dies: {dies}"
-            );
-        }
-        // Server 3 is still, or again, the leader.
-        assert!(
-            receive(&mut election, T0, 3, Leading, leader_vote)
-                .decided
-                .is_some()
-        );
-    }
-}
-
-#[test]
 fn silent_voter_delays_the_decision_by_the_finalize_wait() {
     let mut election = looking_election(1, 3);
     let ready = receive(&mut election, T0, 2, Looking, vote(2, 1, 0));
@@ -584,27 +556,6 @@ fn best_candidate_of_a_quorum_is_winning() {
     assert!(election.is_about_to_be_elected());
     let _ = receive(&mut election, T0, 3, Looking, vote(3, 1, 4));
     assert!(!election.is_about_to_be_elected(), "3 has the later epoch");
-}
-
-/// Server 3 is elected by 2, which then dies silently, while 1 is LOOKING in another round. A
-/// single LEADING notification does not make 1 join, so 3 starts a new election instead of waiting
-/// for 2 until `initLimit` expires.
-#[test]
-fn leader_without_quorum_rejoins_the_election() {
-    let mut election = looking_election(3, 3);
-    let _ = receive(&mut election, T0, 2, Looking, vote(3, 1, 0));
-    assert_eq!(election.vote().leader, ServerId(3));
-    let _ = unreachable(&mut election, 1);
-    let none_joined = BTreeSet::new();
-    let _ = receive(&mut election, T0, 1, Looking, vote(1, 0, 0));
-    assert!(
-        !election.cannot_gather_quorum(&none_joined),
-        "2 may still connect"
-    );
-    let later = T0 + 600;
-    let _ = receive(&mut election, later, 1, Looking, vote(1, 0, 0));
-    assert!(election.cannot_gather_quorum(&none_joined));
-    assert!(!election.cannot_gather_quorum(&BTreeSet::from([ServerId(2)])));
 }
 
 #[test]

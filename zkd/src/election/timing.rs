@@ -54,9 +54,6 @@ pub(crate) const FAILED_ATTEMPT_MS: u64 = ATTEMPT_LIMIT_MS * 3 / 4;
 /// Time in ms for which an early learner is held. If this server has not won by then, the learner's
 /// decision was probably wrong.
 pub(crate) const EARLY_LEARNER_HOLD_MS: u64 = 500;
-/// Time in ms that an elected leader without a quorum waits for its voters while other servers are
-/// LOOKING. Live voters connect within a few ms.
-pub(super) const LEADER_AWAITS_VOTERS_MS: u64 = 500;
 
 const _: () = {
     // A suspicion is repeated with every heartbeat, and stays valid if one repetition is late.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::ballot::{Ballot, beats};
-use super::timing::{LEADER_AWAITS_VOTERS_MS, REJOIN_DELAY_MS};
+use super::timing::REJOIN_DELAY_MS;
 use super::{Election, ElectionPhase, Reachability};
 use crate::event::ServerState;
 use crate::ids::ServerId;
@@ -115,32 +115,17 @@ impl Election {
         }
         let verifier = &self.config.verifier;
         let has_joined = |sid| sid == self.config.my_id || joined.contains(&sid);
-        if !verifier.is_quorum(|sid| has_joined(sid) || self.may_still_join(sid)) {
-            return true;
-        }
-        // A voter in another round does not join on a single LEADING notification. If such voters
-        // would complete a quorum, a new election with them is better than waiting for a voter that
-        // may be dead.
-        self.now.ms_since(self.decided_at) >= LEADER_AWAITS_VOTERS_MS
-            && !verifier.is_quorum(has_joined)
-            && verifier.is_quorum(|sid| has_joined(sid) || self.is_still_looking(sid))
-    }
-
-    /// Returns true if a voter has given up on this elected leader and started a later round.
-    pub(crate) fn has_voter_given_up(&self) -> bool {
-        let round_of = |sid| self.looking_vote_of(sid).map(|vote| vote.election_epoch);
-        self.peers
-            .keys()
-            .any(|&sid| round_of(sid) > Some(self.winning_vote.election_epoch))
+        !verifier.is_quorum(|sid| has_joined(sid) || self.may_still_join(sid))
     }
 
     /// Returns true if the voter has sent a LOOKING notification since the decision, for another
     /// candidate or round.
-    fn is_still_looking(&self, sid: ServerId) -> bool {
+    pub(crate) fn is_still_looking(&self, sid: ServerId) -> bool {
         self.last_of(sid).is_some_and(|last| {
             let vote = last.notification.vote;
             last.is_looking()
                 && last.arrived_after_decision
+                && !vote.is_abstention()
                 && (vote.leader, vote.election_epoch)
                     != (self.winning_vote.leader, self.winning_vote.election_epoch)
         })

@@ -25,8 +25,6 @@ use crate::zab::{Conflict, History, Write, ZabPhase};
 
 /// Number of consecutive rejections by a leader after which a server pauses between attempts.
 const REJECTIONS_BEFORE_PAUSE: u32 = 8;
-/// The length of that pause in ms.
-const REJECTION_PAUSE_MS: u64 = 500;
 /// The latest `acceptedEpoch` for which a leader starts an election. A later one is probably
 /// corrupt, and exceeding it could use up the ensemble's 31-bit epochs.
 const EPOCH_TO_EXCEED_MAX: Epoch = Epoch(1 << 30);
@@ -234,7 +232,7 @@ impl PeerCore {
         if conflicts.rejections >= REJECTIONS_BEFORE_PAUSE
             && let Some(election) = &mut self.election
         {
-            election.pause_joining(self.now.instant + REJECTION_PAUSE_MS);
+            election.avoid_leader(self.now.instant);
         }
         let Some(epoch) = offered else { return };
         let tree = self.server.tree().read();

@@ -18,6 +18,7 @@ use super::{HistoryDefect, PeerCore};
 use crate::event::ServerState;
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::pipeline::Delivery;
+use crate::planted::{self, Planted};
 use crate::record::txn::TxnRecord;
 use crate::time::Instant;
 use crate::zab::{Proposal, UnappliedTail};
@@ -67,7 +68,7 @@ impl PeerCore {
     /// a defect applies them at once, because it will not continue its history.
     pub(super) fn keep_tail(&mut self, applied: Zxid, txns: Vec<Proposal>) {
         self.tail = (!txns.is_empty()).then_some(UnappliedTail { applied, txns });
-        if self.defect != HistoryDefect::None {
+        if self.defect != HistoryDefect::None || planted::is(Planted::KeptThroughTrunc) {
             self.apply_tail();
         }
     }

@@ -122,9 +122,8 @@ impl PeerCore {
             if wait_ms >= DISK_SLOW_MS && !leader.is_in_discovery() {
                 leader.sync_waiting_learners_from_memory();
             }
-            match leader.is_established() {
-                true => self.transfer_if_disk_is_stalled(leader),
-                false => self.resign_if_attempt_failed(leader),
+            if leader.is_established() {
+                self.transfer_if_disk_is_stalled(leader);
             }
         }
     }
@@ -155,26 +154,32 @@ impl PeerCore {
             .collect();
     }
 
-    /// Ends a leadership that is not established in time, if another election may do better. Apache
-    /// servers never give up this early, so they keep their timing.
-    fn resign_if_attempt_failed(&mut self, leader: &mut Leader) {
-        let (limit_ms, may_resign) = (self.attempt_limit_ms(), !self.is_restore_pending());
-        let Some(election) = self.election.as_mut().filter(|_| may_resign) else {
-            return;
-        };
-        election.forget_unfit_voters(|sid| leader.is_learner_synced(sid));
-        if self.health.disk_wait_ms >= limit_ms
-            && leader.waits_only_for_own_disk()
-            && election.may_stand_back()
-            && election.can_be_replaced()
-        {
-            leader.resign("this server's disk is too slow to establish the epoch");
-        } else if self.now.instant - self.health.attempt_began_at >= limit_ms
-            && leader.is_in_discovery()
-            && election.has_voter_given_up()
-        {
-            leader.resign("no quorum has accepted the epoch in time, and a voter has given up");
+    /// Returns why this server should give up a leadership that is not established yet. Apache
+    /// servers wait for `initLimit` instead (ZOOKEEPER-3109).
+    pub(super) fn check_attempt_to_lead(&mut self, leader: &Leader) -> Option<&'static str> {
+        if self.is_outdated() {
+            return Some("the ensemble was reconfigured");
         }
+        let (limit_ms, is_restoring) = (self.attempt_limit_ms(), self.is_restore_pending());
+        let elapsed_ms = self.now.instant - self.health.attempt_began_at;
+        let election = self.election.as_mut()?;
+        election.forget_unfit_voters(|sid| leader.is_learner_synced(sid));
+        let joined = leader.learners().iter().map(|it| it.sid).collect();
+        if election.cannot_gather_quorum(&joined) {
+            return Some("too many voters follow or vote for another server");
+        }
+        // Half of the limit leaves time for the next attempt, in which this server may run again.
+        if elapsed_ms >= limit_ms / 2
+            && leader.has_spare_quorum(|sid| election.is_still_looking(sid))
+        {
+            self.health.failed_attempts += u32::from(elapsed_ms < FAILED_ATTEMPT_MS);
+            return Some("no quorum has accepted the epoch in time, and other voters are waiting");
+        }
+        let is_too_slow = self.health.disk_wait_ms >= limit_ms && leader.waits_only_for_own_disk();
+        let is_replaceable =
+            !is_restoring && election.may_stand_back() && election.can_be_replaced();
+        (is_too_slow && is_replaceable)
+            .then_some("this server's disk is too slow to establish the epoch")
     }
 
     /// Transfers a leadership that this server's disk holds up. A quorum of followers commits

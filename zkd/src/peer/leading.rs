@@ -9,7 +9,7 @@
 mod requests;
 mod sessions;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
@@ -18,7 +18,7 @@ use super::txn_source::TxnSource;
 
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
 use crate::event::ServerState;
-use crate::ids::{LinkId, ServerId, Zxid};
+use crate::ids::{LinkId, Zxid};
 use crate::metrics::Problem;
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
@@ -161,6 +161,12 @@ impl Leading {
             self.has_timed_out = self.zab.is_over() && self.zab.step_down_reason().is_none();
         }
         if self.serving {
+            // Without a quorum, no touches arrive and no client can reconnect. A successor would give
+            // every session a new timeout; this leader waits for the touches.
+            let limit_ms = core.server.options().modes.leader_timeout_ms.into();
+            if limit_ms > 0 && self.zab.quorum_silence_ms(now) >= limit_ms {
+                self.source.expiry_resumes_at = now + core.config.tick_time_ms;
+            }
             for request in self.source.take_due_requests(core, sessions::apply_touches) {
                 self.on_request(core, request);
             }
@@ -171,7 +177,12 @@ impl Leading {
     /// from this one.
     pub(super) fn collect_output(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
         self.source.on_applied(core.now.instant);
-        self.abandon_if_unviable(core);
+        if !self.zab.is_established()
+            && !self.zab.is_over()
+            && let Some(reason) = core.check_attempt_to_lead(&self.zab)
+        {
+            self.zab.resign(reason);
+        }
         // The outcome depends on the tree, which must have the whole history.
         if core.out.replay.is_empty() {
             core.resolve_conflicts(&mut self.zab);
@@ -230,7 +241,10 @@ impl Leading {
             return u64::MAX;
         }
         let size = core.server.tree().read().approximate_data_size();
-        diff_bytes_max(size.unsigned_abs(), core.config.load.diff_size_factor)
+        match diff_bytes_max(size.unsigned_abs(), core.config.load.diff_size_factor) {
+            1.. if self.zab.allows_oversized_diff(link) => core.limits.held_diff_max as u64,
+            max => max,
+        }
     }
 
     /// Delivers the oldest prepared transaction, which Zab has just committed.
@@ -264,25 +278,6 @@ impl Leading {
         core.finish_failover(epoch, true);
         self.serving = true;
         core.start_serving(ServerState::Leading, epoch, self.zab.last_committed());
-    }
-
-    /// Abandons a leadership that is not yet established if its configuration is outdated or its
-    /// voters have gone elsewhere. Otherwise the leader would wait for `initLimit`
-    /// (ZOOKEEPER-3109).
-    fn abandon_if_unviable(&mut self, core: &PeerCore) {
-        let Some(election) = core.election.as_ref().filter(|_| !self.serving) else {
-            return;
-        };
-        if core.is_outdated() {
-            return self.zab.resign("the ensemble was reconfigured");
-        }
-        let joined: BTreeSet<ServerId> = self.zab.learners().iter().map(|l| l.sid).collect();
-        if election.cannot_gather_quorum(&joined) {
-            let voters = core.config.view.verifier().voters();
-            let elsewhere = voters.difference(&joined).copied().collect();
-            self.zab
-                .step(core.now.instant, LeaderInput::Elsewhere(elsewhere));
-        }
     }
 
     /// Ends the leadership because the database is being replaced. Uncommitted proposals belong to

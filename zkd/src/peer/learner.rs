@@ -27,7 +27,7 @@ use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
 use crate::zab::observer_master::ObserverMaster;
 use crate::zab::{BatchId, History, LearnerReady, Proposal, Write, ZabPhase};
 
-use self::pending_requests::Requester;
+use self::pending_requests::{PendingRenewal, Requester};
 use super::looking::NextRole;
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role};
 
@@ -49,11 +49,8 @@ pub(super) struct LearnerRole {
     /// True if the leader was silent for `syncLimit`, so that this server is probably partitioned.
     /// It then disconnects its clients, as Apache ZooKeeper does.
     has_timed_out: bool,
-    /// Senders of the LEASE packets in flight, oldest first: an observer, or `None` for this
-    /// server.
-    pending_lease_senders: VecDeque<Option<LinkId>>,
-    /// The number of those packets that were sent on the main connection. They are the oldest.
-    leases_on_main_link: usize,
+    /// The LEASE packets in flight, oldest first. All are on the same connection.
+    renewals: VecDeque<PendingRenewal>,
     heartbeat: Option<heartbeat::HeartbeatLink>,
     /// The follower that this observer is connected to instead of the leader.
     pub(super) observer_master_id: Option<ServerId>,
@@ -150,8 +147,7 @@ impl LearnerRole {
             revalidations: VecDeque::new(),
             features: LeaderFeatures::default(),
             has_timed_out: false,
-            pending_lease_senders: VecDeque::new(),
-            leases_on_main_link: 0,
+            renewals: VecDeque::new(),
             heartbeat: None,
             observer_master_id: master,
             observers,
@@ -293,6 +289,7 @@ impl LearnerRole {
 
     /// Processes Zab's output. Returns the next role, and whether it differs from this one.
     pub(super) fn collect_output(mut self: Box<Self>, core: &mut PeerCore) -> (Role, bool) {
+        self.zab.set_holds_clients(core.failover.is_some());
         let mut ready = self.zab.ready();
         let events = std::mem::take(&mut ready.events);
         core.log_zab_output(&ready.notes, &ready.warnings, events);
@@ -351,7 +348,7 @@ impl LearnerRole {
         if let Some(heartbeat) = &mut self.heartbeat
             && !ready.committed.is_empty()
         {
-            heartbeat.silence.end();
+            heartbeat.silence.shorten_to(0);
         }
         let link = self.link;
         let address = |packet| Envelope::Leader(link, packet);
@@ -375,9 +372,10 @@ impl LearnerRole {
             self.on_revalidated(core, session, valid);
         }
         for rejected in &ready.lease_responses {
-            self.on_lease_response(core, rejected);
-            self.leases_on_main_link = self.leases_on_main_link.saturating_sub(1);
-            self.release_early_lease_responses(core);
+            // Otherwise the request was repeated on the heartbeat link, whose response counts.
+            if self.working_heartbeat_link().is_none() {
+                self.on_lease_response(core, rejected);
+            }
         }
         if ready.ping {
             self.observers.expire_and_ping_observers(&self.zab);

@@ -16,6 +16,8 @@ pub(super) struct TxnSource {
     pub(super) encoder: TxnEncoder,
     /// Every session of the ensemble; this server alone expires them.
     pub(super) sessions: SessionTracker,
+    /// No session expires before this time.
+    pub(super) expiry_resumes_at: Instant,
     reaper: ContainerReaper,
     /// Transactions delivered since the last [`Self::on_applied`].
     delivered: Vec<TxnHeader>,
@@ -31,6 +33,7 @@ impl TxnSource {
             prep: Prep::new(core.config.prep.clone()),
             encoder: TxnEncoder::default(),
             sessions: SessionTracker::with_grace(core.config.tick_time_ms, grace_ms.into()),
+            expiry_resumes_at: core.now.instant,
             reaper: ContainerReaper::new(&core.config, core.now.instant),
             delivered: Vec::new(),
             applied_at: core.now.instant,
@@ -71,14 +74,16 @@ impl TxnSource {
         self.applied_at = now;
     }
 
+    fn next_expiry(&self) -> Option<Instant> {
+        Some(self.sessions.poll_timeout()?.max(self.expiry_resumes_at))
+    }
+
     pub(super) fn poll_timeout(&self) -> Instant {
         if self.prep.has_unfinished(&self.delivered) {
             return self.applied_at;
         }
         let check_at = self.reaper.check_at;
-        self.sessions
-            .poll_timeout()
-            .map_or(check_at, |at| at.min(check_at))
+        self.next_expiry().map_or(check_at, |at| at.min(check_at))
     }
 
     /// Returns the server's own requests that are due. `apply_touches` runs before any session
@@ -89,7 +94,7 @@ impl TxnSource {
         apply_touches: fn(&mut PeerCore, &mut SessionTracker),
     ) -> Vec<Request> {
         let (mut requests, now) = (self.prep.take_unfinished(), core.now.instant);
-        if self.sessions.poll_timeout().is_some_and(|at| at <= now) {
+        if self.next_expiry().is_some_and(|at| at <= now) {
             apply_touches(core, &mut self.sessions);
             for session in self.sessions.mark_expired_as_closing(now) {
                 core.server.metrics().stale_sessions_expired.increment();

@@ -95,8 +95,14 @@ impl Leases {
         let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
         let start = start.0.max(self.common_lease_start.load(Ordering::Acquire));
         Some(Instant(
-            start + timeout_ms - timeout_ms / LEASE_MARGIN_DIVISOR + self.grace_ms(),
+            start + Self::duration_ms(timeout_ms, self.grace_ms()),
         ))
+    }
+
+    /// Returns how long the lease of a session with this timeout lasts, in ms.
+    #[inline]
+    pub(crate) fn duration_ms(timeout_ms: u64, grace_ms: u64) -> u64 {
+        timeout_ms - timeout_ms / LEASE_MARGIN_DIVISOR + grace_ms
     }
 
     #[inline]

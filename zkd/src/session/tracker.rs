@@ -157,6 +157,11 @@ impl SessionTracker {
         timeout_ms <= tracked.timeout_ms
     }
 
+    /// Returns when the session expires unless it is touched again.
+    pub(crate) fn expires_at(&self, session: SessionId) -> Option<Instant> {
+        Some(Instant(self.sessions.get(&session)?.deadline))
+    }
+
     /// Returns the timeout that was granted last.
     pub(crate) fn timeout_ms(&self, session: SessionId) -> Option<i32> {
         Some(self.sessions.get(&session)?.timeout_ms)

@@ -61,8 +61,11 @@ impl Leader {
         }
         self.conflicts.push(Conflict::LaterEpoch(sid, accepted));
         // If the remaining voters are no quorum, this leader was replaced without noticing.
-        let is_lost =
-            |sid| (self.links.values()).any(|link| link.sid == sid && link.has_later_epoch);
+        let is_lost = |sid| {
+            self.links
+                .values()
+                .any(|link| link.sid == sid && link.has_later_epoch)
+        };
         if !self.is_established() || !self.rule.is_quorum(|sid| !is_lost(sid)) {
             let epoch = self.epoch();
             self.end_role(format!(

@@ -45,13 +45,8 @@ pub(super) struct Discovery {
     /// The epoch to propose. It is greater than every `acceptedEpoch` received so far.
     proposed: Epoch,
     acks: AckSet,
-    /// Servers whose ACKEPOCH cannot count in this epoch: they are ahead of the leader, had already
-    /// accepted the epoch, or have lost data.
-    servers_not_counted: BTreeSet<ServerId>,
-    /// Whether a voter would count in the next epoch, but had already accepted this one.
-    pub(super) is_epoch_reused: bool,
-    /// Time in ms that the leader's own disk took to store the epoch.
-    pub(super) own_write_ms: u64,
+    /// Servers that have sent ACKEPOCH and have not lost data, whether or not they count.
+    responders: BTreeSet<ServerId>,
 }
 
 impl Discovery {
@@ -60,9 +55,7 @@ impl Discovery {
             leader_summary: own,
             proposed: accepted.next(),
             acks: AckSet::new(),
-            servers_not_counted: BTreeSet::new(),
-            is_epoch_reused: false,
-            own_write_ms: 0,
+            responders: BTreeSet::new(),
         }
     }
 
@@ -85,28 +78,21 @@ impl Discovery {
         sid: ServerId,
         summary: StateSummary,
     ) -> AckEpochVerdict {
+        if summary.last_zxid != Zxid::NONE {
+            self.responders.insert(sid);
+        }
         if summary.current_epoch != Epoch::NONE && summary > self.leader_summary {
-            self.servers_not_counted.insert(sid);
             return AckEpochVerdict::AheadOfLeader;
         }
         if summary.current_epoch != Epoch::NONE && summary.last_zxid != Zxid::NONE {
             self.acks.add(verifier, sid);
-        } else if !self.acks.servers().contains(&sid) {
-            self.servers_not_counted.insert(sid);
-            self.is_epoch_reused |= verifier.is_voter(sid) && summary.last_zxid != Zxid::NONE;
         }
         AckEpochVerdict::Accepted
     }
 
-    /// Returns true if a quorum can still accept the epoch. It may consist of the voters that have
-    /// accepted it, and those that are available and not ruled out.
-    pub(super) fn can_reach_quorum(
-        &self,
-        verifier: &QuorumVerifier,
-        is_available: impl Fn(ServerId) -> bool,
-    ) -> bool {
-        let may_count = |sid| !self.servers_not_counted.contains(&sid) && is_available(sid);
-        verifier.is_quorum(|sid| self.acks.servers().contains(&sid) || may_count(sid))
+    /// Returns true if `sid` has sent an ACKEPOCH that counts, or could count in another epoch.
+    pub(super) fn has_responded(&self, sid: ServerId) -> bool {
+        self.responders.contains(&sid)
     }
 
     /// Returns true if the leader `me` and the voters that have accepted the epoch form a quorum.
@@ -172,18 +158,10 @@ mod tests {
         let verifier = QuorumVerifier::majority([1, 2, 3, 4].map(ServerId));
         let mut discovery = Discovery::new(summary(3, 5), Epoch(3));
         let _ = discovery.on_ack(&verifier, ServerId(2), summary(4, 5));
-        assert!(discovery.can_reach_quorum(&verifier, |_| true));
-        let _ = discovery.on_ack(&verifier, ServerId(3), summary(3, 5));
         let _ = discovery.on_ack(&verifier, ServerId(3), summary(-1, 5));
-        assert!(
-            discovery.can_reach_quorum(&verifier, |_| true),
-            "3 was counted before"
-        );
-        assert!(
-            !discovery.can_reach_quorum(&verifier, |sid| sid != ServerId(4)),
-            "4 is down"
-        );
-        let _ = discovery.on_ack(&verifier, ServerId(4), summary(-1, 5));
-        assert!(!discovery.can_reach_quorum(&verifier, |_| true));
+        let _ = discovery.on_ack(&verifier, ServerId(4), summary(3, -1));
+        assert!(!discovery.has_quorum(&verifier, ServerId(1)));
+        let responded = [2, 3, 4].map(|sid| discovery.has_responded(ServerId(sid)));
+        assert_eq!(responded, [true, true, false], "4 has lost data");
     }
 }

@@ -78,6 +78,8 @@ pub(crate) struct Heartbeat {
     pub(crate) is_lagging: bool,
     /// Set by the leader: it cannot connect to the learner's ports.
     pub(crate) is_unreachable: bool,
+    /// Set by the leader: see [`Leader::quorum_silence_ms`].
+    pub(crate) quorum_silence_ms: u64,
 }
 
 impl Heartbeat {
@@ -89,6 +91,7 @@ impl Heartbeat {
         out.bool(self.is_disk_stalled);
         out.bool(self.is_lagging);
         out.bool(self.is_unreachable);
+        out.long(self.quorum_silence_ms.cast_signed());
         let sent_at = Zxid(self.sent_at.0.cast_signed());
         QuorumPacket::with_payload(packet::HEARTBEAT, sent_at, data)
     }
@@ -103,6 +106,8 @@ impl Heartbeat {
             is_disk_stalled: reader.bool("heartbeat flag")?,
             is_lagging: reader.bool("heartbeat flag")?,
             is_unreachable: reader.bool("heartbeat flag")?,
+            // An older zkd omits this field.
+            quorum_silence_ms: reader.long("quorum silence").map_or(0, i64::cast_unsigned),
         })
     }
 }
@@ -149,6 +154,19 @@ impl Leader {
             })
             .chain(is_voter_away.then_some(LeaseGrace::VoterAway))
             .fold(self.grace, LeaseGrace::min)
+    }
+
+    /// Returns the time in ms since this leader last had heartbeats from a quorum. A follower without
+    /// a heartbeat link counts as long as it is connected.
+    pub(crate) fn quorum_silence_ms(&self, now: Instant) -> u64 {
+        let age_ms = |link: &LearnerLink| link.heartbeat.map_or(0, |_| now - link.heartbeat_at);
+        let mut shortest_ms = u64::MAX;
+        for ms in [0].into_iter().chain(self.links.values().map(age_ms)) {
+            if ms < shortest_ms && self.has_quorum_with(|link| age_ms(link) <= ms) {
+                shortest_ms = ms;
+            }
+        }
+        shortest_ms
     }
 
     /// Returns true if `id` is the heartbeat link of a learner.
@@ -204,9 +222,11 @@ impl Leader {
         let now = self.now;
         if let Some((_, link)) = self.owner_of(id) {
             link.heartbeat = Some((id, heartbeat));
+            link.heartbeat_at = now;
             heartbeat.is_lagging = link.is_lagging(now);
         }
         heartbeat.grace = self.common_grace();
+        heartbeat.quorum_silence_ms = self.quorum_silence_ms(now);
         heartbeat.is_unreachable = self.unreachable_learners.contains(&heartbeat.learner);
         self.out
             .send

@@ -142,8 +142,6 @@ pub(super) enum LeaderPhase {
 pub(super) enum LeaderTimer {
     /// The current phase has exceeded `initLimit`.
     InitLimit,
-    /// For one tick, the connected voters have been unable to form a quorum that accepts the epoch.
-    NoEpochQuorum,
     /// Sends PINGs every half tick, and checks the quorum every full tick.
     PingHalfTick,
     /// Completes a planned step-down.
@@ -573,29 +571,22 @@ impl Leader {
         self.out.close.extend(heartbeat_links);
     }
 
-    /// Starts a one-tick timer to step down if the connected voters cannot form a quorum that
-    /// accepts the epoch, and stops it if they can.
+    /// Returns true if discovery waits for a voter, although this server has a quorum without it: the
+    /// voters that have responded, and the unconnected ones that `is_waiting` selects.
     ///
-    /// Voters may be ahead of this server, have already accepted the epoch, or have disconnected.
-    /// The missing ones may stay away, so a new election is faster than waiting for `initLimit`.
-    /// The delay prevents a tight loop if the same server is elected again.
-    ///
-    /// If a voter had already accepted the epoch, the others get 200 ms more than twice the time
-    /// that this server's disk took. One of them may have a hung disk, and that voter can replace it
-    /// in the next epoch.
-    pub(super) fn update_no_epoch_quorum_timer(&mut self) {
-        let (timer, tick_ms) = (LeaderTimer::NoEpochQuorum, self.config.tick_time_ms);
-        let is_possible = self
-            .discovery
-            .can_reach_quorum(&self.rule, |sid| self.is_present(sid));
-        let until = match self.discovery.is_epoch_reused {
-            _ if self.phase != LeaderPhase::AwaitingAckEpoch => return self.timers.stop(timer),
-            true => self.now + 200 + 2 * self.discovery.own_write_ms,
-            false if is_possible => return self.timers.stop(timer),
-            false => self.now + tick_ms,
-        };
-        let earlier = self.timers.deadline(timer).unwrap_or(until);
-        self.timers.set(timer, earlier.min(until));
+    /// A voter that has responded does not count in this epoch if it is ahead of this server or had
+    /// already accepted the epoch. It would count after another election.
+    pub(crate) fn has_spare_quorum(&self, is_waiting: impl Fn(ServerId) -> bool) -> bool {
+        let is_spare = |sid| sid == self.config.my_id || !self.is_present(sid) && is_waiting(sid);
+        match self.phase {
+            LeaderPhase::AwaitingInfo => self
+                .rule
+                .is_quorum(|sid| self.is_present(sid) || is_spare(sid)),
+            LeaderPhase::AwaitingAckEpoch if self.is_epoch_stored => self
+                .rule
+                .is_quorum(|sid| self.discovery.has_responded(sid) || is_spare(sid)),
+            _ => false,
+        }
     }
 
     /// Advances to `phase`, which may take up to `initLimit`.
@@ -664,8 +655,6 @@ impl Leader {
     /// Sends LEADERINFO to the learners that connected while `acceptedEpoch` was being written.
     fn on_accepted_epoch_written(&mut self) {
         self.is_epoch_stored = true;
-        let limit = self.timers.deadline(LeaderTimer::InitLimit);
-        self.discovery.own_write_ms = limit.map_or(0, |at| (self.now + self.init_limit_ms()) - at);
         for id in self.link_ids(|link| link.phase == LinkPhase::AwaitingEpoch) {
             self.send_leader_info(id);
         }
@@ -689,7 +678,6 @@ impl Leader {
             "the epoch is fixed once it is proposed"
         );
         self.enter(LeaderPhase::Synchronizing);
-        self.update_no_epoch_quorum_timer();
         self.out
             .events
             .push(PeerEvent::EpochEstablished { epoch: epoch.0 });

@@ -1,7 +1,8 @@
 //! The leader's side of learner synchronization: sends a DIFF, TRUNC or SNAP, and then NEWLEADER.
 //!
 //! `sync_plan` chooses the mode. A learner that is behind the in-memory committed log still gets a
-//! DIFF if the transaction log has the missing transactions and they are cheaper than a snapshot.
+//! DIFF if the transaction log has the missing transactions and they are cheaper than a snapshot,
+//! or if the learner holds client connections.
 //! The learner's [`Feed`] sends everything after the first packet.
 //!
 //! Apache counterparts: `LearnerHandler.syncFollower`, `queueCommittedProposals`,
@@ -51,7 +52,8 @@ impl Leader {
     fn sync_start(&self, link: &LearnerLink) -> Zxid {
         // This leader's history has nothing between these two zxids.
         let inherited = self.discovery.leader_summary.last_zxid;
-        let is_discarded = (inherited..Zxid::new(self.epoch(), 0)).contains(&link.last_zxid);
+        let is_discarded = (inherited..Zxid::new(self.epoch(), 0)).contains(&link.last_zxid)
+            && !planted::is(Planted::StaleEpoch);
         match link.applied_zxid {
             Some(applied) if is_discarded && applied <= inherited => inherited,
             _ => link.last_zxid,
@@ -79,7 +81,9 @@ impl Leader {
                 .find_map(|it| it.feed.as_ref().filter(|_| it.sid == sid))
         };
         self.rule.is_quorum(|sid| feed(sid).is_some())
-            && !(self.rule).is_quorum(|sid| feed(sid).is_some_and(|it| !it.is_reading))
+            && !self
+                .rule
+                .is_quorum(|sid| feed(sid).is_some_and(|it| !it.is_reading))
     }
 
     /// Returns true if the learner has been sent its DIFF, TRUNC or SNAP.
@@ -87,9 +91,17 @@ impl Leader {
         self.links.get(&id).is_some_and(|link| link.feed.is_some())
     }
 
+    /// Returns true if the learner may get a DIFF that costs more than a SNAP.
+    pub(crate) fn allows_oversized_diff(&self, id: LinkId) -> bool {
+        self.links
+            .get(&id)
+            .is_some_and(|link| link.allows_oversized_diff)
+    }
+
     /// Continues a learner's feed with transactions from the transaction log. If the first read
     /// fails, the learner gets the in-memory plan, normally a SNAP.
     pub(super) fn on_txns_read(&mut self, id: LinkId, txns: Option<Vec<Proposal>>) {
+        let is_established = self.is_established();
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
@@ -101,6 +113,12 @@ impl Leader {
                 self.close(id, "the transactions that it lacks were purged");
             }
         } else if link.phase == LinkPhase::AwaitingSync {
+            // Until the epoch is established, all clients may be waiting for this learner.
+            if txns.is_none() && is_established && link.holds_clients && !link.allows_oversized_diff
+            {
+                link.allows_oversized_diff = true;
+                return self.start_learner_sync(id);
+            }
             let link = &self.links[&id];
             let mut feed = Feed::new(id, link.kind, self.sync_start(link));
             let can_diff = feed.on_read(txns);
@@ -225,7 +243,12 @@ impl Leader {
                 .next()
                 .map_or(cursor, |txn| txn.zxid);
         }
-        let first = |kind| Outgoing::Packet(QuorumPacket::without_payload(kind, to));
+        let first = |kind| {
+            Outgoing::Packet(match link.allows_oversized_diff {
+                true => QuorumPacket::with_payload(kind, to, wire::OVERSIZED_DIFF),
+                false => QuorumPacket::without_payload(kind, to),
+            })
+        };
         self.out.send.push(match mode {
             SyncMode::Diff => (id, first(packet::DIFF)),
             SyncMode::Trunc => (id, first(packet::TRUNC)),

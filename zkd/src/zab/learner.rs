@@ -157,6 +157,10 @@ pub struct Learner {
     pub(super) requires_snap: bool,
     /// True if the role ended in order to reconnect to the same leader for a SNAP.
     should_reconnect: bool,
+    /// See [`Self::set_holds_clients`].
+    holds_clients: bool,
+    /// True if the leader sends a DIFF in place of a cheaper SNAP.
+    pub(super) is_diff_oversized: bool,
     /// True if the leader lacks the data that this server wrote while it was standalone.
     has_standalone_conflict: bool,
     /// The epoch of the leader's LEADERINFO, whether or not this server accepted it.
@@ -202,6 +206,8 @@ impl Learner {
             force_snap_epoch: None,
             requires_snap: false,
             should_reconnect: false,
+            holds_clients: false,
+            is_diff_oversized: false,
             has_standalone_conflict: false,
             offered_epoch: None,
             needs_reload: false,
@@ -220,6 +226,20 @@ impl Learner {
     pub(crate) fn resume(&mut self, tail: UnappliedTail) {
         self.last_committed = tail.applied;
         self.writes.resume(tail);
+    }
+
+    /// Sets whether this server holds client connections. A SNAP would close them, so a zkd leader
+    /// then prefers even a DIFF that costs more. If the connections time out before that DIFF has
+    /// arrived, the role ends, and the next one gets the SNAP.
+    #[inline]
+    pub(crate) fn set_holds_clients(&mut self, holds_clients: bool) {
+        self.holds_clients = holds_clients;
+        if self.is_diff_oversized && !holds_clients && self.state == LearnerState::Syncing {
+            self.should_reconnect = true;
+            self.end_role(
+                "no client waits for the DIFF any longer, and a SNAP is faster".to_owned(),
+            );
+        }
     }
 
     /// Returns the newest zxid delivered to the tree.
@@ -393,7 +413,7 @@ impl Learner {
         }
     }
 
-    /// Returns true if the role ended by [`Self::leave_for_snapshot`]. The next role should
+    /// Returns true if the role ended in order to get a SNAP. The next role should
     /// reconnect to the same leader directly: an election could change the epoch, and the snapshot
     /// request is valid only in this one.
     #[must_use]
@@ -604,10 +624,13 @@ impl Learner {
             return;
         }
         self.epoch = epoch;
-        let applied = self.writes.unapplied().front().map(|_| self.last_applied());
+        let is_rejoining = self.holds_clients || !self.writes.unapplied().is_empty();
+        let state = is_rejoining.then(|| wire::RejoinState {
+            applied: self.last_applied(),
+            holds_clients: self.holds_clients,
+        });
         if epoch > accepted {
-            let ack =
-                wire::ack_epoch_with_applied(history.last_zxid, history.current_epoch, applied);
+            let ack = wire::ack_epoch_with_state(history.last_zxid, history.current_epoch, state);
             self.writes.write(Write::AcceptedEpoch(epoch));
             self.out.send_after_write.push(ack);
             self.out
@@ -621,7 +644,7 @@ impl Learner {
             } else {
                 history.last_zxid
             };
-            let ack = wire::ack_epoch_with_applied(last_zxid, Epoch::NONE, applied);
+            let ack = wire::ack_epoch_with_state(last_zxid, Epoch::NONE, state);
             self.out.send.push(ack);
         }
         if self.force_snap_epoch != Some(epoch) {

@@ -56,6 +56,12 @@ pub(super) struct LearnerLink {
     pub(super) last_zxid: Zxid,
     /// Where the learner's tree ended at ACKEPOCH, if its log went further. Only zkd reports this.
     pub(super) applied_zxid: Option<Zxid>,
+    /// True if the learner holds client connections, which a SNAP would close.
+    pub(super) holds_clients: bool,
+    /// True if the learner may get a DIFF that costs more than a SNAP, for the sake of its clients.
+    pub(super) allows_oversized_diff: bool,
+    /// When the last heartbeat arrived.
+    pub(super) heartbeat_at: Instant,
     /// The oldest PINGs on this connection that an observer has not replied to.
     pub(super) unanswered_pings: VecDeque<PingId>,
     /// The oldest unacknowledged proposal and its send time, as in Apache's `SyncLimitCheck`.
@@ -184,6 +190,9 @@ impl Leader {
             assumed_alive_until: self.now + self.init_limit_ms() + self.sync_limit_ms(),
             last_zxid: Zxid::NONE,
             applied_zxid: None,
+            holds_clients: false,
+            allows_oversized_diff: false,
+            heartbeat_at: self.now,
             unanswered_pings: VecDeque::new(),
             oldest_unacked_proposal: None,
             newest_sent: None,
@@ -218,7 +227,6 @@ impl Leader {
                 self.resolve_claim(claimant);
             }
             self.recheck_quorums();
-            self.update_no_epoch_quorum_timer();
             self.step_down_if_quorum_lost();
         }
     }
@@ -388,7 +396,6 @@ impl Leader {
         } else if self.is_epoch_stored {
             self.send_leader_info(id);
         }
-        self.update_no_epoch_quorum_timer();
     }
 
     /// Closes the earlier connections of `sid` and discards its ACKs. The new synchronization may
@@ -433,7 +440,10 @@ impl Leader {
             return Ok(());
         };
         link.last_zxid = packet.zxid;
-        link.applied_zxid = wire::read_applied(packet);
+        if let Some(state) = wire::read_rejoin_state(packet) {
+            link.applied_zxid = Some(state.applied);
+            link.holds_clients = state.holds_clients;
+        }
         link.silence_deadline = None;
         link.phase = LinkPhase::AwaitingSync;
         let (sid, kind) = (link.sid, link.kind);
@@ -465,7 +475,6 @@ impl Leader {
             ServerId::NONE
         };
         let ack = self.discovery.on_ack(&self.rule, counted, summary);
-        self.update_no_epoch_quorum_timer();
         if ack == AckEpochVerdict::AheadOfLeader {
             return Err(format!(
                 "Follower is ahead of the leader: its history has epoch {current_epoch} and zxid \

@@ -18,7 +18,7 @@
 
 use super::feed::TXN_OVERHEAD;
 use super::learner::{Learner, LearnerKind, LearnerState};
-use super::{Proposal, Write};
+use super::{Proposal, Write, wire};
 use crate::error::ExitStatus;
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::Zxid;
@@ -29,6 +29,7 @@ impl Learner {
     /// Handles the DIFF or TRUNC that starts learner synchronization (TLA+
     /// `FollowerProcessSyncMessage`). Any other packet stops the server, as in Apache.
     pub(super) fn on_sync_start(&mut self, packet: &QuorumPacket) {
+        self.is_diff_oversized = packet.data.as_deref() == Some(wire::OVERSIZED_DIFF);
         match packet.kind {
             packet::DIFF | packet::TRUNC if self.force_snap_epoch.is_some() => self
                 .end_role_and_stop_server(

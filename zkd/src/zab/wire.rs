@@ -192,15 +192,28 @@ pub fn read_leader_info(packet: &QuorumPacket) -> Result<i32, DecodeError> {
 /// accepted the proposed epoch.
 #[must_use]
 pub fn ack_epoch(last_zxid: Zxid, current_epoch: Epoch) -> QuorumPacket {
-    ack_epoch_with_applied(last_zxid, current_epoch, None)
+    ack_epoch_with_state(last_zxid, current_epoch, None)
 }
 
-/// Builds the ACKEPOCH packet of a learner whose tree may end at `applied`, before its log does.
-/// Apache ZooKeeper ignores the additional field.
-pub(super) fn ack_epoch_with_applied(
+/// Additional fields in the ACKEPOCH of a zkd learner that comes straight from an earlier role.
+/// Apache ZooKeeper ignores them.
+#[derive(Clone, Copy)]
+pub(super) struct RejoinState {
+    /// The end of the learner's tree, which may be before the end of its transaction log.
+    pub(super) applied: Zxid,
+    /// True if the learner holds client connections, which a SNAP would close.
+    pub(super) holds_clients: bool,
+}
+
+/// Payload of a DIFF or TRUNC whose transactions cost more than a SNAP. Only a learner that holds
+/// client connections receives it.
+pub(super) const OVERSIZED_DIFF: &[u8] = &[1];
+
+/// Builds an ACKEPOCH packet with zkd's additional fields.
+pub(super) fn ack_epoch_with_state(
     last_zxid: Zxid,
     current_epoch: Epoch,
-    applied: Option<Zxid>,
+    state: Option<RejoinState>,
 ) -> QuorumPacket {
     build_packet(packet::ACKEPOCH, last_zxid, |out| {
         #[expect(
@@ -208,17 +221,21 @@ pub(super) fn ack_epoch_with_applied(
             reason = "an epoch is the high half of a zxid: 32 bits"
         )]
         out.int(current_epoch.0 as i32);
-        if let Some(zxid) = applied {
-            out.long(zxid.0);
+        if let Some(state) = state {
+            out.long(state.applied.0);
+            out.bool(state.holds_clients);
         }
     })
 }
 
-/// Returns the additional field of [`ack_epoch_with_applied`], if the packet has it.
-pub(super) fn read_applied(packet: &QuorumPacket) -> Option<Zxid> {
+/// Returns the additional fields of an ACKEPOCH packet, if it has them.
+pub(super) fn read_rejoin_state(packet: &QuorumPacket) -> Option<RejoinState> {
     let mut reader = payload(packet);
     reader.int("current epoch").ok()?;
-    reader.long("applied zxid").ok().map(Zxid)
+    Some(RejoinState {
+        applied: Zxid(reader.long("applied zxid").ok()?),
+        holds_clients: reader.bool("holds clients").unwrap_or(false),
+    })
 }
 
 /// Returns the learner's `currentEpoch` from an ACKEPOCH packet.

@@ -50,7 +50,8 @@ fn leader_keeps_waiting_while_no_voter_looks_elsewhere() {
         let mut election = elected(3);
         let _ = receive(&mut election, DECIDED + 600, 1, state, peer_vote);
         assert!(
-            !election.cannot_gather_quorum(&BTreeSet::new()),
+            !election.cannot_gather_quorum(&BTreeSet::new())
+                && !election.is_still_looking(ServerId(1)),
             "{state:?}"
         );
     }

@@ -222,15 +222,15 @@ fn a_repeated_vote_does_not_make_its_candidate_stand_back() {
 }
 
 #[test]
-fn only_a_later_round_shows_that_a_voter_has_left_the_elected_leader() {
+fn a_later_round_shows_that_a_voter_has_left_the_elected_leader() {
     let mut election = looking_election(3, 3);
     for from in [1, 2] {
         let _ = receive(&mut election, T0, from, Looking, vote(3, 1, 0));
     }
     assert_eq!(election.state(), Leading);
-    assert!(!election.has_voter_given_up());
+    assert!(!election.is_still_looking(ServerId(1)));
     let _ = receive(&mut election, T0, 1, Looking, vote(1, 2, 0));
-    assert!(election.has_voter_given_up());
+    assert!(election.is_still_looking(ServerId(1)));
 }
 
 #[test]

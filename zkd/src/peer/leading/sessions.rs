@@ -21,7 +21,7 @@ use crate::peer::lease::{
 use crate::pipeline::{Delivery, Origin, Request, session_move::session_move_txn};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
-use crate::session::{Owner, SessionTracker};
+use crate::session::{Leases, Owner, SessionTracker};
 use crate::time::Instant;
 use crate::zab::leader::Leader;
 use crate::zab::{QuorumCheck, Revalidation};
@@ -130,10 +130,7 @@ impl Leading {
             if timeout_ms == END_SESSION {
                 end_tracked_session(core, &mut self.source.sessions, session);
             }
-            !self
-                .source
-                .sessions
-                .touch_for_lease(session, timeout_ms, now)
+            !renew(core, &mut self.source.sessions, session, timeout_ms, now)
         });
         self.respond_later(Zxid::ZERO, Response::Renewed(link, entries));
     }
@@ -272,11 +269,35 @@ impl Leading {
     }
 }
 
+/// Touches a session at `at`. Returns true if its connection may have a lease from that time.
+fn renew(
+    core: &PeerCore,
+    sessions: &mut SessionTracker,
+    session: SessionId,
+    timeout_ms: i32,
+    at: Instant,
+) -> bool {
+    let is_granted = sessions.touch_for_lease(session, timeout_ms, at);
+    let timeout_ms = u64::try_from(timeout_ms).unwrap_or(0);
+    let lease_end = at + Leases::duration_ms(timeout_ms, core.grace().ms().into());
+    assert!(
+        !is_granted || Some(lease_end) < sessions.expires_at(session),
+        "a lease ends before its session can expire"
+    );
+    is_granted
+}
+
 /// Extends the sessions that were active on this server's connections, and revokes the leases
 /// of those that cannot be renewed.
 pub(super) fn apply_touches(core: &mut PeerCore, sessions: &mut SessionTracker) {
     for cell in core.server.touches().take() {
-        if !sessions.touch_for_lease(cell.session(), cell.timeout_ms(), cell.last()) {
+        if !renew(
+            core,
+            sessions,
+            cell.session(),
+            cell.timeout_ms(),
+            cell.last(),
+        ) {
             core.revoke_lease(&cell);
         }
     }

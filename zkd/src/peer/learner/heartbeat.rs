@@ -9,7 +9,7 @@ use crate::election::LeaderSilence;
 use crate::election::timing::{
     HEARTBEAT_CLOSE_GRACE_MS, HEARTBEAT_INTERVAL_MS, HEARTBEAT_SLOW_INTERVAL_MS,
 };
-use crate::ids::{LinkId, ServerId, SessionId};
+use crate::ids::{LinkId, ServerId};
 use crate::metrics::Problem;
 use crate::peer::{DriverCommand, Envelope, Input, PeerCore};
 use crate::record::quorum::{QuorumPacket, packet};
@@ -33,7 +33,7 @@ pub(super) struct HeartbeatLink {
     /// Time since that echo. It is counted in intervals, so that a pause of this process or of the
     /// whole host is not taken for the leader's silence.
     echo_age_ms: u64,
-    /// Ends with an echo, and with a commit, which shows that a quorum still reaches the leader.
+    /// An echo reports when a quorum last reached the leader, and a commit shows that one does.
     pub(super) silence: LeaderSilence,
     /// The round-trip time. It rises by at most one interval for each burst of echoes, so that a
     /// stall does not count as distance.
@@ -41,8 +41,6 @@ pub(super) struct HeartbeatLink {
     unanswered: u32,
     sent_at: Instant,
     closed_at: Option<Instant>,
-    /// Lease responses that have overtaken those of earlier requests on the main connection.
-    early_responses: Vec<Vec<(SessionId, i32)>>,
 }
 
 impl LearnerRole {
@@ -61,7 +59,6 @@ impl LearnerRole {
             unanswered: 0,
             sent_at: core.now.instant,
             closed_at: None,
-            early_responses: Vec::new(),
         });
     }
 
@@ -111,12 +108,18 @@ impl LearnerRole {
                 let rise_ms = heartbeat.echo_age_ms.min(HEARTBEAT_INTERVAL_MS);
                 heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + rise_ms);
                 heartbeat.echo_age_ms = 0;
-                heartbeat.silence.end();
+                heartbeat.silence.shorten_to(echo.quorum_silence_ms);
                 heartbeat.silence.limit_ms =
                     u64::from(core.server.options().modes.leader_timeout_ms)
                         + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
                 heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
-                heartbeat.echo = Some(echo);
+                if heartbeat.echo.replace(echo).is_none() {
+                    // Responses are matched by order, so all renewals move to this link together.
+                    let packets = self.renewals.iter().map(|it| wire::lease(&it.entries));
+                    core.out
+                        .send
+                        .extend(packets.map(|it| Envelope::Leader(link, it)));
+                }
                 core.server.leases().set_grace_ms(echo.grace.ms().into());
                 core.report_own(Problem::Lagging, echo.is_lagging);
                 core.report_own(Problem::Unreachable, echo.is_unreachable);
@@ -125,39 +128,16 @@ impl LearnerRole {
                 let reply = wire::ping_reply(packet.zxid, &[]);
                 core.out.send.push(Envelope::Leader(link, reply));
             }
-            packet::LEASE => {
-                heartbeat
-                    .early_responses
-                    .push(wire::read_ping_reply(packet)?);
-                self.release_early_lease_responses(core);
-            }
+            packet::LEASE => self.on_lease_response(core, &wire::read_ping_reply(packet)?),
             _ => {}
         }
         Ok(())
     }
 
-    /// Sends a LEASE packet, on the heartbeat link once that works.
-    pub(super) fn send_lease(&mut self, core: &mut PeerCore, entries: &[(SessionId, i32)]) {
-        if let Some(heartbeat) = self.heartbeat.as_ref().filter(|it| it.echo.is_some()) {
-            core.out
-                .send
-                .push(Envelope::Leader(heartbeat.link, wire::lease(entries)));
-        } else {
-            self.leases_on_main_link += 1;
-            self.zab.renew_leases(entries);
-        }
-    }
-
-    /// Processes the responses from the heartbeat link once all earlier ones have arrived.
-    pub(super) fn release_early_lease_responses(&mut self, core: &mut PeerCore) {
-        let heartbeat = self
-            .heartbeat
-            .as_mut()
-            .filter(|_| self.leases_on_main_link == 0);
-        let responses = heartbeat.map(|heartbeat| std::mem::take(&mut heartbeat.early_responses));
-        for rejected in responses.unwrap_or_default() {
-            self.on_lease_response(core, &rejected);
-        }
+    /// Returns the heartbeat link if the leader has responded on it.
+    pub(super) fn working_heartbeat_link(&self) -> Option<LinkId> {
+        let heartbeat = self.heartbeat.as_ref()?;
+        heartbeat.echo.map(|_| heartbeat.link)
     }
 
     /// Sends the next heartbeat if it is due, and acts on the leader's silence.
@@ -182,6 +162,7 @@ impl LearnerRole {
             is_disk_stalled: core.has_problem(Problem::DiskStalled),
             is_lagging: false,
             is_unreachable: false,
+            quorum_silence_ms: 0,
         };
         if heartbeat.unanswered < UNANSWERED_MAX
             || now - heartbeat.sent_at >= HEARTBEAT_SLOW_INTERVAL_MS

@@ -72,7 +72,7 @@ impl LearnerRole {
                 match self.observers.on_packet(link, packet, &self.zab, view) {
                     Some(LearnerMessage::Request(request)) => self.forward(request),
                     Some(LearnerMessage::Lease(link, entries)) => {
-                        self.send_renewal(core, Some(link), &entries)
+                        self.send_renewal(core, Some(link), entries)
                     }
                     Some(LearnerMessage::Revalidation(it)) => self.forward_revalidation(core, it),
                     None => {}

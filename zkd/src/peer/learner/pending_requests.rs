@@ -5,7 +5,7 @@ use super::LearnerRole;
 use crate::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
 use crate::peer::failover::SESSION_MOVES_PROBE_ID;
 use crate::peer::lease::{LEASE_PROBE_SESSION_ID, lease_probe_timeout_field};
-use crate::peer::{PeerCore, UnsupportedByLeader};
+use crate::peer::{Envelope, PeerCore, UnsupportedByLeader};
 use crate::pipeline::{Delivery, Origin, Request, SYNC_ROOT};
 use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
@@ -21,6 +21,13 @@ pub(super) enum Requester {
     Server,
     /// This server itself, for its probe for ClickHouse Keeper's extensions.
     KeeperProbe,
+}
+
+/// A LEASE packet that the leader has not responded to.
+pub(super) struct PendingRenewal {
+    /// The observer that sent the packet, or `None` for this server.
+    observer: Option<LinkId>,
+    pub(super) entries: Vec<(SessionId, i32)>,
 }
 
 impl LearnerRole {
@@ -75,7 +82,7 @@ impl LearnerRole {
     pub(in crate::peer) fn renew_leases(&mut self, core: &mut PeerCore) {
         if self.features.grants_leases == Some(true) {
             for entries in core.begin_renewal() {
-                self.send_renewal(core, None, &entries);
+                self.send_renewal(core, None, entries);
             }
         }
     }
@@ -88,25 +95,33 @@ impl LearnerRole {
     ) -> Result<(), UnsupportedByLeader> {
         if self.features.grants_leases.is_some() {
             let entry = core.begin_end_request(session).ok_or(UnsupportedByLeader)?;
-            self.send_renewal(core, None, &[entry]);
+            self.send_renewal(core, None, vec![entry]);
             // The response to this renewal proves that the leader has received the request.
             self.renew_leases(core);
         }
         Ok(())
     }
 
+    /// Sends a LEASE packet, on the heartbeat link once that works.
     pub(super) fn send_renewal(
         &mut self,
         core: &mut PeerCore,
         observer: Option<LinkId>,
-        entries: &[(SessionId, i32)],
+        entries: Vec<(SessionId, i32)>,
     ) {
-        self.pending_lease_senders.push_back(observer);
-        self.send_lease(core, entries);
+        match self.working_heartbeat_link() {
+            Some(link) => core
+                .out
+                .send
+                .push(Envelope::Leader(link, wire::lease(&entries))),
+            None => self.zab.renew_leases(&entries),
+        }
+        self.renewals
+            .push_back(PendingRenewal { observer, entries });
     }
 
     pub(super) fn on_lease_response(&mut self, core: &mut PeerCore, rejected: &[(SessionId, i32)]) {
-        match self.pending_lease_senders.pop_front() {
+        match self.renewals.pop_front().map(|it| it.observer) {
             Some(Some(observer)) => self.observers.send_to(observer, wire::lease(rejected)),
             Some(None) => core.finish_renewal(rejected),
             None => {}

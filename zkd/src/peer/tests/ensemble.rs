@@ -1,5 +1,5 @@
 //! An ensemble of real peers in virtual time. Messages and fsyncs take no time, and faults occur
-//! only where a test injects them. The transaction log is never read or truncated.
+//! only where a test injects them. The transaction log is never truncated.
 
 mod health;
 mod roles;
@@ -29,6 +29,14 @@ struct TestHost {
     /// The number of batches after which the disk stalls; `None` for a healthy disk.
     stalls_after: Option<usize>,
     is_partitioned: bool,
+    /// The servers with which this one exchanges no packets.
+    cut_off_from: Vec<i64>,
+    /// True if the transactions of a DIFF, and all packets after them, do not reach this server.
+    has_narrow_link: bool,
+    clogged_link: Option<LinkId>,
+    /// The transaction log. Without one, reads never complete.
+    log: Option<Vec<(Zxid, Bytes)>>,
+    snapshots_sent: usize,
     fails_port_probes: bool,
     /// True if the server opens no heartbeat link, like Apache ZooKeeper.
     lacks_heartbeats: bool,
@@ -142,7 +150,10 @@ impl Ensemble {
                 return Some((sid, Input::Wrote(batch_id)));
             }
         }
-        let timers = (self.peers.iter()).filter_map(|(&sid, it)| Some((it.poll_timeout()?, sid)));
+        let timers = self
+            .peers
+            .iter()
+            .filter_map(|(&sid, it)| Some((it.poll_timeout()?, sid)));
         let due = timers.min().filter(|it| it.0 <= end);
         self.now.instant = due.map_or(end, |it| it.0).max(self.now.instant);
         self.now.wall_ms = self.now.instant.0.cast_signed();
@@ -150,7 +161,10 @@ impl Ensemble {
     }
 
     fn transmit(&mut self, to: i64, input: Input) {
-        if !self.host(self.current).is_partitioned && !self.host(to).is_partitioned {
+        let from = self.current;
+        let mut is_cut =
+            |a, b| self.host(a).is_partitioned || self.host(a).cut_off_from.contains(&b);
+        if !is_cut(from, to) && !is_cut(to, from) {
             self.inputs.push_back((to, input));
         }
     }
@@ -178,10 +192,20 @@ impl Ensemble {
 
     fn send_to_learner(&mut self, id: LinkId, input: impl FnOnce(LinkId) -> Input) {
         let (learner, link, _) = self.links[id.0 as usize];
-        self.transmit(learner, input(link));
+        let (host, input) = (self.host(learner), input(link));
+        if host.clogged_link == Some(link) {
+            return;
+        }
+        if host.has_narrow_link
+            && matches!(&input, Input::LeaderPacket(_, it) if it.kind == packet::DIFF)
+        {
+            host.clogged_link = Some(link);
+        }
+        self.transmit(learner, input);
     }
 
     fn send_snapshot(&mut self, id: LinkId, zxid: Zxid) {
+        self.host(self.current).snapshots_sent += 1;
         let mut bytes = QuorumPacket::without_payload(packet::SNAP, zxid).to_vec();
         let tree = self.server(self.current).tree();
         assert!(SnapshotCursor::new().next_chunk(&tree.read(), &mut bytes, usize::MAX));
@@ -220,7 +244,8 @@ impl Ensemble {
         frame.extend_from_slice(body);
         let mut submitted = Vec::new();
         cnxn.on_bytes(self.server(*sid), &mut frame, self.now, &mut submitted);
-        (self.inputs).extend(submitted.into_iter().map(|it| (*sid, Input::from(it))));
+        self.inputs
+            .extend(submitted.into_iter().map(|it| (*sid, Input::from(it))));
         self.run(0);
     }
 
@@ -258,7 +283,22 @@ impl Driver for Ensemble {
                 let error = self.host(sid.0).fails_port_probes.then(String::new);
                 self.transmit(me, Input::PortsProbed(sid, error));
             }
-            DriverCommand::Reload(_) | DriverCommand::ReadTxns { .. } => {}
+            DriverCommand::ReadTxns {
+                link,
+                after,
+                bytes_max,
+                ..
+            } => {
+                if let Some(mut txns) = self.host(me).log.clone() {
+                    txns.retain(|(zxid, _)| *zxid > after);
+                    let bytes: u64 = txns.iter().map(|(_, txn)| txn.len() as u64).sum();
+                    self.transmit(
+                        me,
+                        Input::TxnsRead(link, (bytes <= bytes_max).then_some(txns)),
+                    );
+                }
+            }
+            DriverCommand::Reload(_) => {}
         }
     }
 
@@ -281,10 +321,18 @@ impl Driver for Ensemble {
         }
     }
 
-    fn store(&mut self, _: Vec<Write>, _: BatchId) {}
+    fn store(&mut self, writes: Vec<Write>, _: BatchId) {
+        for write in writes {
+            if let (Write::Txn(it), Some(log)) = (write, &mut self.host(self.current).log) {
+                log.push((it.zxid, it.txn));
+            }
+        }
+    }
 
     fn deliver(&mut self, deliveries: &[Delivery]) {
-        (self.host(self.current).delivered).extend_from_slice(deliveries);
+        self.host(self.current)
+            .delivered
+            .extend_from_slice(deliveries);
         self.replay(deliveries);
     }
 
@@ -301,7 +349,9 @@ impl Driver for Ensemble {
     fn report(&mut self, event: PeerEvent) {
         if let PeerEvent::SteppedDown { .. } = event {
             let now_ms = self.now.instant.0;
-            (self.host(self.current).first_role_ended_at).get_or_insert(now_ms);
+            self.host(self.current)
+                .first_role_ended_at
+                .get_or_insert(now_ms);
         }
     }
 }

@@ -18,11 +18,6 @@ impl Leader {
             }
             match timer {
                 LeaderTimer::InitLimit => self.on_phase_timeout(),
-                LeaderTimer::NoEpochQuorum => self.end_role(
-                    "no quorum can accept the epoch: too many voters are ahead of this server, \
-                     have already accepted the epoch, or are disconnected"
-                        .to_owned(),
-                ),
                 LeaderTimer::PingHalfTick => self.on_half_tick(),
                 LeaderTimer::StepDown => self.finish_step_down(),
             }

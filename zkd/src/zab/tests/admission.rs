@@ -115,7 +115,7 @@ fn a_wrongly_elected_leader_synchronizes_no_learner() {
         let ready = send_to_leader(&mut leader, 4, wire::ack_epoch(last, Epoch::NONE));
         assert_eq!(ready.send, []);
         leader.step(NOW + TICK_MS, LeaderInput::Timeout);
-        assert!(leader.is_over());
+        assert!(leader.is_in_discovery() && leader.has_spare_quorum(|_| false));
         assert_eq!(leader.into_history().0.current_epoch, Epoch(1));
     }
 }

@@ -35,24 +35,18 @@ fn leader_rejects_an_invalid_first_packet() {
     }
 }
 
-/// Two of five voters are ahead of the leader, and the fifth is missing. It has one tick to
-/// connect.
 #[test]
-fn leader_steps_down_if_connected_voters_cannot_accept_the_epoch() {
-    for fifth_comes in [false, true] {
-        let mut leader = leader(5);
-        for (link, sid) in [(7, 2), (8, 3), (9, 4)] {
-            let _ = connect(&mut leader, link, info(sid, 1));
-        }
-        for link in [8, 9] {
-            let ready = send_to_leader(&mut leader, link, wire::ack_epoch(z(1, 2), Epoch(1)));
-            assert_eq!(ready.close, [LinkId(link)]);
-        }
-        if fifth_comes {
-            let _ = connect(&mut leader, 10, info(5, 1));
-        }
-        leader.step(Instant(TICK_MS), LeaderInput::Timeout);
-        assert_eq!(leader.ready().failed.is_none(), fifth_comes);
+fn voters_that_are_ahead_are_a_spare_quorum() {
+    let mut leader = leader(5);
+    for (link, sid) in [(7, 2), (8, 3), (9, 4)] {
+        let _ = connect(&mut leader, link, info(sid, 1));
+    }
+    for link in [8, 9] {
+        let ready = send_to_leader(&mut leader, link, wire::ack_epoch(z(1, 2), Epoch(1)));
+        assert_eq!(ready.close, [LinkId(link)]);
+        // Server 2 is connected, so its last vote is outdated.
+        assert_eq!(leader.has_spare_quorum(|sid| sid.0 == 2), link == 9);
+        assert!(leader.has_spare_quorum(|sid| sid.0 == 5));
     }
 }
 

@@ -235,8 +235,7 @@ fn a_voter_that_had_accepted_the_epoch_ends_the_wait_for_a_slow_one() {
         if !is_slow {
             let _ = send_to_leader(&mut leader, 2, ack_epoch());
         }
-        leader.step(NOW + 200, LeaderInput::Timeout);
-        assert_eq!(leader.is_over(), is_slow);
+        assert_eq!(leader.has_spare_quorum(|_| false), is_slow);
     }
 }
 

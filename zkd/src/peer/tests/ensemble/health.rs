@@ -142,15 +142,36 @@ fn an_elected_leader_with_a_stalled_disk_resigns_only_if_an_election_may_do_bett
 }
 
 #[test]
-fn a_slow_discovery_ends_early_only_if_a_voter_has_started_a_later_round() {
-    for (round, step_down_s) in [(1, None), (2, Some(1))] {
-        let mut zk = Ensemble::new();
-        zk.host(1).is_partitioned = true;
-        zk.host(2).stalls_after = Some(0);
+fn a_slow_discovery_ends_early_only_if_another_voter_is_waiting() {
+    for is_connected in [true, false] {
+        for (round, is_waiting) in [(0, true), (1, false), (2, true)] {
+            let mut zk = Ensemble::new();
+            zk.host(1).is_partitioned = true;
+            zk.host(2).is_partitioned = !is_connected;
+            zk.host(2).stalls_after = Some(0);
+            zk.vote(2, 1);
+            zk.run(300);
+            zk.vote(1, round);
+            zk.run(3000);
+            // Server 3 was elected after 200 ms.
+            assert_eq!(zk.host(3).first_role_ended_at, is_waiting.then_some(700));
+        }
+    }
+}
+
+#[test]
+fn a_leader_that_reaches_only_a_minority_is_replaced() {
+    for (cut_off, is_replaced) in [(&[2][..], false), (&[2, 3], true)] {
+        let members: String = (1..=5)
+            .map(|id| format!("server.{id}=10.0.0.{id}:2888:3888;2181\n"))
+            .collect();
+        let mut zk = Ensemble::with(5, |config, _| config.view = View::parse(&members).unwrap());
         zk.run(300);
-        zk.vote(1, round);
-        zk.run(3000);
-        assert_eq!(zk.step_down_s(), step_down_s);
+        zk.host(1).is_partitioned = true;
+        zk.host(5).cut_off_from = cut_off.to_vec();
+        zk.run(2000);
+        assert!(zk.server(4).is_serving());
+        assert_eq!(zk.peer(4).state() == ServerState::Leading, is_replaced);
     }
 }
 

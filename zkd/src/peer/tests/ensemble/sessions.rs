@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::record::data::Acl;
-use crate::record::proto::CreateRequest;
+use crate::record::proto::{CreateRequest, SetDataRequest};
 
 impl Ensemble {
     fn ping(&mut self, client: &TestClient) {
@@ -112,6 +112,73 @@ fn connections_are_held_only_if_enabled_with_an_intact_history_and_no_missed_epo
         zk.disconnect(1);
         zk.peer(1).core.finish_failover(Epoch(next_epoch), true);
         assert_eq!(client.is_open(), is_kept, "{defect:?}, {next_epoch}");
+    }
+}
+
+#[test]
+fn a_leader_without_leases_holds_its_clients_only_in_a_transfer() {
+    for (has_leases, is_transfer) in [(true, false), (false, true), (false, false)] {
+        let mut zk = Ensemble::with(3, |_, modes| modes.session_leases = has_leases);
+        let client = zk.connect(3, 60_000);
+        match is_transfer {
+            true => zk.step(3, Input::HandOver),
+            false => zk.disconnect(3),
+        }
+        zk.run(600);
+        assert_ne!(zk.peer(3).state(), ServerState::Leading);
+        assert_eq!(client.is_open(), has_leases || is_transfer);
+    }
+}
+
+#[test]
+fn a_deposed_leader_gets_an_oversized_diff_only_while_its_clients_wait() {
+    for (missed_kib, has_client, has_narrow_link, snapshots) in [
+        (900, false, false, 0),
+        (1100, false, false, 1),
+        (1100, true, false, 0),
+        (1100, true, true, 1),
+        (1900, true, false, 0),
+        (2100, true, false, 1),
+    ] {
+        let mut zk = Ensemble::new();
+        zk.host(2).log = Some(Vec::new());
+        zk.peer(2).core.limits.held_diff_max = 2 << 20;
+        let writer = zk.connect(2, 60_000);
+        let client = has_client.then(|| zk.connect(3, 60_000));
+        zk.disconnect(3);
+        zk.run(300);
+        for (xid, bytes) in (1..).zip([missed_kib * 1024 / 50; 50].into_iter().chain([0])) {
+            let header = [xid, OpCode::SetData.code()].map(i32::to_be_bytes);
+            let set = SetDataRequest {
+                path: "/".to_owned(),
+                data: Some(vec![0; bytes].into()),
+                version: -1,
+            };
+            zk.send_frame(&writer, &[header.concat(), set.to_vec()].concat());
+        }
+        zk.host(3).has_narrow_link = has_narrow_link;
+        zk.host(3).is_partitioned = false;
+        zk.run(2000);
+        assert!(zk.server(3).is_serving());
+        assert_eq!(zk.host(2).snapshots_sent, snapshots, "{missed_kib} KiB");
+        assert!(client.is_none_or(|it| it.is_open() == (snapshots == 0)));
+    }
+}
+
+#[test]
+fn sessions_expire_only_a_tick_after_the_quorum_has_returned() {
+    let mut zk = Ensemble::new();
+    let client = zk.connect(1, 4000);
+    zk.run(200);
+    for (is_partitioned, duration_ms, exists) in
+        [(true, 8000, true), (false, 1900, true), (false, 800, false)]
+    {
+        (1..=3).for_each(|sid| zk.host(sid).is_partitioned = is_partitioned);
+        zk.run(duration_ms);
+        assert_eq!(
+            zk.peer(3).sessions().unwrap().is_alive(client.1.session()),
+            exists
+        );
     }
 }
 

@@ -18,13 +18,13 @@ impl Follower {
     }
 
     /// Connects the heartbeat link, and echoes the first heartbeat at once.
-    fn establish_heartbeats(&mut self, grace_ms: u32) {
+    fn establish_heartbeats(&mut self, grace_ms: u32) -> Actions {
         self.step(Input::LeaderConnected(self.heartbeat_link.unwrap()));
         self.wait(0);
-        self.echo(0, grace_ms);
+        self.echo(0, grace_ms)
     }
 
-    fn echo(&mut self, round_trip_ms: u64, grace_ms: u32) {
+    fn echo(&mut self, round_trip_ms: u64, grace_ms: u32) -> Actions {
         let echo = Heartbeat {
             sent_at: Instant(self.now.instant.0.saturating_sub(round_trip_ms)),
             learner: ServerId(1),
@@ -32,9 +32,10 @@ impl Follower {
             is_disk_stalled: false,
             is_lagging: false,
             is_unreachable: false,
+            quorum_silence_ms: 0,
         };
         let link = self.heartbeat_link.unwrap();
-        self.step(Input::LeaderPacket(link, echo.encode()));
+        self.step(Input::LeaderPacket(link, echo.encode()))
     }
 
     /// Advances the clock by `ms`, and only then fires the timers.
@@ -134,18 +135,25 @@ fn stale_link_is_not_taken_for_the_heartbeat_link() {
 }
 
 #[test]
-fn lease_responses_apply_in_request_order_across_both_links() {
+fn renewals_in_flight_move_to_the_heartbeat_link() {
     let (mut follower, link) = Follower::dialing();
     let server = Arc::clone(&follower.server);
     follower.resume_session();
     follower.wait_for(|done| kinds(&done.sent) == [packet::LEASE]);
     let first_sent = follower.now.instant;
-    follower.establish_heartbeats(GRACE_MS);
+    let done = follower.establish_heartbeats(GRACE_MS);
+    assert_eq!(kinds(&done.sent_on_heartbeat_link), [packet::LEASE]);
     follower.wait_for(|done| kinds(&done.sent_on_heartbeat_link).contains(&packet::LEASE));
-    follower.step(Input::LeaderPacket(link, wire::lease(&[])));
-    assert!(!server.leases().is_leader_confirmed_since(Instant(0)));
     follower.receive(wire::lease(&[]));
-    assert!(server.leases().is_leader_confirmed_since(first_sent));
+    assert!(!server.leases().is_leader_confirmed_since(Instant(0)));
+    for is_second in [false, true] {
+        follower.step(Input::LeaderPacket(link, wire::lease(&[])));
+        assert!(server.leases().is_leader_confirmed_since(Instant(0)));
+        assert_eq!(
+            server.leases().is_leader_confirmed_since(first_sent),
+            is_second
+        );
+    }
 }
 
 /// A leader that receives nothing still sends PINGs, but cannot commit.
