@@ -1,0 +1,5 @@
+package example;
+
+public interface Identity {
+    int number();
+}

@@ -1,0 +1,10 @@
+<configuration>
+  <property><name>hbase.zookeeper.quorum</name><value>${env.ZK_HOSTS}</value></property>
+  <property><name>hbase.cluster.distributed</name><value>true</value></property>
+  <property><name>hbase.rootdir</name><value>file://${user.dir}/hbase</value></property>
+  <property><name>hbase.unsafe.stream.capability.enforce</name><value>false</value></property>
+  <property><name>hbase.wal.provider</name><value>filesystem</value></property>
+  <property><name>hbase.master.port</name><value>${port}</value></property>
+  <property><name>hbase.master.info.port</name><value>-1</value></property>
+  <property><name>hbase.regionserver.info.port</name><value>-1</value></property>
+</configuration>

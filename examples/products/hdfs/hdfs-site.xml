@@ -1,0 +1,18 @@
+<configuration>
+  <property><name>ha.zookeeper.quorum</name><value>${env.ZK_HOSTS}</value></property>
+  <property><name>fs.defaultFS</name><value>hdfs://main</value></property>
+  <property><name>dfs.nameservices</name><value>main</value></property>
+  <property><name>dfs.ha.namenodes.main</name><value>1,2</value></property>
+  <property><name>dfs.ha.namenode.id</name><value>${id}</value></property>
+  <property><name>dfs.ha.automatic-failover.enabled</name><value>true</value></property>
+  <property><name>dfs.ha.fencing.methods</name><value>shell(true)</value></property>
+  <property><name>dfs.ha.zkfc.port.main.1</name><value>8011</value></property>
+  <property><name>dfs.ha.zkfc.port.main.2</name><value>8012</value></property>
+  <property><name>dfs.namenode.rpc-address.main.1</name><value>127.0.0.1:8021</value></property>
+  <property><name>dfs.namenode.rpc-address.main.2</name><value>127.0.0.1:8022</value></property>
+  <property><name>dfs.namenode.http-address.main.1</name><value>127.0.0.1:9871</value></property>
+  <property><name>dfs.namenode.http-address.main.2</name><value>127.0.0.1:9872</value></property>
+  <property><name>dfs.namenode.name.dir</name><value>file://${user.dir}/name${id}</value></property>
+  <property><name>dfs.namenode.shared.edits.dir</name><value>file://${user.dir}/edits</value></property>
+  <property><name>dfs.client.failover.proxy.provider.main</name><value>org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider</value></property>
+</configuration>
