@@ -73,7 +73,7 @@ def test_large_list_between_two_writes(t):
     c = connect(leader)
     c.multi([(wire.CREATE, wire.create_body(f"/{n}")) for n in range(1100)])
     write = (wire.SET_DATA, ustring("/") + buffer(b"") + i32(-1))
-    expected = t.expected(zkd=1, apache=3)
+    expected = 3
     with paused(*ensemble.followers()):
         xids = [c.send(*request) for request in (write, (wire.GET_CHILDREN, ustring("/") + b"\0"), write)]
         eventually("the requests are admitted", lambda: admitted(leader, c) >= expected)
@@ -102,7 +102,7 @@ def test_responses_between_two_writes_outgrow_their_share(t):
         return outcome(lambda: {c.reply(xid).err for xid in xids})
 
     same("errors with a shared value", errors(5000), {0})
-    t.expect("errors with a copied value", errors(1000), zkd="closed", apache={0})
+    same("errors with a copied value", errors(1000), {0})
 
 
 def unread_bytes(server, port):

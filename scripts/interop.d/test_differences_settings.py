@@ -38,7 +38,7 @@ def test_stalled_reader_while_a_read_waits_for_memory(t):
     assert starts(server)
     c, value = connect(server), bytes(1_000_000)
     other, *paths = [c.made(f"/{n}", value) for n in range(9)]
-    # A response of 8 MB exceeds both 3/8 of the limit and the socket buffers.
+    # A response of 8 MB leaves no memory for another 1 MB, and exceeds the socket buffers.
     reads = b"".join(i32(wire.GET_DATA) + b"\0" + i32(-1) + ustring(path) + b"\0" for path in paths)
     stalled = connect(server)
     stalled.send(wire.MULTI_READ, reads + i32(-1) + b"\1" + i32(-1))

@@ -6,10 +6,6 @@ mod command;
 use std::process::ExitCode;
 
 use clap::Parser;
-use zkd::runtime::RecyclingAllocator;
-
-#[global_allocator]
-static ALLOCATOR: RecyclingAllocator = RecyclingAllocator::GLOBAL;
 
 fn main() -> ExitCode {
     zkd::runtime::use_builtin_name_services();

@@ -106,8 +106,8 @@ pub struct Config {
     /// Maximum client connections in total (`maxCnxns`). 0 means no limit.
     pub max_cnxns: u32,
     /// Maximum bytes buffered for all client connections together: unsent responses and events,
-    /// requests in flight and partial requests (`clientMemoryMaxBytes`). Above it, the server
-    /// closes the connection that uses the most. `None` means 25 % of the process's memory limit.
+    /// requests in flight and partial requests (`clientMemoryMaxBytes`). `None` means half of the
+    /// memory that znodes and watches leave free.
     pub client_memory_max_bytes: Option<u64>,
     /// Number of extra threads for client connections (`nio.numSelectorThreads`). With 0, the
     /// event-loop thread serves them. `None` derives it from the number of CPUs.

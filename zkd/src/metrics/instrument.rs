@@ -5,13 +5,14 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use super::Value;
+use super::striped::Striped;
 
 /// Microseconds in a millisecond.
 const US_PER_MS: u64 = 1000;
 
 /// A number that only grows.
 #[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
+pub struct Counter(Striped<AtomicU64>);
 
 impl Counter {
     /// Adds 1.
@@ -21,17 +22,17 @@ impl Counter {
 
     /// Adds `count`.
     pub fn add(&self, count: u64) {
-        self.0.fetch_add(count, Relaxed);
+        self.0.local().fetch_add(count, Relaxed);
     }
 
     /// Returns the current count.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.0.load(Relaxed)
+        self.0.iter().map(|it| it.load(Relaxed)).sum()
     }
 
     pub(super) fn reset(&self) {
-        self.0.store(0, Relaxed);
+        self.0.iter().for_each(|it| it.store(0, Relaxed));
     }
 
     pub(super) fn value(&self) -> Value {
@@ -102,8 +103,12 @@ impl SummaryValue {
 }
 
 /// Instrument that tracks the minimum, mean, maximum, count, sum and distribution of samples.
+#[derive(Debug, Default)]
+pub struct Summary(Striped<Samples>);
+
+/// One stripe of a [`Summary`].
 #[derive(Debug)]
-pub struct Summary {
+struct Samples {
     min: AtomicU64,
     max: AtomicU64,
     cnt: AtomicU64,
@@ -111,7 +116,7 @@ pub struct Summary {
     buckets: Box<[AtomicU64]>,
 }
 
-impl Default for Summary {
+impl Default for Samples {
     fn default() -> Self {
         Self {
             min: AtomicU64::new(u64::MAX),
@@ -134,30 +139,36 @@ impl Summary {
         if count == 0 {
             return;
         }
+        let own = self.0.local();
         // New extremes are rare, and a load is cheaper than a read-modify-write.
-        if value < self.min.load(Relaxed) {
-            self.min.fetch_min(value, Relaxed);
+        if value < own.min.load(Relaxed) {
+            own.min.fetch_min(value, Relaxed);
         }
-        if value > self.max.load(Relaxed) {
-            self.max.fetch_max(value, Relaxed);
+        if value > own.max.load(Relaxed) {
+            own.max.fetch_max(value, Relaxed);
         }
-        self.sum.fetch_add(value * count, Relaxed);
-        self.cnt.fetch_add(count, Relaxed);
-        self.buckets[bucket_index(value)].fetch_add(count, Relaxed);
+        own.sum.fetch_add(value * count, Relaxed);
+        own.cnt.fetch_add(count, Relaxed);
+        own.buckets[bucket_index(value)].fetch_add(count, Relaxed);
+    }
+
+    /// Returns one field of every stripe.
+    fn all(&self, field: impl Fn(&Samples) -> &AtomicU64) -> impl Iterator<Item = u64> {
+        self.0.iter().map(move |it| field(it).load(Relaxed))
     }
 
     /// Returns the statistics of all samples so far.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "the mean is only for display")]
     pub fn summary(&self) -> SummaryValue {
-        let (cnt, sum) = (self.cnt.load(Relaxed), self.sum.load(Relaxed));
+        let (cnt, sum): (u64, u64) = (self.all(|it| &it.cnt).sum(), self.all(|it| &it.sum).sum());
         if cnt == 0 {
             return SummaryValue::default();
         }
         SummaryValue {
             avg: sum as f64 / cnt as f64,
-            min: self.min.load(Relaxed),
-            max: self.max.load(Relaxed),
+            min: self.all(|it| &it.min).min().unwrap_or(0),
+            max: self.all(|it| &it.max).max().unwrap_or(0),
             cnt,
             sum,
         }
@@ -166,20 +177,28 @@ impl Summary {
     /// Returns a copy of the bucket counts.
     #[must_use]
     pub fn distribution(&self) -> Distribution {
+        let mut counts = vec![0; BUCKETS];
+        for stripe in self.0.iter() {
+            for (count, bucket) in counts.iter_mut().zip(&stripe.buckets) {
+                *count += bucket.load(Relaxed);
+            }
+        }
         Distribution {
-            counts: self.buckets.iter().map(|n| n.load(Relaxed)).collect(),
-            sum: self.sum.load(Relaxed),
-            max: self.max.load(Relaxed),
+            counts,
+            sum: self.all(|it| &it.sum).sum(),
+            max: self.all(|it| &it.max).max().unwrap_or(0),
         }
     }
 
     pub(super) fn reset(&self) {
-        self.cnt.store(0, Relaxed);
-        self.sum.store(0, Relaxed);
-        self.max.store(0, Relaxed);
-        self.min.store(u64::MAX, Relaxed);
-        for bucket in &self.buckets {
-            bucket.store(0, Relaxed);
+        for stripe in self.0.iter() {
+            stripe.cnt.store(0, Relaxed);
+            stripe.sum.store(0, Relaxed);
+            stripe.max.store(0, Relaxed);
+            stripe.min.store(u64::MAX, Relaxed);
+            for bucket in &stripe.buckets {
+                bucket.store(0, Relaxed);
+            }
         }
     }
 
@@ -240,7 +259,9 @@ impl Default for LastMinMaxSize {
 impl LastMinMaxSize {
     /// Records a batch of sizes, given its last, smallest and largest one.
     pub fn record(&self, last: u64, min: u64, max: u64) {
-        self.last.store(last, Relaxed);
+        if last != self.last.load(Relaxed) {
+            self.last.store(last, Relaxed);
+        }
         // New extremes are rare, and a load is cheaper than a read-modify-write.
         if min < self.min.load(Relaxed) {
             self.min.fetch_min(min, Relaxed);

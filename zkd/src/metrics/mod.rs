@@ -13,6 +13,7 @@ mod instrument;
 mod namespaces;
 mod operations;
 mod problems;
+pub(crate) mod striped;
 
 pub use acks::AckLatencySampler;
 pub use event_meter::EventMeter;

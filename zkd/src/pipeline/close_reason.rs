@@ -34,8 +34,8 @@ pub enum CloseReason {
     /// The client has read none of its pending output. The fields are the output's size in bytes
     /// and the duration in ms.
     NotReading(usize, u64),
-    /// The connection uses more memory (first field) than its share of the limit for all clients
-    /// (second field). Both are in bytes.
+    /// The connection holds or needs memory (first field) that the budget for all clients (second
+    /// field) cannot spare. Both are in bytes.
     Memory(usize, usize),
     /// All watches together exceed the memory limit (second field), and this connection's take the
     /// most (first field). Both are in bytes.
@@ -119,7 +119,7 @@ impl fmt::Display for CloseReason {
             Self::Memory(bytes, max) => write!(
                 f,
                 "this connection exceeds its share of clientMemoryMaxBytes ({max}) with {bytes} \
-                     bytes pending; raise the limit, or pipeline fewer large requests"
+                     bytes pending; check why the client is slow, or raise the limit"
             ),
             Self::Watches(bytes, max) => write!(
                 f,

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::state::{ConnectionCounters, ConnectionState};
 use super::Waker;
-use super::admission::gauge::Charge;
+use super::admission::budget::{Account, Charge, WaitTicket, charged_bytes};
 use super::admission::outstanding::{ConnectionUsage, OutstandingTracker};
 use super::close_reason::CloseReason;
 use super::output::Output;
@@ -33,8 +33,8 @@ pub enum ReadInterest {
     /// Stop reading. Call [`ServerCnxn::on_bytes`] again, even without new bytes, after a wake-up
     /// and after taking output.
     Hold,
-    /// The next request is a costly read. Take the output, let other connections run, and call
-    /// [`ServerCnxn::on_bytes`] again, which then serves the read.
+    /// The next request is a large read. Take the output, let other connections run, and call
+    /// [`ServerCnxn::on_bytes`] again, which then serves the read or waits for memory.
     Large,
     /// The client sent a Kerberos token. Get it with [`ServerCnxn::take_unverified_gss_token`],
     /// verify it, pass the result to [`ServerCnxn::set_gss_outcome`], and call
@@ -67,6 +67,9 @@ pub struct ServerCnxn {
     /// The server-wide backpressure counters.
     pub(super) outstanding_tracker: Arc<OutstandingTracker>,
     state: Mutex<ConnectionState>,
+    /// The output that the task is sending. It is kept here so that any thread can free it, and is
+    /// locked before `state`.
+    pub(crate) sending: Mutex<Output>,
 }
 
 impl Drop for ServerCnxn {
@@ -133,6 +136,7 @@ impl ServerCnxn {
             touch: Arc::default(),
             outstanding_tracker: load,
             state: Mutex::new(state),
+            sending: Mutex::default(),
         }
     }
 
@@ -170,7 +174,12 @@ impl ServerCnxn {
 
     /// Moves the pending output to the end of `out`.
     pub fn take_output(&self, out: &mut Vec<u8>) -> OutputStatus {
-        self.take_output_with(|output| output.move_to(out))
+        let mut taken = None;
+        let status = self.take_output_with(|output| taken = output.move_to(out));
+        if let Some(taken) = taken {
+            taken.slices(0, usize::MAX).for_each(|it| out.extend(it));
+        }
+        status
     }
 
     /// Exchanges the pending output for `empty`, without copying its shared parts.
@@ -182,16 +191,61 @@ impl ServerCnxn {
     #[inline]
     fn take_output_with(&self, take: impl FnOnce(&mut Output)) -> OutputStatus {
         let mut state = self.state_mut();
-        state.take_output(take);
+        state.take_output(&self.outstanding_tracker.budget, take);
         OutputStatus {
             close: state.is_output_finished(),
             given_up: state.flow.is_aborted,
         }
     }
 
-    /// Counts `bytes` of unshared output as a large response, until the result is dropped.
-    pub(crate) fn charge_sending(&self, bytes: usize) -> Charge {
-        self.outstanding_tracker.sending_bytes.charge(bytes)
+    /// Reserves `bytes` more for the task's input. Otherwise returns false and leaves a `ticket`,
+    /// with which the task must try again when it is woken.
+    pub(crate) fn reserve_input(&self, bytes: usize, ticket: &mut Option<WaitTicket>) -> bool {
+        let budget = &self.outstanding_tracker.budget;
+        let charge = budget.reserve(Account::Requests, bytes, ticket, &self.waker);
+        charge.map(|it| self.add_input_charge(it)).is_some()
+    }
+
+    /// Reserves `bytes` more for input that cannot be processed yet, or returns false.
+    pub(crate) fn reserve_input_ahead(&self, bytes: usize) -> bool {
+        let budget = &self.outstanding_tracker.budget;
+        let charge = budget.reserve_ahead(Account::Requests, bytes);
+        charge.map(|it| self.add_input_charge(it)).is_some()
+    }
+
+    fn add_input_charge(&self, charge: Charge) {
+        match &mut self.state_mut().flow.input_charge {
+            Some(held) => held.merge(charge),
+            none => *none = Some(charge),
+        }
+    }
+
+    pub(crate) fn is_waiting_for_response_memory(&self) -> bool {
+        self.state().flow.response_ticket.is_some()
+    }
+
+    /// Leaves the queue for response memory, because the client must first read earlier output.
+    pub(crate) fn stop_waiting_for_response_memory(&self) {
+        self.state_mut().flow.response_ticket = None;
+    }
+
+    /// Returns the bytes of `account` that the connection keeps in memory, alone or with others.
+    pub(super) fn held_bytes(&self, account: Account) -> usize {
+        let sending = self.sending.lock().held_bytes(account);
+        let state = self.state();
+        if account == Account::Requests {
+            let input = state.flow.input_charge.as_ref();
+            input.map_or(0, |it| it.bytes_in(account)) + charged_bytes(state.usage().request_bytes)
+        } else {
+            sending + state.output.held_bytes(account)
+        }
+    }
+
+    /// Closes the connection, and releases its memory before it returns.
+    pub(super) fn abort(&self, reason: CloseReason) {
+        self.state_mut().abort(reason);
+        self.sending.lock().clear();
+        self.wake();
     }
 
     /// Counts the response to a four-letter word, which bypasses the output buffer.

@@ -11,9 +11,9 @@
 pub(super) mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 
 use crate::ids::{SessionId, Xid, Zxid};
 use crate::record::data::{Acl, perms};
@@ -55,8 +55,8 @@ pub(crate) enum KeeperSupport {
 pub(super) struct KeeperExtensions {
     /// Maximum size in bytes of a frame from a client that has read the feature flags.
     pub(super) request_bytes_max: usize,
-    /// A leaf of the lock order.
-    support: Mutex<KeeperSupport>,
+    /// A [`KeeperSupport`], which every request reads.
+    support: AtomicU8,
     /// The virtual znodes that advertise only the reads.
     znodes_without_writes: Arc<DataTree>,
     /// The virtual znodes that advertise every extension.
@@ -71,18 +71,22 @@ impl KeeperExtensions {
         let all = [&FeatureFlag::READS[..], &FeatureFlag::WRITES[..]].concat();
         Self {
             request_bytes_max,
-            support: Mutex::new(KeeperSupport::Reads),
+            support: AtomicU8::new(KeeperSupport::Reads as u8),
             znodes_without_writes: virtual_znodes(&FeatureFlag::READS, request_bytes_max),
             znodes_with_writes: virtual_znodes(&all, request_bytes_max),
         }
     }
 
     pub(super) fn support(&self) -> KeeperSupport {
-        *self.support.lock()
+        match self.support.load(Ordering::SeqCst) {
+            0 => KeeperSupport::Unknown,
+            1 => KeeperSupport::Reads,
+            _ => KeeperSupport::ReadsAndWrites,
+        }
     }
 
     pub(super) fn set_support(&self, support: KeeperSupport) {
-        *self.support.lock() = support;
+        self.support.store(support as u8, Ordering::SeqCst);
     }
 
     /// Returns a tree that holds the virtual znodes, with or without the flags of the writes.

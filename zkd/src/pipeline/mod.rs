@@ -56,7 +56,7 @@ use crate::session::Owner;
 pub use close_reason::CloseReason;
 pub use connection::{OutputStatus, ReadInterest, ServerCnxn};
 pub(crate) use keeper::KeeperSupport;
-pub(crate) use output::Output;
+pub(crate) use output::{OUTPUT_PAUSE_BYTES, Output};
 pub use prep::{Prep, PrepOptions};
 pub use server::{ConnectError, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};

@@ -1,19 +1,31 @@
 //! Encoded output of a connection, in which large values are references instead of copies.
 
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
-use super::admission::gauge::Charge;
+use super::admission::budget::{
+    ALLOWANCE_BYTES, Account, Charge, ClientBudget, SMALL_BYTES, charged_bytes,
+};
 
 /// Size in bytes of buffered output at which a connection stops producing responses, until the
 /// client has read them and other connections have run.
 pub(crate) const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
 
-/// Encoded data or child list of one version of a znode, without its length prefix. All responses
-/// that contain it share it.
-pub(crate) struct SharedPart {
-    pub(super) bytes: Box<[u8]>,
-    /// Counts `bytes` toward `clientMemoryMaxBytes`.
-    pub(super) _charge: Charge,
+/// Bytes that many outputs refer to: the data or the child list of one version of a znode, without
+/// its length prefix, or a block of watch events.
+#[derive(Default)]
+pub(crate) struct SharedPart(OnceLock<(Box<[u8]>, Charge)>);
+
+impl SharedPart {
+    pub(super) fn fill(&self, bytes: Box<[u8]>, charge: Charge) {
+        assert!(self.0.set((bytes, charge)).is_ok(), "a part is filled once");
+    }
+
+    /// Returns the content. For a block of events it may wait until another thread has finished its
+    /// commit, so the caller must not have locked a connection's state.
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0.wait().0
+    }
 }
 
 /// Shared part and its place in an [`Output`].
@@ -22,7 +34,9 @@ struct Insertion {
     offset: usize,
     /// Total size in bytes of the output's shared parts, up to and including this one.
     shared_len: usize,
-    part: Arc<SharedPart>,
+    /// `None` once it has been sent.
+    part: Option<Arc<SharedPart>>,
+    range: Range<usize>,
 }
 
 /// Sequence of responses and watch events: a buffer with shared parts inserted into it.
@@ -34,9 +48,47 @@ pub(crate) struct Output {
     /// Everything but the shared parts.
     pub(crate) bytes: Vec<u8>,
     insertions: Vec<Insertion>,
+    /// The part of [`Self::own_bytes`] that watch events take.
+    event_bytes: usize,
+    /// The charges for responses and for events, once the output has exceeded its allowance.
+    charges: Option<Box<[Charge; 2]>>,
 }
 
 impl Output {
+    /// Returns the memory in bytes without the shared parts.
+    #[inline]
+    fn own_bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(&self.insertions[..])
+    }
+
+    /// Charges the output's own memory to `budget`, until the output is cleared or dropped.
+    #[inline]
+    pub(super) fn update_charges(&mut self, budget: &Arc<ClientBudget>) {
+        if self.own_bytes() >= ALLOWANCE_BYTES || self.charges.is_some() {
+            self.resize_charges(budget);
+        }
+    }
+
+    fn resize_charges(&mut self, budget: &Arc<ClientBudget>) {
+        let all = charged_bytes(self.own_bytes());
+        let responses = charged_bytes(self.own_bytes().saturating_sub(self.event_bytes));
+        let charges = self.charges.get_or_insert_with(|| {
+            Box::new([Account::Responses, Account::Events].map(|it| budget.charge(it, 0)))
+        });
+        charges[0].resize(responses);
+        charges[1].resize(all - responses);
+    }
+
+    /// Returns the bytes of `account` that the output keeps in memory, alone or with others.
+    pub(super) fn held_bytes(&self, account: Account) -> usize {
+        let mut parts = Vec::from_iter(self.insertions.iter().filter_map(|it| it.part.as_ref()));
+        parts.sort_unstable_by_key(|part| Arc::as_ptr(part));
+        parts.dedup_by_key(|part| Arc::as_ptr(part));
+        let shared = parts.iter().filter_map(|part| Some(&part.0.get()?.1));
+        let own = self.charges.iter().flat_map(|charges| charges.iter());
+        shared.chain(own).map(|it| it.bytes_in(account)).sum()
+    }
+
     /// Returns the size in bytes on the wire.
     #[inline]
     pub(crate) fn len(&self) -> usize {
@@ -71,15 +123,72 @@ impl Output {
     /// Returns the position, relative to `offset`, and the size of each shared part after `offset`.
     pub(super) fn shared_parts_from(&self, offset: usize) -> impl Iterator<Item = (usize, usize)> {
         let after = &self.insertions[self.insertions_before(offset)..];
-        (after.iter()).map(move |it| (it.offset - offset, it.part.bytes.len()))
+        (after.iter()).map(move |it| (it.offset - offset, it.range.len()))
     }
 
     pub(super) fn push_shared(&mut self, part: Arc<SharedPart>) {
+        self.push_range(0..part.bytes().len(), part);
+    }
+
+    fn push_range(&mut self, range: Range<usize>, part: Arc<SharedPart>) {
+        grow_gradually(&mut self.insertions, 1);
         self.insertions.push(Insertion {
             offset: self.bytes.len(),
-            shared_len: self.len() - self.bytes.len() + part.bytes.len(),
-            part,
+            shared_len: self.len() - self.bytes.len() + range.len(),
+            part: Some(part),
+            range,
         });
+    }
+
+    /// Frees the capacity that a discarded attempt has left, before the connection waits.
+    pub(super) fn shrink(&mut self) {
+        if self.bytes.len() < SMALL_BYTES {
+            self.bytes.shrink_to(SMALL_BYTES);
+        }
+    }
+
+    /// Allocates once for `count` responses of the size of the first, which was just appended.
+    #[inline]
+    pub(super) fn reserve_for_batch(&mut self, count: usize) {
+        let len = self.bytes.len();
+        self.bytes
+            .reserve((len * count).min(ALLOWANCE_BYTES).saturating_sub(len));
+    }
+
+    pub(super) fn push_event(&mut self, event: &[u8]) {
+        grow_gradually(&mut self.bytes, event.len());
+        self.bytes.extend_from_slice(event);
+        self.event_bytes += event.len();
+    }
+
+    /// Appends a reference to `event`, which starts at `start` in `block`.
+    pub(super) fn push_shared_event(
+        &mut self,
+        event: &[u8],
+        block: &Arc<SharedPart>,
+        start: usize,
+    ) {
+        if let Some(last) = self.insertions.last_mut()
+            && (last.offset, last.range.end) == (self.bytes.len(), start)
+            && last.part.as_ref().is_some_and(|it| Arc::ptr_eq(it, block))
+        {
+            last.range.end += event.len();
+            last.shared_len += event.len();
+        } else {
+            let prefix = &event[..size_of::<i32>()];
+            self.push_event(prefix);
+            self.push_range(start + prefix.len()..start + event.len(), Arc::clone(block));
+            self.event_bytes += size_of::<Insertion>();
+        }
+    }
+
+    /// Drops the shared parts within the first `sent` bytes, which must not be read again.
+    pub(crate) fn release_sent(&mut self, sent: usize) {
+        let count = self
+            .insertions
+            .partition_point(|it| it.offset + it.shared_len <= sent);
+        let passed = self.insertions[..count].iter_mut().rev();
+        passed.map_while(|it| it.part.take()).for_each(drop);
     }
 
     /// Discards what follows `offset`.
@@ -88,10 +197,13 @@ impl Output {
         self.bytes.truncate(offset);
     }
 
-    /// Discards the content and keeps the buffer.
+    /// Discards the content. Only a small buffer is kept, because there may be many idle clients.
     pub(crate) fn clear(&mut self) {
-        self.bytes.clear();
-        self.insertions = Vec::new();
+        let mut bytes = std::mem::take(self).bytes;
+        if bytes.capacity() <= SMALL_BYTES {
+            bytes.clear();
+            self.bytes = bytes;
+        }
     }
 
     /// Removes and returns what precedes `offset`.
@@ -101,6 +213,7 @@ impl Output {
         let front = Self {
             bytes: self.bytes.drain(..offset).collect(),
             insertions: self.insertions.drain(..count).collect(),
+            ..Self::default()
         };
         for insertion in &mut self.insertions {
             insertion.offset -= offset;
@@ -109,15 +222,15 @@ impl Output {
         front
     }
 
-    /// Moves the content to the end of `out`, copying the shared parts.
+    /// Moves the content to `out` if that needs no copy. Otherwise removes and returns it.
     #[inline]
-    pub(super) fn move_to(&mut self, out: &mut Vec<u8>) {
-        if out.is_empty() && self.insertions.is_empty() {
-            std::mem::swap(out, &mut self.bytes);
-        } else {
-            self.slices(0, usize::MAX).for_each(|it| out.extend(it));
-            self.clear();
+    pub(super) fn move_to(&mut self, out: &mut Vec<u8>) -> Option<Self> {
+        if !out.is_empty() || !self.insertions.is_empty() {
+            return Some(std::mem::take(self));
         }
+        std::mem::swap(out, &mut self.bytes);
+        (self.event_bytes, self.charges) = (0, None);
+        None
     }
 
     /// Returns the content as one slice, unless it has shared parts.
@@ -136,7 +249,8 @@ impl Output {
         skip -= start + passed.last().map_or(0, |last| last.shared_len);
         let pairs = rest.iter().flat_map(move |it| {
             let own = &self.bytes[std::mem::replace(&mut start, it.offset)..it.offset];
-            [own, &it.part.bytes]
+            let part = it.part.as_ref().expect("a released part is skipped");
+            [own, &part.bytes()[it.range.clone()]]
         });
         let clipped = pairs.chain([&self.bytes[tail..]]).map_while(move |slice| {
             let skipped = skip.min(slice.len());
@@ -149,20 +263,30 @@ impl Output {
     }
 }
 
+/// Makes space for `count` more items. A large buffer does not double, because `ulimit -d` and
+/// `ulimit -v` count unused capacity too.
+#[inline]
+fn grow_gradually<T>(items: &mut Vec<T>, count: usize) {
+    if items.capacity() - items.len() < count && size_of_val(&items[..]) >= OUTPUT_PAUSE_BYTES {
+        items.reserve_exact(count + items.len() / 8);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::admission::gauge::Gauge;
 
     /// Returns `abCDEfGHi`, in which the capitals are shared.
-    fn sample(gauge: &Gauge) -> Output {
+    fn sample(budget: &Arc<ClientBudget>) -> Output {
         let mut output = Output::default();
         for (own, shared) in [("ab", "CDE"), ("f", "GH")] {
             output.bytes.extend(own.bytes());
-            output.push_shared(Arc::new(SharedPart {
-                bytes: shared.as_bytes().into(),
-                _charge: gauge.charge(shared.len()),
-            }));
+            let part = Arc::<SharedPart>::default();
+            part.fill(
+                shared.as_bytes().into(),
+                budget.charge(Account::Responses, shared.len()),
+            );
+            output.push_shared(part);
         }
         output.bytes.push(b'i');
         output
@@ -175,9 +299,15 @@ mod tests {
     }
 
     #[test]
-    fn slices_cover_every_range() {
-        let output = sample(&Gauge::default());
-        for start in 0..=9 {
+    fn slices_cover_every_range_while_sent_parts_are_released() {
+        let budget = Arc::default();
+        let mut output = sample(&budget);
+        for (start, held) in [5, 5, 5, 5, 5, 2, 2, 2, 0, 0].into_iter().enumerate() {
+            output.release_sent(start);
+            assert_eq!(
+                [budget.total(), output.held_bytes(Account::Responses)],
+                [held; 2]
+            );
             for end in start..=9 {
                 let slices: Vec<_> = output.slices(start, end - start).collect();
                 assert_eq!(slices.concat(), b"abCDEfGHi"[start..end]);
@@ -189,21 +319,30 @@ mod tests {
     fn shared_part_lies_before_its_offset_and_is_counted_until_dropped() {
         for (offset, on_wire) in [(0, 0), (1, 1), (2, 5), (3, 8), (4, 9)] {
             let (front, back) = b"abCDEfGHi".split_at(on_wire);
-            let gauge = Gauge::default();
-            let mut output = sample(&gauge);
+            let budget = Arc::default();
+            let mut output = sample(&budget);
             assert_eq!(output.len_from(offset), back.len());
             assert_eq!(text(&output.split_to(offset)), front);
             assert_eq!(text(&output), back);
-            output = sample(&gauge);
+            output = sample(&budget);
             output.truncate(offset);
             assert_eq!(text(&output), front);
-            assert_eq!(gauge.get(), on_wire - offset);
+            assert_eq!(budget.total(), on_wire - offset);
+        }
+    }
+
+    #[test]
+    fn backlog_of_events_has_little_unused_capacity() {
+        let mut output = Output::default();
+        for _ in 0..4000 {
+            output.push_event(&[0; 1000]);
+            assert!(output.bytes.capacity() - output.len() < 2 * OUTPUT_PAUSE_BYTES);
         }
     }
 
     #[test]
     fn positions_of_shared_parts_are_relative_to_the_offset() {
-        let output = sample(&Gauge::default());
+        let output = sample(&Arc::default());
         let parts: Vec<_> = output.shared_parts_from(1).collect();
         assert_eq!(parts, [(1, 3), (2, 2)]);
     }

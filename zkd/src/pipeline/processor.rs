@@ -8,9 +8,9 @@
 //!   then queued, and runs after that write is applied and before the session's next write. Running
 //!   earlier would miss the session's own write; running later would show a write that the client
 //!   sent after the read.
-//! - Only a cheap read is queued like that, because the driver may have to run it between two
-//!   transactions. A costly one stays in the input, with everything behind it, until the earlier
-//!   requests are complete. No later write is in flight then, so it can wait for its turn.
+//! - The driver may have to run such a read between two transactions, so its memory is reserved
+//!   when it is queued. If none is to spare, the read stays in the input, with everything behind it,
+//!   until the earlier requests are complete. No later write is in flight then, so it can wait.
 //! - Writes are submitted without waiting for earlier requests, so a client can pipeline them. The
 //!   path to the leader is first in, first out, which keeps their order.
 //!
@@ -26,15 +26,13 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::admission::gauge::Charge;
+use super::admission::budget::{ALLOWANCE_BYTES, Account, SMALL_BYTES};
 use super::admission::shedding::{LoadShedder, Rejection};
 use super::close_reason::CloseReason;
 use super::connection::state::{
     ConnectionPhase, ConnectionState, PendingRequest, PreparedResponse, SessionScope,
 };
 use super::connection::{ReadInterest, ServerCnxn};
-use super::output::OUTPUT_PAUSE_BYTES;
-use super::read::cost::{BATCH_COST_MAX, COUNTED_COST_MIN};
 use super::read::{ReadContext, ReadRequest, is_read};
 use super::server::ZkServer;
 use super::stats::BatchStats;
@@ -43,6 +41,7 @@ use crate::config::FourLetterWord;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
 use crate::jute::{Reader, Record};
+use crate::record::keeper::KeeperOp;
 use crate::record::opcode::OpCode;
 use crate::record::proto::{ConnectRequest, xid};
 use crate::session::TouchCell;
@@ -51,9 +50,9 @@ use crate::time::{Instant, Now};
 /// Size in bytes of a request's length prefix, xid and opcode.
 const HEADER_LEN: usize = 4 + 8;
 
-/// Maximum cost of the reads of all connections that are queued behind requests for the leader. It
-/// bounds the time that the driver spends on reads to a few ms.
-const QUEUED_READ_COST_MAX: usize = 1 << 20;
+/// Size in bytes of all reads behind requests for the leader from which no further one is queued.
+/// It bounds the time that a commit spends on reads to about 10 ms.
+const QUEUED_READ_BYTES_MAX: usize = 8 << 20;
 
 /// Context for processing one batch of a connection's frames under the tree's read lock.
 struct FrameProcessor<'a, 'm> {
@@ -65,8 +64,6 @@ struct FrameProcessor<'a, 'm> {
     shedder: Option<LoadShedder<'a>>,
     touch: &'a TouchCell,
     peer: IpAddr,
-    /// The cost of the read that is about to be queued, if it is counted.
-    queued_cost: Option<Box<Charge>>,
 }
 
 impl ServerCnxn {
@@ -124,12 +121,17 @@ impl ServerCnxn {
         }
     }
 
-    /// Records how many bytes the connection's task buffers: unprocessed input and unsent output.
-    /// They count toward `clientMemoryMaxBytes`.
+    /// Records how many bytes of input the connection's task buffers. They count toward
+    /// `clientMemoryMaxBytes`.
     pub fn set_buffered_bytes(&self, server: &ZkServer, bytes: usize) {
         let mut state = self.state_mut();
         if !state.flow.is_aborted {
-            state.flow.task_buffer_bytes = bytes;
+            let empty = || server.budget().charge(Account::Requests, 0);
+            state
+                .flow
+                .input_charge
+                .get_or_insert_with(empty)
+                .resize(bytes);
         }
         drop(state);
         server.enforce_limits();
@@ -222,7 +224,8 @@ impl ServerCnxn {
         );
         state.flow.is_blocked
             || state.is_queue_or_output_full()
-            || self.outstanding_tracker.is_half_full()
+            || state.output.bytes.len() >= ALLOWANCE_BYTES
+                && !server.budget().has_capacity(Account::Responses)
     }
 
     fn process_input(
@@ -249,20 +252,17 @@ impl ServerCnxn {
             ),
             peer: self.peer(),
             touch: self.touch(),
-            queued_cost: None,
         };
         if !processor.check_lease_and_leader(self, &mut state) {
             return ReadInterest::Hold;
         }
-        if state.has_ready_response() {
-            state.respond_ready(
-                &processor.read_ctx,
-                OUTPUT_PAUSE_BYTES,
-                now.instant,
-                &mut processor.stats,
-            );
+        let (read_ctx, stats) = (&processor.read_ctx, &mut processor.stats);
+        if std::mem::take(&mut state.flow.has_requested_turn) && state.has_ready_response() {
+            state.respond_in_turn(read_ctx, &self.waker, now.instant, stats);
         }
-        processor.read_ctx.allowance.set(Some(BATCH_COST_MAX));
+        if state.flow.response_ticket.is_none() {
+            state.respond_ready(read_ctx, now.instant, stats);
+        }
         let input_len = input.len();
         let interest = self.serve_frames(&mut processor, &mut state, input);
         state.submit_move_check(self.id(), processor.submit);
@@ -302,11 +302,12 @@ impl ServerCnxn {
         let (server, now) = (processor.server, processor.now);
         loop {
             if state.has_ready_response() {
-                break if state.is_output_full() {
-                    ReadInterest::Hold
-                } else {
-                    ReadInterest::Large
-                };
+                let ticket = state.flow.response_ticket.as_ref();
+                if state.is_output_full() || ticket.is_some_and(|it| !it.is_due()) {
+                    break ReadInterest::Hold;
+                }
+                state.flow.has_requested_turn = true;
+                break ReadInterest::Large;
             }
             if let Some(interest) = processor.read_interest_if_not_serving(state, input) {
                 break interest;
@@ -317,11 +318,16 @@ impl ServerCnxn {
                 FrameLength::Complete(length) if length >= 8 => {
                     if self.apply_backpressure(server, state, length, input.len(), now.instant)
                         || !state.has_no_pending_requests()
-                            && !processor.reserve_queued_cost(state, &input[4..4 + length])
+                            && !processor.reserve_for_queue(state, input, length)
                     {
                         break ReadInterest::Hold;
                     }
                     processor.admit_frame(state, input, length);
+                    if processor.stats.received == 1 && processor.stats.immediate_reads == 1 {
+                        state
+                            .output
+                            .reserve_for_batch(1 + input.len() / (4 + length));
+                    }
                 }
                 FrameLength::Complete(length) => {
                     state.close_reason = Some(CloseReason::Short(length));
@@ -333,6 +339,19 @@ impl ServerCnxn {
                 }
             }
         }
+    }
+}
+
+impl ZkServer {
+    /// Returns the size in bytes of the frame at the start of `input`, with its length prefix. It is
+    /// 0 if the prefix is incomplete or invalid.
+    pub(crate) fn announced_frame_bytes(&self, input: &[u8]) -> usize {
+        let length = input
+            .first_chunk()
+            .map(|it| u32::from_be_bytes(*it) as usize);
+        length
+            .filter(|it| *it <= frame_bytes_max(self, true))
+            .map_or(0, |it| 4 + it)
     }
 }
 
@@ -529,39 +548,81 @@ impl FrameProcessor<'_, '_> {
             body,
             ids,
             received: self.now.instant,
-            cost: self.queued_cost.take(),
         });
         self.record_queue_len(state);
     }
 
-    /// Reserves the cost of the request in `frame`, which would be queued behind requests for the
-    /// leader. Returns false if it is costly, and must wait in the input instead.
+    /// Prepares to queue the first frame of `input` behind requests for the leader. Returns false if
+    /// it must wait in the input instead.
     #[inline]
-    fn reserve_queued_cost(&mut self, state: &ConnectionState, frame: &[u8]) -> bool {
-        let (header, body) = (frame.split_first_chunk::<8>()).expect("a frame has xid and opcode");
-        let code = i32::from_be_bytes([header[4], header[5], header[6], header[7]]);
-        if OpCode::from_code(code).is_some_and(|op| !is_read(op)) {
-            let may_remove_subtree = code == OpCode::Multi.code() && self.server.keeper.is_some();
-            return !(may_remove_subtree && self.removes_large_subtree(state, body));
+    fn reserve_for_queue(&self, state: &mut ConnectionState, input: &[u8], length: usize) -> bool {
+        let code = i32::from_be_bytes([input[8], input[9], input[10], input[11]]);
+        let (body, rest) = input[HEADER_LEN..].split_at(length - 8);
+        match OpCode::from_code(code) {
+            Some(OpCode::Multi) if self.server.keeper.is_some() => {
+                !self.removes_large_subtree(state, body)
+            }
+            Some(OpCode::SetWatches | OpCode::SetWatches2) if body.len() > ALLOWANCE_BYTES => false,
+            Some(op) if !is_read(op) || matches!(op, OpCode::Ping | OpCode::Exists) => true,
+            None if KeeperOp::from_code(code).is_some_and(KeeperOp::is_write) => {
+                self.read_ctx
+                    .measure(state.session.id, code, body, ALLOWANCE_BYTES)
+                    .bytes
+                    <= ALLOWANCE_BYTES
+            }
+            _ => self.reserve_queued_read(state, code, body, rest.is_empty()),
         }
-        let mut cost = self.read_ctx.estimate_cost(state.session.id, code, body);
-        if cost < COUNTED_COST_MIN {
-            return true;
-        }
-        if self.read_ctx.lacks_memory_for(cost) {
-            return false;
-        }
-        // Shared data is copied again only after a write, which itself costs as much.
-        if code == OpCode::GetData.code() && self.read_ctx.is_data_shared(body) {
-            cost = COUNTED_COST_MIN;
-        }
-        let queued = &self.server.outstanding_tracker.queued_read_cost;
-        let fits = cost <= BATCH_COST_MAX && queued.get() + cost <= QUEUED_READ_COST_MAX;
-        self.queued_cost = fits.then(|| Box::new(queued.charge(cost)));
-        fits
     }
 
-    /// Serves a read immediately, or defers it because of its cost. The caller has checked that it
+    /// Reserves the memory that a read may need after the writes in flight, or returns false.
+    fn reserve_queued_read(
+        &self,
+        state: &mut ConnectionState,
+        code: i32,
+        body: &[u8],
+        is_last: bool,
+    ) -> bool {
+        let budget = self.server.budget();
+        // A large read without a request behind it loses nothing by waiting.
+        let may_be_large = !is_last && budget.used(Account::QueuedReads) < QUEUED_READ_BYTES_MAX;
+        let max = if may_be_large {
+            QUEUED_READ_BYTES_MAX
+        } else {
+            SMALL_BYTES
+        };
+        let size = self.read_ctx.measure(state.session.id, code, body, max);
+        let bytes = size.bytes + size.shared_list_bytes;
+        if bytes > max && !may_be_large {
+            return false;
+        }
+        // Each write may add to a list, but replaces a znode's data.
+        let growth = if size.has_list {
+            let tracker = &self.server.outstanding_tracker;
+            tracker.request_bytes_with_own_usage(state.usage(), state.flow.reported)
+        } else {
+            state.largest_write_bytes()
+        };
+        if bytes + growth <= SMALL_BYTES {
+            return true;
+        }
+        let reserve = || budget.reserve_ahead(Account::Reserved, bytes + growth);
+        let reserve_from_cache = || {
+            self.read_ctx.cache.release();
+            reserve()
+        };
+        let memory = (bytes <= max)
+            .then(|| reserve().or_else(reserve_from_cache))
+            .flatten();
+        let is_reserved = memory.is_some();
+        // A read that must wait counts too, because measuring it has taken as long.
+        state.hold_for_queued_read(budget.charge(Account::QueuedReads, bytes));
+        if let Some(memory) = memory {
+            state.hold_for_queued_read(memory);
+        }
+        is_reserved
+    }
+
+    /// Serves a read immediately, or defers it because of its size. The caller has checked that it
     /// need not wait for an earlier request.
     fn serve_read(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, body: &[u8]) {
         let request = ReadRequest {

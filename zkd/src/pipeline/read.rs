@@ -9,8 +9,8 @@
 //! `FinalRequestProcessor`.
 
 pub(super) mod cache;
-pub(super) mod cost;
 pub(super) mod keeper;
+mod size;
 
 use std::cell::Cell;
 
@@ -28,18 +28,11 @@ use crate::tree::{DataTree, EventKind, NodeRef};
 use crate::watch::{WatchManager, WatchMode, WatcherType};
 
 use self::cache::{PartKind, ResponseCache};
-use self::cost::{ITEM_COST, PATH_LIST_BYTE_COST, children_cost, is_copied};
-use super::keeper::KeeperExtensions;
+use self::size::{PREFIX_LEN, acl_len, copied_len_max, data_len, is_long_list};
+use super::admission::budget::{ALLOWANCE_BYTES, TURN_BYTES};
+use super::keeper::{KeeperExtensions, RESPONSE_BYTES_CEILING};
 use super::output::Output;
 use super::reply::{self, OpenReplyFrame};
-
-/// Maximum size in bytes of a multiRead response. Without it, one request could exhaust memory by
-/// reading the same large znode thousands of times.
-const MULTI_READ_MAX: usize = 64 << 20;
-
-/// Number of bytes of a setWatches request that are processed in one step, so that a long one does
-/// not block other clients.
-const SET_WATCHES_STEP_BYTES: usize = 64 << 10;
 
 /// State that one connection's reads need: the tree, the watches and the authorization settings.
 pub(crate) struct ReadContext<'a> {
@@ -50,8 +43,8 @@ pub(crate) struct ReadContext<'a> {
     pub(super) keeper: Option<&'a KeeperExtensions>,
     pub(super) cache: &'a ResponseCache,
     pub(super) conn: ConnId,
-    /// The [cost](cost) that reads may still spend before one is deferred; `None` defers nothing.
-    pub(super) allowance: Cell<Option<usize>>,
+    /// Bytes that this batch of reads has [encoded](size); `None` defers nothing.
+    pub(super) spent: Cell<Option<usize>>,
 }
 
 /// Read request with the session and identities of its client.
@@ -69,7 +62,7 @@ enum ReadError {
     Malformed,
     /// The response to one of ClickHouse Keeper's reads exceeds its limit.
     TooLarge,
-    /// The read costs too much to run now, and has had no effect.
+    /// The read is too large to run now, and has had no effect.
     Deferred,
 }
 
@@ -144,6 +137,7 @@ impl ReadContext<'_> {
         match self.write_body(request, &frame, out) {
             Err(ReadError::Deferred) => {
                 frame.discard(out);
+                out.shrink();
                 return 0;
             }
             result => frame.finish(out, result.map_err(ReadError::code)),
@@ -160,7 +154,8 @@ impl ReadContext<'_> {
         out: &mut Vec<u8>,
     ) -> Option<(u64, Vec<u8>)> {
         if !matches!(request.op, OpCode::SetWatches | OpCode::SetWatches2)
-            || request.body.len() <= SET_WATCHES_STEP_BYTES
+            || self.spent.get().is_some()
+            || request.body.len() <= ALLOWANCE_BYTES
         {
             return None;
         }
@@ -188,13 +183,13 @@ impl ReadContext<'_> {
             OpCode::GetAcl => self.get_acl(request.ids, from, &mut out.bytes),
             OpCode::MultiRead => self.multi_read(request.ids, from, frame, out),
             OpCode::GetEphemerals => {
-                self.spend_estimate(request.session, request.op, request.body)?;
+                self.spend_measured(request.session, request.op.code(), request.body)?;
                 self.get_ephemerals(request.session, from, &mut out.bytes)
             }
             OpCode::GetAllChildrenNumber => {
                 let path = from.str("path")?;
                 self.readable_node(&path, request.ids)?;
-                self.spend_estimate(request.session, request.op, request.body)?;
+                self.spend_measured(request.session, request.op.code(), request.body)?;
                 let count = self.tree.descendant_count(&path);
                 // The empty path also means the root, but Apache ZooKeeper then counts the root as
                 // a descendant.
@@ -270,13 +265,13 @@ impl ReadContext<'_> {
         let watch = from.bool("watch")?;
         let node = self.readable_node(&path, ids)?;
         let (data, stat) = (node.data(), node.stat());
-        let cost = data.map_or(0, <[u8]>::len);
-        self.spend(cost)?;
-        if is_copied(cost, out) {
+        let len = data.map_or(0, <[u8]>::len);
+        if len < copied_len_max(out.bytes.len()) {
+            self.spend(len)?;
             Writer::new(&mut out.bytes).buffer(data);
         } else {
             Writer::new(&mut out.bytes).int(stat.data_length);
-            out.push_shared(self.cache.get(PartKind::Data, &path, node));
+            self.share(PartKind::Data, &path, node, out)?;
         }
         reply::stat(&mut Writer::new(&mut out.bytes), &stat);
         if watch && may_watch {
@@ -296,14 +291,24 @@ impl ReadContext<'_> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
         let node = self.readable_node(&path, ids)?;
-        let (stat, cost) = (node.stat(), children_cost(node));
-        self.spend(cost)?;
+        let stat = node.stat();
         Writer::new(&mut out.bytes).int(stat.num_children);
-        if is_copied(cost, out) {
-            let mut list = Writer::new(&mut out.bytes);
-            node.children().for_each(|name| list.string(name));
+        let start = out.bytes.len();
+        let end = start + copied_len_max(start);
+        let is_copied = !is_long_list(node)
+            && node.child_name_bytes().all(|name| {
+                let fits = out.bytes.len() + PREFIX_LEN + name.len() < end;
+                if fits {
+                    Writer::new(&mut out.bytes).buffer(Some(name));
+                }
+                fits
+            });
+        if is_copied {
+            self.spend(out.bytes.len() - start)?;
         } else {
-            out.push_shared(self.cache.get(PartKind::Children, &path, node));
+            out.truncate(start);
+            out.shrink();
+            self.share(PartKind::Children, &path, node, out)?;
         }
         if with_stat {
             reply::stat(&mut Writer::new(&mut out.bytes), &stat);
@@ -311,6 +316,34 @@ impl ReadContext<'_> {
         if watch && may_watch {
             self.add_watch(&path, WatchMode::Child);
         }
+        Ok(())
+    }
+
+    /// Appends a reference to a value of `node`, and encodes the value if this version is new.
+    fn share(
+        &self,
+        kind: PartKind,
+        path: &str,
+        node: NodeRef<'_>,
+        out: &mut Output,
+    ) -> Result<(), ReadError> {
+        if let Some(part) = self.cache.find(kind, path, node) {
+            out.push_shared(part);
+            return Ok(());
+        }
+        match kind {
+            _ if self.spent.get().is_none() => {}
+            PartKind::Data => self.spend(data_len(node))?,
+            PartKind::Children if node.child_count() * PREFIX_LEN > TURN_BYTES => {
+                return Err(ReadError::Deferred);
+            }
+            PartKind::Children => self.spend(
+                node.child_name_bytes()
+                    .map(|name| PREFIX_LEN + name.len())
+                    .sum(),
+            )?,
+        }
+        out.push_shared(self.cache.encode(kind, path, node));
         Ok(())
     }
 
@@ -322,7 +355,7 @@ impl ReadContext<'_> {
     ) -> Result<(), ReadError> {
         let path = from.str("path")?;
         let node = self.tree.node(&path).ok_or(ErrorCode::NoNode)?;
-        self.spend(node.acl().len() * ITEM_COST)?;
+        self.spend(acl_len(node))?;
         let acl = auth::visible_acl(self.auth, node.acl(), ids).ok_or(ErrorCode::NoAuth)?;
         let mut out = Writer::new(out);
         out.vector(Some(&acl));
@@ -359,7 +392,7 @@ impl ReadContext<'_> {
         frame: &OpenReplyFrame,
         out: &mut Output,
     ) -> Result<(), ReadError> {
-        self.spend(from.rest().len() * PATH_LIST_BYTE_COST)?;
+        self.spend(from.rest().len())?;
         check_multi_read(from.clone())?;
         loop {
             let header = MultiHeader::decode(from)?;
@@ -387,7 +420,8 @@ impl ReadContext<'_> {
                 }
                 other => other?,
             }
-            if frame.body_len(out) > MULTI_READ_MAX {
+            self.spend(size::STAT_LEN)?;
+            if frame.body_len(out) > RESPONSE_BYTES_CEILING {
                 return Err(ReadError::Malformed);
             }
         }
@@ -420,7 +454,10 @@ impl ReadContext<'_> {
     /// zxid -1 and in list order. Like any other event, it is used up but not sent if the client
     /// lacks READ (CVE-2026-59739). A missing znode has no ACL, so its deletion is always sent.
     fn set_watches(&self, request: &ReadRequest<'_>, out: &mut Vec<u8>) -> Result<u64, ReadError> {
-        self.spend(request.body.len() * PATH_LIST_BYTE_COST)?;
+        if request.body.len() > ALLOWANCE_BYTES && self.spent.get().is_some() {
+            return Err(ReadError::Deferred);
+        }
+        self.spend(request.body.len())?;
         let mut from = Reader::new(request.body);
         let relative_zxid = Zxid(from.long("relativeZxid")?);
         let mut list = || {
@@ -499,7 +536,7 @@ fn split_set_watches_body(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)>
         at += 4;
         let start = at;
         let mut taken = 0;
-        while taken < count && at < SET_WATCHES_STEP_BYTES {
+        while taken < count && at < ALLOWANCE_BYTES {
             at += 4 + usize::try_from(int_at(at)?).ok()?;
             taken += 1;
         }

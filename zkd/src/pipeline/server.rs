@@ -10,6 +10,7 @@
 
 mod activity;
 mod commit;
+mod events;
 mod failover;
 mod handshake;
 mod lease;
@@ -44,6 +45,7 @@ use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
 use crate::ids::{ConnId, Epoch, SessionId, Zxid};
 use crate::metrics::Metrics;
+use crate::metrics::striped::Striped;
 use crate::prng::Prng;
 use crate::session::{Leases, LocalSessions, TouchTable, session_id_start};
 use crate::time::{Instant, Now};
@@ -120,12 +122,14 @@ pub struct ZkServer {
     tree: RwLock<DataTree>,
     watches: Mutex<WatchManager>,
     watch_bytes: Arc<AtomicUsize>,
+    /// Basis of the limits that do not follow the free memory: those of watches and Keeper's reads.
+    client_memory_max: AtomicUsize,
     registry: Mutex<ConnectionRegistry>,
     touches: TouchTable,
     leases: Leases,
     /// The local sessions; a leaf of the lock order.
     pub(super) local_sessions: Mutex<LocalSessions>,
-    stats: Mutex<ServerStats>,
+    stats: Striped<Mutex<ServerStats>>,
     metrics: Arc<Metrics>,
     /// Backpressure counters of all connections.
     pub(super) outstanding_tracker: Arc<OutstandingTracker>,
@@ -193,7 +197,7 @@ impl ZkServer {
         let first = session_id_start(options.server_id, start);
         let watches = WatchManager::new();
         let prng = Prng::new(first.0.cast_unsigned());
-        let outstanding_tracker = Arc::default();
+        let outstanding_tracker = Arc::<OutstandingTracker>::default();
         Self {
             throttle: ConnectionThrottle::new(&options.load, prng).map(Mutex::new),
             is_over_memory_limit: AtomicBool::new(false),
@@ -208,9 +212,10 @@ impl ZkServer {
             registry: Mutex::default(),
             touches: TouchTable::default(),
             local_sessions: Mutex::default(),
-            stats: Mutex::default(),
+            stats: Striped::default(),
             metrics: Arc::default(),
-            response_cache: ResponseCache::new(Arc::clone(&outstanding_tracker)),
+            response_cache: ResponseCache::new(Arc::clone(&outstanding_tracker.budget)),
+            client_memory_max: AtomicUsize::new(outstanding_tracker.budget.limit()),
             outstanding_tracker,
             next_session: AtomicI64::new(first.0),
             mode: AtomicU8::new(ServingMode::Stopped as u8),
@@ -263,7 +268,7 @@ impl ZkServer {
         &self.watches
     }
 
-    /// Returns the context for the reads of `conn` from `tree`. It defers no read.
+    /// Returns the context for one batch of reads of `conn` from `tree`.
     #[inline]
     pub(super) fn read_context<'a>(&'a self, tree: &'a DataTree, conn: ConnId) -> ReadContext<'a> {
         ReadContext {
@@ -273,7 +278,7 @@ impl ZkServer {
             keeper: self.keeper.as_ref(),
             cache: &self.response_cache,
             conn,
-            allowance: Cell::new(None),
+            spent: Cell::new(Some(0)),
         }
     }
 
@@ -506,9 +511,13 @@ impl ZkServer {
                 registry.by_address.remove(&cnxn.peer());
             }
         }
-        drop(registry);
-        cnxn.state_mut().flow.task_buffer_bytes = 0;
+        // Memory of a connection that is not in the registry would get another one closed.
         cnxn.shut_down();
+        cnxn.sending.lock().clear();
+        let mut state = cnxn.state_mut();
+        state.flow.input_charge = None;
+        state.output.clear();
+        drop((state, registry));
         self.watches.lock().start_removing_watcher(conn);
         self.enforce_limits();
     }
@@ -523,6 +532,7 @@ impl ZkServer {
         let registry = self.registry.lock();
         for cnxn in registry.by_id.values() {
             let mut state = cnxn.state_mut();
+            state.shrink_queue();
             match state.phase {
                 ConnectionPhase::Accepted => {
                     let age_ms = now.ms_since(cnxn.accepted_at());
@@ -599,6 +609,8 @@ impl ZkServer {
             match delivery {
                 Delivery::Txn(record) => batch.apply_txn(&mut tree, record),
                 Delivery::GapBegins => {
+                    // Events that are held back must not extend a reference that may be sent.
+                    batch.events.seal();
                     batch.registry.last_zxid_before_failover = tree.last_processed_zxid();
                     self.begin_failover(&mut batch.registry, now.instant);
                 }
@@ -625,16 +637,24 @@ impl ZkServer {
     #[must_use]
     pub fn stats(&self) -> ServerStats {
         let connections = self.registry.lock().by_id.len() as u64;
-        ServerStats {
+        let mut sum = ServerStats {
             outstanding: self.outstanding_tracker.outstanding() as u64,
             connections,
-            ..*self.stats.lock()
+            ..ServerStats::default()
+        };
+        for stripe in self.stats.iter().map(Mutex::lock) {
+            sum.packets_received += stripe.packets_received;
+            sum.packets_sent += stripe.packets_sent;
+            sum.latency.merge(&stripe.latency);
         }
+        sum
     }
 
     /// Resets the server-wide statistics (`srst`).
     pub fn reset_stats(&self) {
-        *self.stats.lock() = ServerStats::default();
+        for stripe in self.stats.iter() {
+            *stripe.lock() = ServerStats::default();
+        }
     }
 
     /// Resets the statistics of every connection (`crst`).
@@ -653,14 +673,14 @@ impl ZkServer {
 
     /// Counts a connection's first packet: a connect request or a four-letter word.
     pub(super) fn count_first_packet(&self) {
-        self.stats.lock().packets_received += 1;
+        self.stats.local().lock().packets_received += 1;
     }
 
     pub(super) fn record_batch(&self, batch: &BatchStats<'_>) {
         if batch.received == 0 && batch.sent == 0 {
             return;
         }
-        let mut stats = self.lock_counting_contention(self.stats.try_lock(), || self.stats.lock());
+        let mut stats = self.stats.local().lock();
         stats.packets_received += batch.received;
         stats.packets_sent += batch.sent;
         stats.latency.merge(&batch.latency);
@@ -670,6 +690,7 @@ impl ZkServer {
             .readlatency
             .record_us_repeated(0, batch.immediate_reads);
         if batch.writes > 0 {
+            batch.record_latest_writes();
             metrics.write_commit_proc_issued.record(batch.writes);
             metrics.read_commit_proc_issued.record(batch.queued_reads);
         }

@@ -130,6 +130,8 @@ pub(crate) struct BatchStats<'a> {
     pub(super) writes: u64,
     /// Total size in bytes of the completed writes.
     pub(super) write_bytes: u64,
+    /// The latency in ms of the latest writes, and their number, which the metrics still lack.
+    equal_writes: (u64, u64),
 }
 
 impl<'a> BatchStats<'a> {
@@ -143,7 +145,26 @@ impl<'a> BatchStats<'a> {
             queued_reads: 0,
             writes: 0,
             write_bytes: 0,
+            equal_writes: (0, 0),
         }
+    }
+
+    /// Counts a completed write. Consecutive ones of equal latency update the metrics together.
+    #[inline]
+    pub(super) fn add_write(&mut self, latency_ms: u64) {
+        if latency_ms != self.equal_writes.0 {
+            self.record_latest_writes();
+            self.equal_writes = (latency_ms, 0);
+        }
+        self.equal_writes.1 += 1;
+        self.writes += 1;
+    }
+
+    pub(super) fn record_latest_writes(&self) {
+        let (latency_ms, count) = self.equal_writes;
+        self.metrics
+            .updatelatency
+            .record_us_repeated(latency_ms * 1000, count);
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod connection;
 mod handshake;
+mod input;
 mod turns;
 pub(crate) mod wakeup_limiter;
 
@@ -69,14 +70,17 @@ impl ClientThreads {
     /// # Errors
     /// If a thread cannot be created.
     pub(super) fn start(count: usize) -> std::io::Result<Self> {
-        let start = |_| {
+        let start = |number| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
             let handle = runtime.handle().clone();
             std::thread::Builder::new()
                 .name("clients".to_owned())
-                .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+                .spawn(move || {
+                    crate::metrics::striped::select_stripe(number);
+                    runtime.block_on(std::future::pending::<()>());
+                })?;
             Ok(ClientThread {
                 handle,
                 connections: Arc::default(),

@@ -35,7 +35,6 @@ use crate::zab::{BatchId, Write};
 
 use self::backlog::DiskBacklog;
 use self::queue::JobQueue;
-pub(super) use self::snapshot_task::complete_snapshot;
 use self::upkeep::Upkeep;
 use super::error::SnapshotError;
 use super::inbox::DriverSender;

@@ -51,7 +51,6 @@ pub use integrity::IntegrityError;
 pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use recovery_note::RecoveryNote;
 pub use restore::rebuild_tree_at;
-pub(crate) use restore::rebuild_tree_if_it_fits;
 pub(crate) use schedule::{DueAction, snapshot_bytes};
 pub use snapshot::{Compression, SalvagedSnapshot, SnapshotWriter, read_snapshot};
 pub(crate) use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};

@@ -14,13 +14,11 @@ use crate::tree::{DataTree, digest};
 
 use super::disk::{Dir, Disk};
 use super::recover::continues_history;
-use super::snapshot::{SalvagedSnapshot, read_snapshot_if_it_fits};
+use super::snapshot::{SalvagedSnapshot, read_snapshot};
 use super::{LogReader, LogRecord, RecoveredData, Storage, StorageError, TXN_OVERHEAD};
 
 /// The zxid counter of a standalone server's restored database, in a new epoch.
 const STANDALONE_RESTORE_COUNTER: u32 = 1 << 30;
-/// Bytes of transactions that are replayed between two checks of the available memory.
-const CAPACITY_CHECK_INTERVAL_BYTES: u64 = 256 << 10;
 
 impl SalvagedSnapshot {
     /// Returns the newest zxid that appears in the snapshot. In a fuzzy snapshot, it is later than
@@ -48,33 +46,19 @@ pub fn rebuild_tree_at<D: Disk>(
     last: Zxid,
     bytes_max: u64,
 ) -> Result<Option<DataTree>, StorageError> {
-    rebuild_tree_if_it_fits(disk, snapshot, (begun, last), bytes_max, || true)
-}
-
-/// Works like [`rebuild_tree_at`], but also returns `None` as soon as `has_capacity` returns false.
-/// The replay can grow the tree beyond its final size.
-pub(crate) fn rebuild_tree_if_it_fits<D: Disk>(
-    disk: &D,
-    snapshot: &str,
-    (begun, last): (Zxid, Zxid),
-    bytes_max: u64,
-    mut has_capacity: impl FnMut() -> bool,
-) -> Result<Option<DataTree>, StorageError> {
     let layout_error = |what| StorageError::Layout {
         path: disk.path(Dir::Snap, snapshot),
         what,
     };
     let mut logs = LogReader::new(disk, begun)?;
-    let Some(read) = read_snapshot_if_it_fits(disk, snapshot, &mut has_capacity)? else {
-        return Ok(None);
-    };
+    let read = read_snapshot(disk, snapshot)?;
     if let Some((offset, what)) = read.damage {
         return Err(layout_error(format!("corrupt at offset {offset}: {what}")));
     }
     let mut tree = read.tree;
     let mut expected = None;
     // The log has no record for `begun` if that is the zxid of a new epoch or of a SNAP.
-    let (mut applied, mut bytes, mut next_check_bytes) = (begun, 0, 0);
+    let (mut applied, mut bytes) = (begun, 0);
     while applied != last {
         let Some(LogRecord { zxid, txn, .. }) = logs.next_record()? else {
             return Ok(None);
@@ -85,12 +69,6 @@ pub(crate) fn rebuild_tree_if_it_fits<D: Disk>(
         bytes += txn.len() as u64 + TXN_OVERHEAD;
         if !continues_history(zxid, applied) || zxid > last || bytes > bytes_max {
             return Ok(None);
-        }
-        if bytes >= next_check_bytes {
-            if !has_capacity() {
-                return Ok(None);
-            }
-            next_check_bytes = bytes + CAPACITY_CHECK_INTERVAL_BYTES;
         }
         applied = zxid;
         let record = TxnRecord::from_bytes(&txn);

@@ -242,6 +242,7 @@ impl DataTree {
         if let Some(id) = self.arena.child(parent, name.as_bytes()) {
             // Replay over a fuzzy snapshot, which may lack the znode's ACL (ZOOKEEPER-4846).
             let acl = self.acls.acquire(create.acl);
+            self.preserve(id);
             let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
             self.acls.release(old);
             return Err(ErrorCode::NodeExists);
@@ -333,6 +334,7 @@ impl DataTree {
         let size_delta = byte_count(data) - byte_count(self.arena.data(id));
         let counted = digest::is_included_in_digest(path);
         let before = self.arena.get(id).digest();
+        self.preserve(id);
         self.arena.set_data(id, data);
         let node = self.arena.get_mut(id);
         node.set_stat(&StatPersisted {
@@ -361,6 +363,7 @@ impl DataTree {
     fn set_acl(&mut self, txn: &SetAclTxn) -> Result<TxnResultBody, ErrorCode> {
         let id = self.arena.lookup(&txn.path).ok_or(ErrorCode::NoNode)?;
         let acl = self.acls.acquire(txn.acl.as_deref());
+        self.preserve(id);
         let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
         self.acls.release(old);
         self.change_stat(id, &txn.path, |stat| stat.aversion = txn.version);

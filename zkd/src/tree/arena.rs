@@ -157,6 +157,13 @@ impl Arena {
         std::str::from_utf8(self.name_and_data(id).0).expect("names are copied from str")
     }
 
+    pub(super) fn child_names(&self, parent: NodeId) -> impl Iterator<Item = &[u8]> {
+        let present = |id| (id != NONE).then_some(id);
+        let first = present(self.get(parent).first_child);
+        let children = std::iter::successors(first, move |&id| present(self.get(id).next));
+        children.map(|id| self.name_and_data(id).0)
+    }
+
     pub(super) fn data(&self, id: NodeId) -> Option<&[u8]> {
         let has_data = self.get(id).child_count_and_flags & NULL_DATA == 0;
         has_data.then(|| self.name_and_data(id).1)

@@ -15,6 +15,7 @@ mod arena;
 mod compaction;
 pub mod digest;
 mod ephemeral;
+mod frozen;
 mod loader;
 mod parallel_load;
 mod payload;
@@ -60,6 +61,7 @@ pub struct DataTree {
     /// Total size in bytes of all paths and data.
     data_size: i64,
     last_processed_zxid: Zxid,
+    frozen_views: frozen::FrozenViews,
 }
 
 impl Default for DataTree {
@@ -96,6 +98,7 @@ impl DataTree {
             digest: 0,
             data_size: 1 + byte_count(data),
             last_processed_zxid: Zxid::ZERO,
+            frozen_views: frozen::FrozenViews::default(),
         };
         tree.digest = tree.arena.get(ROOT).digest();
         tree
@@ -133,6 +136,7 @@ impl DataTree {
         acl: AclId,
     ) -> NodeId {
         let id = self.arena.insert(parent, name, data, &stat, acl);
+        self.on_slot_filled(id, None);
         if digest::is_included_in_digest(path) {
             let node = self.arena.get_mut(id);
             node.crc = digest::path_data_crc(path, data);
@@ -146,6 +150,7 @@ impl DataTree {
     /// Removes a leaf, and updates the digest, the size and the indexes. The caller releases its
     /// ACL.
     fn detach(&mut self, id: NodeId, path: &str) {
+        self.preserve(id);
         let node = self.arena.get(id);
         if digest::is_included_in_digest(path) {
             self.digest = self.digest.wrapping_sub(node.digest());
@@ -195,6 +200,7 @@ impl DataTree {
 
     /// Changes the Stat of the znode at `path` and updates the digest.
     fn change_stat(&mut self, id: NodeId, path: &str, change: impl FnOnce(&mut StatPersisted)) {
+        self.preserve(id);
         let node = self.arena.get_mut(id);
         let counted = digest::is_included_in_digest(path);
         let mut stat = node.stat();
@@ -230,6 +236,7 @@ impl DataTree {
             return; // `/zookeeper` is missing, so the znode cannot be created
         };
         let before = byte_count(self.arena.data(id));
+        self.preserve(id);
         self.arena.set_data(id, Some(text));
         self.data_size += byte_count(Some(text)) - before;
         self.change_stat(id, path::CONFIG, |stat| {
@@ -445,6 +452,11 @@ impl<'a> NodeRef<'a> {
             present(arena.get(id).next)
         })
         .map(|id| arena.name(id))
+    }
+
+    /// Works like [`Self::children`], but does not spend time on validating UTF-8.
+    pub(crate) fn child_name_bytes(self) -> impl Iterator<Item = &'a [u8]> {
+        self.tree.arena.child_names(self.id)
     }
 
     /// Returns the children with their names, in the order of [`Self::children`].

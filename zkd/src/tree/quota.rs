@@ -222,6 +222,7 @@ impl DataTree {
 
     /// Writes a stats znode. It is excluded from the digest, so the digest needs no update.
     fn write_stats(&mut self, stats: NodeId, values: &QuotaValues) {
+        self.preserve(stats);
         self.arena
             .set_data(stats, Some(values.to_text().as_bytes()));
     }

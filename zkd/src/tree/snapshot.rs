@@ -10,8 +10,13 @@
 //! would keep an ACL that the file does not define (ZOOKEEPER-4846). Counterpart:
 //! `DataTree.serialize`, `ReferenceCountedACLCache.serialize`.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
 use super::DataTree;
 use super::arena::{NONE, NodeId, ROOT, Walk, WalkPosition};
+use super::frozen::FrozenView;
 use crate::ids::Zxid;
 use crate::jute::{Record, Writer};
 
@@ -22,6 +27,9 @@ const CHUNK_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct SnapshotCursor {
     state: CursorState,
+    /// The argument of [`Self::exact`]; `None` for a fuzzy snapshot.
+    changed_bytes_max: Option<usize>,
+    view: Option<Arc<Mutex<FrozenView>>>,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +53,28 @@ impl SnapshotCursor {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates a cursor whose body is not fuzzy, but the tree as of the first chunk. Between two
+    /// chunks, it keeps up to `changed_bytes_max` of the znodes that transactions change.
+    pub(crate) fn exact(changed_bytes_max: usize) -> Self {
+        Self {
+            changed_bytes_max: Some(changed_bytes_max),
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if an exact cursor has exceeded its limit, and cannot continue.
+    pub(crate) fn has_overflowed(&self) -> bool {
+        self.view
+            .as_ref()
+            .is_some_and(|view| view.lock().records.is_none())
+    }
+
+    /// Returns the zxid and the digest of the newest state that the body can show.
+    pub(crate) fn end_state(&self, tree: &DataTree) -> (Zxid, i64) {
+        let current = (tree.last_processed_zxid(), tree.digest());
+        self.view.as_ref().map_or(current, |view| view.lock().state)
     }
 
     /// Returns true if the cursor may be used with `tree`. A started traversal cannot continue in
@@ -82,7 +112,7 @@ impl SnapshotCursor {
         tree: &DataTree,
         out: &mut Vec<u8>,
         max_nodes: usize,
-        until_len: usize,
+        mut until_len: usize,
     ) -> bool {
         assert!(
             self.belongs_to(tree),
@@ -96,6 +126,7 @@ impl SnapshotCursor {
             }
             CursorState::Walking(traversal) => traversal,
             CursorState::NotStarted => {
+                self.view = self.changed_bytes_max.map(|max| tree.freeze(max));
                 write_sessions_and_acls(tree, out);
                 write_node(tree, ROOT, "", out);
                 left -= 1;
@@ -108,6 +139,17 @@ impl SnapshotCursor {
                 }
             }
         };
+        let mut view = self.view.as_ref().map(|view| view.lock());
+        if let Some(view) = &mut view {
+            let records = view.records.replace(Vec::new());
+            let records = records.expect("the caller checks for an overflow");
+            until_len = until_len.saturating_add(records.len());
+            if out.is_empty() && !records.is_empty() {
+                *out = records;
+            } else {
+                out.extend(records);
+            }
+        }
         let mut position = *traversal.walk.lock();
         let mut path = tree.path_of(position.id);
         while left > 0 && out.len() < until_len {
@@ -116,7 +158,12 @@ impl SnapshotCursor {
                 self.state = CursorState::Done;
                 return true;
             }
-            write_node(tree, position.id, &path, out);
+            if view
+                .as_mut()
+                .is_none_or(|view| view.replace_missing(position.id, false))
+            {
+                write_node(tree, position.id, &path, out);
+            }
             left -= 1;
         }
         *traversal.walk.lock() = position;
@@ -172,7 +219,7 @@ fn write_sessions_and_acls(tree: &DataTree, out: &mut Vec<u8>) {
     }
 }
 
-fn write_node(tree: &DataTree, id: NodeId, path: &str, out: &mut Vec<u8>) {
+pub(super) fn write_node(tree: &DataTree, id: NodeId, path: &str, out: &mut Vec<u8>) {
     let node = tree.arena.get(id);
     let mut out = Writer::new(out);
     out.string(path);

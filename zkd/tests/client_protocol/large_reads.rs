@@ -9,7 +9,7 @@ use zkd::record::opcode::OpCode;
 use crate::harness::*;
 
 const LARGE: usize = 100_000;
-const CHILDREN: usize = 1100;
+const CHILDREN: usize = 5000;
 
 /// Returns a server with the large znode `/large`, and `/list` with many ephemeral children.
 fn with_large_znodes() -> (TestServer, Client) {
@@ -51,7 +51,7 @@ fn costly_and_cheap_reads() -> Vec<(OpCode, Vec<u8>, Vec<u8>)> {
         ),
         (
             OpCode::SetWatches,
-            data_watches(Zxid(99), &vec!["/list".into(); 1000]),
+            data_watches(Zxid(99), &vec!["/list".into(); 2000]),
             data_watches(Zxid(99), &[]),
         ),
     ]
@@ -59,36 +59,36 @@ fn costly_and_cheap_reads() -> Vec<(OpCode, Vec<u8>, Vec<u8>)> {
 
 #[test]
 fn only_costly_reads_yield() {
-    let (mut s, c) = with_large_znodes();
-    let mut yields = |c, op, body: &[u8]| {
-        s.yields = 0;
-        assert_eq!(s.err(c, op, body), 0);
-        s.yields
-    };
-    for (op, costly, cheap) in costly_and_cheap_reads() {
-        assert_eq!(yields(c, op, &cheap), 0, "{op:?}");
-        assert_eq!(yields(c, op, &costly), 1, "{op:?}");
+    let ephemerals = (OpCode::GetEphemerals, path_body("/"), path_body("/"));
+    for (op, costly, cheap) in costly_and_cheap_reads().into_iter().chain([ephemerals]) {
+        let (mut s, owner) = with_large_znodes();
+        for (c, body, yields) in [(s.connect(), cheap, false), (owner, costly, true)] {
+            s.yields = 0;
+            assert_eq!(s.err(c, op, &body), 0);
+            assert_eq!(s.yields > 0, yields, "{op:?}");
+        }
     }
-    assert_eq!(yields(c, OpCode::GetEphemerals, &path_body("/")), 1);
 }
 
 #[test]
-fn costly_read_is_not_served_by_apply_and_holds_later_writes_back() {
+fn read_holds_later_writes_back_only_without_spare_memory() {
     for (op, costly, cheap) in costly_and_cheap_reads() {
-        for (read, is_costly) in [(costly, true), (cheap, false)] {
+        let is_stepwise = op == OpCode::SetWatches;
+        for (read, limit, is_held) in [
+            (&costly, 1 << 30, is_stepwise),
+            (&costly, 256 << 10, true),
+            (&cheap, 256 << 10, false),
+        ] {
             let (mut s, c) = with_large_znodes();
+            s.server.set_client_memory_max(limit);
             s.hold = true;
             let requests = [
                 set(1, "/", b""),
-                frame(2, op.code(), &read),
+                frame(2, op.code(), read),
                 set(3, "/", b""),
             ];
             s.send(c, &requests.concat());
-            assert_eq!(s.uncommitted.len(), if is_costly { 1 } else { 2 }, "{op:?}");
-            s.server.reset_stats();
-            s.commit(1);
-            let sent = s.server.stats().packets_sent;
-            assert_eq!(sent, if is_costly { 1 } else { 2 }, "{op:?}");
+            assert_eq!(s.uncommitted.len(), if is_held { 1 } else { 2 }, "{op:?}");
             s.release();
             let replies = s.replies(c);
             let xids: Vec<_> = replies.iter().map(|reply| reply.xid).collect();
@@ -99,23 +99,30 @@ fn costly_read_is_not_served_by_apply_and_holds_later_writes_back() {
 }
 
 #[test]
-fn cost_of_all_queued_reads_is_limited() {
+fn size_of_all_queued_reads_is_limited() {
     let (mut s, c) = with_large_znodes();
     let clients: Vec<_> = (0..40).map(|_| s.connect()).collect();
     for _ in 0..2 {
-        s.call(c, OpCode::SetData, &set_data("/large", &[1; 32 << 10], -1));
+        s.call(
+            c,
+            OpCode::SetData,
+            &set_data("/large", &vec![1; 256 << 10], -1),
+        );
         s.hold = true;
         for &c in &clients {
             s.send(
                 c,
-                &[frame(1, 9, &path_body("/")), get(2, "/large", false)].concat(),
+                &[
+                    frame(1, 9, &path_body("/")),
+                    get(2, "/large", false),
+                    set(3, "/", b""),
+                ]
+                .concat(),
             );
         }
-        s.server.reset_stats();
-        s.commit(40);
-        assert_eq!(s.server.stats().packets_sent, 40 + 32);
+        assert_eq!(s.uncommitted.len(), 40 + 32);
         s.release();
-        assert!(clients.iter().all(|&c| s.replies(c).len() == 2));
+        assert!(clients.iter().all(|&c| s.replies(c).len() == 3));
     }
 }
 
@@ -137,9 +144,9 @@ fn read_of_shared_data_does_not_hold_later_writes_back() {
 }
 
 #[test]
-fn medium_reads_yield_once_unread_versions_fill_the_memory() {
+fn medium_reads_wait_once_unread_versions_fill_half_of_the_memory() {
     let (mut s, c) = with_large_znodes();
-    s.server.set_client_memory_max(10 * 50_000 - 1);
+    s.server.set_client_memory_max(20 * 50_000 - 1);
     for version in 0..10 {
         s.call(
             c,
@@ -149,9 +156,8 @@ fn medium_reads_yield_once_unread_versions_fill_the_memory() {
         let stalled = s.connect();
         s.set_reading(stalled, false);
         s.send(stalled, &get(1, "/large", false));
-        s.yields = 0;
-        s.call(c, OpCode::GetData, &path_watch("/large", false));
-        assert_eq!(s.yields == 1, version == 9, "{version}");
+        s.send(c, &get(1, "/large", false));
+        assert_eq!(s.replies(c).is_empty(), version == 9, "{version}");
     }
 }
 
@@ -274,24 +280,4 @@ fn failover_releases_only_the_shared_values_that_predate_it() {
         .apply(&[Delivery::GapEnds { hands_on: true }], s.now);
     let after = s.replies(c);
     assert!(after.len() == 2 && data(&after[1].body) == [2; 20_000]);
-}
-
-#[test]
-fn reads_of_a_znode_that_has_grown_are_limited() {
-    for (size, reads, is_served) in [(1000, 400, true), (1000, 800, false), (15_000, 800, true)] {
-        let mut s = TestServer::new();
-        s.server.set_client_memory_max(4 << 20);
-        let c = s.connect();
-        s.create(c, "/a");
-        s.hold = true;
-        let gets = get(2, "/a", false).repeat(reads);
-        s.send(
-            c,
-            &[set(1, "/a", &vec![1; size]), gets, set(3, "/a", b"")].concat(),
-        );
-        s.set_reading(c, false);
-        s.release();
-        s.set_reading(c, true);
-        assert_eq!(s.replies(c).len() == reads + 2, is_served);
-    }
 }

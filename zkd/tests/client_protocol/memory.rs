@@ -22,8 +22,8 @@ fn reads(count: usize) -> Vec<u8> {
 
 #[test]
 fn server_stops_reading_from_stalled_client() {
-    // Above 50 % of the memory limit, one pending response is enough to pause reading.
-    for (other_bytes, served) in [(0, 4), (5 << 20, 1)] {
+    // Another client's input takes no memory from responses.
+    for other_bytes in [0, 5 << 20] {
         let (mut s, c) = with_large_znode();
         s.server.set_client_memory_max(8 << 20);
         let other = s.connect();
@@ -31,29 +31,29 @@ fn server_stops_reading_from_stalled_client() {
         s.server.reset_stats();
         s.set_reading(c, false);
         s.send(c, &reads(9));
-        assert_eq!(s.server.stats().packets_received, served);
+        assert_eq!(s.server.stats().packets_received, 4);
         s.set_reading(c, true);
         assert_eq!(s.replies(c).len(), 9);
     }
 }
 
 #[test]
-fn queued_reads_finish_before_later_write_or_client_is_evicted() {
+fn queued_reads_finish_before_later_write() {
     // The znode grows after its reads are queued. Values below 1 KiB are never shared.
-    for (size, count, is_evicted) in [(1000, 400, false), (1000, 800, true), (15_000, 800, false)] {
+    for (size, count) in [(1000, 400), (1000, 8000), (15_000, 800)] {
         let (mut s, c) = with_large_znode();
         s.server.set_client_memory_max(4 << 20);
         let write = |size| frame(2, 5, &set_data("/large", &vec![7; size], -1));
         s.send(c, &write(0));
         s.set_reading(c, false);
         s.send(c, &[write(size), reads(count), write(0)].concat());
-        assert_eq!(s.is_evicted(c), is_evicted);
+        assert!(!s.is_evicted(c));
         s.set_reading(c, true);
         let full_replies = s
             .replies(c)
             .into_iter()
             .filter(|reply| reply.body.len() > size);
-        assert_eq!(full_replies.count(), if is_evicted { 0 } else { count });
+        assert_eq!(full_replies.count(), count);
     }
 }
 

@@ -177,11 +177,11 @@ fn multi_read_returns_one_result_per_operation() {
 }
 
 #[test]
-fn multi_read_response_size_is_limited() {
+fn multi_read_response_is_limited_to_1_gib() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.call(c, OpCode::Create, &create("/big", &vec![0; 900_000], 0));
-    let ops = vec![(OpCode::GetData, path_watch("/big", false)); 200];
+    let ops = vec![(OpCode::GetData, path_watch("/big", false)); 1200];
     assert_eq!(s.err(c, OpCode::MultiRead, &multi(&ops)), -5);
     assert_eq!(
         s.call(c, OpCode::MultiRead, &multi(&ops[..3])).body.len(),

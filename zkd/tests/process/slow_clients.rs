@@ -123,8 +123,8 @@ fn reads_that_need_little_memory_do_not_wait_for_a_stalled_reader() {
     node.start();
     let mut other = node.connect();
     assert_eq!(other.create("/medium", &vec![2; 50_000]).err, 0);
-    // The last of these responses exceeds their share of the memory.
-    let mut stalled: Vec<_> = (0..7).map(|_| node.connect()).collect();
+    // These responses leave no memory for another of their size.
+    let mut stalled: Vec<_> = (0..8).map(|_| node.connect()).collect();
     for (n, client) in stalled.iter_mut().enumerate() {
         let path = format!("/{n}");
         assert_eq!(other.create(&path, &vec![1; LARGE]).err, 0);

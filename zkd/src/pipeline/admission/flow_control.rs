@@ -1,5 +1,6 @@
 //! One connection's share of the server's backpressure state.
 
+use super::budget::{Charge, WaitTicket};
 use super::outstanding::{BATCH_REQUESTS, ConnectionUsage};
 use super::throttle::ThrottleEntry;
 
@@ -8,13 +9,17 @@ use super::throttle::ThrottleEntry;
 pub(crate) struct FlowControl {
     /// Set while requests are throttled by `request_throttle_max_requests`.
     pub(crate) throttled: Option<ThrottleEntry>,
-    /// Bytes that the connection's task buffers: unprocessed input and unsent output.
-    pub(crate) task_buffer_bytes: usize,
+    /// The memory of the task's input buffer. Aborting the connection releases it at once.
+    pub(crate) input_charge: Option<Charge>,
+    /// Set while the first pending request waits for the memory of its response.
+    pub(crate) response_ticket: Option<WaitTicket>,
+    /// Whether the task was asked to wait for a turn, so that its next call has one.
+    pub(crate) has_requested_turn: bool,
     /// The usage last reported to the server's `OutstandingTracker`.
     pub(crate) reported: ConnectionUsage,
     /// Whether further requests have arrived and are blocked by `globalOutstandingLimit`.
     pub(crate) is_blocked: bool,
-    /// Whether the first pending request is a read that was deferred because of its cost.
+    /// Whether the first pending request is a read that was deferred because of its size.
     pub(crate) has_deferred_read: bool,
     /// Whether the waker was called and the output has not been taken since.
     pub(crate) is_woken: bool,

@@ -1,7 +1,7 @@
 //! Admission control: backpressure, throttling and load shedding for client requests.
 
+pub(crate) mod budget;
 pub(crate) mod flow_control;
-pub(crate) mod gauge;
 pub(crate) mod outstanding;
 pub(crate) mod shedding;
 pub(crate) mod throttle;

@@ -9,9 +9,8 @@
 //! These responses are produced about [`OUTPUT_PAUSE_BYTES`] bytes at a time; the rest stay queued
 //! until the client has read the output. Otherwise a few small requests for large znodes could
 //! exhaust the server's memory. Before the session's next transaction or `sync` request completes,
-//! the driver flushes the remaining ones ([`ConnectionState::respond_ready`]). Otherwise a read
-//! could show a write that the client sent after it. The driver has time for that, because
-//! `processor` queues only cheap reads behind a request for the leader.
+//! the driver flushes the remaining ones ([`ConnectionState::respond_before_write`]). Otherwise a
+//! read could show a write that the client sent after it.
 //!
 //! # Matching transactions to requests
 //!
@@ -30,6 +29,7 @@ mod activity;
 mod counters;
 mod failover;
 mod keeper;
+mod large_read;
 mod queue;
 mod session;
 
@@ -51,6 +51,7 @@ use crate::error::ErrorCode;
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
 use crate::jute::{Reader, Writer};
 use crate::metrics::activity::ConnectionActivity;
+use crate::pipeline::admission::budget::ClientBudget;
 use crate::pipeline::admission::flow_control::FlowControl;
 use crate::pipeline::admission::outstanding::{ConnectionUsage, OutstandingTracker};
 use crate::pipeline::close_reason::CloseReason;
@@ -134,7 +135,11 @@ impl ConnectionState {
 
     /// Passes the output that may be sent to `take`, which must leave it empty.
     #[inline]
-    pub(crate) fn take_output(&mut self, take: impl FnOnce(&mut Output)) {
+    pub(crate) fn take_output(
+        &mut self,
+        budget: &Arc<ClientBudget>,
+        take: impl FnOnce(&mut Output),
+    ) {
         self.flow.is_woken = false;
         let mut released;
         let output = match &mut self.failover.hold {
@@ -145,6 +150,7 @@ impl ConnectionState {
             None => &mut self.output,
         };
         self.activity.record_output(output.len());
+        output.update_charges(budget);
         take(output);
     }
 
@@ -206,15 +212,15 @@ impl ConnectionState {
             .is_some_and(|next| next.serial_if_awaiting_leader().is_none())
     }
 
-    pub(crate) fn oldest_request(&self) -> Option<&PendingRequest> {
-        self.pending.front()
+    /// Frees the memory of an empty request queue.
+    pub(crate) fn shrink_queue(&mut self) {
+        self.pending.shrink_if_empty();
     }
 
     /// Returns true if a request for the leader follows a ready response, which must therefore be
     /// encoded before that request completes.
     pub(crate) fn has_ready_response_before_submitted(&self) -> bool {
-        self.has_ready_response()
-            && (self.pending.iter()).any(|next| next.serial_if_awaiting_leader().is_some())
+        self.has_ready_response() && self.pending.submitted > 0
     }
 
     /// Encodes the connect response. `session` is [`SessionId::NONE`] if the session has expired,
@@ -255,12 +261,6 @@ impl ConnectionState {
     /// watch events. Otherwise a remaining response could show a change whose event was never sent.
     pub(crate) fn is_output_finished(&self) -> bool {
         self.phase == ConnectionPhase::Closing && self.pending.is_empty()
-    }
-
-    /// Appends a watch event.
-    pub(crate) fn push_event(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        write(&mut self.output.bytes);
-        self.counters.sent += 1;
     }
 
     /// Handles an applied transaction of this session. If it completes the first pending request,
@@ -309,6 +309,7 @@ impl ConnectionState {
         else {
             return false;
         };
+        let is_first = self.output.is_empty();
         let completed = self.begin_response(op, &request_body);
         if op == OpCode::Reconfig {
             reply::reconfig_reply(&mut self.output.bytes, xid, record, applied);
@@ -321,13 +322,16 @@ impl ConnectionState {
             reply::append_txn_reply(&mut self.output.bytes, xid, header.zxid, op, applied);
         }
         self.record_completion(completed, xid, header.zxid, received, now, stats);
+        if is_first {
+            self.output.reserve_for_batch(1 + self.pending.len());
+        }
         stats.write_bytes += request_body.len() as u64;
         activity::record_quota_error(completed, applied, stats.metrics);
         if applied.err == ErrorCode::Ok {
             stats.metrics.operations.record(op);
         }
         let before = stats.queued_reads;
-        self.respond_ready(read_ctx, OUTPUT_PAUSE_BYTES, now, stats);
+        self.respond_ready(read_ctx, now, stats);
         let released = stats.queued_reads - before;
         if released > 0 {
             stats
@@ -373,7 +377,7 @@ impl ConnectionState {
             ..
         }) = self.pending.pop_front()
         else {
-            self.respond_ready(read_ctx, OUTPUT_PAUSE_BYTES, now, stats);
+            self.respond_ready(read_ctx, now, stats);
             return true;
         };
         let zxid = read_ctx.tree.last_processed_zxid();
@@ -384,70 +388,82 @@ impl ConnectionState {
         frame.close(&mut self.output.bytes);
         self.record_completion(completed, xid, zxid, received, now, stats);
         stats.metrics.operations.record(OpCode::Sync);
-        self.respond_ready(read_ctx, OUTPUT_PAUSE_BYTES, now, stats);
+        self.respond_ready(read_ctx, now, stats);
         true
     }
 
-    /// Responds to queued requests, up to the first one that waits for the leader or until `max`
-    /// bytes are buffered. Also returns after one step of a long setWatches. `read_ctx` must not
-    /// defer standard reads.
+    /// Responds to queued requests, until one waits for the leader or is deferred, or the output is
+    /// full.
+    #[inline]
     pub(crate) fn respond_ready(
         &mut self,
         read_ctx: &ReadContext<'_>,
-        max: usize,
         now: Instant,
         stats: &mut BatchStats<'_>,
     ) {
-        while self.has_ready_response() && self.output.len() < max {
-            match self.pending.pop_front() {
-                Some(PendingRequest::Read {
+        while self.has_ready_response()
+            && !self.is_output_full()
+            && self.respond_to_next(read_ctx, now, stats)
+        {}
+    }
+
+    /// Responds to the first queued request, which must be ready. Returns false if it stays queued:
+    /// it was deferred, or is a long setWatches with further steps.
+    fn respond_to_next(
+        &mut self,
+        read_ctx: &ReadContext<'_>,
+        now: Instant,
+        stats: &mut BatchStats<'_>,
+    ) -> bool {
+        let mut next = self.pending.pop_front().expect("a response is ready");
+        let is_done = match next {
+            PendingRequest::Read {
+                xid,
+                op,
+                ref mut body,
+                ref ids,
+                received,
+            } => {
+                let request = ReadRequest {
+                    session: self.session.id,
+                    ids,
                     xid,
                     op,
                     body,
-                    ids,
-                    received,
-                    cost,
-                }) => {
-                    let request = ReadRequest {
-                        session: self.session.id,
-                        ids: &ids,
-                        xid,
-                        op,
-                        body: &body,
-                    };
-                    if let Some((events, rest)) =
-                        read_ctx.process_set_watches_step(&request, &mut self.output.bytes)
-                    {
-                        self.counters.sent += events;
-                        stats.sent += events;
-                        self.pending.push_front(PendingRequest::Read {
-                            xid,
-                            op,
-                            body: rest.into(),
-                            ids,
-                            received,
-                            cost,
-                        });
-                        return;
-                    }
-                    let completed = self.begin_response(op, &body);
+                };
+                let step = read_ctx.process_set_watches_step(&request, &mut self.output.bytes);
+                let (events, is_done) = if let Some((events, rest)) = step {
+                    *body = rest.into();
+                    (events, false)
+                } else {
+                    let completed = self.begin_response(op, body);
                     let frames = read_ctx.respond(&request, &mut self.output);
-                    self.counters.sent += frames - 1;
-                    stats.sent += frames - 1;
-                    let zxid = read_ctx.tree.last_processed_zxid();
-                    self.complete_read(completed, xid, zxid, received, now, stats);
-                }
-                Some(PendingRequest::KeeperRead(read)) => {
-                    self.respond_as_keeper(read_ctx, &read, now, stats);
-                }
-                Some(PendingRequest::Prepared { xid, op, response }) => {
-                    self.send_prepared(read_ctx.tree, xid, op, response, now);
-                    stats.sent += 1;
-                }
-                Some(PendingRequest::AwaitingLeader { .. } | PendingRequest::Attaching { .. })
-                | None => {}
+                    if frames > 0 {
+                        let zxid = read_ctx.tree.last_processed_zxid();
+                        self.complete_read(completed, xid, zxid, received, now, stats);
+                    }
+                    (frames.saturating_sub(1), frames > 0)
+                };
+                self.counters.sent += events;
+                stats.sent += events;
+                is_done
             }
+            PendingRequest::KeeperRead(ref read) => {
+                self.respond_as_keeper(read_ctx, read, now, stats)
+            }
+            PendingRequest::Prepared { xid, op, response } => {
+                self.send_prepared(read_ctx.tree, xid, op, response, now);
+                stats.sent += 1;
+                return true;
+            }
+            PendingRequest::AwaitingLeader { .. } | PendingRequest::Attaching { .. } => {
+                unreachable!("the request is ready")
+            }
+        };
+        if !is_done {
+            self.pending.push_front(next);
         }
+        is_done
     }
 
     pub(crate) fn send_prepared(
@@ -479,6 +495,7 @@ impl ConnectionState {
         mut now: Instant,
         stats: &mut BatchStats<'_>,
     ) {
+        self.flow.response_ticket = None;
         read.is_deferred = std::mem::take(&mut self.flow.has_deferred_read);
         if read.is_deferred
             && let Some(clock) = stats.metrics.activity.clock.get()
@@ -509,8 +526,7 @@ impl ConnectionState {
             stats.queued_reads += 1;
             stats.metrics.readlatency.record_us(latency_ms * 1000);
         } else {
-            stats.writes += 1;
-            stats.metrics.updatelatency.record_us(latency_ms * 1000);
+            stats.add_write(latency_ms);
         }
     }
 
@@ -583,6 +599,7 @@ impl ConnectionState {
         self.discard_held_output();
         self.phase = ConnectionPhase::Closing;
         self.pending.clear();
+        self.flow.response_ticket = None;
         self.flow.is_blocked = false;
     }
 
@@ -591,7 +608,7 @@ impl ConnectionState {
     pub(crate) fn abort(&mut self, reason: CloseReason) {
         self.shut_down();
         self.output = Output::default();
-        self.flow.task_buffer_bytes = 0;
+        self.flow.input_charge = None;
         self.close_reason = Some(reason);
         self.flow.is_aborted = true;
     }
@@ -608,9 +625,6 @@ impl ConnectionState {
             is_blocked: self.flow.is_blocked,
             has_ready_response: self.has_ready_response(),
             request_bytes: self.pending.bytes(),
-            total_bytes: self.pending.bytes()
-                + self.output.bytes.len()
-                + self.flow.task_buffer_bytes,
             large_bytes: self.pending.large_bytes(),
         }
     }
@@ -618,6 +632,7 @@ impl ConnectionState {
     /// Reports changes in this connection's usage to the server-wide counters.
     #[inline]
     pub(super) fn report_usage(&mut self, load: &OutstandingTracker) {
+        self.output.update_charges(&load.budget);
         let usage = self.usage();
         if usage.is_negligible() && self.flow.reported.is_negligible() {
             return; // Fast path, taken by every small read.

@@ -11,14 +11,13 @@ use super::{FrameProcessor, HEADER_LEN, take_frame_body};
 use crate::error::ErrorCode;
 use crate::ids::Xid;
 use crate::jute::{Reader, Record};
+use crate::pipeline::admission::budget::ALLOWANCE_BYTES;
 use crate::pipeline::connection::state::{
     ConnectionState, PendingRequest, PreparedResponse, SessionScope,
 };
 use crate::pipeline::keeper::write::{WriteForm, wrap_in_multi};
-use crate::pipeline::keeper::{KeeperExtensions, KeeperSupport, response_bytes_max};
-use crate::pipeline::output::OUTPUT_PAUSE_BYTES;
+use crate::pipeline::keeper::{KeeperExtensions, KeeperSupport};
 use crate::pipeline::prep::{MultiPart, split_multi};
-use crate::pipeline::read::cost::BATCH_COST_MAX;
 use crate::pipeline::read::keeper::KeeperRead;
 use crate::pipeline::reply;
 use crate::record::keeper::{self, KeeperOp};
@@ -74,11 +73,8 @@ impl FrameProcessor<'_, '_> {
                     ids: Arc::clone(&state.session.ids),
                     received: self.now.instant,
                     peer: self.peer,
-                    response_bytes_max: response_bytes_max(
-                        self.server.outstanding_tracker.memory_max(),
-                    ),
+                    response_bytes_max: self.server.keeper_response_bytes_max(),
                     virtual_znodes: extensions.znodes(has_writes),
-                    _cost: self.queued_cost.take().map(|cost| *cost),
                 };
                 self.read_as_keeper(state, read, has_writes);
             }
@@ -135,8 +131,9 @@ impl FrameProcessor<'_, '_> {
         let mut removals = parts.filter(|part| part.extension() == Some(op));
         removals.any(|part| {
             self.read_ctx
-                .estimate_cost(state.session.id, op.code(), part.body)
-                > BATCH_COST_MAX
+                .measure(state.session.id, op.code(), part.body, ALLOWANCE_BYTES)
+                .bytes
+                > ALLOWANCE_BYTES
         })
     }
 
@@ -151,13 +148,8 @@ impl FrameProcessor<'_, '_> {
             || self.admit_local_session_write(state, xid, op, record)
     }
 
-    /// Queues a read, and serves it at once if it is cheap and no earlier request is pending.
-    fn read_as_keeper(
-        &mut self,
-        state: &mut ConnectionState,
-        mut read: KeeperRead,
-        has_writes: bool,
-    ) {
+    /// Queues a read, and serves it at once if it is small and no earlier request is pending.
+    fn read_as_keeper(&mut self, state: &mut ConnectionState, read: KeeperRead, has_writes: bool) {
         let is_multi_read = read.code == OpCode::MultiRead.code();
         let path = Reader::new(&read.body).str("path").unwrap_or_default();
         state.keeper.has_read_flags |= read.code == OpCode::GetData.code()
@@ -166,18 +158,12 @@ impl FrameProcessor<'_, '_> {
         state.keeper.relies_on_writes |= has_writes && (is_multi_read || keeper::is_virtual(&path));
         drop(path);
         let is_idle = state.has_no_pending_requests();
-        let context = &self.read_ctx;
-        let is_deferred = is_idle
-            && !context.try_spend(context.estimate_cost(state.session.id, read.code, &read.body));
-        if is_deferred {
-            state.flow.has_deferred_read = true;
-            read.body = Bytes::copy_from_slice(&read.body);
-        }
         state.push(PendingRequest::KeeperRead(Box::new(read)));
-        if is_idle && !is_deferred {
-            let now = self.now.instant;
-            state.respond_ready(&self.read_ctx, OUTPUT_PAUSE_BYTES, now, &mut self.stats);
-        } else {
+        if is_idle {
+            state.respond_ready(&self.read_ctx, self.now.instant, &mut self.stats);
+            state.flow.has_deferred_read = state.has_ready_response();
+        }
+        if !state.has_no_pending_requests() {
             self.record_queue_len(state);
         }
     }

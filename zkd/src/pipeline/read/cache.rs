@@ -3,22 +3,20 @@
 //! Only the value is shared. Each read still checks its ACL, sets its watch and writes its own
 //! header and `Stat`. An entry is validated when it is read, so writes do not touch the cache.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use hashbrown::HashMap;
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 
 use crate::ids::Zxid;
 use crate::jute::Writer;
-use crate::pipeline::admission::outstanding::OutstandingTracker;
+use crate::pipeline::admission::budget::{Account, ClientBudget};
 use crate::pipeline::output::SharedPart;
 use crate::tree::NodeRef;
 
-/// Maximum size in bytes of the parts that are kept for later reads. The limit is lower if it would
-/// exceed 1/8 of `clientMemoryMaxBytes`.
+/// Maximum size in bytes of the parts that are kept for later reads.
 const RETAINED_BYTES_MAX: usize = 32 << 20;
-/// Number of calls of [`ResponseCache::expire`] after which an unused part is no longer kept.
-const IDLE_SWEEPS_MAX: u8 = 10;
 
 /// Which value of a znode a part holds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -35,33 +33,35 @@ struct Entry {
     /// The part, for as long as it is retained or any response contains it.
     part: Weak<SharedPart>,
     retained: Option<Arc<SharedPart>>,
-    idle_sweeps: u8,
+    /// Whether the part was read since the last call of [`ResponseCache::expire`].
+    is_used: AtomicBool,
 }
 
 impl Entry {
     /// Stops retaining the part, and returns the number of bytes that were retained.
     fn release(&mut self) -> usize {
-        self.retained.take().map_or(0, |part| part.bytes.len())
+        self.retained.take().map_or(0, |part| part.bytes().len())
     }
 }
 
 #[derive(Default)]
 struct Entries {
-    by_path: HashMap<(PartKind, String), Entry>,
+    /// One map for each [`PartKind`].
+    by_path: [HashMap<String, Entry>; 2],
     retained_bytes: usize,
 }
 
 /// Cache of the shared parts of responses; a leaf of the lock order.
 pub(crate) struct ResponseCache {
-    entries: Mutex<Entries>,
-    pub(super) load: Arc<OutstandingTracker>,
+    entries: RwLock<Entries>,
+    pub(crate) budget: Arc<ClientBudget>,
 }
 
 impl ResponseCache {
-    pub(crate) fn new(load: Arc<OutstandingTracker>) -> Self {
+    pub(crate) fn new(budget: Arc<ClientBudget>) -> Self {
         Self {
-            entries: Mutex::default(),
-            load,
+            entries: RwLock::default(),
+            budget,
         }
     }
 
@@ -72,70 +72,76 @@ impl ResponseCache {
         path: &str,
         node: NodeRef<'_>,
     ) -> Option<Arc<SharedPart>> {
-        let mut entries = self.entries.lock();
-        let entry = entries.by_path.get_mut(&(kind, path.to_owned()));
+        let entries = self.entries.read();
+        let entry = entries.by_path[kind as usize].get(path);
         let entry = entry.filter(|entry| entry.version == version_of(kind, node))?;
-        entry.idle_sweeps = 0;
+        if !entry.is_used.load(Relaxed) {
+            entry.is_used.store(true, Relaxed);
+        }
         entry.part.upgrade()
     }
 
-    /// Returns a value of `node`, which is at `path`, and encodes it if this version is new.
-    pub(super) fn get(&self, kind: PartKind, path: &str, node: NodeRef<'_>) -> Arc<SharedPart> {
-        if let Some(part) = self.find(kind, path, node) {
-            return part;
-        }
+    /// Encodes a value of `node`, which is at `path`, for this and later reads.
+    pub(super) fn encode(&self, kind: PartKind, path: &str, node: NodeRef<'_>) -> Arc<SharedPart> {
         // Encode without the lock, for which the clients of other threads would have to wait.
-        let bytes = encode(kind, node);
-        let part = Arc::new(SharedPart {
-            _charge: self.load.shared_bytes.charge(bytes.len()),
-            bytes,
-        });
-        self.insert((kind, path.to_owned()), version_of(kind, node), &part);
+        let (bytes, part) = (encode(kind, node), Arc::<SharedPart>::default());
+        let charge = self.budget.charge(Account::Responses, bytes.len());
+        part.fill(bytes, charge);
+        self.insert(kind, path, version_of(kind, node), &part);
         part
     }
 
-    fn insert(&self, key: (PartKind, String), version: PartVersion, part: &Arc<SharedPart>) {
-        let max = RETAINED_BYTES_MAX.min(self.load.memory_max() / 8);
-        let entries = &mut *self.entries.lock();
-        if let Some(mut outdated) = entries.by_path.remove(&key) {
+    fn insert(&self, kind: PartKind, path: &str, version: PartVersion, part: &Arc<SharedPart>) {
+        let max = RETAINED_BYTES_MAX.min(self.budget.spare_share(Account::Responses));
+        let entries = &mut *self.entries.write();
+        if let Some(mut outdated) = entries.by_path[kind as usize].remove(path) {
             entries.retained_bytes -= outdated.release();
         }
-        let retained = (part.bytes.len() <= max).then(|| {
-            if entries.retained_bytes + part.bytes.len() > max {
-                entries.sweep(0);
+        let retained = (part.bytes().len() <= max).then(|| {
+            if entries.retained_bytes + part.bytes().len() > max {
+                entries.sweep(false);
             }
-            entries.retained_bytes += part.bytes.len();
+            entries.retained_bytes += part.bytes().len();
             Arc::clone(part)
         });
         let entry = Entry {
             version,
             part: Arc::downgrade(part),
             retained,
-            idle_sweeps: 0,
+            is_used: AtomicBool::new(true),
         };
-        entries.by_path.insert(key, entry);
+        entries.by_path[kind as usize].insert(path.to_owned(), entry);
     }
 
-    /// Frees the parts that have not been read for a while. Call it about once per second.
+    /// Frees the parts that have not been read since the previous call.
     pub(crate) fn expire(&self) {
-        self.entries.lock().sweep(IDLE_SWEEPS_MAX);
+        self.entries.write().sweep(true);
+    }
+
+    /// Frees the parts that no response contains, because a read needs their memory.
+    pub(crate) fn release(&self) {
+        let mut entries = self.entries.write();
+        if entries.retained_bytes > 0 {
+            entries.sweep(false);
+        }
     }
 
     /// Drops all entries. Call it when the tree is replaced, because zxids may then repeat.
     pub(crate) fn clear(&self) {
-        *self.entries.lock() = Entries::default();
+        *self.entries.write() = Entries::default();
     }
 }
 
 impl Entries {
-    fn sweep(&mut self, idle_sweeps_max: u8) {
-        self.by_path.retain(|_, entry| {
-            entry.idle_sweeps = entry.idle_sweeps.saturating_add(1);
-            if entry.idle_sweeps > idle_sweeps_max {
-                self.retained_bytes -= entry.release();
-            }
-            entry.part.strong_count() > 0
-        });
+    fn sweep(&mut self, retains_used: bool) {
+        for entries in &mut self.by_path {
+            entries.retain(|_, entry| {
+                if !(std::mem::take(entry.is_used.get_mut()) && retains_used) {
+                    self.retained_bytes -= entry.release();
+                }
+                entry.part.strong_count() > 0
+            });
+        }
     }
 }
 
@@ -154,7 +160,8 @@ fn encode(kind: PartKind, node: NodeRef<'_>) -> Box<[u8]> {
         PartKind::Children => {
             let mut bytes = Vec::new();
             let mut out = Writer::new(&mut bytes);
-            node.children().for_each(|name| out.string(name));
+            node.child_name_bytes()
+                .for_each(|name| out.buffer(Some(name)));
             bytes.into()
         }
     }
@@ -172,14 +179,14 @@ mod tests {
         let mut tree = DataTree::new();
         tree.set_config_node(&[0; PART_BYTES], version, 0);
         let node = tree.node(crate::path::CONFIG).unwrap();
-        cache.get(PartKind::Data, path, node);
-        cache.load.shared_bytes.get() / PART_BYTES
+        cache.encode(PartKind::Data, path, node);
+        cache.budget.total() / PART_BYTES
     }
 
     #[test]
-    fn newest_versions_are_retained_up_to_an_eighth_of_the_memory_limit() {
+    fn newest_versions_are_retained_in_spare_memory() {
         let cache = ResponseCache::new(Arc::default());
-        cache.load.set_memory_max(8 * 3 * PART_BYTES);
+        cache.budget.set_limit(4 * 3 * PART_BYTES);
         read(&cache, "/a", 1);
         assert_eq!([1, 2, 3].map(|version| read(&cache, "/b", version)), [2; 3]);
         let parts = ["/c", "/d", "/e", "/f"].map(|path| read(&cache, path, 1));
@@ -190,10 +197,10 @@ mod tests {
     fn unused_part_expires_together_with_its_entry() {
         let cache = ResponseCache::new(Arc::default());
         read(&cache, "/a", 1);
-        (0..IDLE_SWEEPS_MAX).for_each(|_| cache.expire());
-        assert_eq!(cache.load.shared_bytes.get(), PART_BYTES);
         cache.expire();
-        assert_eq!(cache.load.shared_bytes.get(), 0);
-        assert!(cache.entries.lock().by_path.is_empty());
+        assert_eq!(cache.budget.total(), PART_BYTES);
+        cache.expire();
+        assert_eq!(cache.budget.total(), 0);
+        assert!(cache.entries.write().by_path[0].is_empty());
     }
 }

@@ -12,7 +12,6 @@ use crate::auth::Ids;
 use crate::error::ErrorCode;
 use crate::ids::{SessionId, Xid};
 use crate::jute::{Reader, Record, Writer};
-use crate::pipeline::admission::gauge::Charge;
 use crate::pipeline::keeper::RESPONSE_BYTES_CEILING;
 use crate::pipeline::output::Output;
 use crate::pipeline::reply::{self, OpenReplyFrame};
@@ -40,8 +39,6 @@ pub(crate) struct KeeperRead {
     pub(crate) response_bytes_max: usize,
     /// The virtual znodes as they were when the request was received.
     pub(crate) virtual_znodes: Arc<DataTree>,
-    /// The read's share of the cost of all queued reads.
-    pub(crate) _cost: Option<Charge>,
 }
 
 impl KeeperRead {
@@ -116,13 +113,16 @@ struct ResponseBuilder<'a> {
 }
 
 impl ReadContext<'_> {
-    /// Appends the response to `read`, which `session` sent.
+    /// Appends the response to `read`, which `session` sent. Returns false if the read is deferred.
     pub(in crate::pipeline) fn respond_as_keeper(
         &self,
         read: &KeeperRead,
         session: SessionId,
         out: &mut Output,
-    ) {
+    ) -> bool {
+        if self.spend_measured(session, read.code, &read.body).is_err() {
+            return false;
+        }
         let frame = OpenReplyFrame::open(&mut out.bytes, read.xid, self.tree.last_processed_zxid());
         let mut builder = ResponseBuilder {
             read,
@@ -140,6 +140,7 @@ impl ReadContext<'_> {
             read.warn_too_large();
         }
         frame.finish(out, result.map_err(ReadError::code));
+        true
     }
 }
 

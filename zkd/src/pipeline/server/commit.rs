@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 
+use super::events::EventBlock;
 use super::{ConnectionRegistry, ZkServer};
 use crate::error::ErrorCode;
 use crate::event::ServerState;
 use crate::ids::{ConnId, ServerId, SessionId, Zxid};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
-use crate::pipeline::reply;
 use crate::pipeline::stats::BatchStats;
 use crate::pipeline::{CloseReason, ServerCnxn, audit, session_move};
 use crate::planted::{self, Planted};
@@ -29,6 +29,7 @@ pub(super) struct CommitBatch<'a> {
     to_wake: Vec<Arc<ServerCnxn>>,
     /// Reusable buffer for the watchers of one event.
     watchers: Vec<ConnId>,
+    pub(super) events: EventBlock<'a>,
     stats: BatchStats<'a>,
     now: Instant,
 }
@@ -56,7 +57,10 @@ impl TriggerSink for CommitBatch<'_> {
         if planted::is(Planted::LostWatch) && zxid.counter().is_multiple_of(4) {
             return;
         }
-        let (mut events, mut event_bytes) = (0, 0);
+        if self.watchers.is_empty() {
+            return;
+        }
+        let (mut events, event_len) = (0, self.events.encode(kind, path, zxid));
         for conn in &self.watchers {
             let Some(cnxn) = self.registry.by_id.get(conn) else {
                 continue;
@@ -68,17 +72,16 @@ impl TriggerSink for CommitBatch<'_> {
             if state.is_output_finished() || !may_read {
                 continue;
             }
-            state.push_event(|out| {
-                let before = out.len();
-                reply::append_watch_event(out, kind, path, zxid);
-                event_bytes += (out.len() - before) as u64;
-            });
+            self.events
+                .append_to(&mut state.output, self.watchers.len());
+            state.counters.sent += 1;
             events += 1;
             state.activity.counts_mut(self.now).events += 1;
             self.stats.sent += 1;
             schedule_wake(&mut state, cnxn, &mut self.to_wake);
         }
         if events > 0 {
+            let event_bytes = events * event_len as u64;
             metrics.watch_bytes.add(event_bytes);
             let sampler = &metrics.activity.sampler;
             sampler.offer_events(path, events, event_bytes, self.now);
@@ -131,6 +134,7 @@ impl<'a> CommitBatch<'a> {
             registry: server.registry.lock(),
             to_wake: Vec::new(),
             watchers: Vec::new(),
+            events: EventBlock::new(server.budget()),
             stats: BatchStats::new(&server.metrics),
             now,
         }
@@ -195,30 +199,13 @@ impl<'a> CommitBatch<'a> {
 
     /// Encodes all ready responses of a connection before its session's next transaction or `sync`
     /// request completes. Otherwise a queued read would show a write that the client sent after it.
-    ///
-    /// The znodes may have grown since the reads were admitted. If the responses do not fit into
-    /// the memory that is left for them, the connection is aborted.
     fn encode_ready_responses(&mut self, tree: &DataTree, cnxn: &Arc<ServerCnxn>) {
         let mut state = cnxn.state_mut();
         if !state.has_ready_response_before_submitted() {
             return;
         }
         let read_ctx = self.server.read_context(tree, cnxn.id());
-        let load = &self.server.outstanding_tracker;
-        let max = load.memory_max();
-        let own_max = load.ready_responses_max();
-        // Shared parts usually take no further memory, so they count only when none is left.
-        while state.has_ready_response()
-            && state.output.bytes.len() < own_max
-            && (state.output.len() < max / 8 || !load.is_output_memory_exhausted())
-        {
-            let end = state.output.len() + (own_max - state.output.bytes.len()).min(max / 8);
-            state.respond_ready(&read_ctx, end, self.now, &mut self.stats);
-        }
-        if state.has_ready_response() {
-            let bytes = state.usage().total_bytes.max(state.output.len());
-            state.abort(CloseReason::Memory(bytes, max));
-        }
+        state.respond_before_write(&read_ctx, self.now, &mut self.stats);
         schedule_wake(&mut state, cnxn, &mut self.to_wake);
     }
 

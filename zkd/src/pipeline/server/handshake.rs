@@ -151,7 +151,7 @@ impl ZkServer {
         now: Instant,
     ) {
         state.send_connect_response(session, has_read_only, now);
-        self.stats.lock().packets_sent += 1;
+        self.stats.local().lock().packets_sent += 1;
     }
 
     /// Takes tokens from the connection throttle. Returns false if the session request must be

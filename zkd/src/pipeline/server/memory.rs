@@ -1,49 +1,68 @@
-//! Enforces `clientMemoryMaxBytes` for the buffers and the watches of all connections.
+//! Decides which connection is closed for its memory.
+//!
+//! The rule: a connection is closed when it keeps memory that others need. A request that waits
+//! needs only the memory of clients that have stopped ([`ZkServer::close_if_blocking_others`]). A
+//! watch event cannot wait, so once the budget is exceeded it needs the memory of the client that is
+//! furthest behind.
+//!
+//! Watches are state and not buffers: waiting would never free them. They have a quota of their own.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::ZkServer;
-use crate::pipeline::connection::state::PendingRequest;
-use crate::pipeline::{CloseReason, ServerCnxn};
+use crate::pipeline::admission::budget::{Account, ClientBudget};
+use crate::pipeline::connection::state::ConnectionPhase;
+use crate::pipeline::{CloseReason, ServerCnxn, keeper};
 
 impl ZkServer {
-    /// Sets the memory limit for all connections together: unread responses and events, requests in
-    /// flight and partly received requests.
+    /// Sets the budget for the buffers of all connections, and the quota for their watches.
     pub fn set_client_memory_max(&self, bytes: usize) {
-        self.outstanding_tracker.set_memory_max(bytes);
+        self.client_memory_max.store(bytes, Ordering::Relaxed);
+        self.budget().set_limit(bytes);
         if let Some(extensions) = &self.keeper {
             extensions.log_limits(bytes);
         }
     }
 
-    /// Lets large responses use a part of the memory between `resident` and `soft_limit` bytes.
-    pub(crate) fn lend_free_memory(&self, resident: u64, soft_limit: u64) {
-        (self.outstanding_tracker).lend_free_memory(resident as usize, soft_limit as usize);
+    #[inline]
+    pub(crate) fn budget(&self) -> &Arc<ClientBudget> {
+        &self.outstanding_tracker.budget
     }
 
-    /// Returns true if a connection may add to the `bytes` of input that wait behind its output.
-    pub(crate) fn can_read_ahead(&self, bytes: usize) -> bool {
-        self.outstanding_tracker.can_read_ahead(bytes)
+    fn client_memory_max(&self) -> usize {
+        self.client_memory_max.load(Ordering::Relaxed)
     }
 
-    /// Returns true if large reads must wait until clients have received earlier large responses.
-    pub(crate) fn is_output_memory_scarce(&self) -> bool {
-        self.outstanding_tracker.is_output_memory_scarce()
+    pub(in crate::pipeline) fn keeper_response_bytes_max(&self) -> usize {
+        keeper::response_bytes_max(self.client_memory_max()).min(self.budget().limit())
     }
 
-    /// Returns true if the connection's deferred read needs a large amount of new memory.
-    pub(crate) fn needs_output_memory(&self, cnxn: &ServerCnxn) -> bool {
-        let tree = self.tree().read();
-        match cnxn.state().oldest_request() {
-            Some(PendingRequest::Read { op, body, .. }) => self
-                .read_context(&tree, cnxn.id())
-                .allocates_much(*op, body),
-            other => matches!(other, Some(PendingRequest::KeeperRead(_))),
+    /// Handles a client that has made no progress for `stalled_ms`, with `unsent` bytes of output or
+    /// with a request that it does not finish. Returns true if the connection was aborted.
+    pub(crate) fn close_if_blocking_others(
+        &self,
+        cnxn: &ServerCnxn,
+        unsent: usize,
+        stalled_ms: u64,
+    ) -> bool {
+        let is_needed =
+            |account| self.budget().has_waiters(account) && cnxn.held_bytes(account) > 0;
+        // No session timeout ends a connection that is closed already and only has output left.
+        let is_abandoned = cnxn.state().phase == ConnectionPhase::Closing
+            && stalled_ms >= super::timeout_ms(self.options.max_session_timeout_ms);
+        let must_close =
+            is_needed(Account::Requests) || is_needed(Account::Responses) || is_abandoned;
+        if must_close {
+            cnxn.abort(match unsent {
+                0 => CloseReason::Memory(cnxn.held_bytes(Account::Requests), self.budget().limit()),
+                _ => CloseReason::NotReading(unsent, stalled_ms),
+            });
         }
+        must_close
     }
 
     /// Wakes throttled connections for which there is capacity, and enforces the memory limit.
-    /// Above the limit, the largest connections are aborted until 1/8 of it is free.
     #[inline]
     pub(in crate::pipeline) fn enforce_limits(&self) {
         let max = self.options.load.requests_max as usize;
@@ -53,10 +72,10 @@ impl ZkServer {
                 .throttled_connections
                 .wake(capacity);
         }
-        if self.outstanding_tracker.memory_exceeds_eighths(8) {
-            self.evict_largest();
+        if self.budget().is_exceeded() {
+            self.close_furthest_behind();
         }
-        if self.watch_bytes.load(Ordering::Relaxed) > self.outstanding_tracker.memory_max() {
+        if self.watch_bytes.load(Ordering::Relaxed) > self.client_memory_max() {
             self.evict_largest_watcher();
         }
     }
@@ -65,7 +84,7 @@ impl ZkServer {
     /// removed first, so that no live client is disconnected because of them.
     #[cold]
     fn evict_largest_watcher(&self) {
-        let (mut watches, max) = (self.watches.lock(), self.outstanding_tracker.memory_max());
+        let (mut watches, max) = (self.watches.lock(), self.client_memory_max());
         if watches.remove_stale_watch_batch() || watches.memory_bytes() <= max {
             return;
         }
@@ -74,10 +93,7 @@ impl ZkServer {
         };
         drop(watches);
         if let Some(cnxn) = self.registry.lock().by_id.get(&conn) {
-            let mut state = cnxn.state_mut();
-            state.abort(CloseReason::Watches(bytes, max));
-            drop(state);
-            cnxn.wake();
+            cnxn.abort(CloseReason::Watches(bytes, max));
         }
         // Remove the watches only after the abort. A connected client must never lose a watch
         // silently.
@@ -85,26 +101,26 @@ impl ZkServer {
     }
 
     #[cold]
-    fn evict_largest(&self) {
+    fn close_furthest_behind(&self) {
+        self.response_cache.release();
         let registry = self.registry.lock();
-        let mut holders: Vec<_> = registry
-            .by_id
-            .values()
-            .map(|cnxn| (cnxn.state().flow.reported.total_bytes, cnxn))
-            .filter(|(bytes, _)| *bytes > 0)
-            .collect();
+        if !self.budget().is_exceeded() {
+            return;
+        }
+        let accounts = [Account::Requests, Account::Responses, Account::Events];
+        let held = |cnxn: &ServerCnxn| {
+            accounts
+                .iter()
+                .map(|it| cnxn.held_bytes(*it))
+                .sum::<usize>()
+        };
+        let mut holders = Vec::from_iter(registry.by_id.values().map(|cnxn| (held(cnxn), cnxn)));
         holders.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         for (bytes, cnxn) in holders {
-            if !self.outstanding_tracker.memory_exceeds_eighths(7) {
+            if bytes == 0 || !self.budget().is_exceeded() {
                 return;
             }
-            let mut state = cnxn.state_mut();
-            state.abort(CloseReason::Memory(
-                bytes,
-                self.outstanding_tracker.memory_max(),
-            ));
-            drop(state);
-            cnxn.wake();
+            cnxn.abort(CloseReason::Memory(bytes, self.budget().limit()));
         }
     }
 }

@@ -1,19 +1,16 @@
 //! The admin commands `snapshot` and `restore`, which download and upload the database over HTTP.
 //!
-//! A download is the complete database as of one zxid. A snapshot taken during writes is fuzzy, so
-//! the transaction log is first replayed onto it.
+//! A download is the complete database as of one zxid, even if clients write meanwhile.
 
 use std::fs::File;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode};
-use parking_lot::RwLock;
 use tokio::io::AsyncWriteExt;
 
 use super::body::Body;
@@ -25,24 +22,15 @@ use crate::peer::RestoreState;
 use crate::runtime::os::malloc_trim;
 use crate::runtime::os::memory_budget::MemoryBudget;
 use crate::runtime::os::memory_limit;
-use crate::runtime::storage::complete_snapshot;
 use crate::status::ZabPhase;
 use crate::status::admin::{self, Command};
-use crate::storage::worker::{FuzzySnapshot, WrittenSnapshot};
-use crate::storage::{self, Compression, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
+use crate::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
 use crate::tree::DataTree;
 
 /// How often a restore checks whether a quorum has the data.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The ensemble continues above the snapshot's epoch, and epochs have 31 bits.
 const RESTORED_SNAPSHOT_EPOCH_MAX: Epoch = Epoch(1 << 30);
-/// Interval between memory checks while a download's second tree is written.
-const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(2);
-const LOG_INCOMPLETE: &str = "the transaction log lacks some of the writes made during the \
-    snapshot; retry after admin.rateLimiterIntervalInMS";
-const NO_MEMORY: &str = "clients wrote while this snapshot was taken, and there is not enough \
-    memory for the second data tree that makes it consistent; run `zkd backup`, or retry after \
-    admin.rateLimiterIntervalInMS while no client writes";
 
 /// Snapshot file that is open for download. It may already have been unlinked.
 struct SnapshotDownload {
@@ -87,7 +75,7 @@ pub(super) async fn handle_snapshot_command(
     let is_streaming = request
         .parameter("streaming")
         .is_none_or(|value| value.eq_ignore_ascii_case("true"));
-    let copy = match take_snapshot(server, is_streaming).await {
+    let copy = match take_snapshot(server).await {
         Ok(copy) => copy,
         Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error),
     };
@@ -109,28 +97,16 @@ pub(super) async fn handle_snapshot_command(
     response
 }
 
-/// Takes a snapshot and opens it. Requests take turns, because they share the temporary directory,
-/// and a second snapshot with the same zxid replaces the file of the first.
-async fn take_snapshot(
-    server: &AdminServer,
-    is_streaming: bool,
-) -> Result<SnapshotDownload, String> {
+/// Takes a snapshot and opens it. Requests take turns, because a second snapshot
+/// with the same zxid replaces the file of the first.
+async fn take_snapshot(server: &AdminServer) -> Result<SnapshotDownload, String> {
     let turn = Arc::clone(&server.snapshot_turn).lock_owned().await;
     let (snapshots, metrics) = (server.snapshots.clone(), Arc::clone(&server.status.metrics));
-    let scratch = server.status.startup_config.data_dir.join("snapshot.admin");
-    let budget = MemoryBudget::from_config(&server.status.startup_config.load);
     // The task keeps the turn until its work has ended, even if the client disconnects.
     let task = tokio::spawn(async move {
         let _turn = turn;
-        let (written, _pause) = loop {
-            let (written, pause) = snapshots.take().await.map_err(|error| error.to_string())?;
-            // The log cannot be replayed up to the zxid of a new epoch, which has no record.
-            if written.end_zxid == written.start_zxid || written.end_zxid.counter() != 0 {
-                break (written, pause);
-            }
-        };
-        let work =
-            move |disk: &RealDisk| prepare_download(disk, &written, scratch, is_streaming, budget);
+        let (written, _pause) = snapshots.take().await.map_err(|error| error.to_string())?;
+        let work = move |disk: &RealDisk| open_download(disk, &written.name, written.end_zxid);
         let copy = snapshots.run_in_background(work).await;
         copy.ok_or("failed to prepare the snapshot: no worker thread is available")?
             .inspect_err(|error| {
@@ -342,77 +318,6 @@ fn snapshot_file_name(bytes: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Opens the snapshot for download. A fuzzy snapshot that will be streamed is first made consistent
-/// in `scratch`.
-fn prepare_download(
-    disk: &RealDisk,
-    snapshot: &WrittenSnapshot,
-    scratch: PathBuf,
-    is_streaming: bool,
-    budget: MemoryBudget,
-) -> Result<SnapshotDownload, StorageError> {
-    let is_consistent = snapshot.start_zxid == snapshot.end_zxid;
-    if is_consistent || !is_streaming {
-        return open_download(disk, &snapshot.name, snapshot.end_zxid);
-    }
-    // A crash may have left the directory behind.
-    let _ = std::fs::remove_dir_all(&scratch);
-    // These steps can block on the disk, so they come before the second tree takes memory.
-    let _scratch_dir = ScratchDir(scratch.clone());
-    let scratch_disk = RealDisk::open(&scratch, &scratch, true)?;
-    let copy = FuzzySnapshot::begin(scratch_disk.clone(), snapshot.end_zxid, Compression::None)?;
-    let failed = |what: &str| {
-        malloc_trim::trim();
-        StorageError::Layout {
-            path: disk.path(Dir::Snap, &snapshot.name),
-            what: what.to_owned(),
-        }
-    };
-    let mut fits = budget.fits_second_tree();
-    let has_capacity = || {
-        fits = fits && budget.has_room_for_optional_work();
-        fits
-    };
-    let zxids = (snapshot.start_zxid, snapshot.end_zxid);
-    let tree =
-        storage::rebuild_tree_if_it_fits(disk, &snapshot.name, zxids, u64::MAX, has_capacity)?;
-    let tree = tree.ok_or_else(|| failed(if fits { LOG_INCOMPLETE } else { NO_MEMORY }))?;
-    let copy = write_while_it_fits(&scratch_disk, copy, tree, || {
-        budget.has_room_for_optional_work()
-    })?;
-    let copy = copy.ok_or_else(|| failed(NO_MEMORY))?;
-    open_download(&scratch_disk, &copy.name, copy.end_zxid)
-}
-
-/// Writes `tree` to `snapshot`. Frees the tree as soon as `has_capacity` returns false, even while
-/// the disk blocks. Returns `None` if the snapshot was incomplete at that point.
-fn write_while_it_fits(
-    disk: &RealDisk,
-    snapshot: FuzzySnapshot<RealDisk>,
-    tree: DataTree,
-    has_capacity: impl Fn() -> bool + Sync,
-) -> Result<Option<WrittenSnapshot>, StorageError> {
-    let tree = RwLock::new(tree);
-    // Before its first chunk, a snapshot would not notice that its tree was replaced.
-    let is_freed = AtomicBool::new(false);
-    let is_wanted = || !is_freed.load(Ordering::Relaxed) && has_capacity();
-    std::thread::scope(|scope| {
-        let write = || complete_snapshot(snapshot, &tree, is_wanted);
-        let writer = std::thread::Builder::new().spawn_scoped(scope, write);
-        let writer = writer.map_err(|error| StorageError::Layout {
-            path: disk.path(Dir::Snap, ""),
-            what: format!("failed to start a thread: {error}"),
-        })?;
-        while !writer.is_finished() && has_capacity() {
-            std::thread::sleep(MEMORY_POLL_INTERVAL);
-        }
-        is_freed.store(true, Ordering::Relaxed);
-        *tree.write() = DataTree::new();
-        malloc_trim::trim();
-        writer.join().expect("the writer does not panic")
-    })
-}
-
 fn open_download(
     disk: &RealDisk,
     name: &str,
@@ -431,43 +336,4 @@ fn open_download(
         size,
         last_zxid,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn begin(disk: &RealDisk) -> FuzzySnapshot<RealDisk> {
-        FuzzySnapshot::begin(disk.clone(), Zxid::ZERO, Compression::None).unwrap()
-    }
-
-    /// Regression test: a follower ran out of memory while it wrote the second tree.
-    #[test]
-    fn second_tree_is_written_only_while_it_fits() {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
-        let write =
-            |fits| write_while_it_fits(&disk, begin(&disk), DataTree::new(), || fits).unwrap();
-        assert_eq!(write(false), None);
-        let files = std::fs::read_dir(disk.path(Dir::Snap, "")).unwrap();
-        let mut names = files.map(|file| file.unwrap().file_name());
-        assert!(!names.any(|name| name.to_string_lossy().starts_with("snapshot")));
-        let read = storage::read_snapshot(&disk, &write(true).unwrap().name).unwrap();
-        assert_eq!(read.damage, None);
-    }
-
-    #[test]
-    fn freed_tree_never_gives_an_empty_snapshot() {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
-        let monitor = std::thread::current().id();
-        // Freeing the tree makes room, so the writer sees capacity again.
-        let has_capacity = || std::thread::current().id() != monitor;
-        for _ in 0..20 {
-            let mut tree = DataTree::new();
-            tree.set_last_processed_zxid(Zxid(7));
-            let copy = write_while_it_fits(&disk, begin(&disk), tree, has_capacity).unwrap();
-            assert!(copy.is_none_or(|copy| copy.end_zxid == Zxid(7)));
-        }
-    }
 }

@@ -106,7 +106,6 @@ fn serve_on(
     let config = &config;
     let my_id = config.my_id;
     MemoryBudget::from_config(&config.load).configure_allocator();
-    super::os::allocator::keep_free_blocks();
     let peer = peer_config(config, view, members.pending_reconfig.clone());
     let metrics = Arc::new(Metrics::default());
     let mut event_log = EventLog::open(
@@ -320,8 +319,8 @@ fn start_monitors(config: &Config, server: &Arc<ZkServer>) {
     super::os::malloc_trim::spawn_trimmer(Arc::clone(server));
     if config.load.memory_soft_limit_bytes != Some(0) {
         let soft_limit = MemoryBudget::from_config(&config.load).soft_limit;
-        let lends_to_clients = config.client_memory_max_bytes.is_none();
-        memory_monitor::spawn_monitor(Arc::clone(server), soft_limit, lends_to_clients);
+        let sizes_client_budget = config.client_memory_max_bytes.is_none();
+        memory_monitor::spawn_monitor(Arc::clone(server), soft_limit, sizes_client_budget);
     }
 }
 

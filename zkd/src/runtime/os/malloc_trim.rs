@@ -33,6 +33,7 @@ pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
             let needed = tree_bytes
                 + server.stats().connections * BYTES_PER_CONNECTION
                 + sessions * PINNED_BYTES_PER_SESSION
+                + server.budget().total() as u64
                 + server.watches().lock().memory_bytes() as u64;
             private_rss_bytes().unwrap_or(0).saturating_sub(needed)
         };
@@ -40,7 +41,6 @@ pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
         let mut baseline = unexplained();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            super::allocator::release_free_blocks();
             let now = unexplained();
             baseline = baseline.min(now);
             let is_significant = now > baseline + GROWTH_BEFORE_TRIM_BYTES;

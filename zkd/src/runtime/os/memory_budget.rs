@@ -54,9 +54,16 @@ impl MemoryBudget {
         Self::new(memory_limit::process_limit(), self.configured)
     }
 
-    /// Returns the default of `clientMemoryMaxBytes`.
+    /// Returns the default quota for watches, which is also the clients' budget until the data is
+    /// measured.
     pub(crate) fn default_client_memory_max(self) -> u64 {
         self.available / 4
+    }
+
+    /// Returns the default budget for client buffers: half of what `state` bytes of znodes and
+    /// watches leave free.
+    pub(super) fn default_client_budget(self, state: u64) -> u64 {
+        self.available.saturating_sub(state).max(RESERVE_MIN) / 2
     }
 
     /// Returns the soft limit as a Prometheus gauge, or nothing if it is turned off.
@@ -119,12 +126,6 @@ impl MemoryBudget {
     /// Returns whether a second copy of the current tree would stay below the soft limit.
     pub(crate) fn fits_second_tree(self) -> bool {
         private_rss_bytes().is_none_or(|bytes| bytes < self.refreshed().soft_limit / 2)
-    }
-
-    /// Returns whether work that can be abandoned may keep its memory. The margin lets it give way
-    /// before the soft limit rejects any write.
-    pub(crate) fn has_room_for_optional_work(self) -> bool {
-        private_rss_bytes().is_none_or(|bytes| bytes < self.soft_limit - self.soft_limit / 8)
     }
 
     fn reserve_divided_by(self, divisor: u64) -> usize {

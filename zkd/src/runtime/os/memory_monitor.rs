@@ -23,9 +23,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const GROWTH_PER_MS_MAX: u64 = 1 << 20;
 
 /// Spawns a task that compares the process's memory use with the soft limit, which starts as
-/// `limit` and follows the system's limits. With `lends_to_clients`, `clientMemoryMaxBytes` follows
-/// them too, and large responses may use free memory beyond it.
-pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, lends_to_clients: bool) {
+/// `limit` and follows the system's limits. With `sizes_client_budget`, the clients' budget follows
+/// the memory that the data leaves free.
+pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budget: bool) {
     tokio::spawn(async move {
         let mut limit = SoftLimit::new(limit);
         let mut budget = MemoryBudget::from_config(&server.options().load);
@@ -41,7 +41,7 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, lends_to_clients:
             if refreshed_at.elapsed() >= REFRESH_INTERVAL {
                 let before = budget;
                 (budget, refreshed_at) = (budget.refreshed(), Instant::now());
-                if lends_to_clients && budget != before {
+                if sizes_client_budget && budget != before {
                     let bytes = usize::try_from(budget.default_client_memory_max());
                     server.set_client_memory_max(bytes.unwrap_or(usize::MAX));
                 }
@@ -53,12 +53,14 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, lends_to_clients:
                     limit.limit
                 );
             }
-            if lends_to_clients {
-                server.lend_free_memory(bytes, limit.limit.min(budget.available));
-            }
             let tree = server.tree().read();
             let data = tree.memory().used + tree.acl_bytes();
             drop(tree);
+            if sizes_client_budget {
+                let watches = server.watches().lock().memory_bytes() as u64;
+                let bytes = usize::try_from(budget.default_client_budget(data + watches));
+                server.budget().set_limit(bytes.unwrap_or(usize::MAX));
+            }
             let is_full = limit.update_and_check_limit(bytes, data);
             pause = limit.next_check_delay(bytes);
             if is_full != server.is_over_memory_limit() {

@@ -19,7 +19,7 @@ use crate::storage::{
     Compression, Dir, Disk, RealDisk, StorageError, StorageOptions, UNSYNCED_MAX_WHILE_SERVING,
     snapshot_bytes,
 };
-use crate::tree::DataTree;
+use crate::tree::{DataTree, SnapshotCursor};
 
 /// A snapshot of more than this many znodes is delayed by this long. The next write starts a new
 /// transaction log file, with 4 consecutive fsyncs, and should not compete for disk and CPU. A
@@ -70,7 +70,8 @@ pub(super) struct SnapshotTask {
 }
 
 impl SnapshotTask {
-    /// Writes the snapshot on a new thread, and sends the result to `reply`.
+    /// Writes the snapshot on a new thread, and sends the result to `reply`. A requested snapshot
+    /// may be downloaded without the transaction log, so it is not fuzzy.
     pub(super) fn spawn(mut self, reply: Option<SnapshotReply>) {
         if reply.is_some() {
             // The response has the zxid that clients see.
@@ -79,7 +80,12 @@ impl SnapshotTask {
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
         let spawned = thread.spawn(move || {
             self.wait_for_start();
-            let result = self.run();
+            let result = self.run_with(if reply.is_some() {
+                // Half, because one set of changes is written while the next one grows.
+                SnapshotCursor::exact(self.server.budget().limit() / 2)
+            } else {
+                SnapshotCursor::new()
+            });
             let pause = SnapshotPause {
                 _snapshot_lock: self.lock,
             };
@@ -110,9 +116,13 @@ impl SnapshotTask {
     /// Writes the snapshot and logs the result. Returns `None` if the tree was replaced meanwhile,
     /// or may contain transactions that are not committed.
     pub(super) fn run(&self) -> Result<Option<WrittenSnapshot>, StorageError> {
+        self.run_with(SnapshotCursor::new())
+    }
+
+    fn run_with(&self, cursor: SnapshotCursor) -> Result<Option<WrittenSnapshot>, StorageError> {
         let _guard = self.lock.lock();
         let (begin, metrics) = (Instant::now(), self.server.metrics());
-        let result = self.write();
+        let result = self.write(cursor);
         match &result {
             Ok(None) => tracing::info!("abandoned the snapshot"),
             Ok(Some(written)) => {
@@ -135,15 +145,25 @@ impl SnapshotTask {
         result
     }
 
-    fn write(&self) -> Result<Option<WrittenSnapshot>, StorageError> {
+    fn write(&self, cursor: SnapshotCursor) -> Result<Option<WrittenSnapshot>, StorageError> {
         self.check_free_space()?;
         let zxid = self.server.tree().read().last_processed_zxid();
         let last_txn = self.epoch_start.last_txn_at(zxid);
         let mut snapshot =
             FuzzySnapshot::in_background(self.disk.clone(), last_txn, &self.options)?;
         snapshot.start_alias = zxid;
+        snapshot.cursor = cursor;
         let is_wanted = || self.is_final || self.server.can_snapshot();
-        complete_snapshot(snapshot, self.server.tree(), is_wanted)
+        let written = complete_snapshot(&mut snapshot, self.server.tree(), is_wanted)?;
+        if snapshot.cursor.has_overflowed() {
+            return Err(StorageError::Layout {
+                path: self.disk.path(Dir::Snap, ""),
+                what: "clients changed more than half of clientMemoryMaxBytes during one write to \
+                       this disk; retry, or run `zkd backup`"
+                    .to_owned(),
+            });
+        }
+        Ok(written)
     }
 
     /// Fails if the snapshot would fill the volume, which could make a write to the log fail.
@@ -169,8 +189,8 @@ impl SnapshotTask {
 
 /// Writes all of `tree` to `snapshot`. Returns `None` if the tree is replaced after the first
 /// chunk, or if `is_wanted` returns false.
-pub(in crate::runtime) fn complete_snapshot(
-    mut snapshot: FuzzySnapshot<RealDisk>,
+fn complete_snapshot(
+    snapshot: &mut FuzzySnapshot<RealDisk>,
     tree: &RwLock<DataTree>,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Option<WrittenSnapshot>, StorageError> {

@@ -210,20 +210,6 @@ fn tree_at_needs_exactly_the_txns_after_the_snapshot() {
     assert_eq!(rebuilt(&txns[1..], u64::MAX), None);
     assert_eq!(rebuilt(&txns[..txns.len() - 1], u64::MAX), None);
     assert_eq!(rebuilt(&txns, 1), None);
-
-    // Memory runs out after the snapshot has been loaded.
-    let mut checks = 0;
-    let count = || {
-        checks += 1;
-        true
-    };
-    read_snapshot_if_it_fits(&source, &snapshot, count).unwrap();
-    let has_capacity = || {
-        checks -= 1;
-        checks >= 0
-    };
-    let tree = rebuild_tree_if_it_fits(&source, &snapshot, (begun, last), u64::MAX, has_capacity);
-    assert!(tree.unwrap().is_none());
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::tree::{DataTree, SnapshotCursor};
 pub struct FuzzySnapshot<D: Disk> {
     /// `None` once the snapshot is written or abandoned.
     writer: Option<SnapshotWriter<D>>,
-    cursor: SnapshotCursor,
+    pub(crate) cursor: SnapshotCursor,
     start_zxid: Zxid,
     /// Another zxid of the tree at `start_zxid`: the start of an epoch that has no transaction yet.
     pub(crate) start_alias: Zxid,
@@ -106,7 +106,7 @@ impl<D: Disk> FuzzySnapshot<D> {
         is_wanted: impl FnOnce() -> bool,
     ) -> Result<SnapshotStep, StorageError> {
         let tree = tree.read();
-        if !is_wanted() || !self.cursor.belongs_to(&tree) {
+        if !is_wanted() || !self.cursor.belongs_to(&tree) || self.cursor.has_overflowed() {
             drop(tree);
             self.writer.take().map_or(Ok(()), SnapshotWriter::abandon)?;
             return Ok(SnapshotStep::Abandoned);
@@ -115,7 +115,7 @@ impl<D: Disk> FuzzySnapshot<D> {
         let is_last = self
             .cursor
             .next_byte_limited_chunk(&tree, &mut self.chunk, max_nodes);
-        let end = is_last.then(|| (tree.last_processed_zxid(), tree.digest()));
+        let end = is_last.then(|| self.cursor.end_state(&tree));
         drop(tree);
         let Some(writer) = &mut self.writer else {
             return Ok(SnapshotStep::Abandoned);

@@ -22,7 +22,7 @@ pub(crate) struct CompletedRequest<'a> {
     body: &'a [u8],
     /// Offset in the output at which the response starts.
     response_start: usize,
-    /// Whether the request is a read that was deferred because of its cost.
+    /// Whether the request is a read that was deferred because of its size.
     pub(super) is_deferred: bool,
 }
 

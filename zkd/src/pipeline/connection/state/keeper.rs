@@ -49,7 +49,7 @@ impl ConnectionState {
         }
     }
 
-    /// Responds to a read that has left the queue.
+    /// Responds to a read that has left the queue. Returns false if the read is deferred.
     #[inline(never)]
     pub(super) fn respond_as_keeper(
         &mut self,
@@ -57,11 +57,14 @@ impl ConnectionState {
         read: &KeeperRead,
         now: Instant,
         stats: &mut BatchStats<'_>,
-    ) {
+    ) -> bool {
         let op = read.counted_as();
         let completed = self.begin_response(op, &read.body);
-        read_ctx.respond_as_keeper(read, self.session.id, &mut self.output);
+        if !read_ctx.respond_as_keeper(read, self.session.id, &mut self.output) {
+            return false;
+        }
         let zxid = read_ctx.tree.last_processed_zxid();
         self.complete_read(completed, read.xid, zxid, read.received, now, stats);
+        true
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::auth::Ids;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
-use crate::pipeline::admission::gauge::Charge;
+use crate::pipeline::admission::budget::Charge;
 use crate::pipeline::read::keeper::KeeperRead;
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnHeader;
@@ -28,6 +28,12 @@ pub(super) struct PendingQueue {
     pub(super) next_serial: u64,
     /// Serial numbers of the `sync` requests in flight. They complete in this order.
     pub(super) syncs: VecDeque<u64>,
+    /// Number of `requests` that wait for the leader.
+    pub(super) submitted: usize,
+    /// Size in bytes of the largest such request since there was none.
+    pub(super) largest_write_bytes: usize,
+    /// The charges of queued reads, each with the serial number of the request that follows it.
+    pub(super) reservations: VecDeque<(u64, Charge)>,
 }
 
 impl PendingQueue {
@@ -39,6 +45,9 @@ impl PendingQueue {
             large_threshold: usize::MAX,
             next_serial: 0,
             syncs: VecDeque::new(),
+            submitted: 0,
+            largest_write_bytes: 0,
+            reservations: VecDeque::new(),
         }
     }
 
@@ -68,10 +77,14 @@ impl PendingQueue {
 
     pub(super) fn push_back(&mut self, request: PendingRequest) {
         self.add_bytes(request.body_len());
+        if request.serial_if_awaiting_leader().is_some() {
+            self.submitted += 1;
+            self.largest_write_bytes = self.largest_write_bytes.max(request.body_len());
+        }
         self.requests.push_back(request);
     }
 
-    /// Puts back the unprocessed rest of the request that was just removed.
+    /// Puts back the unprocessed rest of the read that was just removed.
     pub(super) fn push_front(&mut self, request: PendingRequest) {
         self.add_bytes(request.body_len());
         self.requests.push_front(request);
@@ -84,12 +97,35 @@ impl PendingQueue {
         if bytes > self.large_threshold {
             self.large_bytes -= bytes;
         }
+        if let Some(serial) = front.serial_if_awaiting_leader() {
+            self.submitted -= 1;
+            // Reads after the last write can wait for memory like any other.
+            let is_last = self.submitted == 0;
+            while self
+                .reservations
+                .pop_front_if(|it| is_last || it.0 <= serial)
+                .is_some()
+            {}
+            if is_last {
+                self.largest_write_bytes = 0;
+            }
+        }
         Some(front)
+    }
+
+    /// Frees the capacity that an earlier burst of requests has left.
+    pub(super) fn shrink_if_empty(&mut self) {
+        if self.is_empty() {
+            self.requests.shrink_to_fit();
+            self.reservations.shrink_to_fit();
+        }
     }
 
     /// Drops all requests. `syncs` stays, because those requests are still in flight.
     pub(super) fn clear(&mut self) {
         self.requests.clear();
+        self.reservations.clear();
+        self.submitted = 0;
         self.bytes = 0;
         self.large_bytes = 0;
     }
@@ -130,8 +166,6 @@ pub(crate) enum PendingRequest {
         body: Bytes,
         ids: Ids,
         received: Instant,
-        /// The read's share of the cost of all queued reads. The box keeps the enum small.
-        cost: Option<Box<Charge>>,
     },
     /// A read to which ClickHouse Keeper's extensions apply.
     KeeperRead(Box<KeeperRead>),

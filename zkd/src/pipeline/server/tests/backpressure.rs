@@ -1,37 +1,113 @@
 //! Tests the limits on client memory and on outstanding requests.
 
 use super::harness::*;
+use super::*;
+use crate::pipeline::ReadInterest;
+use crate::pipeline::admission::budget::Account;
 
 #[test]
-fn reads_between_two_writes_are_served_only_within_the_memory_limit() {
-    const MAX: usize = 4 << 20;
-    // Values below 1 KiB are never shared between responses.
-    for (size, reads, sending, is_reading, is_served) in [
-        (1000, 400, 0, false, true),
-        (1000, 600, 0, false, false),
-        (1000, 600, 0, true, true),
-        (15 << 10, 78, 0, false, true),
-        (64 << 10, 60, 0, false, true),
-        (64 << 10, 6, 2 * MAX, false, true),
-        (64 << 10, 14, 2 * MAX, false, false),
+fn reads_that_another_client_has_grown_are_served_up_to_the_whole_budget() {
+    for (size, reads, is_served) in [
+        (1000, 400, true),
+        (1000, 600, false),
+        (15 << 10, 900, true),
+        (64 << 10, 900, true),
     ] {
         let mut s = TestServer::new();
-        s.server.set_client_memory_max(MAX);
+        s.server.set_client_memory_max(512 << 10);
         let (c, other) = (s.connect(), s.connect());
-        let _sending = other.cnxn.charge_sending(sending);
-        s.send(&c, &write_root(size));
-        s.send(&c, &[read_root().repeat(reads), write_root(0)].concat());
-        s.commit_next();
-        let mut frames = Vec::new();
-        if is_reading {
-            frames = c.take_frames();
-        }
-        s.commit_next();
-        frames.extend(c.take_frames());
+        s.send(&other, &write_root(size));
+        let sync = frame(OpCode::Sync, crate::pipeline::SYNC_ROOT);
+        s.send(
+            &c,
+            &[sync, read_root().repeat(reads), write_root(0)].concat(),
+        );
+        s.commit_all();
+        let mut frames = c.take_frames();
         frames.retain(|frame| frame.len() > size);
         assert_eq!(c.cnxn.is_aborted(), !is_served, "{reads} of {size} bytes");
         assert_eq!(frames.len(), if is_served { reads } else { 0 });
     }
+}
+
+#[test]
+fn large_read_waits_for_memory_and_only_its_stalled_holder_is_closed() {
+    let mut s = TestServer::new();
+    s.server.set_client_memory_max(1 << 20);
+    let [holder, waiter, other] = [(); 3].map(|()| s.connect());
+    for path in ["/a", "/b"] {
+        s.call(&other, OpCode::Create, &create(path, 400_000, 0));
+    }
+    let is_closed =
+        |s: &TestServer, c: &Client| s.server.close_if_blocking_others(&c.cnxn, 1, 1 << 20);
+    for (c, path) in [(&holder, "/a"), (&waiter, "/b")] {
+        assert!(!is_closed(&s, &holder), "no request waits");
+        assert_eq!(
+            s.send(c, &frame(OpCode::GetData, &path_watch(path, false))),
+            ReadInterest::Large
+        );
+        s.send(c, &[]);
+    }
+    assert!(waiter.take_frames().is_empty() && !waiter.take_wakeup());
+    // Small reads, shared values and writes do not wait.
+    s.call(&other, OpCode::GetData, &path_watch("/", false));
+    s.call(&other, OpCode::GetData, &path_watch("/a", false));
+    assert!(other.cnxn.reserve_input(200_000, &mut None));
+    assert!(!is_closed(&s, &other) && is_closed(&s, &holder));
+    assert!(waiter.take_wakeup());
+    assert_eq!(s.send(&waiter, &[]), ReadInterest::Large);
+    s.send(&waiter, &[]);
+    assert!(waiter.take_frames()[0].len() > 400_000);
+}
+
+#[test]
+fn unfinished_request_is_closed_only_if_another_waits() {
+    let mut s = TestServer::new();
+    s.server.set_client_memory_max(1 << 20);
+    let (holder, waiter, mut ticket) = (s.connect(), s.connect(), None);
+    assert!(holder.cnxn.reserve_input(200_000, &mut None));
+    assert!(!s.server.close_if_blocking_others(&holder.cnxn, 0, 3000));
+    assert!(!waiter.cnxn.reserve_input(200_000, &mut ticket));
+    assert!(s.server.close_if_blocking_others(&holder.cnxn, 0, 3000));
+    assert!(waiter.take_wakeup() && waiter.cnxn.reserve_input(200_000, &mut ticket));
+}
+
+#[test]
+fn output_of_a_closed_connection_is_kept_for_the_longest_session_timeout() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    c.cnxn.shut_down();
+    assert!(!s.server.close_if_blocking_others(&c.cnxn, 1, 59_000));
+    assert!(s.server.close_if_blocking_others(&c.cnxn, 1, 60_000));
+}
+
+#[test]
+fn watchers_share_their_events_which_delay_no_read() {
+    let mut s = TestServer::new();
+    s.server.set_client_memory_max(1 << 20);
+    let (writer, watchers) = (s.connect(), [(); 20].map(|()| s.connect()));
+    for c in &watchers {
+        s.call(
+            c,
+            OpCode::AddWatch,
+            &[crate::pipeline::SYNC_ROOT, &[0, 0, 0, 1]].concat(),
+        );
+    }
+    let child = create(&format!("/{}", "n".repeat(600)), 0, SEQUENTIAL);
+    for _ in 0..10 {
+        s.call(
+            &writer,
+            OpCode::Multi,
+            &multi(OpCode::Create.code(), &child, 100),
+        );
+    }
+    assert!(s.server.budget().total() > 600_000);
+    assert!(s.server.budget().has_capacity(Account::Responses));
+    for c in &watchers {
+        let events = c.take_frames();
+        assert!(events.len() == 1000 && events.is_sorted_by(|a, b| a < b));
+    }
+    assert_eq!(s.server.budget().total(), 0);
 }
 
 #[test]
@@ -40,9 +116,9 @@ fn writes_in_flight_count_toward_the_memory_limit() {
     s.server.set_client_memory_max(256 << 10);
     let c = s.connect();
     s.send(&c, &write_root(128 << 10));
-    assert!(!s.server.can_read_ahead(0));
+    assert!(!c.cnxn.reserve_input_ahead(1));
     s.commit_all();
-    assert!(s.server.can_read_ahead(0));
+    assert!(c.cnxn.reserve_input_ahead(1));
     s.send(&c, &write_root(512 << 10));
     assert!(c.cnxn.is_aborted());
 }
@@ -80,20 +156,31 @@ fn outstanding_limit_grows_only_if_every_writer_has_pipelined() {
 fn small_read_is_queued_even_if_other_queued_reads_exceed_their_limit() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let _others = (s.server.outstanding_tracker.queued_read_cost).charge(1 << 30);
+    let _others = s.server.budget().charge(Account::QueuedReads, 1 << 30);
     s.send(&c, &[write_root(0), read_root(), write_root(0)].concat());
     assert_eq!(s.submitted.len(), 2);
 }
 
 #[test]
-fn commit_does_not_hang_if_responses_fill_their_memory_exactly() {
-    let mut s = TestServer::new();
-    let c = s.connect();
-    let requests = [write_root(15 << 10), read_root().repeat(60), write_root(0)];
-    s.send(&c, &requests.concat());
-    s.commit_next();
-    let encoded = c.cnxn.state().output.len();
-    s.server.set_client_memory_max(8 * encoded);
-    s.commit_next();
-    assert!(c.cnxn.is_aborted());
+fn reads_between_writes_reserve_memory_until_the_last_write_completes() {
+    for read in [
+        read_root(),
+        frame(OpCode::GetChildren, &path_watch("/", false)),
+    ] {
+        let mut s = TestServer::new();
+        s.server.set_client_memory_max(1 << 20);
+        let c = s.connect();
+        s.send(
+            &c,
+            &[
+                write_root(50_000),
+                [read, write_root(0)].concat().repeat(20),
+            ]
+            .concat(),
+        );
+        assert_eq!(s.submitted.len(), 1 + 5);
+        s.commit_all();
+        let used = [Account::Reserved, Account::QueuedReads].map(|it| s.server.budget().used(it));
+        assert_eq!(used, [0, 0]);
+    }
 }

@@ -3,12 +3,12 @@
 use super::harness::*;
 use super::*;
 use crate::pipeline::ReadInterest;
-use crate::pipeline::read::cost::BATCH_COST_MAX;
+use crate::pipeline::admission::budget::TURN_BYTES;
 use crate::record::data::Acl;
 use crate::record::keeper::KeeperOp;
 
 /// Number of children, ACL entries or operations that make a read costly.
-const MANY: usize = 1100;
+const MANY: usize = 5000;
 
 /// Returns a server in which `/top/many` has [`MANY`] children, and `/few` has 20 ephemeral ones.
 fn with_lists() -> (TestServer, Client) {
@@ -28,14 +28,16 @@ fn with_lists() -> (TestServer, Client) {
     (s, c)
 }
 
-fn estimate(s: &TestServer, c: &Client, code: i32, body: &[u8]) -> usize {
+fn measure(s: &TestServer, c: &Client, code: i32, body: &[u8]) -> usize {
     let tree = s.server.tree().read();
     let context = s.server.read_context(&tree, c.cnxn.id());
-    context.estimate_cost(c.cnxn.session(), code, body)
+    context
+        .measure(c.cnxn.session(), code, body, TURN_BYTES)
+        .bytes
 }
 
 #[test]
-fn reads_of_many_items_are_estimated_as_costly_and_yield() {
+fn reads_of_many_items_are_measured_as_costly_and_yield() {
     let (mut s, c) = with_lists();
     let acl: Vec<_> = (0..MANY as i32).map(Acl::world).collect();
     let set_acl = encode(|out| {
@@ -55,8 +57,8 @@ fn reads_of_many_items_are_estimated_as_costly_and_yield() {
         (OpCode::MultiRead, reads(MANY), true),
         (OpCode::MultiRead, reads(20), false),
     ] {
-        let cost = estimate(&s, &c, op.code(), &body);
-        assert_eq!(cost > BATCH_COST_MAX, is_costly, "{op:?}");
+        let cost = measure(&s, &c, op.code(), &body);
+        assert_eq!(cost > TURN_BYTES, is_costly, "{op:?}");
         let interest = s.send(&c, &frame(op, &body));
         assert_eq!(interest == ReadInterest::Large, is_costly, "{op:?}");
         s.send(&c, &[]);
@@ -65,25 +67,24 @@ fn reads_of_many_items_are_estimated_as_costly_and_yield() {
 }
 
 #[test]
-fn estimate_stops_counting_once_a_read_is_costly() {
-    let (mut s, c) = with_lists();
+fn measure_stops_counting_once_a_read_is_costly() {
+    let (s, c) = with_lists();
     let (few, many) = (path_watch("/few", false), path_watch("/top/many", false));
     let list_with_data = KeeperOp::FilteredListWithStatsAndData.code();
-    assert!(estimate(&s, &c, list_with_data, &few) < BATCH_COST_MAX);
-    let cost = estimate(&s, &c, list_with_data, &many);
-    assert!(cost > BATCH_COST_MAX && cost < 2 * BATCH_COST_MAX);
-    s.call(&c, OpCode::Create, &create("/top/many/n0000000000/a", 0, 0));
-    assert_eq!(
-        estimate(&s, &c, OpCode::GetAllChildrenNumber.code(), &many),
-        estimate(&s, &c, OpCode::GetChildren.code(), &many),
-    );
+    assert!(measure(&s, &c, list_with_data, &few) < TURN_BYTES);
+    let cost = measure(&s, &c, list_with_data, &many);
+    assert!(cost > TURN_BYTES && cost < 2 * TURN_BYTES);
 }
 
 #[test]
-fn reads_of_a_batch_share_one_allowance_except_small_ones() {
+fn reads_of_a_batch_share_one_allowance() {
     let mut s = TestServer::new();
     let c = s.connect();
-    s.call(&c, OpCode::Create, &create("/large", BATCH_COST_MAX / 4, 0));
+    s.call(
+        &c,
+        OpCode::Create,
+        &create("/large", TURN_BYTES / 4 - 10, 0),
+    );
     s.call(&c, OpCode::Create, &create("/small", 10, 0));
     let get = |path: &str| frame(OpCode::GetData, &path_watch(path, false));
     let batch = [get("/large").repeat(4), get("/small"), get("/large")];
@@ -92,23 +93,44 @@ fn reads_of_a_batch_share_one_allowance_except_small_ones() {
 }
 
 #[test]
-fn only_a_long_child_list_needs_output_memory_and_only_once() {
-    let (mut s, c) = with_lists();
-    for (path, is_long) in [("/few", false), ("/top/many", true)] {
-        let body = path_watch(path, false);
-        let allocates_much = |server: &ZkServer| {
-            let tree = server.tree().read();
-            let context = server.read_context(&tree, c.cnxn.id());
-            context.allocates_much(OpCode::GetChildren, &body)
-        };
-        assert_eq!(allocates_much(&s.server), is_long);
-        s.call(&c, OpCode::GetChildren, &body);
-        assert_eq!(s.server.outstanding_tracker.shared_bytes.get() > 0, is_long);
-        assert!(!allocates_much(&s.server));
+fn list_is_measured_in_bytes_and_a_large_one_needs_memory_only_once() {
+    for (count, name_len, is_shared) in [
+        (20, 20, false),
+        (20, 800, false),
+        (20, 900, true),
+        (300, 20, true),
+    ] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        s.call(&c, OpCode::Create, &create("/a", 0, 0));
+        let child = create(&format!("/a/{}", "n".repeat(name_len - 10)), 0, SEQUENTIAL);
+        s.call(
+            &c,
+            OpCode::Multi,
+            &multi(OpCode::Create.code(), &child, count),
+        );
+        let (list, body) = (OpCode::GetChildren, path_watch("/a", false));
+        let bytes = measure(&s, &c, list.code(), &body);
+        assert_eq!(s.call(&c, list, &body).len(), 4 + bytes);
+        let shared = if is_shared { bytes } else { 0 };
+        assert_eq!(s.server.budget().total(), shared);
+        assert_eq!(measure(&s, &c, list.code(), &body), bytes - shared);
     }
-    assert!(!s.server.is_output_memory_scarce());
-    s.server.set_client_memory_max(MANY);
-    assert!(s.server.is_output_memory_scarce());
+}
+
+#[test]
+fn multi_read_is_limited_by_its_memory_and_not_by_its_length() {
+    for (limit, is_served) in [(1 << 20, true), (500_000, false)] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        s.call(&c, OpCode::Create, &create("/a", 700_000, 0));
+        s.server.set_client_memory_max(limit);
+        let reads = multi(OpCode::GetData.code(), &path_watch("/a", false), 100);
+        s.send(&c, &frame(OpCode::MultiRead, &reads));
+        s.send(&c, &[]);
+        assert_eq!(c.cnxn.state().output.len() > 70_000_000, is_served);
+        assert_eq!(c.cnxn.is_aborted(), !is_served);
+    }
 }
 
 #[test]
@@ -173,21 +195,4 @@ fn long_body_of_another_read_is_not_decoded_as_set_watches() {
     s.send(&c, &write_root(0));
     s.call(&c, OpCode::Ping, &long_watch_list(3, 1));
     assert_eq!(s.server.watches().lock().path_count(c.cnxn.id()), 0);
-}
-
-#[test]
-fn read_is_costly_if_a_part_of_it_uses_exactly_the_allowance() {
-    let mut s = TestServer::new();
-    let c = s.connect();
-    let (top, child) = (path_watch("/a", false), create("/a/n", 0, SEQUENTIAL));
-    s.call(&c, OpCode::Create, &create("/a", 0, 0));
-    let list = KeeperOp::ListRecursive.code();
-    while estimate(&s, &c, list, &top) < BATCH_COST_MAX {
-        s.call(&c, OpCode::Create, &child);
-    }
-    s.call(&c, OpCode::Create, &create("/a/n0000000000/b", 0, 0));
-    assert!(estimate(&s, &c, list, &top) > BATCH_COST_MAX);
-    s.call(&c, OpCode::Create, &child);
-    let list_with_data = KeeperOp::FilteredListWithStatsAndData.code();
-    assert!(estimate(&s, &c, list_with_data, &top) > BATCH_COST_MAX);
 }

@@ -1,0 +1,337 @@
+//! The budget for all buffers of all client connections (`clientMemoryMaxBytes`).
+//!
+//! A buffer holds a [`Charge`] until it is freed. Requests may fill a quarter of the budget and
+//! responses half of it; beyond that they wait, each kind in its own queue. Watch events cannot
+//! wait, and use whatever is free. `server::memory` has the rule that disconnects.
+//!
+//! The first waiter of a queue always gets its memory:
+//! - A connection that waits for request memory holds none, and responses never wait for requests.
+//! - Memory that is taken ahead of need fills at most half of a share ([`ClientBudget::reserve_ahead`]),
+//!   and no waiter needs more than the other half to be free.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+
+use parking_lot::Mutex;
+
+use crate::pipeline::Waker;
+
+/// Bytes that each buffer of a connection may hold without a charge, so that small requests never
+/// wait and write to no shared counter.
+pub(crate) const ALLOWANCE_BYTES: usize = 16 << 10;
+/// Size in bytes below which a copy is cheaper than a reference, and a buffer is kept for reuse.
+pub(crate) const SMALL_BYTES: usize = 1 << 10;
+/// Bytes that a connection may receive, encode or send without waiting for a turn.
+pub(crate) const TURN_BYTES: usize = 64 << 10;
+
+/// Rounds the size of a buffer down to whole allowances.
+#[inline]
+pub(crate) fn charged_bytes(bytes: usize) -> usize {
+    bytes - bytes % ALLOWANCE_BYTES
+}
+
+/// What charged bytes are used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Account {
+    /// Requests that are being received or have no response yet.
+    Requests,
+    /// Encoded responses, and the values that they share.
+    Responses,
+    /// Responses that are yet to be encoded. They count toward the share of [`Self::Responses`].
+    Reserved,
+    Events,
+    /// Not memory, but the bytes that commits will have to encode for reads between two writes.
+    QueuedReads,
+}
+
+type Waiter = (usize, Arc<dyn Waker>);
+
+/// Connections that wait for one share of the budget.
+#[derive(Default)]
+struct WaitQueue {
+    /// The bytes that each waiter needs, by order of arrival. A waiter with 0 is woken as soon as it
+    /// is the first, because its value may have been encoded for another connection by then.
+    waiters: Mutex<BTreeMap<u64, Waiter>>,
+    has_waiters: AtomicBool,
+}
+
+/// Memory use of all client connections, and its limit. Its locks come last in the lock order.
+pub(crate) struct ClientBudget {
+    limit: AtomicUsize,
+    used: [AtomicUsize; 5],
+    request_queue: WaitQueue,
+    response_queue: WaitQueue,
+}
+
+/// Bytes that count toward an account until the charge is dropped.
+pub(crate) struct Charge {
+    budget: Arc<ClientBudget>,
+    account: Account,
+    bytes: usize,
+}
+
+/// Position in a queue for memory. Its owner must drop it while it cannot react to a wake-up.
+pub(crate) struct WaitTicket {
+    budget: Arc<ClientBudget>,
+    account: Account,
+    number: u64,
+}
+
+impl Default for ClientBudget {
+    /// Returns a budget of 1 GiB, for a server that no runtime configures.
+    fn default() -> Self {
+        Self {
+            limit: AtomicUsize::new(1 << 30),
+            used: Default::default(),
+            request_queue: WaitQueue::default(),
+            response_queue: WaitQueue::default(),
+        }
+    }
+}
+
+impl ClientBudget {
+    pub(crate) fn limit(&self) -> usize {
+        self.limit.load(SeqCst)
+    }
+
+    pub(crate) fn set_limit(&self, bytes: usize) {
+        if self.limit.swap(bytes, SeqCst) < bytes {
+            self.wake_first(Account::Requests);
+            self.wake_first(Account::Responses);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn used(&self, account: Account) -> usize {
+        self.used[account as usize].load(SeqCst)
+    }
+
+    /// Returns the bytes of all buffers.
+    #[inline]
+    pub(crate) fn total(&self) -> usize {
+        self.used(Account::Requests) + self.used(Account::Responses) + self.used(Account::Events)
+    }
+
+    #[inline]
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.total() > self.limit()
+    }
+
+    fn share(&self, account: Account) -> usize {
+        self.limit() / if account == Account::Requests { 4 } else { 2 }
+    }
+
+    /// Returns the part of the account's share that may be taken ahead of need.
+    pub(crate) fn spare_share(&self, account: Account) -> usize {
+        self.share(account) / 2
+    }
+
+    fn used_of_share(&self, account: Account) -> usize {
+        match account {
+            Account::Requests => self.used(account),
+            _ => self.used(Account::Responses) + self.used(Account::Reserved),
+        }
+    }
+
+    fn queue(&self, account: Account) -> &WaitQueue {
+        match account {
+            Account::Requests => &self.request_queue,
+            _ => &self.response_queue,
+        }
+    }
+
+    fn can_fit(&self, account: Account, bytes: usize) -> bool {
+        let needed = bytes.min(self.spare_share(account));
+        bytes == 0 || self.used_of_share(account) + needed <= self.share(account)
+    }
+
+    pub(crate) fn has_waiters(&self, account: Account) -> bool {
+        self.queue(account).has_waiters.load(SeqCst)
+    }
+
+    /// Returns true if a connection may exceed its allowance by up to [`TURN_BYTES`] at once.
+    pub(crate) fn has_capacity(&self, account: Account) -> bool {
+        !self.has_waiters(account) && self.can_fit(account, TURN_BYTES)
+    }
+
+    /// Charges `bytes` regardless of the limit.
+    pub(crate) fn charge(self: &Arc<Self>, account: Account, bytes: usize) -> Charge {
+        self.adjust(account, 0, bytes);
+        Charge {
+            budget: Arc::clone(self),
+            account,
+            bytes,
+        }
+    }
+
+    /// Reserves `bytes` in the order of arrival. Otherwise leaves a `ticket`, and calls `waker` when
+    /// the caller should try again with it.
+    pub(crate) fn reserve(
+        self: &Arc<Self>,
+        account: Account,
+        bytes: usize,
+        ticket: &mut Option<WaitTicket>,
+        waker: &Arc<dyn Waker>,
+    ) -> Option<Charge> {
+        let queue = self.queue(account);
+        let mut waiters = queue.waiters.lock();
+        let own = ticket.as_ref().map(|ticket| ticket.number);
+        let is_first = waiters.keys().next().copied() == own;
+        if is_first && self.can_fit(account, bytes) {
+            let charge = self.charge(account, bytes);
+            drop(waiters);
+            *ticket = None;
+            return Some(charge);
+        }
+        let ticket = ticket.get_or_insert_with(|| WaitTicket {
+            budget: Arc::clone(self),
+            account,
+            number: waiters.keys().next_back().map_or(0, |last| last + 1),
+        });
+        let bytes = if is_first { bytes } else { 0 };
+        waiters.insert(ticket.number, (bytes, Arc::clone(waker)));
+        queue.has_waiters.store(true, SeqCst);
+        drop(waiters);
+        // Another thread may have freed memory before it could see the flag.
+        self.wake_first(account);
+        None
+    }
+
+    /// Reserves `bytes` that the connection can do without, if no other connection can miss them.
+    pub(crate) fn reserve_ahead(
+        self: &Arc<Self>,
+        account: Account,
+        bytes: usize,
+    ) -> Option<Charge> {
+        let waiters = self.queue(account).waiters.lock();
+        let fits = self.used_of_share(account) + bytes <= self.spare_share(account);
+        (fits && waiters.is_empty()).then(|| self.charge(account, bytes))
+    }
+
+    /// Replaces `before` bytes of the account with `after` bytes.
+    #[inline]
+    pub(super) fn adjust(&self, account: Account, before: usize, after: usize) {
+        if after > before {
+            self.used[account as usize].fetch_add(after - before, SeqCst);
+        } else if after < before {
+            self.used[account as usize].fetch_sub(before - after, SeqCst);
+            self.wake_first(account);
+        }
+    }
+
+    fn wake_first(&self, account: Account) {
+        if self.has_waiters(account)
+            && let Some((bytes, waker)) = self.queue(account).waiters.lock().values().next()
+            && self.can_fit(account, *bytes)
+        {
+            waker.wake();
+        }
+    }
+}
+
+impl Charge {
+    /// Returns the bytes that are charged to `account`.
+    pub(crate) fn bytes_in(&self, account: Account) -> usize {
+        if self.account == account {
+            self.bytes
+        } else {
+            0
+        }
+    }
+
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.budget.adjust(self.account, before, bytes);
+    }
+
+    /// Takes over the bytes of another charge to the same account.
+    pub(crate) fn merge(&mut self, mut other: Self) {
+        debug_assert_eq!(self.account, other.account);
+        self.bytes += std::mem::take(&mut other.bytes);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl WaitTicket {
+    /// Returns true if the owner should call [`ClientBudget::reserve`] again.
+    pub(crate) fn is_due(&self) -> bool {
+        let waiters = self.budget.queue(self.account).waiters.lock();
+        waiters
+            .first_key_value()
+            .is_some_and(|(first, (bytes, _))| {
+                *first == self.number && self.budget.can_fit(self.account, *bytes)
+            })
+    }
+}
+
+impl Drop for WaitTicket {
+    fn drop(&mut self) {
+        let queue = self.budget.queue(self.account);
+        let mut waiters = queue.waiters.lock();
+        waiters.remove(&self.number);
+        queue.has_waiters.store(!waiters.is_empty(), SeqCst);
+        drop(waiters);
+        self.budget.wake_first(self.account);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::prng::Prng;
+
+    struct WakeFlag(AtomicBool);
+
+    impl Waker for WakeFlag {
+        fn wake(&self) {
+            self.0.store(true, SeqCst);
+        }
+    }
+
+    #[test]
+    fn waiters_of_any_size_are_woken_and_served_in_order_within_their_share() {
+        for seed in 0..200 {
+            let (mut prng, budget) = (Prng::new(seed), Arc::<ClientBudget>::default());
+            budget.set_limit(4000);
+            let mut accounts = [Account::Requests, Account::Reserved];
+            accounts.rotate_left(seed as usize % 2);
+            let [account, other] = accounts;
+            // None of these is ever released.
+            let _others = [other, Account::Events].map(|it| budget.charge(it, 4000));
+            let _ahead = Vec::from_iter(std::iter::from_fn(|| budget.reserve_ahead(account, 100)));
+            let mut waiting = Vec::from_iter((0..30).map(|_| {
+                let bytes = prng.between(1, 3000) as usize >> prng.below(5);
+                (bytes + 1, None, Arc::new(WakeFlag(true.into())))
+            }));
+            let mut held = Vec::new();
+            while !waiting.is_empty() {
+                let Some(at) = waiting.iter().position(|it| it.2.0.swap(false, SeqCst)) else {
+                    assert!(!held.is_empty(), "seed {seed}: deadlock");
+                    assert!(budget.reserve_ahead(account, 1).is_none());
+                    if prng.one_in(5) {
+                        waiting.remove(0);
+                    } else {
+                        held.swap_remove(prng.below(held.len() as u64) as usize);
+                    }
+                    continue;
+                };
+                let (bytes, ticket, flag) = &mut waiting[at];
+                let waker: Arc<dyn Waker> = flag.clone();
+                if let Some(charge) = budget.reserve(account, *bytes, ticket, &waker) {
+                    let excess = bytes.saturating_sub(budget.spare_share(account));
+                    assert!(budget.used(account) <= budget.share(account) + excess);
+                    assert_eq!(at, 0, "seed {seed}");
+                    waiting.remove(0);
+                    held.push(charge);
+                }
+            }
+            assert!(!budget.has_waiters(account));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Serves a read that was deferred because of its size.
+
+use std::sync::Arc;
+
+use super::{ConnectionState, PendingRequest};
+use crate::pipeline::admission::budget::{ALLOWANCE_BYTES, Account, Charge};
+use crate::pipeline::read::ReadContext;
+use crate::pipeline::stats::BatchStats;
+use crate::pipeline::{CloseReason, Waker};
+use crate::record::opcode::OpCode;
+use crate::time::Instant;
+
+impl ConnectionState {
+    /// Responds to the first queued request once its memory is reserved. Otherwise the connection
+    /// joins the queue for memory, which calls `waker`.
+    #[cold]
+    pub(in crate::pipeline) fn respond_in_turn(
+        &mut self,
+        read_ctx: &ReadContext<'_>,
+        waker: &Arc<dyn Waker>,
+        now: Instant,
+        stats: &mut BatchStats<'_>,
+    ) {
+        let budget = &read_ctx.cache.budget;
+        let bytes = self.next_response_bytes(read_ctx);
+        if bytes > budget.limit() {
+            return self.abort(CloseReason::Memory(bytes, budget.limit()));
+        }
+        let mut reservation = None;
+        if bytes > ALLOWANCE_BYTES {
+            let ticket = &mut self.flow.response_ticket;
+            reservation = budget.reserve(Account::Reserved, bytes, ticket, waker);
+            if reservation.is_none() {
+                return read_ctx.cache.release();
+            }
+        }
+        self.respond_to_next(&read_ctx.unlimited_in(read_ctx.tree), now, stats);
+        self.output.update_charges(budget);
+        drop(reservation);
+        if !self.output.is_empty() {
+            read_ctx.spent.set(Some(bytes.min(ALLOWANCE_BYTES)));
+        }
+    }
+
+    /// Responds to all ready requests, because the session's next write is about to be applied.
+    ///
+    /// Their memory was reserved when they were queued. If other clients have since made the znodes
+    /// outgrow the whole budget, the connection is aborted.
+    pub(in crate::pipeline) fn respond_before_write(
+        &mut self,
+        read_ctx: &ReadContext<'_>,
+        now: Instant,
+        stats: &mut BatchStats<'_>,
+    ) {
+        let (budget, read_ctx) = (&read_ctx.cache.budget, read_ctx.unlimited_in(read_ctx.tree));
+        while self.has_ready_response() {
+            let bytes = self.next_response_bytes(&read_ctx);
+            let backlog = self.output.len() + bytes;
+            if backlog > ALLOWANCE_BYTES && budget.used(Account::Responses) + bytes > budget.limit()
+            {
+                return self.abort(CloseReason::Memory(backlog, budget.limit()));
+            }
+            self.respond_to_next(&read_ctx, now, stats);
+            self.output.update_charges(budget);
+        }
+    }
+
+    /// Returns the bytes of new memory that the first queued request needs.
+    fn next_response_bytes(&self, read_ctx: &ReadContext<'_>) -> usize {
+        let measure = |code, body, max| read_ctx.measure(self.session.id, code, body, max).bytes;
+        let limit = read_ctx.cache.budget.limit();
+        match self.pending.front() {
+            // These take time, but a count or one step of setWatches has little output.
+            Some(PendingRequest::Read {
+                op: OpCode::GetAllChildrenNumber | OpCode::SetWatches | OpCode::SetWatches2,
+                ..
+            }) => 0,
+            Some(PendingRequest::Read { op, body, .. }) => measure(op.code(), body, limit),
+            // A larger response is replaced by an error.
+            Some(PendingRequest::KeeperRead(read)) => {
+                let max = read.response_bytes_max.min(limit);
+                measure(read.code, &read.body, max).min(max)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Keeps a `charge` of the read that is queued next, while a commit may have to encode it.
+    pub(in crate::pipeline) fn hold_for_queued_read(&mut self, charge: Charge) {
+        let serial = self.pending.next_serial;
+        self.pending.reservations.push_back((serial, charge));
+    }
+
+    /// Returns an upper bound on the size in bytes of each of the connection's writes in flight.
+    pub(in crate::pipeline) fn largest_write_bytes(&self) -> usize {
+        self.pending.largest_write_bytes
+    }
+}

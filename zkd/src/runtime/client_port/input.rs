@@ -1,0 +1,103 @@
+//! Input buffer of a client connection, which grows only into memory that is reserved.
+//!
+//! The buffer may hold whole frames that are reserved, and one allowance after them. A connection
+//! that has started on a large frame can therefore always finish it.
+
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use bytes::{BufMut, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+
+use super::super::net::Stream;
+use crate::pipeline::admission::budget::{ALLOWANCE_BYTES, SMALL_BYTES, WaitTicket};
+use crate::pipeline::{ServerCnxn, ZkServer};
+
+/// Received bytes that have not been processed.
+#[derive(Default)]
+pub(super) struct InputBuffer {
+    pub(super) bytes: BytesMut,
+    /// Offset up to which the frames are complete, and have touched the session.
+    pub(super) scanned: usize,
+    /// Offset at which the reserved frames end.
+    reserved_end: usize,
+    /// Bytes that are charged to the budget, including frames that have been processed.
+    charged: usize,
+    /// The greatest length since the buffer was allocated. Any remainder keeps that much memory.
+    peak: usize,
+    pub(super) ticket: Option<WaitTicket>,
+}
+
+impl InputBuffer {
+    /// Returns the number of bytes that may be read.
+    pub(super) fn capacity(&self) -> usize {
+        (self.reserved_end + ALLOWANCE_BYTES).saturating_sub(self.bytes.len())
+    }
+
+    /// Returns true if the client has yet to send bytes for which memory is reserved.
+    pub(super) fn is_reservation_unfilled(&self) -> bool {
+        self.bytes.len() < self.reserved_end
+    }
+
+    /// Reserves the first frame, which is incomplete, or joins the queue for memory.
+    pub(super) fn reserve_first_frame(&mut self, cnxn: &ServerCnxn, server: &ZkServer) {
+        let end = server.announced_frame_bytes(&self.bytes);
+        if cnxn.reserve_input(end - self.reserved_end, &mut self.ticket) {
+            self.grow_to(end);
+        }
+    }
+
+    /// Reserves all frames that have started to arrive, if the budget has memory to spare.
+    pub(super) fn reserve_ahead(&mut self, cnxn: &ServerCnxn, server: &ZkServer) {
+        let end = self.scanned + server.announced_frame_bytes(&self.bytes[self.scanned..]);
+        if end > self.reserved_end && cnxn.reserve_input_ahead(end - self.reserved_end) {
+            self.grow_to(end);
+        }
+    }
+
+    fn grow_to(&mut self, end: usize) {
+        self.charged += end - self.reserved_end;
+        self.reserved_end = end;
+        self.bytes.reserve(self.capacity());
+    }
+
+    /// Records that `count` bytes were removed from the front, and frees a mostly empty buffer.
+    pub(super) fn on_processed(&mut self, count: usize, cnxn: &ServerCnxn, server: &ZkServer) {
+        self.scanned = self.scanned.saturating_sub(count);
+        self.reserved_end = self.reserved_end.saturating_sub(count);
+        let is_mostly_empty = match self.charged {
+            0 => self.peak > SMALL_BYTES && self.bytes.len() <= self.peak / 2,
+            charged => self.reserved_end <= charged / 2,
+        };
+        if is_mostly_empty {
+            self.bytes = BytesMut::from(&self.bytes[..]);
+            self.peak = self.bytes.len();
+            if std::mem::replace(&mut self.charged, self.reserved_end) > 0 {
+                cnxn.set_buffered_bytes(server, self.charged);
+            }
+        }
+    }
+
+    /// Reads up to [`Self::capacity`] bytes, which must not be 0.
+    pub(super) fn poll_read(
+        &mut self,
+        stream: &mut Stream,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        let (before, max) = (self.bytes.len(), self.capacity());
+        if self.is_reservation_unfilled() {
+            self.bytes.reserve(max);
+            ready!(pin!(stream.read_buf(&mut (&mut self.bytes).limit(max))).poll(cx))?;
+        } else {
+            // The copy lets a small request reuse a small buffer, without any allocation.
+            let mut stack = [MaybeUninit::uninit(); ALLOWANCE_BYTES];
+            let mut received = ReadBuf::uninit(&mut stack[..max]);
+            ready!(Pin::new(stream).poll_read(cx, &mut received))?;
+            self.bytes.extend_from_slice(received.filled());
+        }
+        self.peak = self.peak.max(self.bytes.len());
+        Poll::Ready(Ok(self.bytes.len() - before))
+    }
+}
