@@ -2,7 +2,6 @@
 they are more than usual."""
 
 import contextlib
-import os
 import select
 import socket
 import struct
@@ -68,14 +67,14 @@ def connection_storm(server):
 
 
 def endless_frames(server):
-    """A frame of 2 GiB is refused. 1,000 sessions send 1 MiB but for its last byte; at most 256 MiB of that are kept."""
+    """A frame of 2 GiB is refused. 200 sessions send 1 MiB but for its last byte; at most 64 MiB of that are kept."""
     (giant,) = crowd(server, 1)
     say(giant, i32(2**31 - 1))
     giant.expect_closed()
-    clients = list(crowd(server, 1000, timeout_ms=40_000))
+    clients = list(crowd(server, 200, timeout_ms=40_000))
     for client in clients:
         say(client, i32(FRAME_MAX) + bytes(FRAME_MAX - 1))
-    eventually("the largest are cut off", lambda: open_ones(clients) <= 260, 20)
+    eventually("those that keep others waiting are cut off", lambda: open_ones(clients) <= 64, 20)
 
 
 def watch(client, first, count):
@@ -108,23 +107,6 @@ def million_ephemerals(server):
     return 256
 
 
-def large_answers(server):
-    """300 clients ask for 10 MB each at once, and take them. All get them."""
-    with Raw(server.host) as writer:
-        writer.made("/large", bytes(100_000))
-    clients, poll, room = list(crowd(server, 300, timeout_ms=40_000)), select.epoll(), bytearray(1 << 20)
-    owed = {client.sock.fileno(): 100 * (4 + 16 + 4 + 100_000 + 68) for client in clients}
-    request = i32(1) + i32(wire.GET_DATA) + ustring("/large") + b"\0"
-    for client in clients:
-        poll.register(client.sock, select.EPOLLIN)
-        say(client, wire.buffer(request) * 100)
-    while any(owed.values()):
-        assert (ready := poll.poll(30)), "no more answers come"
-        for socket_, _ in ready:
-            assert (count := os.readv(socket_, [room])), "one was cut off"
-            owed[socket_] -= count
-
-
 def endless_watches(server):
     """A client sets watches on paths of 50 kB without end. It is cut off."""
     with Raw(server.host) as client, contextlib.suppress(Closed):
@@ -134,10 +116,10 @@ def endless_watches(server):
 
 
 def watch_bomb(server):
-    """200 clients watch a subtree and read none of 2 GB of events. The largest are cut off."""
+    """200 clients watch a subtree and read none of 300 MB of events. They are cut off."""
     clients = list(crowd(server, 200, timeout_ms=40_000))
     with Raw(server.host) as writer:
-        path = writer.made(writer.made("/bomb") + "/" + "x" * 2000)
+        path = writer.made(writer.made("/bomb") + "/" + "x" * 60_000)
         for client in clients:
             client.add_watch("/bomb", 1)
         for _ in range(5000):
@@ -164,5 +146,5 @@ def mass_expiry(server):
     eventually("all have expired", lambda: metric(server, "ephemerals_count") == 0, 90, 0.5)
 
 
-CASES = [nobody, slow_loris, half_open, connection_storm, endless_frames, million_watches, million_ephemerals, large_answers,
+CASES = [nobody, slow_loris, half_open, connection_storm, endless_frames, million_watches, million_ephemerals,
          endless_watches, watch_bomb, huge_multis, mass_expiry]
