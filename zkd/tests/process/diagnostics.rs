@@ -243,11 +243,13 @@ fn logs_a_slow_read_that_was_not_queued() {
     node.start();
     let mut client = node.connect();
     client.create("/large", &vec![0; 1_000_000]);
-    for _ in 0..100 {
+    for _ in 0..1000 {
         if node.log().contains("operation=getData") {
             break;
         }
-        assert!((0..100).all(|_| client.get("/large").is_some()));
+        // Only the first read of each version has to encode it.
+        client.set("/large", &vec![0; 1_000_000]);
+        assert!(client.get("/large").is_some());
         // The event loop writes the log, and reads do not wake it.
         client.set("/", b"");
     }
