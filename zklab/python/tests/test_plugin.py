@@ -1,5 +1,6 @@
 """Tests of the plugin. They need zklab and kazoo; scripts/examples runs them."""
 
+import builtins
 import threading
 
 import pytest
@@ -280,6 +281,22 @@ def test_only_explicit_causes_count_but_any_failed_check_does():
     assert errors.failed_check(error) is None
     loss.__context__ = check = AssertionError()
     assert errors.failed_check(error) is check
+
+
+def test_finally_is_clean_up_but_a_handler_is_not():
+    with pytest.raises(KeyError) as clean_up:
+        try:
+            raise ConnectionLoss
+        finally:
+            {}.pop("znode")
+    with pytest.raises(KeyError) as retry:
+        try:
+            raise ConnectionLoss
+        except ConnectionLoss:
+            {}.pop("znode")
+    group = builtins.ExceptionGroup("teardown", [KeyError(), ConnectionLoss()])
+    for error, expected in (clean_up.value, True), (group, True), (retry.value, False):
+        assert errors.is_clean_up_after(error, errors.CONNECTION_ERRORS) == expected
 
 
 def test_time_limit_also_interrupts_the_clean_up(request, monkeypatch):

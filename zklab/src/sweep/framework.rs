@@ -20,7 +20,7 @@
 //! Users may have copied an earlier plugin, which sends `output LINE…` instead of `result`, after
 //! an optional `teardown-failed`. Those lines are classified like the output of a command.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
@@ -313,6 +313,14 @@ fn summarize(tally: &CaseResults) -> String {
         {
             summary += &format!(", {count} {verb}");
         }
+    }
+    let failed = tally
+        .confirmed
+        .iter()
+        .filter_map(|case| case.injections.first());
+    let faults = BTreeSet::from_iter(failed.map(|one| one.fault.name()));
+    if !faults.is_empty() {
+        summary += &format!("; fails under {}", Vec::from_iter(faults).join(", "));
     }
     summary.extend(
         tally

@@ -103,3 +103,9 @@ fn each_failed_phase_fails_the_test() {
         assert_eq!(lab.dir.path().join("ran").exists(), has_run);
     }
 }
+
+#[test]
+fn signal_ends_the_wait_for_the_service() {
+    let options = ["--nodes=1", "--ready=kill $PPID; sleep 1000"];
+    test_script(&LabFixture::new(), 130, &options, "true");
+}

@@ -5,6 +5,8 @@ Types are compared by their qualified names, so that no client library has to be
 
 from __future__ import annotations
 
+import ast
+import linecache
 import traceback
 import unittest
 from collections.abc import Collection
@@ -65,6 +67,28 @@ def is_caused_by(error: BaseException, types: Collection[str]) -> bool:
         if one.__cause__ is not None and one.__cause__ not in chain:
             chain.append(one.__cause__)
     return False
+
+
+def is_clean_up_after(error: BaseException, types: Collection[str]) -> bool:
+    """Returns whether an error is from clean-up that followed an error of one of these types."""
+    # pytest groups the errors of several fixtures.
+    if members := _members(error):
+        return any(is_caused_by(member, types) for member in members)
+    earlier = error.__context__
+    return earlier is not None and is_caused_by(earlier, types) and _is_from_finally(error, earlier)
+
+
+def _is_from_finally(error: BaseException, earlier: BaseException) -> bool:
+    """Returns whether a `finally` block raised `error`, as opposed to a handler of `earlier`."""
+    if (caught := earlier.__traceback__) is None:
+        return False
+    line = dict(traceback.walk_tb(error.__traceback__)).get(caught.tb_frame, 0)
+    try:
+        module = ast.parse("".join(linecache.getlines(caught.tb_frame.f_code.co_filename)))
+    except (SyntaxError, SystemError):
+        return False
+    blocks = (node for node in ast.walk(module) if isinstance(node, ast.Try) and node.finalbody)
+    return any(one.lineno <= caught.tb_lineno < one.finalbody[0].lineno <= line <= (one.end_lineno or 0) for one in blocks)
 
 
 def _members(error: BaseException) -> tuple[BaseException, ...]:

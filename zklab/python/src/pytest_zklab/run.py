@@ -21,6 +21,7 @@ from .errors import (
     CONNECTION_ERRORS,
     failed_check,
     is_caused_by,
+    is_clean_up_after,
     is_skip,
     type_name,
 )
@@ -119,7 +120,8 @@ class Run:
     def on_error(self, error: BaseException) -> None:
         """Records an error of the body or the teardown."""
         # Clean-up cannot expect the znodes of a body that did not finish.
-        allowed = self._connection_errors | (CLIENT_ERRORS if self.status == "gave-up" else set())
+        has_given_up = self.status == "gave-up" or is_clean_up_after(error, self._connection_errors)
+        allowed = self._connection_errors | (CLIENT_ERRORS if has_given_up else set())
         if (check := failed_check(error)) is not None:
             self._record("failed", check)
         else:

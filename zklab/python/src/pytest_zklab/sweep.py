@@ -120,6 +120,7 @@ class SweepPlugin:
 
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, object, object]:
+        __tracebackhide__ = True
         with item.stash[RUN].fixture_limit() if RUN in item.stash else contextlib.nullcontext():
             return (yield)
 

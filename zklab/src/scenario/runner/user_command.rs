@@ -111,7 +111,16 @@ pub(crate) async fn run_with_faults(
     info: &LabInfo,
     run_dir: &RunDir,
 ) -> Result<CommandOutcome, LabError> {
-    if let Err(result) = options.service.await_ready(executor, "readiness").await {
+    let mut signals = Signals::listen()?;
+    let unready = tokio::select! {
+        ready = options.service.await_ready(executor, "readiness") => ready.err(),
+        _ = signals.next() => {
+            executor.programs.kill_leftovers();
+            return Err(LabError::new(Exit::Interrupted, "interrupted before the command started"));
+        }
+    };
+    if let Some(result) = unready {
+        signals.exit_at_next();
         return Ok(CommandOutcome {
             result,
             is_interrupted: false,
@@ -140,7 +149,7 @@ pub(crate) async fn run_with_faults(
         ),
     };
     let outcome = command
-        .run(process, executor, options.is_single_round)
+        .run(process, executor, signals, options.is_single_round)
         .await;
     executor.request_stop();
     let _ = faults.await;
@@ -172,10 +181,10 @@ impl UserCommand {
         &self,
         mut process: Command,
         executor: &Executor,
+        mut signals: Signals,
         is_endless: bool,
     ) -> Result<CommandOutcome, LabError> {
         let programs = &executor.programs;
-        let mut signals = Signals::listen()?;
         // With a terminal, the command stays in the foreground process group, because only that
         // group receives keyboard signals and may read input.
         let has_terminal = io::stdin().is_terminal() && !is_endless;
@@ -225,11 +234,7 @@ impl UserCommand {
             (None, false, Some(within)) => format!("timed out after {within:?}"),
             _ => "interrupted".to_owned(),
         };
-        // From now on, a signal exits this process immediately.
-        tokio::spawn(async move {
-            signals.next().await;
-            std::process::exit(Exit::Interrupted.code().into());
-        });
+        signals.exit_at_next();
         Ok(CommandOutcome {
             result: ProgramResult {
                 step: String::new(),
@@ -384,6 +389,14 @@ impl Signals {
                 .then(|| listen(SignalKind::hangup()))
                 .transpose()?,
         })
+    }
+
+    /// Makes the next signal exit this process immediately.
+    fn exit_at_next(mut self) {
+        tokio::spawn(async move {
+            self.next().await;
+            std::process::exit(Exit::Interrupted.code().into());
+        });
     }
 
     pub(crate) async fn next(&mut self) -> Signal {
