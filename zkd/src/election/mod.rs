@@ -210,6 +210,8 @@ struct VoterState {
     last: Option<LastNotification>,
     /// What the voter's last opening vote showed about itself.
     fitness: Option<VoteKind>,
+    /// True if the voter stood back for another reason than its disk.
+    has_fast_disk: bool,
 }
 
 /// Leader election state machine of one server. It persists across rounds and roles.
@@ -244,6 +246,8 @@ pub struct Election {
     restrictions: Restrictions,
     /// See [`Self::stand_back`].
     next_stand_back_ms: Option<u64>,
+    /// True if this server's disk was keeping up when the election started.
+    pub(crate) has_fast_disk: bool,
     /// The voters of the pending configuration. They receive this server's votes too.
     next_voters: BTreeSet<ServerId>,
     /// The time of the last step.
@@ -283,6 +287,7 @@ impl Election {
             interval_ms: 0,
             restrictions: Restrictions::default(),
             next_stand_back_ms: None,
+            has_fast_disk: false,
             next_voters: BTreeSet::new(),
             now: Instant::default(),
             looking_since: Instant::default(),
@@ -701,6 +706,10 @@ impl Election {
     }
 
     fn notification(&self, vote: Vote) -> Notification {
-        Notification::new(self.state, vote, self.advertised_config())
+        let mut notification = Notification::new(self.state, vote, self.advertised_config());
+        if vote.is_standing_back() && self.has_fast_disk {
+            notification.version |= stand_back::FAST_DISK_BIT;
+        }
+        notification
     }
 }

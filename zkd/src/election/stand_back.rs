@@ -11,6 +11,9 @@ use super::{Election, ElectionTimer, LastNotification, Notification, Reachabilit
 use crate::event::ServerState;
 use crate::ids::ServerId;
 
+/// Bit of [`Notification::version`]: the sender stands back, but not because of its disk.
+pub(super) const FAST_DISK_BIT: i32 = 1 << 17;
+
 impl Election {
     /// Makes this server stand back for the first `duration_ms` of the next election.
     pub(crate) fn stand_back(&mut self, duration_ms: u64) {
@@ -29,14 +32,23 @@ impl Election {
 
     /// Returns true if the other voters, as far as is known, can elect a leader without this server.
     pub(crate) fn can_be_replaced(&self) -> bool {
+        self.has_quorum_of_others(|it| it.fitness != Some(VoteKind::StandingBack))
+    }
+
+    /// Returns true if the other voters whose disks are not known to be slow form a quorum.
+    pub(crate) fn has_quorum_of_faster_disks(&self) -> bool {
+        self.has_quorum_of_others(|it| {
+            it.fitness != Some(VoteKind::StandingBack) || it.has_fast_disk
+        })
+    }
+
+    fn has_quorum_of_others(&self, is_fit: fn(&super::VoterState) -> bool) -> bool {
         self.config.verifier.is_quorum(|sid| {
             let peer = self.peers.get(&sid).filter(|_| !self.is_avoided(sid));
             peer.is_some_and(|it| {
                 it.reach != Reachability::Unreachable
-                    && !matches!(
-                        it.fitness,
-                        Some(VoteKind::Abstaining | VoteKind::StandingBack)
-                    )
+                    && it.fitness != Some(VoteKind::Abstaining)
+                    && is_fit(it)
             })
         })
     }
@@ -58,6 +70,7 @@ impl Election {
             && (vote.leader == from || !vote.has_candidate_with_data())
         {
             peer.fitness = Some(vote.kind());
+            peer.has_fast_disk = notification.version & FAST_DISK_BIT != 0;
         }
     }
 

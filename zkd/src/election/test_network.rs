@@ -454,7 +454,7 @@ impl TestNetwork {
                     return true;
                 }
                 let is_spare =
-                    |sid| with_me.contains(&sid) || server.election.is_still_looking(sid);
+                    |sid| with_me.contains(&sid) || server.election.is_waiting_elsewhere(sid);
                 let is_slow = self.now - server.decided_at >= super::timing::ATTEMPT_LIMIT_MS / 2;
                 let hopeless = server.election.cannot_gather_quorum(&learners)
                     || is_slow && self.verifier.is_quorum(is_spare)

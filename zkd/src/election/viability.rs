@@ -119,15 +119,16 @@ impl Election {
     }
 
     /// Returns true if the voter has sent a LOOKING notification since the decision, for another
-    /// candidate or round.
-    pub(crate) fn is_still_looking(&self, sid: ServerId) -> bool {
+    /// candidate or round, or is itself a leader that this server could join.
+    pub(crate) fn is_waiting_elsewhere(&self, sid: ServerId) -> bool {
         self.last_of(sid).is_some_and(|last| {
             let vote = last.notification.vote;
-            last.is_looking()
-                && last.arrived_after_decision
-                && !vote.is_abstention()
-                && (vote.leader, vote.election_epoch)
-                    != (self.winning_vote.leader, self.winning_vote.election_epoch)
+            last.notification.state == ServerState::Leading
+                || last.is_looking()
+                    && last.arrived_after_decision
+                    && !vote.is_abstention()
+                    && (vote.leader, vote.election_epoch)
+                        != (self.winning_vote.leader, self.winning_vote.election_epoch)
         })
     }
 

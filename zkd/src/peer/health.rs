@@ -25,7 +25,7 @@ pub(super) struct Health {
     batches: VecDeque<(BatchId, Instant)>,
     /// How long the disk has spent on the oldest batch, in ms. It is counted in intervals, so that
     /// a pause of the process does not count.
-    disk_wait_ms: u64,
+    pub(super) disk_wait_ms: u64,
     /// How long the fastest follower took to log a batch, in ms, when that was last seen.
     follower_wait_ms: u64,
     probe_at: Instant,
@@ -89,6 +89,9 @@ impl PeerCore {
     /// A server that has restored a database first tries to win, or the others would discard it.
     /// What the last leader found out about this server's ports counts only for the first attempt.
     pub(super) fn stand_back_if_unfit(&mut self) {
+        if let Some(election) = &mut self.election {
+            election.has_fast_disk = self.health.disk_wait_ms < DISK_SLOW_MS;
+        }
         let is_unfit = self.health.disk_wait_ms >= DISK_SLOW_MS
             || self.health.failed_attempts == 0 && self.has_problem(Problem::Unreachable);
         let duration_ms = self.attempt_limit_ms();
@@ -170,14 +173,14 @@ impl PeerCore {
         }
         // Half of the limit leaves time for the next attempt, in which this server may run again.
         if elapsed_ms >= limit_ms / 2
-            && leader.has_spare_quorum(|sid| election.is_still_looking(sid))
+            && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid))
         {
             self.health.failed_attempts += u32::from(elapsed_ms < FAILED_ATTEMPT_MS);
-            return Some("no quorum has accepted the epoch in time, and other voters are waiting");
+            return Some("no quorum has joined in time, and other voters are waiting");
         }
         let is_too_slow = self.health.disk_wait_ms >= limit_ms && leader.waits_only_for_own_disk();
         let is_replaceable =
-            !is_restoring && election.may_stand_back() && election.can_be_replaced();
+            !is_restoring && election.may_stand_back() && election.has_quorum_of_faster_disks();
         (is_too_slow && is_replaceable)
             .then_some("this server's disk is too slow to establish the epoch")
     }

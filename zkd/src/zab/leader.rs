@@ -571,7 +571,7 @@ impl Leader {
         self.out.close.extend(heartbeat_links);
     }
 
-    /// Returns true if discovery waits for a voter, although this server has a quorum without it: the
+    /// Returns true if this server waits for a voter, although it has a quorum without it: the
     /// voters that have responded, and the unconnected ones that `is_waiting` selects.
     ///
     /// A voter that has responded does not count in this epoch if it is ahead of this server or had
@@ -579,13 +579,15 @@ impl Leader {
     pub(crate) fn has_spare_quorum(&self, is_waiting: impl Fn(ServerId) -> bool) -> bool {
         let is_spare = |sid| sid == self.config.my_id || !self.is_present(sid) && is_waiting(sid);
         match self.phase {
-            LeaderPhase::AwaitingInfo => self
-                .rule
-                .is_quorum(|sid| self.is_present(sid) || is_spare(sid)),
             LeaderPhase::AwaitingAckEpoch if self.is_epoch_stored => self
                 .rule
                 .is_quorum(|sid| self.discovery.has_responded(sid) || is_spare(sid)),
-            _ => false,
+            _ => {
+                !self.rule.is_quorum(|sid| self.is_present(sid))
+                    && self
+                        .rule
+                        .is_quorum(|sid| self.is_present(sid) || is_spare(sid))
+            }
         }
     }
 

@@ -50,6 +50,9 @@ fn a_paused_leader_is_replaced_and_its_client_writes_once_on_the_same_connection
             let leader = ensemble.leader();
             let address = ensemble.nodes[leader].address.client();
             let mut client = Client::connect_with(&address, 40_000).ok()?;
+            for offset in [1, 2] {
+                ensemble.nodes[(leader + offset) % 3].await_log("leaderTimeoutMs applies");
+            }
             ensemble.nodes[leader].signal(Signal::SIGSTOP);
             client
                 .send(OpCode::Create, &create_body("/once", b"", 0))

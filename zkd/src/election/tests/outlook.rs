@@ -51,10 +51,17 @@ fn leader_keeps_waiting_while_no_voter_looks_elsewhere() {
         let _ = receive(&mut election, DECIDED + 600, 1, state, peer_vote);
         assert!(
             !election.cannot_gather_quorum(&BTreeSet::new())
-                && !election.is_still_looking(ServerId(1)),
+                && !election.is_waiting_elsewhere(ServerId(1)),
             "{state:?}"
         );
     }
+}
+
+#[test]
+fn a_second_leader_waits_for_another_election() {
+    let mut election = elected(3);
+    let _ = receive(&mut election, DECIDED, 1, Leading, vote(1, 0, 0));
+    assert!(election.is_waiting_elsewhere(ServerId(1)));
 }
 
 #[test]

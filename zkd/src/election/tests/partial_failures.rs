@@ -228,9 +228,9 @@ fn a_later_round_shows_that_a_voter_has_left_the_elected_leader() {
         let _ = receive(&mut election, T0, from, Looking, vote(3, 1, 0));
     }
     assert_eq!(election.state(), Leading);
-    assert!(!election.is_still_looking(ServerId(1)));
+    assert!(!election.is_waiting_elsewhere(ServerId(1)));
     let _ = receive(&mut election, T0, 1, Looking, vote(1, 2, 0));
-    assert!(election.is_still_looking(ServerId(1)));
+    assert!(election.is_waiting_elsewhere(ServerId(1)));
 }
 
 #[test]

@@ -113,6 +113,9 @@ impl LearnerRole {
                     u64::from(core.server.options().modes.leader_timeout_ms)
                         + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
                 heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
+                if echo.grace.ms() > 0 && heartbeat.echo.is_none_or(|last| last.grace.ms() == 0) {
+                    tracing::info!("all voters exchange heartbeats, so leaderTimeoutMs applies");
+                }
                 if heartbeat.echo.replace(echo).is_none() {
                     // Responses are matched by order, so all renewals move to this link together.
                     let packets = self.renewals.iter().map(|it| wire::lease(&it.entries));

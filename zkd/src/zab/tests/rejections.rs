@@ -36,6 +36,16 @@ fn leader_rejects_an_invalid_first_packet() {
 }
 
 #[test]
+fn a_waiting_voter_replaces_a_synchronizing_one_only_after_that_one_has_left() {
+    let mut leader = leader(3);
+    let _ = connect(&mut leader, 2, info(2, 1));
+    let _ = send_to_leader(&mut leader, 2, wire::ack_epoch(z(1, 1), Epoch(1)));
+    assert!(!leader.is_in_discovery() && !leader.has_spare_quorum(|_| true));
+    leader.step(Instant(TICK_MS), LeaderInput::Closed(LinkId(2)));
+    assert!(leader.has_spare_quorum(|_| true) && !leader.has_spare_quorum(|_| false));
+}
+
+#[test]
 fn voters_that_are_ahead_are_a_spare_quorum() {
     let mut leader = leader(5);
     for (link, sid) in [(7, 2), (8, 3), (9, 4)] {

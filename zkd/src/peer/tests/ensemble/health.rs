@@ -142,6 +142,21 @@ fn an_elected_leader_with_a_stalled_disk_resigns_only_if_an_election_may_do_bett
 }
 
 #[test]
+fn a_voter_that_stood_back_replaces_a_stalled_leader_unless_its_own_disk_was_the_reason() {
+    for (disk_wait_ms, step_down_s) in [(900, Some(1)), (1000, None)] {
+        let mut zk = Ensemble::new();
+        zk.host(3).stalls_after = Some(0);
+        let health = &mut zk.peer(2).core.health;
+        (health.has_failed_to_lead, health.disk_wait_ms) = (true, disk_wait_ms);
+        zk.peer(2).restart_election("test");
+        zk.inputs.rotate_left(1);
+        zk.run(3000);
+        assert!(zk.host(2).has_stood_back);
+        assert_eq!(zk.step_down_s(), step_down_s);
+    }
+}
+
+#[test]
 fn a_slow_discovery_ends_early_only_if_another_voter_is_waiting() {
     for is_connected in [true, false] {
         for (round, is_waiting) in [(0, true), (1, false), (2, true)] {
