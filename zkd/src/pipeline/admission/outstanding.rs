@@ -171,7 +171,7 @@ impl OutstandingTracker {
             return false;
         }
         let window = self.window.size(limit, bytes, now);
-        let is_over_limit = self.outstanding() + (pending - reported.pending) > window;
+        let is_over_limit = self.outstanding_with_own_usage(usage, reported) > window;
         let others_wait = self.blocked.load(Ordering::Relaxed) > usize::from(reported.is_blocked);
         let busy = self.busy.load(Ordering::Relaxed) + 1 - reported.busy_count();
         if usage.request_bytes + bytes > ALLOWANCE_BYTES {
@@ -230,6 +230,13 @@ mod tests {
                 "{own} {others} {bytes}"
             );
         }
+    }
+
+    #[test]
+    fn requests_completed_since_the_last_report_do_not_count() {
+        let reported = usage_of(200, 0);
+        let load = tracker_with(&[reported]);
+        assert!(!load.must_wait(usage_of(100, 0), 10, reported, 100, Instant(0)));
     }
 
     #[test]
