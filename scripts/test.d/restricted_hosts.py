@@ -105,7 +105,7 @@ def run_commands(home: Path, has_small_shm: bool) -> None:
     up = json.loads(run(f"zklab up --nodes 5 --json --owner {os.getpid()}", home, lab))
     if up["net"] != "proxy" or (has_small_shm and up["data"] != "disk"):
         sys.exit("the lab does not suit the restricted host")
-    for command in [*readme_commands(home), "zklab down"]:
+    for command in [*readme_commands(home), "zklab clock n1 --jump 1h", "zklab down"]:
         uses_run_directory = command.split()[1] in ("run", "report")
         run(command, home, None if uses_run_directory else lab)
     run("zklab chaos --for 2s --seed 1", home, None)

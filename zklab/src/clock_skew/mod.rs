@@ -11,6 +11,7 @@
 //! would wake sleeping threads by the real one anyway.
 
 mod patch;
+mod process_code;
 mod stub;
 mod timed_waits;
 mod vdso;

@@ -1,16 +1,15 @@
 //! Patches the vDSO of a stopped process.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::Skew;
 use super::stub::{JUMP_BYTES, build_stub, encode_jump};
 use super::vdso::{Vdso, vdso_range};
+use super::{Skew, process_code};
 use crate::error::{ErrorContext, Exit, LabError};
 
 /// Maximum time for a process to stop. A thread that waits for disk I/O stops only after the I/O
@@ -25,11 +24,6 @@ pub(super) fn patch(pid: u32, vdso: &Vdso, skew: Option<Skew>) -> Result<(), Lab
     let context = || format!("cannot set the clock of process {pid}");
     let begin = wait_for_vdso(pid)?
         .ok_or_else(|| LabError::environment(format!("{}: the process has no vDSO", context())))?;
-    let memory = File::options()
-        .read(true)
-        .write(true)
-        .open(format!("/proc/{pid}/mem"))
-        .doing(context)?;
     let stopped = StopGuard::stop(pid)?;
     let deadline = Instant::now() + STOP_TIMEOUT;
     while let Some(reason) = stopped.patch_blocker(vdso, begin)? {
@@ -41,20 +35,9 @@ pub(super) fn patch(pid: u32, vdso: &Vdso, skew: Option<Skew>) -> Result<(), Lab
         }
         stopped.run_briefly()?;
     }
+    let thread = stopped.last_stopped_thread();
     let write = |at: usize, bytes: &[u8]| {
-        let at = (begin + at) as u64;
-        let mut read = vec![0; bytes.len()];
-        memory
-            .write_all_at(bytes, at)
-            .and_then(|()| memory.read_exact_at(&mut read, at))
-            .doing(context)?;
-        if read == bytes {
-            return Ok(());
-        }
-        Err(LabError::environment(format!(
-            "{}: the patch could not be verified",
-            context()
-        )))
+        process_code::write(thread, begin + at, bytes, deadline).doing(context)
     };
     match skew {
         Some(skew) => {
@@ -150,6 +133,18 @@ impl StopGuard {
             }
         }
         Ok((!any_stopped).then(|| "the process did not stop".to_owned()))
+    }
+
+    /// Returns a stopped thread. The main one is the last choice, because tracing it produces a
+    /// status for whoever waits for the process.
+    fn last_stopped_thread(&self) -> i32 {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
+        let threads = threads.into_iter().flatten().flatten();
+        threads
+            .filter(|thread| read_state(&thread.path().join("stat")) == Some('T'))
+            .filter_map(|thread| thread.file_name().to_str()?.parse().ok())
+            .last()
+            .unwrap_or(self.pid.as_raw())
     }
 
     /// Lets the process run briefly, unless it was already stopped before this guard.
