@@ -148,14 +148,11 @@ fn blame_host(
         session_timeout_us: case.plan.session_timeout_us,
         leader_timeout_us: LEADER_TIMEOUT_US.min(case.plan.tick_us * SYNC_LIMIT_TICKS),
     };
-    // A step that failed has not caused the election that the scenario counts on.
-    let has_failed_step = !executor.records().failed_steps.is_empty();
     let missed = record
         .expects
         .iter()
         .filter(|one| !one.ok)
         .map(|one| one.timing);
-    let missed = missed.filter(|timing| !(has_failed_step && *timing == Timing::Elections));
     host.stall_us = host.stall_us.max(delays.explain_all(missed)?);
     host.unreliable_timing_reason(case.stall_limit_us)
 }

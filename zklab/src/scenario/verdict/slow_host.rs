@@ -33,7 +33,6 @@ impl HostDelays {
 
     fn explain(&self, timing: Timing) -> Option<u64> {
         match timing {
-            Timing::Unmeasured => Some(0),
             // A wait that timed out had already been extended by the lost time.
             Timing::Duration {
                 during,
@@ -41,7 +40,8 @@ impl HostDelays {
                 got_us,
             } => self.explain_duration(during, limit_us, got_us?),
             Timing::Sessions => self.explain_timeout(self.session_timeout_us),
-            Timing::Elections => self.explain_timeout(self.leader_timeout_us),
+            // Steps wait and retry, so a stall makes one fail only by changing the servers' roles.
+            Timing::Elections | Timing::Unmeasured => self.explain_timeout(self.leader_timeout_us),
             Timing::Operations { least, got } => {
                 let length_us = self.workload.end.saturating_sub(self.workload.start);
                 let lost_us = self.lost_us(&self.workload, length_us);
@@ -137,9 +137,12 @@ mod tests {
 
     #[test]
     fn every_count_needs_a_stall_that_can_cause_it() {
-        let explain =
-            |length, timing| delays(&[(5_000, length)]).explain_all([timing, Timing::Unmeasured]);
-        for (timing, least_us) in [(Timing::Sessions, 1_000), (Timing::Elections, 300)] {
+        let explain = |length, timing| delays(&[(5_000, length)]).explain_all([timing]);
+        for (timing, least_us) in [
+            (Timing::Sessions, 1_000),
+            (Timing::Elections, 300),
+            (Timing::Unmeasured, 300),
+        ] {
             assert_eq!(explain(least_us, timing), Some(least_us));
             assert_eq!(explain(least_us - 1, timing), None);
         }
