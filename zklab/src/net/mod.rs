@@ -195,6 +195,11 @@ pub trait Network: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the fixed addresses on the host that only the lab may use, as patterns.
+    fn internal_addresses(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the forwarder of the host's ports, if clients do not reach the servers directly.
     fn port_forwarder(&self) -> Option<&PortForwarder> {
         None

@@ -105,6 +105,7 @@ pub(super) fn offered_ports(lab: &Arc<Ensemble>) -> Vec<(String, Vec<String>)> {
         lab.relay_info()
             .map(|relay| ("relay".to_owned(), relay.hosts)),
     );
+    ports.push(("internal".to_owned(), lab.net.internal_addresses()));
     ports.retain(|(_, addresses)| !addresses.is_empty());
     ports
 }

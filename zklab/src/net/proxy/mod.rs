@@ -169,6 +169,12 @@ impl Network for ProxyNetwork {
         }
     }
 
+    fn internal_addresses(&self) -> Vec<String> {
+        let [first, second, lab, _] = server_ip(self.subnet.address(0)).octets();
+        let pattern = |port| format!("{first}.{second}.{lab}.*:{port}");
+        self.routes.real_ports().into_iter().map(pattern).collect()
+    }
+
     fn links(&self) -> Option<&Emulator> {
         Some(&self.emulator)
     }

@@ -178,6 +178,11 @@ impl Routes {
         self.table().moved_ports.insert(port, real_port);
     }
 
+    /// Returns the ports on which the servers listen at [`server_ip`].
+    pub(super) fn real_ports(&self) -> Vec<u16> {
+        self.table().moved_ports.values().copied().collect()
+    }
+
     /// Returns where a process listens that has asked to bind `address`.
     pub(super) fn server_address(&self, address: SocketAddrV4) -> SocketAddrV4 {
         self.table().server_address(address)
