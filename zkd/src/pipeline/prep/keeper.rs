@@ -151,17 +151,14 @@ impl Prep {
         if CreateMode::from_flags(create.flags).is_some_and(|mode| mode.sequential) {
             return Err(ErrorCode::BadArguments);
         }
-        let path = create.path.clone();
-        // An existing znode needs no memory, so the soft memory limit does not apply to it.
-        let is_full = self.is_over_memory_limit;
-        self.is_over_memory_limit =
-            is_full && self.outstanding.state(context.tree, &path).is_none();
-        let result = self.create(context, create);
-        self.is_over_memory_limit = is_full;
-        match result {
-            Err(ErrorCode::NodeExists) => Ok(no_effect(path)),
-            result => result,
+        // An existing znode needs neither memory nor the permission to create it. ClickHouse sends
+        // this request for all ancestors of its own znodes, which may be below a protected `/`.
+        if check_path(&create.path).is_ok()
+            && self.outstanding.state(context.tree, &create.path).is_some()
+        {
+            return Ok(no_effect(create.path));
         }
+        self.create(context, create)
     }
 
     /// Deletes the subtree at `root`, if it exists and has at most `limit` znodes. That requires
