@@ -9,7 +9,7 @@ use crate::tree::DataTree;
 
 /// Number of oldest and of newest changed znodes that are compared. The oldest are the likeliest to
 /// prove a common history, and the newest to show where it ends.
-const SAMPLE_ZNODES: usize = 2048;
+pub(super) const SAMPLE_ZNODES: usize = 2048;
 
 /// Returns true if no client has ever changed the tree. Sessions do not count.
 pub(crate) fn has_no_client_changes(tree: &DataTree) -> bool {
@@ -17,10 +17,19 @@ pub(crate) fn has_no_client_changes(tree: &DataTree) -> bool {
         let stat = tree.node(path).map(|node| node.stat());
         stat.is_none_or(|stat| last_change(&stat) <= Zxid::ZERO && stat.aversion <= 0)
     };
+    // Servers write the data of this znode, but only clients set its ACL.
+    let config_acl_version = |tree: &DataTree| {
+        tree.node("/zookeeper/config")
+            .map(|node| node.stat().aversion)
+    };
+    let is_like = |new: DataTree| {
+        tree.node_count() <= new.node_count()
+            && config_acl_version(tree) <= config_acl_version(&new)
+    };
     ["/", "/zookeeper", "/zookeeper/quota"]
         .into_iter()
         .all(is_unchanged)
-        && tree.node_count() <= DataTree::new().node_count()
+        && is_like(DataTree::new())
 }
 
 fn last_change(stat: &Stat) -> Zxid {

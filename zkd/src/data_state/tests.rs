@@ -9,11 +9,15 @@ use crate::record::txn::{CreateTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
 
 /// Builds a tree from runs of random writes, each given by its seed and its length.
 fn history(runs: &[(u64, u64)]) -> DataTree {
+    history_of(12, runs)
+}
+
+fn history_of(name_count: u64, runs: &[(u64, u64)]) -> DataTree {
     let mut tree = DataTree::new();
     for &(seed, count) in runs {
         let mut prng = Prng::new(seed);
         for _ in 0..count {
-            let path = format!("/n{}", prng.below(12));
+            let path = format!("/n{}", prng.below(name_count));
             let (op, txn) = match tree.node(&path).map(|node| node.stat().version + 1) {
                 Some(version) => (
                     OpCode::SetData,
@@ -83,6 +87,19 @@ fn only_a_descendant_or_an_unused_tree_is_no_conflict() {
         assert_eq!(verdict(0, &[common]), LeaderVerdict::Conflict, "{seed}");
         assert_eq!(verdict(0, &[other]), LeaderVerdict::Conflict, "{seed}");
         assert_eq!(verdict(0, &[]), LeaderVerdict::ReplaceLeader, "{seed}");
+    }
+}
+
+#[test]
+fn a_sample_of_many_writes_shows_where_two_histories_part() {
+    let limit = 4 * client_writes::SAMPLE_ZNODES as u64;
+    for count in [limit - 2, limit - 1, limit, 2 * limit] {
+        let ours = history_of(u64::MAX, &[(1, count)]);
+        let protected = ProtectedData::Writes(ClientWrites::collect(&ours, Zxid::ZERO, None));
+        let verdict =
+            |common| protected.assess_leader_tree(&history_of(u64::MAX, &[(1, common), (2, 9)]));
+        assert_eq!(verdict(count), LeaderVerdict::Compatible, "{count}");
+        assert_eq!(verdict(count - 1), LeaderVerdict::Conflict, "{count}");
     }
 }
 

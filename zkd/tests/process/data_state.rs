@@ -49,7 +49,9 @@ fn was_set_aside(node: &Node, bytes: &[u8]) -> bool {
 fn run_standalone(node: &mut Node, work: impl FnOnce(&Node)) {
     let config = fs::read_to_string(node.config_file()).unwrap();
     let host = &node.address.host;
-    node.configure(&format!("clientPort=2181\nclientPortAddress={host}\n"));
+    node.configure(&format!(
+        "clientPort=2181\nclientPortAddress={host}\nskipACL=yes"
+    ));
     node.start();
     work(node);
     node.stop();
@@ -158,13 +160,17 @@ fn a_standalone_acl_change_outside_the_digest_is_kept() {
         command.args(["cli", "-server", &format!("{}:2181", node.address.host)]);
         String::from_utf8(command.args(line.split(' ')).output().unwrap().stdout).unwrap()
     };
-    let mut nodes = used_ensemble("/before").0.nodes;
-    run_standalone(&mut nodes[0], |node| {
-        drop(cli(node, "setAcl /zookeeper/quota ip:127.0.0.0/8:cdrwa"))
-    });
-    zkd(&nodes[1], "data discard", 0);
-    start(&mut nodes[..2]);
-    assert!(cli(&nodes[0], "getAcl /zookeeper/quota").contains("127.0.0.0/8"));
+    for (mut nodes, path) in [
+        (used_ensemble("/before").0.nodes, "/zookeeper/quota"),
+        (Ensemble::new(3, "").nodes, "/zookeeper/config"),
+    ] {
+        run_standalone(&mut nodes[0], |node| {
+            drop(cli(node, &format!("setAcl {path} ip:127.0.0.0/8:cdrwa")))
+        });
+        zkd(&nodes[1], "data discard", 0);
+        start(&mut nodes[..2]);
+        assert!(cli(&nodes[0], &format!("getAcl {path}")).contains("127.0.0.0/8"));
+    }
 }
 
 #[test]

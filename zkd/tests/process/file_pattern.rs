@@ -3,6 +3,7 @@
 use std::fs;
 
 use crate::harness::{Ensemble, Node};
+use crate::identity::copy;
 use crate::membership_safety::{create, has};
 
 /// Deletes all but the `count` most recently modified files whose names start with `prefix`.
@@ -78,6 +79,32 @@ fn a_new_leader_takes_a_snapshot() {
     fs::copy(newest, copy).unwrap();
     restored.start();
     assert!(has(&restored, "/kept"));
+}
+
+#[test]
+fn a_restarted_follower_takes_a_snapshot() {
+    let mut ensemble = Ensemble::start(3, "");
+    let index = (ensemble.leader() + 1) % 3;
+    let follower = &mut ensemble.nodes[index];
+    create(follower, "/kept");
+    follower.stop();
+    follower.start();
+    follower.await_log("Snapshot taken");
+}
+
+#[test]
+fn an_older_copy_of_a_separate_log_directory_undoes_later_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let [logs, backup] = ["logs", "backup"].map(|name| dir.path().join(name));
+    let mut node = Node::standalone(&format!("dataLogDir={}\npreAllocSize=64", logs.display()));
+    node.start();
+    create(&node, "/kept");
+    copy(&logs, &backup);
+    create(&node, "/undone");
+    node.stop();
+    copy(&backup, &logs);
+    node.start();
+    assert!(has(&node, "/kept") && !has(&node, "/undone"));
 }
 
 /// Removing each new snapshot has the effect of a kill before it is complete.

@@ -127,6 +127,7 @@ pub(crate) struct Node {
     pub(crate) address: Address,
     pub(crate) dir: tempfile::TempDir,
     pub(crate) args: Vec<String>,
+    pub(crate) environment: Vec<(&'static str, PathBuf)>,
 }
 
 struct Process {
@@ -167,6 +168,7 @@ impl Node {
             address,
             dir,
             args: Vec::new(),
+            environment: Vec::new(),
             process: None,
         };
         node.configure(config);
@@ -228,6 +230,7 @@ impl Node {
             .arg("--events")
             .arg(fifo)
             .args(&self.args)
+            .envs(self.environment.clone())
             .current_dir(self.dir.path())
             .env_remove("ZKD_LOG");
         command

@@ -252,9 +252,10 @@ fn the_id_survives_a_purge_and_copies_that_disagree_are_a_conflict() {
 }
 
 #[test]
-fn a_clean_stop_makes_the_log_volume_dispensable() {
+fn a_clean_stop_makes_a_containers_log_volume_dispensable() {
     let logs = tempfile::tempdir().unwrap();
     let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+    node.environment = vec![("ZOO_DATA_LOG_DIR", logs.path().into())];
     for path in ["/first", "/second"] {
         node.start();
         create(&node, path);

@@ -20,7 +20,7 @@ use crate::storage::{Dir, Disk, DueAction, RETAIN_MIN, RealDisk, StorageError, s
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Size up to which a stopping server writes a snapshot that only guards against the loss of a
-/// separate `dataLogDir`. A larger one would noticeably delay every restart.
+/// container's log volume. A larger one would noticeably delay every restart.
 const OPTIONAL_FINAL_SNAPSHOT_BYTES_MAX: u64 = 64 << 20;
 
 /// What the storage thread knows about the snapshots.
@@ -32,6 +32,8 @@ pub(super) struct Upkeep {
     epoch_start: Option<EpochStart>,
     /// The last transaction before this server began to lead, or 0 in any other role.
     leader_base: Zxid,
+    /// True from a learner's start until the next check.
+    is_learner_starting: bool,
     /// See [`Job::PreserveFiles`].
     pub(super) preserves_files: bool,
 }
@@ -47,9 +49,18 @@ fn is_missing(disk: &RealDisk, dir: Dir, name: &str) -> bool {
     matches!(disk.path(dir, name).try_exists(), Ok(false))
 }
 
+/// Returns true if the logs are on the container image's second volume, which many Compose files do
+/// not keep. Elsewhere, a stop leaves the files as Apache ZooKeeper does: a further snapshot would
+/// outrank a backup that is copied over them.
+fn has_container_log_volume(disk: &RealDisk) -> bool {
+    let logs = disk.path(Dir::Log, "");
+    logs != disk.path(Dir::Snap, "")
+        && std::env::var_os("ZOO_DATA_LOG_DIR").is_some_and(|volume| logs.starts_with(volume))
+}
+
 impl Worker {
-    /// Takes the snapshot of a start. That of a failover is left to the next check, so that it does
-    /// not compete with the first writes.
+    /// Takes the snapshot of a start. That of a failover or of a learner is left to the checks, so
+    /// that it does not compete with the first writes and with reconnecting clients.
     pub(super) fn on_serving(&mut self, state: ServerState, epoch: Epoch) {
         let storage = self.batch_executor.storage_mut();
         let (last, zxid) = (storage.last_logged_zxid(), Zxid::new(epoch, 0));
@@ -70,8 +81,10 @@ impl Worker {
             // The server keeps being killed before its snapshot is complete. With one more log, the
             // usual purge would destroy the only copy of the data, so writes wait this time.
             let _logged = self.snapshot_task().run();
-        } else {
+        } else if matches!(state, ServerState::Standalone | ServerState::Leading) {
             self.snapshot_task().spawn(None);
+        } else {
+            self.upkeep.is_learner_starting = true;
         }
     }
 
@@ -104,7 +117,8 @@ impl Worker {
         }
         self.replace_deleted_files();
         let base = self.batch_executor.storage().log_chain().base;
-        if !self.is_snapshotting()
+        if !std::mem::take(&mut self.upkeep.is_learner_starting)
+            && !self.is_snapshotting()
             && self.may_snapshot()
             && !self.has_snapshot_reaching(base.max(self.upkeep.leader_base))
         {
@@ -126,9 +140,9 @@ impl Worker {
         }
         self.replace_deleted_files();
         let storage = self.batch_executor.storage();
-        let has_log_dir = storage.disk().path(Dir::Log, "") != storage.disk().path(Dir::Snap, "");
+        let has_log_volume = has_container_log_volume(storage.disk());
         let wanted = match bytes <= OPTIONAL_FINAL_SNAPSHOT_BYTES_MAX {
-            true if has_log_dir => last,
+            true if has_log_volume => last,
             true => storage.log_chain().base.max(self.upkeep.leader_base),
             false => storage.log_chain().base,
         };
@@ -141,7 +155,7 @@ impl Worker {
             }
             .run();
         }
-        if has_log_dir && self.has_snapshot_reaching(last) {
+        if has_log_volume && self.has_snapshot_reaching(last) {
             self.host.metrics.data.facts().final_snapshot_zxid = Some(last);
         }
     }
