@@ -108,8 +108,8 @@ pub struct BenchArgs {
     #[arg(short, long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
     pub nodes: Option<u8>,
-    /// Server to run: a zkd binary, `apache`, or `apache:DIR` (default: the zkd next to zklab, or
-    /// on the PATH)
+    /// Server to run: a zkd binary, `apache`, `apache:VERSION` or `apache:DIR` (default: the zkd
+    /// next to zklab, or on the PATH)
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
     /// Compare with a second server, given as for --server or --servers

@@ -25,8 +25,8 @@ pub struct UpArgs {
     #[arg(short, long, default_value_t = 0, value_name = "M")]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=249))]
     pub observers: u8,
-    /// Server to run: a zkd binary, `apache`, or `apache:DIR` (default: the zkd next to zklab, or
-    /// on the PATH)
+    /// Server to run: a zkd binary, `apache`, `apache:VERSION` or `apache:DIR` (default: the zkd
+    /// next to zklab, or on the PATH)
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
     /// Run a different server on one node, for a mixed ensemble: n3=apache (repeatable)

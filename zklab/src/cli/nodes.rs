@@ -48,7 +48,8 @@ pub struct AddArgs {
     /// Add an observer instead of a voter
     #[arg(long)]
     pub observer: bool,
-    /// Server to run: a zkd binary, `apache`, or `apache:DIR` (default: the same as the first node)
+    /// Server to run: a zkd binary, `apache`, `apache:VERSION` or `apache:DIR` (default: the same
+    /// as the first node)
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
     /// Remove the node again if it is not serving within this time

@@ -211,6 +211,6 @@ fn check_apache() -> Result<String, LabError> {
     }
     Err(
         LabError::environment("not installed (only needed for `--server apache`)")
-            .hint("apt-get install zookeeper, or --server apache:DIR with an unpacked release"),
+            .hint("apt-get install zookeeper, or download a release with --server apache:3.9.4"),
     )
 }

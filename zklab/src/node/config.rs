@@ -140,6 +140,12 @@ pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
     let (config, live) = (node.config_file(), node.dir.join(WRITABLE_CONFIG_FILE));
     // If the file is unreadable, let the server report the error.
     let text = fs::read_to_string(&config).unwrap_or_default();
+    if node.server.is_apache_3_4() {
+        let copy = node.dir.join("zoo-3.4.cfg");
+        fs::write(&copy, in_syntax_of_3_4(&text, node))
+            .doing(|| format!("cannot write {}", copy.display()))?;
+        return Ok(copy);
+    }
     let mut lines: Vec<&str> = text.lines().collect();
     if !lines.contains(&"reconfigEnabled=true") {
         return Ok(config);
@@ -171,6 +177,25 @@ pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
 pub fn write(node: &NodeSpec, common: CommonConfig<'_>) -> Result<(), LabError> {
     let config = node.config_file();
     fs::write(&config, zoo_cfg(node, common)).doing(|| format!("cannot write {}", config.display()))
+}
+
+/// Moves the node's client address out of the member list, and drops those of the other nodes.
+fn in_syntax_of_3_4(config: &str, node: &NodeSpec) -> String {
+    let own = format!("server.{}=", node.id.sid());
+    let convert = |line: &str| {
+        let (peer, client) = line
+            .split_once(';')
+            .filter(|_| line.starts_with("server."))?;
+        let (host, port) = client.split_once(':')?;
+        Some(match line.starts_with(&own) {
+            true => format!("{peer}\nclientPortAddress={host}\nclientPort={port}\n"),
+            false => format!("{peer}\n"),
+        })
+    };
+    let lines = config.lines();
+    lines
+        .map(|line| convert(line).unwrap_or_else(|| format!("{line}\n")))
+        .collect()
 }
 
 #[cfg(test)]
@@ -208,6 +233,15 @@ mod tests {
             "server.1={one}:2888:3888:participant;{one}:2181\nserver.2={two}:2888:3888:observer;{two}:2181\n"
         )));
         assert!(!zoo_cfg(&nodes[0], common).contains("peerType"));
+    }
+
+    #[test]
+    fn apache_3_4_gets_its_client_address_in_separate_keys() {
+        let config = "x=a;b:1\nserver.1=a:1:2;a:3\nserver.10=b:1:2;b:3\n";
+        assert_eq!(
+            in_syntax_of_3_4(config, &spec(1, VotingRole::Voter)),
+            "x=a;b:1\nserver.1=a:1:2\nclientPortAddress=a\nclientPort=3\nserver.10=b:1:2\n"
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::Settings;
+use super::{Settings, apache_release};
 use crate::error::LabError;
 use crate::net::proxy::LOOKUP_PORT_VAR;
 
@@ -36,8 +36,9 @@ const DEBIAN_EXTRA_JARS: [&str; 4] = [
 ];
 
 impl ServerKind {
-    /// Locates the server for a `--server` value: a path to zkd, `apache` or `apache:DIR`. Without
-    /// a value, looks for zkd next to this program and then on the `PATH`.
+    /// Locates the server for a `--server` value: a path to zkd, `apache`, `apache:DIR`, or
+    /// `apache:VERSION`, which may start a download. Without a value, looks for zkd next to this
+    /// program and then on the `PATH`.
     ///
     /// # Errors
     /// Fails if the server is not found. The hint explains how to install it.
@@ -56,6 +57,11 @@ impl ServerKind {
     #[must_use]
     pub fn has_feed(&self) -> bool {
         matches!(self, Self::Zkd(_))
+    }
+
+    /// Returns true for Apache ZooKeeper 3.4, whose member list has no client addresses.
+    pub(super) fn is_apache_3_4(&self) -> bool {
+        matches!(self, Self::Apache(class_path) if class_path.contains("/zookeeper-3.4."))
     }
 
     /// Checks that the proxy network can redirect this server's connections.
@@ -140,8 +146,9 @@ fn zkd_at(path: &Path) -> Result<ServerKind, LabError> {
         return Ok(ServerKind::Zkd(path));
     }
     Err(
-        LabError::environment(format!("server binary {} not found", path.display()))
-            .hint("--server takes the path of a zkd binary, `apache`, or `apache:DIR`"),
+        LabError::environment(format!("server binary {} not found", path.display())).hint(
+            "--server takes the path of a zkd binary, `apache`, `apache:VERSION` or `apache:DIR`",
+        ),
     )
 }
 
@@ -172,16 +179,25 @@ pub fn on_path(program: &str) -> Option<PathBuf> {
 }
 
 /// Finds Apache ZooKeeper in `dir`: either an unpacked release (`lib/*.jar`, and possibly a jar at
-/// the top level) or a Debian-style directory of jars.
+/// the top level) or a Debian-style directory of jars. If there is no such directory,
+/// its name may be the version of a release to download.
 fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
     let failure = |what: String| {
         LabError::environment(what).hint(
-            "install Debian's package `zookeeper`, or unpack an Apache release and use --server apache:DIR",
+            "name a release to download, as in apache:3.9.4, or an unpacked one with apache:DIR; plain `apache` needs Debian's package `zookeeper`",
         )
     };
     if on_path("java").is_none() {
-        return Err(failure("java is not on the PATH".to_owned()));
+        return Err(LabError::environment("java is not on the PATH")
+            .hint("install a Java runtime, such as Debian's default-jre-headless"));
     }
+    if let Some(version) = dir.to_str().filter(|it| apache_release::is_version(it))
+        && !dir.is_dir()
+    {
+        return apache_release::class_path(version).map(ServerKind::Apache);
+    }
+    // The servers run in other working directories.
+    let dir = &*std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let debian = dir.join("zookeeper.jar");
     if debian.is_file() {
         // The manifest of Debian's jar names libraries by absolute path. The jute jar beside it

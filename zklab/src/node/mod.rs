@@ -1,8 +1,10 @@
 //! A single node: its server program, its configuration and its process.
 
+mod apache_release;
 pub mod config;
 pub mod descendants;
 pub mod kind;
+mod maven;
 pub(crate) mod open_sockets;
 pub mod process;
 pub mod settings;
