@@ -22,12 +22,14 @@ from wire import Closed, Raw, create_body, eventually
 NO_NODE = -101
 # With ticks of 500 ms, a link may be silent for 6 s, three times as long as a short session.
 KEYS = {"syncLimit": 12, "maxSessionTimeout": 60000, "leaderGapMaxMs": 60000}
+# A follower stays with a leader that has lost its quorum. Otherwise the next leader renews its leases.
+NO_FAILOVER = {"syncLimit": 120, "leaderTimeoutMs": 60000}
 
 GROUPS = {
     "leases-zkd": lambda run: RelayedEnsemble(run, "leases-zkd", ["zkd"] * 3, keys=KEYS),
     "leases-apache": lambda run: RelayedEnsemble(run, "leases-apache", ["apache"] * 3, keys=KEYS),
     "leases-six": lambda run: RelayedEnsemble(
-        run, "leases-six", ["zkd"] * 6, observers=(6,), keys={**KEYS, "syncLimit": 120}
+        run, "leases-six", ["zkd"] * 6, observers=(6,), keys={**KEYS, **NO_FAILOVER}
     ),
     "leases-masters": lambda run: RelayedEnsemble(
         run, "leases-masters", ["zkd"] * 4, observers=(4,), keys={**KEYS, "observerMasterPort": 2191}
