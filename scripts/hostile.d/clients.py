@@ -67,14 +67,17 @@ def connection_storm(server):
 
 
 def endless_frames(server):
-    """A frame of 2 GiB is refused. 200 sessions send 1 MiB but for its last byte; at most 64 MiB of that are kept."""
+    """A frame of 2 GiB is refused. 1,000 sessions send 1 MiB but for its last byte; at most 256 MiB of that are kept,
+    and another client still writes 1 MB."""
     (giant,) = crowd(server, 1)
     say(giant, i32(2**31 - 1))
     giant.expect_closed()
-    clients = list(crowd(server, 200, timeout_ms=40_000))
+    clients = list(crowd(server, 1000, timeout_ms=40_000))
     for client in clients:
         say(client, i32(FRAME_MAX) + bytes(FRAME_MAX - 1))
-    eventually("those that keep others waiting are cut off", lambda: open_ones(clients) <= 64, 20)
+    with Raw(server.host) as writer:
+        writer.made("/large", bytes(1_000_000))
+    eventually("the oldest are cut off", lambda: open_ones(clients) <= 260, 20)
 
 
 def watch(client, first, count):

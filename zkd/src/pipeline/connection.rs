@@ -220,6 +220,16 @@ impl ServerCnxn {
         }
     }
 
+    /// Records `since` when the client has not continued its reserved request, which gives its share
+    /// of the budget to other requests, or with `None` that it has continued.
+    pub(crate) fn set_input_idle(&self, since: Option<Instant>) {
+        let flow = &mut self.state_mut().flow;
+        if let Some(charge) = &mut flow.input_charge {
+            charge.move_to(since.map_or(Account::Requests, |_| Account::IdleRequests));
+            flow.input_idle_since = since;
+        }
+    }
+
     pub(crate) fn is_waiting_for_response_memory(&self) -> bool {
         self.state().flow.response_ticket.is_some()
     }
@@ -233,11 +243,12 @@ impl ServerCnxn {
     pub(super) fn held_bytes(&self, account: Account) -> usize {
         let sending = self.sending.lock().held_bytes(account);
         let state = self.state();
-        if account == Account::Requests {
-            let input = state.flow.input_charge.as_ref();
-            input.map_or(0, |it| it.bytes_in(account)) + charged_bytes(state.usage().request_bytes)
-        } else {
-            sending + state.output.held_bytes(account)
+        let input = state.flow.input_charge.as_ref();
+        let input = input.map_or(0, |it| it.bytes_in(account));
+        match account {
+            Account::Requests => input + charged_bytes(state.usage().request_bytes),
+            Account::IdleRequests => input,
+            _ => sending + state.output.held_bytes(account),
         }
     }
 

@@ -266,7 +266,7 @@ impl Output {
 /// Makes space for `count` more items. A large buffer does not double, because `ulimit -d` and
 /// `ulimit -v` count unused capacity too.
 #[inline]
-fn grow_gradually<T>(items: &mut Vec<T>, count: usize) {
+pub(super) fn grow_gradually<T>(items: &mut Vec<T>, count: usize) {
     if items.capacity() - items.len() < count && size_of_val(&items[..]) >= OUTPUT_PAUSE_BYTES {
         items.reserve_exact(count + items.len() / 8);
     }

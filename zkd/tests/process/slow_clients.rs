@@ -149,6 +149,35 @@ fn stalled_readers_are_disconnected_once_another_waits_for_their_memory() {
 }
 
 #[test]
+fn large_write_passes_unfinished_requests_which_can_still_finish() {
+    let mut node = Node::standalone("forceSync=no\nclientMemoryMaxBytes=16777216\n");
+    node.start();
+    let header = [1, OpCode::Create.code()].map(i32::to_be_bytes).concat();
+    let request = frame(&[header, create_body("/n-", &vec![0; LARGE], 2)].concat());
+    let (start, rest) = request.split_at(20_000);
+    // Three times the share of requests.
+    let mut unfinished: Vec<_> = (0..12).map(|_| node.connect()).collect();
+    for client in &mut unfinished {
+        client.stream.write_all(start).unwrap();
+    }
+    assert_eq!(node.connect().create("/large", &vec![0; LARGE]).err, 0);
+    for client in &mut unfinished {
+        client.stream.write_all(rest).unwrap();
+        assert_eq!(client.receive().unwrap().err, 0);
+    }
+}
+
+#[test]
+fn znode_larger_than_the_budget_is_written_and_read() {
+    let mut node =
+        Node::standalone("forceSync=no\nclientMemoryMaxBytes=16777216\njute.maxbuffer=20000000\n");
+    node.start();
+    let (mut client, data) = (node.connect(), vec![7; 17 << 20]);
+    assert_eq!(client.create("/large", &data).err, 0);
+    assert!(client.get("/large").unwrap().0 == data);
+}
+
+#[test]
 fn closed_connections_return_their_memory() {
     let mut node = Node::standalone("forceSync=no\nclientMemoryMaxBytes=16777216\n");
     node.start();

@@ -2,7 +2,8 @@
 //!
 //! A buffer holds a [`Charge`] until it is freed. Requests may fill a quarter of the budget and
 //! responses half of it; beyond that they wait, each kind in its own queue. Watch events cannot
-//! wait, and use whatever is free. `server::memory` has the rule that disconnects.
+//! wait, and use whatever is free. So does a request that its client has stopped sending, which
+//! therefore keeps no other waiting. `server::memory` has the rule that disconnects.
 //!
 //! The first waiter of a queue always gets its memory:
 //! - A connection that waits for request memory holds none, and responses never wait for requests.
@@ -24,6 +25,8 @@ pub(crate) const ALLOWANCE_BYTES: usize = 16 << 10;
 pub(crate) const SMALL_BYTES: usize = 1 << 10;
 /// Bytes that a connection may receive, encode or send without waiting for a turn.
 pub(crate) const TURN_BYTES: usize = 64 << 10;
+/// Bytes of writes in flight, or of cached responses, beyond which more of them gain no speed.
+const WORKING_SET_BYTES: usize = 32 << 20;
 
 /// Rounds the size of a buffer down to whole allowances.
 #[inline]
@@ -36,6 +39,8 @@ pub(crate) fn charged_bytes(bytes: usize) -> usize {
 pub(crate) enum Account {
     /// Requests that are being received or have no response yet.
     Requests,
+    /// Requests that their clients have stopped sending. They count toward no share.
+    IdleRequests,
     /// Encoded responses, and the values that they share.
     Responses,
     /// Responses that are yet to be encoded. They count toward the share of [`Self::Responses`].
@@ -59,7 +64,9 @@ struct WaitQueue {
 /// Memory use of all client connections, and its limit. Its locks come last in the lock order.
 pub(crate) struct ClientBudget {
     limit: AtomicUsize,
-    used: [AtomicUsize; 5],
+    /// See [`Self::set_ceiling`].
+    ceiling: AtomicUsize,
+    used: [AtomicUsize; 6],
     request_queue: WaitQueue,
     response_queue: WaitQueue,
 }
@@ -83,6 +90,7 @@ impl Default for ClientBudget {
     fn default() -> Self {
         Self {
             limit: AtomicUsize::new(1 << 30),
+            ceiling: AtomicUsize::new(0),
             used: Default::default(),
             request_queue: WaitQueue::default(),
             response_queue: WaitQueue::default(),
@@ -102,6 +110,19 @@ impl ClientBudget {
         }
     }
 
+    /// Returns the bytes that all buffers may take while one message is larger than its share.
+    pub(crate) fn ceiling(&self) -> usize {
+        self.ceiling.load(SeqCst).max(self.limit())
+    }
+
+    /// Lets a single message exceed the limit, up to `max` bytes, if the process has `free` bytes for
+    /// it and for the requests and responses that may be buffered beside it.
+    pub(crate) fn set_ceiling(&self, free: usize, max: usize) {
+        let others = self.share(Account::Requests) + self.spare_share(Account::Responses);
+        let bytes = free.saturating_add(self.total()).saturating_sub(others);
+        self.ceiling.store(bytes.min(max), SeqCst);
+    }
+
     #[inline]
     pub(crate) fn used(&self, account: Account) -> usize {
         self.used[account as usize].load(SeqCst)
@@ -110,12 +131,21 @@ impl ClientBudget {
     /// Returns the bytes of all buffers.
     #[inline]
     pub(crate) fn total(&self) -> usize {
-        self.used(Account::Requests) + self.used(Account::Responses) + self.used(Account::Events)
+        self.used(Account::Requests) + self.used(Account::Responses) + self.used_outside_shares()
     }
 
     #[inline]
+    fn used_outside_shares(&self) -> usize {
+        self.used(Account::Events) + self.used(Account::IdleRequests)
+    }
+
+    /// Returns true if a connection must be closed. Below the ceiling, an overdrawn share only makes
+    /// its queue wait.
+    #[inline]
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.total() > self.limit()
+        let within_share = |account| self.used(account).min(self.share(account));
+        let shares = within_share(Account::Requests) + within_share(Account::Responses);
+        shares + self.used_outside_shares() > self.limit() || self.total() > self.ceiling()
     }
 
     fn share(&self, account: Account) -> usize {
@@ -125,6 +155,11 @@ impl ClientBudget {
     /// Returns the part of the account's share that may be taken ahead of need.
     pub(crate) fn spare_share(&self, account: Account) -> usize {
         self.share(account) / 2
+    }
+
+    /// Returns the bytes of the account that may be used only for speed: to pipeline or to cache.
+    pub(crate) fn working_set(&self, account: Account) -> usize {
+        self.spare_share(account).min(WORKING_SET_BYTES)
     }
 
     fn used_of_share(&self, account: Account) -> usize {
@@ -243,6 +278,13 @@ impl Charge {
     pub(crate) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         self.budget.adjust(self.account, before, bytes);
+    }
+
+    pub(crate) fn move_to(&mut self, account: Account) {
+        let bytes = self.bytes;
+        self.resize(0);
+        self.account = account;
+        self.resize(bytes);
     }
 
     /// Takes over the bytes of another charge to the same account.

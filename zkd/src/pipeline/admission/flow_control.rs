@@ -3,6 +3,7 @@
 use super::budget::{Charge, WaitTicket};
 use super::outstanding::{BATCH_REQUESTS, ConnectionUsage};
 use super::throttle::ThrottleEntry;
+use crate::time::Instant;
 
 /// Flow-control state of one connection: what it is charged for, and which limit it waits for.
 #[derive(Default)]
@@ -11,6 +12,8 @@ pub(crate) struct FlowControl {
     pub(crate) throttled: Option<ThrottleEntry>,
     /// The memory of the task's input buffer. Aborting the connection releases it at once.
     pub(crate) input_charge: Option<Charge>,
+    /// Since when `input_charge` is that of a request which the client has stopped sending.
+    pub(crate) input_idle_since: Option<Instant>,
     /// Set while the first pending request waits for the memory of its response.
     pub(crate) response_ticket: Option<WaitTicket>,
     /// Whether the task was asked to wait for a turn, so that its next call has one.

@@ -26,9 +26,6 @@ use crate::time::Instant;
 pub(super) const BATCH_REQUESTS: usize = 16;
 /// Maximum size in bytes of a request of such a batch.
 const SMALL_REQUEST_MAX: usize = TURN_BYTES / BATCH_REQUESTS;
-/// Total size in bytes of requests in flight above which each connection gets only its share. It is
-/// enough to keep any disk busy, and bounds the copies in the leader and on its quorum links.
-const FAIR_SHARE_THRESHOLD_BYTES: usize = 32 << 20;
 
 /// One connection's contribution to the server-wide counters.
 #[derive(Clone, Copy, Default)]
@@ -175,7 +172,8 @@ impl OutstandingTracker {
         let others_wait = self.blocked.load(Ordering::Relaxed) > usize::from(reported.is_blocked);
         let busy = self.busy.load(Ordering::Relaxed) + 1 - reported.busy_count();
         if usage.request_bytes + bytes > ALLOWANCE_BYTES {
-            let max = FAIR_SHARE_THRESHOLD_BYTES.min(self.budget.spare_share(Account::Requests));
+            // This also bounds the copies in the leader and on its quorum links.
+            let max = self.budget.working_set(Account::Requests);
             if self.request_bytes_with_own_usage(usage, reported) + bytes > max
                 && usage.request_bytes + bytes > max / busy
             {

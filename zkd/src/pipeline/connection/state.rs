@@ -609,6 +609,7 @@ impl ConnectionState {
         self.shut_down();
         self.output = Output::default();
         self.flow.input_charge = None;
+        self.flow.input_idle_since = None;
         self.close_reason = Some(reason);
         self.flow.is_aborted = true;
     }

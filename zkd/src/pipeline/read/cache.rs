@@ -12,11 +12,8 @@ use parking_lot::RwLock;
 use crate::ids::Zxid;
 use crate::jute::Writer;
 use crate::pipeline::admission::budget::{Account, ClientBudget};
-use crate::pipeline::output::SharedPart;
+use crate::pipeline::output::{SharedPart, grow_gradually};
 use crate::tree::NodeRef;
-
-/// Maximum size in bytes of the parts that are kept for later reads.
-const RETAINED_BYTES_MAX: usize = 32 << 20;
 
 /// Which value of a znode a part holds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -92,7 +89,7 @@ impl ResponseCache {
     }
 
     fn insert(&self, kind: PartKind, path: &str, version: PartVersion, part: &Arc<SharedPart>) {
-        let max = RETAINED_BYTES_MAX.min(self.budget.spare_share(Account::Responses));
+        let max = self.budget.working_set(Account::Responses);
         let entries = &mut *self.entries.write();
         if let Some(mut outdated) = entries.by_path[kind as usize].remove(path) {
             entries.retained_bytes -= outdated.release();
@@ -159,9 +156,10 @@ fn encode(kind: PartKind, node: NodeRef<'_>) -> Box<[u8]> {
         PartKind::Data => node.data().unwrap_or_default().into(),
         PartKind::Children => {
             let mut bytes = Vec::new();
-            let mut out = Writer::new(&mut bytes);
-            node.child_name_bytes()
-                .for_each(|name| out.buffer(Some(name)));
+            node.child_name_bytes().for_each(|name| {
+                grow_gradually(&mut bytes, size_of::<i32>() + name.len());
+                Writer::new(&mut bytes).buffer(Some(name));
+            });
             bytes.into()
         }
     }

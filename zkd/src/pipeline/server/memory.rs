@@ -1,9 +1,9 @@
 //! Decides which connection is closed for its memory.
 //!
 //! The rule: a connection is closed when it keeps memory that others need. A request that waits
-//! needs only the memory of clients that have stopped ([`ZkServer::close_if_blocking_others`]). A
-//! watch event cannot wait, so once the budget is exceeded it needs the memory of the client that is
-//! furthest behind.
+//! needs only the memory of clients that have stopped ([`ZkServer::close_if_blocking_others`]).
+//! Watch events and unfinished requests can exceed the budget. The requests that have been idle the
+//! longest are then closed first, and after them the clients that are furthest behind.
 //!
 //! Watches are state and not buffers: waiting would never free them. They have a quota of their own.
 
@@ -38,8 +38,8 @@ impl ZkServer {
         keeper::response_bytes_max(self.client_memory_max()).min(self.budget().limit())
     }
 
-    /// Handles a client that has made no progress for `stalled_ms`, with `unsent` bytes of output or
-    /// with a request that it does not finish. Returns true if the connection was aborted.
+    /// Handles a client that has made no progress for `stalled_ms`, with `unsent` bytes of output.
+    /// Returns true if the connection was aborted.
     pub(crate) fn close_if_blocking_others(
         &self,
         cnxn: &ServerCnxn,
@@ -54,17 +54,14 @@ impl ZkServer {
         let must_close =
             is_needed(Account::Requests) || is_needed(Account::Responses) || is_abandoned;
         if must_close {
-            cnxn.abort(match unsent {
-                0 => CloseReason::Memory(cnxn.held_bytes(Account::Requests), self.budget().limit()),
-                _ => CloseReason::NotReading(unsent, stalled_ms),
-            });
+            cnxn.abort(CloseReason::NotReading(unsent, stalled_ms));
         }
         must_close
     }
 
     /// Wakes throttled connections for which there is capacity, and enforces the memory limit.
     #[inline]
-    pub(in crate::pipeline) fn enforce_limits(&self) {
+    pub(crate) fn enforce_limits(&self) {
         let max = self.options.load.requests_max as usize;
         if max != 0 {
             let capacity = max.saturating_sub(self.outstanding_tracker.outstanding());
@@ -104,6 +101,15 @@ impl ZkServer {
     fn close_furthest_behind(&self) {
         self.response_cache.release();
         let registry = self.registry.lock();
+        let idle_since = |cnxn: &ServerCnxn| cnxn.state().flow.input_idle_since;
+        while self.budget().is_exceeded()
+            && let Some((_, cnxn)) = (registry.by_id.values())
+                .filter_map(|cnxn| Some((idle_since(cnxn)?, cnxn)))
+                .min_by_key(|(since, _)| *since)
+        {
+            let bytes = cnxn.held_bytes(Account::IdleRequests);
+            cnxn.abort(CloseReason::Memory(bytes, self.budget().limit()));
+        }
         if !self.budget().is_exceeded() {
             return;
         }

@@ -25,13 +25,11 @@ use super::input::InputBuffer;
 use super::wakeup_limiter::IDLE_MS;
 use super::{ClientPort, SWEEP_INTERVAL, TaskWaker, clock};
 use crate::config::FourLetterWord;
-use crate::pipeline::admission::budget::TURN_BYTES;
+use crate::pipeline::admission::budget::{Account, TURN_BYTES};
 use crate::pipeline::{OUTPUT_PAUSE_BYTES, Output, ReadInterest, ServerCnxn};
 
 /// Time without progress after which a client counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Replaces [`STALL_TIMEOUT`] while TCP waits to repeat a lost packet.
-const RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Serves one client until the connection ends, and returns the stream for the caller to close.
 pub(super) async fn serve(
@@ -51,6 +49,7 @@ pub(super) async fn serve(
         unsent: 0,
         last_progress: Instant::now(),
         next_check: None,
+        frame: FrameProgress::Complete,
         is_read_deferred: false,
         read_turn: None,
         has_sent_large: false,
@@ -72,8 +71,9 @@ struct ConnectionTask<'a> {
     /// Bytes of [`ServerCnxn::sending`] that have been written to the socket, and that have not.
     sent: usize,
     unsent: usize,
-    /// When the client last accepted a part of its output, or sent a part of a reserved frame.
+    /// When the client last accepted a part of its output.
     last_progress: Instant,
+    frame: FrameProgress,
     /// When [`Self::check_progress`] is due; `None` unless the task waits for its client or memory.
     next_check: Option<Instant>,
     /// Whether the next request is a large read, so that no input is processed before its turn.
@@ -87,6 +87,16 @@ struct ConnectionTask<'a> {
     kerberos_exchange: Option<GssExchange>,
     /// When the task last had work to do.
     last_active: crate::time::Instant,
+}
+
+/// Progress of the client with the frames for which memory is reserved.
+#[derive(Clone, Copy)]
+enum FrameProgress {
+    Complete,
+    /// [`InputBuffer::missing_allowances`], and since when it has had this value.
+    Arriving(usize, Instant),
+    /// The client has stopped with this many allowances missing, while other requests waited.
+    Idle(usize),
 }
 
 /// Event that wakes a connection's task.
@@ -129,9 +139,10 @@ impl ConnectionTask<'_> {
     /// Waits until there is work to do. Returns true if the task has a turn.
     async fn wait(&mut self, interest: ReadInterest) -> Result<bool, Disconnected> {
         let should_read = self.prepare_to_read(interest);
-        let awaits_frame = self.input.is_reservation_unfilled();
-        let event = if self.unsent > 0 || awaits_frame || !should_read {
+        let frame_deadline = self.check_frame();
+        let event = if self.unsent > 0 || frame_deadline.is_some() || !should_read {
             let deadline = self.check_progress()?;
+            let deadline = frame_deadline.map_or(deadline, |it| it.min(deadline));
             let event = tokio::time::timeout_at(deadline, self.next_event(should_read));
             event.await.unwrap_or(TaskEvent::Woken)
         } else {
@@ -150,9 +161,7 @@ impl ConnectionTask<'_> {
             }
             TaskEvent::Read(count) => {
                 let count = count?;
-                if awaits_frame {
-                    self.last_progress = Instant::now();
-                }
+                self.record_frame_progress();
                 self.port
                     .server
                     .metrics()
@@ -204,10 +213,52 @@ impl ConnectionTask<'_> {
                 self.input.reserve_ahead(self.cnxn, &self.port.server);
             } else if interest == ReadInterest::Read {
                 self.input.reserve_first_frame(self.cnxn, &self.port.server);
-                self.last_progress = Instant::now();
             }
+            self.record_frame_progress();
         }
         self.input.capacity() > 0
+    }
+
+    fn record_frame_progress(&mut self) {
+        let missing = self.input.missing_allowances();
+        match self.frame {
+            FrameProgress::Arriving(before, _) | FrameProgress::Idle(before)
+                if before == missing =>
+            {
+                return;
+            }
+            FrameProgress::Idle(_) => self.cnxn.set_input_idle(None),
+            _ => {}
+        }
+        self.frame = match missing {
+            0 => FrameProgress::Complete,
+            _ => FrameProgress::Arriving(missing, Instant::now()),
+        };
+    }
+
+    /// Lets waiting requests pass a frame that has stopped arriving. Returns when to check again.
+    fn check_frame(&mut self) -> Option<Instant> {
+        let FrameProgress::Arriving(missing, since) = self.frame else {
+            return None;
+        };
+        let (now, idle) = (Instant::now(), Duration::from_millis(IDLE_MS));
+        if now < since + idle {
+            return Some(since + idle);
+        }
+        if !self.port.server.budget().has_waiters(Account::Requests)
+            || self.is_ready(PollFlags::POLLIN)
+        {
+            return Some(now + idle);
+        }
+        // A client that had to wait needs a round trip to continue.
+        let link = congestion::tcp_info(self.stream.socket().as_raw_fd());
+        let due = since + idle + Duration::from_micros(link.map_or(0, |it| it.tcpi_rtt.into()));
+        if now < due {
+            return Some(due);
+        }
+        self.frame = FrameProgress::Idle(missing);
+        self.cnxn.set_input_idle(Some(clock::monotonic_instant()));
+        None
     }
 
     /// Fails if the client has stalled with memory that others need. Returns when to check again.
@@ -217,7 +268,7 @@ impl ConnectionTask<'_> {
         if now < due {
             return Ok(due);
         }
-        if self.unsent > 0 || self.input.is_reservation_unfilled() {
+        if self.unsent > 0 {
             let stalled = now - self.last_progress;
             if self.is_client_stalled(stalled)
                 && server.close_if_blocking_others(self.cnxn, self.unsent, stalled.as_secs() * 1000)
@@ -233,28 +284,27 @@ impl ConnectionTask<'_> {
         Ok(*self.next_check.insert(now + SWEEP_INTERVAL))
     }
 
-    /// Returns true if the client is why there was no progress for `stalled`. The kernel decides,
-    /// because this thread may itself have been busy or paused.
+    /// Returns true if the socket has one of the `events`. The kernel decides whether a client has
+    /// stopped, because this thread may itself have been busy or paused.
+    fn is_ready(&self, events: PollFlags) -> bool {
+        let socket = PollFd::new(self.stream.socket().as_fd(), events);
+        poll(&mut [socket], PollTimeout::ZERO) != Ok(0)
+    }
+
+    /// Returns true if the client is why no output was sent for `stalled`.
     fn is_client_stalled(&self, stalled: Duration) -> bool {
-        let socket = self.stream.socket();
-        let awaited = if self.unsent > 0 {
-            PollFlags::POLLOUT
-        } else {
-            PollFlags::POLLIN
-        };
-        if stalled < STALL_TIMEOUT
-            || poll(
-                &mut [PollFd::new(socket.as_fd(), awaited)],
-                PollTimeout::ZERO,
-            ) != Ok(0)
-        {
+        if stalled < STALL_TIMEOUT || self.is_ready(PollFlags::POLLOUT) {
             return false;
         }
-        let link = congestion::tcp_info(socket.as_raw_fd()).map(|info| LinkActivity {
-            since_last_packet: Duration::from_millis(info.tcpi_last_data_sent.into()),
-            awaits_ack: info.tcpi_unacked != 0,
+        let link = congestion::tcp_info(self.stream.socket().as_raw_fd()).map(|info| {
+            let timeout_us = info.tcpi_rto.unbounded_shr(info.tcpi_backoff.into());
+            LinkActivity {
+                since_last_packet: Duration::from_millis(info.tcpi_last_data_sent.into()),
+                ack_timeout: (info.tcpi_unacked != 0)
+                    .then(|| Duration::from_micros(timeout_us.into())),
+            }
         });
-        self.unsent == 0 || has_stopped_reading(stalled, link)
+        has_stopped_reading(stalled, link)
     }
 
     async fn next_event(&mut self, should_read: bool) -> TaskEvent {
@@ -500,15 +550,15 @@ impl ConnectionTask<'_> {
 /// What TCP is doing with the output that the socket has accepted.
 struct LinkActivity {
     since_last_packet: Duration,
-    awaits_ack: bool,
+    /// The retransmission timeout without its backoff, while a packet is unacknowledged.
+    ack_timeout: Option<Duration>,
 }
 
 /// Returns true if the client, and not a slow link, is why no write has succeeded for `stalled`.
 fn has_stopped_reading(stalled: Duration, link: Option<LinkActivity>) -> bool {
     stalled >= STALL_TIMEOUT
         && link.is_none_or(|link| {
-            link.since_last_packet >= STALL_TIMEOUT
-                && (!link.awaits_ack || stalled >= RETRANSMIT_TIMEOUT)
+            link.since_last_packet >= STALL_TIMEOUT + link.ack_timeout.unwrap_or_default()
         })
 }
 
@@ -522,10 +572,10 @@ mod tests {
 
     #[test]
     fn slow_or_lossy_link_is_not_a_stalled_client() {
-        let has_stopped = |stalled_s, last_packet_s, awaits_ack| {
+        let has_stopped = |stalled_s, last_packet_s, awaits_ack: bool| {
             let link = LinkActivity {
                 since_last_packet: Duration::from_secs(last_packet_s),
-                awaits_ack,
+                ack_timeout: awaits_ack.then_some(Duration::from_secs(4)),
             };
             has_stopped_reading(Duration::from_secs(stalled_s), Some(link))
         };
@@ -533,6 +583,6 @@ mod tests {
         assert!(has_stopped(3, 3, false), "the client's window is closed");
         assert!(!has_stopped(50, 2, true), "packets still leave");
         assert!(!has_stopped(11, 6, true), "TCP waits to repeat a packet");
-        assert!(has_stopped(12, 6, true));
+        assert!(has_stopped(12, 7, true));
     }
 }

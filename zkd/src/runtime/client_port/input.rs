@@ -41,11 +41,17 @@ impl InputBuffer {
         self.bytes.len() < self.reserved_end
     }
 
+    /// Returns the number of allowances that the client has yet to send. Progress is counted in this
+    /// unit, so that a trickle of bytes keeps no reservation.
+    pub(super) fn missing_allowances(&self) -> usize {
+        (self.reserved_end.saturating_sub(self.bytes.len())).div_ceil(ALLOWANCE_BYTES)
+    }
+
     /// Reserves the first frame, which is incomplete, or joins the queue for memory.
     pub(super) fn reserve_first_frame(&mut self, cnxn: &ServerCnxn, server: &ZkServer) {
         let end = server.announced_frame_bytes(&self.bytes);
         if cnxn.reserve_input(end - self.reserved_end, &mut self.ticket) {
-            self.grow_to(end);
+            self.grow_to(end, cnxn, server);
         }
     }
 
@@ -53,11 +59,16 @@ impl InputBuffer {
     pub(super) fn reserve_ahead(&mut self, cnxn: &ServerCnxn, server: &ZkServer) {
         let end = self.scanned + server.announced_frame_bytes(&self.bytes[self.scanned..]);
         if end > self.reserved_end && cnxn.reserve_input_ahead(end - self.reserved_end) {
-            self.grow_to(end);
+            self.grow_to(end, cnxn, server);
         }
     }
 
-    fn grow_to(&mut self, end: usize) {
+    fn grow_to(&mut self, end: usize, cnxn: &ServerCnxn, server: &ZkServer) {
+        // The memory may have to come from idle requests, or the frame may never fit.
+        server.enforce_limits();
+        if cnxn.is_aborted() {
+            return;
+        }
         self.charged += end - self.reserved_end;
         self.reserved_end = end;
         self.bytes.reserve(self.capacity());

@@ -55,7 +55,7 @@ impl MemoryBudget {
     }
 
     /// Returns the default quota for watches, which is also the clients' budget until the data is
-    /// measured.
+    /// measured, and the most that a single message may take in excess of a smaller budget.
     pub(crate) fn default_client_memory_max(self) -> u64 {
         self.available / 4
     }

@@ -26,9 +26,12 @@ const GROWTH_PER_MS_MAX: u64 = 1 << 20;
 /// `limit` and follows the system's limits. With `sizes_client_budget`, the clients' budget follows
 /// the memory that the data leaves free.
 pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budget: bool) {
+    let mut budget = MemoryBudget::from_config(&server.options().load);
+    if let Some(bytes) = private_rss_bytes() {
+        set_client_ceiling(&server, budget, bytes);
+    }
     tokio::spawn(async move {
         let mut limit = SoftLimit::new(limit);
-        let mut budget = MemoryBudget::from_config(&server.options().load);
         let mut refreshed_at = Instant::now();
         let mut pause = INTERVAL_MIN;
         loop {
@@ -61,6 +64,7 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
                 let bytes = usize::try_from(budget.default_client_budget(data + watches));
                 server.budget().set_limit(bytes.unwrap_or(usize::MAX));
             }
+            set_client_ceiling(&server, budget, bytes);
             let is_full = limit.update_and_check_limit(bytes, data);
             pause = limit.next_check_delay(bytes);
             if is_full != server.is_over_memory_limit() {
@@ -69,6 +73,12 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
             }
         }
     });
+}
+
+fn set_client_ceiling(server: &ZkServer, budget: MemoryBudget, resident_bytes: u64) {
+    let free = budget.available.saturating_sub(resident_bytes);
+    let max = budget.default_client_memory_max();
+    server.budget().set_ceiling(free as usize, max as usize);
 }
 
 fn log_limit_crossing(is_full: bool, bytes: u64, limit: u64) {

@@ -23,7 +23,7 @@ impl ConnectionState {
     ) {
         let budget = &read_ctx.cache.budget;
         let bytes = self.next_response_bytes(read_ctx);
-        if bytes > budget.limit() {
+        if bytes > budget.ceiling() {
             return self.abort(CloseReason::Memory(bytes, budget.limit()));
         }
         let mut reservation = None;
@@ -68,7 +68,7 @@ impl ConnectionState {
     /// Returns the bytes of new memory that the first queued request needs.
     fn next_response_bytes(&self, read_ctx: &ReadContext<'_>) -> usize {
         let measure = |code, body, max| read_ctx.measure(self.session.id, code, body, max).bytes;
-        let limit = read_ctx.cache.budget.limit();
+        let limit = read_ctx.cache.budget.ceiling();
         match self.pending.front() {
             // These take time, but a count or one step of setWatches has little output.
             Some(PendingRequest::Read {

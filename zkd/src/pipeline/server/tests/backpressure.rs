@@ -61,15 +61,44 @@ fn large_read_waits_for_memory_and_only_its_stalled_holder_is_closed() {
 }
 
 #[test]
-fn unfinished_request_is_closed_only_if_another_waits() {
+fn idle_requests_keep_none_waiting_and_the_oldest_are_closed_beyond_the_budget() {
     let mut s = TestServer::new();
     s.server.set_client_memory_max(1 << 20);
-    let (holder, waiter, mut ticket) = (s.connect(), s.connect(), None);
-    assert!(holder.cnxn.reserve_input(200_000, &mut None));
-    assert!(!s.server.close_if_blocking_others(&holder.cnxn, 0, 3000));
-    assert!(!waiter.cnxn.reserve_input(200_000, &mut ticket));
-    assert!(s.server.close_if_blocking_others(&holder.cnxn, 0, 3000));
-    assert!(waiter.take_wakeup() && waiter.cnxn.reserve_input(200_000, &mut ticket));
+    let clients = [(); 8].map(|()| s.connect());
+    assert!(clients[0].cnxn.reserve_input(200_000, &mut None));
+    for next in 1..clients.len() {
+        let (waiter, mut ticket) = (&clients[next], None);
+        assert!(!waiter.cnxn.reserve_input(200_000, &mut ticket));
+        clients[next - 1]
+            .cnxn
+            .set_input_idle(Some(s.now.instant + next as u64));
+        assert!(waiter.take_wakeup() && waiter.cnxn.reserve_input(200_000, &mut ticket));
+        s.server.enforce_limits();
+        for (at, c) in clients.iter().enumerate() {
+            assert_eq!(c.cnxn.is_aborted(), at + 5 <= next);
+        }
+    }
+    clients[3].cnxn.set_input_idle(None);
+    assert_eq!(s.server.budget().used(Account::Requests), 400_000);
+}
+
+#[test]
+fn response_larger_than_the_budget_is_served_if_the_process_has_the_memory() {
+    for (free, max, is_served) in [
+        (600_000, 500_000, true),
+        (420_000, 500_000, false),
+        (600_000, 390_000, false),
+    ] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        s.call(&c, OpCode::Create, &create("/a", 400_000, 0));
+        s.server.set_client_memory_max(100_000);
+        s.server.budget().set_ceiling(free, max);
+        s.send(&c, &frame(OpCode::GetData, &path_watch("/a", false)));
+        s.send(&c, &[]);
+        assert_eq!(c.take_frames().len(), usize::from(is_served));
+        assert_eq!(c.cnxn.is_aborted(), !is_served);
+    }
 }
 
 #[test]
