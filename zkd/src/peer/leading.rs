@@ -17,6 +17,7 @@ use super::looking::{EarlyLearners, NextRole};
 use super::txn_source::TxnSource;
 
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
+use crate::auth::Ids;
 use crate::event::ServerState;
 use crate::ids::{LinkId, Zxid};
 use crate::metrics::Problem;
@@ -39,6 +40,8 @@ pub(super) struct Leading {
     /// Requests that arrived while nothing could be proposed, in arrival order.
     backlog: VecDeque<LeaderRequest>,
     responses: PendingResponses,
+    /// The identities of the last forwarded write. The next ones usually have the same.
+    forwarded_ids: Ids,
     /// The latest transaction that changed a session's timeout.
     last_session_timeout_txn: Zxid,
     /// True once the epoch is established and clients are served.
@@ -92,6 +95,7 @@ impl Leading {
             last_session_timeout_txn: Zxid::ZERO,
             serving: false,
             has_timed_out: false,
+            forwarded_ids: Ids::default(),
         }
     }
 

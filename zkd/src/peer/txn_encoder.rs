@@ -1,43 +1,19 @@
 //! Encodes transactions for the transaction log and the followers.
-//!
-//! Consecutive small transactions share one allocation. They are also freed in order, so a chunk
-//! does not outlive its transactions for long.
 
-use bytes::{Bytes, BytesMut};
-
-use crate::jute::{Record, Writer};
+use crate::jute::Record;
 use crate::record::txn::TxnRecord;
 use crate::zab::Proposal;
-
-/// Size in bytes of the allocation that small transactions share.
-const CHUNK_BYTES: usize = 32 << 10;
-/// A longer transaction gets its own allocation.
-const SHARED_TXN_BYTES_MAX: usize = 2 << 10;
+use crate::zab::chunk_encoder::ChunkEncoder;
 
 /// Encoder that turns transactions into proposals.
 #[derive(Default)]
-pub(super) struct TxnEncoder {
-    scratch: Vec<u8>,
-    /// The unused rest of the current chunk.
-    chunk: BytesMut,
-}
+pub(super) struct TxnEncoder(ChunkEncoder);
 
 impl TxnEncoder {
     pub(super) fn encode(&mut self, record: &TxnRecord) -> Proposal {
-        self.scratch.clear();
-        record.encode(&mut Writer::new(&mut self.scratch));
-        let txn = if self.scratch.len() > SHARED_TXN_BYTES_MAX {
-            Bytes::from(std::mem::take(&mut self.scratch))
-        } else {
-            if self.chunk.capacity() < self.scratch.len() {
-                self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
-            }
-            self.chunk.extend_from_slice(&self.scratch);
-            self.chunk.split().freeze()
-        };
         Proposal {
             zxid: record.header.zxid,
-            txn,
+            txn: self.0.encode(|out| record.encode(out)),
         }
     }
 }

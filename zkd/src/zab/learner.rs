@@ -17,6 +17,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use super::chunk_encoder::ChunkEncoder;
 use super::pending_writes::PendingWrites;
 use super::{BatchId, History, LearnerReady, Proposal, UnappliedTail, Write, wire};
 use crate::error::ExitStatus;
@@ -169,6 +170,7 @@ pub struct Learner {
     /// durable as a snapshot.
     pub(super) needs_reload: bool,
     pub(super) out: LearnerReady,
+    request_encoder: ChunkEncoder,
     /// Size of the transactions that the next [`Self::ready`] delivers.
     pub(crate) undelivered_bytes: usize,
     pub(super) now: Instant,
@@ -212,6 +214,7 @@ impl Learner {
             offered_epoch: None,
             needs_reload: false,
             out: LearnerReady::default(),
+            request_encoder: ChunkEncoder::default(),
             undelivered_bytes: 0,
             now,
             leader_silence_deadline: now + timeout_ms,
@@ -330,7 +333,10 @@ impl Learner {
                 op,
                 payload,
             };
-            self.out.send.push(wire::request(&forwarded, ids));
+            let data = self
+                .request_encoder
+                .encode(|out| wire::write_request(&forwarded, out));
+            self.out.send.push(wire::request_packet(data, ids));
         }
     }
 

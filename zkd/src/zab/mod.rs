@@ -24,6 +24,7 @@
 //! handlers cite the actions of the TLA+ specification of ZooKeeper 3.7.
 
 mod admission;
+pub(crate) mod chunk_encoder;
 pub mod committed_log;
 mod discovery;
 mod feed;

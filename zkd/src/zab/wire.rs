@@ -264,11 +264,19 @@ pub struct ForwardedRequest {
 #[must_use]
 pub fn request(request: &ForwardedRequest, ids: &[Id]) -> QuorumPacket {
     let mut data = Vec::with_capacity(16 + request.payload.len());
-    let mut out = Writer::new(&mut data);
+    write_request(request, &mut Writer::new(&mut data));
+    request_packet(data.into(), ids)
+}
+
+pub(super) fn write_request(request: &ForwardedRequest, out: &mut Writer<'_>) {
     out.long(request.session.0);
     out.int(request.cxid.0);
     out.int(request.op);
     out.raw(&request.payload);
+}
+
+/// Builds a REQUEST packet from the `data` that [`write_request`] has encoded.
+pub(super) fn request_packet(data: Bytes, ids: &[Id]) -> QuorumPacket {
     QuorumPacket {
         authinfo: (!ids.is_empty()).then(|| ids.to_vec()),
         ..QuorumPacket::with_payload(packet::REQUEST, Zxid::NONE, data)

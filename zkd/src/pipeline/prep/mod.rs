@@ -87,6 +87,9 @@ pub struct PrepOptions {
 /// lengths and digest.
 const TXN_FIXED_BYTES_MAX: usize = 96;
 
+/// Size in bytes of an ACL entry for `world:anyone`: its permissions and two strings.
+const WORLD_ACL_BYTES: usize = 3 * 4 + "world".len() + "anyone".len();
+
 /// Size in bytes up to which a znode's data may still grow above the soft memory limit, so that
 /// counters and status values keep working.
 const MEMORY_LIMIT_EXEMPT_DATA_MAX: i64 = 1024;
@@ -332,19 +335,20 @@ impl Prep {
         if self.is_over_memory_limit {
             return Err(ErrorCode::QuotaExceeded);
         }
-        let parent_path = parent_for_write(&create.path)?.to_owned();
+        let parent_path = parent_for_write(&create.path)?;
         let data_len = create.data.as_ref().map_or(0, Bytes::len);
-        let acl = self.fixup_acl(context, create.acl.as_deref(), create.path.len() + data_len)?;
-        let parent = self.require_node(context, &parent_path)?;
-        self.check_acl(context, &parent_path, &parent, perms::CREATE)?;
+        let acl = self.fixup_acl(context, create.acl, create.path.len() + data_len)?;
+        let parent = self.require_node(context, parent_path)?;
+        self.check_acl(context, parent_path, &parent, perms::CREATE)?;
+        let parent_len = parent_path.len();
         let mut path = create.path;
         if mode.sequential {
             use std::fmt::Write as _;
             let prefix = path::name(&path);
             let cversion = parent.stat.cversion;
-            let number = self
-                .sequences
-                .next_number(cversion, context.tree, &parent_path, prefix);
+            let number =
+                self.sequences
+                    .next_number(cversion, context.tree, &path[..parent_len], prefix);
             write!(path, "{number:010}").expect("writing to a String cannot fail");
         }
         if !path::is_valid(&path) || quota::crashes_apache(&path) {
@@ -372,7 +376,7 @@ impl Prep {
             kind,
             parent_cversion: parent.stat.cversion.wrapping_add(1),
         };
-        self.record_create(context, &parent_path, parent, &new);
+        self.record_create(context, &new.path[..parent_len], parent, &new);
         Ok((create.op, new.into_txn()))
     }
 
@@ -533,7 +537,7 @@ impl Prep {
     ) -> Result<(OpCode, Txn), ErrorCode> {
         context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
-        let acl = self.fixup_acl(context, acl.as_deref(), path.len())?;
+        let acl = self.fixup_acl(context, acl, path.len())?;
         let mut node = self.require_node(context, &path)?;
         self.check_acl(context, &path, &node, perms::ADMIN)?;
         let version = check_and_increment_version(node.stat.aversion, version)?;
@@ -573,13 +577,18 @@ impl Prep {
     fn fixup_acl(
         &self,
         context: &RequestContext<'_>,
-        acl: Option<&[Acl]>,
+        acl: Option<Vec<Acl>>,
         other_bytes: usize,
     ) -> Result<Vec<Acl>, ErrorCode> {
         let capacity = self.remaining_txn_capacity(other_bytes)?;
-        self.options
-            .auth
-            .fixup_acl(acl, &context.request.ids, capacity)
+        match acl {
+            // Nearly every znode has such an ACL, which is stored as it is.
+            Some(acl) if is_world_acl(&acl) && capacity >= WORLD_ACL_BYTES => Ok(acl),
+            _ => self
+                .options
+                .auth
+                .fixup_acl(acl.as_deref(), &context.request.ids, capacity),
+        }
     }
 
     /// Checks that a transaction can hold `bytes` of path, data and ACL. Returns the remaining
@@ -719,6 +728,12 @@ fn parent_if_deletable(path: &str) -> Result<&str, ErrorCode> {
         return Err(ErrorCode::BadArguments);
     }
     Ok(parent)
+}
+
+/// Returns true if the only entry of `acl` is for `world:anyone`.
+fn is_world_acl(acl: &[Acl]) -> bool {
+    matches!(acl, [Acl { id, .. }]
+        if id.scheme.as_deref() == Some("world") && id.id.as_deref() == Some("anyone"))
 }
 
 fn check_path(path: &str) -> Result<(), ErrorCode> {
