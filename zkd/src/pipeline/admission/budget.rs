@@ -5,7 +5,10 @@
 //! wait, and use whatever is free. So does a request that its client has stopped sending, which
 //! therefore keeps no other waiting. `server::memory` has the rule that disconnects.
 //!
-//! The first waiter of a queue always gets its memory:
+//! Slow clients can fill a share with large messages for many seconds. Smaller messages therefore
+//! have some headroom above the share, and pass a waiter of more than twice their size.
+//!
+//! The queues cannot deadlock:
 //! - A connection that waits for request memory holds none, and responses never wait for requests.
 //! - Memory that is taken ahead of need fills at most half of a share ([`ClientBudget::reserve_ahead`]),
 //!   and no waiter needs more than the other half to be free.
@@ -50,13 +53,18 @@ pub(crate) enum Account {
     QueuedReads,
 }
 
-type Waiter = (usize, Arc<dyn Waker>);
+struct Waiter {
+    bytes: usize,
+    /// Whether it has asked as the first of its queue. Otherwise it is woken as soon as it is the
+    /// first, because its value may have been encoded for another connection by then.
+    has_been_first: bool,
+    waker: Arc<dyn Waker>,
+}
 
 /// Connections that wait for one share of the budget.
 #[derive(Default)]
 struct WaitQueue {
-    /// The bytes that each waiter needs, by order of arrival. A waiter with 0 is woken as soon as it
-    /// is the first, because its value may have been encoded for another connection by then.
+    /// The waiters by order of arrival.
     waiters: Mutex<BTreeMap<u64, Waiter>>,
     has_waiters: AtomicBool,
 }
@@ -178,7 +186,14 @@ impl ClientBudget {
 
     fn can_fit(&self, account: Account, bytes: usize) -> bool {
         let needed = bytes.min(self.spare_share(account));
-        bytes == 0 || self.used_of_share(account) + needed <= self.share(account)
+        // The headroom shrinks with the size, so messages of any size leave some to smaller ones.
+        // That of both queues together is at most the quarter which the shares leave free.
+        let headroom = self.spare_share(Account::Requests) / bytes.div_ceil(ALLOWANCE_BYTES).max(1);
+        self.used_of_share(account) + needed <= self.share(account) + headroom
+    }
+
+    fn is_due(&self, account: Account, first: &Waiter) -> bool {
+        !first.has_been_first || self.can_fit(account, first.bytes)
     }
 
     pub(crate) fn has_waiters(&self, account: Account) -> bool {
@@ -200,7 +215,7 @@ impl ClientBudget {
         }
     }
 
-    /// Reserves `bytes` in the order of arrival. Otherwise leaves a `ticket`, and calls `waker` when
+    /// Reserves `bytes` if it is the caller's turn. Otherwise leaves a `ticket`, and calls `waker` when
     /// the caller should try again with it.
     pub(crate) fn reserve(
         self: &Arc<Self>,
@@ -213,7 +228,8 @@ impl ClientBudget {
         let mut waiters = queue.waiters.lock();
         let own = ticket.as_ref().map(|ticket| ticket.number);
         let is_first = waiters.keys().next().copied() == own;
-        if is_first && self.can_fit(account, bytes) {
+        let can_pass = (waiters.values().next()).is_some_and(|first| bytes < first.bytes / 2);
+        if (is_first || can_pass) && self.can_fit(account, bytes) {
             let charge = self.charge(account, bytes);
             drop(waiters);
             *ticket = None;
@@ -224,8 +240,12 @@ impl ClientBudget {
             account,
             number: waiters.keys().next_back().map_or(0, |last| last + 1),
         });
-        let bytes = if is_first { bytes } else { 0 };
-        waiters.insert(ticket.number, (bytes, Arc::clone(waker)));
+        let waiter = Waiter {
+            bytes,
+            has_been_first: is_first,
+            waker: Arc::clone(waker),
+        };
+        waiters.insert(ticket.number, waiter);
         queue.has_waiters.store(true, SeqCst);
         drop(waiters);
         // Another thread may have freed memory before it could see the flag.
@@ -257,10 +277,10 @@ impl ClientBudget {
 
     fn wake_first(&self, account: Account) {
         if self.has_waiters(account)
-            && let Some((bytes, waker)) = self.queue(account).waiters.lock().values().next()
-            && self.can_fit(account, *bytes)
+            && let Some(first) = self.queue(account).waiters.lock().values().next()
+            && self.is_due(account, first)
         {
-            waker.wake();
+            first.waker.wake();
         }
     }
 }
@@ -304,11 +324,9 @@ impl WaitTicket {
     /// Returns true if the owner should call [`ClientBudget::reserve`] again.
     pub(crate) fn is_due(&self) -> bool {
         let waiters = self.budget.queue(self.account).waiters.lock();
-        waiters
-            .first_key_value()
-            .is_some_and(|(first, (bytes, _))| {
-                *first == self.number && self.budget.can_fit(self.account, *bytes)
-            })
+        waiters.first_key_value().is_some_and(|(number, first)| {
+            *number == self.number && self.budget.is_due(self.account, first)
+        })
     }
 }
 
@@ -334,6 +352,24 @@ mod tests {
         fn wake(&self) {
             self.0.store(true, SeqCst);
         }
+    }
+
+    #[test]
+    fn smaller_messages_pass_large_ones_that_fill_the_share() {
+        let waker: Arc<dyn Waker> = Arc::new(WakeFlag(false.into()));
+        let (budget, mut held, mut tickets) = (Arc::<ClientBudget>::default(), vec![], vec![]);
+        budget.set_limit(128 << 20);
+        for account in [Account::Requests, Account::Reserved] {
+            for bytes in [1_000_000, 300_000, 130_000, 30_000] {
+                let (mut ticket, before) = (None, held.len());
+                held.extend(std::iter::from_fn(|| {
+                    budget.reserve(account, bytes, &mut ticket, &waker)
+                }));
+                assert!(held.len() > before, "{bytes}");
+                tickets.push(ticket);
+            }
+        }
+        assert!(budget.total() + budget.used(Account::Reserved) <= budget.limit());
     }
 
     #[test]
@@ -363,13 +399,15 @@ mod tests {
                     }
                     continue;
                 };
+                let first_bytes = waiting[0].0;
                 let (bytes, ticket, flag) = &mut waiting[at];
                 let waker: Arc<dyn Waker> = flag.clone();
                 if let Some(charge) = budget.reserve(account, *bytes, ticket, &waker) {
                     let excess = bytes.saturating_sub(budget.spare_share(account));
-                    assert!(budget.used(account) <= budget.share(account) + excess);
-                    assert_eq!(at, 0, "seed {seed}");
-                    waiting.remove(0);
+                    let headroom = budget.spare_share(Account::Requests);
+                    assert!(budget.used(account) <= budget.share(account) + headroom + excess);
+                    assert!(at == 0 || *bytes < first_bytes / 2, "seed {seed}");
+                    waiting.remove(at);
                     held.push(charge);
                 }
             }

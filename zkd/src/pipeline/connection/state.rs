@@ -188,6 +188,11 @@ impl ConnectionState {
             && matches!(self.pending.front(), Some(PendingRequest::Attaching { .. }))
     }
 
+    /// Returns when the last response was encoded, which may be the connect response.
+    pub(crate) fn last_response_at(&self) -> Instant {
+        (self.counters.last_response).map_or(self.session.served_since, |last| last.at)
+    }
+
     pub(crate) fn is_upgrading(&self) -> bool {
         self.session.scope == SessionScope::Upgrading
     }

@@ -11,9 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::ZkServer;
+use crate::error::ErrorCode;
 use crate::pipeline::admission::budget::{Account, ClientBudget};
-use crate::pipeline::connection::state::ConnectionPhase;
+use crate::pipeline::connection::state::{ConnectionPhase, PreparedResponse};
 use crate::pipeline::{CloseReason, ServerCnxn, keeper};
+use crate::record::opcode::OpCode;
+use crate::record::proto::xid;
+use crate::time::Instant;
 
 impl ZkServer {
     /// Sets the budget for the buffers of all connections, and the quota for their watches.
@@ -57,6 +61,23 @@ impl ZkServer {
             cnxn.abort(CloseReason::NotReading(unsent, stalled_ms));
         }
         must_close
+    }
+
+    /// Keeps alive a client whose pings are stuck behind a request that waits for memory. The client
+    /// gets a ping response at its usual interval, because it would otherwise disconnect.
+    pub(crate) fn keep_waiting_client_alive(&self, cnxn: &ServerCnxn, now: Instant) {
+        cnxn.touch_session(self, now);
+        let tree = self.tree().read();
+        let mut state = cnxn.state_mut();
+        let last = state.last_response_at();
+        if state.phase == ConnectionPhase::Serving
+            && now.ms_since(last) >= super::timeout_ms(state.session.timeout_ms) / 3
+            && !self.leases().has_ended(cnxn.touch(), now)
+        {
+            let response = PreparedResponse::new(None, ErrorCode::Ok);
+            state.send_prepared(&tree, xid::PING, OpCode::Ping.code(), response, now);
+            cnxn.wake();
+        }
     }
 
     /// Wakes throttled connections for which there is capacity, and enforces the memory limit.

@@ -278,8 +278,7 @@ impl ConnectionTask<'_> {
         } else if !self.is_eof
             && (self.input.ticket.is_some() || self.cnxn.is_waiting_for_response_memory())
         {
-            // The client's pings are behind the input for which the server has no memory.
-            self.cnxn.touch_session(server, clock::monotonic_instant());
+            server.keep_waiting_client_alive(self.cnxn, clock::monotonic_instant());
         }
         Ok(*self.next_check.insert(now + SWEEP_INTERVAL))
     }

@@ -102,6 +102,18 @@ fn response_larger_than_the_budget_is_served_if_the_process_has_the_memory() {
 }
 
 #[test]
+fn client_that_waits_for_memory_gets_one_ping_response_per_interval() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    let interval_ms = c.cnxn.stats().timeout_ms as u64 / 3;
+    for (ms, count) in [(interval_ms - 1, 0), (interval_ms, 1), (interval_ms + 1, 0)] {
+        s.server
+            .keep_waiting_client_alive(&c.cnxn, s.now.instant + ms);
+        assert_eq!(c.take_frames().len(), count);
+    }
+}
+
+#[test]
 fn output_of_a_closed_connection_is_kept_for_the_longest_session_timeout() {
     let mut s = TestServer::new();
     let c = s.connect();
