@@ -233,11 +233,14 @@ impl<D: Disk> SnapshotWriter<D> {
     /// If the file cannot be written.
     pub fn write_chunk(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         self.adler.write(bytes);
-        self.encoder
-            .write(bytes, &mut self.out)
-            .map_err(|e| StorageError::io("compress", &self.tmp_path, e))?;
-        if self.out.len() >= IO_CHUNK_BYTES {
-            self.flush()?;
+        // In slices, so that the buffer never holds a copy of a large chunk.
+        for slice in bytes.chunks(IO_CHUNK_BYTES) {
+            self.encoder
+                .write(slice, &mut self.out)
+                .map_err(|e| StorageError::io("compress", &self.tmp_path, e))?;
+            if self.out.len().max(bytes.len()) >= IO_CHUNK_BYTES {
+                self.flush()?;
+            }
         }
         Ok(())
     }

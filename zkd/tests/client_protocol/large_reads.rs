@@ -146,8 +146,8 @@ fn read_of_shared_data_does_not_hold_later_writes_back() {
 #[test]
 fn medium_reads_wait_once_unread_versions_fill_half_of_the_memory() {
     let (mut s, c) = with_large_znodes();
-    s.server.set_client_memory_max(20 * 50_000 - 1);
-    for version in 0..10 {
+    s.server.set_client_memory_max(20 * 50_000);
+    for version in 0..=10 {
         s.call(
             c,
             OpCode::SetData,
@@ -157,7 +157,7 @@ fn medium_reads_wait_once_unread_versions_fill_half_of_the_memory() {
         s.set_reading(stalled, false);
         s.send(stalled, &get(1, "/large", false));
         s.send(c, &get(1, "/large", false));
-        assert_eq!(s.replies(c).is_empty(), version == 9, "{version}");
+        assert_eq!(s.replies(c).is_empty(), version == 10, "{version}");
     }
 }
 

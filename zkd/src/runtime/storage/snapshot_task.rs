@@ -81,8 +81,11 @@ impl SnapshotTask {
         let spawned = thread.spawn(move || {
             self.wait_for_start();
             let result = self.run_with(if reply.is_some() {
+                // A small configured budget is no reason to fail while much memory is free.
+                let budget = self.server.budget();
+                let bytes = budget.limit().max(budget.ceiling() / 2);
                 // Half, because one set of changes is written while the next one grows.
-                SnapshotCursor::exact(self.server.budget().limit() / 2)
+                SnapshotCursor::exact(bytes / 2)
             } else {
                 SnapshotCursor::new()
             });
