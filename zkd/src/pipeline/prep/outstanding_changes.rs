@@ -14,12 +14,14 @@
 //!
 //! Counterpart: `ChangeRecord`, `outstandingChanges`, `outstandingChangesForPath`.
 
+mod path_map;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashMap;
-use hashbrown::hash_map::{Entry, EntryRef};
 
+use self::path_map::PathMap;
 use crate::ids::{SessionId, Zxid};
 use crate::record::data::{Acl, StatPersisted};
 use crate::tree::{DataTree, EphemeralKind, digest};
@@ -154,7 +156,7 @@ struct ChangeRef {
 #[derive(Debug, Default)]
 pub(super) struct OutstandingChanges {
     /// The newest change of each path.
-    by_path: HashMap<Arc<str>, ChangeRecord>,
+    by_path: PathMap<ChangeRecord>,
     /// Every change, oldest first.
     order: VecDeque<ChangeRef>,
     /// Paths of the changes to each session's ephemerals, oldest first. Without this index, closing
@@ -219,14 +221,7 @@ impl OutstandingChanges {
             state,
             digest: after,
         };
-        let (key, replaced) = match self.by_path.entry_ref(path) {
-            EntryRef::Occupied(mut entry) => (Arc::clone(entry.key()), Some(entry.insert(change))),
-            EntryRef::Vacant(entry) => {
-                let key = Arc::<str>::from(path);
-                entry.insert_with_key(Arc::clone(&key), change);
-                (key, None)
-            }
-        };
+        let (key, replaced) = self.by_path.insert(path, change);
         let before = match &replaced {
             Some(change) => change.digest,
             None => state_in_tree(tree, path).map_or(0, |state| state.digest(path)),
@@ -251,11 +246,8 @@ impl OutstandingChanges {
     /// Removes the changes of the transactions up to `zxid`, which have been applied.
     pub(super) fn remove_through(&mut self, zxid: Zxid) {
         while let Some(entry) = self.order.pop_front_if(|entry| entry.zxid <= zxid) {
-            if let Entry::Occupied(newest) = self.by_path.entry(entry.path)
-                && newest.get().zxid == entry.zxid
-            {
-                newest.remove();
-            }
+            self.by_path
+                .remove_if(&entry.path, |newest| newest.zxid == entry.zxid);
             self.unindex_ephemeral(entry.owner, VecDeque::pop_front);
         }
     }
@@ -301,9 +293,9 @@ impl OutstandingChanges {
                 self.unindex_ephemeral(entry.owner, VecDeque::pop_back);
             }
             match replaced {
-                Some(change) => self.by_path.insert(path, change),
-                None => self.by_path.remove(&path),
-            };
+                Some(change) => _ = self.by_path.insert(&path, change),
+                None => self.by_path.remove_if(&path, |_| true),
+            }
         }
     }
 
