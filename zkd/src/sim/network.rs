@@ -30,8 +30,8 @@ pub(super) struct BytesInFlight {
 pub(super) struct Network {
     prng: Prng,
     blocked: BTreeSet<(ServerId, ServerId)>,
-    /// The directions that transient cuts block, once for each cut. Cuts and partitions may overlap.
-    cut: Vec<(ServerId, ServerId)>,
+    /// The directions that transient cuts block, each with its end in µs. Cuts may overlap.
+    cut: Vec<((ServerId, ServerId), u64)>,
     /// Maps each end of an open link to the other end.
     opposite_ends: BTreeMap<LinkEnd, LinkEnd>,
     pipes: BTreeMap<LinkEnd, BytesInFlight>,
@@ -122,7 +122,7 @@ impl Network {
     }
 
     pub(super) fn reaches(&self, from: ServerId, to: ServerId) -> bool {
-        !self.blocked.contains(&(from, to)) && !self.cut.contains(&(from, to))
+        !self.blocked.contains(&(from, to)) && self.cut.iter().all(|it| it.0 != (from, to))
     }
 
     /// Returns true if both servers reach each other, as a TCP connection requires.
@@ -134,13 +134,16 @@ impl Network {
         self.blocked.insert((from, to));
     }
 
-    pub(super) fn begin_cut(&mut self, a: ServerId, b: ServerId) {
-        self.cut.extend([(a, b), (b, a)]);
+    pub(super) fn begin_cut(&mut self, a: ServerId, b: ServerId, end_us: u64) {
+        self.cut.extend([((a, b), end_us), ((b, a), end_us)]);
     }
 
-    /// Ends one cut in one direction. Returns the held election message if that direction now works.
-    pub(super) fn end_cut(&mut self, from: ServerId, to: ServerId) -> Option<Vec<u8>> {
-        let index = self.cut.iter().position(|it| *it == (from, to))?;
+    /// Ends a due cut in one direction. Returns the held election message if that direction works.
+    pub(super) fn end_cut(&mut self, from: ServerId, to: ServerId, now_us: u64) -> Option<Vec<u8>> {
+        let index = self
+            .cut
+            .iter()
+            .position(|it| it.0 == (from, to) && it.1 <= now_us)?;
         self.cut.swap_remove(index);
         self.reaches(from, to)
             .then(|| self.held.remove(&(from, to)))?

@@ -33,8 +33,9 @@ impl World {
         let ids: Vec<_> = self.servers.iter().map(|server| server.id).collect();
         for &a in targets {
             for &b in ids.iter().filter(|&b| a < *b || !targets.contains(b)) {
-                self.network.begin_cut(a, b);
                 let delay_us = self.prng.below(duration_us.min(RETRANSMIT_MAX_US));
+                self.network
+                    .begin_cut(a, b, self.now_us + duration_us + delay_us);
                 self.schedule(duration_us + delay_us, Event::ResumeLinks(a, b));
             }
         }
@@ -44,7 +45,7 @@ impl World {
     pub(super) fn resume_links(&mut self, a: ServerId, b: ServerId) {
         self.trace(format_args!("a cut between n{a} and n{b} ends"));
         for (from, to) in [(a, b), (b, a)] {
-            if let Some(bytes) = self.network.end_cut(from, to) {
+            if let Some(bytes) = self.network.end_cut(from, to, self.now_us) {
                 self.schedule_election_message(from, to, bytes);
             }
             for end in self.network.ends_of(from) {

@@ -155,6 +155,8 @@ impl World {
             .filter(|epoch| *epoch == acked_epoch && *epoch < stale_epoch)
             .filter(|epoch| self.voters_serve_in(*epoch, Some(id)));
         if epoch.is_some() {
+            // A leader with a slow disk may end the epoch by itself.
+            self.end_degradation();
             self.trace(format_args!("operator: starts n{id} with its old data"));
             self.checks.coverage.stale_starts += 1;
             self.restart(id, 0);
