@@ -17,7 +17,9 @@ impl Election {
         if self.phase != ElectionPhase::Looking {
             return;
         }
-        self.run_if_needed();
+        if self.proposal.is_standing_back() && !self.may_stand_back() {
+            self.stop_standing_back();
+        }
         let candidate = Ballot::looking(self.proposal);
         if !self.received.has_quorum(&self.config.verifier, &candidate)
             || !self.is_quorum_sufficient()
@@ -26,8 +28,11 @@ impl Election {
         } else if self.can_finalize_early() {
             self.decide(self.proposal, true);
         } else if self.timers.deadline(ElectionTimer::Finalize).is_none() {
-            self.timers
-                .set(ElectionTimer::Finalize, now + self.config.finalize_wait_ms);
+            let wait_ms = match self.restrictions.wait_for_data_ms {
+                Some(ms) if !self.proposal.has_candidate_with_data() => ms,
+                _ => self.config.finalize_wait_ms,
+            };
+            self.timers.set(ElectionTimer::Finalize, now + wait_ms);
         }
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Restrictions {
     /// See [`Election::avoid_leader`].
     pub(super) avoided_leader: Option<ServerId>,
     avoided_until: Instant,
+    /// See [`Election::set_wait_for_data`].
+    pub(super) wait_for_data_ms: Option<u64>,
     /// The other voters that are known to have txns, even if they are unreachable now.
     voters_with_data: BTreeSet<ServerId>,
 }
@@ -59,9 +61,10 @@ impl Election {
         self.restrictions.avoided_leader == Some(sid) && self.now < self.restrictions.avoided_until
     }
 
-    /// Sets how long a quorum waits for voters that have not replied, in ms.
-    pub(crate) fn set_finalize_wait(&mut self, wait_ms: u64) {
-        self.config.finalize_wait_ms = wait_ms;
+    /// Sets how long a quorum whose candidate has no data waits for voters that have not replied, in
+    /// ms. With `None`, it waits as long as any other quorum.
+    pub(crate) fn set_wait_for_data(&mut self, wait_ms: Option<u64>) {
+        self.restrictions.wait_for_data_ms = wait_ms;
     }
 
     /// Records which voters have data, according to a notification. A candidate with a positive

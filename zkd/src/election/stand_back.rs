@@ -3,10 +3,11 @@
 //! Such a server opens the round with a vote for no server, which Apache ZooKeeper ignores. It then
 //! supports any candidate that has its history. If it is ahead of them all, the others elect one of
 //! themselves; Zab's discovery ensures that they have every committed transaction. The server
-//! becomes a candidate again if the others cannot form a quorum, or have not decided in time.
+//! becomes a candidate again if the others have not decided in time. It does not try to predict
+//! that, because a server with a network fault cannot see which of the others are connected.
 
 use super::notification::VoteKind;
-use super::timing::FAILED_ATTEMPT_MS;
+use super::timing::{FAILED_ATTEMPT_MS, STAND_BACK_MS};
 use super::{Election, ElectionTimer, LastNotification, Notification, Reachability, Vote};
 use crate::event::ServerState;
 use crate::ids::ServerId;
@@ -30,25 +31,14 @@ impl Election {
                 .any(|peer| peer.fitness == Some(VoteKind::Empty))
     }
 
-    /// Returns true if the other voters, as far as is known, can elect a leader without this server.
-    pub(crate) fn can_be_replaced(&self) -> bool {
-        self.has_quorum_of_others(|it| it.fitness != Some(VoteKind::StandingBack))
-    }
-
     /// Returns true if the other voters whose disks are not known to be slow form a quorum.
     pub(crate) fn has_quorum_of_faster_disks(&self) -> bool {
-        self.has_quorum_of_others(|it| {
-            it.fitness != Some(VoteKind::StandingBack) || it.has_fast_disk
-        })
-    }
-
-    fn has_quorum_of_others(&self, is_fit: fn(&super::VoterState) -> bool) -> bool {
         self.config.verifier.is_quorum(|sid| {
             let peer = self.peers.get(&sid).filter(|_| !self.is_avoided(sid));
             peer.is_some_and(|it| {
                 it.reach != Reachability::Unreachable
                     && it.fitness != Some(VoteKind::Abstaining)
-                    && is_fit(it)
+                    && (it.fitness != Some(VoteKind::StandingBack) || it.has_fast_disk)
             })
         })
     }
@@ -86,7 +76,7 @@ impl Election {
         let may_vote = self.initial.has_candidate();
         if is_after_dial && was_candidate && vote.election_epoch > self.round && may_vote {
             self.timers
-                .set(ElectionTimer::StandBack, self.now + FAILED_ATTEMPT_MS);
+                .set(ElectionTimer::StandBack, self.now + STAND_BACK_MS);
         }
     }
 
@@ -95,23 +85,6 @@ impl Election {
         match self.timers.deadline(ElectionTimer::StandBack) {
             Some(_) => self.initial.standing_back(),
             None => self.initial,
-        }
-    }
-
-    /// Stops standing back if this server supports no candidate, all others have voted, and they
-    /// need it.
-    pub(super) fn run_if_needed(&mut self) {
-        let has_voted = |(&sid, peer): (&ServerId, &super::VoterState)| {
-            peer.reach == Reachability::Unreachable
-                || peer.fitness == Some(VoteKind::Abstaining)
-                || self.is_avoided(sid)
-                || self.received.get(sid).is_some()
-        };
-        if self.proposal.is_standing_back()
-            && (!self.may_stand_back()
-                || !self.can_be_replaced() && self.peers.iter().all(has_voted))
-        {
-            self.stop_standing_back();
         }
     }
 

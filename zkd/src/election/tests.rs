@@ -645,13 +645,24 @@ fn a_better_vote_for_this_server_is_adopted_unless_it_hides_a_divergence() {
 }
 
 #[test]
-fn a_changed_finalize_wait_applies_to_the_next_quorum() {
-    let mut election = looking_election(3, 3);
-    election.set_finalize_wait(700);
-    let _ = receive(&mut election, T0, 1, Looking, vote(3, 1, 0));
-    for (elapsed_ms, state) in [(699, Looking), (700, Leading)] {
-        election.step(T0 + elapsed_ms, Input::Timeout);
-        assert_eq!(election.state(), state);
+fn the_wait_for_data_applies_only_while_the_candidate_has_none() {
+    for (zxid, wait_ms) in [(Zxid::ZERO, 700), (Zxid(5), FINALIZE_WAIT_MS)] {
+        let mut election = looking_election(1, 3);
+        election.set_wait_for_data(Some(700));
+        let _ = receive(
+            &mut election,
+            T0,
+            3,
+            Looking,
+            Vote {
+                zxid,
+                ..vote(3, 1, 0)
+            },
+        );
+        for (elapsed_ms, state) in [(wait_ms - 1, Looking), (wait_ms, Following)] {
+            election.step(T0 + elapsed_ms, Input::Timeout);
+            assert_eq!(election.state(), state);
+        }
     }
 }
 

@@ -46,11 +46,12 @@ pub(super) const AVOID_LEADER_MS: u64 = 400;
 
 // ---- establishing the elected leader ----
 
-/// Time in ms that a first attempt to lead, or to connect to the elected leader, may take. A server
-/// stands back for as long.
+/// Time in ms that a first attempt to lead, or to connect to the elected leader, may take.
 pub(crate) const ATTEMPT_LIMIT_MS: u64 = 1_000;
 /// Time in ms from which an attempt counts as failed. A shorter one was a premature decision.
-pub(crate) const FAILED_ATTEMPT_MS: u64 = ATTEMPT_LIMIT_MS * 3 / 4;
+pub(crate) const FAILED_ATTEMPT_MS: u64 = ATTEMPT_LIMIT_MS / 2;
+/// Time in ms for which an unfit server stands back. It grows with the limit of an attempt.
+pub(crate) const STAND_BACK_MS: u64 = ATTEMPT_LIMIT_MS / 2;
 /// Time in ms for which an early learner is held. If this server has not won by then, the learner's
 /// decision was probably wrong.
 pub(crate) const EARLY_LEARNER_HOLD_MS: u64 = 500;
@@ -60,8 +61,10 @@ const _: () = {
     assert!(SUSPICION_VALID_MS > 2 * HEARTBEAT_INTERVAL_MS);
     // The other servers can finish an election while they avoid their old leader.
     assert!(AVOID_LEADER_MS > FINALIZE_WAIT_MS);
-    // A learner that decides first is held until its leader decides, and that wait is no failure.
-    assert!(FINALIZE_WAIT_MS < EARLY_LEARNER_HOLD_MS && EARLY_LEARNER_HOLD_MS < FAILED_ATTEMPT_MS);
+    // A learner that decides first is held until its leader decides.
+    assert!(FINALIZE_WAIT_MS < EARLY_LEARNER_HOLD_MS);
+    // The other servers can finish an election while one stands back.
+    assert!(FINALIZE_WAIT_MS < STAND_BACK_MS);
     // A server whose disk is reported as stalled already stands back.
     assert!(CHECK_INTERVAL_MS < DISK_SLOW_MS && DISK_SLOW_MS <= DISK_STALL_MS);
 };

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use super::{DriverCommand, HistoryDefect, PeerCore, WriteBatch};
 use crate::election::timing::{
     ATTEMPT_LIMIT_MS, CHECK_INTERVAL_MS, DISK_SLOW_MS, DISK_STALL_MS, FAILED_ATTEMPT_MS,
-    PORT_PROBE_INTERVAL_MS,
+    PORT_PROBE_INTERVAL_MS, STAND_BACK_MS,
 };
 use crate::ids::ServerId;
 use crate::metrics::Problem;
@@ -94,7 +94,7 @@ impl PeerCore {
         }
         let is_unfit = self.health.disk_wait_ms >= DISK_SLOW_MS
             || self.health.failed_attempts == 0 && self.has_problem(Problem::Unreachable);
-        let duration_ms = self.attempt_limit_ms();
+        let duration_ms = STAND_BACK_MS * self.attempt_limit_ms() / ATTEMPT_LIMIT_MS;
         let has_failed = std::mem::take(&mut self.health.has_failed_to_lead);
         if (has_failed || is_unfit && !self.is_restore_pending())
             && self.defect == HistoryDefect::None
@@ -171,11 +171,10 @@ impl PeerCore {
         if election.cannot_gather_quorum(&joined) {
             return Some("too many voters follow or vote for another server");
         }
-        // Half of the limit leaves time for the next attempt, in which this server may run again.
+        // Half of the limit leaves time for the next attempt.
         if elapsed_ms >= limit_ms / 2
             && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid))
         {
-            self.health.failed_attempts += u32::from(elapsed_ms < FAILED_ATTEMPT_MS);
             return Some("no quorum has joined in time, and other voters are waiting");
         }
         let is_too_slow = self.health.disk_wait_ms >= limit_ms && leader.waits_only_for_own_disk();

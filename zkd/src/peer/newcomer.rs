@@ -9,7 +9,7 @@
 
 use super::{PeerCore, QuorumPeer, Role};
 use crate::data_state::{Participation, assess_member_list};
-use crate::election::{FINALIZE_WAIT_MS, Notification};
+use crate::election::Notification;
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::{QuorumVerifier, View};
@@ -46,13 +46,13 @@ impl PeerCore {
     /// with data can respond before the empty servers elect one of themselves.
     pub(super) fn set_finalize_wait_for_history(&mut self, history: &History) {
         let wait_ms = if is_empty(history) {
-            NO_DATA_FINALIZE_WAIT_MS
+            Some(NO_DATA_FINALIZE_WAIT_MS)
         } else {
             self.conflicts.member_list_conflicts.clear();
-            FINALIZE_WAIT_MS
+            None
         };
         if let Some(election) = &mut self.election {
-            election.set_finalize_wait(wait_ms);
+            election.set_wait_for_data(wait_ms);
         }
     }
 

@@ -29,16 +29,14 @@ fn a_server_that_stands_back_supports_a_candidate_with_its_history() {
 }
 
 #[test]
-fn a_server_that_is_ahead_runs_only_if_the_others_need_it() {
+fn a_server_that_is_ahead_stands_back_until_the_time_is_up() {
     let behind = candidate(1, Zxid(LAST.0 - 1));
     let mut election = standing_back();
     let _ = receive(&mut election, T0, 1, Looking, behind);
-    assert!(election.vote().is_standing_back());
+    // Server 1 may still reach server 2.
     let _ = unreachable(&mut election, 2);
-    assert_eq!(election.vote(), candidate(3, LAST));
-
-    let mut election = standing_back();
-    let _ = receive(&mut election, T0, 1, Looking, behind);
+    election.step(T0 + 999, Input::Timeout);
+    assert!(election.vote().is_standing_back());
     election.step(T0 + 1_000, Input::Timeout);
     assert_eq!(election.vote(), candidate(3, LAST), "the time is up");
 }
@@ -53,6 +51,7 @@ fn servers_that_all_stand_back_elect_the_best_one() {
             None
         );
     }
+    election.step(T0 + 1_000, Input::Timeout);
     assert_eq!(election.vote(), candidate(3, LAST));
 }
 
@@ -178,7 +177,7 @@ fn a_server_that_stands_back_supports_neither_itself_nor_a_diverged_candidate() 
 #[test]
 fn a_voter_with_lost_data_replaces_no_leader_until_it_has_a_history_again() {
     let mut election = standing_back();
-    assert!(election.can_be_replaced());
+    assert!(election.has_quorum_of_faster_disks());
     let behind = Zxid(LAST.0 - 1);
     for (sent, is_fit) in [
         (candidate(1, Zxid::NONE), false),
@@ -187,27 +186,12 @@ fn a_voter_with_lost_data_replaces_no_leader_until_it_has_a_history_again() {
         (candidate(1, Zxid::NONE), false),
     ] {
         let _ = receive(&mut election, T0, 1, Looking, sent);
-        assert_eq!(election.can_be_replaced(), is_fit, "{sent:?}");
+        assert_eq!(election.has_quorum_of_faster_disks(), is_fit, "{sent:?}");
     }
     for (synced, is_fit) in [(2, false), (1, true)] {
         election.forget_unfit_voters(|sid| sid == ServerId(synced));
-        assert_eq!(election.can_be_replaced(), is_fit);
+        assert_eq!(election.has_quorum_of_faster_disks(), is_fit);
     }
-}
-
-#[test]
-fn a_needed_server_stands_back_until_all_others_have_voted_or_abstained() {
-    let mut election = standing_back();
-    let _ = receive(&mut election, T0, 1, Looking, candidate(1, Zxid::NONE));
-    assert!(election.vote().is_standing_back());
-    let _ = receive(
-        &mut election,
-        T0,
-        2,
-        Looking,
-        candidate(2, Zxid(LAST.0 - 1)),
-    );
-    assert_eq!(election.vote(), candidate(3, LAST));
 }
 
 #[test]

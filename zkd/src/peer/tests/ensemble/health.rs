@@ -170,6 +170,7 @@ fn a_slow_discovery_ends_early_only_if_another_voter_is_waiting() {
             zk.run(3000);
             // Server 3 was elected after 200 ms.
             assert_eq!(zk.host(3).first_role_ended_at, is_waiting.then_some(700));
+            assert_eq!(zk.host(3).has_stood_back, is_waiting);
         }
     }
 }
