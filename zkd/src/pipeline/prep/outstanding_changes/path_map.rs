@@ -11,10 +11,12 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 const SHARDS: usize = 64;
 
+type Shard<V> = HashTable<(Arc<str>, V)>;
+
 /// Map from paths to values, divided into shards that grow separately.
 #[derive(Debug)]
 pub(super) struct PathMap<V> {
-    shards: Box<[HashTable<(Arc<str>, V)>; SHARDS]>,
+    shards: Box<[Shard<V>; SHARDS]>,
     hasher: DefaultHashBuilder,
 }
 
