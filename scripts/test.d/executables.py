@@ -19,7 +19,7 @@ from pathlib import Path
 GROUPS = ("simulation", "scenario", "lab", "other")
 CONCURRENT_EXECUTABLES = 2
 # These start first, so that the group does not end with one long executable running alone.
-SLOWEST = ("zklab/netns", "zklab/power", "zkd/process", "zkd/lib", "zklab/lib")
+SLOWEST = ("zklab/netns", "zklab/lab", "zkd/process", "zkd/lib", "zklab/lib")
 
 
 @dataclass(frozen=True)

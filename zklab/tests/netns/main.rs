@@ -30,6 +30,7 @@ use std::process::{Command, ExitCode, Output, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use libtest_mimic::{Arguments, Trial};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{Backlog, SockType, SockaddrIn, bind, connect, listen, setsockopt, sockopt};
 use nix::unistd::Pid;
@@ -141,18 +142,6 @@ fn main() -> ExitCode {
         Some("--expect-silence") => return apps::expect_silence(&args[1]),
         _ => {}
     }
-    let has_flag = |flag: &str| args.iter().any(|arg| arg == flag);
-    let filters: Vec<&String> = args.iter().filter(|arg| !arg.starts_with('-')).collect();
-    let is_selected = |name: &str| {
-        let matches = |filter: &&String| {
-            if has_flag("--exact") {
-                name == *filter
-            } else {
-                name.contains(*filter)
-            }
-        };
-        filters.is_empty() || filters.iter().any(matches)
-    };
     // The system's `unshare` decides, so that a fault in zklab cannot make its own tests skip.
     let unshare = Command::new("sh")
         .args(["-c", "unshare -npf true || unshare -rnpf true"])
@@ -161,58 +150,35 @@ fn main() -> ExitCode {
     if has_namespaces {
         enter_user_namespace().unwrap();
     }
-    let (mut count, mut skipped, mut failed) = (0, 0, Vec::new());
-    for kind in [NetKind::Tun, NetKind::Packet, NetKind::Proxy] {
-        *KIND.lock().unwrap() = kind;
-        let missing = missing_feature(kind, has_namespaces);
-        if has_flag("--measure") {
-            if missing.is_none() && kind.has_namespaces() {
+    if args.iter().any(|arg| arg == "--measure") {
+        for kind in [NetKind::Tun, NetKind::Packet] {
+            if missing_feature(kind, has_namespaces).is_none() {
+                *KIND.lock().unwrap() = kind;
                 println!("{kind}:");
                 measure();
             }
-            continue;
         }
+        return ExitCode::SUCCESS;
+    }
+    let mut arguments = Arguments::from_args();
+    // The tests share `KIND`.
+    arguments.test_threads = Some(1);
+    let mut trials = Vec::new();
+    for kind in [NetKind::Tun, NetKind::Packet, NetKind::Proxy] {
+        let missing = missing_feature(kind, has_namespaces);
         for (name, test) in tests_of(kind) {
-            let name = format!("{kind}::{name}");
-            if !is_selected(&name) || has_flag("--ignored") && missing.is_none() {
-                continue;
+            if let Some(missing) = missing.filter(|_| !arguments.list) {
+                println!("skipped: {kind}::{name} needs {missing}");
             }
-            if has_flag("--list") {
-                println!("{name}: test");
-            } else if let Some(missing) = missing {
-                println!("skipped: {name} needs {missing}");
-                skipped += 1;
-            } else {
-                run(name, test, &mut failed);
-                count += 1;
-            }
+            let trial = Trial::test(format!("{kind}::{name}"), move || {
+                *KIND.lock().unwrap() = kind;
+                test();
+                Ok(())
+            });
+            trials.push(trial.with_ignored_flag(missing.is_some()));
         }
     }
-    if !has_flag("--list") {
-        println!(
-            "\n{} passed, {skipped} skipped, {} failed {failed:?}",
-            count - failed.len(),
-            failed.len()
-        );
-    }
-    if failed.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
-}
-
-fn run(name: String, test: fn(), failed: &mut Vec<String>) {
-    let begin = Instant::now();
-    let passed = std::panic::catch_unwind(test).is_ok();
-    let result = if passed { "ok" } else { "FAILED" };
-    println!(
-        "test {name} ... {result} ({} ms)",
-        begin.elapsed().as_millis()
-    );
-    if !passed {
-        failed.push(name);
-    }
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 // Helpers.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::fixture::{LabFixture, expect_exit};
+use crate::fixture::{LabFixture, expect_exit};
 
 /// Runs `zklab test` on a script in which `zk` is the client, asserts the exit code, and returns
 /// stdout followed by stderr.

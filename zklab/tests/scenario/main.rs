@@ -4,8 +4,10 @@
 //! The labs use the loopback network, which is available on every host.
 
 mod exit_codes;
+#[path = "../fixture/mod.rs"]
 mod fixture;
 mod reports;
+#[path = "../verdict/mod.rs"]
 mod verdict;
 
 use std::io::Write;

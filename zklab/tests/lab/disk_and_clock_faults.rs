@@ -1,10 +1,8 @@
 //! Tests clock skew, full disks and bit flips on real servers.
 
-mod fixture;
-
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use fixture::LabFixture;
+use crate::fixture::LabFixture;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Tolerance in milliseconds for the time between a write and its check, generous enough for a slow

@@ -1,12 +1,10 @@
 //! Tests customizing a lab with server settings, imported data and applications.
 
-mod fixture;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use self::fixture::LabFixture;
+use crate::fixture::LabFixture;
 use serde_json::Value;
 
 fn json(lab: &LabFixture, args: &str) -> Value {
@@ -142,7 +140,7 @@ fn application_starts_and_stops_with_the_lab() {
         .arg("web=echo to $ZK_HOSTS; exec sleep 1000")
         .output()
         .unwrap();
-    let text = fixture::expect_exit(0, args, &up);
+    let text = crate::fixture::expect_exit(0, args, &up);
     assert!(text.contains("--net auto"), "{text}");
     let app = || json(&lab, "status")["apps"][0].clone();
     assert_eq!(app()["state"], "running");

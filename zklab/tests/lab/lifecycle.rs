@@ -1,15 +1,13 @@
 //! Tests the lifecycle of a lab with real processes. Each test starts its own lab in its own
 //! runtime directory, and most check at the end that everything was cleaned up.
 
-mod fixture;
-
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use fixture::LabFixture;
+use crate::fixture::LabFixture;
 
 /// A [`LabFixture`] with helpers for JSON output and status polling.
 struct LifecycleFixture {

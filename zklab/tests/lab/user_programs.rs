@@ -1,17 +1,13 @@
 //! Tests running the user's own programs against an ensemble, with `zklab test` and in scenarios,
 //! and the cleanup afterwards.
 
-mod application_faults;
-mod fixture;
-mod verdict;
-
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use fixture::LabFixture;
+use crate::fixture::LabFixture;
 
 /// Runs `zklab test` with the given options and shell command line.
 fn zklab_test(lab: &LabFixture, options: &str, line: &str) -> Output {
@@ -151,7 +147,7 @@ fn exit_code_of_exec_step_affects_the_verdict() {
     };
     let good = "{ exec = \"test -n $ZK_HOSTS\" }";
     let unimportant = "{ exec = \"sleep 1000\", within = \"100ms\", optional = true }";
-    verdict::assert_not_failed(&run(&format!("{good}, {unimportant}")));
+    crate::verdict::assert_not_failed(&run(&format!("{good}, {unimportant}")));
     let (code, text) = run("{ id = \"look\", exec = \"echo it is gone; exit 9\" }");
     assert_eq!(code, 7, "{text}");
     assert!(

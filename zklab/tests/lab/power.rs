@@ -1,13 +1,10 @@
 //! Tests power loss and fsync faults on real processes. Acknowledged writes must survive, and a
 //! failed fsync must stop the server.
 
-mod background_load;
-mod fixture;
-
 use std::time::{Duration, Instant};
 
-use background_load::BackgroundLoad;
-use fixture::LabFixture;
+use crate::background_load::BackgroundLoad;
+use crate::fixture::LabFixture;
 
 #[test]
 fn acknowledged_writes_survive_power_loss_of_all_servers() {

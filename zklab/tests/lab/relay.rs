@@ -1,7 +1,5 @@
 //! Tests the client relay and its commands against real servers.
 
-mod fixture;
-
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -10,7 +8,7 @@ use serde_json::Value;
 use zklab::probe::session::{Session, SessionError};
 use zookeeper_client::{Acls, Client, CreateMode};
 
-use self::fixture::{LabFixture, expect_exit};
+use crate::fixture::{LabFixture, expect_exit};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

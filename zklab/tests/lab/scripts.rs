@@ -1,9 +1,7 @@
 //! Tests what scripts and shells rely on: exit codes that show whether the ensemble serves, node
 //! selectors that mean the same in every command, and workloads that clean up their znodes.
 
-mod fixture;
-
-use fixture::{LabFixture, expect_exit};
+use crate::fixture::{LabFixture, expect_exit};
 use serde_json::Value;
 
 #[test]

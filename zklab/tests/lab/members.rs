@@ -1,15 +1,12 @@
 //! Tests adding and removing nodes in a running lab, with real processes and under load.
 
-mod background_load;
-mod fixture;
-
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use background_load::BackgroundLoad;
-use fixture::LabFixture;
+use crate::background_load::BackgroundLoad;
+use crate::fixture::LabFixture;
 
 #[track_caller]
 fn json(lab: &LabFixture, args: &str) -> Value {

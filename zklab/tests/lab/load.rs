@@ -1,17 +1,12 @@
 //! End-to-end test on real processes: runs a workload, kills the leader during it, and checks the
 //! history.
 
-mod background_load;
-mod fixture;
-mod load_servers;
-mod testing_api;
-
 use std::path::Path;
 
 use serde_json::Value;
 
-use background_load::BackgroundLoad;
-use fixture::LabFixture;
+use crate::background_load::BackgroundLoad;
+use crate::fixture::LabFixture;
 
 #[test]
 fn leader_kill_under_load_violates_no_guarantee() {

@@ -3,9 +3,6 @@
 //! The matrix test sends requests straight to the supervisor's socket, so that it needs no process
 //! for each cell.
 
-mod fixture;
-mod kubernetes_target;
-
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
@@ -13,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use fixture::LabFixture;
+use crate::fixture::LabFixture;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -56,7 +53,7 @@ fn start_lab(options: &str) -> LabFixture {
     let args = format!("up --nodes 1 --observers 2 --tick 100ms {options}");
     let mut up = lab.command(&args);
     up.args(["--app", "db=exec sleep 999", "--app", "web=exec sleep 999"]);
-    fixture::expect_exit(0, &args, &up.output().unwrap());
+    crate::fixture::expect_exit(0, &args, &up.output().unwrap());
     lab
 }
 

@@ -1,13 +1,11 @@
 //! Tests `zklab bench` on real servers. Every benchmark must produce results, report them as JSON
 //! and HTML, and clean up.
 
-mod fixture;
-
 use std::path::Path;
 
 use serde_json::Value;
 
-use fixture::LabFixture;
+use crate::fixture::LabFixture;
 
 /// Runs a benchmark, asserts that it succeeds and leaves no lab running, and returns its JSON
 /// report.

@@ -1,0 +1,25 @@
+//! Tests of the commands against labs of real processes.
+
+#[path = "../background_load/mod.rs"]
+mod background_load;
+#[path = "../fixture/mod.rs"]
+mod fixture;
+#[path = "../verdict/mod.rs"]
+mod verdict;
+
+mod application_faults;
+mod bench;
+mod customization;
+mod disk_and_clock_faults;
+mod kubernetes_target;
+mod lifecycle;
+mod load;
+mod load_servers;
+mod members;
+mod power;
+mod relay;
+mod scripts;
+mod targets;
+mod testing_api;
+mod user_programs;
+mod watch;
