@@ -33,6 +33,7 @@ Exit codes:
    1  unexpected failure, or the queried server is not serving clients
    2  invalid arguments or configuration
    3  a data directory is unusable or corrupt
+   4  no server responded to a client command; a write may still have been applied
   12  the leader committed a transaction that was never proposed to this server
   13  the leader sent a packet that violates the protocol
   14  failed to bind a port

@@ -18,6 +18,7 @@ const DELETE: i32 = 2;
 const EXISTS: i32 = 3;
 const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
+const SET_ACL: i32 = 7;
 const CHECK: i32 = 13;
 const MULTI: i32 = 14;
 const MULTI_READ: i32 = 22;
@@ -417,6 +418,17 @@ fn single_writes_return_keepers_codes_and_become_multis() {
             (vec![txn_type], s.zxid.0),
             "{code} {path}"
         );
+    }
+}
+
+#[test]
+fn create_if_not_exists_needs_a_permission_only_for_a_new_znode() {
+    let (mut s, c) = server_with(&["/a"]);
+    let read_only = set_acl("/", Some(&[Acl::world(perms::READ)]), -1);
+    assert_eq!(status(&mut s, c, SET_ACL, &read_only), Ok);
+    for (path, expected) in [("/a", Ok), ("/a/b", Ok), ("/b", NoAuth)] {
+        let found = status(&mut s, c, CREATE_IF_NOT_EXISTS, &create(path, b"", 0));
+        assert_eq!(found, expected, "{path}");
     }
 }
 
