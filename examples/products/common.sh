@@ -7,16 +7,22 @@ export APACHE_SERVER=${APACHE_SERVER:-apache:3.9.6}
 # These options let a whole cluster start on 2 CPUs.
 export JAVA_TOOL_OPTIONS="-Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${JAVA_TOOL_OPTIONS:-}"
 
+# Downloads the dependencies in pom.xml, and sets CLASSPATH. The arguments are options for Maven.
+# shellcheck disable=SC2120 # Most callers need no options.
+download_jars() {
+    mvn --batch-mode --quiet --file "$example/pom.xml" -DincludeScope=runtime "$@" \
+        -Dmdep.outputFile="$work/classpath" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath
+    CLASSPATH=$work/classes:$example:$example/..:$(<classpath)
+    export CLASSPATH
+}
+
 # Downloads Apache ZooKeeper and the product's jars, compiles the client, and enters a new directory.
 prepare() {
     mkdir -p "$work/classes"
     cd "$work" || exit
     zklab test --quiet --calm --nodes 1 --server "$APACHE_SERVER" -- true
-    mvn --batch-mode --quiet --file "$example/pom.xml" -DincludeScope=runtime \
-        -Dmdep.outputFile="$work/classpath" \
-        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath
-    CLASSPATH=$work/classes:$example:$example/..:$(<classpath)
-    export CLASSPATH
+    download_jars
     javac -proc:none -d classes "$example"/*.java "$example/../ProductClient.java"
 }
 

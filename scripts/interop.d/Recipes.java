@@ -1,11 +1,15 @@
+import java.io.Closeable;
+import java.lang.reflect.Array;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.listen.Listenable;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
-import org.apache.curator.framework.recipes.cache.CuratorCache;
-import org.apache.curator.framework.recipes.cache.CuratorCacheListener;
+import org.apache.curator.framework.recipes.cache.TreeCache;
+import org.apache.curator.framework.recipes.cache.TreeCacheEvent;
+import org.apache.curator.framework.recipes.cache.TreeCacheListener;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.nodes.PersistentNode;
@@ -27,6 +31,50 @@ public class Recipes {
         c.start();
         check(c.blockUntilConnected(20, TimeUnit.SECONDS), "not connected to " + servers);
         return c;
+    }
+
+    /** Starts a CuratorCache, which uses a persistent watch. Reflection lets this file compile with Curator 2 and 4. */
+    static Closeable startCuratorCache(CuratorFramework client, String path, TreeCacheListener listener) throws Exception {
+        String name = "org.apache.curator.framework.recipes.cache.CuratorCache";
+        Class<?> type = Class.forName(name);
+        Class<?> builderType = Class.forName(name + "ListenerBuilder");
+        Object options = Array.newInstance(Class.forName(name + "$Options"), 0);
+        Object cache = type.getMethod("build", CuratorFramework.class, String.class, options.getClass()).invoke(null, client, path, options);
+        Object builder = Class.forName(name + "Listener").getMethod("builder").invoke(null);
+        builderType.getMethod("forTreeCache", CuratorFramework.class, TreeCacheListener.class).invoke(builder, client, listener);
+        ((Listenable<Object>) type.getMethod("listenable").invoke(cache)).addListener(builderType.getMethod("build").invoke(builder));
+        type.getMethod("start").invoke(cache);
+        return (Closeable) cache;
+    }
+
+    static Closeable startTreeCache(CuratorFramework client, String path, TreeCacheListener listener) throws Exception {
+        TreeCache cache = new TreeCache(client, path);
+        cache.getListenable().addListener(listener);
+        return cache.start();
+    }
+
+    static void checkCache(CuratorFramework one, CuratorFramework two, String path, boolean persistent) throws Exception {
+        CountDownLatch created = new CountDownLatch(10);
+        CountDownLatch deleted = new CountDownLatch(10);
+        one.create().forPath(path);
+        two.sync().forPath(path);
+        TreeCacheListener listener = (client, event) -> {
+            if (event.getType() == TreeCacheEvent.Type.NODE_ADDED && !event.getData().getPath().equals(path)) {
+                created.countDown();
+            } else if (event.getType() == TreeCacheEvent.Type.NODE_REMOVED) {
+                deleted.countDown();
+            }
+        };
+        try (Closeable cache = persistent ? startCuratorCache(two, path, listener) : startTreeCache(two, path, listener)) {
+            for (int n = 0; n < 10; n++) {
+                one.create().forPath(path + "/" + n, new byte[] {(byte) n});
+            }
+            check(created.await(20, TimeUnit.SECONDS), "the cache sees the creates");
+            for (int n = 0; n < 10; n++) {
+                one.delete().forPath(path + "/" + n);
+            }
+            check(deleted.await(20, TimeUnit.SECONDS), "the cache sees the deletes");
+        }
     }
 
     public static void main(String[] args) throws Exception {
@@ -72,24 +120,10 @@ public class Recipes {
         check(turns.get() == 20, "all turns taken: " + turns);
         System.out.println("ok lock");
 
-        CountDownLatch created = new CountDownLatch(10);
-        CountDownLatch deleted = new CountDownLatch(10);
-        one.create().forPath(path + "/cache");
-        two.sync().forPath(path);
-        CuratorCache cache = CuratorCache.build(two, path + "/cache");
-        cache.listenable().addListener(CuratorCacheListener.builder()
-            .forCreates(node -> { if (node.getPath().contains("/cache/")) created.countDown(); })
-            .forDeletes(node -> deleted.countDown()).build());
-        cache.start();
-        for (int n = 0; n < 10; n++) {
-            one.create().forPath(path + "/cache/" + n, new byte[] {(byte) n});
+        checkCache(one, two, path + "/tree-cache", false);
+        if (!Boolean.getBoolean("beforeCurator5")) {
+            checkCache(one, two, path + "/curator-cache", true);
         }
-        check(created.await(20, TimeUnit.SECONDS), "the cache sees the creates");
-        for (int n = 0; n < 10; n++) {
-            one.delete().forPath(path + "/cache/" + n);
-        }
-        check(deleted.await(20, TimeUnit.SECONDS), "the cache sees the deletes");
-        cache.close();
         System.out.println("ok cache");
 
         PersistentNode node = new PersistentNode(two, CreateMode.EPHEMERAL, false, path + "/node", "n".getBytes());
@@ -104,8 +138,8 @@ public class Recipes {
             check(number.increment().succeeded(), "increment");
         }
         check(number.get().postValue() == 10, "the sum");
-        one.transaction().forOperations(one.transactionOp().create().forPath(path + "/tx"),
-            one.transactionOp().setData().forPath(path + "/tx", "x".getBytes()), one.transactionOp().delete().forPath(path + "/tx"));
+        one.inTransaction().create().forPath(path + "/tx").and().setData().forPath(path + "/tx", "x".getBytes())
+            .and().delete().forPath(path + "/tx").and().commit();
         System.out.println("ok node, number, transaction");
         one.close();
         two.close();

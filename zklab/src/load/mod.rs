@@ -135,21 +135,23 @@ pub(crate) async fn run_with(
     let mut file = File::create(&plan.history).doing(write_error)?;
     let mut prng = Prng::new(plan.seed);
     let start_us = now_us();
-    let mut creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
-    let root = creator.create_root().await;
-    creator.close().await;
-    let root = root?;
+    let creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
+    let (root, has_persistent_watches) = creator.prepare_workload().await?;
     let third_party = plan.via.third_party_count(plan.clients);
     writeln!(file, "{}", header(plan, start_us, &root, keep)).doing(write_error)?;
     let recorder = Arc::new(Recorder::new(file, handle.clone()));
     let new_client = |number: u32, prng: &mut Prng| {
+        let mut generator = OpGenerator::new(prng.fork(), root.clone());
+        if has_persistent_watches {
+            generator = generator.with_persistent_watches(number);
+        }
         BuiltinClient::new(
             number,
             plan.addresses.clone(),
             Arc::clone(access),
             plan.session_timeout,
             Arc::clone(&recorder),
-            OpGenerator::new(prng.fork(), root.clone()).with_persistent_watches(number),
+            generator,
         )
     };
     let mut first = new_client(0, &mut prng);

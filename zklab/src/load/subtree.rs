@@ -13,7 +13,9 @@ use zkd::jute::{DecodeError, Reader, Record, Writer};
 use zkd::prng::Prng;
 use zkd::record::data::Acl;
 use zkd::record::opcode::OpCode;
-use zkd::record::proto::{CreateRequest, DataResponse, OptPathRequest, PathWatchRequest};
+use zkd::record::proto::{
+    AddWatchRequest, CreateRequest, DataResponse, OptPathRequest, PathWatchRequest,
+};
 
 use super::access::ConnectionSettings;
 use super::client::{BuiltinClient, CONNECT_TIMEOUT};
@@ -88,6 +90,19 @@ impl SubtreeClient {
         self.client.close(Instant::now() + CONNECT_TIMEOUT).await;
     }
 
+    /// Creates the workload's root znode and closes the session. Returns that znode, and whether
+    /// the server has persistent watches.
+    pub(super) async fn prepare_workload(mut self) -> Result<(String, bool), LabError> {
+        let prepared = async {
+            let root = self.create_root().await?;
+            let is_old = self.lacks_persistent_watches(&root).await;
+            Ok((root, !is_old))
+        }
+        .await;
+        self.close().await;
+        prepared
+    }
+
     /// Creates the workload's root znode. It is sequential, so that each workload has its own.
     /// Its data is a random token, by which it is found if the response is lost.
     pub(super) async fn create_root(&mut self) -> Result<String, LabError> {
@@ -119,6 +134,21 @@ impl SubtreeClient {
                 return Ok(root);
             }
         }
+    }
+
+    /// Returns true if the server rejects persistent watches, as Apache ZooKeeper does before 3.6.
+    async fn lacks_persistent_watches(&mut self, root: &str) -> bool {
+        let request = AddWatchRequest {
+            path: format!("{root}/absent"),
+            mode: 0,
+        };
+        let response = self.client.call_unrecorded_once(
+            OpCode::AddWatch,
+            |out| request.encode(out),
+            |_| Ok(()),
+            Instant::now() + READY_TIMEOUT,
+        );
+        response.await == Some(Err(ErrorCode::Unimplemented.code()))
     }
 
     /// Searches the znodes whose paths start with `prefix` for the one whose data is `token`.

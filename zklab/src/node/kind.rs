@@ -114,6 +114,8 @@ impl ServerKind {
                     "-cp",
                     class_path,
                     "-Dzookeeper.admin.enableServer=false",
+                    // Otherwise 3.4 does not start without Log4j 1.
+                    "-Dzookeeper.jmx.log4j.disable=true",
                     "org.apache.zookeeper.server.quorum.QuorumPeerMain",
                 ];
                 let flags = settings.jvm_flags();
