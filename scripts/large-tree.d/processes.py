@@ -20,7 +20,6 @@ initLimit=300
 syncLimit=15
 maxClientCnxns=0
 4lw.commands.whitelist=*
-admin.enableServer=false
 """
 # Every server that was created, so that all can be stopped at the end.
 ALL: list["Server"] = []
@@ -34,6 +33,7 @@ class Server:
         self.files = self.home / "data/version-2"
         self.process: subprocess.Popen[bytes] | None = None
         self.prefix: list[str] = []
+        self.options: list[str] = []
         self.files.mkdir(parents=True)
         (self.home / "data/myid").write_text(f"{number}\n")
         config = CONFIG + settings
@@ -46,7 +46,7 @@ class Server:
     def start(self) -> None:
         command = [*self.prefix, os.environ["ZKD"], "serve", str(self.home / "zoo.cfg")]
         with (self.home / "log").open("a") as log:
-            self.process = subprocess.Popen(command, stderr=log)
+            self.process = subprocess.Popen(command + self.options, stderr=log)
 
     def stop(self, number: int = signal.SIGTERM) -> None:
         if self.process:
