@@ -193,7 +193,10 @@ impl RuntimeDir {
         for entry in fs::read_dir(&self.path).doing(context)? {
             let name = entry.doing(context)?.file_name();
             let name = name.to_string_lossy().into_owned();
-            if let Ok(home) = self.lab_dir(&name) {
+            // The user may have chosen a root directory that also has other files.
+            if let Ok(home) = self.lab_dir(&name)
+                && (self.data_dir_suffix.is_empty() || home.is_lab())
+            {
                 dirs.push((name, home));
             }
         }
@@ -251,6 +254,12 @@ impl RuntimeDir {
         let lab_dir = self.lab_dir(name)?;
         let _lock = self.lock()?;
         if lab_dir.dir.exists() {
+            if !self.data_dir_suffix.is_empty() && !lab_dir.is_lab() {
+                let cause = format!("{} exists and is not a lab", lab_dir.dir.display());
+                return Err(LabError::usage(cause).hint(format!(
+                    "use another name, or another {RUNTIME_DIR_ENV_VAR}"
+                )));
+            }
             if lab_dir.is_locked()? {
                 return Err(LabError::usage(format!("lab {name} is already running")).hint(format!(
                     "inspect it with `zklab status -L {name}`, stop it with `zklab down {name}`, \
@@ -439,6 +448,16 @@ impl LabDir {
         fs::rename(new, self.cleanup_file()).doing(context)
     }
 
+    /// Returns true if zklab created this directory. A supervisor that was killed while it created
+    /// or removed the directory leaves it empty, or with half a cleanup list.
+    fn is_lab(&self) -> bool {
+        let is_private = fs::symlink_metadata(&self.dir).is_ok_and(|it| it.mode() & 0o777 == 0o700);
+        let is_own =
+            |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with("lab.json");
+        self.cleanup_list().is_some()
+            || is_private && fs::read_dir(&self.dir).is_ok_and(|all| all.flatten().all(is_own))
+    }
+
     /// Returns true if a supervisor holds the directory's lock.
     fn is_locked(&self) -> Result<bool, LabError> {
         let dir = File::open(&self.dir).doing(|| format!("cannot read {}", self.dir.display()))?;
@@ -466,6 +485,12 @@ impl LabDir {
             let _ = fs::remove_dir(&cleanup.data_dir);
             if let Some(shared) = cleanup.data_dir.parent() {
                 let _ = fs::remove_dir(shared);
+            }
+        }
+        // The cleanup list marks the directory as a lab's, so it is removed last.
+        for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            if entry.path() != self.cleanup_file() {
+                let _ = fs::remove_file(entry.path());
             }
         }
         ignore_not_found(fs::remove_dir_all(&self.dir))
@@ -621,169 +646,4 @@ fn check_private(path: &Path, found: &fs::Metadata) -> Result<(), LabError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn root(dir: &tempfile::TempDir) -> RuntimeDir {
-        RuntimeDir {
-            path: dir.path().to_owned(),
-            data_dir_suffix: String::new(),
-        }
-    }
-
-    /// Releases the locks at once. Closing the files is not enough: a child that another test is
-    /// spawning shares them until its `exec`.
-    fn release(lock: LabLock) {
-        for file in [Some(lock._dir), lock._data].into_iter().flatten() {
-            file.unlock().unwrap();
-        }
-    }
-
-    #[test]
-    fn cleanup_removes_only_files_of_dead_lab() {
-        let dir = tempfile::tempdir().unwrap();
-        let data = tempfile::tempdir().unwrap();
-        let root = root(&dir);
-        let belongings = CleanupList {
-            data_dir: data.path().to_owned(),
-            nodes: vec![NodeId(1)],
-            keep_data: false,
-            supervisor: std::process::id(),
-        };
-        fs::create_dir_all(data.path().join("n1/data")).unwrap();
-        fs::write(data.path().join("precious"), "").unwrap();
-        let (_, held) = root.create_and_lock_lab_dir("a", &belongings).unwrap();
-        let again = root.create_and_lock_lab_dir("a", &belongings).unwrap_err();
-        assert_eq!(again.exit.code(), 2);
-        assert_eq!(root.list_running_and_clean_up().unwrap(), ["a"]);
-        release(held);
-        assert!(root.list_running_and_clean_up().unwrap().is_empty());
-        assert!(!data.path().join("n1").exists());
-        assert!(data.path().join("precious").exists());
-        assert!(!dir.path().join("a").exists());
-    }
-
-    #[test]
-    fn cleanup_waits_for_exiting_server() {
-        let dir = tempfile::tempdir().unwrap();
-        let data = tempfile::tempdir().unwrap();
-        let node = data.path().join("n1");
-        fs::create_dir(&node).unwrap();
-        let root = root(&dir);
-        let belongings = CleanupList {
-            data_dir: data.path().to_owned(),
-            nodes: vec![NodeId(1)],
-            keep_data: false,
-            supervisor: 0,
-        };
-        release(root.create_and_lock_lab_dir("a", &belongings).unwrap().1);
-        let mut server = std::process::Command::new("cat")
-            .current_dir(&node)
-            .stdin(std::process::Stdio::piped())
-            .spawn()
-            .unwrap();
-        let (sender, swept) = std::sync::mpsc::channel();
-        std::thread::spawn(move || sender.send(root.remove_unlocked_labs(Pid::this()).unwrap()));
-        let silence = Duration::from_millis(200);
-        assert!(swept.recv_timeout(silence).is_err() && node.exists());
-        drop(server.stdin.take());
-        server.wait().unwrap();
-        assert!(swept.recv().unwrap());
-        assert!(!node.exists());
-    }
-
-    #[test]
-    fn reaper_waits_for_own_lab_and_keeps_others() {
-        let dir = tempfile::tempdir().unwrap();
-        let data = tempfile::tempdir().unwrap();
-        let root = root(&dir);
-        let of = |supervisor| CleanupList {
-            data_dir: data.path().to_owned(),
-            nodes: vec![NodeId(1)],
-            keep_data: false,
-            supervisor,
-        };
-        let node = data.path().join("n1");
-        fs::create_dir(&node).unwrap();
-        let (_, held) = root.create_and_lock_lab_dir("a", &of(7)).unwrap();
-        assert!(
-            !root.remove_unlocked_labs(Pid::from_raw(7)).unwrap(),
-            "the lab is still locked"
-        );
-        release(held);
-        // A new lab with the same name was created before the reaper ran.
-        let (_, held) = root.create_and_lock_lab_dir("a", &of(8)).unwrap();
-        fs::create_dir_all(&node).unwrap();
-        assert!(root.remove_unlocked_labs(Pid::from_raw(7)).unwrap());
-        assert_eq!(root.list_running_and_clean_up().unwrap(), ["a"]);
-        assert!(node.exists());
-        release(held);
-        assert!(root.remove_unlocked_labs(Pid::from_raw(8)).unwrap());
-        assert!(!node.exists() && !dir.path().exists());
-        assert!(
-            root.remove_unlocked_labs(Pid::from_raw(8)).unwrap(),
-            "the root directory does not exist"
-        );
-        assert!(!dir.path().exists(), "the sweep must not create it");
-    }
-
-    #[test]
-    fn labs_under_different_roots_never_share_data() {
-        let data = tempfile::tempdir().unwrap();
-        let belongings = CleanupList {
-            data_dir: data.path().to_owned(),
-            nodes: vec![NodeId(1)],
-            keep_data: false,
-            supervisor: 0,
-        };
-        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-        let [one, two] = [root(&dirs[0]), root(&dirs[1])];
-        release(one.create_and_lock_lab_dir("a", &belongings).unwrap().1);
-        let (_, held) = two.create_and_lock_lab_dir("a", &belongings).unwrap();
-        fs::create_dir(data.path().join("n1")).unwrap();
-        // The first lab's data directory now belongs to the second lab.
-        assert!(one.list_running_and_clean_up().unwrap().is_empty());
-        assert!(data.path().join("n1").exists());
-        let refused = one.create_and_lock_lab_dir("b", &belongings).unwrap_err();
-        assert_eq!(refused.exit.code(), 2, "{refused}");
-        assert!(one.list_running_and_clean_up().unwrap().is_empty());
-        release(held);
-        drop(one.create_and_lock_lab_dir("b", &belongings).unwrap());
-    }
-
-    #[test]
-    fn directories_are_created_while_other_labs_remove_their_parent() {
-        let base = tempfile::tempdir().unwrap();
-        let parent = base.path().join("shared");
-        let start_and_stop = |name: &str| {
-            for _ in 0..1000 {
-                create_in_private_dir(&parent, &parent.join(name)).unwrap();
-                assert_eq!(fs::metadata(&parent).unwrap().mode() & 0o777, 0o700);
-                fs::remove_dir(parent.join(name)).unwrap();
-                // This fails while the other lab has its directory.
-                let _ = fs::remove_dir(&parent);
-            }
-        };
-        std::thread::scope(|scope| {
-            scope.spawn(|| start_and_stop("a"));
-            start_and_stop("b");
-        });
-    }
-
-    #[test]
-    fn dangling_link_is_not_a_private_directory() {
-        let base = tempfile::tempdir().unwrap();
-        std::os::unix::fs::symlink("missing", base.path().join("link")).unwrap();
-        for name in ["link", "link/"] {
-            assert!(ensure_private_dir(&base.path().join(name)).is_err());
-        }
-    }
-
-    #[test]
-    fn rejects_names_that_could_escape_root() {
-        let dir = tempfile::tempdir().unwrap();
-        for name in ["", "..", "a/b", ".a", "-x", "ä", &"x".repeat(41)] {
-            assert!(root(&dir).lab_dir(name).is_err(), "{name:?}");
-        }
-    }
-}
+mod tests;
