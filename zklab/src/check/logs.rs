@@ -365,6 +365,10 @@ fn is_same(one: &TxnRecord, two: &TxnRecord) -> bool {
 /// `DataTree.processTxn` has marked every operation as failed, so types and bytes can differ
 /// harmlessly within one ensemble.
 fn is_same_body(one: &Txn, two: &Txn) -> bool {
+    // Before 3.6, a follower logs a closeSession without the leader's list of deleted znodes.
+    if let (Txn::CloseSession(one), Txn::CloseSession(two)) = (one, two) {
+        return one.paths.is_none() || two.paths.is_none() || one == two;
+    }
     let (Txn::Multi(one), Txn::Multi(two)) = (one, two) else {
         return one == two;
     };
@@ -509,6 +513,14 @@ mod tests {
                 "multi of type 5, 0 bytes \"\"; type 5, 0 bytes \"\""
             ]
         );
+    }
+
+    #[test]
+    fn close_session_is_compared_only_if_both_list_their_znodes() {
+        let close = |paths| Txn::CloseSession(zkd::record::txn::CloseSessionTxn { paths });
+        let listed = close(Some(vec!["/a".to_owned()]));
+        assert!(is_same_body(&listed, &close(None)));
+        assert!(!is_same_body(&listed, &close(Some(Vec::new()))));
     }
 
     fn failed_multi(zxid: i64, data: &'static [u8]) -> TxnRecord {
