@@ -136,7 +136,7 @@ impl StopGuard {
     }
 
     /// Returns a stopped thread. The main one is the last choice, because tracing it produces a
-    /// status for whoever waits for the process.
+    /// status for the process's parent.
     fn last_stopped_thread(&self) -> i32 {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
         let threads = threads.into_iter().flatten().flatten();

@@ -89,6 +89,9 @@ pub struct Reelection {
     /// The surviving servers that did not join the new leader in time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_converged: Vec<NodeId>,
+    /// The servers that did not serve before the kill, and were therefore not waited for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) absent: Vec<NodeId>,
     /// Number of election rounds.
     pub rounds: u64,
     /// Number of notifications that the winner received.

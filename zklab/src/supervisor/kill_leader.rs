@@ -171,7 +171,7 @@ async fn kill_once(
         .await;
     let tally = clients.stats();
     let seq = ensemble.journal.last_seq();
-    let survivors = serving_nodes_except(ensemble, victim);
+    let (survivors, absent) = split_other_nodes(ensemble, victim);
     let at = format_utc_time_of_day();
     let (killed_us, fault_id) = kill_node(lab, victim, request).await?;
     let timeout = Duration::from_millis(request.timeout_ms);
@@ -217,6 +217,7 @@ async fn kill_once(
         feed_ms,
         converged_ms: converged_us.map(|at_us| ms(at_us.saturating_sub(killed_us))),
         not_converged: converged.err().unwrap_or_default(),
+        absent,
         rounds,
         votes,
         first_write_zxid: ack.zxid,
@@ -234,13 +235,17 @@ async fn kill_once(
     Ok(reelection)
 }
 
-/// Returns the nodes other than `victim` that serve and are not paused.
-fn serving_nodes_except(ensemble: &Ensemble, victim: NodeId) -> Vec<NodeId> {
-    let mut views = ensemble.reported_states();
-    views.retain(|(id, view)| {
-        *id != victim && view.serving && view.process.is_some_and(|process| !process.is_stopped())
-    });
-    views.into_iter().map(|(id, _)| id).collect()
+/// Splits the running nodes other than `victim` into those that serve and those that do not.
+fn split_other_nodes(ensemble: &Ensemble, victim: NodeId) -> (Vec<NodeId>, Vec<NodeId>) {
+    let (mut serving, mut absent) = (Vec::new(), Vec::new());
+    for (id, view) in ensemble.reported_states() {
+        match view.process.filter(|_| id != victim) {
+            Some(process) if view.serving && !process.is_stopped() => serving.push(id),
+            Some(_) => absent.push(id),
+            None => {}
+        }
+    }
+    (serving, absent)
 }
 
 /// Waits until the nodes serve in `epoch`, and returns when the last one started to. Fails with the

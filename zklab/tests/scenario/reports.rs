@@ -98,6 +98,39 @@ expect = { no_writes_max = "1s" }"#;
 }
 
 #[test]
+fn convergence_counts_from_the_end_of_the_last_fault() {
+    // The node restarts slowly, but serves long before the run ends.
+    let lab = ScenarioFixture::new();
+    let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let script = format!("#!/bin/sh\nsleep 2\nexec '{}' \"$@\"\n", zkd.display());
+    lab.file("slow-zkd", &script);
+    let slow = lab.dir().join("slow-zkd");
+    std::fs::set_permissions(&slow, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    lab.file(
+        "slow.toml",
+        r#"name = "slow"
+lab = { nodes = 3, net = "loopback" }
+duration = "4s"
+step = [{ do = "kill any-follower", restart_after = "100ms" }]
+expect = { converge_within = "500ms" }"#,
+    );
+    let (code, text) = lab.run(&["run", "slow.toml", "--server", slow.to_str().unwrap()]);
+    assert!(code == 3 && text.contains("converge_within"), "{text}");
+}
+
+#[test]
+fn kill_leader_names_a_server_that_it_did_not_wait_for() {
+    let lab = ScenarioFixture::new();
+    lab.fixture.expect(0, "up -n 5 --net loopback");
+    lab.fixture.expect(0, "pause any-follower");
+    let text = lab.fixture.expect(0, "kill-leader");
+    assert_has_all(
+        &text,
+        &["did not serve before the kill; the others converged"],
+    );
+}
+
+#[test]
 fn running_lab_has_a_report() {
     let lab = ScenarioFixture::new();
     let (code, text) = lab.run_line("report");

@@ -113,16 +113,21 @@ fn recovery(kills: &[Reelection]) -> String {
             join_names(&Vec::from_iter(behind))
         );
     }
+    let absent: BTreeSet<_> = kills.iter().flat_map(|kill| &kill.absent).collect();
+    let servers = match absent.is_empty() {
+        true => "the surviving servers".to_owned(),
+        false => format!(
+            "{} did not serve before the kill; the others",
+            join_names(&Vec::from_iter(absent))
+        ),
+    };
     // A lab that an earlier release started does not report the time.
     match kills
         .iter()
         .filter_map(|kill| kill.converged_ms)
         .reduce(f64::max)
     {
-        Some(ms) => format!(
-            "{text}; the surviving servers converged within {}",
-            format_ms(ms)
-        ),
+        Some(ms) => format!("{text}; {servers} converged within {}", format_ms(ms)),
         None => text,
     }
 }

@@ -1,6 +1,7 @@
 //! The elections and epochs of a run, and the convergence of its servers.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +56,7 @@ impl Recovery {
             epoch,
             leader: leader_of_epoch(epoch, events),
         };
-        let took_us = convergence_us(events, samples, begin_us);
+        let took_us = convergence_period(events, samples, begin_us).map(|it| it.end - it.start);
         Self {
             first_epoch: first_epoch.filter(|epoch| *epoch > 0),
             elections: bumps.into_iter().map(elected).collect(),
@@ -109,26 +110,41 @@ impl fmt::Display for Recovery {
     }
 }
 
-/// Returns the time from the end of the last fault until the last server resumed serving and none
+/// Returns the period from the end of the last fault until the last server resumed serving and none
 /// lacked a transaction from before that end. Returns `None` if no fault ended.
-fn convergence_us(events: &[LabEvent], samples: &[Sample], begin_us: u64) -> Option<u64> {
-    let last = |is_wanted: fn(&LabEventKind) -> bool| {
+pub(crate) fn convergence_period(
+    events: &[LabEvent],
+    samples: &[Sample],
+    begin_us: u64,
+) -> Option<Range<u64>> {
+    let last = |until_us: u64, is_wanted: fn(&LabEventKind) -> bool| {
         let wanted = events
             .iter()
-            .filter(|event| event.t_us >= begin_us && is_wanted(&event.kind));
+            .filter(|event| (begin_us..until_us).contains(&event.t_us) && is_wanted(&event.kind));
         wanted.map(|event| event.t_us).max()
     };
-    let healed_us = last(|kind| matches!(kind, LabEventKind::FaultOff(_)))?;
-    let serving_us = last(|kind| matches!(kind, LabEventKind::NodeServing { .. }));
-    // A server behind a slow link keeps serving, so only the samples show when it has caught up.
+    let healed_us = last(u64::MAX, |kind| matches!(kind, LabEventKind::FaultOff(_)))?;
     let (before, after) = samples.split_at(samples.partition_point(|one| one.t_us <= healed_us));
     let goal = before.iter().filter_map(|sample| sample.zxid).max();
+    // Once every server has a newer transaction, further events have another cause.
+    let mut rounds = after.chunk_by(|a, b| a.t_us == b.t_us);
+    let settled = rounds.find(|round| {
+        let is_ahead = |one: &Sample| one.zxid > goal && one.epoch == round[0].epoch;
+        round
+            .iter()
+            .all(|one| one.state == "serving" && is_ahead(one))
+    });
+    let settled_us = settled.map_or(u64::MAX, |round| round[0].t_us);
+    let serving_us = last(settled_us, |kind| {
+        matches!(kind, LabEventKind::NodeServing { .. })
+    });
+    // A server behind a slow link keeps serving, so only the samples show when it has caught up.
     let behind = after
         .iter()
-        .rfind(|one| one.zxid.is_some() && one.zxid < goal);
+        .rfind(|one| one.t_us < settled_us && one.zxid.is_some() && one.zxid < goal);
     let caught_up = behind.and_then(|behind| after.iter().find(|one| one.t_us > behind.t_us));
     let end_us = serving_us.max(caught_up.map(|sample| sample.t_us));
-    Some(end_us.unwrap_or(0).saturating_sub(healed_us))
+    Some(healed_us..end_us.unwrap_or(0).max(healed_us))
 }
 
 #[cfg(test)]
@@ -172,5 +188,11 @@ mod tests {
             serde_json::from_value(sample).unwrap()
         });
         assert!(describe(&samples, true, None).contains("converged 40 ms"));
+        // The server had converged before the later election.
+        let samples = [(40, "0x9"), (52, "0xa")].map(|(ms, zxid)| {
+            let sample = json!({"t_us": ms * 1000, "node": "n2", "state": "serving", "zxid": zxid});
+            serde_json::from_value(sample).unwrap()
+        });
+        assert!(describe(&samples, true, None).contains("converged 0 ms"));
     }
 }

@@ -20,7 +20,7 @@ use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::record::{
     CheckResult, CheckStatus, LoadRecord, ProgramResult, RunRecord, Verdict,
 };
-use crate::scenario::artifacts::recovery::Recovery;
+use crate::scenario::artifacts::recovery::{Recovery, convergence_period};
 use crate::scenario::spec::expect::{self, ExpectationResult, Measurements, Period, Timing};
 use crate::scenario::verdict::slow_host::HostDelays;
 use crate::scenario::verdict::tree_diff::TreeComparison;
@@ -125,6 +125,13 @@ fn recovery(execution: &Execution, events: &[LabEvent]) -> Recovery {
     Recovery::new(events, samples, executor.begin_us, converged, equal_trees)
 }
 
+/// Returns the period from the end of the last fault until the servers had converged. That fault
+/// may have ended long before the run's final heal.
+fn last_recovery(execution: &Execution, events: &[LabEvent]) -> Option<Range<u64>> {
+    let executor = &execution.executor;
+    convergence_period(events, &executor.records().samples, executor.begin_us)
+}
+
 /// Returns the host's condition if it explains every missed expectation.
 fn blame_host(
     case: &Case,
@@ -139,11 +146,13 @@ fn blame_host(
         _ => None,
     }));
     let end_us = executor.lab.timeline_now_us();
+    let final_heal_us = execution.convergence.begin_us.unwrap_or(0);
+    let healed_us = last_recovery(execution, events).map_or(final_heal_us, |it| it.start);
     let delays = HostDelays {
         measurements: executor.lost_time().into_iter().chain([reported]).collect(),
         is_overloaded: host.is_overloaded(),
         workload: 0..end_us,
-        convergence: execution.convergence.begin_us.unwrap_or(0)..end_us,
+        convergence: healed_us.min(final_heal_us)..end_us,
         long_write_pauses: long_write_pauses(case, record),
         session_timeout_us: case.plan.session_timeout_us,
         leader_timeout_us: LEADER_TIMEOUT_US.min(case.plan.tick_us * SYNC_LIMIT_TICKS),
@@ -323,12 +332,14 @@ fn expectations(
 ) -> Vec<ExpectationResult> {
     let executor = &execution.executor;
     let us = |ms: f64| (ms * 1000.0).round() as u64;
+    let recovery_us = last_recovery(execution, events).map_or(0, |it| it.end - it.start);
+    let final_wait_us = execution.convergence.time_to_converge_us;
     let measured = Measurements {
         longest_write_gap_us: us(load.longest_gap_ms),
         p99: us(load.p99_ms),
         sessions_lost,
         epoch_bumps: verdict::count_new_epochs(events, executor.begin_us),
-        time_to_converge_us: execution.convergence.time_to_converge_us,
+        time_to_converge_us: final_wait_us.map(|us| us.max(recovery_us)),
         quorum_regain_time_us: verdict::longest_quorum_regain_us(events, executor.begin_us),
         ops_ok: load.ok,
     };
