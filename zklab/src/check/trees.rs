@@ -95,7 +95,8 @@ impl TreeCopy {
     /// Returns the first path, in sorted order, at which the trees differ, and how they differ.
     #[must_use]
     pub fn first_difference(&self, other: &Self) -> Option<(String, Difference)> {
-        let is_compared = |path: &&String| !path.starts_with("/zookeeper/");
+        // The counters of /zookeeper follow its children, and Apache 3.4 has one child less.
+        let is_compared = |path: &&String| !format!("{path}/").starts_with("/zookeeper/");
         let mut paths: Vec<&String> = self.znodes.keys().chain(other.znodes.keys()).collect();
         paths.retain(is_compared);
         paths.sort_unstable();

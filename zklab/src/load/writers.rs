@@ -295,17 +295,21 @@ impl ContinuousWriters {
         self.clients.iter().map(|(_, record)| lock(record))
     }
 
-    /// Returns the longest interval between two acknowledged writes of any clients, in
-    /// microseconds.
+    /// Returns the longest interval without an acknowledged write of any client, in microseconds.
+    /// The time since the last such write counts too.
     ///
     /// # Panics
     /// Panics if the lock is poisoned.
     #[must_use]
     pub fn longest_write_gap_us(&self) -> u64 {
-        self.write_gap
+        let gap = self
+            .write_gap
             .lock()
-            .expect("the write gap lock is not poisoned")
-            .longest_us
+            .expect("the write gap lock is not poisoned");
+        match gap.last_ack_us {
+            0 => 0,
+            last_us => gap.longest_us.max(now_us().saturating_sub(last_us)),
+        }
     }
 
     /// Returns the counters summed over all clients.

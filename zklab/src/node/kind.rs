@@ -45,6 +45,7 @@ impl ServerKind {
     pub fn find(wanted: Option<&str>) -> Result<Self, LabError> {
         match wanted {
             None => find_zkd(),
+            Some("zkd") if !Path::new("zkd").is_file() => find_zkd(),
             Some("apache") => find_apache(Path::new(DEBIAN_JAR_DIR)),
             Some(text) => match text.strip_prefix("apache:") {
                 Some(dir) => find_apache(Path::new(dir)),
@@ -186,7 +187,7 @@ pub fn on_path(program: &str) -> Option<PathBuf> {
 fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
     let failure = |what: String| {
         LabError::environment(what).hint(
-            "name a release to download, as in apache:3.9.4, or an unpacked one with apache:DIR; plain `apache` needs Debian's package `zookeeper`",
+            "name a release to download, as in apache:3.9.4 (a directory of that name comes first), or an unpacked one with apache:DIR; plain `apache` needs Debian's package `zookeeper`",
         )
     };
     if on_path("java").is_none() {

@@ -65,10 +65,13 @@ impl Repository {
         for jar in missing {
             bar.set_message(jar.file_name());
             let bytes = self.download(jar).map_err(|reason| {
+                let advice = match reason.contains("error: 404") {
+                    true => "check that the version is a complete one, such as 3.9.4",
+                    false => "check the connection, and a mirror's password in ~/.netrc",
+                };
                 LabError::environment(format!("cannot download {title}: {reason}")).hint(format!(
-                    "check that the version is a complete one, such as 3.9.4. Without access to \
-                     Maven Central, set {MIRROR_VAR}, copy {} from another host, or use \
-                     apache:DIR with an unpacked release",
+                    "{advice}. Without access to Maven Central, set {MIRROR_VAR}, copy {} from \
+                     another host, or use apache:DIR with an unpacked release",
                     self.cache.display()
                 ))
             })?;

@@ -228,6 +228,20 @@ fn single_node_lab_is_standalone() {
     lab.expect(0, "-L alone cli create /a x");
     lab.expect(3, "-L alone kill-leader");
     lab.json("-L alone restart n1");
+    let slow = lab.fixture.dir.path().join("slow-zkd");
+    let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let script = format!("#!/bin/sh\nsleep 1\nexec '{}' \"$@\"\n", zkd.display());
+    std::fs::write(&slow, script).unwrap();
+    std::fs::set_permissions(&slow, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let report = lab.json(&format!(
+        "-L alone restart n1 --rolling --server {}",
+        slow.display()
+    ));
+    assert!(
+        report["writes_paused_ms"].as_f64().unwrap() > 500.0,
+        "{report}"
+    );
+    lab.json("-L alone restart n1 --server zkd");
     assert_eq!(lab.expect(0, "-L alone cli get /a").trim(), "x");
     lab.expect(0, "down alone");
     lab.assert_nothing_left();
