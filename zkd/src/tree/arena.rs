@@ -260,7 +260,7 @@ impl Arena {
     }
 
     /// Returns the store of names and data. A bulk load moves it to another thread while znodes are
-    /// [appended](Self::append).
+    /// appended.
     pub(super) fn payloads_mut(&mut self) -> &mut PayloadStore {
         &mut self.payloads
     }

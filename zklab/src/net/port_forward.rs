@@ -5,7 +5,7 @@
 //! 127.0.0.1:2181 for n1, 2182 for n2, and so on.
 //!
 //! The inner connection originates from the endpoint that all host clients share
-//! ([`HOST_CLIENTS_ENDPOINT`]) and passes through the emulator, so link faults apply to it. Each
+//! (`HOST_CLIENTS_ENDPOINT`) and passes through the emulator, so link faults apply to it. Each
 //! node also has a [`ForwardState`], which can block both directions entirely, including the close.
 //! While the node is unreachable in either way, connection attempts get no response. While its
 //! server is not running, they are refused.

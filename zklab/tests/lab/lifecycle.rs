@@ -229,7 +229,7 @@ fn single_node_lab_is_standalone() {
     lab.expect(3, "-L alone kill-leader");
     lab.json("-L alone restart n1");
     let slow = lab.fixture.dir.path().join("slow-zkd");
-    let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let script = format!("#!/bin/sh\nsleep 1\nexec '{}' \"$@\"\n", zkd.display());
     std::fs::write(&slow, script).unwrap();
     std::fs::set_permissions(&slow, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();

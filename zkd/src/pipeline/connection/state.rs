@@ -98,8 +98,8 @@ pub(crate) struct ConnectionState {
     /// Why the server closed the connection. Cleared when it is logged.
     pub(crate) close_reason: Option<CloseReason>,
     pub(crate) session: ClientSession,
-    /// Requests without a response, oldest first. The first one [waits for the
-    /// leader](PendingRequest::serial), unless its [response is ready](Self::has_ready_response).
+    /// Requests without a response, oldest first. The first one waits for the
+    /// leader, unless its [response is ready](Self::has_ready_response).
     pending: PendingQueue,
     /// Responses and watch events that the connection's task has not taken yet.
     pub(crate) output: Output,

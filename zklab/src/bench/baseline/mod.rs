@@ -23,7 +23,7 @@ use crate::error::{ErrorContext as _, LabError};
 #[doc(hidden)]
 pub use crate::compat::in_bench_baseline::*;
 
-/// First command-line argument that makes this program run as a [`relay`].
+/// First command-line argument that makes this program run as a [`relay()`].
 pub const RELAY_SUBCOMMAND: &str = "__relay";
 
 /// Encoded sizes in bytes of a `Stat`, and of a benchmark znode's name with its length prefix.
