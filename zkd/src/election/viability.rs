@@ -10,7 +10,7 @@ use super::ballot::{Ballot, beats};
 use super::timing::REJOIN_DELAY_MS;
 use super::{Election, ElectionPhase, Reachability};
 use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId};
+use crate::ids::ServerId;
 
 impl Election {
     /// Returns true if a quorum has voted in this round and this server is the best candidate so
@@ -129,20 +129,6 @@ impl Election {
                     && !vote.is_abstention()
                     && (vote.leader, vote.election_epoch)
                         != (self.winning_vote.leader, self.winning_vote.election_epoch)
-        })
-    }
-
-    /// Returns a voter that cannot follow the leader of `epoch`, because it votes with a later epoch
-    /// or `has_accepted_later` selects it. A voter that abstains would not help in an election.
-    pub(crate) fn voter_beyond_epoch(
-        &self,
-        epoch: Epoch,
-        has_accepted_later: impl Fn(ServerId) -> bool,
-    ) -> Option<ServerId> {
-        let mut voters = self.peers.keys().copied();
-        voters.find(|&sid| match self.looking_vote_of(sid) {
-            Some(vote) if vote.is_abstention() => false,
-            vote => has_accepted_later(sid) || vote.is_some_and(|it| it.peer_epoch > epoch),
         })
     }
 

@@ -174,23 +174,6 @@ impl Leading {
             for request in self.source.take_due_requests(core, sessions::apply_touches) {
                 self.on_request(core, request);
             }
-            if limit_ms > 0 && !self.zab.has_responsive_quorum(now, limit_ms) {
-                self.resign_if_replaced(core);
-            }
-        }
-    }
-
-    /// Ends a leadership whose quorum is silent if a voter is in a later epoch. That voter may need
-    /// this server for an election, and the followers' connections can stay open for `syncLimit`.
-    fn resign_if_replaced(&mut self, core: &PeerCore) {
-        let epoch = self.zab.epoch();
-        if !self.zab.is_over()
-            && let Some(election) = &core.election
-            && let Some(sid) = election.voter_beyond_epoch(epoch, |it| self.zab.has_later_epoch(it))
-        {
-            self.zab.resign(&format!(
-                "the quorum is silent, and server {sid} has a later epoch than {epoch}"
-            ));
         }
     }
 

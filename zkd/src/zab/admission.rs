@@ -49,12 +49,6 @@ impl Leader {
         std::mem::take(&mut self.conflicts)
     }
 
-    /// Returns true if the voter `sid` is connected and has accepted a later epoch.
-    pub(crate) fn has_later_epoch(&self, sid: ServerId) -> bool {
-        let mut links = self.links.values();
-        links.any(|link| link.sid == sid && link.has_later_epoch)
-    }
-
     /// Handles a voter that has accepted a later epoch and will therefore reject this leader.
     pub(super) fn on_voter_with_later_epoch(
         &mut self,
@@ -67,7 +61,12 @@ impl Leader {
         }
         self.conflicts.push(Conflict::LaterEpoch(sid, accepted));
         // If the remaining voters are no quorum, this leader was replaced without noticing.
-        if !self.is_established() || !self.rule.is_quorum(|sid| !self.has_later_epoch(sid)) {
+        let is_lost = |sid| {
+            self.links
+                .values()
+                .any(|link| link.sid == sid && link.has_later_epoch)
+        };
+        if !self.is_established() || !self.rule.is_quorum(|sid| !is_lost(sid)) {
             let epoch = self.epoch();
             self.end_role(format!(
                 "server {sid} has accepted epoch {accepted}, which is later than {epoch}"

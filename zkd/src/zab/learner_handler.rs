@@ -62,8 +62,6 @@ pub(super) struct LearnerLink {
     pub(super) allows_oversized_diff: bool,
     /// When the last heartbeat arrived.
     pub(super) heartbeat_at: Instant,
-    /// True from the first heartbeat on, even after the heartbeat link has closed.
-    pub(super) has_sent_heartbeat: bool,
     /// The oldest PINGs on this connection that an observer has not replied to.
     pub(super) unanswered_pings: VecDeque<PingId>,
     /// The oldest unacknowledged proposal and its send time, as in Apache's `SyncLimitCheck`.
@@ -195,7 +193,6 @@ impl Leader {
             holds_clients: false,
             allows_oversized_diff: false,
             heartbeat_at: self.now,
-            has_sent_heartbeat: false,
             unanswered_pings: VecDeque::new(),
             oldest_unacked_proposal: None,
             newest_sent: None,
@@ -477,11 +474,7 @@ impl Leader {
         } else {
             ServerId::NONE
         };
-        let is_first = self.rule.is_voter(counted) && !self.discovery.has_responded(counted);
         let ack = self.discovery.on_ack(&self.rule, counted, summary);
-        if is_first && self.discovery.has_responded(counted) {
-            self.progress_at = self.now;
-        }
         if ack == AckEpochVerdict::AheadOfLeader {
             return Err(format!(
                 "Follower is ahead of the leader: its history has epoch {current_epoch} and zxid \
@@ -520,7 +513,6 @@ impl Leader {
             link.silence_deadline = None;
         }
         if kind == Participant {
-            self.progress_at = self.now;
             self.new_leader_acks.add(&self.rule, sid);
             self.try_establish();
         }

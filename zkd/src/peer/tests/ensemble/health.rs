@@ -4,13 +4,6 @@ use super::*;
 use crate::metrics::Problem;
 
 impl Ensemble {
-    fn with_five_voters() -> Self {
-        let members: String = (1..=5)
-            .map(|id| format!("server.{id}=10.0.0.{id}:2888:3888;2181\n"))
-            .collect();
-        Self::with(5, |config, _| config.view = View::parse(&members).unwrap())
-    }
-
     fn servers_with(&self, problem: Problem, seen_by: i64) -> Vec<i64> {
         let servers = self
             .server(seen_by)
@@ -28,12 +21,7 @@ impl Ensemble {
             election_epoch,
             peer_epoch: Epoch(1),
         };
-        self.deliver_vote(ServerId(from), vote);
-    }
-
-    /// Delivers a LOOKING notification to server 3.
-    fn deliver_vote(&mut self, from: ServerId, vote: Vote) {
-        let text = Arc::clone(self.peer(3).core.config.view.text());
+        let (from, text) = (ServerId(from), Arc::clone(config().view.text()));
         let notification = Notification::new(ServerState::Looking, vote, text);
         let input = election::Input::Notification { from, notification };
         self.step(3, Input::Election(input));
@@ -188,99 +176,12 @@ fn a_slow_discovery_ends_early_only_if_another_voter_is_waiting() {
 }
 
 #[test]
-fn a_slow_discovery_continues_while_voters_respond() {
-    for (gap_ms, ended_at) in [(10, None), (400, None), (600, Some(1900))] {
-        let mut zk = Ensemble::with_five_voters();
-        (1..=2).for_each(|sid| zk.host(sid).stalls_after = Some(0));
-        (4..=5).for_each(|sid| zk.host(sid).is_partitioned = true);
-        zk.run(1400);
-        zk.vote(4, 2);
-        for sid in 1..=2 {
-            zk.host(sid).stalls_after = None;
-            zk.run(gap_ms);
-        }
-        assert_eq!(zk.host(3).first_role_ended_at, ended_at);
-        assert!(ended_at.is_some() || zk.server(3).is_serving());
-    }
-}
-
-#[test]
-fn an_elected_leader_stays_if_its_disk_is_about_as_slow_as_the_others() {
-    for (gap_ms, ended_at) in [(10, None), (400, None), (600, Some(1700))] {
-        let mut zk = Ensemble::new();
-        (1..=3).for_each(|sid| zk.host(sid).stalls_after = Some(1));
-        zk.run(1200);
-        (1..=2).for_each(|sid| zk.host(sid).stalls_after = None);
-        zk.run(gap_ms);
-        zk.host(3).stalls_after = None;
-        zk.run(100);
-        assert_eq!(zk.host(3).first_role_ended_at, ended_at);
-    }
-}
-
-#[test]
-fn a_replaced_leader_helps_to_replace_its_successor() {
-    let mut zk = Ensemble::new();
-    zk.run(300);
-    zk.host(3).is_partitioned = true;
-    zk.run(2500);
-    assert_eq!(zk.peer(2).state(), ServerState::Leading);
-    zk.host(2).is_partitioned = true;
-    zk.host(3).is_partitioned = false;
-    // The reset of a heartbeat link arrives, but not that of the main connection.
-    let heartbeat_link = zk.links.iter().rposition(|it| (it.0, it.2) == (2, 3));
-    zk.step(
-        3,
-        Input::LearnerClosed(LinkId(heartbeat_link.unwrap() as u64)),
-    );
-    zk.run(2500);
-    assert!(zk.server(1).is_serving());
-    let client = zk.connect(1, 60_000);
-    assert!(zk.has_session(3, &client));
-}
-
-#[test]
-fn a_replaced_leader_is_recognized_by_a_silent_quorum_and_a_later_epoch() {
-    let zxid = Zxid::new(Epoch(2), 9);
-    for (zxid, epoch, connects, is_later) in [
-        (zxid, 2, false, false),
-        (zxid, 3, false, true),
-        (zxid, 2, true, true),
-        (Zxid::NONE, 3, false, false),
-        (Zxid::NONE, 3, true, false),
-    ] {
-        for is_silent in [false, true] {
-            let mut zk = Ensemble::new();
-            let client = zk.connect(3, 60_000);
-            zk.set_data(&client, 1, 1);
-            zk.run(300);
-            zk.disconnect(1);
-            zk.host(2).is_partitioned = is_silent;
-            let vote = Vote {
-                leader: ServerId(1),
-                zxid,
-                election_epoch: 2,
-                peer_epoch: Epoch(epoch),
-            };
-            zk.deliver_vote(ServerId(1), vote);
-            if connects {
-                let link = LinkId(zk.links.len() as u64);
-                zk.links.push((1, link, 3));
-                let info = wire::learner_info(packet::FOLLOWERINFO, Epoch(3), ServerId(1), 0);
-                zk.step(3, Input::LearnerConnected(link));
-                zk.step(3, Input::LearnerPacket(link, info));
-            }
-            zk.run(3000);
-            let expected = (is_silent && is_later).then_some(1);
-            assert_eq!(zk.step_down_s(), expected, "{vote:?}, {connects}");
-        }
-    }
-}
-
-#[test]
 fn a_leader_that_reaches_only_a_minority_is_replaced() {
     for (cut_off, is_replaced) in [(&[2][..], false), (&[2, 3], true)] {
-        let mut zk = Ensemble::with_five_voters();
+        let members: String = (1..=5)
+            .map(|id| format!("server.{id}=10.0.0.{id}:2888:3888;2181\n"))
+            .collect();
+        let mut zk = Ensemble::with(5, |config, _| config.view = View::parse(&members).unwrap());
         zk.run(300);
         zk.host(1).is_partitioned = true;
         zk.host(5).cut_off_from = cut_off.to_vec();
