@@ -164,23 +164,22 @@ impl PeerCore {
             return Some("the ensemble was reconfigured");
         }
         let (limit_ms, is_restoring) = (self.attempt_limit_ms(), self.is_restore_pending());
-        let elapsed_ms = self.now.instant - self.health.attempt_began_at;
+        // Voters with equally slow disks respond late, but shortly after each other.
+        // Half of the limit leaves time for the next attempt.
+        let is_stuck = self.now.instant - leader.progress_at >= limit_ms / 2;
         let election = self.election.as_mut()?;
         election.forget_unfit_voters(|sid| leader.is_learner_synced(sid));
         let joined = leader.learners().iter().map(|it| it.sid).collect();
         if election.cannot_gather_quorum(&joined) {
             return Some("too many voters follow or vote for another server");
         }
-        // Half of the limit leaves time for the next attempt.
-        if elapsed_ms >= limit_ms / 2
-            && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid))
-        {
+        if is_stuck && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid)) {
             return Some("no quorum has joined in time, and other voters are waiting");
         }
         let is_too_slow = self.health.disk_wait_ms >= limit_ms && leader.waits_only_for_own_disk();
         let is_replaceable =
             !is_restoring && election.may_stand_back() && election.has_quorum_of_faster_disks();
-        (is_too_slow && is_replaceable)
+        (is_stuck && is_too_slow && is_replaceable)
             .then_some("this server's disk is too slow to establish the epoch")
     }
 

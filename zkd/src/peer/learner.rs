@@ -119,6 +119,8 @@ impl LearnerRole {
             zab.resume(tail);
         }
         zab.diff_bytes_left = core.limits.held_diff_max;
+        let tree_bytes = core.server.tree().read().approximate_data_size();
+        zab.snap_bytes = tree_bytes.unsigned_abs();
         let mut observers = ObserverMaster::default();
         observers.limits = core.limits;
         if let Some(epoch) = core.epoch_requiring_snap {

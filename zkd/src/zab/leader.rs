@@ -191,6 +191,8 @@ pub struct Leader {
     pub(super) new_leader_acks: AckSet,
     /// True once `acceptedEpoch` is durable, so that LEADERINFO may be sent immediately.
     pub(super) is_epoch_stored: bool,
+    /// When this role started, or a voter last acknowledged the epoch or NEWLEADER.
+    pub(crate) progress_at: Instant,
     pub(super) out: LeaderReady,
     /// See [`Self::take_messages`].
     pub(super) messages_for_pipeline: Vec<LearnerMessage>,
@@ -239,6 +241,7 @@ impl Leader {
             links: BTreeMap::new(),
             new_leader_acks: AckSet::new(),
             is_epoch_stored: false,
+            progress_at: now,
             out: LeaderReady::default(),
             messages_for_pipeline: Vec::new(),
             now,

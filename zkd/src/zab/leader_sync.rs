@@ -245,7 +245,7 @@ impl Leader {
         }
         let first = |kind| {
             Outgoing::Packet(match link.allows_oversized_diff {
-                true => QuorumPacket::with_payload(kind, to, wire::OVERSIZED_DIFF),
+                true => wire::oversized_diff(kind, to, self.writes.last_txn()),
                 false => QuorumPacket::without_payload(kind, to),
             })
         };

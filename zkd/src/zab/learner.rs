@@ -160,8 +160,10 @@ pub struct Learner {
     should_reconnect: bool,
     /// See [`Self::set_holds_clients`].
     holds_clients: bool,
-    /// True if the leader sends a DIFF in place of a cheaper SNAP.
-    pub(super) is_diff_oversized: bool,
+    /// Set if the leader sends a DIFF in place of a cheaper SNAP.
+    pub(super) oversized_diff: Option<super::learner_sync::DiffProgress>,
+    /// The expected size of a SNAP, estimated from this server's own tree.
+    pub(crate) snap_bytes: u64,
     /// True if the leader lacks the data that this server wrote while it was standalone.
     has_standalone_conflict: bool,
     /// The epoch of the leader's LEADERINFO, whether or not this server accepted it.
@@ -209,7 +211,8 @@ impl Learner {
             requires_snap: false,
             should_reconnect: false,
             holds_clients: false,
-            is_diff_oversized: false,
+            oversized_diff: None,
+            snap_bytes: 0,
             has_standalone_conflict: false,
             offered_epoch: None,
             needs_reload: false,
@@ -232,12 +235,18 @@ impl Learner {
     }
 
     /// Sets whether this server holds client connections. A SNAP would close them, so a zkd leader
-    /// then prefers even a DIFF that costs more. If the connections time out before that DIFF has
-    /// arrived, the role ends, and the next one gets the SNAP.
+    /// then prefers even a DIFF that costs more. If the connections time out while the rest of that DIFF
+    /// is larger than a SNAP, the role ends, and the next one gets the SNAP.
     #[inline]
     pub(crate) fn set_holds_clients(&mut self, holds_clients: bool) {
         self.holds_clients = holds_clients;
-        if self.is_diff_oversized && !holds_clients && self.state == LearnerState::Syncing {
+        if self.state == LearnerState::Syncing
+            && !holds_clients
+            && let Some(diff) = &self.oversized_diff
+            && diff
+                .remaining_bytes(self.last_received)
+                .is_none_or(|bytes| bytes > self.snap_bytes)
+        {
             self.should_reconnect = true;
             self.end_role(
                 "no client waits for the DIFF any longer, and a SNAP is faster".to_owned(),

@@ -474,7 +474,11 @@ impl Leader {
         } else {
             ServerId::NONE
         };
+        let is_first = self.rule.is_voter(counted) && !self.discovery.has_responded(counted);
         let ack = self.discovery.on_ack(&self.rule, counted, summary);
+        if is_first && self.discovery.has_responded(counted) {
+            self.progress_at = self.now;
+        }
         if ack == AckEpochVerdict::AheadOfLeader {
             return Err(format!(
                 "Follower is ahead of the leader: its history has epoch {current_epoch} and zxid \
@@ -513,6 +517,7 @@ impl Leader {
             link.silence_deadline = None;
         }
         if kind == Participant {
+            self.progress_at = self.now;
             self.new_leader_acks.add(&self.rule, sid);
             self.try_establish();
         }

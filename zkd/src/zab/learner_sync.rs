@@ -25,11 +25,33 @@ use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 use crate::record::quorum::{QuorumPacket, packet};
 
+/// The last zxid of a DIFF, and how much of the DIFF has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DiffProgress {
+    end: Zxid,
+    txns: u64,
+    bytes: u64,
+}
+
+impl DiffProgress {
+    /// Estimates the bytes after `received` from the mean size so far. Returns `None` until a
+    /// transaction of the DIFF's last epoch has arrived, because zxids give no count across epochs.
+    pub(super) fn remaining_bytes(&self, received: Zxid) -> Option<u64> {
+        let count = self.end.counter().saturating_sub(received.counter());
+        let mean = self.bytes.checked_div(self.txns)?;
+        (received.epoch() == self.end.epoch()).then(|| mean.saturating_mul(count.into()))
+    }
+}
+
 impl Learner {
     /// Handles the DIFF or TRUNC that starts learner synchronization (TLA+
     /// `FollowerProcessSyncMessage`). Any other packet stops the server, as in Apache.
     pub(super) fn on_sync_start(&mut self, packet: &QuorumPacket) {
-        self.is_diff_oversized = packet.data.as_deref() == Some(wire::OVERSIZED_DIFF);
+        self.oversized_diff = wire::read_oversized_diff(packet).map(|end| DiffProgress {
+            end,
+            txns: 0,
+            bytes: 0,
+        });
         match packet.kind {
             packet::DIFF | packet::TRUNC if self.force_snap_epoch.is_some() => self
                 .end_role_and_stop_server(
@@ -210,6 +232,10 @@ impl Learner {
             return;
         }
         self.last_received = zxid;
+        if let Some(diff) = &mut self.oversized_diff {
+            diff.txns += 1;
+            diff.bytes += txn.len() as u64;
+        }
         self.diff_bytes_left = self
             .diff_bytes_left
             .saturating_sub(txn.len() + TXN_OVERHEAD);

@@ -205,9 +205,16 @@ pub(super) struct RejoinState {
     pub(super) holds_clients: bool,
 }
 
-/// Payload of a DIFF or TRUNC whose transactions cost more than a SNAP. Only a learner that holds
-/// client connections receives it.
-pub(super) const OVERSIZED_DIFF: &[u8] = &[1];
+/// Builds a DIFF or TRUNC whose transactions, up to `end`, cost more than a SNAP. Only a learner
+/// that holds client connections receives it.
+pub(super) fn oversized_diff(kind: i32, zxid: Zxid, end: Zxid) -> QuorumPacket {
+    build_packet(kind, zxid, |out| out.long(end.0))
+}
+
+/// Returns the `end` of an [`oversized_diff`], or `None` for an ordinary DIFF or TRUNC.
+pub(super) fn read_oversized_diff(packet: &QuorumPacket) -> Option<Zxid> {
+    payload(packet).long("end of the DIFF").ok().map(Zxid)
+}
 
 /// Builds an ACKEPOCH packet with zkd's additional fields.
 pub(super) fn ack_epoch_with_state(

@@ -18,7 +18,7 @@ use crate::peer::{DriverCommand, Envelope, HistoryDefect, QuorumPeer, RecoveredS
 use crate::peer::{LinkDecoder, LinkItem, RestoreState, SNAPSHOT_SIGNATURE, StartServing};
 use crate::pipeline::{ServerCnxn, Waker};
 use crate::quorum::CommittedAndNextViews;
-use crate::record::proto::ConnectRequest;
+use crate::record::proto::{ConnectRequest, SetDataRequest};
 use crate::time::Now;
 use crate::tree::SnapshotCursor;
 use crate::zab::{BatchId, Write};
@@ -33,6 +33,8 @@ struct TestHost {
     cut_off_from: Vec<i64>,
     /// True if the transactions of a DIFF, and all packets after them, do not reach this server.
     has_narrow_link: bool,
+    /// The proposal after which no packet of the same connection reaches this server.
+    clogs_after: Option<Zxid>,
     clogged_link: Option<LinkId>,
     /// The transaction log. Without one, reads never complete.
     log: Option<Vec<(Zxid, Bytes)>>,
@@ -196,8 +198,9 @@ impl Ensemble {
         if host.clogged_link == Some(link) {
             return;
         }
-        if host.has_narrow_link
-            && matches!(&input, Input::LeaderPacket(_, it) if it.kind == packet::DIFF)
+        if let Input::LeaderPacket(_, it) = &input
+            && (host.has_narrow_link && it.kind == packet::DIFF
+                || it.kind == packet::PROPOSAL && host.clogs_after == Some(it.zxid))
         {
             host.clogged_link = Some(link);
         }
@@ -247,6 +250,17 @@ impl Ensemble {
         self.inputs
             .extend(submitted.into_iter().map(|it| (*sid, Input::from(it))));
         self.run(0);
+    }
+
+    /// Writes `bytes` bytes to the root znode.
+    fn set_data(&mut self, client: &TestClient, xid: i32, bytes: usize) {
+        let header = [xid, OpCode::SetData.code()].map(i32::to_be_bytes);
+        let set = SetDataRequest {
+            path: "/".to_owned(),
+            data: Some(vec![0; bytes].into()),
+            version: -1,
+        };
+        self.send_frame(client, &[header.concat(), set.to_vec()].concat());
     }
 
     fn has_session(&self, sid: i64, client: &TestClient) -> bool {

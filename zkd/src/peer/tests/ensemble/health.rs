@@ -4,6 +4,13 @@ use super::*;
 use crate::metrics::Problem;
 
 impl Ensemble {
+    fn with_five_voters() -> Self {
+        let members: String = (1..=5)
+            .map(|id| format!("server.{id}=10.0.0.{id}:2888:3888;2181\n"))
+            .collect();
+        Self::with(5, |config, _| config.view = View::parse(&members).unwrap())
+    }
+
     fn servers_with(&self, problem: Problem, seen_by: i64) -> Vec<i64> {
         let servers = self
             .server(seen_by)
@@ -21,7 +28,8 @@ impl Ensemble {
             election_epoch,
             peer_epoch: Epoch(1),
         };
-        let (from, text) = (ServerId(from), Arc::clone(config().view.text()));
+        let from = ServerId(from);
+        let text = Arc::clone(self.peer(3).core.config.view.text());
         let notification = Notification::new(ServerState::Looking, vote, text);
         let input = election::Input::Notification { from, notification };
         self.step(3, Input::Election(input));
@@ -176,12 +184,40 @@ fn a_slow_discovery_ends_early_only_if_another_voter_is_waiting() {
 }
 
 #[test]
+fn a_slow_discovery_continues_while_voters_respond() {
+    for (gap_ms, ended_at) in [(10, None), (400, None), (600, Some(1900))] {
+        let mut zk = Ensemble::with_five_voters();
+        (1..=2).for_each(|sid| zk.host(sid).stalls_after = Some(0));
+        (4..=5).for_each(|sid| zk.host(sid).is_partitioned = true);
+        zk.run(1400);
+        zk.vote(4, 2);
+        for sid in 1..=2 {
+            zk.host(sid).stalls_after = None;
+            zk.run(gap_ms);
+        }
+        assert_eq!(zk.host(3).first_role_ended_at, ended_at);
+        assert!(ended_at.is_some() || zk.server(3).is_serving());
+    }
+}
+
+#[test]
+fn an_elected_leader_stays_if_its_disk_is_about_as_slow_as_the_others() {
+    for (gap_ms, ended_at) in [(10, None), (400, None), (600, Some(1700))] {
+        let mut zk = Ensemble::new();
+        (1..=3).for_each(|sid| zk.host(sid).stalls_after = Some(1));
+        zk.run(1200);
+        (1..=2).for_each(|sid| zk.host(sid).stalls_after = None);
+        zk.run(gap_ms);
+        zk.host(3).stalls_after = None;
+        zk.run(100);
+        assert_eq!(zk.host(3).first_role_ended_at, ended_at);
+    }
+}
+
+#[test]
 fn a_leader_that_reaches_only_a_minority_is_replaced() {
     for (cut_off, is_replaced) in [(&[2][..], false), (&[2, 3], true)] {
-        let members: String = (1..=5)
-            .map(|id| format!("server.{id}=10.0.0.{id}:2888:3888;2181\n"))
-            .collect();
-        let mut zk = Ensemble::with(5, |config, _| config.view = View::parse(&members).unwrap());
+        let mut zk = Ensemble::with_five_voters();
         zk.run(300);
         zk.host(1).is_partitioned = true;
         zk.host(5).cut_off_from = cut_off.to_vec();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::record::data::Acl;
-use crate::record::proto::{CreateRequest, SetDataRequest};
+use crate::record::proto::CreateRequest;
 
 impl Ensemble {
     fn ping(&mut self, client: &TestClient) {
@@ -148,13 +148,7 @@ fn a_deposed_leader_gets_an_oversized_diff_only_while_its_clients_wait() {
         zk.disconnect(3);
         zk.run(300);
         for (xid, bytes) in (1..).zip([missed_kib * 1024 / 50; 50].into_iter().chain([0])) {
-            let header = [xid, OpCode::SetData.code()].map(i32::to_be_bytes);
-            let set = SetDataRequest {
-                path: "/".to_owned(),
-                data: Some(vec![0; bytes].into()),
-                version: -1,
-            };
-            zk.send_frame(&writer, &[header.concat(), set.to_vec()].concat());
+            zk.set_data(&writer, xid, bytes);
         }
         zk.host(3).has_narrow_link = has_narrow_link;
         zk.host(3).is_partitioned = false;
@@ -162,6 +156,26 @@ fn a_deposed_leader_gets_an_oversized_diff_only_while_its_clients_wait() {
         assert!(zk.server(3).is_serving());
         assert_eq!(zk.host(2).snapshots_sent, snapshots, "{missed_kib} KiB");
         assert!(client.is_none_or(|it| it.is_open() == (snapshots == 0)));
+    }
+}
+
+#[test]
+fn an_oversized_diff_is_abandoned_only_if_its_rest_exceeds_a_snap() {
+    for (tree_kib, received, snapshots) in [(250, 37, 1), (250, 43, 0), (900, 11, 1), (900, 17, 0)]
+    {
+        let mut zk = Ensemble::new();
+        zk.host(2).log = Some(Vec::new());
+        let (writer, client) = (zk.connect(2, 60_000), zk.connect(3, 60_000));
+        zk.set_data(&client, 1, tree_kib << 10);
+        zk.disconnect(3);
+        zk.run(300);
+        (1..=50).for_each(|xid| zk.set_data(&writer, xid, 25 << 10));
+        zk.set_data(&writer, 51, 0);
+        zk.host(3).clogs_after = Some(Zxid::new(Epoch(3), received));
+        zk.host(3).is_partitioned = false;
+        zk.run(2000);
+        assert!(zk.host(3).clogged_link.is_some() && !client.is_open());
+        assert_eq!(zk.host(2).snapshots_sent, snapshots, "{received}");
     }
 }
 
