@@ -42,6 +42,7 @@ pub(crate) struct ClientWrites {
     since: Zxid,
     last: Zxid,
     digest: i64,
+    /// Sorted by path.
     znodes: Vec<(String, Stat)>,
 }
 
@@ -74,6 +75,7 @@ impl ClientWrites {
                 znodes.drain(SAMPLE_ZNODES..3 * SAMPLE_ZNODES);
             }
         }
+        znodes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         Self {
             since,
             last: tree.last_processed_zxid(),
@@ -105,12 +107,21 @@ impl ClientWrites {
             .all(|(path, ours)| is_related && self.may_descend(theirs, path, ours))
     }
 
+    /// Returns true if a child of their znode may have been deleted after this history.
+    fn may_have_lost_child(&self, path: &str, theirs: &Stat) -> bool {
+        // A create raises both counters, so only a delete changes their difference.
+        let deletes = |stat: &Stat| (stat.czxid, stat.cversion.wrapping_sub(stat.num_children));
+        let ours = self.znodes.binary_search_by(|it| it.0.as_str().cmp(path));
+        theirs.pzxid > self.last
+            && !ours.is_ok_and(|at| deletes(&self.znodes[at].1) == deletes(theirs))
+    }
+
     /// Returns true if transactions after this history could have turned `ours` into their znode.
     fn may_descend(&self, theirs: &DataTree, path: &str, ours: &Stat) -> bool {
         let Some(node) = theirs.node(path) else {
             let mut ancestors = path.rmatch_indices('/').map(|(at, _)| &path[..at.max(1)]);
-            let nearest = ancestors.find_map(|ancestor| theirs.node(ancestor));
-            return nearest.is_some_and(|node| node.stat().pzxid > self.last);
+            let nearest = ancestors.find_map(|it| Some((it, theirs.node(it)?.stat())));
+            return nearest.is_some_and(|(path, stat)| self.may_have_lost_child(path, &stat));
         };
         let stat = node.stat();
         if (stat.czxid, stat.ctime) != (ours.czxid, ours.ctime) {
