@@ -11,7 +11,9 @@ use super::*;
 fn ports_of_n1(up: &Value) -> Vec<(&str, SocketAddr)> {
     let ports = up["ports"].as_array().unwrap().iter();
     let address = |port: &Value| port[1][0].as_str().unwrap().parse().unwrap();
+    // The internal ports belong to the proxy, not to a node.
     ports
+        .filter(|port| port[0] != "internal")
         .map(|port| (port[0].as_str().unwrap(), address(port)))
         .collect()
 }
@@ -22,6 +24,8 @@ pub(super) fn every_port_follows_the_state_of_its_node() {
     let ports = ports_of_n1(&up);
     let purposes = Vec::from_iter(ports.iter().map(|(purpose, _)| *purpose));
     assert_eq!(purposes, ["client", "client", "admin", "relay"]);
+    let lists_internal = up["ports"].to_string().contains("internal");
+    assert_eq!(lists_internal, kind() == NetKind::Proxy);
     for (fault, timeout, expected) in [
         ("kill n1", WAIT_TIMEOUT, ErrorKind::ConnectionRefused),
         ("kill n1 --as host", SILENCE, ErrorKind::TimedOut),
