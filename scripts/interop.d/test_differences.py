@@ -225,7 +225,9 @@ def test_the_page_and_the_tests_agree(t):
     compared, zkd_only = map(tests_of_rows, page.split("## Differences that are tested on zkd only"))
     same("tests on the page that do not exist", compared - {name for _, name in registered}, set())
     two_sided = {name for group, name in registered if re.fullmatch(r"differences-\w+-apache", group)}
-    same("tests that are missing from the page", two_sided - compared, set())
+    # These assert the same result on both servers, so the page must not list them.
+    alike = {"test_large_list_between_two_writes", "test_responses_between_two_writes_outgrow_their_share"}
+    same("tests that are missing from the page", two_sided - compared, alike)
     sources = "".join(path.read_text() for path in (ROOT / "zkd").glob("[st]*/**/*.rs"))
     rust_tests = set(re.findall(r"#\[(?:tokio::)?test\b.*\]\s*(?:async )?fn (\w+)", sources))
     same("Rust tests on the page that do not exist", zkd_only - rust_tests, set())
