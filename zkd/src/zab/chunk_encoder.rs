@@ -34,3 +34,27 @@ impl ChunkEncoder {
         self.chunk.split().freeze()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn payloads_stay_intact_around_both_size_limits() {
+        let mut encoder = ChunkEncoder::default();
+        let mut kept = Vec::new();
+        for size in SHARED_BYTES_MAX - 2..=SHARED_BYTES_MAX + 2 {
+            for number in 0..=2 * CHUNK_BYTES / size {
+                // A string has 4 bytes of length.
+                let text = format!("{number:0width$}", width = size - 4);
+                let payload = encoder.encode(|out| out.string(&text));
+                assert_eq!(payload.is_unique(), size > SHARED_BYTES_MAX);
+                kept.push((payload, text));
+            }
+        }
+        assert!(
+            kept.iter()
+                .all(|(payload, text)| payload[4..] == *text.as_bytes())
+        );
+    }
+}

@@ -92,11 +92,20 @@ impl TreeCopy {
             .fold(0, i64::wrapping_add)
     }
 
+    /// Returns a znode as if the tree lacked `/zookeeper/config`, which Apache 3.4 does not have.
+    fn comparable(&self, path: &str) -> Option<Znode> {
+        let mut znode = self.znodes.get(path)?.clone();
+        if path == "/zookeeper" && self.znodes.contains_key("/zookeeper/config") {
+            znode.stat.num_children -= 1;
+            znode.stat.cversion = znode.stat.cversion.wrapping_add(1);
+        }
+        Some(znode)
+    }
+
     /// Returns the first path, in sorted order, at which the trees differ, and how they differ.
     #[must_use]
     pub fn first_difference(&self, other: &Self) -> Option<(String, Difference)> {
-        // The counters of /zookeeper follow its children, and Apache 3.4 has one child less.
-        let is_compared = |path: &&String| !format!("{path}/").starts_with("/zookeeper/");
+        let is_compared = |path: &&String| !path.starts_with("/zookeeper/");
         let mut paths: Vec<&String> = self.znodes.keys().chain(other.znodes.keys()).collect();
         paths.retain(is_compared);
         paths.sort_unstable();
@@ -104,7 +113,10 @@ impl TreeCopy {
         // A parent's `Stat` also differs if its children do, so prefer the descendant as the cause.
         let mut first: Option<(String, Difference)> = None;
         for path in paths {
-            let Some(found) = difference(self.znodes.get(path), other.znodes.get(path)) else {
+            let Some(found) = difference(
+                self.comparable(path).as_ref(),
+                other.comparable(path).as_ref(),
+            ) else {
                 continue;
             };
             let below = |parent: &str| parent == "/" || path.starts_with(&format!("{parent}/"));
@@ -293,6 +305,18 @@ mod tests {
             from: Zxid(9),
             to: Zxid(9),
             znodes: znodes.collect(),
+        }
+    }
+
+    #[test]
+    fn system_znode_may_differ_only_by_its_config_child() {
+        let mut new = tree(&[("/zookeeper", "", 0), ("/zookeeper/config", "", 0)]);
+        let stat = &mut new.znodes.get_mut("/zookeeper").unwrap().stat;
+        stat.num_children += 1;
+        stat.cversion -= 1;
+        for (data, pzxid, differs) in [("", 0, false), ("x", 0, true), ("", 1, true)] {
+            let old = tree(&[("/zookeeper", data, pzxid)]);
+            assert_eq!(new.first_difference(&old).is_some(), differs);
         }
     }
 
