@@ -3,14 +3,13 @@
 //! Invariant: a failure is misbehavior unless the command declared that it gave up, or ended with a
 //! client's connection error. Nothing excuses a failed assertion or a hang.
 
-use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use regex::Regex;
 use serde::Serialize;
 
 use super::case::{CaseRun, CommandEnd};
-use super::error_output::{self, ErrorChain, any_of};
+use super::error_output::{self, ErrorChain, UsualOutput, any_of};
 use crate::relay::{TraceKind, TraceRecord};
 use crate::traffic::{self, pattern};
 
@@ -55,9 +54,8 @@ pub(crate) struct FailureCause {
 }
 
 impl FailureCause {
-    /// Classifies a failed run. `usual` holds the lines of a run that passed. The user's
-    /// `declaration` replaces the known connection errors.
-    pub(super) fn of(run: &CaseRun, usual: &HashSet<String>, declaration: Option<&Regex>) -> Self {
+    /// Classifies a failed run. The user's `declaration` replaces the known connection errors.
+    pub(super) fn of(run: &CaseRun, usual: &UsualOutput, declaration: Option<&Regex>) -> Self {
         use FailureKind::{GaveUp, Misbehaved};
         let new = |kind, cause: &str| Self {
             kind,
@@ -78,7 +76,7 @@ impl FailureCause {
             Vec::from_iter(lines.map(|line| line.text.as_str()))
         };
         let mut unusual = lines_since(0);
-        unusual.retain(|line| !usual.contains(*line));
+        unusual.retain(|line| !usual.contains(line));
         if let Some(line) = unusual
             .iter()
             .find(|line| error_output::is_failed_assertion(line))
@@ -154,7 +152,7 @@ mod tests {
     ];
 
     fn classify(run: &CaseRun) -> FailureKind {
-        FailureCause::of(run, &HashSet::from(["cleaning up".to_owned()]), None).kind
+        FailureCause::of(run, &UsualOutput::new(["cleaning up"]), None).kind
     }
 
     fn kind(output: &str) -> FailureKind {
@@ -208,6 +206,23 @@ mod tests {
     }
 
     #[test]
+    fn usual_log_lines_are_skipped_but_changed_results_are_not() {
+        let usual = UsualOutput::new([
+            "2026-01-31 23:59:59,120 Closing connection to 127.0.1.1:42487",
+            "23:59:59.121 Session: 0x100000a1b2c0000 closed",
+            "23:59:59 balance 30",
+        ]);
+        let shutdown = "2026-02-01 00:00:03,007 Closing connection to 127.0.3.1:37941\n\
+                        00:00:03.009 Session: 0x200000f3e4d0001 closed\n\
+                        2026/02/01 00:00:03 recv loop terminated: EOF";
+        for (last, expected) in [(LOSS, GaveUp), ("00:00:03 balance 40", Misbehaved)] {
+            let run = CaseRun::for_test(false, &format!("{LOSS}\n{last}\n{shutdown}"));
+            let found = FailureCause::of(&run, &usual, None);
+            assert_eq!((found.kind, found.cause.as_str()), (expected, last));
+        }
+    }
+
+    #[test]
     fn declaration_replaces_the_known_errors() {
         let pattern = Regex::new("^giving up").unwrap();
         for (output, expected) in [
@@ -218,7 +233,7 @@ mod tests {
         ] {
             let run = CaseRun::for_test(false, output);
             assert_eq!(
-                FailureCause::of(&run, &HashSet::new(), Some(&pattern)).kind,
+                FailureCause::of(&run, &UsualOutput::default(), Some(&pattern)).kind,
                 expected
             );
         }

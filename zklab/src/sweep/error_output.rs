@@ -30,9 +30,10 @@ static TRAILER: LazyLock<Regex> = LazyLock::new(|| {
         r"^g?make(\[[0-9]+\])?: |^npm (error|ERR!)|^error: Recipe `|^exit status [0-9]+$",
         r"^FAIL($|\t)|^--- FAIL|^FAILED \(|^Ran [0-9]+ test|^Test run finished|^\[ +[0-9]+ (tests|containers) ",
         r"^\[INFO\]$|^(#|ℹ) \w+ [0-9.]+$|^1\.\.[0-9]+$",
-        // The logs of asyncio and kazoo
+        // The logs of asyncio, kazoo and the Go client
         "^Task was destroyed|^(task|future): <|^Connection dropped: |^Connection time-out: ",
         "^Cannot connect to |^Failed connecting to |^Session has expired$|^Transition to [A-Z]+$",
+        " (recv|send) loop terminated: ",
     ])
 });
 /// The start of an error that has not ended the main thread.
@@ -45,10 +46,38 @@ static SUMMARY_HEADER: LazyLock<Regex> =
 /// A failure as `go test` or Maven lists it.
 static TEST_FAILURE: LazyLock<Regex> =
     LazyLock::new(|| any_of(&[r"^\s+\S+_test\.go:[0-9]+: |^\[ERROR\]   \S"]));
+/// The parts of a log line that differ between any two runs: dates, times, addresses and session
+/// ids. Other numbers may be results.
+static RUN_SPECIFIC: LazyLock<Regex> = LazyLock::new(|| {
+    any_of(&[
+        "[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}",
+        "[0-9]{2}:[0-9]{2}:[0-9]{2}([.,][0-9]+)?",
+        r"127(\.[0-9]+){3}(:[0-9]+)?",
+        "0x[0-9a-f]{12,16}",
+    ])
+});
 /// Text with which Python joins an exception to its cause.
 const CAUSE_MARKER: &str = "was the direct cause of";
 /// Text with which Python joins an exception to the one in whose handler it was raised.
 const CONTEXT_MARKER: &str = "During handling of the above exception";
+
+/// The lines that the command prints when it passes without a fault.
+#[derive(Debug, Default)]
+pub(super) struct UsualOutput(HashSet<String>);
+
+impl UsualOutput {
+    pub(super) fn new<'l>(lines: impl IntoIterator<Item = &'l str>) -> Self {
+        Self(lines.into_iter().map(Self::pattern).collect())
+    }
+
+    pub(super) fn contains(&self, line: &str) -> bool {
+        self.0.contains(&Self::pattern(line))
+    }
+
+    fn pattern(line: &str) -> String {
+        RUN_SPECIFIC.replace_all(line, "*").into_owned()
+    }
+}
 
 /// A message, or an error with its causes.
 #[derive(Debug)]
@@ -82,7 +111,7 @@ pub(super) fn has_failed_thread(lines: &[&str]) -> bool {
 }
 
 /// Returns the last message that is not `usual`, or that of each failed test.
-pub(super) fn final_errors<'l>(lines: &[&'l str], usual: &HashSet<String>) -> Vec<ErrorChain<'l>> {
+pub(super) fn final_errors<'l>(lines: &[&'l str], usual: &UsualOutput) -> Vec<ErrorChain<'l>> {
     let last = |section: Vec<&'l str>| {
         let mut all = chains(&section).into_iter();
         all.rfind(|chain| !chain.is_background && !usual.contains(chain.last_line()))

@@ -10,6 +10,7 @@ use regex::Regex;
 
 use super::case::{CaseRun, CommandEnd};
 use super::cause::{FailureCause, FailureKind};
+use super::error_output::UsualOutput;
 use super::injection::{Injection, RequestFault, SHORT_ABSENCE, describe};
 use super::kind::RequestKind;
 use super::plan::{self, CaseFilter, Coverage};
@@ -131,7 +132,7 @@ pub(super) struct CaseQueue {
     /// The faults that already have a case during recovery from an expired session.
     planned_recovery_faults: HashSet<(RequestFault, RequestKind)>,
     /// The lines that the run without faults printed.
-    usual_output: HashSet<String>,
+    usual_output: UsualOutput,
     policy: FailurePolicy,
     has_queued_control_runs: bool,
     /// Number of cases so far. It grows when a run shows how the application recovers.
@@ -150,11 +151,7 @@ impl CaseQueue {
             filter,
             baseline_request_kinds: plan::kinds(&baseline.trace),
             planned_recovery_faults: HashSet::new(),
-            usual_output: baseline
-                .output
-                .iter()
-                .map(|line| line.text.clone())
-                .collect(),
+            usual_output: UsualOutput::new(baseline.output.iter().map(|line| line.text.as_str())),
             policy,
             has_queued_control_runs: false,
             tally: CaseResults {
