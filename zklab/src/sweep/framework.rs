@@ -20,7 +20,7 @@
 //! Users may have copied an earlier plugin, which sends `output LINE…` instead of `result`, after
 //! an optional `teardown-failed`. Those lines are classified like the output of a command.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use tokio::sync::mpsc;
 
 use super::case::{CaseRun, CommandEnd};
 use super::cause::{FailureCause, FailureKind};
+use super::error_output::UsualOutput;
 use super::faults::ArmedFaults;
 use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
@@ -142,7 +143,7 @@ impl Framework {
         policy: FailurePolicy,
     ) -> Result<(), LabError> {
         let mut run = Box::new(self.run(&injections, SINGLE_CASE_LIMIT).await?);
-        run.cause = FailureCause::of(&run, &HashSet::new(), None);
+        run.cause = FailureCause::of(&run, &UsualOutput::default(), None);
         let mut tally = CaseResults::default();
         if run.effects.fired.contains(&false) && run.result.ok {
             tally.not_fired.push(injections);

@@ -1,6 +1,5 @@
 //! Computes the verdict of a sweep, and writes a run directory for each failure.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -8,6 +7,7 @@ use serde::Serialize;
 use super::SweepConfig;
 use super::case::{CaseRun, CommandEnd};
 use super::cause::{FailureCause, FailureKind};
+use super::error_output::UsualOutput;
 use super::injection::{Injection, describe};
 use super::plan::{self, Coverage};
 use super::queue::{CaseResults, FailedCase};
@@ -253,7 +253,7 @@ impl<'s> OutcomeWriter<'s> {
     ) -> Result<SweepOutcome, LabError> {
         run.cause = FailureCause::of(
             &run,
-            &HashSet::new(),
+            &UsualOutput::default(),
             self.sweep.policy.declaration.as_ref(),
         );
         let (run, policy) = (&run, &self.sweep.policy);
@@ -442,7 +442,7 @@ impl<'s> OutcomeWriter<'s> {
         let kind = injections.last().map(|one| &one.kind);
         let mut cause = run.cause.clone();
         let message = if injections.is_empty() {
-            cause = FailureCause::of(run, &HashSet::new(), None);
+            cause = FailureCause::of(run, &UsualOutput::default(), None);
             cause.kind = FailureKind::Misbehaved;
             "fails without any fault".to_owned()
         } else {
