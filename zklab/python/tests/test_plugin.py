@@ -272,6 +272,26 @@ def test_sweep_classifies_failed_subtests(pytester):
     assert text.count("test_gives_up: 1 of 1 case passed (0 recovered, 1 gave up)") == 2
 
 
+def test_sweep_reports_a_later_failure_without_faults_as_flaky(pytester):
+    pytester.makepyfile("""
+        import itertools
+        import pytest
+        from kazoo.client import KazooClient
+        runs = itertools.count()
+
+        @pytest.mark.zklab(nodes=1)
+        def test_passes_once(zklab):
+            zk = KazooClient(zklab.hosts)
+            zk.start()
+            zk.create_async("/a").wait()
+            zk.stop()
+            assert next(runs) == 0
+    """)
+    result = pytester.runpytest_subprocess("--zklab-sweep", "--zklab-faults=drop-response")
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["the test sometimes fails without any fault", "INCOMPLETE *: the test is flaky"])
+
+
 def test_only_explicit_causes_count_but_any_failed_check_does():
     error = RuntimeError("ConnectionLoss")
     error.__context__ = loss = ConnectionLoss()

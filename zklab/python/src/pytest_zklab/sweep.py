@@ -73,8 +73,8 @@ class SweepPlugin:
         while (message := driver.receive())[0] == "run":
             run = _run_once(item, Run(item, driver, message[1], runs[0] if runs else None))
             runs.append(run)
-            is_ordinary = all(report.passed for report in run.reports)
-            if not run.has_ended or not (is_ordinary or run.description):
+            is_baseline = len(runs) == 1 and not run.description
+            if not run.has_ended or (is_baseline and not all(report.passed for report in run.reports)):
                 return run.reports
             run.send_result()
         # Python 3.11 fails to parse a source file if a finalizer logs a traceback meanwhile.
