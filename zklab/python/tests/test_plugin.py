@@ -292,6 +292,25 @@ def test_sweep_reports_a_later_failure_without_faults_as_flaky(pytester):
     result.stdout.fnmatch_lines(["the test sometimes fails without any fault", "INCOMPLETE *: the test is flaky"])
 
 
+@pytest.mark.parametrize("target", ["os.getpid()", "-os.getpid()"], ids=["process", "process group"])
+def test_interrupted_sweep_is_incomplete(pytester, target):
+    pytester.makepyfile(f"""
+        import os, signal, threading
+        import pytest
+        os.setpgid(0, 0)
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+
+        @pytest.mark.zklab(nodes=1)
+        def test_waits(zklab):
+            os.kill({target}, signal.SIGINT)
+            threading.Event().wait()
+    """)
+    result = pytester.runpytest_subprocess("--zklab-sweep")
+    assert result.ret == pytest.ExitCode.INTERRUPTED
+    result.stdout.fnmatch_lines(["INCOMPLETE *test_waits: the sweep was interrupted"])
+    result.stdout.no_fnmatch_line("no test was swept*")
+
+
 def test_only_explicit_causes_count_but_any_failed_check_does():
     error = RuntimeError("ConnectionLoss")
     error.__context__ = loss = ConnectionLoss()

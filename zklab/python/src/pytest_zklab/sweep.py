@@ -47,10 +47,15 @@ class SweepPlugin:
                 stdout=subprocess.PIPE,
                 encoding="utf-8",
                 errors="replace",
+                # Ctrl-C must reach only pytest. zklab exits when its input ends.
+                start_new_session=True,
             ) as process:
                 *reports, teardown = self._sweep(item, Driver(process))
         except (OSError, LabError) as error:
             pytest.exit(f"{program()}: {error}", pytest.ExitCode.USAGE_ERROR)
+        except KeyboardInterrupt:
+            self._summaries.append((item.nodeid, _INCOMPLETE, "the sweep was interrupted"))
+            raise
         # The runs have kept the fixtures of wider scopes.
         finish = functools.partial(item.session._setupstate.teardown_exact, nextitem)
         limit = functools.partial(time_limit, item, 4 * FIXTURE_LIMIT, lambda _: None)
