@@ -50,7 +50,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "markers", "zklab(**options): options of `zklab up` for the zklab fixture, such as nodes=5"
     )
     config.addinivalue_line("markers", "zklab_waive(*faults, reason): faults that a sweep skips for this test")
-    config.addinivalue_line("markers", "zklab_connection_errors(*types): further exceptions that mean giving up")
+    config.addinivalue_line("markers", "zklab_connection_errors('module.Class', ...): further errors that mean giving up")
     if config.getoption("--zklab-sweep") or config.getoption("--zklab-inject"):
         config.pluginmanager.register(SweepPlugin(config))
 
