@@ -210,10 +210,13 @@ mod tests {
         let usual = UsualOutput::new([
             "2026-01-31 23:59:59,120 Closing connection to 127.0.1.1:42487",
             "23:59:59.121 Session: 0x100000a1b2c0000 closed",
+            "812 [main] INFO finished in 0.31 s",
             "23:59:59 balance 30",
         ]);
         let shutdown = "2026-02-01 00:00:03,007 Closing connection to 127.0.3.1:37941\n\
                         00:00:03.009 Session: 0x200000f3e4d0001 closed\n\
+                        20158 [main] INFO finished in 19.9 s\n\
+                        20159 [main-EventThread] INFO EventThread shut down for session: 0x0\n\
                         2026/02/01 00:00:03 recv loop terminated: EOF";
         for (last, expected) in [(LOSS, GaveUp), ("00:00:03 balance 40", Misbehaved)] {
             let run = CaseRun::for_test(false, &format!("{LOSS}\n{last}\n{shutdown}"));

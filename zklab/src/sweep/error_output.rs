@@ -30,10 +30,10 @@ static TRAILER: LazyLock<Regex> = LazyLock::new(|| {
         r"^g?make(\[[0-9]+\])?: |^npm (error|ERR!)|^error: Recipe `|^exit status [0-9]+$",
         r"^FAIL($|\t)|^--- FAIL|^FAILED \(|^Ran [0-9]+ test|^Test run finished|^\[ +[0-9]+ (tests|containers) ",
         r"^\[INFO\]$|^(#|ℹ) \w+ [0-9.]+$|^1\.\.[0-9]+$",
-        // The logs of asyncio, kazoo and the Go client
+        // The logs of asyncio, kazoo, and the Go and Java clients
         "^Task was destroyed|^(task|future): <|^Connection dropped: |^Connection time-out: ",
         "^Cannot connect to |^Failed connecting to |^Session has expired$|^Transition to [A-Z]+$",
-        " (recv|send) loop terminated: ",
+        " (recv|send) loop terminated: | EventThread shut down",
     ])
 });
 /// The start of an error that has not ended the main thread.
@@ -46,12 +46,14 @@ static SUMMARY_HEADER: LazyLock<Regex> =
 /// A failure as `go test` or Maven lists it.
 static TEST_FAILURE: LazyLock<Regex> =
     LazyLock::new(|| any_of(&[r"^\s+\S+_test\.go:[0-9]+: |^\[ERROR\]   \S"]));
-/// The parts of a log line that differ between any two runs: dates, times, addresses and session
-/// ids. Other numbers may be results.
+/// The parts of a log line that differ between any two runs: dates, times, durations, addresses
+/// and session ids. Other numbers may be results.
 static RUN_SPECIFIC: LazyLock<Regex> = LazyLock::new(|| {
     any_of(&[
         "[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}",
         "[0-9]{2}:[0-9]{2}:[0-9]{2}([.,][0-9]+)?",
+        // Java's loggers begin a line with the milliseconds since the start.
+        r"[0-9][0-9.]* ?([mµn]?s|secs?|seconds?)(?-u:\b)|^[0-9]+ +\[",
         r"127(\.[0-9]+){3}(:[0-9]+)?",
         "0x[0-9a-f]{12,16}",
     ])

@@ -108,7 +108,7 @@ impl CaseResults {
         );
         if self.passed() > 0 {
             text += &match (self.recovered.len(), self.gave_up.len()) {
-                (_, 0) => " (all recovered)".to_owned(),
+                (recovered, _) if recovered == self.finished() => " (all recovered)".to_owned(),
                 (recovered, gave_up) => format!(" ({recovered} recovered, {gave_up} gave up)"),
             };
         }
