@@ -43,8 +43,9 @@ impl Election {
         })
     }
 
-    /// Forgets that voters were empty or abstained, if they have a leader's history by now.
-    /// Votes to stand back must stay, or servers with equally slow disks would resign in turn.
+    /// Forgets that voters were empty, abstained or stood back, if they have stored a leader's
+    /// history by now. That shows that they have data and a working disk. Until then, a vote to
+    /// stand back must stay, or servers with equally slow disks would resign in turn.
     pub(crate) fn forget_unfit_voters(&mut self, has_history: impl Fn(ServerId) -> bool) {
         for (_, peer) in self.peers.iter_mut().filter(|(sid, _)| has_history(**sid)) {
             peer.fitness = None;

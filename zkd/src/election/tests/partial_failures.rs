@@ -195,6 +195,22 @@ fn a_voter_with_lost_data_replaces_no_leader_until_it_has_a_history_again() {
 }
 
 #[test]
+fn a_voter_that_stood_back_for_its_disk_is_unfit_until_it_has_stored_the_history() {
+    let mut election = standing_back();
+    let _ = receive(
+        &mut election,
+        T0,
+        1,
+        Looking,
+        candidate(1, LAST).standing_back(),
+    );
+    for (synced, is_fit) in [(2, false), (1, true)] {
+        election.forget_unfit_voters(|sid| sid == ServerId(synced));
+        assert_eq!(election.has_quorum_of_faster_disks(), is_fit);
+    }
+}
+
+#[test]
 fn a_repeated_vote_does_not_make_its_candidate_stand_back() {
     let mut election = looking_election(3, 5);
     election.look_for_leader(T0, LAST, Epoch(1));
