@@ -10,7 +10,7 @@ use super::ballot::{Ballot, beats};
 use super::timing::REJOIN_DELAY_MS;
 use super::{Election, ElectionPhase, Reachability};
 use crate::event::ServerState;
-use crate::ids::ServerId;
+use crate::ids::{Epoch, ServerId};
 
 impl Election {
     /// Returns true if a quorum has voted in this round and this server is the best candidate so
@@ -130,6 +130,33 @@ impl Election {
                     && (vote.leader, vote.election_epoch)
                         != (self.winning_vote.leader, self.winning_vote.election_epoch)
         })
+    }
+
+    /// Returns the voters that are beyond `epoch`: those that `has_accepted_later` selects, and
+    /// those whose `currentEpoch` is later according to a LOOKING vote. Voters that abstain are left
+    /// out, because they can neither win an election nor help in one.
+    pub(crate) fn voters_beyond_epoch(
+        &self,
+        epoch: Epoch,
+        has_accepted_later: impl Fn(ServerId) -> bool,
+    ) -> BTreeSet<ServerId> {
+        let mut voters = BTreeSet::new();
+        for &sid in self.peers.keys() {
+            match self.looking_vote_of(sid) {
+                Some(vote) if vote.is_abstention() => continue,
+                // The epoch in a vote is its candidate's, who need not be the sender.
+                Some(vote) if vote.peer_epoch > epoch => {
+                    voters.insert(if vote.is_standing_back() {
+                        sid
+                    } else {
+                        vote.leader
+                    });
+                }
+                _ => {}
+            }
+            voters.extend(has_accepted_later(sid).then_some(sid));
+        }
+        voters
     }
 
     /// Returns true unless the voter is unreachable, or its last notification rules out that it

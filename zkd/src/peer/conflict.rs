@@ -157,6 +157,38 @@ impl PeerCore {
         self.log_kept_out(sid, accepted, other);
     }
 
+    /// Ends an established leadership that has lost its quorum to a later epoch. The voters in that
+    /// epoch may need this server for an election, and dead connections stay open for `syncLimit`.
+    ///
+    /// As in [`Self::resolve_conflicts`], no voter that could win the election may lack this
+    /// quorum's writes. A recent follower has them, because it can only have reached its epoch
+    /// through Zab. Any other voter that is ahead may have missed a restore.
+    pub(super) fn yield_if_replaced(&self, leader: &mut Leader) {
+        let Some(election) = &self.election else {
+            return;
+        };
+        let epoch = leader.epoch();
+        let voters = election.voters_beyond_epoch(epoch, |sid| leader.has_later_epoch(sid));
+        let Some(sid) = voters.first() else { return };
+        let is_election_safe = voters
+            .iter()
+            .all(|&sid| leader.is_recent_follower(sid) || self.is_not_ahead_of_quorum(sid, leader));
+        // Only a recent follower shows that the later epoch is new. Without one, the silent
+        // followers may merely be paused, and count until their connections close.
+        let limit_ms = match self.server.options().modes.leader_timeout_ms {
+            ms @ 1.. if voters.iter().any(|&sid| leader.is_recent_follower(sid)) => ms.into(),
+            _ => u64::MAX,
+        };
+        if is_election_safe
+            && !leader.is_over()
+            && !leader.has_responsive_quorum(self.now.instant, limit_ms)
+        {
+            leader.resign(&format!(
+                "the quorum is silent, and server {sid} has a later epoch than {epoch}"
+            ));
+        }
+    }
+
     /// Warns once that `sid` cannot join. `other` is set if another voter is the reason.
     fn log_kept_out(&mut self, sid: ServerId, accepted: Epoch, other: Option<ServerId>) {
         let kept_out = &mut self.conflicts.kept_out;

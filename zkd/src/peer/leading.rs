@@ -174,6 +174,7 @@ impl Leading {
             for request in self.source.take_due_requests(core, sessions::apply_touches) {
                 self.on_request(core, request);
             }
+            core.yield_if_replaced(&mut self.zab);
         }
     }
 

@@ -43,6 +43,18 @@ impl Leader {
             })
     }
 
+    /// Returns true if `sid` had this leader's history, and no quorum has confirmed this leader
+    /// since `sid` disconnected. A voter that was away for longer may return with any data.
+    pub(crate) fn is_recent_follower(&self, sid: ServerId) -> bool {
+        self.has_or_adopts_history(sid) || self.departed_followers.contains_key(&sid)
+    }
+
+    /// Returns true if `sid` is connected and has accepted a later epoch than this leader's.
+    pub(crate) fn has_later_epoch(&self, sid: ServerId) -> bool {
+        let mut links = self.links.values();
+        links.any(|link| link.sid == sid && link.has_later_epoch)
+    }
+
     /// Returns the conflicts found since the last call. Call it before [`Self::ready`], so that
     /// [`Self::resign`] can still withdraw the packets for those voters.
     pub(crate) fn take_conflicts(&mut self) -> Vec<Conflict> {
@@ -61,12 +73,7 @@ impl Leader {
         }
         self.conflicts.push(Conflict::LaterEpoch(sid, accepted));
         // If the remaining voters are no quorum, this leader was replaced without noticing.
-        let is_lost = |sid| {
-            self.links
-                .values()
-                .any(|link| link.sid == sid && link.has_later_epoch)
-        };
-        if !self.is_established() || !self.rule.is_quorum(|sid| !is_lost(sid)) {
+        if !self.is_established() || !self.rule.is_quorum(|sid| !self.has_later_epoch(sid)) {
             let epoch = self.epoch();
             self.end_role(format!(
                 "server {sid} has accepted epoch {accepted}, which is later than {epoch}"

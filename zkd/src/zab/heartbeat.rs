@@ -113,6 +113,9 @@ impl Leader {
             return;
         }
         link.acked_ping = link.acked_ping.max(ping);
+        if !self.departed_followers.is_empty() && self.has_quorum_with(|it| it.acked_ping >= ping) {
+            self.departed_followers.retain(|_, newest| *newest >= ping);
+        }
         self.complete_sync_requests(Zxid::ZERO, self.last_committed());
     }
 

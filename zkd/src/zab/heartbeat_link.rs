@@ -169,6 +169,16 @@ impl Leader {
         shortest_ms
     }
 
+    /// Returns true if a quorum may still follow this leader. That excludes the voters that have
+    /// accepted a later epoch, and those whose heartbeats stopped `limit_ms` ago, on an open or a
+    /// closed link.
+    pub(crate) fn has_responsive_quorum(&self, now: Instant, limit_ms: u64) -> bool {
+        self.has_quorum_with(|link| {
+            !link.has_later_epoch
+                && (!link.has_sent_heartbeat || now - link.heartbeat_at < limit_ms)
+        })
+    }
+
     /// Returns true if `id` is the heartbeat link of a learner.
     pub(crate) fn is_heartbeat_link(&self, id: LinkId) -> bool {
         self.links
@@ -223,6 +233,7 @@ impl Leader {
         if let Some((_, link)) = self.owner_of(id) {
             link.heartbeat = Some((id, heartbeat));
             link.heartbeat_at = now;
+            link.has_sent_heartbeat = true;
             heartbeat.is_lagging = link.is_lagging(now);
         }
         heartbeat.grace = self.common_grace();

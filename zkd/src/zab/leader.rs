@@ -193,6 +193,9 @@ pub struct Leader {
     pub(super) is_epoch_stored: bool,
     /// When this role started, or a voter last acknowledged the epoch or NEWLEADER.
     pub(crate) progress_at: Instant,
+    /// The synchronized voters that have disconnected, each with the newest PING at that time. An
+    /// entry is removed when a quorum replies to a later PING.
+    pub(super) departed_followers: BTreeMap<ServerId, PingId>,
     pub(super) out: LeaderReady,
     /// See [`Self::take_messages`].
     pub(super) messages_for_pipeline: Vec<LearnerMessage>,
@@ -242,6 +245,7 @@ impl Leader {
             new_leader_acks: AckSet::new(),
             is_epoch_stored: false,
             progress_at: now,
+            departed_followers: BTreeMap::new(),
             out: LeaderReady::default(),
             messages_for_pipeline: Vec::new(),
             now,

@@ -62,6 +62,8 @@ pub(super) struct LearnerLink {
     pub(super) allows_oversized_diff: bool,
     /// When the last heartbeat arrived.
     pub(super) heartbeat_at: Instant,
+    /// True from the first heartbeat on, even after the heartbeat link has closed.
+    pub(super) has_sent_heartbeat: bool,
     /// The oldest PINGs on this connection that an observer has not replied to.
     pub(super) unanswered_pings: VecDeque<PingId>,
     /// The oldest unacknowledged proposal and its send time, as in Apache's `SyncLimitCheck`.
@@ -193,6 +195,7 @@ impl Leader {
             holds_clients: false,
             allows_oversized_diff: false,
             heartbeat_at: self.now,
+            has_sent_heartbeat: false,
             unanswered_pings: VecDeque::new(),
             oldest_unacked_proposal: None,
             newest_sent: None,
@@ -217,6 +220,9 @@ impl Leader {
             owner.heartbeat = None;
         } else if let Some(gone) = self.links.remove(&id) {
             self.out.close.extend(gone.heartbeat_link());
+            if gone.phase >= LinkPhase::Synced && self.rule.is_voter(gone.sid) {
+                self.departed_followers.insert(gone.sid, self.newest_ping);
+            }
             // Two servers with one id also displace each other on the election port, so the second
             // may disconnect before its tick is over. Log the duplicate now.
             if let Some(claim) = gone.contested_id_claim {

@@ -2,6 +2,7 @@
 //! only where a test injects them. The transaction log is never truncated.
 
 mod health;
+mod replaced_leader;
 mod roles;
 mod sessions;
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::metrics::Problem;
 
 impl Ensemble {
-    fn with_five_voters() -> Self {
+    pub(super) fn with_five_voters() -> Self {
         let members: String = (1..=5)
             .map(|id| format!("server.{id}=10.0.0.{id}:2888:3888;2181\n"))
             .collect();
