@@ -132,6 +132,11 @@ impl Election {
         })
     }
 
+    /// Returns true if the voter has sent a notification since the last election started.
+    pub(crate) fn has_notification_from(&self, sid: ServerId) -> bool {
+        self.last_of(sid).is_some()
+    }
+
     /// Returns the voters that are beyond `epoch`: those that `has_accepted_later` selects, and
     /// those whose `currentEpoch` is later according to a LOOKING vote. Voters that abstain are left
     /// out, because they can neither win an election nor help in one.

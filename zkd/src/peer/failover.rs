@@ -13,6 +13,10 @@
 //!   partitioned.
 //! - This server receives no SNAP, which would hide individual transactions.
 //! - No epoch lies between the old leader's and the new leader's.
+//! - If an observer master is involved, the epoch has changed.
+//!
+//! A move to an observer behind a master names the master. That observer therefore takes it for a
+//! move to another server, and does not hold the connection.
 
 use super::{HistoryDefect, PeerCore};
 use crate::event::ServerState;

@@ -445,6 +445,7 @@ impl LearnerRole {
 
         core.epoch_requiring_snap = None;
         core.master_failures = 0;
+        core.previous_leader = Some(self.leader);
         if self.zab.received_snapshot() {
             core.defect = HistoryDefect::None;
         }

@@ -383,6 +383,10 @@ struct PeerCore {
     awaits_first_commit: bool,
     /// How many times this observer has chosen an observer master.
     master_choices: usize,
+    /// The leader under which this server last served as a learner.
+    previous_leader: Option<ServerId>,
+    /// The last epoch in which this observer served through an observer master.
+    epoch_with_master: Option<Epoch>,
     /// How many consecutive attempts to join an observer master have failed.
     master_failures: usize,
     now: Now,
@@ -414,6 +418,8 @@ impl PeerCore {
             has_oracle_grant: false,
             awaits_first_commit: false,
             master_choices: 0,
+            previous_leader: None,
+            epoch_with_master: None,
             master_failures: 0,
             now: Now::default(),
             out: Ready::default(),

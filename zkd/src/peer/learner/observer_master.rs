@@ -35,7 +35,15 @@ impl PeerCore {
         self.master_choices += 1;
         self.master_failures += 1;
         let offset = usize::from(self.config.my_id?.0.to_le_bytes()[0]);
-        Some(followers[(offset + attempt) % followers.len()])
+        let count = followers.len();
+        let mut rotation = (0..count).map(|index| followers[(offset + attempt + index) % count]);
+        let next = rotation.next();
+        let has_responded = |sid| self.election.iter().any(|it| it.has_notification_from(sid));
+        // A leader that was just replaced may be frozen, and would block this server for `initLimit`.
+        if next == self.previous_leader && !next.is_some_and(has_responded) {
+            return rotation.find(|&sid| has_responded(sid)).or(next);
+        }
+        next
     }
 
     pub(in crate::peer) fn uses_observer_masters(&self) -> bool {

@@ -134,9 +134,18 @@ impl LearnerRole {
         core.restart_leases();
         self.probe_leases(core, Requester::Server);
         self.begin_keeper_probe(core);
-        // A recorded move names the master, not the observer that has the session.
-        if !core.keeps_connections() || self.observer_master_id.is_some() {
-            return core.abort_failover("this observer is served by a follower now");
+        if !core.keeps_connections() {
+            return;
+        }
+        if self.observer_master_id.is_some() {
+            core.epoch_with_master = Some(self.zab.epoch());
+        }
+        // The leader ties each session to the server that forwarded its requests, and an earlier
+        // master may still be forwarding some. Both end only with the epoch.
+        if core.epoch_with_master == Some(self.zab.epoch())
+            && core.failover.is_some_and(|it| it.epoch == self.zab.epoch())
+        {
+            core.abort_failover("this observer has a new route to the same leader");
         }
         self.revalidate(core, Some(Requester::Server), SESSION_MOVES_PROBE_ID, 0);
         if core
@@ -199,6 +208,9 @@ impl LearnerRole {
             Some(Requester::Server) => {
                 self.features.records_session_moves =
                     valid && self.features.grants_leases == Some(true);
+                if self.observer_master_id.is_some() && !self.features.records_session_moves {
+                    core.abort_failover("the observer master does not detect session moves");
+                }
                 if self.syncs.front() != Some(&Requester::Server) {
                     core.finish_failover(self.zab.epoch(), valid);
                 }

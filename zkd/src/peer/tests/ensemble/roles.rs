@@ -41,6 +41,47 @@ fn a_listed_observer_uses_a_master_and_an_unlisted_server_follows() {
     }
 }
 
+/// Returns 3 voters and observer 4, which replicates from a follower.
+fn with_observer_master() -> Ensemble {
+    let mut zk = Ensemble::with(4, |config, modes| {
+        let text = format!("server.4=10.0.0.4:1:2:observer\n{}", config.view.text());
+        config.view = View::parse(&text).unwrap();
+        modes.observer_master_port = 2191;
+    });
+    zk.host(4).is_partitioned = true;
+    zk.run(0);
+    zk.host(4).is_partitioned = false;
+    zk.run(500);
+    zk
+}
+
+#[test]
+fn an_observer_with_a_master_holds_its_clients_while_a_silent_leader_is_replaced() {
+    for master_choices in 0..2 {
+        let mut zk = with_observer_master();
+        zk.peer(4).core.master_choices = master_choices;
+        let client = zk.connect(4, 30_000);
+        zk.host(3).is_partitioned = true;
+        zk.run(5000);
+        assert_eq!(zk.peer(4).observer_master_id(), Some(ServerId(1)));
+        assert!(zk.server(4).is_serving() && client.is_open());
+    }
+}
+
+#[test]
+fn an_observer_that_loses_its_master_under_the_same_leader_disconnects_its_clients() {
+    for (master_failures, finds_master) in [(0, true), (2, false)] {
+        let mut zk = with_observer_master();
+        let client = zk.connect(4, 30_000);
+        zk.disconnect(4);
+        zk.peer(4).core.master_failures = master_failures;
+        zk.host(4).is_partitioned = false;
+        zk.run(500);
+        assert_eq!(zk.peer(4).observer_master_id().is_some(), finds_master);
+        assert!(zk.server(4).is_serving() && !client.is_open());
+    }
+}
+
 #[test]
 fn the_configured_notification_intervals_and_observer_delays_apply() {
     let mut zk = Ensemble::with(3, |config, _| {

@@ -73,13 +73,42 @@ fn observers_start_at_different_followers_and_try_the_leader_last() {
     }
 }
 
+/// Of the two followers, only server 2 responds in the elections.
 #[test]
-fn observer_of_a_master_accepts_no_observers_and_holds_no_connections() {
+fn observer_skips_the_previous_leader_only_while_it_is_silent() {
+    for (previous_leader, masters) in [(1, [2, 2]), (2, [1, 2])] {
+        let mut observer = Follower::with_master_port(4, 2191);
+        observer.peer.core.previous_leader = Some(ServerId(previous_leader));
+        for master in masters {
+            observer.elect();
+            assert_eq!(observer.peer.observer_master_id(), Some(ServerId(master)));
+            observer.close(observer.link);
+        }
+    }
+}
+
+#[test]
+fn observer_of_a_master_accepts_no_observers() {
     let mut observer = Follower::with_master_port(4, 2191);
     observer.join(ZKD);
     let done = observer.step(Input::LearnerConnected(LINK));
     assert_eq!(done.control, [DriverCommand::CloseLearner(LINK)]);
-    assert_eq!(observer.close(observer.link).delivered, []);
+}
+
+/// An Apache master forwards the probe for session moves to a zkd leader, but grants no leases.
+#[test]
+fn observer_resumes_held_connections_only_under_a_zkd_master() {
+    for (responses, resumes) in [(ZKD, true), (&[false, true], false)] {
+        let mut observer = Follower::with_master_port(4, 2191);
+        observer.peer.core.stop_serving(Some(Epoch(4)));
+        observer.join(&responses[..1]);
+        let response = wire::revalidated(SessionId::NONE, responses[1]);
+        let done = observer.step(Input::LeaderPacket(observer.link, response));
+        let end = Delivery::GapEnds { hands_on: true };
+        assert_eq!(done.delivered.contains(&end), resumes);
+        let done = observer.close(observer.link);
+        assert_eq!(done.delivered.contains(&Delivery::GapBegins), resumes);
+    }
 }
 
 #[test]
