@@ -24,6 +24,8 @@ pub(super) struct FrozenView {
     /// Records that must precede the next chunk; `None` once they have exceeded `records_max`.
     pub(super) records: Option<Vec<u8>>,
     records_max: usize,
+    /// Bytes of earlier records that are being written, and still count toward `records_max`.
+    pub(super) chunk_bytes: usize,
 }
 
 /// The views of a tree. One is added under the tree's read lock, hence the mutex.
@@ -50,6 +52,7 @@ impl DataTree {
             missing: vec![u64::MAX; self.arena.next_slot().div_ceil(u64::BITS) as usize],
             records: Some(Vec::new()),
             records_max,
+            chunk_bytes: 0,
         };
         view.replace_missing(ROOT, false);
         let view = Arc::new(Mutex::new(view));
@@ -65,7 +68,8 @@ impl DataTree {
                 std::iter::successors(Some(id), |&id| (id != ROOT).then(|| tree.arena.parent(id)));
             let missing = Vec::from_iter(upwards.take_while(|&id| view.replace_missing(id, false)));
             for id in missing.into_iter().rev() {
-                view.records.take_if(|it| it.len() > view.records_max);
+                view.records
+                    .take_if(|it| it.len() + view.chunk_bytes > view.records_max);
                 if let Some(records) = &mut view.records {
                     write_node(tree, id, &tree.path_of(id), records);
                 }
@@ -175,6 +179,22 @@ mod tests {
             assert!(loader.feed(&body).unwrap().done);
             let found = (contents(&loader.finish().unwrap()), cursor.end_state(&tree));
             assert!(found == expected, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn changes_count_toward_the_limit_until_their_chunk_is_written() {
+        for (chunks, has_overflowed) in [(1, true), (2, false)] {
+            let mut tree = DataTree::new();
+            (0..9).for_each(|n| create(&mut tree, &format!("/{n}"), &[0; 1000]));
+            let mut cursor = SnapshotCursor::exact(2000);
+            cursor.next_chunk(&tree, &mut Vec::new(), 1);
+            (6..8).for_each(|n| delete(&mut tree, &format!("/{n}")));
+            for _ in 0..chunks {
+                cursor.next_chunk(&tree, &mut Vec::new(), 1);
+            }
+            delete(&mut tree, "/8");
+            assert_eq!(cursor.has_overflowed(), has_overflowed);
         }
     }
 

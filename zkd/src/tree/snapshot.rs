@@ -55,8 +55,8 @@ impl SnapshotCursor {
         Self::default()
     }
 
-    /// Creates a cursor whose body is not fuzzy, but the tree as of the first chunk. Between two
-    /// chunks, it keeps up to `changed_bytes_max` of the znodes that transactions change.
+    /// Creates a cursor whose body is not fuzzy, but the tree as of the first chunk. The znodes
+    /// that transactions change may take `changed_bytes_max`, together with the previous chunk.
     pub(crate) fn exact(changed_bytes_max: usize) -> Self {
         Self {
             changed_bytes_max: Some(changed_bytes_max),
@@ -144,11 +144,13 @@ impl SnapshotCursor {
             let records = view.records.replace(Vec::new());
             let records = records.expect("the caller checks for an overflow");
             until_len = until_len.saturating_add(records.len());
-            if out.is_empty() && !records.is_empty() {
+            if out.is_empty() {
+                // This also frees the previous chunk, which may be large.
                 *out = records;
             } else {
                 out.extend(records);
             }
+            view.chunk_bytes = out.len();
         }
         let mut position = *traversal.walk.lock();
         let mut path = tree.path_of(position.id);

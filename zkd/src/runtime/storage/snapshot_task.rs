@@ -82,10 +82,7 @@ impl SnapshotTask {
             self.wait_for_start();
             let result = self.run_with(if reply.is_some() {
                 // A small configured budget is no reason to fail while much memory is free.
-                let budget = self.server.budget();
-                let bytes = budget.limit().max(budget.ceiling() / 2);
-                // Half, because one set of changes is written while the next one grows.
-                SnapshotCursor::exact(bytes / 2)
+                SnapshotCursor::exact(self.server.budget().ceiling())
             } else {
                 SnapshotCursor::new()
             });
@@ -161,7 +158,7 @@ impl SnapshotTask {
         if snapshot.cursor.has_overflowed() {
             return Err(StorageError::Layout {
                 path: self.disk.path(Dir::Snap, ""),
-                what: "clients changed more than half of clientMemoryMaxBytes during one write to \
+                what: "clients changed more data than fits into free memory during one write to \
                        this disk; retry, or run `zkd backup`"
                     .to_owned(),
             });
