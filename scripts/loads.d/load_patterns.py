@@ -250,4 +250,17 @@ async def upload(load: Load, root: str) -> None:
     await asyncio.gather(*(it.call(requests, len(requests)) for it in await load.connect(count)))
 
 
-PATTERNS = [herd, upload, bulk_delete, reconnect, pipeline, batch_read]
+async def many_writers(load: Load, root: str) -> None:
+    """Thousands of clients pipeline writes that would not fit into memory together."""
+    count, size, depth = load.draw(
+        lambda count, size, depth: count * size * depth < load.traffic_max / 2,
+        clients=(1500, 2500),
+        value=(500, 20_000),
+        depth=(2, 4),
+    )
+    await load.fill(root, ["value"])
+    requests = [set_data(f"{root}/value", b"v" * size)] * depth
+    await asyncio.gather(*(it.call(requests, depth) for it in await load.connect(count)))
+
+
+PATTERNS = [herd, upload, bulk_delete, reconnect, pipeline, batch_read, many_writers]

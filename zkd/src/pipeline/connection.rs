@@ -6,12 +6,13 @@ pub(crate) mod state;
 use std::net::IpAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, MutexGuard};
 
 use self::state::{ConnectionCounters, ConnectionState};
 use super::Waker;
-use super::admission::budget::{Account, Charge, WaitTicket, charged_bytes};
+use super::admission::budget::{Account, Charge, WaitTicket, charged_request_bytes};
 use super::admission::outstanding::{ConnectionUsage, OutstandingTracker};
 use super::close_reason::CloseReason;
 use super::output::Output;
@@ -77,6 +78,8 @@ impl Drop for ServerCnxn {
         let reported = self.state.get_mut().flow.reported;
         self.outstanding_tracker
             .update(reported, ConnectionUsage::default());
+        let budget = &self.outstanding_tracker.budget;
+        budget.connections.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -128,6 +131,7 @@ impl ServerCnxn {
     ) -> Self {
         let mut state = ConnectionState::new(auth::initial_ids(peer));
         state.activity = ConnectionActivity::new(peer, id.0, now);
+        load.budget.connections.fetch_add(1, Ordering::SeqCst);
         Self {
             id,
             peer,
@@ -246,7 +250,7 @@ impl ServerCnxn {
         let input = state.flow.input_charge.as_ref();
         let input = input.map_or(0, |it| it.bytes_in(account));
         match account {
-            Account::Requests => input + charged_bytes(state.usage().request_bytes),
+            Account::Requests => input + charged_request_bytes(state.usage().request_bytes),
             Account::IdleRequests => input,
             _ => sending + state.output.held_bytes(account),
         }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::admission::budget::{ALLOWANCE_BYTES, Account, SMALL_BYTES};
+use super::admission::budget::{ALLOWANCE_BYTES, Account, SMALL_BYTES, WORKING_SET_BYTES};
 use super::admission::shedding::{LoadShedder, Rejection};
 use super::close_reason::CloseReason;
 use super::connection::state::{
@@ -49,10 +49,6 @@ use crate::time::{Instant, Now};
 
 /// Size in bytes of a request's length prefix, xid and opcode.
 const HEADER_LEN: usize = 4 + 8;
-
-/// Size in bytes of all reads behind requests for the leader from which no further one is queued.
-/// It bounds the time that a commit spends on reads to about 10 ms.
-const QUEUED_READ_BYTES_MAX: usize = 8 << 20;
 
 /// Context for processing one batch of a connection's frames under the tree's read lock.
 struct FrameProcessor<'a, 'm> {
@@ -584,9 +580,9 @@ impl FrameProcessor<'_, '_> {
     ) -> bool {
         let budget = self.server.budget();
         // A large read without a request behind it loses nothing by waiting.
-        let may_be_large = !is_last && budget.used(Account::QueuedReads) < QUEUED_READ_BYTES_MAX;
+        let may_be_large = !is_last && budget.used(Account::QueuedReads) < WORKING_SET_BYTES;
         let max = if may_be_large {
-            QUEUED_READ_BYTES_MAX
+            WORKING_SET_BYTES
         } else {
             SMALL_BYTES
         };

@@ -6,7 +6,8 @@
 //! therefore keeps no other waiting. `server::memory` has the rule that disconnects.
 //!
 //! Slow clients can fill a share with large messages for many seconds. Smaller messages therefore
-//! have some headroom above the share, and pass a waiter of more than twice their size.
+//! have some headroom above the share, and may pass the first waiter. They stop once a whole share
+//! has passed a request that needs no slow client's memory, so that they cannot starve it.
 //!
 //! The queues cannot deadlock:
 //! - A connection that waits for request memory holds none, and responses never wait for requests.
@@ -22,19 +23,31 @@ use parking_lot::Mutex;
 use crate::pipeline::Waker;
 
 /// Bytes that each buffer of a connection may hold without a charge, so that small requests never
-/// wait and write to no shared counter.
+/// wait and write to no shared counter. For input, see [`ClientBudget::input_allowance`].
 pub(crate) const ALLOWANCE_BYTES: usize = 16 << 10;
 /// Size in bytes below which a copy is cheaper than a reference, and a buffer is kept for reuse.
 pub(crate) const SMALL_BYTES: usize = 1 << 10;
 /// Bytes that a connection may receive, encode or send without waiting for a turn.
 pub(crate) const TURN_BYTES: usize = 64 << 10;
-/// Bytes of writes in flight, or of cached responses, beyond which more of them gain no speed.
-const WORKING_SET_BYTES: usize = 32 << 20;
+/// Bytes of writes in flight, of reads between them, or of cached responses, beyond which more of
+/// them gain no speed. A commit takes about 20 ms to encode that many reads.
+pub(crate) const WORKING_SET_BYTES: usize = 16 << 20;
 
 /// Rounds the size of a buffer down to whole allowances.
 #[inline]
 pub(crate) fn charged_bytes(bytes: usize) -> usize {
     bytes - bytes % ALLOWANCE_BYTES
+}
+
+/// Rounds the size of a connection's pending requests down, so that a few small ones are free.
+#[inline]
+pub(crate) fn charged_request_bytes(bytes: usize) -> usize {
+    bytes - bytes % SMALL_BYTES
+}
+
+/// Returns the number of allowances that a message takes. Messages of one class keep their order.
+fn size_class(bytes: usize) -> usize {
+    bytes.div_ceil(ALLOWANCE_BYTES).max(1)
 }
 
 /// What charged bytes are used for.
@@ -58,6 +71,8 @@ struct Waiter {
     /// Whether it has asked as the first of its queue. Otherwise it is woken as soon as it is the
     /// first, because its value may have been encoded for another connection by then.
     has_been_first: bool,
+    /// Bytes of the smaller messages that have passed it as the first of its queue.
+    passed_bytes: usize,
     waker: Arc<dyn Waker>,
 }
 
@@ -75,6 +90,10 @@ pub(crate) struct ClientBudget {
     /// See [`Self::set_ceiling`].
     ceiling: AtomicUsize,
     used: [AtomicUsize; 6],
+    /// Number of open connections, which divide the input allowances among them.
+    pub(in crate::pipeline) connections: AtomicUsize,
+    /// Size in bytes of all requests that have been received and have no response yet.
+    pub(super) pending_bytes: AtomicUsize,
     request_queue: WaitQueue,
     response_queue: WaitQueue,
 }
@@ -100,6 +119,8 @@ impl Default for ClientBudget {
             limit: AtomicUsize::new(1 << 30),
             ceiling: AtomicUsize::new(0),
             used: Default::default(),
+            connections: AtomicUsize::new(0),
+            pending_bytes: AtomicUsize::new(0),
             request_queue: WaitQueue::default(),
             response_queue: WaitQueue::default(),
         }
@@ -170,6 +191,13 @@ impl ClientBudget {
         self.spare_share(account).min(WORKING_SET_BYTES)
     }
 
+    /// Returns the bytes that a connection may receive without a reservation. The allowances of all
+    /// connections together fit into the spare share, but each has space for a small request.
+    pub(crate) fn input_allowance(&self) -> usize {
+        let connections = self.connections.load(SeqCst).max(1);
+        (self.spare_share(Account::Requests) / connections).clamp(SMALL_BYTES, ALLOWANCE_BYTES)
+    }
+
     fn used_of_share(&self, account: Account) -> usize {
         match account {
             Account::Requests => self.used(account),
@@ -185,11 +213,24 @@ impl ClientBudget {
     }
 
     fn can_fit(&self, account: Account, bytes: usize) -> bool {
+        self.can_fit_beside(self.used_of_share(account), account, bytes)
+    }
+
+    fn can_fit_beside(&self, used: usize, account: Account, bytes: usize) -> bool {
         let needed = bytes.min(self.spare_share(account));
         // The headroom shrinks with the size, so messages of any size leave some to smaller ones.
         // That of both queues together is at most the quarter which the shares leave free.
-        let headroom = self.spare_share(Account::Requests) / bytes.div_ceil(ALLOWANCE_BYTES).max(1);
-        self.used_of_share(account) + needed <= self.share(account) + headroom
+        let headroom = self.spare_share(Account::Requests) / size_class(bytes);
+        used + needed <= self.share(account) + headroom
+    }
+
+    /// Returns true if `first` has been passed for long, and would fit after the pending commits.
+    fn is_starved(&self, account: Account, first: &Waiter) -> bool {
+        let pending = self.pending_bytes.load(SeqCst);
+        let arriving = self.used(account).saturating_sub(pending);
+        account == Account::Requests
+            && first.passed_bytes >= self.share(account)
+            && self.can_fit_beside(arriving, account, first.bytes)
     }
 
     fn is_due(&self, account: Account, first: &Waiter) -> bool {
@@ -228,8 +269,14 @@ impl ClientBudget {
         let mut waiters = queue.waiters.lock();
         let own = ticket.as_ref().map(|ticket| ticket.number);
         let is_first = waiters.keys().next().copied() == own;
-        let can_pass = (waiters.values().next()).is_some_and(|first| bytes < first.bytes / 2);
-        if (is_first || can_pass) && self.can_fit(account, bytes) {
+        let ahead = waiters.values_mut().next().filter(|_| !is_first);
+        let has_turn = ahead.as_ref().is_none_or(|first| {
+            size_class(bytes) < size_class(first.bytes) && !self.is_starved(account, first)
+        });
+        if has_turn && self.can_fit(account, bytes) {
+            if let Some(first) = ahead {
+                first.passed_bytes += bytes;
+            }
             let charge = self.charge(account, bytes);
             drop(waiters);
             *ticket = None;
@@ -243,6 +290,7 @@ impl ClientBudget {
         let waiter = Waiter {
             bytes,
             has_been_first: is_first,
+            passed_bytes: waiters.get(&ticket.number).map_or(0, |it| it.passed_bytes),
             waker: Arc::clone(waker),
         };
         waiters.insert(ticket.number, waiter);
@@ -372,19 +420,58 @@ mod tests {
         assert!(budget.total() + budget.used(Account::Reserved) <= budget.limit());
     }
 
+    fn budget_of(limit: usize) -> (Arc<ClientBudget>, Arc<dyn Waker>) {
+        let budget = Arc::<ClientBudget>::default();
+        budget.set_limit(limit);
+        (budget, Arc::new(WakeFlag(false.into())))
+    }
+
+    #[test]
+    fn each_account_is_granted_exactly_its_share_and_its_spare_share() {
+        for (account, share) in [(Account::Requests, 16 << 20), (Account::Reserved, 32 << 20)] {
+            for excess in [0, 1] {
+                let (budget, waker) = budget_of(64 << 20);
+                let is_granted = budget.reserve_ahead(account, share / 2 + excess).is_some();
+                assert_eq!(is_granted, excess == 0);
+                // A message of 1 MiB has 128 KiB of headroom.
+                let _held = budget.charge(account, share + (128 << 10) - (1 << 20) + excess);
+                let charge = budget.reserve(account, 1 << 20, &mut None, &waker);
+                assert_eq!(charge.is_some(), excess == 0);
+            }
+        }
+    }
+
+    #[test]
+    fn stream_of_smaller_messages_passes_for_one_share_unless_slow_clients_fill_it() {
+        let ((budget, waker), account) = (budget_of(64 << 20), Account::Requests);
+        let (_held, mut ticket) = (budget.charge(account, 16 << 20), None);
+        let is_granted =
+            |bytes, ticket: &mut _| budget.reserve(account, bytes, ticket, &waker).is_some();
+        budget.pending_bytes.store(1 << 20, SeqCst);
+        for _ in 0..1024 {
+            assert!(!is_granted(1 << 20, &mut ticket));
+            assert!(is_granted(16 << 10, &mut None));
+        }
+        assert!(!is_granted(16 << 10, &mut None));
+        budget.pending_bytes.store(1 << 19, SeqCst);
+        assert!(is_granted(16 << 10, &mut None));
+    }
+
     #[test]
     fn waiters_of_any_size_are_woken_and_served_in_order_within_their_share() {
         for seed in 0..200 {
             let (mut prng, budget) = (Prng::new(seed), Arc::<ClientBudget>::default());
-            budget.set_limit(4000);
+            budget.set_limit(4_000_000);
             let mut accounts = [Account::Requests, Account::Reserved];
             accounts.rotate_left(seed as usize % 2);
             let [account, other] = accounts;
             // None of these is ever released.
-            let _others = [other, Account::Events].map(|it| budget.charge(it, 4000));
-            let _ahead = Vec::from_iter(std::iter::from_fn(|| budget.reserve_ahead(account, 100)));
+            let _others = [other, Account::Events].map(|it| budget.charge(it, 4_000_000));
+            let _ahead = Vec::from_iter(std::iter::from_fn(|| {
+                budget.reserve_ahead(account, 100_000)
+            }));
             let mut waiting = Vec::from_iter((0..30).map(|_| {
-                let bytes = prng.between(1, 3000) as usize >> prng.below(5);
+                let bytes = prng.between(1, 3_000_000) as usize >> prng.below(5);
                 (bytes + 1, None, Arc::new(WakeFlag(true.into())))
             }));
             let mut held = Vec::new();
@@ -406,7 +493,10 @@ mod tests {
                     let excess = bytes.saturating_sub(budget.spare_share(account));
                     let headroom = budget.spare_share(Account::Requests);
                     assert!(budget.used(account) <= budget.share(account) + headroom + excess);
-                    assert!(at == 0 || *bytes < first_bytes / 2, "seed {seed}");
+                    assert!(
+                        at == 0 || size_class(*bytes) < size_class(first_bytes),
+                        "seed {seed}"
+                    );
                     waiting.remove(at);
                     held.push(charge);
                 }

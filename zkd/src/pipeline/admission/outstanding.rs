@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::budget::{ALLOWANCE_BYTES, Account, ClientBudget, TURN_BYTES, charged_bytes};
+use super::budget::{Account, ClientBudget, TURN_BYTES, charged_request_bytes};
 use super::throttle::ThrottledConnectionQueue;
 use super::window::AdmissionWindow;
 use crate::time::Instant;
@@ -63,7 +63,6 @@ pub(crate) struct OutstandingTracker {
     blocked: AtomicUsize,
     /// Number of connections with a ready response that has not been encoded.
     with_ready_response: AtomicUsize,
-    request_bytes: AtomicUsize,
     pub(crate) window: AdmissionWindow,
     pub(crate) budget: Arc<ClientBudget>,
     /// Total size in bytes of the large requests in flight.
@@ -100,14 +99,14 @@ impl OutstandingTracker {
             after.has_ready_response.into(),
         );
         adjust(
-            &self.request_bytes,
+            &self.budget.pending_bytes,
             before.request_bytes,
             after.request_bytes,
         );
         self.budget.adjust(
             Account::Requests,
-            charged_bytes(before.request_bytes),
-            charged_bytes(after.request_bytes),
+            charged_request_bytes(before.request_bytes),
+            charged_request_bytes(after.request_bytes),
         );
         if (before.large_bytes | after.large_bytes) != 0 {
             adjust(&self.large_bytes, before.large_bytes, after.large_bytes);
@@ -146,15 +145,16 @@ impl OutstandingTracker {
         usage: ConnectionUsage,
         reported: ConnectionUsage,
     ) -> usize {
-        self.request_bytes.load(Ordering::Relaxed) + usage.request_bytes - reported.request_bytes
+        self.budget.pending_bytes.load(Ordering::Relaxed) + usage.request_bytes
+            - reported.request_bytes
     }
 
     /// Returns true if a connection with `usage` must wait before it submits another request of
     /// size `bytes`.
     ///
     /// It must wait if it has its fair share and capacity is scarce: more than `limit` requests are
-    /// outstanding, or another connection is blocked. Beyond its allowance, it also has only its
-    /// share of the bytes. `reported` is the part of `usage` that the counters already include.
+    /// outstanding, or another connection is blocked. It also has only its share of the working
+    /// set's bytes. `reported` is the part of `usage` that the counters already include.
     pub(crate) fn must_wait(
         &self,
         usage: ConnectionUsage,
@@ -171,14 +171,12 @@ impl OutstandingTracker {
         let is_over_limit = self.outstanding_with_own_usage(usage, reported) > window;
         let others_wait = self.blocked.load(Ordering::Relaxed) > usize::from(reported.is_blocked);
         let busy = self.busy.load(Ordering::Relaxed) + 1 - reported.busy_count();
-        if usage.request_bytes + bytes > ALLOWANCE_BYTES {
-            // This also bounds the copies in the leader and on its quorum links.
-            let max = self.budget.working_set(Account::Requests);
-            if self.request_bytes_with_own_usage(usage, reported) + bytes > max
-                && usage.request_bytes + bytes > max / busy
-            {
-                return true;
-            }
+        // This also bounds the copies in the leader and on its quorum links.
+        let max = self.budget.working_set(Account::Requests);
+        if self.request_bytes_with_own_usage(usage, reported) + bytes > max
+            && usage.request_bytes + bytes > max / busy
+        {
+            return true;
         }
         // Apache ZooKeeper applies the limit to each of two queues.
         let affordable = || self.window.capacity(bytes, now).max(2 * limit) / busy;
@@ -190,6 +188,7 @@ impl OutstandingTracker {
 
 #[cfg(test)]
 mod tests {
+    use super::super::budget::ALLOWANCE_BYTES;
     use super::*;
 
     fn usage_of(pending: usize, units: usize) -> ConnectionUsage {
@@ -228,6 +227,15 @@ mod tests {
                 "{own} {others} {bytes}"
             );
         }
+    }
+
+    #[test]
+    fn pipelined_requests_are_limited_to_the_working_set_of_a_large_budget() {
+        let usage = usage_of(1, 1023);
+        let load = tracker_with(&[usage]);
+        load.budget.set_limit(1 << 30);
+        let must_wait = |bytes| load.must_wait(usage, bytes, usage, 1000, Instant(0));
+        assert!(!must_wait(16 << 10) && must_wait((16 << 10) + 1));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tests of the state that [`Prep`] carries from one request to the next.
 
-use super::{Prep, PrepOptions};
+use super::{Prep, PrepOptions, TOO_LONG, TXN_FIXED_BYTES_MAX};
 use crate::auth;
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
@@ -79,6 +79,19 @@ fn an_outstanding_acl_change_applies_to_the_next_write() {
             ErrorCode::Ok
         );
         assert_eq!(leader.prepare(OpCode::SetData, write.to_vec()), expected);
+    }
+}
+
+#[test]
+fn a_world_acl_must_fit_into_the_transaction() {
+    let needed = TXN_FIXED_BYTES_MAX + "/".len() + Acl::world(perms::ADMIN).to_vec().len();
+    for (txn_max, expected) in [(needed, ErrorCode::Ok), (needed - 1, TOO_LONG)] {
+        let mut leader = TestLeader::new();
+        leader.prep.options.txn_max = txn_max;
+        assert_eq!(
+            leader.set_root_acl(vec![Acl::world(perms::ADMIN)]),
+            expected
+        );
     }
 }
 

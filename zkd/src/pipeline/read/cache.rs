@@ -192,6 +192,20 @@ mod tests {
     }
 
     #[test]
+    fn large_budget_retains_only_the_working_set() {
+        for (bytes, retained) in [(16 << 20, 16 << 20), ((16 << 20) + 1, 0)] {
+            let (cache, mut tree) = (ResponseCache::new(Arc::default()), DataTree::new());
+            tree.set_config_node(&vec![0; bytes], 1, 0);
+            cache.encode(
+                PartKind::Data,
+                "/a",
+                tree.node(crate::path::CONFIG).unwrap(),
+            );
+            assert_eq!(cache.budget.total(), retained);
+        }
+    }
+
+    #[test]
     fn unused_part_expires_together_with_its_entry() {
         let cache = ResponseCache::new(Arc::default());
         read(&cache, "/a", 1);

@@ -155,7 +155,7 @@ impl ConnectionTask<'_> {
                 return Ok(true);
             }
             TaskEvent::Woken | TaskEvent::ReadableAfterIdle if self.read_turn.is_some() => {}
-            TaskEvent::Woken if !was_idle(self.last_active) => {}
+            TaskEvent::Woken if !was_idle(self.last_active, clock::monotonic_instant()) => {}
             TaskEvent::Woken | TaskEvent::ReadableAfterIdle => {
                 self.port.wakeup_limiter.wait_until_may_resume().await
             }
@@ -208,6 +208,7 @@ impl ConnectionTask<'_> {
         if self.is_eof || matches!(interest, ReadInterest::FourLetter(_) | ReadInterest::Close) {
             return false;
         }
+        self.input.update_allowance(&self.port.server);
         if self.input.capacity() == 0 {
             if self.unsent > 0 {
                 self.input.reserve_ahead(self.cnxn, &self.port.server);
@@ -327,7 +328,9 @@ impl ConnectionTask<'_> {
                 return Poll::Pending;
             }
             match ready!(stream.poll_read_ready(cx)) {
-                Ok(()) if was_idle(last_active) => Poll::Ready(TaskEvent::ReadableAfterIdle),
+                Ok(()) if was_idle(last_active, clock::monotonic_instant()) => {
+                    Poll::Ready(TaskEvent::ReadableAfterIdle)
+                }
                 Ok(()) => input.poll_read(stream, cx).map(TaskEvent::Read),
                 Err(error) => Poll::Ready(TaskEvent::Read(Err(error))),
             }
@@ -561,13 +564,19 @@ fn has_stopped_reading(stalled: Duration, link: Option<LinkActivity>) -> bool {
         })
 }
 
-fn was_idle(since: crate::time::Instant) -> bool {
-    clock::monotonic_instant().ms_since(since) >= IDLE_MS
+fn was_idle(since: crate::time::Instant, now: crate::time::Instant) -> bool {
+    now.ms_since(since) >= IDLE_MS
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connection_is_idle_after_100_ms() {
+        let since = crate::time::Instant(7);
+        assert!(!was_idle(since, since + 99) && was_idle(since, since + 100));
+    }
 
     #[test]
     fn slow_or_lossy_link_is_not_a_stalled_client() {

@@ -23,6 +23,8 @@ pub(super) struct InputBuffer {
     pub(super) scanned: usize,
     /// Offset at which the reserved frames end.
     reserved_end: usize,
+    /// Bytes that may be read beyond `reserved_end`.
+    allowance: usize,
     /// Bytes that are charged to the budget, including frames that have been processed.
     charged: usize,
     /// The greatest length since the buffer was allocated. Any remainder keeps that much memory.
@@ -31,9 +33,17 @@ pub(super) struct InputBuffer {
 }
 
 impl InputBuffer {
+    /// Adopts the budget's current allowance. A waiter keeps its own: with a larger one it could
+    /// finish its frame, and its ticket would then block the queue.
+    pub(super) fn update_allowance(&mut self, server: &ZkServer) {
+        if self.ticket.is_none() {
+            self.allowance = server.budget().input_allowance();
+        }
+    }
+
     /// Returns the number of bytes that may be read.
     pub(super) fn capacity(&self) -> usize {
-        (self.reserved_end + ALLOWANCE_BYTES).saturating_sub(self.bytes.len())
+        (self.reserved_end + self.allowance).saturating_sub(self.bytes.len())
     }
 
     /// Returns true if the client has yet to send bytes for which memory is reserved.

@@ -138,6 +138,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn clients_get_half_of_the_free_memory_and_watches_a_quarter_of_all() {
+        let budget = MemoryBudget::new(256 * MIB, None);
+        let budgets = [0, 100, 238, 250].map(|mib| budget.default_client_budget(mib * MIB));
+        assert_eq!(budgets, [128, 78, 9, 8].map(|mib| mib * MIB));
+        assert_eq!(budget.default_client_memory_max(), 64 * MIB);
+    }
+
+    #[test]
     fn the_reserve_follows_the_available_memory_and_the_configured_limit() {
         for (available, configured, soft_limit, reserve) in [
             (64, None, 48, 16),

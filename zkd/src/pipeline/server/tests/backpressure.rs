@@ -203,6 +203,78 @@ fn small_read_is_queued_even_if_other_queued_reads_exceed_their_limit() {
 }
 
 #[test]
+fn large_read_is_queued_between_writes_only_within_the_working_set() {
+    for (others, submitted) in [((16 << 20) - 1, 2), (16 << 20, 1)] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        s.send(&c, &write_root(2000));
+        s.commit_all();
+        let _others = s.server.budget().charge(Account::QueuedReads, others);
+        s.send(&c, &[write_root(0), read_root(), write_root(0)].concat());
+        assert_eq!(s.submitted.len(), submitted);
+    }
+}
+
+#[test]
+fn open_connections_divide_the_input_allowances() {
+    let mut s = TestServer::new();
+    s.server.set_client_memory_max(256 << 10);
+    for (count, bytes) in [
+        (33, 1024),
+        (31, 1057),
+        (3, 10_922),
+        (2, 16_384),
+        (1, 16_384),
+    ] {
+        let clients = Vec::from_iter((0..count).map(|_| s.connect()));
+        assert_eq!(s.server.budget().input_allowance(), bytes);
+        for c in clients {
+            s.server.unregister_connection(c.cnxn.id());
+        }
+    }
+}
+
+#[test]
+fn pending_write_is_charged_unless_it_is_small() {
+    let overhead = write_root(0).len() - frame(OpCode::SetData, &[]).len();
+    for (bytes, charged) in [(1023, 0), (1024, 1024), (15 << 10, 15 << 10)] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        s.send(&c, &write_root(bytes - overhead));
+        assert_eq!(s.server.budget().total(), charged);
+    }
+}
+
+#[test]
+fn batch_encodes_one_turn_or_without_free_memory_one_allowance() {
+    for (used, served) in [(0, 64), (600 << 20, 16)] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        s.call(&c, OpCode::Create, &create("/a", 1024, 0));
+        let _others = s.server.budget().charge(Account::Responses, used);
+        s.send(
+            &c,
+            &frame(OpCode::GetData, &path_watch("/a", false)).repeat(100),
+        );
+        // Without free memory, the headers count too.
+        assert_eq!(c.take_frames().len(), served - usize::from(used > 0));
+    }
+}
+
+#[test]
+fn requests_wait_behind_256_kib_of_output() {
+    for (bytes, interest) in [
+        ((256 << 10) - 1, ReadInterest::Read),
+        (256 << 10, ReadInterest::Hold),
+    ] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        c.cnxn.state_mut().output.push_event(&vec![0; bytes]);
+        assert_eq!(s.send(&c, &read_root()), interest);
+    }
+}
+
+#[test]
 fn reads_between_writes_reserve_memory_until_the_last_write_completes() {
     for read in [
         read_root(),
