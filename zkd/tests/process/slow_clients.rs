@@ -5,7 +5,7 @@ use std::net::Shutdown;
 
 use zkd::jute::{Record, Writer};
 use zkd::record::opcode::OpCode;
-use zkd::record::proto::PathWatchRequest;
+use zkd::record::proto::{PathWatchRequest, xid};
 
 use crate::client::{Client, create_body, frame, read_to_close};
 use crate::harness::Node;
@@ -146,6 +146,18 @@ fn stalled_readers_are_disconnected_once_another_waits_for_their_memory() {
     let (mut node, _stalled) = start_readers_beyond_memory_limit(10);
     node.await_log("the client is not reading its responses");
     assert_eq!(node.connect().get("/9").unwrap().0.len(), LARGE);
+}
+
+#[test]
+fn reader_that_waits_for_memory_gets_ping_responses() {
+    // Every 3 s, the server closes the 8 of these clients that hold the memory.
+    let (node, _stalled) = start_readers_beyond_memory_limit(40);
+    assert_eq!(node.connect().create("/own", &vec![0; LARGE]).err, 0);
+    let mut waiter = Client::connect_with(&node.address.client(), 5000).unwrap();
+    waiter
+        .send(OpCode::GetData, &get_data_body("/own"))
+        .unwrap();
+    assert_eq!(waiter.receive().unwrap().xid, xid::PING.0);
 }
 
 #[test]

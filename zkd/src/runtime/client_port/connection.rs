@@ -140,7 +140,9 @@ impl ConnectionTask<'_> {
     async fn wait(&mut self, interest: ReadInterest) -> Result<bool, Disconnected> {
         let should_read = self.prepare_to_read(interest);
         let frame_deadline = self.check_frame();
-        let event = if self.unsent > 0 || frame_deadline.is_some() || !should_read {
+        let is_held = !should_read
+            || interest == ReadInterest::Hold && self.cnxn.is_waiting_for_response_memory();
+        let event = if self.unsent > 0 || frame_deadline.is_some() || is_held {
             let deadline = self.check_progress()?;
             let deadline = frame_deadline.map_or(deadline, |it| it.min(deadline));
             let event = tokio::time::timeout_at(deadline, self.next_event(should_read));
