@@ -106,7 +106,7 @@ fn size_of_all_queued_reads_is_limited() {
         s.call(
             c,
             OpCode::SetData,
-            &set_data("/large", &vec![1; 256 << 10], -1),
+            &set_data("/large", &vec![1; 512 << 10], -1),
         );
         s.hold = true;
         for &c in &clients {
