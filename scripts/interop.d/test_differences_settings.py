@@ -43,7 +43,9 @@ def test_stalled_reader_while_a_read_waits_for_memory(t):
     stalled = connect(server)
     stalled.send(wire.MULTI_READ, reads + i32(-1) + b"\1" + i32(-1))
     eventually("the response starts to arrive", lambda: is_readable(stalled, 0))
-    same("another client's large read", c.get(other)[0], value)
+    c.send(wire.GET_DATA, ustring(other) + b"\0")
+    reply = next(it for it in iter(c.reply, None) if it.xid != -2)
+    same("another client's large read", reply.body[4 : 4 + len(value)], value)
     t.expect("the stalled response", outcome(lambda: stalled.reply().err), zkd="closed", apache=0)
     if t.kind == "zkd":
         wait_for_log(server, "the client is not reading its responses")

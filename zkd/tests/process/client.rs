@@ -109,8 +109,18 @@ impl Client {
         Ok(xid)
     }
 
-    /// Reads the next response.
+    /// Reads the next response. Skips the ping responses that a request gets while it waits.
     pub(crate) fn receive(&mut self) -> io::Result<Response> {
+        loop {
+            let response = self.receive_any()?;
+            if response.xid != zkd::record::proto::xid::PING.0 {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Reads the next response, which may be a ping response.
+    pub(crate) fn receive_any(&mut self) -> io::Result<Response> {
         let body = read_frame(&mut self.stream)?;
         let mut reader = Reader::new(&body);
         Ok(Response {

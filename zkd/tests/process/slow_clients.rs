@@ -157,7 +157,7 @@ fn reader_that_waits_for_memory_gets_ping_responses() {
     waiter
         .send(OpCode::GetData, &get_data_body("/own"))
         .unwrap();
-    assert_eq!(waiter.receive().unwrap().xid, xid::PING.0);
+    assert_eq!(waiter.receive_any().unwrap().xid, xid::PING.0);
 }
 
 #[test]

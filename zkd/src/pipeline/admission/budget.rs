@@ -233,6 +233,10 @@ impl ClientBudget {
             && self.can_fit_beside(arriving, account, first.bytes)
     }
 
+    fn can_pass(&self, account: Account, bytes: usize, first: &Waiter) -> bool {
+        size_class(bytes) < size_class(first.bytes) && !self.is_starved(account, first)
+    }
+
     fn is_due(&self, account: Account, first: &Waiter) -> bool {
         !first.has_been_first || self.can_fit(account, first.bytes)
     }
@@ -270,9 +274,7 @@ impl ClientBudget {
         let own = ticket.as_ref().map(|ticket| ticket.number);
         let is_first = waiters.keys().next().copied() == own;
         let ahead = waiters.values_mut().next().filter(|_| !is_first);
-        let has_turn = ahead.as_ref().is_none_or(|first| {
-            size_class(bytes) < size_class(first.bytes) && !self.is_starved(account, first)
-        });
+        let has_turn = (ahead.as_ref()).is_none_or(|first| self.can_pass(account, bytes, first));
         if has_turn && self.can_fit(account, bytes) {
             if let Some(first) = ahead {
                 first.passed_bytes += bytes;
@@ -369,11 +371,17 @@ impl Drop for Charge {
 }
 
 impl WaitTicket {
-    /// Returns true if the owner should call [`ClientBudget::reserve`] again.
+    /// Returns true if the owner should call [`ClientBudget::reserve`] again. Only the first waiter
+    /// is woken for this; the others must check periodically whether they can pass it.
     pub(crate) fn is_due(&self) -> bool {
         let waiters = self.budget.queue(self.account).waiters.lock();
         waiters.first_key_value().is_some_and(|(number, first)| {
-            *number == self.number && self.budget.is_due(self.account, first)
+            if *number == self.number {
+                return self.budget.is_due(self.account, first);
+            }
+            let bytes = waiters[&self.number].bytes;
+            self.budget.can_pass(self.account, bytes, first)
+                && self.budget.can_fit(self.account, bytes)
         })
     }
 }

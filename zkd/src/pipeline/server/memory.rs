@@ -64,14 +64,15 @@ impl ZkServer {
     }
 
     /// Keeps alive a client whose pings are stuck behind a request that waits for memory. The client
-    /// gets a ping response at its usual interval, because it would otherwise disconnect.
+    /// gets two ping responses per ping interval, because kazoo disconnects if none arrives between
+    /// two of its pings.
     pub(crate) fn keep_waiting_client_alive(&self, cnxn: &ServerCnxn, now: Instant) {
         cnxn.touch_session(self, now);
         let tree = self.tree().read();
         let mut state = cnxn.state_mut();
         let last = state.last_response_at();
         if state.phase == ConnectionPhase::Serving
-            && now.ms_since(last) >= super::timeout_ms(state.session.timeout_ms) / 3
+            && now.ms_since(last) >= super::timeout_ms(state.session.timeout_ms) / 6
             && !self.leases().has_ended(cnxn.touch(), now)
         {
             let response = PreparedResponse::new(None, ErrorCode::Ok);

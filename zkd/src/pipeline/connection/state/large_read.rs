@@ -29,9 +29,13 @@ impl ConnectionState {
         let mut reservation = None;
         if bytes > ALLOWANCE_BYTES {
             let ticket = &mut self.flow.response_ticket;
-            reservation = budget.reserve(Account::Reserved, bytes, ticket, waker);
+            let mut reserve = || budget.reserve(Account::Reserved, bytes, ticket, waker);
+            reservation = reserve().or_else(|| {
+                read_ctx.cache.release();
+                reserve()
+            });
             if reservation.is_none() {
-                return read_ctx.cache.release();
+                return;
             }
         }
         self.respond_to_next(&read_ctx.unlimited_in(read_ctx.tree), now, stats);

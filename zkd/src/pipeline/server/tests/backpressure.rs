@@ -61,6 +61,29 @@ fn large_read_waits_for_memory_and_only_its_stalled_holder_is_closed() {
 }
 
 #[test]
+fn smaller_reads_pass_a_waiter_despite_cached_values_and_after_waiting() {
+    let mut s = TestServer::new();
+    s.server.set_client_memory_max(4 << 20);
+    let [large, small] = [(); 2].map(|()| s.connect());
+    for (path, size) in [("/large", 900_000), ("/a", 70_000), ("/b", 70_000)] {
+        s.call(&small, OpCode::Create, &create(path, size, 0));
+    }
+    let get = |path| frame(OpCode::GetData, &path_watch(path, false));
+    let mut slow_clients = s.server.budget().charge(Account::Responses, 3 << 20);
+    for (c, path) in [(&large, "/large"), (&small, "/a")] {
+        s.send(c, &get(path));
+        assert_eq!(s.send(c, &[]), ReadInterest::Hold);
+    }
+    // The headroom holds one of the two smaller values.
+    slow_clients.resize(2 << 20);
+    for request in [vec![], get("/b")] {
+        assert_eq!(s.send(&small, &request), ReadInterest::Large);
+        s.send(&small, &[]);
+        assert_eq!(small.take_frames().len(), 1);
+    }
+}
+
+#[test]
 fn idle_requests_keep_none_waiting_and_the_oldest_are_closed_beyond_the_budget() {
     let mut s = TestServer::new();
     s.server.set_client_memory_max(1 << 20);
@@ -105,7 +128,7 @@ fn response_larger_than_the_budget_is_served_if_the_process_has_the_memory() {
 fn client_that_waits_for_memory_gets_one_ping_response_per_interval() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let interval_ms = c.cnxn.stats().timeout_ms as u64 / 3;
+    let interval_ms = c.cnxn.stats().timeout_ms as u64 / 6;
     for (ms, count) in [(interval_ms - 1, 0), (interval_ms, 1), (interval_ms + 1, 0)] {
         s.server
             .keep_waiting_client_alive(&c.cnxn, s.now.instant + ms);
