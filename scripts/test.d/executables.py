@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-GROUPS = ("simulation", "scenario", "lab", "other")
+GROUPS = ("simulation", "fuzz", "scenario", "lab", "other")
 CONCURRENT_EXECUTABLES = 2
 # These start first, so that the group does not end with one long executable running alone.
 SLOWEST = ("zklab/netns", "zklab/lab", "zkd/process", "zkd/lib", "zklab/lib")
@@ -36,7 +36,7 @@ class Executable:
 
     @property
     def group(self) -> str:
-        if self.name in ("zkd/simulation", "zklab/scenario"):
+        if self.name in ("zkd/simulation", "zkd/fuzz", "zklab/scenario"):
             return self.target
         starts_labs = self.crate.name == "zklab" and self.target not in ("lib", "bin", "tidy")
         return "lab" if starts_labs else "other"
