@@ -136,10 +136,11 @@ mod tests {
     const FRAMES: &str = "Traceback (most recent call last):\n  File \"a.py\", line 1\n    f()";
     const LOSS: &str = "kazoo.exceptions.ConnectionLoss";
     /// Ways in which a program ends with the error `{E}`.
-    const ENDINGS: [&str; 12] = [
+    const ENDINGS: [&str; 13] = [
         "{E}",
         "expected no error, got {E}\ncleaning up",
         "{F}\n{E}\nConnection dropped: socket connection broken",
+        "{F}\n{E}\nINFO:k:Zookeeper connection lost\nWARNING:k:Failed connecting to Zookeeper",
         "{F}\n{E}\n\nThe above exception was the direct cause of the following:\n\n{F}\nAppError",
         "{F}\n{E}\nException ignored in: <coroutine>\n{F}\nTypeError",
         "Exception in thread \"main\" AppError\n\tat a.B(B.java:1)\nCaused by: {E}\n\t... 3 more",

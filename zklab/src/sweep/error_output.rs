@@ -30,9 +30,10 @@ static TRAILER: LazyLock<Regex> = LazyLock::new(|| {
         r"^g?make(\[[0-9]+\])?: |^npm (error|ERR!)|^error: Recipe `|^exit status [0-9]+$",
         r"^FAIL($|\t)|^--- FAIL|^FAILED \(|^Ran [0-9]+ test|^Test run finished|^\[ +[0-9]+ (tests|containers) ",
         r"^\[INFO\]$|^(#|ℹ) \w+ [0-9.]+$|^1\.\.[0-9]+$",
-        // The logs of asyncio, kazoo, and the Go and Java clients
-        "^Task was destroyed|^(task|future): <|^Connection dropped: |^Connection time-out: ",
-        "^Cannot connect to |^Failed connecting to |^Session has expired$|^Transition to [A-Z]+$",
+        // The logs of asyncio, kazoo, and the Go and Java clients, after any prefix of the logger
+        "Task was destroyed|^(task|future): <|Connection (dropped|time-out): |Transition to [A-Z]+$",
+        "^Cannot connect to |, use_ssl: |Failed connecting to Zookeeper",
+        r"(^|WARNING.*)Session has expired$|INFO.*Zookeeper (connection|session) ",
         " (recv|send) loop terminated: | EventThread shut down",
     ])
 });
