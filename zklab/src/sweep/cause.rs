@@ -139,7 +139,7 @@ mod tests {
     const ENDINGS: [&str; 13] = [
         "{E}",
         "expected no error, got {E}\ncleaning up",
-        "{F}\n{E}\nConnection dropped: socket connection broken",
+        "{F}\n{E}\nConnection dropped: socket connection broken\nConnecting to a(a):1, use_ssl: False",
         "{F}\n{E}\nINFO:k:Zookeeper connection lost\nWARNING:k:Failed connecting to Zookeeper",
         "{F}\n{E}\n\nThe above exception was the direct cause of the following:\n\n{F}\nAppError",
         "{F}\n{E}\nException ignored in: <coroutine>\n{F}\nTypeError",
@@ -175,6 +175,8 @@ mod tests {
                     "at least 2 leaders",
                     "40 != 30",
                     "2 after the session expired",
+                    "2 leaders after Connection dropped: broken",
+                    "lock still held after Transition to LOST",
                 ] {
                     assert_eq!(kind(&output(check)), Misbehaved, "{}", output(check));
                 }

@@ -30,12 +30,19 @@ static TRAILER: LazyLock<Regex> = LazyLock::new(|| {
         r"^g?make(\[[0-9]+\])?: |^npm (error|ERR!)|^error: Recipe `|^exit status [0-9]+$",
         r"^FAIL($|\t)|^--- FAIL|^FAILED \(|^Ran [0-9]+ test|^Test run finished|^\[ +[0-9]+ (tests|containers) ",
         r"^\[INFO\]$|^(#|ℹ) \w+ [0-9.]+$|^1\.\.[0-9]+$",
-        // The logs of asyncio, kazoo, and the Go and Java clients, after any prefix of the logger
-        "Task was destroyed|^(task|future): <|Connection (dropped|time-out): |Transition to [A-Z]+$",
-        "^Cannot connect to |, use_ssl: |Failed connecting to Zookeeper",
-        r"(^|WARNING.*)Session has expired$|INFO.*Zookeeper (connection|session) ",
-        " (recv|send) loop terminated: | EventThread shut down",
     ])
+});
+/// A log line of asyncio, kazoo, or the Go or Java client. Only a logger's prefix may precede the
+/// message, so that a failed check that quotes one is not skipped.
+static CLIENT_LOG: LazyLock<Regex> = LazyLock::new(|| {
+    let prefix = r"^[^a-z]*(.*(DEBUG|INFO|WARN|kazoo\.client|asyncio|ClientCnxn).*)?";
+    let messages = [
+        "Task was destroyed|^(task|future): <|Connection (dropped|time-out): |Transition to [A-Z]+$",
+        r"^Cannot connect to |Connecting to \S+, use_ssl: |Failed connecting to Zookeeper",
+        r"(^|WARNING.*)Session has expired$|INFO.*Zookeeper (connection|session) ",
+        "(recv|send) loop terminated: |EventThread shut down",
+    ];
+    any_of(&[&format!("{prefix}({})", messages.join("|"))])
 });
 /// The start of an error that has not ended the main thread.
 static BACKGROUND_HEADER: LazyLock<Regex> = LazyLock::new(|| {
@@ -156,7 +163,7 @@ fn chains<'l>(lines: &[&'l str]) -> Vec<ErrorChain<'l>> {
         is_python_frame =
             line.starts_with("  File \"") || is_python_frame && line.starts_with("  ");
         match chains.last_mut() {
-            _ if is_python_frame || TRAILER.is_match(line) => {}
+            _ if is_python_frame || TRAILER.is_match(line) || CLIENT_LOG.is_match(line) => {}
             Some(_) if line.contains(CAUSE_MARKER) => is_continued = true,
             // The earlier exception is no cause, but belongs to the same thread.
             Some(last) if line.contains(CONTEXT_MARKER) => is_continued = last.is_background,
