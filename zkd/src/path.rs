@@ -20,8 +20,41 @@ pub fn is_valid(path: &str) -> bool {
     let Some(rest) = path.strip_prefix('/') else {
         return false;
     };
-    let mut parts = rest.as_bytes().split(|&byte| byte == b'/');
-    parts.all(|part| !matches!(part, b"" | b"." | b"..")) && path.chars().all(is_allowed)
+    // Without an early exit, this loop checks many bytes at once.
+    let is_printable_ascii = rest
+        .bytes()
+        .fold(true, |all, byte| all & (b' '..=b'~').contains(&byte));
+    components(rest.as_bytes()).all(|part| !matches!(part, b"" | b"." | b".."))
+        && (is_printable_ascii || rest.chars().all(is_allowed))
+}
+
+/// Splits `path` at each slash.
+#[inline]
+pub(crate) fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = Some(path);
+    std::iter::from_fn(move || {
+        let (first, others) = rest?.split_at(first_component_len(rest?));
+        rest = others.get(1..);
+        Some(first)
+    })
+}
+
+/// Returns the number of bytes before the first slash. Every request needs this several times, so
+/// it compares eight bytes at once.
+#[inline]
+fn first_component_len(path: &[u8]) -> usize {
+    const EACH_BYTE: u64 = u64::from_le_bytes([1; 8]);
+    let mut rest = path;
+    while let Some((word, after)) = rest.split_first_chunk() {
+        let zeroed = u64::from_le_bytes(*word) ^ (EACH_BYTE * u64::from(b'/'));
+        // The lowest bit that remains belongs to the first zero byte.
+        let slashes = zeroed.wrapping_sub(EACH_BYTE) & !zeroed & (EACH_BYTE << 7);
+        if slashes != 0 {
+            return path.len() - rest.len() + slashes.trailing_zeros() as usize / 8;
+        }
+        rest = after;
+    }
+    path.len() - rest.len() + rest.iter().take_while(|&&byte| byte != b'/').count()
 }
 
 /// Returns true if `c` may appear in a path. Java validates UTF-16 units and rejects surrogates,
@@ -87,6 +120,19 @@ mod tests {
             "/\u{10000}",
         ] {
             assert!(!is_valid(path), "{path:?}");
+        }
+    }
+
+    #[test]
+    fn components_are_those_of_a_plain_split() {
+        let mut prng = crate::prng::Prng::new(1);
+        for _ in 0..20_000 {
+            let len = prng.below(40);
+            let path = Vec::from_iter((0..len).map(|_| *prng.pick(b"/.0a\0\x80\xae\xaf\xb0\xff")));
+            assert!(
+                components(&path).eq(path.split(|&byte| byte == b'/')),
+                "{path:?}"
+            );
         }
     }
 

@@ -203,7 +203,7 @@ impl Namespaces {
 
     /// Applies `change` to the namespace of `path`. The root is in no namespace.
     fn update(&self, path: &[u8], change: impl FnOnce(&mut NamespaceUsage)) {
-        let name = path.split(|byte| *byte == b'/').nth(1).unwrap_or_default();
+        let name = crate::path::components(path).nth(1).unwrap_or_default();
         if name.is_empty() {
             return;
         }

@@ -24,6 +24,7 @@ use super::digest;
 use super::payload::{PayloadStore, SlotRef};
 use super::slab::Slab;
 use crate::ids::Zxid;
+use crate::path;
 use crate::record::data::StatPersisted;
 
 /// Slot number of a znode.
@@ -207,8 +208,7 @@ impl Arena {
             [b'/', rest @ ..] => rest,
             _ => return None,
         };
-        rest.split(|&byte| byte == b'/')
-            .try_fold(ROOT, |parent, name| self.child(parent, name))
+        path::components(rest).try_fold(ROOT, |parent, name| self.child(parent, name))
     }
 
     /// Adds a znode as the last child of `parent`, which must not have a child of that name.
