@@ -36,6 +36,8 @@ pub(super) struct PendingNodeState {
     /// CRC of the path and data, from which the znode's digest is continued.
     path_and_data_crc: u32,
     acl: PendingAcl,
+    /// The znode's digest when this state was read from the tree, which saves a second lookup.
+    digest_in_tree: Option<i64>,
 }
 
 /// ACL of a znode after the outstanding changes.
@@ -69,6 +71,7 @@ impl PendingNodeState {
             data_len: data_len(data),
             path_and_data_crc: digest::path_data_crc(path, data),
             acl: PendingAcl::changed_to(acl),
+            digest_in_tree: None,
         }
     }
 
@@ -116,7 +119,7 @@ impl PendingNodeState {
 fn state_in_tree(tree: &DataTree, path: &str) -> Option<PendingNodeState> {
     // Reads accept the empty path as the root, but writes must not.
     let node = tree.node(path).filter(|_| !path.is_empty())?;
-    Some(PendingNodeState {
+    let mut state = PendingNodeState {
         stat: node.stat_persisted(),
         child_count: i32::try_from(node.child_count()).unwrap_or(i32::MAX),
         data_len: data_len(node.data()),
@@ -126,7 +129,10 @@ fn state_in_tree(tree: &DataTree, path: &str) -> Option<PendingNodeState> {
         } else {
             PendingAcl::Unchanged
         },
-    })
+        digest_in_tree: None,
+    };
+    state.digest_in_tree = Some(state.digest(path));
+    Some(state)
 }
 
 fn data_len(data: Option<&[u8]>) -> i64 {
@@ -210,8 +216,9 @@ impl OutstandingChanges {
         zxid: Zxid,
         tree: &DataTree,
         path: &str,
-        state: Option<PendingNodeState>,
+        mut state: Option<PendingNodeState>,
     ) {
+        let digest_in_tree = state.as_mut().and_then(|state| state.digest_in_tree.take());
         let after = state.as_ref().map_or(0, |state| state.digest(path));
         let owner = state
             .as_ref()
@@ -224,7 +231,9 @@ impl OutstandingChanges {
         let (key, replaced) = self.by_path.insert(path, change);
         let before = match &replaced {
             Some(change) => change.digest,
-            None => state_in_tree(tree, path).map_or(0, |state| state.digest(path)),
+            None => digest_in_tree
+                .or_else(|| state_in_tree(tree, path)?.digest_in_tree)
+                .unwrap_or(0),
         };
         self.expected_tree_digest = self
             .expected_tree_digest
