@@ -69,7 +69,7 @@ impl Zxid {
     /// Returns the next zxid of the same epoch, or `None` if the counter is exhausted.
     #[must_use]
     pub fn next(self) -> Option<Self> {
-        (self.counter() != Self::COUNTER_MAX).then_some(Self(self.0 + 1))
+        (self.counter() != Self::COUNTER_MAX).then_some(Self(self.0.wrapping_add(1)))
     }
 
     /// Returns true if `self` may directly follow `previous` in a history: it has the next counter

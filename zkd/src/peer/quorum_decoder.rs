@@ -34,14 +34,43 @@ pub struct PacketBatch(Bytes);
 
 impl PacketBatch {
     /// Returns the packets in order. Their payloads share the batch's buffer.
+    ///
+    /// Of a run of ACKs for consecutive transactions, only the last is returned, because an ACK covers
+    /// all earlier transactions.
     pub fn packets(&self) -> impl Iterator<Item = QuorumPacket> {
         let mut reader = Reader::shared(&self.0);
         std::iter::from_fn(move || {
+            while starts_with_superseded_ack(reader.rest()) {
+                reader.take(ACK_BYTES, "ACK").expect("the ACK is complete");
+            }
             (!reader.is_empty()).then(|| {
                 QuorumPacket::decode(&mut reader).expect("`next_batch` has checked every length")
             })
         })
     }
+}
+
+/// Size of an ACK: its type, its zxid, and two nulls.
+const ACK_BYTES: usize = 4 + 8 + 8;
+
+#[inline]
+fn starts_with_superseded_ack(bytes: &[u8]) -> bool {
+    // A counter of 0 acknowledges NEWLEADER, which no later ACK implies.
+    split_ack(bytes).is_some_and(|(zxid, rest)| {
+        zxid.counter() != 0 && split_ack(rest).is_some_and(|(next, _)| zxid.next() == Some(next))
+    })
+}
+
+/// Returns the zxid of the ACK with which `bytes` start, and the bytes after it.
+#[inline]
+fn split_ack(bytes: &[u8]) -> Option<(Zxid, &[u8])> {
+    let (zxid, rest) = bytes
+        .strip_prefix(&packet::ACK.to_be_bytes())?
+        .split_first_chunk()?;
+    Some((
+        Zxid(i64::from_be_bytes(*zxid)),
+        rest.strip_prefix(&[0xff; 8])?,
+    ))
 }
 
 /// Incremental decoder for one quorum connection.
@@ -116,6 +145,14 @@ impl LinkDecoder {
         (length > 0).then(|| PacketBatch(self.buffer.split_to(length).freeze()))
     }
 
+    /// Drops the leading ACKs that [`PacketBatch::packets`] would leave out.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn skip_superseded_acks(&mut self) {
+        while !self.in_snapshot() && starts_with_superseded_ack(&self.buffer) {
+            self.buffer.advance(ACK_BYTES);
+        }
+    }
+
     /// Returns true if a snapshot is being received.
     #[must_use]
     pub fn in_snapshot(&self) -> bool {
@@ -164,7 +201,8 @@ mod tests {
     /// Returns random packets, some of which are followed by a SNAP.
     fn random_stream(prng: &mut Prng) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for zxid in (1..12).map(Zxid) {
+        // The gaps keep ACKs from superseding each other.
+        for zxid in (1..12).map(|index| Zxid(20 * index)) {
             let random = QuorumPacket {
                 kind: *prng.pick(&[packet::REQUEST, packet::PROPOSAL, packet::ACK]),
                 zxid,
@@ -207,6 +245,48 @@ mod tests {
             }
         }
         items
+    }
+
+    #[test]
+    fn a_batch_leaves_out_only_acks_that_the_next_packet_covers() {
+        use crate::ids::Epoch;
+        let bare = |kind, epoch, counter| {
+            QuorumPacket::without_payload(kind, Zxid::new(Epoch(epoch), counter))
+        };
+        let ack = |epoch, counter| bare(packet::ACK, epoch, counter);
+        let sent_and_kept = [
+            (ack(1, u32::MAX - 1), false),
+            (ack(1, u32::MAX), true),
+            (ack(2, 0), true),
+            (ack(2, 1), false),
+            (ack(2, 2), false),
+            (ack(2, 3), true),
+            (ack(2, 0), true),
+            (ack(2, 4), true),
+            (bare(packet::PING, 2, 5), true),
+            (ack(2, 6), true),
+            (ack(2, 8), true),
+            (
+                QuorumPacket::with_payload(packet::ACK, ack(2, 9).zxid, vec![]),
+                true,
+            ),
+            (ack(2, 10), true),
+            (bare(packet::COMMIT, 2, 11), true),
+            (bare(packet::COMMIT, 2, 12), true),
+            (ack(2, 13), true),
+        ];
+        let mut decoder = LinkDecoder::new(100);
+        for (packet, _) in &sent_and_kept {
+            decoder.buffer().extend(packet.to_vec());
+        }
+        decoder
+            .buffer()
+            .extend(&ack(2, 14).to_vec()[..ACK_BYTES - 1]);
+        let kept = sent_and_kept
+            .into_iter()
+            .filter_map(|(packet, is_kept)| is_kept.then_some(packet));
+        let batch = decoder.next_batch().unwrap();
+        assert_eq!(Vec::from_iter(batch.packets()), Vec::from_iter(kept));
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //! [`dispatch`]. It makes no protocol decisions.
 //!
 //! These changes were tried, and none gained more than 10 %: sending the response before the
-//! COMMITs, sending COMMITs with the next proposal, skipping superseded ACKs, and prefetching the
-//! znodes of a batch. `io_uring` made a single write slower.
+//! COMMITs, sending COMMITs with the next proposal, and prefetching the znodes of a batch.
+//! `io_uring` made a single write slower.
 
 pub(crate) mod dynamic_config;
 pub(super) mod identity;
@@ -450,9 +450,12 @@ impl Driver for RuntimeDriver {
         self.send_all(vec![envelope]);
     }
 
-    fn send_all(&mut self, envelopes: Vec<Envelope>) {
+    fn send_all(&mut self, mut envelopes: Vec<Envelope>) {
         if envelopes.is_empty() {
             return;
+        }
+        for envelope in &mut envelopes {
+            self.identity.sign(envelope);
         }
         let packets = envelopes.into_iter().filter_map(|envelope| match envelope {
             Envelope::Election(to, notification) => {
@@ -462,8 +465,7 @@ impl Driver for RuntimeDriver {
             Envelope::Learner(link, outgoing) => Some((link, outgoing)),
             Envelope::Leader(link, packet) => Some((link, Outgoing::Packet(packet))),
         });
-        self.links
-            .send(packets.map(|(link, outgoing)| (link, self.identity.sign(outgoing))));
+        self.links.send(packets);
     }
 
     fn store(&mut self, writes: Vec<Write>, mark: BatchId) {

@@ -213,6 +213,7 @@ impl World {
         let is_limited = server.settings.learner_packet_max() < 1 << 20;
         let process = server.process.as_mut()?;
         let decoder = process.decoders.get_mut(&at.link)?;
+        decoder.skip_superseded_acks();
         let item = decoder.next_item();
         if item.is_err() && is_limited && at.link.0 < FIRST_OUTGOING_ID {
             self.trace(format_args!("n{} rejects a large packet", at.server));

@@ -219,7 +219,7 @@ impl Leader {
         let result = match packet.kind {
             packet::HEARTBEAT => Heartbeat::decode(&packet).map(|it| self.echo(id, it)),
             packet::LEASE => LearnerMessage::decode(id, sid, packet)
-                .map(|message| self.messages_for_pipeline.push(message)),
+                .map(|message| self.messages_for_pipeline.push_back(message)),
             packet::PING => return self.on_ping_reply(main, packet.zxid),
             _ => Ok(()),
         };

@@ -198,7 +198,7 @@ pub struct Leader {
     pub(super) departed_followers: BTreeMap<ServerId, PingId>,
     pub(super) out: LeaderReady,
     /// See [`Self::take_messages`].
-    pub(super) messages_for_pipeline: Vec<LearnerMessage>,
+    pub(super) messages_for_pipeline: VecDeque<LearnerMessage>,
     pub(super) now: Instant,
     pub(super) timers: TimerTable<LeaderTimer>,
     batches_awaiting_fsync: VecDeque<SubmittedBatch>,
@@ -247,7 +247,7 @@ impl Leader {
             progress_at: now,
             departed_followers: BTreeMap::new(),
             out: LeaderReady::default(),
-            messages_for_pipeline: Vec::new(),
+            messages_for_pipeline: VecDeque::new(),
             now,
             timers: TimerTable::default(),
             batches_awaiting_fsync: VecDeque::new(),
@@ -302,7 +302,12 @@ impl Leader {
     /// order.
     #[must_use]
     pub fn take_messages(&mut self) -> Vec<LearnerMessage> {
-        std::mem::take(&mut self.messages_for_pipeline)
+        std::mem::take(&mut self.messages_for_pipeline).into()
+    }
+
+    /// Returns the first of [`Self::take_messages`]. The queue keeps its memory for the next packet.
+    pub(crate) fn pop_message(&mut self) -> Option<LearnerMessage> {
+        self.messages_for_pipeline.pop_front()
     }
 
     /// Returns the time at which to call [`Self::step`] with [`LeaderInput::Timeout`].

@@ -582,7 +582,7 @@ impl Leader {
             }
             packet::REVALIDATE | packet::LEASE | packet::REQUEST => self
                 .messages_for_pipeline
-                .push(LearnerMessage::decode(id, sid, packet).map_err(describe)?),
+                .push_back(LearnerMessage::decode(id, sid, packet).map_err(describe)?),
             kind => self
                 .out
                 .notes

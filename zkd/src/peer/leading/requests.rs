@@ -75,7 +75,7 @@ impl Leading {
     /// Processes the requests in the learner packet that just arrived. This must happen before any
     /// later input, which could move the session to another server.
     pub(super) fn on_learner_messages(&mut self, core: &mut PeerCore) {
-        for message in self.zab.take_messages() {
+        while let Some(message) = self.zab.pop_message() {
             match message {
                 // A correct learner sends no request before UPTODATE, which requires an established
                 // epoch.

@@ -23,8 +23,8 @@ use self::writer::IdentityWriter;
 use super::RuntimeDriver;
 use crate::data_state::has_no_client_changes;
 use crate::ids::{LinkId, Zxid};
-use crate::peer::Input;
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
+use crate::peer::{Envelope, Input};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::runtime::net::{Identity, SharedIdentity};
 use crate::runtime::storage::Job;
@@ -56,8 +56,10 @@ impl IdentityState {
     }
 
     /// Adds the trailer to a learner's first packet and to the response to a lease probe.
-    pub(super) fn sign(&self, mut outgoing: Outgoing) -> Outgoing {
-        if let Outgoing::Packet(packet) = &mut outgoing
+    #[inline]
+    pub(super) fn sign(&self, envelope: &mut Envelope) {
+        if let Envelope::Leader(_, packet) | Envelope::Learner(_, Outgoing::Packet(packet)) =
+            envelope
             && may_have_trailer(packet)
         {
             let own = self.own.get();
@@ -71,7 +73,6 @@ impl IdentityState {
                 packet.data = Some(own.append_to(data).into());
             }
         }
-        outgoing
     }
 
     fn identity_packet(&self) -> Outgoing {
