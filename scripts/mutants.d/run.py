@@ -1,4 +1,4 @@
-"""What would no test miss? Tries every mutant that cargo-mutants lists for zab, election, storage, pipeline, session and peer.
+"""What would no test miss? Tries every mutant that cargo-mutants lists for zab, election, storage, pipeline, session, peer and data_state.
 
 cargo-mutants itself builds once for each, which takes a day on two cores. Here all are woven into one copy of zkd, and each meets only the
 tests and seeds that reach it. Those that survive are listed in target/mutants/survivors.txt, and the exit code is 1: give each a test,
@@ -26,7 +26,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 WORK = ROOT / "target/mutants"
 COPY = WORK / "tree"
 HARMLESS = pathlib.Path(__file__).with_name("harmless.txt")
-PARTS = ["zab", "election", "storage", "pipeline", "session", "peer"]
+PARTS = ["zab", "election", "storage", "pipeline", "session", "peer", "data_state"]
 SUITES = ["client_protocol", "process", "cli", "four_letter", "elections", "simulation", "tree_golden", "tree_model"]
 SEEDS = 200
 CARGO = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_TARGET_DIR": str(WORK / "build")}
