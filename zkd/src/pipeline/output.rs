@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use super::admission::budget::{
-    ALLOWANCE_BYTES, Account, Charge, ClientBudget, SMALL_BYTES, charged_bytes,
+    ALLOWANCE_BYTES, Account, Charge, ClientBudget, Pass, SMALL_BYTES, charged_bytes,
 };
 
 /// Size in bytes of buffered output at which a connection stops producing responses, until the
@@ -52,6 +52,8 @@ pub(crate) struct Output {
     event_bytes: usize,
     /// The charges for responses and for events, once the output has exceeded its allowance.
     charges: Option<Box<[Charge; 2]>>,
+    /// One for each response that has passed a waiter for memory.
+    pub(super) passes: Vec<Pass>,
 }
 
 impl Output {
@@ -230,6 +232,7 @@ impl Output {
         }
         std::mem::swap(out, &mut self.bytes);
         (self.event_bytes, self.charges) = (0, None);
+        self.passes.clear();
         None
     }
 

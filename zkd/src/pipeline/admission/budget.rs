@@ -6,8 +6,10 @@
 //! therefore keeps no other waiting. `server::memory` has the rule that disconnects.
 //!
 //! Slow clients can fill a share with large messages for many seconds. Smaller messages therefore
-//! have some headroom above the share, and may pass the first waiter. They stop once a whole share
-//! has passed a request that needs no slow client's memory, so that they cannot starve it.
+//! have some headroom above the share, and may pass the first waiter. They cannot starve it:
+//! - Messages that have passed hold at most half of a share while they are being sent or received.
+//! - Received requests keep their memory until they commit. They stop passing once a whole share
+//!   has passed a request that waits only for those commits.
 //!
 //! The queues cannot deadlock:
 //! - A connection that waits for request memory holds none, and responses never wait for requests.
@@ -82,6 +84,8 @@ struct WaitQueue {
     /// The waiters by order of arrival.
     waiters: Mutex<BTreeMap<u64, Waiter>>,
     has_waiters: AtomicBool,
+    /// Bytes of the messages in transit that have passed a waiter.
+    passing_bytes: Arc<AtomicUsize>,
 }
 
 /// Memory use of all client connections, and its limit. Its locks come last in the lock order.
@@ -103,6 +107,30 @@ pub(crate) struct Charge {
     budget: Arc<ClientBudget>,
     account: Account,
     bytes: usize,
+    /// Present if the message has passed a waiter. Resizing the charge ends it.
+    pub(in crate::pipeline) pass: Option<Pass>,
+}
+
+/// Counts a message that has passed a waiter, until the message has been sent or received.
+pub(in crate::pipeline) struct Pass {
+    passing_bytes: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Pass {
+    fn new(queue: &WaitQueue, bytes: usize) -> Self {
+        queue.passing_bytes.fetch_add(bytes, SeqCst);
+        Self {
+            passing_bytes: Arc::clone(&queue.passing_bytes),
+            bytes,
+        }
+    }
+}
+
+impl Drop for Pass {
+    fn drop(&mut self) {
+        self.passing_bytes.fetch_sub(self.bytes, SeqCst);
+    }
 }
 
 /// Position in a queue for memory. Its owner must drop it while it cannot react to a wake-up.
@@ -218,10 +246,13 @@ impl ClientBudget {
 
     fn can_fit_beside(&self, used: usize, account: Account, bytes: usize) -> bool {
         let needed = bytes.min(self.spare_share(account));
-        // The headroom shrinks with the size, so messages of any size leave some to smaller ones.
-        // That of both queues together is at most the quarter which the shares leave free.
-        let headroom = self.spare_share(Account::Requests) / size_class(bytes);
-        used + needed <= self.share(account) + headroom
+        used + needed <= self.share(account) + self.headroom(bytes)
+    }
+
+    /// The headroom shrinks with the size, so messages of any size leave some to smaller ones. That
+    /// of both queues together is at most the quarter which the shares leave free.
+    fn headroom(&self, bytes: usize) -> usize {
+        self.spare_share(Account::Requests) / size_class(bytes)
     }
 
     /// Returns true if `first` has been passed for long, and would fit after the pending commits.
@@ -234,7 +265,10 @@ impl ClientBudget {
     }
 
     fn can_pass(&self, account: Account, bytes: usize, first: &Waiter) -> bool {
-        size_class(bytes) < size_class(first.bytes) && !self.is_starved(account, first)
+        let passing = self.queue(account).passing_bytes.load(SeqCst);
+        size_class(bytes) < size_class(first.bytes)
+            && passing + bytes <= self.spare_share(account).midpoint(self.headroom(bytes))
+            && !self.is_starved(account, first)
     }
 
     fn is_due(&self, account: Account, first: &Waiter) -> bool {
@@ -257,6 +291,7 @@ impl ClientBudget {
             budget: Arc::clone(self),
             account,
             bytes,
+            pass: None,
         }
     }
 
@@ -276,10 +311,11 @@ impl ClientBudget {
         let ahead = waiters.values_mut().next().filter(|_| !is_first);
         let has_turn = (ahead.as_ref()).is_none_or(|first| self.can_pass(account, bytes, first));
         if has_turn && self.can_fit(account, bytes) {
+            let mut charge = self.charge(account, bytes);
             if let Some(first) = ahead {
                 first.passed_bytes += bytes;
+                charge.pass = Some(Pass::new(queue, bytes));
             }
-            let charge = self.charge(account, bytes);
             drop(waiters);
             *ticket = None;
             return Some(charge);
@@ -346,6 +382,7 @@ impl Charge {
     }
 
     pub(crate) fn resize(&mut self, bytes: usize) {
+        self.pass = None;
         let before = std::mem::replace(&mut self.bytes, bytes);
         self.budget.adjust(self.account, before, bytes);
     }
@@ -361,6 +398,7 @@ impl Charge {
     pub(crate) fn merge(&mut self, mut other: Self) {
         debug_assert_eq!(self.account, other.account);
         self.bytes += std::mem::take(&mut other.bytes);
+        self.pass = other.pass.take().or(self.pass.take());
     }
 }
 
@@ -463,6 +501,55 @@ mod tests {
         assert!(!is_granted(16 << 10, &mut None));
         budget.pending_bytes.store(1 << 19, SeqCst);
         assert!(is_granted(16 << 10, &mut None));
+    }
+
+    #[test]
+    fn slow_clients_that_keep_passing_do_not_starve_the_first_waiter() {
+        for seed in 0..200 {
+            let mut prng = Prng::new(seed);
+            let (budget, waker) = budget_of(prng.between(8 << 20, 128 << 20) as usize);
+            let account = *prng.pick(&[Account::Requests, Account::Reserved]);
+            let small = prng.between(20_000, 900_000) as usize;
+            let large = prng.between(1_000_000, 40_000_000) as usize;
+            let reserve_small = || {
+                let mut charge = budget.charge(account, 0);
+                charge.merge(budget.reserve(account, small, &mut None, &waker)?);
+                Some(charge)
+            };
+            let mut earlier = Vec::from_iter(std::iter::from_fn(reserve_small));
+            let (mut ticket, mut passed) = (None, Vec::new());
+            while budget
+                .reserve(account, large, &mut ticket, &waker)
+                .is_none()
+            {
+                assert!(
+                    earlier.pop().is_some(),
+                    "seed {seed}: only later messages hold memory"
+                );
+                passed.extend(std::iter::from_fn(reserve_small));
+            }
+            passed.iter_mut().for_each(|charge| charge.resize(0));
+            assert_eq!(budget.queue(account).passing_bytes.load(SeqCst), 0);
+        }
+    }
+
+    #[test]
+    fn passing_messages_hold_a_limited_part_and_leave_some_to_smaller_ones() {
+        let ((budget, waker), account) = (budget_of(64 << 20), Account::Reserved);
+        let (held, mut ticket) = (budget.charge(account, 32 << 20), None);
+        assert!(
+            budget
+                .reserve(account, 2 << 20, &mut ticket, &waker)
+                .is_none()
+        );
+        drop(held);
+        let fill = |bytes| {
+            Vec::from_iter(std::iter::from_fn(|| {
+                budget.reserve(account, bytes, &mut None, &waker)
+            }))
+        };
+        let passed = [1 << 20, 32 << 10].map(fill);
+        assert_eq!(passed.map(|charges| charges.len()), [8, 64]);
     }
 
     #[test]

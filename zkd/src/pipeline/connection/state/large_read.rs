@@ -1,6 +1,7 @@
 //! Serves a read that was deferred because of its size.
 
 use std::sync::Arc;
+use std::task::Poll;
 
 use super::{ConnectionState, PendingRequest};
 use crate::pipeline::admission::budget::{ALLOWANCE_BYTES, Account, Charge};
@@ -21,29 +22,45 @@ impl ConnectionState {
         now: Instant,
         stats: &mut BatchStats<'_>,
     ) {
+        if self
+            .respond_or_join_queue(read_ctx, waker, now, stats)
+            .is_pending()
+        {
+            // This frees memory, but the response may need more once its values are not cached.
+            read_ctx.cache.release();
+            let _ = self.respond_or_join_queue(read_ctx, waker, now, stats);
+        }
+    }
+
+    fn respond_or_join_queue(
+        &mut self,
+        read_ctx: &ReadContext<'_>,
+        waker: &Arc<dyn Waker>,
+        now: Instant,
+        stats: &mut BatchStats<'_>,
+    ) -> Poll<()> {
         let budget = &read_ctx.cache.budget;
         let bytes = self.next_response_bytes(read_ctx);
         if bytes > budget.ceiling() {
-            return self.abort(CloseReason::Memory(bytes, budget.limit()));
+            self.abort(CloseReason::Memory(bytes, budget.limit()));
+            return Poll::Ready(());
         }
         let mut reservation = None;
         if bytes > ALLOWANCE_BYTES {
             let ticket = &mut self.flow.response_ticket;
-            let mut reserve = || budget.reserve(Account::Reserved, bytes, ticket, waker);
-            reservation = reserve().or_else(|| {
-                read_ctx.cache.release();
-                reserve()
-            });
+            reservation = budget.reserve(Account::Reserved, bytes, ticket, waker);
             if reservation.is_none() {
-                return;
+                return Poll::Pending;
             }
         }
         self.respond_to_next(&read_ctx.unlimited_in(read_ctx.tree), now, stats);
         self.output.update_charges(budget);
-        drop(reservation);
+        let pass = reservation.and_then(|mut charge| charge.pass.take());
         if !self.output.is_empty() {
             read_ctx.spent.set(Some(bytes.min(ALLOWANCE_BYTES)));
+            self.output.passes.extend(pass);
         }
+        Poll::Ready(())
     }
 
     /// Responds to all ready requests, because the session's next write is about to be applied.

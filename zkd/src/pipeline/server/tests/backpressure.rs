@@ -84,6 +84,32 @@ fn smaller_reads_pass_a_waiter_despite_cached_values_and_after_waiting() {
 }
 
 #[test]
+fn read_that_has_passed_a_waiter_counts_until_it_is_sent() {
+    let mut s = TestServer::new();
+    s.server.set_client_memory_max(4 << 20);
+    let [large, first, second] = [(); 3].map(|()| s.connect());
+    let reads = [
+        (&large, "/large", 900_000),
+        (&first, "/a", 300_000),
+        (&second, "/b", 300_000),
+    ];
+    for (c, path, size) in reads {
+        s.call(c, OpCode::Create, &create(path, size, 0));
+    }
+    // Both smaller values fit into the share, but only one may pass at a time.
+    let _slow_clients = s.server.budget().charge(Account::Responses, 1_400_000);
+    for (c, path, _) in reads {
+        s.send(c, &frame(OpCode::GetData, &path_watch(path, false)));
+        s.send(c, &[]);
+    }
+    assert!(second.take_frames().is_empty());
+    assert_eq!(first.take_frames().len(), 1);
+    assert_eq!(s.send(&second, &[]), ReadInterest::Large);
+    s.send(&second, &[]);
+    assert_eq!(second.take_frames().len(), 1);
+}
+
+#[test]
 fn idle_requests_keep_none_waiting_and_the_oldest_are_closed_beyond_the_budget() {
     let mut s = TestServer::new();
     s.server.set_client_memory_max(1 << 20);
