@@ -5,7 +5,7 @@ use crate::ids::{SessionId, Xid, Zxid};
 use crate::prng::Prng;
 use crate::record::data::Acl;
 use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
+use crate::record::txn::{CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
 
 /// Builds a tree from runs of random writes, each given by its seed and its length.
 fn history(runs: &[(u64, u64)]) -> DataTree {
@@ -18,45 +18,141 @@ fn history_of(name_count: u64, runs: &[(u64, u64)]) -> DataTree {
         let mut prng = Prng::new(seed);
         for _ in 0..count {
             let path = format!("/n{}", prng.below(name_count));
-            let (op, txn) = match tree.node(&path).map(|node| node.stat().version + 1) {
-                Some(version) => (
-                    OpCode::SetData,
-                    Txn::SetData(SetDataTxn {
-                        path,
-                        data: None,
-                        version,
-                    }),
-                ),
-                None => (
-                    OpCode::Create,
-                    Txn::Create(CreateTxn {
-                        path,
-                        data: None,
-                        acl: Some(Acl::open()),
-                        ephemeral: false,
-                        parent_cversion: -1,
-                    }),
-                ),
+            let op = if tree.node(&path).is_some() {
+                "set"
+            } else {
+                "create"
             };
-            let zxid = Zxid(tree.last_processed_zxid().0 + 1);
-            let header = TxnHeader {
-                client_id: SessionId(1),
-                cxid: Xid(1),
-                zxid,
-                time: seed.cast_signed(),
-                kind: op.code(),
-            };
-            let _ = tree.apply(
-                &TxnRecord {
-                    header,
-                    txn,
-                    digest: None,
-                },
-                &mut (),
-            );
+            write(&mut tree, op, path, seed.cast_signed());
         }
     }
     tree
+}
+
+fn write(tree: &mut DataTree, op: &str, path: String, time: i64) {
+    let stat = tree.node(&path).map(|node| node.stat()).unwrap_or_default();
+    let (data, acl) = (None, Some(Acl::open()));
+    let (op, txn) = match op {
+        "create" => (
+            OpCode::Create,
+            Txn::Create(CreateTxn {
+                path,
+                data,
+                acl,
+                ephemeral: false,
+                parent_cversion: -1,
+            }),
+        ),
+        "set" => (
+            OpCode::SetData,
+            Txn::SetData(SetDataTxn {
+                path,
+                data,
+                version: stat.version + 1,
+            }),
+        ),
+        "setAcl" => (
+            OpCode::SetAcl,
+            Txn::SetAcl(SetAclTxn {
+                path,
+                acl,
+                version: stat.aversion + 1,
+            }),
+        ),
+        "delete" => (OpCode::Delete, Txn::Delete(DeleteTxn { path })),
+        _ => panic!("unknown operation {op}"),
+    };
+    let header = TxnHeader {
+        client_id: SessionId(1),
+        cxid: Xid(1),
+        zxid: Zxid(tree.last_processed_zxid().0 + 1),
+        time,
+        kind: op.code(),
+    };
+    let applied = tree.apply(
+        &TxnRecord {
+            header,
+            txn,
+            digest: None,
+        },
+        &mut (),
+    );
+    assert_eq!(applied.err, crate::error::ErrorCode::Ok);
+}
+
+/// Builds a tree from lists of commands, each of which runs at another time.
+fn scripted(runs: &[&str]) -> DataTree {
+    let mut tree = DataTree::new();
+    for (run, time) in runs.iter().zip(1..) {
+        for (op, path) in run.split(", ").filter_map(|it| it.split_once(' ')) {
+            write(&mut tree, op, path.to_owned(), time);
+        }
+    }
+    tree
+}
+
+#[test]
+fn later_deletes_and_overwrites_are_no_conflict() {
+    for (own, later) in [
+        ("create /b, create /c", "delete /c"),
+        ("create /b, create /c", "delete /c, create /c"),
+        (
+            "create /b, create /c, create /c/d",
+            "delete /c/d, delete /c",
+        ),
+        ("create /b, set /a", "delete /a"),
+        ("set /a", "create /b"),
+        ("create /b", "set /b"),
+    ] {
+        let writes = ClientWrites::collect(&scripted(&["create /a", own]), Zxid(1), None);
+        assert!(!writes.is_empty());
+        assert!(
+            writes.are_in(&scripted(&["create /a", own, later])),
+            "{own}; {later}"
+        );
+    }
+}
+
+#[test]
+fn similar_writes_of_another_history_are_a_conflict() {
+    let common = "create /a, create /b";
+    for (since, own, other) in [
+        (0, "create /c", "create /c"),
+        (0, "create /c", "create /d, create /e"),
+        (0, "delete /b", "set /a, create /c"),
+        (0, "set /a", "create /c, set /a"),
+        (0, "set /b, set /a", "set /a, set /a, set /b, set /b"),
+        (0, "set /b", "delete /b"),
+        (2, "set /b", "set /b, set /b"),
+        (2, "setAcl /a", "set /a"),
+    ] {
+        let then = Some(ClientWrites::fingerprint(&scripted(&[common])));
+        let writes = ClientWrites::collect(&scripted(&[common, own]), Zxid(since), then);
+        assert!(
+            !writes.are_in(&scripted(&[common, "", other])),
+            "{own}; {other}"
+        );
+    }
+}
+
+#[test]
+fn only_the_acl_of_the_configuration_is_a_client_change() {
+    let written = scripted(&["set /zookeeper/config"]);
+    assert!(has_no_client_changes(&written));
+    assert!(ClientWrites::collect(&written, Zxid::ZERO, None).is_empty());
+    assert!(!has_no_client_changes(&scripted(&[
+        "setAcl /zookeeper/config"
+    ])));
+}
+
+#[test]
+fn another_ensemble_is_a_conflict_only_without_a_quorum() {
+    for (is_synchronized, state) in [(true, DataState::Ok), (false, DataState::Conflict)] {
+        let status = DataStatus::default();
+        status.update(|facts| facts.is_synchronized = is_synchronized);
+        status.record_other_ensemble();
+        assert_eq!(status.report().reason.state(), state);
+    }
 }
 
 #[test]
@@ -121,6 +217,14 @@ fn the_most_severe_finding_decides_the_start() {
     assert_eq!(
         assess(&[Unreadable], |it| it.may_be_only_copy = true),
         (Unreadable, false)
+    );
+    assert_eq!(
+        assess(&[Unreadable], |it| it.trusts_damaged = true),
+        (Unreadable, true)
+    );
+    assert_eq!(
+        assess(&[DataReason::NoDatabase], |it| it.is_member = false),
+        (Intact, true)
     );
     assert_eq!(assess(&[Unreadable, MixedIds], |_| {}), (MixedIds, false));
     assert_eq!(

@@ -409,3 +409,30 @@ fn remedy(sid: ServerId) -> String {
          data of server {sid}, do that on all other servers"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_state::ClientWrites;
+
+    #[test]
+    fn protected_writes_are_not_truncated_to_an_empty_tree() {
+        let writes = ClientWrites::collect(&DataTree::new(), Zxid::ZERO, None);
+        for (protected, may_be_emptied, requires_snap) in [
+            (ProtectedData::None, true, false),
+            (ProtectedData::AnyWrite, false, false),
+            (ProtectedData::Writes(writes), false, true),
+        ] {
+            let mut conflicts = Conflicts {
+                protected,
+                ..Conflicts::default()
+            };
+            assert_eq!(conflicts.requires_snap(), requires_snap);
+            let mut admits = |kind, zxid| {
+                conflicts.admit_packet(&QuorumPacket::without_payload(kind, Zxid(zxid)))
+            };
+            assert!(admits(packet::DIFF, 0) && admits(packet::TRUNC, 1));
+            assert_eq!(admits(packet::TRUNC, 0), may_be_emptied);
+        }
+    }
+}

@@ -295,6 +295,25 @@ mod tests {
         output
     }
 
+    #[test]
+    fn own_memory_is_charged_in_whole_allowances_until_it_is_cleared() {
+        let (budget, mut output) = (Arc::<ClientBudget>::default(), Output::default());
+        let charged = |output: &mut Output| {
+            output.update_charges(&budget);
+            [Account::Responses, Account::Events].map(|it| budget.used(it))
+        };
+        output.bytes.resize(ALLOWANCE_BYTES - 1, 0);
+        assert_eq!(charged(&mut output), [0, 0]);
+        output.bytes.push(0);
+        assert_eq!(charged(&mut output), [ALLOWANCE_BYTES, 0]);
+        output.bytes.resize(2 * ALLOWANCE_BYTES + 1, 0);
+        output.push_event(&[0; ALLOWANCE_BYTES]);
+        assert_eq!(charged(&mut output), [2 * ALLOWANCE_BYTES, ALLOWANCE_BYTES]);
+        output.clear();
+        assert!(output.is_empty());
+        assert_eq!((budget.total(), output.bytes.capacity()), (0, 0));
+    }
+
     fn text(output: &Output) -> Vec<u8> {
         let text = output.slices(0, usize::MAX).collect::<Vec<_>>().concat();
         assert_eq!(text.len(), output.len());

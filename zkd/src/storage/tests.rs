@@ -8,6 +8,7 @@ mod inspect;
 pub(super) mod large_snapshots;
 mod learner_catch_up;
 mod restored;
+mod salvaging;
 mod snapshotting;
 mod sync_markers;
 mod tail_classification;

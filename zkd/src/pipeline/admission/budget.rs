@@ -553,6 +553,39 @@ mod tests {
     }
 
     #[test]
+    fn events_may_reach_the_limit_and_one_message_the_ceiling() {
+        for (account, max) in [(Account::Events, 1000), (Account::Responses, 3000)] {
+            let (budget, _) = budget_of(1000);
+            budget.set_ceiling(usize::MAX, 3000);
+            let mut charge = budget.charge(account, max);
+            assert!(!budget.is_exceeded());
+            charge.merge(budget.charge(account, 1));
+            assert!(budget.is_exceeded());
+        }
+    }
+
+    #[test]
+    fn a_higher_limit_wakes_the_first_waiter_ahead_of_equal_messages() {
+        let ((budget, other), account) = (budget_of(4 << 20), Account::Reserved);
+        let flag = Arc::new(WakeFlag(false.into()));
+        let waker: Arc<dyn Waker> = flag.clone();
+        let (_held, mut ticket) = (budget.charge(account, 2 << 20), None);
+        assert!(
+            budget
+                .reserve(account, 1 << 20, &mut ticket, &waker)
+                .is_none()
+        );
+        assert!(!flag.0.load(SeqCst));
+        budget.set_limit(64 << 20);
+        assert!(flag.0.load(SeqCst));
+        assert!(
+            budget
+                .reserve(account, 1 << 20, &mut None, &other)
+                .is_none()
+        );
+    }
+
+    #[test]
     fn waiters_of_any_size_are_woken_and_served_in_order_within_their_share() {
         for seed in 0..200 {
             let (mut prng, budget) = (Prng::new(seed), Arc::<ClientBudget>::default());
