@@ -198,11 +198,10 @@ mod tests {
     use crate::record::data::Id;
     use crate::tree::SnapshotCursor;
 
-    /// Returns random packets, some of which are followed by a SNAP.
-    fn random_stream(prng: &mut Prng) -> Vec<u8> {
+    /// Returns random packets, some of which are followed by a SNAP. Their zxids differ by `step`.
+    fn random_stream(prng: &mut Prng, step: i64) -> Vec<u8> {
         let mut bytes = Vec::new();
-        // The gaps keep ACKs from superseding each other.
-        for zxid in (1..12).map(|index| Zxid(20 * index)) {
+        for zxid in (1..12).map(|index| Zxid(step * index)) {
             let random = QuorumPacket {
                 kind: *prng.pick(&[packet::REQUEST, packet::PROPOSAL, packet::ACK]),
                 zxid,
@@ -230,6 +229,7 @@ mod tests {
                 if uses_batches && let Some(batch) = decoder.next_batch() {
                     items.extend(batch.packets().map(|packet| format!("{packet:?}")));
                 }
+                decoder.skip_superseded_acks();
                 match decoder.next_item() {
                     Ok(Some(LinkItem::Packet(packet))) => {
                         assert!(!uses_batches, "the batch has left out {packet:?}");
@@ -291,9 +291,10 @@ mod tests {
 
     #[test]
     fn batches_give_the_same_items_and_errors_as_single_packets() {
-        for seed in 0..2000 {
+        // Only ACKs with consecutive zxids supersede each other.
+        for (seed, step) in (0..2000).flat_map(|seed| [(seed, 1), (seed, 20)]) {
             let mut prng = Prng::new(seed);
-            let mut stream = random_stream(&mut prng);
+            let mut stream = random_stream(&mut prng, step);
             let corruptions = prng.below(3);
             for _ in 0..corruptions {
                 let at = prng.below(stream.len() as u64) as usize;
@@ -301,7 +302,10 @@ mod tests {
             }
             let read_len = prng.between(1, 300) as usize;
             let expected = decode(&stream, read_len, false);
-            assert!(corruptions > 0 || expected.len() >= 11, "seed {seed}");
+            assert!(
+                corruptions > 0 || step == 1 || expected.len() >= 11,
+                "seed {seed}"
+            );
             assert_eq!(decode(&stream, read_len, true), expected, "seed {seed}");
         }
     }

@@ -6,8 +6,9 @@
 //! therefore keeps no other waiting. `server::memory` has the rule that disconnects.
 //!
 //! Slow clients can fill a share with large messages for many seconds. Smaller messages therefore
-//! have some headroom above the share, and may pass the first waiter. They cannot starve it:
+//! have some headroom above the share, and may pass the first waiter. Two limits protect it:
 //! - Messages that have passed hold at most half of a share while they are being sent or received.
+//!   A request no longer counts toward this once its client has paused.
 //! - Received requests keep their memory until they commit. They stop passing once a whole share
 //!   has passed a request that waits only for those commits.
 //!
@@ -249,8 +250,10 @@ impl ClientBudget {
         used + needed <= self.share(account) + self.headroom(bytes)
     }
 
-    /// The headroom shrinks with the size, so messages of any size leave some to smaller ones. That
-    /// of both queues together is at most the quarter which the shares leave free.
+    /// Returns the bytes by which a message may exceed its share. This shrinks with the size, so
+    /// messages of any size leave some to smaller ones.
+    ///
+    /// The headroom of both queues together is at most the quarter which the shares leave free.
     fn headroom(&self, bytes: usize) -> usize {
         self.spare_share(Account::Requests) / size_class(bytes)
     }
