@@ -185,6 +185,9 @@ impl<D: Disk> LogWriter<D> {
         if self.batch.len() as u64 >= BATCH_MAX {
             self.sync()?;
         }
+        if self.batch.capacity() - self.batch.len() < RECORD_FRAMING_LEN + txn.len() {
+            self.grow_batch(RECORD_FRAMING_LEN + txn.len());
+        }
         self.last_record_offset = self.batch.len();
         self.last = zxid;
         if self.is_digest_from_zkd {
@@ -196,6 +199,14 @@ impl<D: Disk> LogWriter<D> {
         self.batch.extend_from_slice(txn);
         self.batch.push(END_OF_RECORD);
         Ok(())
+    }
+
+    /// Makes space for a record of `count` bytes. The buffer does not double beyond a full batch.
+    #[cold]
+    fn grow_batch(&mut self, count: usize) {
+        let len = self.batch.len();
+        let doubling = len.min(BATCH_MAX as usize - len);
+        self.batch.reserve_exact(count.max(doubling));
     }
 
     /// Writes the batch and, if `forceSync` is on, makes it durable.
@@ -791,5 +802,23 @@ impl<D: Disk> LogReader<D> {
             self.finish_file(0, LogEnding::Torn);
         }
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::faulty_disk::FaultyDisk;
+
+    #[test]
+    fn the_buffer_exceeds_a_full_batch_by_at_most_one_record() {
+        for size in [3_000, 17_866, 900_000] {
+            let mut writer = LogWriter::new(FaultyDisk::with_unique_device_id(), 0, false, Zxid::ZERO);
+            for zxid in 1..=5_000_000 / size + 1 {
+                writer.append(Zxid(zxid as i64), &vec![0; size]).unwrap();
+                let max = BATCH_MAX as usize + RECORD_FRAMING_LEN + size;
+                assert!(writer.batch.capacity() <= max, "{size}");
+            }
+        }
     }
 }

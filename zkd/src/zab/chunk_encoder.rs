@@ -25,7 +25,8 @@ impl ChunkEncoder {
         self.scratch.clear();
         write(&mut Writer::new(&mut self.scratch));
         if self.scratch.len() > SHARED_BYTES_MAX {
-            return Bytes::from(std::mem::take(&mut self.scratch));
+            // The fields after a large value have doubled the capacity.
+            return Bytes::from(std::mem::take(&mut self.scratch).into_boxed_slice());
         }
         if self.chunk.capacity() < self.scratch.len() {
             self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
@@ -56,5 +57,19 @@ mod tests {
             kept.iter()
                 .all(|(payload, text)| payload[4..] == *text.as_bytes())
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_payload_keeps_no_unused_capacity() {
+        let payload = ChunkEncoder::default().encode(|out| {
+            out.buffer(Some(&[7; 20_000]));
+            out.int(1);
+        });
+        assert_eq!(Vec::from(payload).capacity(), 20_008);
     }
 }

@@ -81,7 +81,17 @@ impl InputBuffer {
         }
         self.charged += end - self.reserved_end;
         self.reserved_end = end;
-        self.bytes.reserve(self.capacity());
+        self.make_space(self.capacity());
+    }
+
+    /// Makes space for `count` more bytes. A buffer that is charged to the budget does not double.
+    fn make_space(&mut self, count: usize) {
+        let len = self.bytes.len();
+        if self.charged > 0 && self.bytes.capacity() - len < count {
+            let mut grown = BytesMut::with_capacity(len + count + len / 8);
+            grown.extend_from_slice(&self.bytes);
+            self.bytes = grown;
+        }
     }
 
     /// Records that `count` bytes were removed from the front, and frees a mostly empty buffer.
@@ -109,16 +119,34 @@ impl InputBuffer {
     ) -> Poll<io::Result<usize>> {
         let (before, max) = (self.bytes.len(), self.capacity());
         if self.is_reservation_unfilled() {
-            self.bytes.reserve(max);
+            self.make_space(max);
             ready!(pin!(stream.read_buf(&mut (&mut self.bytes).limit(max))).poll(cx))?;
         } else {
             // The copy lets a small request reuse a small buffer, without any allocation.
             let mut stack = [MaybeUninit::uninit(); ALLOWANCE_BYTES];
             let mut received = ReadBuf::uninit(&mut stack[..max]);
             ready!(Pin::new(stream).poll_read(cx, &mut received))?;
+            self.make_space(received.filled().len());
             self.bytes.extend_from_slice(received.filled());
         }
         self.peak = self.peak.max(self.bytes.len());
         Poll::Ready(Ok(self.bytes.len() - before))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_charged_buffer_grows_by_little_more_than_it_needs() {
+        let mut input = InputBuffer {
+            bytes: BytesMut::from(&vec![7; 80_000][..]),
+            charged: 80_000,
+            ..InputBuffer::default()
+        };
+        input.make_space(100);
+        assert_eq!(input.bytes, vec![7; 80_000]);
+        assert!((80_100..100_000).contains(&input.bytes.capacity()));
     }
 }
