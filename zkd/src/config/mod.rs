@@ -107,7 +107,7 @@ pub struct Config {
     pub max_cnxns: u32,
     /// Maximum bytes buffered for all client connections together: unsent responses and events,
     /// requests in flight and partial requests (`clientMemoryMaxBytes`). `None` means half of the
-    /// memory that znodes and watches leave free.
+    /// memory that znodes, watches and connections leave free.
     pub client_memory_max_bytes: Option<u64>,
     /// Number of extra threads for client connections (`nio.numSelectorThreads`). With 0, the
     /// event-loop thread serves them. `None` derives it from the number of CPUs.

@@ -7,15 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::memory_budget::MemoryBudget;
+use super::memory_budget::{BYTES_PER_CONNECTION, MemoryBudget};
 use super::memory_monitor::private_rss_bytes;
 use crate::pipeline::ZkServer;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum growth, in bytes, that justifies a trim.
 const GROWTH_BEFORE_TRIM_BYTES: u64 = 4 << 20;
-/// Approximate memory use of one connection.
-const BYTES_PER_CONNECTION: u64 = 8 << 10;
 /// Memory that one session pins until it ends, because its allocation lies between connection
 /// buffers.
 const PINNED_BYTES_PER_SESSION: u64 = 2 << 10;

@@ -18,6 +18,8 @@ const SMALL_CONTAINER_RESERVE: u64 = 32 * MIB;
 const RESERVE_MIN: u64 = 16 * MIB;
 /// Below this reserve, free memory that the allocator holds could exhaust it.
 const LOW_RESERVE_THRESHOLD: u64 = 512 * MIB;
+/// Approximate memory use of one connection, with its session and its small, uncharged buffers.
+pub(super) const BYTES_PER_CONNECTION: u64 = 8 << 10;
 
 /// Memory limits of this process, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,12 +60,6 @@ impl MemoryBudget {
     /// measured, and the most that a single message may take in excess of a smaller budget.
     pub(crate) fn default_client_memory_max(self) -> u64 {
         self.available / 4
-    }
-
-    /// Returns the default budget for client buffers: half of what `state` bytes of znodes and
-    /// watches leave free.
-    pub(super) fn default_client_budget(self, state: u64) -> u64 {
-        self.available.saturating_sub(state).max(RESERVE_MIN) / 2
     }
 
     /// Returns the soft limit as a Prometheus gauge, or nothing if it is turned off.
@@ -133,6 +129,14 @@ impl MemoryBudget {
     }
 }
 
+/// Returns the default budget for client buffers: half of what `state` bytes of znodes and watches,
+/// and the connections, leave free of `heap` bytes. The other half holds the transactions that the
+/// requests become, and the unused capacity of buffers.
+pub(super) fn default_client_budget(heap: u64, state: u64, connections: u64) -> u64 {
+    let free = heap.saturating_sub(state + connections * BYTES_PER_CONNECTION);
+    free.max(RESERVE_MIN) / 2
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,8 +144,9 @@ mod tests {
     #[test]
     fn clients_get_half_of_the_free_memory_and_watches_a_quarter_of_all() {
         let budget = MemoryBudget::new(256 * MIB, None);
-        let budgets = [0, 100, 238, 250].map(|mib| budget.default_client_budget(mib * MIB));
+        let budgets = [0, 100, 238, 250].map(|mib| default_client_budget(256 * MIB, mib * MIB, 0));
         assert_eq!(budgets, [128, 78, 9, 8].map(|mib| mib * MIB));
+        assert_eq!(default_client_budget(256 * MIB, 0, 2048), 120 * MIB);
         assert_eq!(budget.default_client_memory_max(), 64 * MIB);
     }
 

@@ -3,17 +3,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 
 /// Limit in bytes that is assumed if none can be determined.
 const FALLBACK_BYTES: u64 = 4 << 30;
+/// Stack size in bytes of a main thread.
+pub(in crate::runtime) const MAIN_STACK_BYTES: usize = 8 << 20;
+/// Stack size in bytes that Rust gives to other threads.
+const THREAD_STACK_BYTES: usize = 2 << 20;
 
 /// Returns the maximum number of bytes that this process may use.
 pub(in crate::runtime) fn process_limit() -> u64 {
-    let rlimits = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA]
-        .into_iter()
-        .filter_map(|which| getrlimit(which).ok())
-        .map(|(soft, _)| soft);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = limit_files(&groups, Path::new("/sys/fs/cgroup"));
     let limits = limits
@@ -22,10 +22,30 @@ pub(in crate::runtime) fn process_limit() -> u64 {
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     parse_mem_total(&meminfo)
         .into_iter()
-        .chain(rlimits)
+        .chain(resource_limit())
         .chain(limits)
         .min()
         .unwrap_or(FALLBACK_BYTES)
+}
+
+/// Returns the part of the process's `limit` that the heap can use. Unlike a cgroup, `ulimit -d` and
+/// `ulimit -v` count the whole stack of each thread, although little of it is ever resident.
+pub(super) fn heap_limit(limit: u64) -> u64 {
+    resource_limit().map_or(limit, |bytes| {
+        let threads = fs::read_dir("/proc/self/task").map_or(0, Iterator::count);
+        let stacks = MAIN_STACK_BYTES + threads * THREAD_STACK_BYTES;
+        bytes.saturating_sub(stacks as u64).min(limit)
+    })
+}
+
+/// Returns the lower of `ulimit -d` and `ulimit -v` in bytes, if either is set.
+fn resource_limit() -> Option<u64> {
+    [Resource::RLIMIT_AS, Resource::RLIMIT_DATA]
+        .into_iter()
+        .filter_map(|which| getrlimit(which).ok())
+        .map(|(soft, _)| soft)
+        .filter(|&bytes| bytes != RLIM_INFINITY)
+        .min()
 }
 
 /// Returns the limit and the anonymous memory, in bytes, of the cgroup of this process that has

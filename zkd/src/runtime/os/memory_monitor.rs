@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::memory_budget::MemoryBudget;
+use super::memory_budget::{MemoryBudget, default_client_budget};
+use super::memory_limit::heap_limit;
 use crate::pipeline::ZkServer;
 
 /// Bounds of the interval between two checks.
@@ -24,7 +25,7 @@ const GROWTH_PER_MS_MAX: u64 = 1 << 20;
 
 /// Spawns a task that compares the process's memory use with the soft limit, which starts as
 /// `limit` and follows the system's limits. With `sizes_client_budget`, the clients' budget follows
-/// the memory that the data leaves free.
+/// the memory that the data and the connections leave free.
 pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budget: bool) {
     let mut budget = MemoryBudget::from_config(&server.options().load);
     if let Some(bytes) = private_rss_bytes() {
@@ -61,7 +62,10 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
             drop(tree);
             if sizes_client_budget {
                 let watches = server.watches().lock().memory_bytes() as u64;
-                let bytes = usize::try_from(budget.default_client_budget(data + watches));
+                let (heap, connections) =
+                    (heap_limit(budget.available), server.stats().connections);
+                let bytes =
+                    usize::try_from(default_client_budget(heap, data + watches, connections));
                 server.budget().set_limit(bytes.unwrap_or(usize::MAX));
             }
             set_client_ceiling(&server, budget, bytes);
@@ -76,7 +80,7 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
 }
 
 fn set_client_ceiling(server: &ZkServer, budget: MemoryBudget, resident_bytes: u64) {
-    let free = budget.available.saturating_sub(resident_bytes);
+    let free = heap_limit(budget.available).saturating_sub(resident_bytes);
     let max = budget.default_client_memory_max();
     server.budget().set_ceiling(free as usize, max as usize);
 }

@@ -14,12 +14,11 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::busy_poll::BusyPoll;
+use crate::runtime::os::memory_limit::MAIN_STACK_BYTES;
 
 /// Polling interval of the watchdog while inline calls are being made. Waking it for each call
 /// would cost the context switch that they save.
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(4);
-/// Stack size of the watchdog thread, equal to that of a main thread.
-const STACK_BYTES: usize = 8 << 20;
 
 #[derive(Default)]
 struct BlockingCalls {
@@ -45,7 +44,7 @@ pub(crate) fn run_with_watchdog<T>(
     // cleanup.
     let watchdog = thread::Builder::new()
         .name("watchdog".to_owned())
-        .stack_size(STACK_BYTES)
+        .stack_size(MAIN_STACK_BYTES)
         .spawn(move || run_watchdog(&theirs.0, &theirs.1))?;
     let (runtime, calls) = &*shared;
     let mut busy_poll = BusyPoll::default();
