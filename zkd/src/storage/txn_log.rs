@@ -813,7 +813,8 @@ mod tests {
     #[test]
     fn the_buffer_exceeds_a_full_batch_by_at_most_one_record() {
         for size in [3_000, 17_866, 900_000] {
-            let mut writer = LogWriter::new(FaultyDisk::with_unique_device_id(), 0, false, Zxid::ZERO);
+            let mut writer =
+                LogWriter::new(FaultyDisk::with_unique_device_id(), 0, false, Zxid::ZERO);
             for zxid in 1..=5_000_000 / size + 1 {
                 writer.append(Zxid(zxid as i64), &vec![0; size]).unwrap();
                 let max = BATCH_MAX as usize + RECORD_FRAMING_LEN + size;

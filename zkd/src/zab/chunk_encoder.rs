@@ -58,11 +58,6 @@ mod tests {
                 .all(|(payload, text)| payload[4..] == *text.as_bytes())
         );
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[test]
     fn a_large_payload_keeps_no_unused_capacity() {
