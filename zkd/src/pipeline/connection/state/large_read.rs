@@ -74,11 +74,12 @@ impl ConnectionState {
         stats: &mut BatchStats<'_>,
     ) {
         let (budget, read_ctx) = (&read_ctx.cache.budget, read_ctx.unlimited_in(read_ctx.tree));
+        // All reservations fit into the spare share, even beside a response that fills the budget.
+        let max = (budget.ceiling()).saturating_add(budget.spare_share(Account::Responses));
         while self.has_ready_response() {
             let bytes = self.next_response_bytes(&read_ctx);
             let backlog = self.output.len() + bytes;
-            if backlog > ALLOWANCE_BYTES && budget.used(Account::Responses) + bytes > budget.limit()
-            {
+            if backlog > ALLOWANCE_BYTES && budget.used(Account::Responses) + bytes > max {
                 return self.abort(CloseReason::Memory(backlog, budget.limit()));
             }
             self.respond_to_next(&read_ctx, now, stats);

@@ -31,6 +31,27 @@ fn reads_that_another_client_has_grown_are_served_up_to_the_whole_budget() {
 }
 
 #[test]
+fn reserved_read_is_served_beside_a_response_of_any_size() {
+    for size in (300_000..=600_000).step_by(10_000) {
+        let mut s = TestServer::new();
+        let (c, large) = (s.connect(), s.connect());
+        s.call(&large, OpCode::Create, &create("/a", size, 0));
+        s.server.set_client_memory_max(400_000);
+        s.server.budget().set_ceiling(1 << 30, 500_000);
+        s.send(
+            &c,
+            &[write_root(20_000), read_root(), write_root(0)].concat(),
+        );
+        assert_eq!(s.submitted.len(), 2);
+        s.send(&large, &frame(OpCode::GetData, &path_watch("/a", false)));
+        s.send(&large, &[]);
+        s.commit_all();
+        assert_eq!(c.take_frames().len(), 3, "beside {size} bytes");
+        assert!(size > 450_000 || large.take_frames().len() == 1);
+    }
+}
+
+#[test]
 fn large_read_waits_for_memory_and_only_its_stalled_holder_is_closed() {
     let mut s = TestServer::new();
     s.server.set_client_memory_max(1 << 20);
