@@ -3,12 +3,14 @@
 import argparse
 import logging
 import os
+import shutil
 import signal
 import sys
 import tempfile
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
+import class_archive  # noqa: E402
 import servers  # noqa: E402
 from concurrent_groups import run_groups  # noqa: E402
 from harness import Run  # noqa: E402
@@ -140,8 +142,11 @@ def main():
     if not args.group:
         print(f"Apache ZooKeeper {servers.apache_version()}; the TLS matrix runs against {' and '.join(test_tls_matrix.KINDS)}", flush=True)
     if args.jobs > 1 and not args.group:
-        os.rmdir(directory)
-        return run_groups(list(dict.fromkeys(test[0] for test in run.selected())), args.jobs, sys.argv[1:])
+        try:
+            class_archive.create(run)
+            return run_groups(list(dict.fromkeys(test[0] for test in run.selected())), args.jobs, sys.argv[1:])
+        finally:
+            shutil.rmtree(directory)
     try:
         return run.run()
     finally:

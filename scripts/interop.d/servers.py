@@ -24,7 +24,8 @@ APACHE_JARS = ["zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar", "netty-re
 CLASSPATH = ":".join(f"{JAVA_DIR}/{jar}" for jar in APACHE_JARS)
 # The servers are those of the unpacked release that $APACHE names, if it names one.
 SERVER_CLASSPATH = f"{os.environ['APACHE']}/lib/*" if os.environ.get("APACHE") else CLASSPATH
-JVM = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
+JVM = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=10", "-XX:-UsePerfData", "-Xshare:auto"]
+CLASS_ARCHIVE_VARIABLE = "ZKD_INTEROP_CLASS_ARCHIVE"
 
 # Keys Apache takes as bare system properties only; zkd reads them from zoo.cfg like every other key.
 BARE_PROPERTIES = {"znode.container.checkIntervalMs", "jute.maxbuffer", "readonlymode.enabled", "java.security.auth.login.config",
@@ -182,6 +183,8 @@ class Server:
         else:
             args = JVM + ["-Xmx192m", "-Dlog4j2.level=INFO", "-Dorg.slf4j.simpleLogger.showDateTime=true",
                           "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS", "-Dzookeeper.jmx.log4j.disable=true"]
+            if archive := os.environ.get(CLASS_ARCHIVE_VARIABLE):
+                args.append(f"-XX:SharedArchiveFile={archive}")
             args += self.properties + self.flags
             args += ["-cp", SERVER_CLASSPATH, "org.apache.zookeeper.server.quorum.QuorumPeerMain", self.cfg]
         env = os.environ | {"SERVER_JVMFLAGS": " ".join(self.flags)} if self.flags else None

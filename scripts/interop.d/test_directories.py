@@ -140,13 +140,18 @@ def test_rolling_migration_and_back(t):
 
 
 def mixed(t, kinds, kills, **keys):
-    """Leaders of both kinds die in turn, under load; then followers of both kinds come back in each way there is."""
+    """Followers of both kinds come back in each way there is; then leaders of both kinds die in turn, under load."""
     kinds = kinds if t.run.mode == "zkd" else ["apache"] * len(kinds)
     name = f"{kinds.count('apache')}-apache-{kinds.count('zkd')}-zkd"
     ensemble = Ensemble(t.run, name, kinds, keys={"snapshotSizeFactor": -1, "snapCount": 400, "maxSessionTimeout": 120000, **keys})
     case = Case(t.run, ensemble, None, name)
     try:
         ensemble.start()
+        for way in (test_diff, test_trunc, test_snap):
+            case.path = f"/{name}-{way.__name__}"
+            way(case)
+        # The load comes last, because every comparison of the trees reads all its znodes.
+        case.path = f"/{name}-load"
         load = Load(ensemble, case.path)
         try:
             for turn in range(kills):
@@ -156,9 +161,6 @@ def mixed(t, kinds, kills, **keys):
         finally:
             load.end()
         load.verify(ensemble)
-        for way in (test_diff, test_trunc, test_snap):
-            case.path = f"/{name}-{way.__name__}"
-            way(case)
     except AssertionError as e:
         raise AssertionError(f"{name}: {e}") from e
     finally:

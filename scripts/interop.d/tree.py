@@ -1,5 +1,7 @@
 """Reading whole trees over the client port, and judging that servers hold the same one."""
 
+import socket
+
 import wire
 from harness import same
 from wire import GET_ACL, GET_CHILDREN2, GET_DATA, Raw, Reader, boolean, ustring
@@ -15,8 +17,11 @@ def dump(host, ignore=("/zookeeper/config",)):
             below = []
             for start in range(0, len(level), 200):
                 part = level[start:start + 200]
+                c.log.clear()
+                c.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
                 xids = [(c.send(GET_CHILDREN2, ustring(p) + boolean(False)), c.send(GET_DATA, ustring(p) + boolean(False)),
                          c.send(GET_ACL, ustring(p))) for p in part]
+                c.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
                 for path, (children, data, acl) in zip(part, xids):
                     children, data, acl = c.reply(children), c.reply(data), c.reply(acl)
                     if wire.NO_NODE in (children.err, data.err, acl.err):

@@ -154,7 +154,8 @@ class Raw:
     def recv_exact(self, size):
         while len(self.pending) < size:
             try:
-                more = self.sock.recv(1 << 20)
+                # Every later call copies what is read ahead.
+                more = self.sock.recv(max(size - len(self.pending), 8192))
             except ConnectionError as e:
                 raise Closed(str(e)) from e
             if not more:
