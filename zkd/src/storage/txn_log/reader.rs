@@ -1,0 +1,413 @@
+//! Reads the records of one transaction log, or of all logs in order.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+
+use super::{END_OF_RECORD, RECORD_FRAMING_LEN, TXN_MIN, list};
+use crate::ids::Zxid;
+use crate::jute::Record;
+use crate::record::persistence::FileHeader;
+use crate::storage::StorageError;
+use crate::storage::corruption::{self, TailKind};
+use crate::storage::disk::{Dir, Disk, DiskFile, read_full};
+use crate::storage::sync_marker::{self, SyncMarker};
+
+/// Size in bytes of one read.
+const CHUNK: usize = 1024 * 1024;
+
+/// Result of reading a log's 16-byte header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::storage) enum HeaderStatus {
+    /// The header is valid.
+    Valid,
+    /// The file contains at most part of a header: the server crashed while creating it.
+    Torn,
+}
+
+/// One transaction read from a log.
+#[derive(Clone, Debug)]
+pub struct LogRecord {
+    /// The zxid from the transaction's header.
+    pub zxid: Zxid,
+    /// The encoded `TxnHeader`, body and optional `TxnDigest`. It is a slice of a larger read
+    /// buffer, so copy it to keep it for long.
+    pub txn: Bytes,
+    /// Offset of the record in its file.
+    pub offset: u64,
+}
+
+/// Result of reading the next record of a log file.
+#[derive(Debug)]
+pub(in crate::storage) enum ReadOutcome {
+    Record(LogRecord),
+    /// The file's records end at this offset.
+    End(u64, LogEnding),
+}
+
+/// How the records of a log file end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::storage) enum LogEnding {
+    /// Only zeros or the end of the file follow.
+    Clean,
+    /// A torn write follows, or the header is incomplete.
+    Torn,
+    /// Only zeros or the end of the file follow, although the log had been fsynced further.
+    EndsBeforeFsyncedOffset,
+}
+
+/// Reads the records of one file in chunks.
+#[derive(Debug)]
+pub(in crate::storage) struct FileReader<F> {
+    file: F,
+    path: PathBuf,
+    size: u64,
+    /// The current read buffer, of which the first `taken` bytes are consumed.
+    chunk: Bytes,
+    taken: usize,
+    /// File offset of the end of `chunk`.
+    chunk_end: u64,
+    /// The log's sync marker, if it has one.
+    marker: Option<SyncMarker>,
+    /// Zxid and offset of the last record that was read.
+    last_zxid_and_offset: Option<(Zxid, u64)>,
+}
+
+impl<F: DiskFile> FileReader<F> {
+    pub(in crate::storage) fn new(file: F, path: PathBuf) -> Result<Self, StorageError> {
+        let size = file
+            .size()
+            .map_err(|e| StorageError::io("get the size of", &path, e))?;
+        Ok(Self {
+            file,
+            path,
+            size,
+            chunk: Bytes::new(),
+            taken: 0,
+            chunk_end: 0,
+            marker: None,
+            last_zxid_and_offset: None,
+        })
+    }
+
+    /// Opens the log `name` together with its sync marker.
+    pub(in crate::storage) fn open<D: Disk<File = F>>(
+        disk: &D,
+        name: &str,
+    ) -> Result<Self, StorageError> {
+        let path = disk.path(Dir::Log, name);
+        let file = disk
+            .open(Dir::Log, name)
+            .map_err(|e| StorageError::io("open", &path, e))?;
+        let marker = sync_marker::read_if_matches_log(disk, name, &file)?;
+        let mut reader = Self::new(file, path)?;
+        reader.marker = marker;
+        Ok(reader)
+    }
+
+    /// Moves to the first valid record after the corruption at `offset`. Returns its offset, if
+    /// there is one.
+    pub(in crate::storage) fn skip_corruption(
+        &mut self,
+        offset: u64,
+    ) -> Result<Option<u64>, StorageError> {
+        let next = corruption::find_next_valid_record(&self.file, offset + 1, self.size)
+            .map_err(|e| StorageError::io("read", &self.path, e))?;
+        self.chunk = Bytes::new();
+        self.taken = 0;
+        self.chunk_end = next.unwrap_or(self.size);
+        Ok(next)
+    }
+
+    /// Returns the offset of the next record.
+    fn offset(&self) -> u64 {
+        self.chunk_end - (self.chunk.len() - self.taken) as u64
+    }
+
+    /// Buffers at least `count` bytes if the file has them. Returns the number of buffered bytes.
+    fn fill_buf(&mut self, count: usize) -> Result<usize, StorageError> {
+        let buffered = self.chunk.len() - self.taken;
+        if buffered >= count || self.chunk_end >= self.size {
+            return Ok(buffered);
+        }
+        let left = usize::try_from(self.size - self.chunk_end).unwrap_or(usize::MAX);
+        let mut next = vec![0; buffered + left.min(CHUNK.max(count - buffered))];
+        next[..buffered].copy_from_slice(&self.chunk[self.taken..]);
+        let read = read_full(&self.file, self.chunk_end, &mut next[buffered..])
+            .map_err(|e| StorageError::io("read", &self.path, e))?;
+        next.truncate(buffered + read);
+        self.chunk_end += read as u64;
+        if next.len() < count {
+            // The file was truncated after its size was read, so it ends where the read stopped.
+            self.size = self.size.min(self.chunk_end);
+        }
+        self.chunk = Bytes::from(next);
+        self.taken = 0;
+        Ok(self.chunk.len())
+    }
+
+    fn available(&self) -> &[u8] {
+        &self.chunk[self.taken..]
+    }
+
+    /// Reads the header.
+    pub(in crate::storage) fn read_header(&mut self) -> Result<HeaderStatus, StorageError> {
+        self.fill_buf(FileHeader::LEN)?;
+        let expected = FileHeader::log().to_vec();
+        let found = self.available();
+        if found.len() >= FileHeader::LEN && found[..4] == expected[..4] {
+            self.taken += FileHeader::LEN;
+            return Ok(HeaderStatus::Valid);
+        }
+        let found = &found[..found.len().min(FileHeader::LEN)];
+        let same = found
+            .iter()
+            .zip(&expected)
+            .take_while(|(a, b)| a == b)
+            .count();
+        let torn = found[same..].iter().all(|b| *b == 0)
+            && corruption::is_zero(&self.file, found.len() as u64, self.size)
+                .map_err(|e| StorageError::io("read", &self.path, e))?;
+        let synced = self.marker.map_or(0, |synced| synced.end);
+        if torn && synced <= FileHeader::LEN as u64 {
+            return Ok(HeaderStatus::Torn);
+        }
+        if torn {
+            return Err(StorageError::corrupt(
+                &self.path,
+                0,
+                format!("the log is empty, but was fsynced up to offset {synced}"),
+            ));
+        }
+        Err(StorageError::corrupt(
+            &self.path,
+            0,
+            "invalid transaction log header: expected the magic ZKLG".to_owned(),
+        ))
+    }
+
+    /// Reads the next record.
+    pub(in crate::storage) fn next(&mut self) -> Result<ReadOutcome, StorageError> {
+        let offset = self.offset();
+        if self.fill_buf(RECORD_FRAMING_LEN)? < RECORD_FRAMING_LEN {
+            return self.handle_invalid_record(offset, None);
+        }
+        let head = self.available();
+        let checksum = i64::from_be_bytes(head[..8].try_into().expect("the slice has 8 bytes"));
+        let length = i32::from_be_bytes(head[8..12].try_into().expect("the slice has 4 bytes"));
+        if length == 0 {
+            return self.handle_invalid_record(offset, Some(length));
+        }
+        let Ok(count) = usize::try_from(length) else {
+            return self.handle_invalid_record(offset, Some(length));
+        };
+        let total = count + RECORD_FRAMING_LEN;
+        if offset + total as u64 > self.size || self.fill_buf(total)? < total {
+            return self.handle_invalid_record(offset, Some(length));
+        }
+        let start = self.taken + 12;
+        let payload = &self.chunk[start..start + count];
+        if self.chunk[start + count] != END_OF_RECORD
+            || i64::from(simd_adler32::adler32(&payload)) != checksum
+        {
+            return self.handle_invalid_record(offset, Some(length));
+        }
+        if count < TXN_MIN {
+            return Err(StorageError::corrupt(
+                &self.path,
+                offset,
+                format!("a transaction of {count} bytes is too short for its header"),
+            ));
+        }
+        let zxid = i64::from_be_bytes(payload[12..20].try_into().expect("the slice has 8 bytes"));
+        let txn = self.chunk.slice(start..start + count);
+        self.taken += total;
+        self.last_zxid_and_offset = Some((Zxid(zxid), offset));
+        Ok(ReadOutcome::Record(LogRecord {
+            zxid: Zxid(zxid),
+            txn,
+            offset,
+        }))
+    }
+
+    /// Returns the file's current size if there is now a valid record at `offset`.
+    ///
+    /// A running server may append while its log is read. A record that was incomplete at first is
+    /// corrupt only if it is still incomplete after later records have been seen.
+    fn new_size_if_record_appeared(&self, offset: u64) -> io::Result<Option<u64>> {
+        let mut length = [0; 4];
+        read_full(&self.file, offset + 8, &mut length)?;
+        let size = self.file.size()?;
+        let record =
+            corruption::valid_record_zxid_at(&self.file, size, offset, i32::from_be_bytes(length))?;
+        Ok(record.map(|_| size))
+    }
+
+    /// Handles the absence of a valid record at `offset`, whose length field was read as `length`.
+    #[cold]
+    fn handle_invalid_record(
+        &mut self,
+        offset: u64,
+        length: Option<i32>,
+    ) -> Result<ReadOutcome, StorageError> {
+        let kind = corruption::classify_tail(&self.file, self.size, offset, length, self.marker);
+        let new_size = self.new_size_if_record_appeared(offset);
+        let (kind, new_size) = kind
+            .and_then(|verdict| Ok((verdict, new_size?)))
+            .map_err(|e| StorageError::io("read", &self.path, e))?;
+        if let Some(size) = new_size {
+            self.size = size;
+            self.chunk = Bytes::new();
+            self.taken = 0;
+            self.chunk_end = offset;
+            return self.next();
+        }
+        match kind {
+            TailKind::End => Ok(ReadOutcome::End(offset, LogEnding::Clean)),
+            TailKind::EndsBeforeFsyncedOffset => {
+                Ok(ReadOutcome::End(offset, LogEnding::EndsBeforeFsyncedOffset))
+            }
+            TailKind::Torn => Ok(ReadOutcome::End(offset, LogEnding::Torn)),
+            TailKind::Corrupt(what) => Err(StorageError::corrupt(&self.path, offset, what)),
+        }
+    }
+}
+
+/// Summary of a log file that was read to its end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::storage) struct ScannedLog {
+    pub name: String,
+    /// Offset at which the records end, or 0 if the file has no header.
+    pub records_end: u64,
+    /// Whether the file ends exactly at `end`, without padding, as it does after a truncation.
+    pub is_unpadded: bool,
+    pub ending: LogEnding,
+    /// Zxid and offset of the last record.
+    pub last_zxid_and_offset: Option<(Zxid, u64)>,
+    /// The log's sync marker, if it has one.
+    pub marker: Option<SyncMarker>,
+}
+
+/// Reader of the records in all transaction logs, starting with the file that may contain `from`.
+#[derive(Debug)]
+pub struct LogReader<D: Disk> {
+    disk: D,
+    from: Zxid,
+    /// Files not opened yet.
+    unopened_files: VecDeque<(Zxid, String)>,
+    current: Option<(String, FileReader<D::File>)>,
+    scanned: Vec<ScannedLog>,
+}
+
+impl<D: Disk> LogReader<D> {
+    /// Creates a reader of all records with a zxid of at least `from`.
+    ///
+    /// # Errors
+    /// If the directory cannot be listed.
+    pub fn new(disk: &D, from: Zxid) -> Result<Self, StorageError> {
+        let mut files: VecDeque<_> = list(disk)?.into();
+        while files.get(1).is_some_and(|(first, _)| *first <= from) {
+            files.pop_front();
+        }
+        Ok(Self {
+            disk: disk.clone(),
+            from,
+            unopened_files: files,
+            current: None,
+            scanned: Vec::new(),
+        })
+    }
+
+    /// Returns the next record, or `None` after the last.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is corrupt.
+    pub fn next_record(&mut self) -> Result<Option<LogRecord>, StorageError> {
+        loop {
+            if self.current.is_none() && !self.open_next()? {
+                return Ok(None);
+            }
+            let Some((_, reader)) = &mut self.current else {
+                continue;
+            };
+            match reader.next()? {
+                ReadOutcome::Record(record) => {
+                    if record.zxid >= self.from {
+                        return Ok(Some(record));
+                    }
+                }
+                ReadOutcome::End(end, ending) => self.finish_file(end, ending),
+            }
+        }
+    }
+
+    /// Returns the next transactions as far as they are buffered, without validating them.
+    pub(in crate::storage) fn peek_txns(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = (self.current.as_ref()).map_or(&[][..], |(_, reader)| reader.available());
+        std::iter::from_fn(move || {
+            let (length, after) = rest.get(8..)?.split_first_chunk()?;
+            let (txn, after) = after.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+            rest = after.get(1..)?;
+            Some(txn)
+        })
+    }
+
+    /// Starts at the record at `offset` if the first file is `name` and has that record there.
+    pub(in crate::storage) fn skip_to(
+        &mut self,
+        name: &str,
+        offset: u64,
+    ) -> Result<(), StorageError> {
+        if self.open_next()?
+            && let Some((_, reader)) = self.current.as_mut().filter(|(open, _)| open == name)
+            && matches!(reader.new_size_if_record_appeared(offset), Ok(Some(_)))
+        {
+            (reader.chunk, reader.taken, reader.chunk_end) = (Bytes::new(), 0, offset);
+        }
+        Ok(())
+    }
+
+    /// Returns the name of the file that the last record came from.
+    pub(in crate::storage) fn file(&self) -> &str {
+        self.current.as_ref().map_or("", |(name, _)| name)
+    }
+
+    /// Returns the sync marker of the current file, if it has one.
+    pub(in crate::storage) fn current_marker(&self) -> Option<&SyncMarker> {
+        let (_, reader) = self.current.as_ref()?;
+        reader.marker.as_ref()
+    }
+
+    /// Returns the files that were read to their end.
+    pub(in crate::storage) fn into_scanned(self) -> Vec<ScannedLog> {
+        self.scanned
+    }
+
+    fn finish_file(&mut self, end: u64, ending: LogEnding) {
+        if let Some((name, reader)) = self.current.take() {
+            self.scanned.push(ScannedLog {
+                name,
+                records_end: end,
+                is_unpadded: end == reader.size,
+                ending,
+                last_zxid_and_offset: reader.last_zxid_and_offset,
+                marker: reader.marker,
+            });
+        }
+    }
+
+    /// Opens the next file and reads its header. Returns false if no file is left.
+    fn open_next(&mut self) -> Result<bool, StorageError> {
+        let Some((_, name)) = self.unopened_files.pop_front() else {
+            return Ok(false);
+        };
+        let reader = FileReader::open(&self.disk, &name)?;
+        let (_, reader) = self.current.insert((name, reader));
+        if reader.read_header()? == HeaderStatus::Torn {
+            self.finish_file(0, LogEnding::Torn);
+        }
+        Ok(true)
+    }
+}
