@@ -124,6 +124,17 @@ mod tests {
     }
 
     #[test]
+    fn thread_stacks_count_against_a_resource_limit_only() {
+        // The other tests share this process, so the new limit is beyond their reach.
+        let (soft, hard) = getrlimit(Resource::RLIMIT_DATA).unwrap();
+        nix::sys::resource::setrlimit(Resource::RLIMIT_DATA, soft.min(1 << 46), hard).unwrap();
+        let limit = resource_limit().unwrap();
+        let stacks = limit - heap_limit(limit);
+        assert!(stacks >= (MAIN_STACK_BYTES + THREAD_STACK_BYTES) as u64);
+        assert_eq!(heap_limit(1 << 20), 1 << 20);
+    }
+
+    #[test]
     fn lists_limit_files_of_all_ancestor_cgroups() {
         let files = |groups: &str| -> Vec<String> {
             let files = limit_files(groups, Path::new("/g"));
