@@ -59,10 +59,8 @@ class Load:
     async def connect(self, count: int) -> list[Client]:
         clients = [Client(self.host, self.tls, n < count * self.slow_share) for n in range(count)]
         self.clients += clients
-        # This process interleaves concurrent TLS handshakes, so each lasts as long as all of them.
-        batch = 1 if self.tls else 40
-        for at in range(0, count, batch):
-            await asyncio.gather(*(client.connect() for client in clients[at : at + batch]))
+        for at in range(0, count, 40):
+            await asyncio.gather(*(client.connect() for client in clients[at : at + 40]))
         return clients
 
     async def fill(self, root: str, names: list[str], value: bytes = b"") -> Client:
