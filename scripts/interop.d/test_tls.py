@@ -91,8 +91,6 @@ def test_clients(t):
     authority.issue("server", "/CN=server", [host])
     authority.issue("client", "/C=DE/O=Example, Inc./CN=client 1", ["127.0.0.1"])
     keys = {"secureClientPort": SECURE_PORT, "secureClientPortAddress": host, "client.portUnification": "true",
-            # On a busy host, a JVM can need more than the default 5 s for its first handshake.
-            "ssl.handshakeDetectionTimeoutMillis": 60000,
             **authority.keys("ssl", "server.jks"), **SASL_KEYS}
     ensemble = with_users(Ensemble(t.run, "tls", ["zkd"], keys=keys, standalone=True)).start()
     try:

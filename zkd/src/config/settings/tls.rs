@@ -65,6 +65,7 @@ impl Default for TlsConfig {
                 auth_line: "ssl.quorum.clientAuth=need",
                 reload_key: "sslQuorumReloadCertFiles",
                 allow_reverse_dns_lookup: true,
+                handshake_timeout_ms: 5000,
                 ..TlsSettings::new("ssl.quorum.", true)
             },
         }
@@ -156,7 +157,8 @@ impl TlsSettings {
             context_supplier: None,
             crl: false,
             crl_location: None,
-            handshake_timeout_ms: 5000,
+            // Apache ZooKeeper's client port ignores the key, and allows Netty's 10 s.
+            handshake_timeout_ms: 10_000,
             reloads: true,
             reload_key: "client.certReload",
         }
@@ -399,7 +401,8 @@ macro_rules! port_settings {
                 parse_and_store: |config, value| {
                     let ms = super::int(value)?;
                     let ms = u64::try_from(ms).ok().filter(|ms| *ms > 0);
-                    config.tls.$port.handshake_timeout_ms = ms.unwrap_or(5000);
+                    let default_ms = TlsConfig::default().$port.handshake_timeout_ms;
+                    config.tls.$port.handshake_timeout_ms = ms.unwrap_or(default_ms);
                     Some(())
                 },
                 format_value: |config| Some(config.tls.$port.handshake_timeout_ms.to_string()),
@@ -671,6 +674,20 @@ mod tests {
                 versions,
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn client_handshake_has_the_time_that_apache_allows() {
+        for (text, clients_ms, servers_ms) in [
+            ("", 10_000, 5000),
+            ("ssl.handshakeDetectionTimeoutMillis=0", 10_000, 5000),
+            ("ssl.quorum.handshakeDetectionTimeoutMillis=0", 10_000, 5000),
+            ("ssl.handshakeDetectionTimeoutMillis=700", 700, 5000),
+        ] {
+            let tls = read(text).unwrap().0.tls;
+            assert_eq!(tls.clients.handshake_timeout_ms, clients_ms, "{text}");
+            assert_eq!(tls.servers.handshake_timeout_ms, servers_ms, "{text}");
         }
     }
 
