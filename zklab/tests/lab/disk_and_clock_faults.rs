@@ -43,23 +43,26 @@ fn clock_skew_persists_across_restarts_until_healed() {
 #[test]
 fn server_exits_on_full_disk_and_recovers_after_heal() {
     let lab = LabFixture::new();
-    let history = lab.dir.path().join("history.ndjson");
     lab.expect(0, "up --nodes 3 --net loopback --disk-writes");
     let output = lab.expect(0, "disk any-follower --full");
     assert!(output.contains("d1 full"), "{output}");
-    let load = format!("load --for 1s --rate 4000 --history {}", history.display());
-    let deadline = Instant::now() + Duration::from_secs(120);
     let dead = output.split_whitespace().next().unwrap();
-    // A slow server can also be missing from the quorum for a moment.
-    let has_exited = |status: String| {
-        status.contains("quorum 2/3") && status.contains(&format!("{dead}    down"))
-    };
-    while !has_exited(lab.expect(0, "status")) {
+    // The transaction log has 256 KiB allocated in advance, which a full disk still accepts.
+    let value = "x".repeat(100_000);
+    for path in ["/a", "/b", "/c"] {
+        lab.expect(0, &format!("cli leader create {path} {value}"));
+    }
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        let status = lab.expect(0, "status");
+        // A slow server can also be missing from the quorum for a moment.
+        if status.contains("quorum 2/3") && status.contains(&format!("{dead}    down")) {
+            break;
+        }
         assert!(
             Instant::now() < deadline,
-            "the server with the full disk never exited"
+            "the server with the full disk never exited:\n{status}"
         );
-        lab.expect(0, &load);
     }
     let log = lab.expect(0, &format!("logs {dead}"));
     assert!(log.contains("No space left on device"), "{log}");
