@@ -10,6 +10,7 @@
 pub(super) mod congestion;
 mod dial;
 pub(super) mod endpoints;
+mod framing;
 mod identity;
 mod lab_proxy;
 mod listen;

@@ -13,8 +13,12 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 
-/// Maximum plaintext bytes encrypted at once: one TLS record.
+use super::framing::MessageCursor;
+
+/// Maximum plaintext bytes encrypted at once: one full TLS record.
 const RECORD_BYTES: usize = 16 << 10;
+/// Number of records that rustls sends in one system call.
+const RECORDS_PER_WRITE: usize = 64;
 
 /// Connection that is ready for its protocol, after any TLS handshake.
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub(in crate::runtime) struct TlsConnection {
     /// Number of bytes passed to [`Stream::try_write`] that are encrypted but not yet completely
     /// sent.
     unflushed: usize,
+    /// Position after the last byte that was encrypted.
+    cursor: MessageCursor,
 }
 
 /// The reading half of a connection.
@@ -51,6 +57,7 @@ impl From<TlsStream<TcpStream>> for Stream {
         Self::Tls(Box::new(TlsConnection {
             stream,
             unflushed: 0,
+            cursor: MessageCursor::default(),
         }))
     }
 }
@@ -115,20 +122,21 @@ impl Stream {
     }
 
     /// Sends as much of `bytes` as possible without blocking, and returns the count. After
-    /// `WouldBlock`, the caller must retry with the same bytes.
+    /// `WouldBlock`, the caller must retry with the same bytes. The bytes of all calls together must
+    /// be a sequence of length-prefixed messages.
     pub(in crate::runtime) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => socket.try_write(bytes),
             Self::Tls(secured) => {
-                let encrypted = &mut secured.unflushed;
+                let (encrypted, cursor) = (&mut secured.unflushed, &mut secured.cursor);
                 match &mut secured.stream {
                     TlsStream::Client(stream) => {
                         let (socket, session) = stream.get_mut();
-                        try_write_tls(socket, session, encrypted, bytes)
+                        try_write_tls(socket, session, encrypted, cursor, bytes)
                     }
                     TlsStream::Server(stream) => {
                         let (socket, session) = stream.get_mut();
-                        try_write_tls(socket, session, encrypted, bytes)
+                        try_write_tls(socket, session, encrypted, cursor, bytes)
                     }
                 }
             }
@@ -136,12 +144,16 @@ impl Stream {
     }
 }
 
-/// Encrypts and sends one record at a time until the socket would block. A partly sent record is
-/// not counted: the caller passes its bytes again, and the next call only finishes sending it.
+/// Encrypts and sends a few records at a time until the socket would block. Partly sent records are
+/// not counted: the caller passes their bytes again, and the next call only finishes sending them.
+///
+/// As in Apache ZooKeeper, each message ends its record. kazoo waits for the socket before each
+/// message, so it would not notice a second one in a record that it has already decrypted.
 fn try_write_tls<D: SideData>(
     socket: &TcpStream,
     session: &mut ConnectionCommon<D>,
     unflushed: &mut usize,
+    cursor: &mut MessageCursor,
     bytes: &[u8],
 ) -> io::Result<usize> {
     let mut sent = 0;
@@ -158,9 +170,16 @@ fn try_write_tls<D: SideData>(
         if rest.is_empty() {
             return Ok(sent);
         }
-        *unflushed = session
-            .writer()
-            .write(&rest[..rest.len().min(RECORD_BYTES)])?;
+        let batch = &rest[..rest.len().min(RECORD_BYTES)];
+        for _ in 0..RECORDS_PER_WRITE {
+            let unencrypted = &batch[*unflushed..];
+            if unencrypted.is_empty() {
+                break;
+            }
+            let record = &unencrypted[..cursor.advance(unencrypted)];
+            session.writer().write_all(record)?;
+            *unflushed += record.len();
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use super::super::net::Stream;
 use super::reload::ReloadTrigger;
 use super::*;
 use crate::config::{Secret, StoreFile, TlsConfig};
+use crate::prng::Prng;
 
 /// The password of the stores in `testdata/tls`.
 const PASSWORD: &str = "mellon";
@@ -412,9 +413,9 @@ async fn without_auto_reload_files_are_reloaded_only_on_sighup() {
     assert!(!Arc::ptr_eq(&first, &side.current()));
 }
 
-/// A client that reads slowly receives all data, in order.
+/// A client that reads slowly receives all data in order, and no two messages in one record.
 #[tokio::test]
-async fn try_write_delivers_everything_after_would_block() {
+async fn try_write_delivers_each_message_in_its_own_records() {
     let dir = TempDir::new().unwrap();
     let ours = TestCa::new("ours");
     let own = ours.issue("server", &[], 2999);
@@ -426,15 +427,27 @@ async fn try_write_delivers_everything_after_would_block() {
         side.accept(accepted, TlsMode::TlsOnly)
     );
     let mut stream = Stream::from(accepted.unwrap().unwrap());
-    let bytes: Vec<u8> = (0..12_000_000_u32).map(|n| (n / 3) as u8).collect();
+    let (mut prng, mut bytes, mut ends) = (Prng::new(1), Vec::new(), Vec::new());
+    while bytes.len() < 12_000_000 {
+        let max = *prng.pick(&[30, 3000, 100_000]);
+        for _ in 0..prng.between(1, 100) {
+            let len = prng.between(0, max) as u32;
+            bytes.extend(len.to_be_bytes());
+            bytes.extend((0..len).map(|n| (n / 3) as u8));
+            ends.push(bytes.len());
+        }
+    }
     let expected = bytes.clone();
     let reading = tokio::spawn(async move {
-        let mut got = Vec::new();
-        Stream::from(dialled.unwrap())
-            .read_to_end(&mut got)
-            .await
-            .unwrap();
-        got
+        let (mut client, mut got, mut record_ends) = (dialled.unwrap(), Vec::new(), Vec::new());
+        // Each call returns the plaintext of one record. The server closes without `close_notify`.
+        while let Ok(record @ [_, ..]) = client.fill_buf().await {
+            let len = record.len();
+            got.extend_from_slice(record);
+            record_ends.push(got.len());
+            client.consume(len);
+        }
+        (got, record_ends)
     });
     let (mut sent, mut waits) = (0, 0);
     while sent < bytes.len() {
@@ -451,7 +464,10 @@ async fn try_write_delivers_everything_after_would_block() {
     }
     assert!(waits > 0, "the socket never blocked");
     drop(stream);
-    assert!(reading.await.unwrap() == expected);
+    let (got, record_ends) = reading.await.unwrap();
+    assert!(got == expected);
+    let is_inside_record = |end: &&usize| record_ends.binary_search(end).is_err();
+    assert_eq!(ends.iter().find(is_inside_record), None);
 }
 
 #[tokio::test]
