@@ -33,6 +33,7 @@ class Load:
         self.random, self.scale, self.host, self.tls = random.Random(seed), scale, host, tls
         # The data must fit, but copying it for each client must not.
         self.data_max, self.traffic_max = memory // 8, memory * 2
+        self.tls_clients_max = memory // (128 << 10)
         self.slow_share = self.random.choice([0, 0.1, 1])
         self.clients: list[Client] = []
         self.choices: dict[str, object] = {"slow": self.slow_share}
@@ -40,7 +41,9 @@ class Load:
     def draw(self, fits: Callable[..., bool], **ranges: tuple[int, int]) -> list[int]:
         """Draws log-uniform sizes that `fits` accepts, preferring heavy loads, and scales them."""
         if self.tls:
-            ranges["clients"] = (1, 150)
+            # The TLS sessions must fit, like the data.
+            most = min(ranges["clients"][1], self.tls_clients_max)
+            ranges["clients"] = (min(ranges["clients"][0], most // 2), most)
         found: list[list[float]] = []
         candidates = self.random.choice([5, 100, 100])
         while len(found) < candidates:

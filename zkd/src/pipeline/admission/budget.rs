@@ -97,6 +97,8 @@ pub(crate) struct ClientBudget {
     used: [AtomicUsize; 6],
     /// Number of open connections, which divide the input allowances among them.
     pub(in crate::pipeline) connections: AtomicUsize,
+    /// Number of open connections that use TLS, whose record buffers hold no charge.
+    pub(crate) tls_connections: AtomicUsize,
     /// Size in bytes of all requests that have been received and have no response yet.
     pub(super) pending_bytes: AtomicUsize,
     request_queue: WaitQueue,
@@ -149,6 +151,7 @@ impl Default for ClientBudget {
             ceiling: AtomicUsize::new(0),
             used: Default::default(),
             connections: AtomicUsize::new(0),
+            tls_connections: AtomicUsize::new(0),
             pending_bytes: AtomicUsize::new(0),
             request_queue: WaitQueue::default(),
             response_queue: WaitQueue::default(),

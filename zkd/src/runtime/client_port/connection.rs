@@ -11,6 +11,7 @@ use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::os::fd::{AsFd, AsRawFd};
 use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -38,6 +39,9 @@ pub(super) async fn serve(
     waker: &TaskWaker,
     stream: Stream,
 ) -> Stream {
+    let is_tls = usize::from(matches!(stream, Stream::Tls(_)));
+    let tls_connections = &port.server.budget().tls_connections;
+    tls_connections.fetch_add(is_tls, Ordering::Relaxed);
     let mut task = ConnectionTask {
         port,
         cnxn,
@@ -57,6 +61,7 @@ pub(super) async fn serve(
         last_active: clock::monotonic_instant(),
     };
     task.run().await;
+    tls_connections.fetch_sub(is_tls, Ordering::Relaxed);
     task.stream
 }
 
@@ -510,7 +515,7 @@ impl ConnectionTask<'_> {
                 socket.try_write_vectored(&slices)
             }
             Stream::Tls(_) => {
-                // Joined, so that small slices share a record.
+                // Joined, so that the slices of a message share a record.
                 let slices = out.slices(start, TURN_BYTES.min(end - start));
                 self.stream.try_write(&slices.collect::<Vec<_>>().concat())
             }

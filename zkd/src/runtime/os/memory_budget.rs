@@ -20,6 +20,9 @@ const RESERVE_MIN: u64 = 16 * MIB;
 const LOW_RESERVE_THRESHOLD: u64 = 512 * MIB;
 /// Approximate memory use of one connection, with its session and its small, uncharged buffers.
 pub(super) const BYTES_PER_CONNECTION: u64 = 8 << 10;
+/// Memory that TLS adds to a connection while it transfers large messages: its session state, and
+/// whole records. A client that waits for the budget has these too, so they cannot be part of it.
+const BYTES_PER_TLS_SESSION: u64 = 56 << 10;
 
 /// Memory limits of this process, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,9 +134,10 @@ impl MemoryBudget {
 
 /// Returns the default budget for client buffers: half of what `state` bytes of znodes and watches,
 /// and the connections, leave free of `heap` bytes. The other half holds the transactions that the
-/// requests become, and the unused capacity of buffers.
-pub(super) fn default_client_budget(heap: u64, state: u64, connections: u64) -> u64 {
-    let free = heap.saturating_sub(state + connections * BYTES_PER_CONNECTION);
+/// requests become, and the unused capacity of buffers. `tls` of the `connections` use TLS.
+pub(super) fn default_client_budget(heap: u64, state: u64, connections: u64, tls: u64) -> u64 {
+    let clients = connections * BYTES_PER_CONNECTION + tls * BYTES_PER_TLS_SESSION;
+    let free = heap.saturating_sub(state + clients);
     free.max(RESERVE_MIN) / 2
 }
 
@@ -144,9 +148,11 @@ mod tests {
     #[test]
     fn clients_get_half_of_the_free_memory_and_watches_a_quarter_of_all() {
         let budget = MemoryBudget::new(256 * MIB, None);
-        let budgets = [0, 100, 238, 250].map(|mib| default_client_budget(256 * MIB, mib * MIB, 0));
+        let budgets =
+            [0, 100, 238, 250].map(|mib| default_client_budget(256 * MIB, mib * MIB, 0, 0));
         assert_eq!(budgets, [128, 78, 9, 8].map(|mib| mib * MIB));
-        assert_eq!(default_client_budget(256 * MIB, 0, 2048), 120 * MIB);
+        assert_eq!(default_client_budget(256 * MIB, 0, 2048, 0), 120 * MIB);
+        assert_eq!(default_client_budget(256 * MIB, 0, 2048, 2048), 64 * MIB);
         assert_eq!(budget.default_client_memory_max(), 64 * MIB);
     }
 

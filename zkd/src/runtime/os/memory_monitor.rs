@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nix::unistd::{SysconfVar, sysconf};
@@ -64,9 +65,11 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
                 let watches = server.watches().lock().memory_bytes() as u64;
                 let (heap, connections) =
                     (heap_limit(budget.available), server.stats().connections);
-                let bytes =
-                    usize::try_from(default_client_budget(heap, data + watches, connections));
-                server.budget().set_limit(bytes.unwrap_or(usize::MAX));
+                let tls = server.budget().tls_connections.load(Ordering::Relaxed) as u64;
+                let bytes = default_client_budget(heap, data + watches, connections, tls);
+                server
+                    .budget()
+                    .set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
             }
             set_client_ceiling(&server, budget, bytes);
             let is_full = limit.update_and_check_limit(bytes, data);
