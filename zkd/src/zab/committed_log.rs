@@ -22,6 +22,8 @@ pub struct CommittedLog {
     /// Transactions from this zxid on are retained beyond the capacity, because a learner has not been
     /// sent them yet.
     retained_from: Option<Zxid>,
+    /// The newest transaction on disk, if the disk may lack later ones of this log.
+    logged_until: Option<Zxid>,
 }
 
 /// Factor by which the log may exceed its capacity for a learner that is behind.
@@ -42,6 +44,7 @@ impl CommittedLog {
             capacity: capacity.max(1),
             bytes: 0,
             retained_from: None,
+            logged_until: None,
         }
     }
 
@@ -62,19 +65,28 @@ impl CommittedLog {
     /// Retains the transactions from `zxid` on until this is called with `None`, up to
     /// [`RETAIN_CAPACITY_FACTOR_MAX`] times the capacity and twice the usual size limit.
     pub fn retain_from(&mut self, zxid: Option<Zxid>) {
-        self.retained_from = zxid;
+        self.retain(zxid, None);
+    }
+
+    /// Like [`Self::retain_from`], but the limits do not apply to transactions after `logged_until`,
+    /// because a learner could not get those from disk. The caller limits their size.
+    pub(super) fn retain(&mut self, from: Option<Zxid>, logged_until: Option<Zxid>) {
+        (self.retained_from, self.logged_until) = (from, logged_until);
         self.evict_oldest();
     }
 
     fn evict_oldest(&mut self) {
-        while self.exceeds(self.capacity, BYTES_MAX)
-            && (self
-                .retained_from
-                .is_none_or(|kept| self.oldest_zxid() < Some(kept))
-                || self.exceeds(RETAIN_CAPACITY_FACTOR_MAX * self.capacity, RETAIN_BYTES_MAX))
-        {
+        while self.exceeds(self.capacity, BYTES_MAX) && !self.is_oldest_retained() {
             self.bytes -= self.txns.pop_front().map_or(0, |old| old.txn.len());
         }
+    }
+
+    fn is_oldest_retained(&self) -> bool {
+        let oldest = self.oldest_zxid();
+        let is_needed = self.retained_from.is_some_and(|from| oldest >= Some(from));
+        let is_on_disk = self.logged_until.is_none_or(|until| oldest <= Some(until));
+        let is_full = self.exceeds(RETAIN_CAPACITY_FACTOR_MAX * self.capacity, RETAIN_BYTES_MAX);
+        is_needed && !(is_full && is_on_disk)
     }
 
     fn exceeds(&self, count: usize, bytes: usize) -> bool {
@@ -177,6 +189,18 @@ mod tests {
         assert_eq!(log.len(), 2 * RETAIN_CAPACITY_FACTOR_MAX);
         log.retain_from(None);
         assert_eq!((log.oldest_zxid(), log.len()), (Some(Zxid(899)), 2));
+    }
+
+    #[test]
+    fn retained_txns_stay_until_they_are_on_disk() {
+        let mut log = CommittedLog::new(2);
+        log.retain(Some(Zxid(1)), Some(Zxid(10)));
+        (1..=900).for_each(|counter| log.push(txn(counter)));
+        assert_eq!(log.oldest_zxid(), Some(Zxid(11)));
+        log.retain(Some(Zxid(300)), Some(Zxid(10)));
+        assert_eq!(log.oldest_zxid(), Some(Zxid(300)));
+        log.retain(Some(Zxid(300)), Some(Zxid(900)));
+        assert_eq!(log.len(), 2 * RETAIN_CAPACITY_FACTOR_MAX);
     }
 
     #[test]

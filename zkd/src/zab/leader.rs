@@ -202,6 +202,8 @@ pub struct Leader {
     pub(super) now: Instant,
     pub(super) timers: TimerTable<LeaderTimer>,
     batches_awaiting_fsync: VecDeque<SubmittedBatch>,
+    /// The newest transaction that is durable in this server's log.
+    pub(super) logged_until: Zxid,
     pub(crate) limits: FlowLimits,
     bytes: ProposalBytes,
     /// This server's lease grace.
@@ -251,6 +253,7 @@ impl Leader {
             now,
             timers: TimerTable::default(),
             batches_awaiting_fsync: VecDeque::new(),
+            logged_until: own.last_zxid,
             limits: FlowLimits::default(),
             bytes: ProposalBytes::default(),
             grace: LeaseGrace::NoEarlyElection,
@@ -661,6 +664,7 @@ impl Leader {
             }
             self.bytes.durable = done.proposed_bytes;
             if let Some(zxid) = done.last_txn {
+                self.logged_until = zxid;
                 self.record_ack_and_commit(self.config.my_id, zxid);
             }
         }

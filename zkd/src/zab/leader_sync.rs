@@ -158,7 +158,7 @@ impl Leader {
                 .extend(feed.advance(&source, &mut self.out.send));
             oldest = Some(oldest.map_or(feed.position(), |zxid| zxid.min(feed.position())));
         }
-        self.writes.retain_committed_from(oldest);
+        self.writes.retain_committed(oldest, self.logged_until);
     }
 
     /// Returns the synchronization plan for a learner whose last zxid is `peer_last`.

@@ -73,9 +73,9 @@ impl PendingWrites {
         self.queued.push(write);
     }
 
-    /// See [`super::committed_log::CommittedLog::retain_from`].
-    pub(super) fn retain_committed_from(&mut self, zxid: Option<Zxid>) {
-        self.history.committed.retain_from(zxid);
+    /// See [`super::committed_log::CommittedLog::retain`].
+    pub(super) fn retain_committed(&mut self, from: Option<Zxid>, logged_until: Zxid) {
+        self.history.committed.retain(from, Some(logged_until));
     }
 
     /// Adds a transaction to the committed log, before it is delivered to the tree.

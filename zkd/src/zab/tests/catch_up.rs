@@ -132,6 +132,44 @@ fn a_follower_that_does_not_read_is_fed_from_the_log_in_order() {
 }
 
 #[test]
+fn a_lagging_follower_does_not_wait_for_the_leaders_stalled_disk() {
+    // The committed log of capacity 1 retains 64 transactions that are also on disk.
+    for proposed in [20, 67, 68, 69, 70, 300] {
+        let short = History {
+            committed: CommittedLog::new(1),
+            ..history(1, 1, &[z(1, 1)])
+        };
+        let mut leader = Leader::new(leader_config(1, 5), short, BatchId(1), NOW);
+        establish(&mut leader, &[2, 3, 4, 5]);
+        leader.limits.link_window = 0;
+        let (mut received, mut unwritten) = (Vec::new(), None);
+        let mut flush = |leader: &mut Leader, links: &[u64]| {
+            for &link in links {
+                leader.step(NOW, LeaderInput::Flushed(LinkId(link)));
+            }
+            let mut ready = leader.ready();
+            assert!(ready.read.is_empty(), "{proposed}: {:?}", ready.read);
+            ready.send.retain(|(_, it)| *it != Outgoing::Flush);
+            received.extend(sent(&ready.send, 5));
+            unwritten = ready.mark.or(unwritten);
+        };
+        for counter in 1..=proposed {
+            leader.propose(txn(z(2, counter)));
+            flush(&mut leader, &[2, 3, 4]);
+            for link in [2, 3, 4] {
+                leader.step(NOW, LeaderInput::Packet(LinkId(link), ack(z(2, counter))));
+            }
+        }
+        (0..proposed).for_each(|_| flush(&mut leader, &[5]));
+        let commits = received.iter().filter(|(kind, _)| *kind == COMMIT);
+        let expected = (1..=proposed).map(|counter| (COMMIT, z(2, counter)));
+        assert!(commits.copied().eq(expected), "{proposed}: {received:?}");
+        assert!(unwritten.is_some());
+        assert_eq!(leader.writes.history().committed.len(), 1, "all are sent");
+    }
+}
+
+#[test]
 fn leases_get_the_grace_only_while_every_voter_is_known_to_grant_it() {
     use crate::zab::LeaseGrace::{Granted, NoEarlyElection, VoterAway};
     for (voters, expected) in [(3, Granted(1_750)), (4, VoterAway)] {
