@@ -31,7 +31,7 @@ const RETAIN_CAPACITY_FACTOR_MAX: usize = 64;
 /// Size limit in bytes, which only a single transaction may exceed. Older transactions are read
 /// from the transaction log.
 const BYTES_MAX: usize = 4 << 20;
-/// Size limit in bytes while a learner is behind.
+/// Size in bytes above which transactions that are on disk are evicted although a learner is behind.
 const RETAIN_BYTES_MAX: usize = 2 * BYTES_MAX;
 
 impl CommittedLog {
